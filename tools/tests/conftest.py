@@ -1,0 +1,21 @@
+"""Fixtures shared by the integration tests."""
+
+import pytest
+
+from replica_group import Group
+from streamdiff_tools import Server
+
+
+@pytest.fixture
+def server(tmp_path):
+    """A running single server with an empty data directory."""
+    with Server(tmp_path / "data") as running:
+        yield running
+
+
+@pytest.fixture
+def group(tmp_path):
+    """A running group of three that has elected a leader."""
+    with Group(tmp_path) as running:
+        running.leader()
+        yield running
