@@ -16,8 +16,8 @@ class Group:
 
     client_flags = ()
 
-    def __init__(self, directory, count=3, arguments=(), network=None):
-        ports = [free_port() for _ in range(count)]
+    def __init__(self, directory, count=3, arguments=(), network=None, ports=None):
+        ports = ports or [free_port() for _ in range(count)]
         known = [network.proxy(number, port) for number, port in enumerate(ports, 1)] if network else ports
         self.peers = ",".join(f"{number}=127.0.0.1:{port}" for number, port in enumerate(known, 1))
         self.address = ",".join(f"127.0.0.1:{port}" for port in ports)

@@ -1,6 +1,6 @@
 """What the scripts under tools/ share: the binary, a server of one's own, and the two data sets.
 
-Everything listens on loopback and port 0; everything started here is ended here, by pid.
+Everything listens on loopback, on ports that the kernel picks; everything started here is ended here, by pid.
 """
 
 import gzip
@@ -45,6 +45,7 @@ class Server:
         self.port = 0
 
     def start(self, timeout=60):
+        self.port = self.port or free_port()
         self.log = open(self.data_dir.parent / (self.data_dir.name + ".log"), "ab")
         self.process = subprocess.Popen(
             self.prefix
@@ -116,12 +117,12 @@ class Server:
             self.kill()
 
 
-def run(*arguments, server=None, codes=(0,), stdin=None, text=True, timeout=600):
+def run(*arguments, server=None, codes=(0,), stdin=None, text=True, timeout=600, binary=BINARY):
     """One client command. Raises unless its exit code is among `codes` (None: any).
 
     `server` has an `address`, and may have `client_flags`: what commands need beside it.
     """
-    command = [str(BINARY), *map(str, arguments)]
+    command = [str(binary), *map(str, arguments)]
     if server is not None:
         command += ["--server", server.address, *getattr(server, "client_flags", ())]
     done = subprocess.run(command, input=stdin, capture_output=True, text=text, timeout=timeout)
@@ -240,10 +241,20 @@ def processor_seconds(pid):
     return sum(map(int, fields[11:15])) / os.sysconf("SC_CLK_TCK")
 
 
+_reserved_ports = []
+
+
 def free_port():
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return probe.getsockname()[1]
+    """A loopback port that stays reserved until this process exits.
+
+    A bound socket that never listens keeps the kernel from giving the port to another test, even while the server is
+    down. Servers can bind it because they set SO_REUSEADDR; until then connections are refused.
+    """
+    holder = socket.socket()
+    holder.bind(("127.0.0.1", 0))
+    holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+    _reserved_ports.append(holder)
+    return holder.getsockname()[1]
 
 
 def wait_until(condition, seconds, what, pause=0.002):
