@@ -180,7 +180,7 @@ def law():
     if options.record:
         record(options.record)
         return f"recorded {options.record}"
-    folders = sorted(path for path in FIXTURES.iterdir() if path.is_dir())
+    folders = sorted(path.parent for path in FIXTURES.glob(f"*/{PUSH}"))
     require(folders, f"no fixture in {FIXTURES}")
     for folder in folders:
         expected = json.loads((folder / EXPECTED).read_text())

@@ -1,0 +1,107 @@
+"""tools/bench mixed_versions: this build and an older one work together as client, server and group members."""
+
+import argparse
+import random
+import subprocess
+import sys
+from pathlib import Path
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "lib"))
+from altered_state import Alteration
+from replica_group import Group
+from streamdiff_tools import BINARY, Server, main, ndjson, require, run, scratch
+from versions import RELEASE, binary_of, mixed_group, repair, wait_for_success
+
+
+class Workload:
+    """A directory and an NDJSON file that change a little before each push."""
+
+    def __init__(self, work: Path) -> None:
+        self.random = random.Random(1)
+        self.tree = work / "tree"
+        self.lines = work / "lines.ndjson"
+        self.round = 0
+        (self.tree / "empty").mkdir(parents=True)
+        (self.tree / "link").symlink_to("large")
+        (self.tree / "large").write_text(self.random.randbytes(500_000).hex("\n", 30))
+        for number in range(40):
+            (self.tree / f"file-{number}").write_bytes(self.random.randbytes(number * 500))
+        ndjson(self.lines, 2000)
+
+    def change(self) -> None:
+        self.round += 1
+        text = (self.tree / "large").read_text()
+        offset = self.random.randrange(len(text))
+        (self.tree / "large").write_text(f"{text[:offset]}inserted{text[offset:]}")
+        (self.tree / f"file-{self.round}").rename(self.tree / f"renamed-{self.round}")
+        kept = self.lines.read_text().split("\n", 1)[1]
+        self.lines.write_text(kept.replace(" item ", " changed ", 20))
+
+    def round_trip(self, server: Server | Group, writer: Path, reader: Path) -> None:
+        """Pushes a change with one client, and pulls it over the previous copy with the other."""
+        self.change()
+        run("put", "round", self.round, server=server, binary=writer)
+        require(run("get", "round", server=server, binary=reader).stdout == str(self.round), "get missed a put")
+        for source in (self.tree, self.lines):
+            keyspace = ("--keyspace", source.stem)
+            run("push", source, *keyspace, server=server, binary=writer)
+            run("pull", source.with_stem("copy"), *keyspace, server=server, binary=reader)
+            run("verify", source, *keyspace, server=server, binary=reader)
+        compared = subprocess.run(["diff", "-rq", "--no-dereference", self.tree, self.tree.with_stem("copy")])
+        require(compared.returncode == 0, "the pulled directory differs")
+        pulled = self.lines.with_stem("copy").read_text().splitlines()
+        require(pulled == sorted(self.lines.read_text().splitlines()), "the pulled NDJSON differs")
+
+
+def check_pair(work: Path, client: Path, serving: Path) -> None:
+    workload = Workload(work)
+    with Server(work / "data", binary=serving) as server:
+        for writer, reader in [(client, client), (client, client), (client, serving), (serving, client)]:
+            workload.round_trip(server, writer, reader)
+        for command in (["status"], ["scan"], ["tune"], ["delete", "round"]):
+            run(*command, server=server, binary=client)
+
+
+def check_group(work: Path, majority: Path, minority: Path) -> None:
+    """Each member leads once and is repaired once. Then the members are upgraded one at a time."""
+    workload = Workload(work)
+    alteration = Alteration(work)
+    with mixed_group(work, [majority, majority, minority]) as group:
+        for position, leader in enumerate(group.replicas):
+            wait_for_success(group, "transfer-leader", leader.number)
+            workload.round_trip(group, majority, minority)
+            workload.round_trip(group, minority, majority)
+            repair(group, group.replicas[position - 1], lambda member: alteration.alter_value(member, b"round"))
+        for member in group.replicas:
+            wait_for_success(group, "transfer-leader", member.number)
+            member.kill()
+            workload.round_trip(group, majority, minority)
+            member.binary = BINARY
+            group.rejoin(member)
+            wait_for_success(group, "verify", "--group")
+        workload.round_trip(group, minority, majority)
+        group.agreed()
+        run("verify", "--deep", server=group)
+
+
+def check_all() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    source = parser.add_mutually_exclusive_group()
+    source.add_argument("--revision", default=RELEASE, help="git revision to build (default: %(default)s)")
+    source.add_argument("--binary", type=Path, help="an older streamdiff that is already built")
+    options = parser.parse_args()
+    old = options.binary.resolve() if options.binary else binary_of(options.revision)
+    require(old.is_file(), f"--binary {old}: no such file")
+    for name, check, binaries in [
+        ("old client, new server", check_pair, (old, BINARY)),
+        ("new client, old server", check_pair, (BINARY, old)),
+        ("two old members, one new", check_group, (old, BINARY)),
+        ("two new members, one old", check_group, (BINARY, old)),
+    ]:
+        print(name, flush=True)
+        with scratch() as work:
+            check(Path(work), *binaries)
+
+
+if __name__ == "__main__":
+    main(check_all)

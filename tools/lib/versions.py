@@ -1,0 +1,53 @@
+"""Runs builds of different versions side by side, and makes a group member need a repair."""
+
+import subprocess
+from collections.abc import Callable, Sequence
+from pathlib import Path
+
+from replica_group import Group
+from streamdiff_tools import ROOT, Server, cache_directory, run, scratch, wait_until
+
+RELEASE = "dbcb328"
+
+
+def binary_of(revision: str) -> Path:
+    """The release build of a git revision. The first call builds it into the cache, which takes minutes."""
+    resolve = ["git", "rev-parse", "--verify", f"{revision}^{{commit}}"]
+    commit = subprocess.check_output(resolve, cwd=ROOT, text=True).strip()
+    binary = cache_directory() / f"streamdiff-{commit}"
+    if not binary.exists():
+        with scratch(directory=binary.parent) as work:
+            archive = subprocess.check_output(["git", "archive", commit], cwd=ROOT)
+            subprocess.run(["tar", "-x"], input=archive, cwd=work, check=True)
+            subprocess.run(["swift", "build", "-c", "release", "--product", "streamdiff"], cwd=work, check=True)
+            Path(work, ".build/release/streamdiff").rename(binary)
+    return binary
+
+
+def mixed_group(directory: Path, binaries: Sequence[Path]) -> Group:
+    """A group with one member per binary. A `with` block starts it."""
+    group = Group(directory, count=len(binaries))
+    for replica, binary in zip(group.replicas, binaries, strict=True):
+        replica.binary = binary
+    return group
+
+
+def wait_for_success(group: Group, *command: object) -> None:
+    """Repeats a command that a group may refuse during an election or a repair."""
+    wait_until(lambda: run(*command, server=group, codes=None).returncode == 0, 60, f"{command} to succeed", pause=0.1)
+
+
+def repair(group: Group, member: Server, damage: Callable[[Server], None]) -> None:
+    """Stops a member, damages its state, and waits until the group has repaired it."""
+
+    def is_repaired() -> bool:
+        run("verify", "--deep", server=member, codes=None)
+        status = group.status(member)
+        return bool(status and status["counters"]["copies_taken"])
+
+    group.agreed()
+    member.stop()
+    damage(member)
+    group.rejoin(member)
+    wait_until(is_repaired, 60, f"the repair of {member.address}", pause=0.2)
+    wait_for_success(group, "verify", "--group")
