@@ -17,13 +17,18 @@ func system(_ name: String, _ pkgConfig: String, _ package: String) -> Target {
 
 let package = Package(
   name: "streamdiff",
-  products: [.executable(name: "streamdiff", targets: ["streamdiff"])],
+  products: [
+    .executable(name: "streamdiff", targets: ["streamdiff"]),
+    .library(name: "StreamDiffSync", targets: ["StreamDiffSync"]),
+    .library(name: "StreamDiffService", targets: ["StreamDiffService"]),
+  ],
   dependencies: [
-    .package(url: "https://github.com/apple/swift-nio", exact: "2.101.2"),
-    .package(url: "https://github.com/apple/swift-argument-parser", exact: "1.8.2"),
-    .package(url: "https://github.com/apple/swift-log", exact: "1.16.2"),
-    .package(url: "https://github.com/apple/swift-collections", exact: "1.6.0"),
-    .package(url: "https://github.com/swift-server/swift-service-lifecycle", exact: "2.13.0"),
+    .package(url: "https://github.com/apple/swift-nio", from: "2.101.2"),
+    .package(url: "https://github.com/apple/swift-nio-ssl", from: "2.37.6"),
+    .package(url: "https://github.com/apple/swift-argument-parser", from: "1.8.2"),
+    .package(url: "https://github.com/apple/swift-log", from: "1.16.2"),
+    .package(url: "https://github.com/apple/swift-collections", from: "1.6.0"),
+    .package(url: "https://github.com/swift-server/swift-service-lifecycle", from: "2.13.0"),
   ],
   targets: [
     system("CNghttp2", "libnghttp2", "libnghttp2-dev"),
@@ -58,6 +63,8 @@ let package = Package(
       name: "StreamDiffTransport",
       dependencies: [
         "StreamDiffCore", "StreamDiffWire", "CLinux",
+        .product(name: "NIOSSL", package: "swift-nio-ssl"),
+        .product(name: "NIOTLS", package: "swift-nio"),
         .product(name: "NIOCore", package: "swift-nio"),
         .product(name: "NIOPosix", package: "swift-nio"),
         .product(name: "Logging", package: "swift-log"),
@@ -73,16 +80,25 @@ let package = Package(
       ],
       swiftSettings: strict),
     .target(
-      name: "StreamDiffService",
+      name: "StreamDiffSync",
       dependencies: [
-        "StreamDiffCore", "StreamDiffWire", "StreamDiffStorage", "StreamDiffTransport", "StreamDiffReplica",
-        "CLinux", "CJemalloc",
+        "StreamDiffCore", "StreamDiffWire", "StreamDiffTransport", "CLinux",
         .product(name: "NIOCore", package: "swift-nio"),
         .product(name: "NIOPosix", package: "swift-nio"),
         .product(name: "Logging", package: "swift-log"),
         .product(name: "DequeModule", package: "swift-collections"),
         .product(name: "HeapModule", package: "swift-collections"),
-        .product(name: "ServiceLifecycle", package: "swift-service-lifecycle"),
+      ],
+      swiftSettings: strict),
+    .target(
+      name: "StreamDiffService",
+      dependencies: [
+        "StreamDiffCore", "StreamDiffWire", "StreamDiffStorage", "StreamDiffTransport", "StreamDiffReplica",
+        "StreamDiffSync", "CLinux", "CJemalloc",
+        .product(name: "NIOCore", package: "swift-nio"),
+        .product(name: "NIOPosix", package: "swift-nio"),
+        .product(name: "Logging", package: "swift-log"),
+        .product(name: "DequeModule", package: "swift-collections"),
       ],
       swiftSettings: strict),
     .executableTarget(
@@ -180,3 +196,8 @@ let package = Package(
       swiftSettings: strict),
   ]
 )
+
+// SwiftPM builds every test target, whatever the filter. STREAMDIFF_TESTS=CoreTests,WireTests leaves out the others.
+if let selected = Context.environment["STREAMDIFF_TESTS"]?.split(separator: ","), !selected.isEmpty {
+  package.targets.removeAll { $0.isTest && !selected.contains($0.name[...]) }
+}

@@ -9,7 +9,8 @@ import re
 
 # Target -> its folders in order.
 FOLDERS = {
-    "Sources/StreamDiffService": ["Platform", "Replica", "Sync", "Files", "Client", "Peers", "Trace", "Server"],
+    "Sources/StreamDiffSync": ["Platform", "Sync", "Files", "Client", "Transfer"],
+    "Sources/StreamDiffService": ["Replica", "Peers", "Repair", "Trace", "Handlers", "Server"],
 }
 
 TYPE = re.compile(r"\b(?:class|struct|enum|actor|protocol|typealias)\s+([A-Z]\w*)")

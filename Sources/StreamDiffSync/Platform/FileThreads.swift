@@ -3,7 +3,7 @@ import NIOPosix
 import Synchronization
 
 /// Threads that read and write files of the command line: those of NIO's shared pool, one to a core.
-enum FileThreads {
+package enum FileThreads {
   static var count: Int { System.coreCount }
 
   private static let running = Atomic<Int>(0)
@@ -11,7 +11,7 @@ enum FileThreads {
   static var isBusy: Bool { running.load(ordering: .relaxed) > 0 }
 
   /// Runs `body`, which may block, and returns or throws what it does.
-  static func run<Value: Sendable, Failure: Error>(
+  package static func run<Value: Sendable, Failure: Error>(
     _ body: @escaping @Sendable () throws(Failure) -> Value
   ) async throws(Failure) -> Value {
     running.add(1, ordering: .relaxed)

@@ -1,6 +1,6 @@
-import StreamDiffCore
+package import StreamDiffCore
 import StreamDiffTransport
-import StreamDiffWire
+package import StreamDiffWire
 
 /// Ends a session early for reasons of this side: its source, its sink, or the caller's limits.
 public struct SyncLocalError: Error, Hashable, Sendable, CustomStringConvertible {
@@ -28,14 +28,14 @@ public struct SyncLocalError: Error, Hashable, Sendable, CustomStringConvertible
 }
 
 /// Tells a client why a session was ABORTED: metadata beside the status.
-enum SessionEnd: String {
+package enum SessionEnd: String {
   static let name = "streamdiff-session"
 
   case expired
   case superseded
   case busy
 
-  init?(_ error: SyncProtocolError) {
+  package init?(_ error: SyncProtocolError) {
     switch error.code {
     case .sessionExpired: self = .expired
     case .sessionSuperseded: self = .superseded
@@ -44,7 +44,7 @@ enum SessionEnd: String {
     }
   }
 
-  var metadata: Metadata { Metadata(fields: [HeaderField(Self.name, rawValue)]) }
+  package var metadata: Metadata { Metadata(fields: [HeaderField(Self.name, rawValue)]) }
 }
 
 extension RPCError {

@@ -8,6 +8,12 @@ public struct JSONProblem: Error, Hashable, Sendable, CustomStringConvertible {
   var isTooLarge = false
 
   public var description: String { "column \(column): \(reason)" }
+
+  package init(column: Int, reason: String, isTooLarge: Bool = false) {
+    self.column = column
+    self.reason = reason
+    self.isTooLarge = isTooLarge
+  }
 }
 
 /// Reads the tokens of one line of JSON, as strictly as RFC 8259.

@@ -13,7 +13,7 @@ public enum JSONText {
   ///
   /// - Returns: false when the bytes are not valid UTF-8; nothing is appended then.
   @discardableResult
-  static func append(string bytes: some Collection<UInt8>, to text: inout [UInt8]) -> Bool {
+  package static func append(string bytes: some Collection<UInt8>, to text: inout [UInt8]) -> Bool {
     guard isUTF8(bytes) else { return false }
     text.append(UInt8(ascii: "\""))
     for byte in bytes {

@@ -265,7 +265,7 @@ public final class CongestionRefusals: Sendable {
 
 extension Duration {
   /// Rounded towards zero.
-  var nanoseconds: Int64 {
+  package var nanoseconds: Int64 {
     let (seconds, attoseconds) = components
     return seconds * 1_000_000_000 + attoseconds / 1_000_000_000
   }

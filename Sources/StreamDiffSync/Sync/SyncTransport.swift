@@ -1,4 +1,4 @@
-import NIOCore
+package import NIOCore
 public import StreamDiffCore
 public import StreamDiffTransport
 import StreamDiffWire
@@ -29,32 +29,34 @@ extension SyncTransport {
 }
 
 /// The server's end of a `Sync` call.
-struct ServerSyncTransport: SyncTransport {
+package struct ServerSyncTransport: SyncTransport {
   private let stream: ServerStream
   private let timeout: IdleTimeout
 
   /// - Parameter timeout: touched by each message, either way.
-  init(_ stream: ServerStream, timeout: IdleTimeout) { (self.stream, self.timeout) = (stream, timeout) }
+  package init(_ stream: ServerStream, timeout: IdleTimeout) {
+    (self.stream, self.timeout) = (stream, timeout)
+  }
 
-  func send(_ message: SyncMessage) async throws {
+  package func send(_ message: SyncMessage) async throws {
     try await stream.send(message.encode())
     timeout.touch()
   }
 
-  func receive() async throws -> SyncMessage? {
+  package func receive() async throws -> SyncMessage? {
     guard let bytes = try await StreamHeartbeat.next(of: stream) else { return nil }
     timeout.touch()
     return try SyncMessage(arriving: bytes)
   }
 
-  func finish() async throws -> Bool { false }
+  package func finish() async throws -> Bool { false }
 
-  var endsByReturning: Bool { true }
+  package var endsByReturning: Bool { true }
 
-  var link: ConnectionLink? { stream.link }
+  package var link: ConnectionLink? { stream.link }
 
   /// Whether the connection broke under the call: its client may come back.
-  var isLost: Bool { if case .lost? = stream.ending { true } else { false } }
+  package var isLost: Bool { if case .lost? = stream.ending { true } else { false } }
 }
 
 /// The client's end of a `Sync` call.
@@ -99,7 +101,7 @@ extension SyncMessage {
 /// or compares has nothing to say for as long as that takes.
 ///
 /// A side says in its metadata that it accepts them. They are no sign of progress, and idle time-outs do not count them.
-enum StreamHeartbeat {
+package enum StreamHeartbeat {
   /// A quarter of the shortest timeout that a proxy is given.
   static let interval = Duration.milliseconds(500)
 
@@ -119,7 +121,7 @@ enum StreamHeartbeat {
   }
 
   /// Sends heartbeats until cancelled, or until the call ends.
-  static func begin(on stream: ServerStream) -> Task<Void, any Error> {
+  package static func begin(on stream: ServerStream) -> Task<Void, any Error> {
     let isAccepted = isAccepted(by: stream.metadata)
     if isAccepted { stream.sendInitialMetadata(metadata) }
     return Task { if isAccepted { try await repeating { try await stream.send(ByteBuffer()) } } }
@@ -133,7 +135,7 @@ enum StreamHeartbeat {
   }
 
   /// The next message that is no heartbeat. From a client that did not announce heartbeats, an empty message is a message.
-  static func next(of stream: ServerStream) async throws(RPCError) -> ByteBuffer? {
+  package static func next(of stream: ServerStream) async throws(RPCError) -> ByteBuffer? {
     isAccepted(by: stream.metadata) ? try await nextFilled(stream.next) : try await stream.next()
   }
 

@@ -6,8 +6,6 @@ import StreamDiffCore
 public enum Allocator {
   /// How long freed memory is kept for the next burst before the system has it back.
   private static let decayMilliseconds = 1000
-  /// Time between two looks for what nobody uses.
-  private static let interval = Duration.seconds(2)
 
   /// To be called first of all, before another thread starts.
   public static func configure() {
@@ -27,7 +25,7 @@ public enum Allocator {
 
   /// Frees codec contexts that are not used for a while, until its task is cancelled.
   public static func freeIdle() async {
-    while (try? await Task.sleep(for: interval)) != nil { CodecPool.node.freeIdle() }
+    await CodecPool.node.freeIdlePeriodically()
   }
 
   /// A setting that the allocator refuses costs memory or time, and nothing else.

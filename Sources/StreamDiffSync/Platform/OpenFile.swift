@@ -2,9 +2,9 @@ import Glibc
 import StreamDiffCore
 
 /// An open file descriptor, closed when its last owner goes.
-final class OpenFile: Sendable {
-  let descriptor: Int32
-  init(owning descriptor: Int32) { self.descriptor = descriptor }
+package final class OpenFile: Sendable {
+  package let descriptor: Int32
+  package init(owning descriptor: Int32) { self.descriptor = descriptor }
   deinit { close(descriptor) }
 
   /// - Parameter path: for the error message, as in the other functions.
@@ -24,7 +24,7 @@ final class OpenFile: Sendable {
   /// Reads until `buffer` is full or the file ends.
   ///
   /// - Returns: the number of bytes read; less than `buffer` holds only at the end of the file.
-  func read(
+  package func read(
     into buffer: UnsafeMutableRawBufferPointer, at offset: UInt64, path: @autoclosure () -> String
   ) throws(FileError) -> Int {
     var done = 0
@@ -42,7 +42,7 @@ final class OpenFile: Sendable {
   }
 
   /// Writes all of `bytes`.
-  func write(
+  package func write(
     _ bytes: UnsafeRawBufferPointer, at offset: UInt64, path: @autoclosure () -> String
   ) throws(FileError) {
     var done = 0

@@ -70,7 +70,7 @@ public struct SyncOptions: Sendable {
   /// Paths that the server leaves out of its content.
   public var exclusionsThere = Exclusions.none
   /// The mark at which a member of the group is to send its content; zero: as it is now.
-  var mark = LogIndex.zero
+  package var mark = LogIndex.zero
 
   public init(keyspace: KeyspaceName, kind: KeyspaceKind?, session: SessionID) {
     (self.keyspace, self.kind) = (keyspace, kind)

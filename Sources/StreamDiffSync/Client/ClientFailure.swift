@@ -1,6 +1,4 @@
 import StreamDiffCore
-import StreamDiffReplica
-import StreamDiffStorage
 import StreamDiffTransport
 import StreamDiffWire
 
@@ -53,21 +51,12 @@ public struct ClientFailure: Error, Hashable, Sendable, CustomStringConvertible 
       self.init(isRefusal ? .refused : .failed, "\(error)")
     case let error as SyncLocalError: self.init(sync: error)
     case let error as SyncProtocolError: self.init(sync: error)
-    case let error as StorageError: self.init(storage: error)
+    case let error as any ClientFailureConvertible: self = error.clientFailure
     case let error as GroupStart.Refusal: self.init(.refused, error.description)
     case let error as PeerRefusal: self.init(.refused, error.detail)
-    case let error as ReplicaError: self.init(error.isDamage ? .verification : .failed, error.detail)
     case let error as WireError:
       self.init(.failed, "a response of the server cannot be read: \(error.detail)")
     case is CancellationError: self.init(.failed, "interrupted")
-    default: self.init(.failed, "\(error)")
-    }
-  }
-
-  private init(storage error: StorageError) {
-    switch error.code {
-    case .damaged: self.init(.verification, "\(error)")
-    case .locked, .newerFormat, .foreign: self.init(.refused, "\(error)")
     default: self.init(.failed, "\(error)")
     }
   }
@@ -120,4 +109,9 @@ public struct ClientFailure: Error, Hashable, Sendable, CustomStringConvertible 
       self.init(.failed, error.detail)
     }
   }
+}
+
+/// An error of a module that the client does not depend on.
+package protocol ClientFailureConvertible: Error {
+  var clientFailure: ClientFailure { get }
 }

@@ -2,8 +2,8 @@ import StreamDiffCore
 
 /// Reads one JSON object whose values are strings, integers, booleans and short lists of these. The caller takes each
 /// member by name, once.
-struct ObjectReader {
-  indirect enum Value {
+package struct ObjectReader {
+  package indirect enum Value {
     case text(String)
     case number(magnitude: UInt64, isNegative: Bool)
     case boolean(Bool)
@@ -11,7 +11,7 @@ struct ObjectReader {
   }
 
   /// The longest line in bytes. Those that this program writes have a few thousand.
-  static let lineBytes = 64 << 10
+  package static let lineBytes = 64 << 10
   private static let maximumMembers = 128
   /// Includes the values in lists.
   private static let maximumValues = 4096
@@ -22,7 +22,7 @@ struct ObjectReader {
   private var members: [String: (value: Value, column: Int)] = [:]
   private let end: Int
 
-  init(_ line: UnsafeRawBufferPointer) throws(JSONProblem) {
+  package init(_ line: UnsafeRawBufferPointer) throws(JSONProblem) {
     guard line.count <= Self.lineBytes else {
       throw JSONProblem(
         column: Self.lineBytes + 1, reason: "a line of \(line.count) bytes; the limit is \(Self.lineBytes)")
@@ -88,10 +88,10 @@ struct ObjectReader {
 
   // MARK: Taking members
 
-  func has(_ name: String) -> Bool { members[name] != nil }
+  package func has(_ name: String) -> Bool { members[name] != nil }
 
   /// Refuses members that were not taken.
-  func finish() throws(JSONProblem) {
+  package func finish() throws(JSONProblem) {
     guard let first = members.min(by: { $0.value.column < $1.value.column }) else { return }
     throw JSONProblem(
       column: first.value.column, reason: "the member \(printable(first.key.utf8)) does not belong here")
@@ -104,10 +104,10 @@ struct ObjectReader {
     return member
   }
 
-  mutating func text(_ name: String) throws(JSONProblem) -> String { try text(name) { $0 } }
+  package mutating func text(_ name: String) throws(JSONProblem) -> String { try text(name) { $0 } }
 
   /// - Parameter make: returns `nil` for a value that is not allowed.
-  mutating func text<T>(_ name: String, _ make: (String) -> T?) throws(JSONProblem) -> T {
+  package mutating func text<T>(_ name: String, _ make: (String) -> T?) throws(JSONProblem) -> T {
     let member = try take(name)
     guard case .text(let text) = member.value, let value = make(text) else {
       throw JSONProblem(column: member.column, reason: "\(name) has an invalid value")
@@ -115,7 +115,7 @@ struct ObjectReader {
     return value
   }
 
-  mutating func boolean(_ name: String) throws(JSONProblem) -> Bool {
+  package mutating func boolean(_ name: String) throws(JSONProblem) -> Bool {
     let member = try take(name)
     guard case .boolean(let value) = member.value else {
       throw JSONProblem(column: member.column, reason: "\(name) is neither true nor false")
@@ -123,7 +123,7 @@ struct ObjectReader {
     return value
   }
 
-  mutating func number<T: FixedWidthInteger>(
+  package mutating func number<T: FixedWidthInteger>(
     _ name: String, in range: ClosedRange<T> = T.min...T.max
   ) throws(JSONProblem) -> T {
     let member = try take(name)
@@ -135,7 +135,7 @@ struct ObjectReader {
     return number
   }
 
-  mutating func list<T>(_ name: String, _ make: (Value) -> T?) throws(JSONProblem) -> [T] {
+  package mutating func list<T>(_ name: String, _ make: (Value) -> T?) throws(JSONProblem) -> [T] {
     let member = try take(name)
     guard case .list(let values) = member.value else {
       throw JSONProblem(column: member.column, reason: "\(name) is not a list")
@@ -147,7 +147,7 @@ struct ObjectReader {
     return made
   }
 
-  static func number<T: FixedWidthInteger>(
+  package static func number<T: FixedWidthInteger>(
     _ value: Value, in range: ClosedRange<T> = T.min...T.max
   ) -> T? {
     guard case .number(let magnitude, let isNegative) = value else { return nil }

@@ -1,11 +1,11 @@
 import NIOCore
-import StreamDiffTransport
-import StreamDiffWire
+package import StreamDiffTransport
+package import StreamDiffWire
 import Synchronization
 
 /// Ends a call on which nothing has happened for too long. A server's call holds a view or buffers; behind a client's
 /// waits a person. Keepalive does not see it: the connection itself is alive.
-final class IdleTimeout: Sendable {
+package final class IdleTimeout: Sendable {
   /// How long a server may say nothing: longer than it takes over anything but a disk that does not answer.
   static let serverSilence = Duration.seconds(60)
 
@@ -13,16 +13,16 @@ final class IdleTimeout: Sendable {
   private let endings: AsyncStream<any Error>
   private let input: AsyncStream<any Error>.Continuation
 
-  init() {
+  package init() {
     last = Atomic(NIODeadline.now().uptimeNanoseconds)
     (endings, input) = AsyncStream.makeStream(bufferingPolicy: .bufferingOldest(1))
   }
 
   /// Begins the time anew: a message was sent or received.
-  func touch() { last.store(NIODeadline.now().uptimeNanoseconds, ordering: .relaxed) }
+  package func touch() { last.store(NIODeadline.now().uptimeNanoseconds, ordering: .relaxed) }
 
   /// Time since the last message.
-  var idle: Duration {
+  package var idle: Duration {
     let now = NIODeadline.now().uptimeNanoseconds
     return .nanoseconds(now - min(now, last.load(ordering: .relaxed)))
   }
@@ -34,12 +34,12 @@ final class IdleTimeout: Sendable {
   // MARK: A server's call
 
   /// Makes `run` throw `reason`.
-  func end(_ reason: any Error) { input.yield(reason) }
+  package func end(_ reason: any Error) { input.yield(reason) }
 
   /// Runs `body`, and cancels it when nothing was touched for `limit`, or when `end` is called. While the server
   /// drains, the limit is `SessionLimits.idleGrace`: a call that makes progress runs to its end.
   /// - Throws: `timeout`, the reason given to `end`, that the server shuts down, or what `body` throws.
-  func run(
+  package func run(
     limit: Duration, timeout: GRPCStatus, on stream: ServerStream,
     _ body: @escaping @Sendable () async throws -> Void
   ) async throws {
@@ -71,7 +71,7 @@ final class IdleTimeout: Sendable {
   ///   - progress: any number that changes while there is progress.
   ///   - isBusy: whether this side has work to do, and the server waits for it.
   /// - Throws: what `body` throws, or DEADLINE_EXCEEDED.
-  static func run<Value>(
+  package static func run<Value>(
     on stream: ClientStream, progress: @escaping @Sendable () -> UInt64 = { 0 },
     isBusy: @escaping @Sendable () -> Bool = { false }, _ body: () async throws -> Value
   ) async throws -> Value {

@@ -35,7 +35,7 @@ public struct ServerAddress: Hashable, Sendable, CustomStringConvertible {
   public var description: String { host.contains(":") ? "[\(host)]:\(port)" : "\(host):\(port)" }
 
   /// Whether it stands for all addresses of a machine, so that nobody can connect to it from elsewhere.
-  var isWildcard: Bool { ["0.0.0.0", "::", "*"].contains(host) }
+  package var isWildcard: Bool { ["0.0.0.0", "::", "*"].contains(host) }
 
   /// Whether the traffic stays on this machine: 127/8, ::1, or localhost.
   public var isLoopback: Bool {

@@ -1,6 +1,5 @@
 import NIOCore
 public import StreamDiffCore
-import StreamDiffReplica
 import StreamDiffTransport
 import StreamDiffWire
 
@@ -140,7 +139,7 @@ public final class StreamDiffClient: Sendable {
     _ options: SyncOptions, _ run: (SyncClient) async throws -> Value
   ) async throws(ClientFailure) -> Value {
     // Memory that was needed only for a moment, such as the context of a compression level, is given back.
-    let keeper = Task { await Allocator.freeIdle() }
+    let keeper = Task { await CodecPool.node.freeIdlePeriodically() }
     defer { keeper.cancel() }
     do {
       return try await connection.run(

@@ -118,7 +118,9 @@ public struct DirectoryKey: Hashable {
   }
 
   /// The path that a key belongs to: the bytes before its first NUL, or all bytes of a key without one.
-  static func path(of key: [UInt8]) -> ArraySlice<UInt8> { key[..<(key.firstIndex(of: 0) ?? key.endIndex)] }
+  package static func path(of key: [UInt8]) -> ArraySlice<UInt8> {
+    key[..<(key.firstIndex(of: 0) ?? key.endIndex)]
+  }
 
   /// Whether the key is that of a record: nothing follows the NUL.
   static func isRecord(_ key: [UInt8]) -> Bool { key.firstIndex(of: 0) == key.count - 1 }

@@ -1,0 +1,2 @@
+// A program that embeds a replica uses the client's types too: addresses, errors and the client itself.
+@_exported public import StreamDiffSync
