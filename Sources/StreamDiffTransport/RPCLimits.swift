@@ -22,6 +22,8 @@ public struct RPCLimits: Sendable {
   public var reservedConnections = 32
   /// Refused connections that still take the reason; beyond, they are closed without one.
   public var lingeringConnections = 256
+  /// Accepted sockets in any state. At this number, new connections wait in the kernel's backlog.
+  package var sockets = Int.max
 
   // MARK: What is held of what it sends
 

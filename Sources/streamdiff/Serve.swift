@@ -68,8 +68,9 @@ struct Serve: AsyncParsableCommand {
     @Option(
       help: ArgumentHelp(
         """
-        The majority of this group is lost for good: go on alone, as a new group, with all that this replica has. Choose the \
-        survivor with the longest log (`streamdiff check`). Has no effect once that is done.
+        After the permanent loss of a quorum, start a new group from this replica alone. Choose the survivor whose last \
+        log entry has the highest term, and among those the highest index (`streamdiff check`); any other choice can lose \
+        committed writes. Has no effect on later starts.
         """, valueName: "group-id"))
     var forceNewGroup: String?
 
@@ -95,7 +96,7 @@ struct Serve: AsyncParsableCommand {
     @Option(
       parsing: .unconditional,
       help: ArgumentHelp(
-        "Time within which every value is read and held against its digest, whether or not anybody asks for it.",
+        "Time allowed for one background check of all values against their digests.",
         valueName: "24h"))
     var scrubPeriod = TimeSpan(.seconds(86_400))
 
@@ -188,12 +189,6 @@ struct Serve: AsyncParsableCommand {
       guard let address = ServerAddress(flags.listen) else {
         throw ClientFailure(.refused, ServerAddress.fault(of: flags.listen))
       }
-      guard address.isLoopback || flags.insecure else {
-        throw ClientFailure(
-          .refused,
-          "\(address) is reachable from other machines, and connections would not be encrypted: --insecure allows it"
-        )
-      }
       var replica = ReplicaConfiguration(directory: flags.dataDir)
       replica.nodeID = flags.nodeID.map { NodeID($0) }
       replica.peers = try Self.peers(flags.peers)
@@ -206,12 +201,14 @@ struct Serve: AsyncParsableCommand {
       replica.sessions = SessionExpiryPolicy(lifetime: flags.sessionLifetime.duration)
       replica.diskFloor = flags.diskFloor?.bytes
       let logKeep = flags.logKeep.map { [Setting(name: Tunable.logKeep.rawValue, value: "\($0)")] } ?? []
+      var server = ServerConfiguration(
+        directory: replica.directory, host: address.host, port: address.port, version: StreamDiff.version)
+      server.replica = replica
+      server.isInsecure = flags.insecure
+      server.tunables = tunables.given + logKeep
+      server.traceDirectory = flags.trace
       var configuration = ServiceGroupConfiguration(
-        services: [
-          ServerService(
-            replica: replica, address: address, tunables: tunables.given + logKeep, trace: flags.trace,
-            logger: logger)
-        ],
+        services: [ServerService(configuration: server, logger: logger)],
         gracefulShutdownSignals: [.sigterm, .sigint], logger: logger)
       configuration.maximumGracefulShutdownDuration = .seconds(60)
       try await ServiceGroup(configuration: configuration).run()
@@ -221,40 +218,13 @@ struct Serve: AsyncParsableCommand {
   }
 }
 
-/// Limits connections by the number of open files that the system allows. The state fails for good if it cannot open
-/// a file, so connections must never use the last descriptors.
-private enum DescriptorLimit {
-  /// Descriptors for the state's tables (at most 512), the log, and the process itself.
-  private static let reserved = 640
-
-  /// Raises the soft limit of open files to the hard limit.
-  /// - Returns: `requested`, or fewer if the limit leaves less beside the reserved descriptors.
-  static func connections(_ requested: Int) -> Int {
-    var limit = rlimit()
-    guard getrlimit(__rlimit_resource_t(RLIMIT_NOFILE.rawValue), &limit) == 0 else { return requested }
-    if limit.rlim_cur < limit.rlim_max {
-      limit.rlim_cur = limit.rlim_max
-      _ = setrlimit(__rlimit_resource_t(RLIMIT_NOFILE.rawValue), &limit)
-      _ = getrlimit(__rlimit_resource_t(RLIMIT_NOFILE.rawValue), &limit)
-    }
-    return max(16, min(requested, Int(clamping: limit.rlim_cur) - reserved))
-  }
-}
-
 /// Runs a server from start to graceful shutdown.
 private struct ServerService: Service {
-  let replica: ReplicaConfiguration
-  let address: ServerAddress
-  let tunables: [Setting]
-  let trace: String?
+  let configuration: ServerConfiguration
   let logger: Logger
 
   func run() async throws {
-    var configuration = ServerConfiguration(
-      directory: replica.directory, host: address.host, port: address.port, version: StreamDiff.version)
-    configuration.replica = replica
-    configuration.limits.connections = DescriptorLimit.connections(configuration.limits.connections)
-    (configuration.tunables, configuration.traceDirectory) = (tunables, trace)
+    let address = ServerAddress(host: configuration.host, port: configuration.port)
     // Installed before `ready` is printed: a SIGHUP must not end the process.
     let hangups = await UnixSignalsSequence(trapping: .sighup)
     let server: StreamDiffServer
@@ -270,7 +240,7 @@ private struct ServerService: Service {
       let failure = ClientFailure(error)
       throw failure.kind == .verification ? damaged(failure.detail) : failure
     }
-    Output.print("ready listen=\(ServerAddress(host: server.host, port: server.port))")
+    Output.print("ready listen=\(server.address)")
     let (failures, input) = AsyncStream<any Error>.makeStream(bufferingPolicy: .bufferingOldest(1))
     server.whenFailed { input.yield($0) }
     let keeper = Task { await Allocator.freeIdle() }
@@ -295,6 +265,7 @@ private struct ServerService: Service {
   /// A restart would not help: the exit code tells a supervisor, the message tells people what to do.
   private func damaged(_ detail: String) -> ClientFailure {
     ClientFailure(
-      .verification, "\(detail); `streamdiff check --data-dir \(replica.directory)` lists all damage")
+      .verification,
+      "\(detail); `streamdiff check --data-dir \(configuration.replica.directory)` lists all damage")
   }
 }

@@ -147,26 +147,3 @@ struct MemberService: Sendable {
     }
   }
 }
-
-extension StreamDiffServer {
-  /// Makes a replica that was always alone a group, which others can join.
-  /// - Parameter others: who will have to find it.
-  func foundGroup(_ replica: Replica, for others: [PeerAddress]) async throws -> GroupMembers {
-    if let members = replica.store.members { return members }
-    let listening = ServerAddress(host: host, port: port)
-    let isFound = others.allSatisfy { ServerAddress($0.address)?.isLoopback ?? false }
-    let own =
-      replica.configuration.advertisedAddress
-      ?? (listening.isWildcard || listening.isLoopback && !isFound ? nil : "\(listening)")
-    guard let own else {
-      throw MemberRefusal(
-        .invalid, "others cannot find this replica at \(listening): start it with --advertise HOST:PORT")
-    }
-    var random = SystemRandomNumberGenerator()
-    let member = GroupMember(
-      node: replica.raft.id, directory: try await pool.run { try replica.directoryID() }, address: own)
-    let group = GroupMembers(group: GroupID(using: &random), members: [member])
-    _ = try await replica.propose(.members(group))
-    return group
-  }
-}

@@ -20,10 +20,10 @@ struct Membership: Sendable {
 
   private init(
     _ hello: PeerHello, _ addresses: [PeerAddress], _ configuration: ReplicaConfiguration,
-    start: ContinuousClock.Instant, loops: any EventLoopGroup, logger: Logger
+    start: ContinuousClock.Instant, dialer: Dialer, logger: Logger
   ) {
     peers = GroupPeers(hello, logger: logger)
-    network = PeerNetwork(node: hello.node, handlers: peers.handlers, start: start, group: loops)
+    network = PeerNetwork(node: hello.node, handlers: peers.handlers, start: start, dialer: dialer)
     (self.addresses, self.configuration, self.start, self.logger) = (addresses, configuration, start, logger)
     isFormed = hello.group != nil
   }
@@ -32,7 +32,7 @@ struct Membership: Sendable {
   /// - Returns: no replica while a new group has to form, and no membership for a group of one.
   /// - Throws: `StorageError`, or `GroupStart.Refusal` if flags and directory do not agree.
   static func open(
-    _ configuration: ReplicaConfiguration, loops: any EventLoopGroup, logger: Logger
+    _ configuration: ReplicaConfiguration, dialer: Dialer, logger: Logger
   ) throws -> (Replica?, Membership?) {
     let (files, start) = (configuration.fileSystem, ContinuousClock.now)
     let directory = try DataDirectory(configuration.directory, fileSystem: files)
@@ -63,7 +63,7 @@ struct Membership: Sendable {
         hello.address = configuration.advertisedAddress ?? ""
         return (
           nil,
-          Membership(hello, configuration.peers, configuration, start: start, loops: loops, logger: logger)
+          Membership(hello, configuration.peers, configuration, start: start, dialer: dialer, logger: logger)
         )
       }
     }
@@ -75,7 +75,7 @@ struct Membership: Sendable {
         node: node, directory: member.directory, process: process, group: group, peers: configuration.peers,
         held: .none)
       membership = Membership(
-        hello, group.addresses, configuration, start: start, loops: loops, logger: logger)
+        hello, group.addresses, configuration, start: start, dialer: dialer, logger: logger)
       return membership?.network
     }
     membership?.peers.serve(replica)
@@ -144,14 +144,14 @@ struct Membership: Sendable {
 
   /// Makes a replica that was never in a group a member of one that consists of itself.
   static func open(
-    _ replica: Replica, in group: GroupMembers, loops: any EventLoopGroup, logger: Logger
+    _ replica: Replica, in group: GroupMembers, dialer: Dialer, logger: Logger
   ) async throws -> (Replica, Membership) {
     let configuration = replica.configuration
     try await NIOThreadPool.singleton.runIfActive { try replica.stop() }
     let opened = try await whenReleased {
       try DataDirectory(configuration.directory, fileSystem: configuration.fileSystem)
         .join(group, configuration.fileSystem)
-      return try open(configuration, loops: loops, logger: logger)
+      return try open(configuration, dialer: dialer, logger: logger)
     }
     guard case (let next?, let membership?) = opened else { preconditionFailure("a member without a group") }
     return (next, membership)

@@ -27,9 +27,7 @@ extension PeerNetwork {
     guard let address = ServerAddress(peer.address) else {
       throw GRPCStatus(.invalidArgument, ServerAddress.fault(of: peer.address))
     }
-    let client = try await RPCClient.connect(
-      host: address.host, port: address.port, limits: Self.limits, connectTimeout: Self.connectTimeout,
-      group: group)
+    let client = try await dialer.connect(to: address, limits: Self.limits, timeout: Self.connectTimeout)
     defer { withExtendedLifetime(client) {} }
     let stream = try await client.open(Self.path)
     try await withTaskExecutorPreference(client.executor) {
@@ -52,9 +50,7 @@ extension PeerNetwork {
     guard let address = ServerAddress(peer.address) else {
       throw GRPCStatus(.invalidArgument, ServerAddress.fault(of: peer.address))
     }
-    let client = try await RPCClient.connect(
-      host: address.host, port: address.port, limits: Self.limits, connectTimeout: Self.connectTimeout,
-      group: group)
+    let client = try await dialer.connect(to: address, limits: Self.limits, timeout: Self.connectTimeout)
     defer { withExtendedLifetime(client) {} }
     let stream = try await client.open(Self.path, timeout: Self.connectTimeout)
     try await stream.send(PeerMessage.hello(handlers.ownHello(), .control).encode())

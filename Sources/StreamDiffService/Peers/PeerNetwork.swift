@@ -32,7 +32,8 @@ public final class PeerNetwork: PeerLinks {
   let node: NodeID
   let handlers: PeerHandlers
   /// Carries the connections that are made here, and the timer for repeated heartbeats.
-  let group: any EventLoopGroup
+  var group: any EventLoopGroup { dialer.loops }
+  let dialer: Dialer
   let state = AsyncCondition(State())
   let speech = Mutex(Speech())
   private let start: ContinuousClock.Instant
@@ -43,11 +44,19 @@ public final class PeerNetwork: PeerLinks {
   /// - Parameters:
   ///   - node: this replica.
   ///   - start: the instant from which a `HeartbeatRepeater` counts time.
-  public init(
+  public convenience init(
     node: NodeID, handlers: PeerHandlers, start: ContinuousClock.Instant,
     group: any EventLoopGroup = MultiThreadedEventLoopGroup.singleton
   ) {
-    (self.node, self.handlers, self.start, self.group) = (node, handlers, start, group)
+    self.init(
+      node: node, handlers: handlers, start: start, dialer: Dialer(allowsCleartext: true, loops: group))
+  }
+
+  init(node: NodeID, handlers: PeerHandlers, start: ContinuousClock.Instant, dialer: Dialer) {
+    self.node = node
+    self.handlers = handlers
+    self.start = start
+    self.dialer = dialer
   }
 
   var now: Duration { start.duration(to: .now) }

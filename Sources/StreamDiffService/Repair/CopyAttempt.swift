@@ -39,9 +39,9 @@ package struct CopyAttempt: Sendable {
   }
 
   /// - Throws: what the leader, the disk or this machine has against it. What has arrived stays for the next attempt.
-  package func run(leader: GroupMember, others: [GroupMember]) async throws -> Copy {
+  package func run(leader: GroupMember, others: [GroupMember], dialer: Dialer) async throws -> Copy {
     try checkSpace()
-    let connection = try await Connection(to: leader)
+    let connection = try await Connection(to: leader, dialer)
     // What cannot be copied from is not needed: the copy then begins with nothing.
     var growing: StateCopy? = try await pool.run {
       do { return try StateCopy(in: path, beginningWith: former) } catch {
@@ -106,13 +106,15 @@ package struct CopyAttempt: Sendable {
 private struct Connection: Sendable {
   let node: NodeID
   let client: RPCClient
+  let dialer: Dialer
 
-  init(to member: GroupMember) async throws {
+  init(to member: GroupMember, _ dialer: Dialer) async throws {
     guard let address = ServerAddress(member.address) else {
       throw ClientFailure(.failed, ServerAddress.fault(of: member.address))
     }
     node = member.node
-    client = try await RPCClient.connect(host: address.host, port: address.port, connectTimeout: .seconds(2))
+    self.dialer = dialer
+    client = try await dialer.connect(to: address, timeout: .seconds(2))
   }
 }
 
@@ -144,7 +146,9 @@ private actor Sources {
     for member in onlyLeader ? [] : members {
       do {
         let connection =
-          if let known = others[member.node] { known } else { try await Connection(to: member) }
+          if let known = others[member.node] { known } else {
+            try await Connection(to: member, leader.dialer)
+          }
         others[member.node] = connection
         return try await pull(from: connection)
       } catch {

@@ -11,6 +11,7 @@ struct StateFetch: Sendable {
 
   let replica: Replica
   let pool: ReadPool
+  let dialer: Dialer
   let counters: ServiceCounters
   let logger: Logger
 
@@ -44,7 +45,7 @@ struct StateFetch: Sendable {
       checkSpace: { [replica] in try replica.checkSpace() },
       begins: { [replica] in replica.keepLog(behind: $0) })
     let copy = try await attempt.run(
-      leader: first, others: members.members.filter { $0.node != own && $0.node != leader })
+      leader: first, others: members.members.filter { $0.node != own && $0.node != leader }, dialer: dialer)
     logger.notice(
       "a whole copy of the group's state takes the place of this replica's own",
       metadata: [

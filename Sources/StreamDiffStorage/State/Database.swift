@@ -1,5 +1,6 @@
 import CRocksDB
 import Glibc
+import StreamDiffCore
 import Synchronization
 
 /// RocksDB, configured for the state: one column family, and no write-ahead log, since the replica has its own. Every
@@ -130,7 +131,8 @@ package final class Database: StateEngine, @unchecked Sendable {
     rocksdb_options_set_max_background_jobs(options, 2)
     rocksdb_options_set_level_compaction_dynamic_level_bytes(options, 1)
     rocksdb_options_set_bytes_per_sync(options, 1 << 20)
-    rocksdb_options_set_max_open_files(options, 512)
+    rocksdb_options_set_max_open_files(
+      options, CInt(DescriptorBudget.tableFiles(limit: Int(getdtablesize()))))
     setCompression(of: options, compresses: configuration.compresses)
     // Each put that expects an absent key looks it up: the filter avoids a search of the write buffer.
     rocksdb_options_set_memtable_prefix_bloom_size_ratio(options, 0.02)

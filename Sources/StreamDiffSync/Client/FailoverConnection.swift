@@ -58,7 +58,7 @@ final class FailoverConnection: Sendable {
   }
 
   private let servers: [ServerAddress]
-  private let isInsecure: Bool
+  private let dialer: Dialer
   private let isPatient: Bool
   private let notify: @Sendable (ClientNotice) -> Void
   private let state: Mutex<State>
@@ -67,16 +67,15 @@ final class FailoverConnection: Sendable {
   ///
   /// - Parameters:
   ///   - servers: at least one, in the order to try them.
-  ///   - isInsecure: whether connections to other machines, which are not encrypted, are allowed.
   ///   - isPatient: whether operations are tried again after every server has failed once.
   /// - Throws: `.refused` for a server that is not allowed.
   init(
-    _ servers: [ServerAddress], isInsecure: Bool, isPatient: Bool,
+    _ servers: [ServerAddress], dialer: Dialer, isPatient: Bool,
     notify: @escaping @Sendable (ClientNotice) -> Void
   ) throws(ClientFailure) {
-    (self.servers, self.isInsecure, self.isPatient, self.notify) = (servers, isInsecure, isPatient, notify)
+    (self.servers, self.dialer, self.isPatient, self.notify) = (servers, dialer, isPatient, notify)
     state = Mutex(State(server: servers[0]))
-    for server in servers { try check(server) }
+    for server in servers { try dialer.check(server) }
   }
 
   /// Socket bytes of all connections so far.
@@ -141,14 +140,12 @@ final class FailoverConnection: Sendable {
   /// Returns the connection in use, or a new one to `server` if that one `failed` and another server is wanted.
   private func connect(to server: ServerAddress, after failed: RPCClient?) async throws -> Attempt {
     if let open = state.withLock({ $0.open(to: server, after: failed) }) { return open }
-    try check(server)
     // A person waits: keepalive is faster here than between servers.
     var limits = RPCLimits()
     (limits.keepaliveInterval, limits.keepaliveTimeout) = (.seconds(5), .seconds(10))
     // Where others may respond, a machine that is gone gets two SYNs: the second leaves after 1 s (RFC 6298 §2).
     let timeout = Duration.seconds(servers == [server] ? 10 : 2)
-    let fresh = try await RPCClient.connect(
-      host: server.host, port: server.port, limits: limits, connectTimeout: timeout)
+    let fresh = try await dialer.connect(to: server, limits: limits, timeout: timeout)
     return state.withLock { state in
       // Another call may have connected meanwhile.
       if let open = state.open(to: server, after: failed) { return open }
@@ -162,13 +159,6 @@ final class FailoverConnection: Sendable {
     state.withLock { state in
       if state.rpc === failed { state.leave() }
     }
-  }
-
-  private func check(_ server: ServerAddress) throws(ClientFailure) {
-    guard !isInsecure, !server.isLoopback else { return }
-    throw ClientFailure(
-      .refused,
-      "\(server) is another machine, and the connection would not be encrypted: --insecure allows it")
   }
 }
 

@@ -35,7 +35,7 @@ public final class StreamDiffClient: Sendable {
     notify: @escaping @Sendable (ClientNotice) -> Void = { _ in }
   ) async throws(ClientFailure) -> StreamDiffClient {
     let connection = try FailoverConnection(
-      servers, isInsecure: isInsecure, isPatient: isPatient, notify: notify)
+      servers, dialer: Dialer(allowsCleartext: isInsecure), isPatient: isPatient, notify: notify)
     do {
       try await connection.run(isPatient: false) { _ in }
     } catch {

@@ -126,7 +126,8 @@ private struct SendingEnd: SyncTransport {
       for (name, handler) in members {
         try await withRPC([Self.path: handler]) { other, _ in
           let copy = try await attempt(former).run(
-            leader: Self.member(1, leader), others: [Self.member(2, other)])
+            leader: Self.member(1, leader), others: [Self.member(2, other)],
+            dialer: Dialer(allowsCleartext: false))
           #expect(copy.target.root == root && !copy.target.isUnjudged, "\(name)")
           #expect(try rootOfCopy() == root, "\(name)")
           try StateStore.remove(directory.path + "/copy")
@@ -151,13 +152,15 @@ private struct SendingEnd: SyncTransport {
     try await withRPC([Self.copyPath: Self.describing(view), Self.path: Self.sending(foreignView)]) {
       leader, _ in
       await #expect {
-        _ = try await attempt(former).run(leader: Self.member(1, leader), others: [])
+        _ = try await attempt(former).run(
+          leader: Self.member(1, leader), others: [], dialer: Dialer(allowsCleartext: false))
       } throws: {
         ($0 as? ClientFailure)?.kind == .verification
       }
     }
     try await withRPC([Self.copyPath: Self.describing(view), Self.path: Self.sending(view)]) { leader, _ in
-      let copy = try await attempt(former).run(leader: Self.member(1, leader), others: [])
+      let copy = try await attempt(former).run(
+        leader: Self.member(1, leader), others: [], dialer: Dialer(allowsCleartext: false))
       #expect(try rootOfCopy() == view.groupRoot())
       #expect((1...10).contains(copy.changes), "what has arrived stays")
     }
@@ -179,9 +182,10 @@ private struct SendingEnd: SyncTransport {
           }) {
             throw full
           }
-        }.run(leader: Self.member(1, leader), others: [])
+        }.run(leader: Self.member(1, leader), others: [], dialer: Dialer(allowsCleartext: false))
       }
-      let copy = try await attempt(former).run(leader: Self.member(1, leader), others: [])
+      let copy = try await attempt(former).run(
+        leader: Self.member(1, leader), others: [], dialer: Dialer(allowsCleartext: false))
       #expect(try rootOfCopy() == view.groupRoot())
       #expect((1..<20_000).contains(copy.changes), "\(copy.changes)")
     }

@@ -1,0 +1,172 @@
+import Logging
+import StreamDiffCore
+import StreamDiffReplica
+import StreamDiffStorage
+import StreamDiffWire
+import Synchronization
+
+/// Owns a server's current `Replica`. It opens a new one when a group forms, when a single server becomes a group, and
+/// after each repair. Anything that must outlive those transitions belongs here.
+final class ReplicaSupervisor: Sendable {
+  private struct State: Sendable {
+    var replica: Replica?
+    var membership: Membership?
+    /// Whether a single server is becoming a group that others can join.
+    var isFounding = false
+    var failure: (any Error)?
+    var onFailure: [@Sendable (any Error) -> Void] = []
+    var onChange: (@Sendable (Replica?) -> Void)?
+  }
+
+  let counters = ServiceCounters()
+  private let state: Mutex<State>
+  private let dialer: Dialer
+  private let pool: ReadPool
+  /// Low-priority threads for repairs.
+  private let background: ReadPool
+  private let logger: Logger
+  /// Waits for the group to form, then runs repairs as they are needed.
+  private let opening = Mutex<Task<Void, Never>?>(nil)
+
+  /// `nil` until the group has formed.
+  var replica: Replica? { state.withLock { $0.replica } }
+  /// `nil` for a single server that has never been in a group.
+  var membership: Membership? { state.withLock { $0.membership } }
+
+  init(membership: Membership?, dialer: Dialer, pool: ReadPool, background: ReadPool, logger: Logger) {
+    state = Mutex(State(membership: membership))
+    self.dialer = dialer
+    self.pool = pool
+    self.background = background
+    self.logger = logger
+  }
+
+  /// Takes over the first replica and connects to its peers.
+  /// - Parameter onChange: called with `nil` before a replica closes, and then with its successor.
+  func start(_ replica: Replica?, port: Int, onChange: @escaping @Sendable (Replica?) -> Void) {
+    state.withLock { $0.onChange = onChange }
+    if let replica { take(replica) }
+    guard let membership else { return }
+    membership.connect(listeningOn: port)
+    keepOpen(replica, membership)
+  }
+
+  /// Ends a running repair, transfers leadership and disconnects from the peers. The replica stays open.
+  func leaveGroup() async {
+    let opening = opening.withLock { $0 }
+    opening?.cancel()
+    await opening?.value
+    if let replica { await Membership.handOver(replica) }
+    await membership?.leave()
+    state.withLock { $0.onChange = nil }
+  }
+
+  private func announce(_ replica: Replica?) { state.withLock { $0.onChange }?(replica) }
+
+  /// - Parameter replica: `nil` while its group forms.
+  private func keepOpen(_ replica: Replica?, _ membership: Membership) {
+    let task = Task {
+      do {
+        var open = replica
+        while true {
+          let next =
+            if let open { try await exchange(open, membership) } else { try await membership.form() }
+          announce(next)
+          take(next)
+          open = next
+        }
+      } catch is CancellationError {
+        return
+      } catch {
+        fail(error)
+      }
+    }
+    opening.withLock { $0 = task }
+  }
+
+  /// Waits until a replica needs a copy of its group's state, fetches one, and opens the replica with it.
+  private func exchange(_ replica: Replica, _ membership: Membership) async throws -> Replica {
+    try await replica.untilCopyIsNeeded()
+    let fetch = StateFetch(
+      replica: replica, pool: background, dialer: dialer, counters: counters, logger: logger)
+    let copy = try await withTaskExecutorPreference(background) { try await fetch.run() }
+    announce(nil)
+    return try await membership.reopen(replica, adopting: copy)
+  }
+
+  /// The replica as a member of a group, and its connections with the others. One that was always alone becomes a group.
+  func member(for request: ChangeMembersRequest, at address: ServerAddress) async throws -> (
+    Replica, PeerNetwork
+  ) {
+    if let replica, let membership { return (replica, membership.network) }
+    guard case .add(let others) = request else {
+      throw MemberRefusal(.invalid, "this replica is alone: `member add` comes first")
+    }
+    guard
+      state.withLock({ state in
+        defer { state.isFounding = true }
+        return !state.isFounding
+      }), let replica
+    else { throw MemberRefusal(.unavailable, "the members are being changed: try again") }
+    defer { state.withLock { $0.isFounding = false } }
+    let group = try await foundGroup(replica, for: others, at: address)
+    announce(nil)
+    do {
+      let (next, membership) = try await Membership.open(replica, in: group, dialer: dialer, logger: logger)
+      state.withLock { $0.membership = membership }
+      announce(next)
+      take(next)
+      membership.connect(listeningOn: address.port)
+      keepOpen(next, membership)
+      return (next, membership.network)
+    } catch {
+      fail(error)
+      throw error
+    }
+  }
+
+  private func take(_ replica: Replica) {
+    state.withLock { $0.replica = replica }
+    replica.whenFailed { self.fail(self.membership?.peers.refusal ?? $0) }
+  }
+
+  func fail(_ error: any Error) {
+    let listeners = state.withLock { state in
+      state.failure = state.failure ?? error
+      defer { state.onFailure = [] }
+      return state.onFailure
+    }
+    for listener in listeners { listener(error) }
+  }
+
+  /// Calls `listener` once: when the replica fails or cannot join its group, or now if that has happened.
+  func whenFailed(_ listener: @escaping @Sendable (any Error) -> Void) {
+    let failure = state.withLock { state in
+      if state.failure == nil { state.onFailure.append(listener) }
+      return state.failure
+    }
+    if let failure { listener(failure) }
+  }
+
+  /// Makes a replica that was always alone a group, which others can join.
+  /// - Parameter others: who will have to find it.
+  private func foundGroup(_ replica: Replica, for others: [PeerAddress], at listening: ServerAddress)
+    async throws -> GroupMembers
+  {
+    if let members = replica.store.members { return members }
+    let isFound = others.allSatisfy { ServerAddress($0.address)?.isLoopback ?? false }
+    let own =
+      replica.configuration.advertisedAddress
+      ?? (listening.isWildcard || listening.isLoopback && !isFound ? nil : "\(listening)")
+    guard let own else {
+      throw MemberRefusal(
+        .invalid, "others cannot find this replica at \(listening): start it with --advertise HOST:PORT")
+    }
+    var random = SystemRandomNumberGenerator()
+    let member = GroupMember(
+      node: replica.raft.id, directory: try await pool.run { try replica.directoryID() }, address: own)
+    let group = GroupMembers(group: GroupID(using: &random), members: [member])
+    _ = try await replica.propose(.members(group))
+    return group
+  }
+}

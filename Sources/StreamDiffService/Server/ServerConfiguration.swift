@@ -1,0 +1,38 @@
+public import StreamDiffCore
+public import StreamDiffReplica
+public import StreamDiffTransport
+
+public struct ServerConfiguration: Sendable {
+  public var replica: ReplicaConfiguration
+  public var host: String
+  /// 0 picks a free one.
+  public var port: Int
+  /// Allows unencrypted connections from other machines.
+  public var isInsecure = false
+  public var limits = RPCLimits()
+  /// Number of threads that read state and hash.
+  public var readThreads = 2
+  /// Reads that may wait for these threads; more are refused.
+  public var queuedReads = 8192
+  /// Tunables from the command line, checked at the start; other settings take precedence (`TuningTable`).
+  public var tunables: [Setting] = []
+  /// Directory for traces of the sessions in which the server sends; `nil`: none.
+  public var traceDirectory: String?
+  /// The version that `status` reports.
+  public var version: String
+
+  public init(directory: String, host: String = "127.0.0.1", port: Int = 7400, version: String = "embedded") {
+    replica = ReplicaConfiguration(directory: directory)
+    (self.host, self.port, self.version) = (host, port, version)
+  }
+
+  /// - Throws: `.refused` if other machines could connect without encryption, unless `isInsecure` is set.
+  func checkListener() throws(ClientFailure) {
+    let address = ServerAddress(host: host, port: port)
+    guard !address.isLoopback, !isInsecure else { return }
+    throw ClientFailure(
+      .refused,
+      "\(address) is reachable from other machines, and connections would not be encrypted: --insecure allows it"
+    )
+  }
+}
