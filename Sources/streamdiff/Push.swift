@@ -67,74 +67,41 @@ struct Push: AsyncParsableCommand {
       throw ValidationError("--trace \(trace) is inside SOURCE, \(source): choose another path")
     }
     _ = try tunables.settings()
-    do {
-      if let pattern = try Exclusions(flags.exclude).matchingNoPath,
-        (try? LocalSource.kind(of: source)) == .directory
-      {
-        throw ValidationError(Self.matchesNothing(pattern))
-      }
-    } catch let problem as Glob.Problem {
-      throw ValidationError("--exclude: \(problem)")
+    do { _ = try PushOptions(exclude: flags.exclude).exclusions(for: source) } catch {
+      throw ValidationError(error.detail)
     }
-  }
-
-  static func matchesNothing(_ pattern: String) -> String {
-    "--exclude '\(pattern)' matches nothing: paths begin with the first name in the directory"
   }
 
   func run() async throws {
     tunables.warnWithoutEffect()
     do {
-      let clock = ContinuousClock()
-      let start = clock.now
       let file = try flags.trace.map { path throws(ClientFailure) in
         try TraceFile(path) { Output.complain($0) }
       }
       let outcome = await SignalHandler.ending { try await push(file?.trace) }
       await file?.close()
-      var result = try outcome.get()
-      result.summary.seconds = start.duration(to: clock.now).seconds
+      let result = try outcome.get()
       report(result)
       if let refusal = result.refusal { throw refusal }
-      if result.stillDiffers || !result.unread.isEmpty { throw Exit.failed }
+      if !result.isComplete { throw Exit.failed }
     } catch {
       throw Exit.because(of: error)
     }
   }
 
-  /// Pushes, and waits before each further attempt while another push writes the keyspace.
-  private func push(_ trace: AdaptationTrace?) async throws -> PushAttempt.Result {
-    let exclusions = try Exclusions(flags.exclude)
-    var queue = WriterQueue(patience: flags.wait.duration, server: server)
-    while true {
-      let local = try await LocalSource.scan(
-        source, excluding: exclusions, isComplete: false, isQuiet: server.json)
-      var options = try options(local, exclusions)
-      options.trace = trace
-      do {
-        return try await PushAttempt(local: local, server: server, options: options, isDryRun: flags.dryRun)
-          .run()
-      } catch let failure as ClientFailure where failure.reason == .busy {
-        try await queue.wait(after: failure, for: options)
-      }
-    }
-  }
-
-  private func options(_ local: LocalSource, _ exclusions: Exclusions) throws -> SyncOptions {
-    var options = SyncOptions(keyspace: flags.keyspace.name, kind: local.kind, session: .random())
-    options.isCompareOnly = flags.dryRun
+  private func push(_ trace: AdaptationTrace?) async throws -> PushResult {
+    var options = PushOptions(exclude: flags.exclude, isDryRun: flags.dryRun)
     options.deletions = flags.noDelete ? .none : flags.deleteAnyway ? .allowed : .guarded
     options.overwrites = flags.force
-    options.writer = WriterQueue.name
-    options.exclusions = exclusions
-    options.tuning = SessionTuning(try tunables.settings())
-    options.refusals = CongestionRefusals { control, reason in
-      Output.complain("--congestion \(control) is refused by the system, which keeps its own: \(reason)")
+    options.wait = flags.wait.duration
+    options.settings = try tunables.settings()
+    options.trace = trace
+    return try await server.client().closing {
+      try await $0.push(source, to: flags.keyspace.name, options: options, observer: server.observer)
     }
-    return options
   }
 
-  private func report(_ result: PushAttempt.Result) {
+  private func report(_ result: PushResult) {
     complain(of: result.unread)
     if server.json { return Output.print(result.json.text) }
     let what = flags.dryRun ? "would push" : "pushed"

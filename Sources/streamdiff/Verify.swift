@@ -1,7 +1,6 @@
 import ArgumentParser
 import StreamDiffCore
 import StreamDiffService
-import Synchronization
 
 struct Verify: AsyncParsableCommand {
   static let configuration = CommandConfiguration(
@@ -13,7 +12,8 @@ struct Verify: AsyncParsableCommand {
       are no difference.
 
       --group has each replica find the root of its whole state at the same entry of the log, and shows all of them: \
-      `equal`, `differs` from what a majority has, or `unknown`. A replica that differs answers nobody from then on.
+      `equal`, `differs` from what a majority has, or `unknown`. A replica that differs stops serving and repairs itself \
+      from the others.
 
       --deep has each replica that --server names read everything that it holds, as `serve` does by itself every \
       --scrub-period: one line says how much that was and how fast, and one each names what is damaged. A member of a \
@@ -32,7 +32,7 @@ struct Verify: AsyncParsableCommand {
   @OptionGroup var keyspace: KeyspaceOptions
   @Argument(help: "A directory, or a file of NDJSON.") var path: String?
   @Flag(help: "Compare the replicas of the group with each other.") var group = false
-  @Flag(help: "Have each server read everything that it holds, and hold it against its digests.") var deep =
+  @Flag(help: "Have each server read everything that it holds, and check it against its digests.") var deep =
     false
 
   func validate() throws {
@@ -65,107 +65,32 @@ struct Verify: AsyncParsableCommand {
 
   private func compare(_ path: String) async throws {
     do {
-      let (local, found, report) = try await server.withClient { client in
-        _ = try await client.kind(of: keyspace.name)
-        let local = try await LocalSource.scan(path, isComplete: true, isQuiet: server.json)
-        let found = Differences(local, isJSON: server.json)
-        var options = SyncOptions(keyspace: keyspace.name, kind: local.kind, session: .random())
-        options.isCompareOnly = true
-        options.deletions = .allowed
-        options.order = .byKey
-        // A comparison that breaks off begins again.
-        options.onCompare = { _ in found.begin() }
-        options.onPlan = { _, operations in found.add(operations) }
-        return (local, found, try await local.push(to: client, options: options))
-      }
-      let root = report.outcome.position.content.root
-      // Only equal roots prove equal content, not an empty list of differences.
-      let isEqual = root == local.root(withRights: found.rights, strays: found.strays)
-      Output.complain(ofStrays: found.strays.count)
-      if server.json {
-        Output.print(
-          JSON.object([
-            ("equal", .bool(isEqual)), ("differences", .number(found.count)),
-            ("keys", .array(found.listed)), ("root", .string(root.description)),
-            ("local_root", .string(local.tree.root.description)),
-          ]).text)
-      } else if isEqual {
-        Output.print("equal: \(local.entries) entries, root \(root)")
-      } else {
-        Output.complain(found.count == 1 ? "1 entry differs" : "\(found.count) entries differ")
-      }
-      if !isEqual { throw Exit.verification }
-    } catch {
-      throw Exit.because(of: error)
-    }
-  }
-
-  /// Collects the differences, and prints them as they are found unless the output is JSON.
-  private final class Differences: Sendable {
-    /// Limit of the entries in the JSON list.
-    private static let maximumListed = 10_000
-    /// Limits the memory for `strays`: the others count as differences.
-    private static let maximumStrays = 1 << 20
-
-    private struct State {
-      var listed: [JSON] = []
-      var count = 0
-      /// The path of the last difference: the pieces of a file follow its record and must not be listed again.
-      var last: [UInt8] = []
-      /// Files that differ only in setuid and setgid, which are not transferred.
-      var rights: [[UInt8]: UInt16] = [:]
-      /// Pieces in the keyspace that no file lists.
-      var strays: [DigestRecord] = []
-    }
-
-    private let local: LocalSource
-    private var kind: KeyspaceKind { local.kind }
-    private let isJSON: Bool
-    private let state = Mutex(State())
-
-    init(_ local: LocalSource, isJSON: Bool) { (self.local, self.isJSON) = (local, isJSON) }
-
-    var count: Int { state.withLock { $0.count } }
-    var listed: [JSON] { state.withLock { $0.listed } }
-    var rights: [[UInt8]: UInt16] { state.withLock { $0.rights } }
-    var strays: [DigestRecord] { state.withLock { $0.strays } }
-
-    /// Forgets everything, before another comparison.
-    func begin() { state.withLock { $0 = State() } }
-
-    func add(_ operations: [PlannedOperation]) {
-      state.withLock { state in
-        var lines = ""
-        for operation in operations {
-          let name = kind == .plain ? operation.key : DirectoryListing.path(of: operation.key)
-          guard name != state.last || kind == .plain else { continue }
-          if let rights = local.rights(operation) {
-            state.rights[name] = rights
-            continue
-          }
-          let isWhole = kind == .plain || DirectoryListing.path(ofRecord: operation.key) != nil
-          // The record is the same, and lists only what both sides have.
-          if !isWhole, operation.change == .delete, case .digest(let digest) = operation.expectation,
-            state.strays.count < Self.maximumStrays
-          {
-            state.strays.append(DigestRecord(key: operation.key, digest: digest, valueBytes: 0))
-            continue
-          }
-          state.last = name
-          state.count += 1
-          let how = isWhole ? Self.how(operation) : "differs"
-          lines += "\(how)  \(printable(name))\n"
-          if state.listed.count < Self.maximumListed {
-            state.listed.append(.object(JSON.key(name) + [("how", .string(how))]))
+      let result = try await server.withClient { client in
+        try await client.verify(path, against: keyspace.name, observer: server.observer) { found in
+          if !server.json {
+            Output.write(found.flatMap { "\($0.kind.rawValue)  \(printable($0.key))\n".utf8 })
           }
         }
-        if !isJSON { Output.write(Array(lines.utf8)) }
       }
-    }
-
-    private static func how(_ operation: PlannedOperation) -> String {
-      if operation.change == .delete { return "missing" }
-      return operation.expectation == .absent ? "extra" : "differs"
+      if server.json {
+        let keys = result.differences.map {
+          JSON.object(JSON.key($0.key) + [("how", .string($0.kind.rawValue))])
+        }
+        Output.print(
+          JSON.object([
+            ("equal", .bool(result.isEqual)), ("differences", .number(result.differenceCount)),
+            ("keys", .array(keys)), ("root", .string(result.root.description)),
+            ("local_root", .string(result.localRoot.description)),
+          ]).text)
+      } else if result.isEqual {
+        Output.print("equal: \(result.entries) entries, root \(result.root)")
+      } else {
+        Output.complain(
+          result.differenceCount == 1 ? "1 entry differs" : "\(result.differenceCount) entries differ")
+      }
+      if !result.isEqual { throw Exit.verification }
+    } catch {
+      throw Exit.because(of: error)
     }
   }
 }

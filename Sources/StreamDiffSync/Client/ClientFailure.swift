@@ -26,6 +26,8 @@ public struct ClientFailure: Error, Hashable, Sendable, CustomStringConvertible 
     case busy
     /// A file of the source is no longer as it was scanned.
     case sourceChanged
+    /// A conditional put found another value than it expected, and changed nothing.
+    case conflict
   }
 
   public let kind: Kind

@@ -12,13 +12,22 @@ public final class StreamDiffClient: Sendable {
   static let rootsTimeout = Duration.seconds(120)
 
   let connection: FailoverConnection
-  private let pool = ReadPool(threads: 2, queued: 64)
+  private let pool: ReadPool
   let writes = WriteSessions()
   /// Whether `get` and `scan` read the state of the replica that is asked, which may lag behind its leader.
   private let readsLocally: Bool
 
-  private init(_ connection: FailoverConnection, readsLocally: Bool) {
-    (self.connection, self.readsLocally) = (connection, readsLocally)
+  /// Makes a client that has not connected yet.
+  package init(
+    _ servers: [ServerAddress], dialer: Dialer, isPatient: Bool = true, readsLocally: Bool,
+    notify: @escaping @Sendable (ClientNotice) -> Void
+  ) throws(ClientFailure) {
+    guard !servers.isEmpty else {
+      throw ClientFailure(.refused, "the list of servers is empty: name at least one")
+    }
+    connection = try FailoverConnection(servers, dialer: dialer, isPatient: isPatient, notify: notify)
+    pool = ReadPool(threads: 2, queued: 64)
+    self.readsLocally = readsLocally
   }
 
   /// Connects to the first server that can be reached.
@@ -34,14 +43,45 @@ public final class StreamDiffClient: Sendable {
     readsLocally: Bool = false,
     notify: @escaping @Sendable (ClientNotice) -> Void = { _ in }
   ) async throws(ClientFailure) -> StreamDiffClient {
-    let connection = try FailoverConnection(
-      servers, dialer: Dialer(allowsCleartext: isInsecure), isPatient: isPatient, notify: notify)
-    do {
-      try await connection.run(isPatient: false) { _ in }
-    } catch {
-      throw ClientFailure(error)
+    try await StreamDiffClient(
+      servers, dialer: Dialer(allowsCleartext: isInsecure), isPatient: isPatient, readsLocally: readsLocally,
+      notify: notify
+    ).opened()
+  }
+
+  /// Connects, runs `body`, and closes the client, also if `body` throws.
+  public nonisolated(nonsending) static func withClient<Value>(
+    _ servers: [ServerAddress], isInsecure: Bool = false,
+    _ body: nonisolated(nonsending) (StreamDiffClient) async throws -> Value
+  ) async throws -> Value {
+    try await connect(servers, isInsecure: isInsecure).closing(after: body)
+  }
+
+  /// Connects unless a connection is open, trying each server once.
+  func open() async throws(ClientFailure) {
+    do { try await connection.run(isPatient: false) { _ in } } catch { throw ClientFailure(error) }
+  }
+
+  /// Connects a new client, and closes it if that fails.
+  package func opened() async throws(ClientFailure) -> StreamDiffClient {
+    do { try await open() } catch {
+      await close()
+      throw error
     }
-    return StreamDiffClient(connection, readsLocally: readsLocally)
+    return self
+  }
+
+  package nonisolated(nonsending) func closing<Value>(
+    after body: nonisolated(nonsending) (StreamDiffClient) async throws -> Value
+  ) async throws -> Value {
+    do {
+      let value = try await body(self)
+      await close()
+      return value
+    } catch {
+      await close()
+      throw error
+    }
   }
 
   /// Socket bytes of all connections so far.
@@ -64,7 +104,7 @@ public final class StreamDiffClient: Sendable {
     public let index: LogIndex
   }
 
-  public func get(_ key: [UInt8], in keyspace: KeyspaceName) async throws(ClientFailure) -> Entry {
+  public func get(_ key: [UInt8], in keyspace: KeyspaceName = .default) async throws(ClientFailure) -> Entry {
     let request = GetRequest(keyspace: keyspace.description, key: key, isLocal: readsLocally)
     let response: GetResponse = try await call("KeyValue/Get", request)
     return Entry(value: response.value, kind: response.kind, index: response.index)
@@ -80,7 +120,8 @@ public final class StreamDiffClient: Sendable {
 
   /// Reads all entries with `prefix`, and hands them to `visit` page by page.
   public func scan(
-    prefix: [UInt8], keysOnly: Bool = false, in keyspace: KeyspaceName, _ visit: (Page) throws -> Void
+    prefix: [UInt8], keysOnly: Bool = false, in keyspace: KeyspaceName = .default,
+    _ visit: (Page) throws -> Void
   ) async throws(ClientFailure) {
     let request = ScanRequest(
       keyspace: keyspace.description, prefix: prefix, keysOnly: keysOnly, isLocal: readsLocally

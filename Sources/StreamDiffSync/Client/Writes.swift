@@ -14,19 +14,44 @@ extension StreamDiffClient {
   /// Writes a value exactly once, however often the request has to be sent: over a lost connection, or to another server.
   /// - Returns: the log index that applied it.
   /// - Throws: `.unknown` where no server said in time whether it was applied.
+  @discardableResult
   public func put(
-    _ key: [UInt8], _ value: [UInt8], in keyspace: KeyspaceName
+    _ key: [UInt8], _ value: [UInt8], in keyspace: KeyspaceName = .default
   ) async throws(ClientFailure) -> LogIndex {
-    let response: PutResponse = try await write("KeyValue/Put") { id in
+    try await put(key, value, expecting: .any, in: keyspace)
+  }
+
+  /// Writes a value only if the key still holds `current`, like a compare-and-swap.
+  /// - Parameter current: `nil` if the key must be absent.
+  /// - Throws: a failure with the reason `.conflict` if the key holds something else; otherwise as `put` does.
+  @discardableResult
+  public func put(
+    _ key: [UInt8], _ value: [UInt8], replacing current: [UInt8]?, in keyspace: KeyspaceName = .default
+  ) async throws(ClientFailure) -> LogIndex {
+    let expectation = current.map {
+      var hash = SHA256()
+      return Expectation.digest(EntryDigest.of(key: key, value: $0, using: &hash))
+    }
+    return try await put(key, value, expecting: expectation ?? .absent, in: keyspace)
+  }
+
+  private func put(
+    _ key: [UInt8], _ value: [UInt8], expecting expectation: Expectation, in keyspace: KeyspaceName
+  ) async throws(ClientFailure) -> LogIndex {
+    let response: PutResponse = try await write("KeyValue/Put", isConditional: expectation != .any) { id in
       PutRequest(
-        keyspace: keyspace.description, key: key, value: value, session: id.session, ordinal: id.ordinal)
+        keyspace: keyspace.description, key: key, value: value, expectation: expectation, session: id.session,
+        ordinal: id.ordinal)
     }
     return response.index
   }
 
   /// Deletes a key exactly once, like `put`.
   /// - Returns: the log index that applied it.
-  public func delete(_ key: [UInt8], in keyspace: KeyspaceName) async throws(ClientFailure) -> LogIndex {
+  @discardableResult
+  public func delete(_ key: [UInt8], in keyspace: KeyspaceName = .default) async throws(ClientFailure)
+    -> LogIndex
+  {
     let response: DeleteResponse = try await write("KeyValue/Delete") { id in
       DeleteRequest(
         keyspace: keyspace.description, key: key, session: id.session, ordinal: id.ordinal)
@@ -35,7 +60,7 @@ extension StreamDiffClient {
   }
 
   private func write<Response: WireMessage>(
-    _ method: String, _ request: (WriteID) -> some WireMessage
+    _ method: String, isConditional: Bool = false, _ request: (WriteID) -> some WireMessage
   ) async throws(ClientFailure) -> Response {
     let end = ContinuousClock.now + Self.writePatience
     var id = writes.take()
@@ -47,8 +72,13 @@ extension StreamDiffClient {
           return try await rpc.unary(Self.path(method), request(id).encode(), timeout: Self.writeTimeout)
         } catch {
           switch WriteAttempt(error) {
-          case .refused where doubt == nil:
+          case .refused where isConditional && error.status.code == .aborted && error.sessionEnd == nil:
+            // The session records a conflict, so this is the outcome of every earlier attempt too.
+            doubt = nil
             writes.decided(id)
+            throw ClientFailure(.failed, printable(error.status.message.utf8), reason: .conflict)
+          case .refused where doubt == nil:
+            // The session is not reused: a refusal may not have consumed the ordinal, and a gap would fail later writes.
             throw ClientFailure(error)
           case .refused: throw Self.unknown(error)  // an earlier attempt may have been applied
           case .expired where doubt == nil: id = WriteSessions.new()

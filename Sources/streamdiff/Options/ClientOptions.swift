@@ -27,12 +27,19 @@ struct ServerOptions: ParsableArguments {
   /// Connects to the first server that can be reached. A person at a terminal is told why a command waits.
   /// - Throws: `.refused` for an address beyond this machine without `--insecure`.
   func connect(_ consistency: Consistency = .linearizable) async throws(ClientFailure) -> StreamDiffClient {
+    try await client(consistency).opened()
+  }
+
+  var observer: TerminalObserver { TerminalObserver(showsProgress: !json) }
+
+  /// Makes a client that has not connected yet.
+  func client(_ consistency: Consistency = .linearizable) throws(ClientFailure) -> StreamDiffClient {
     let addresses: [ServerAddress]
     do { addresses = try self.addresses() } catch { throw ClientFailure(.failed, "\(error)") }
     let isTold = !json && Output.isTerminal
     let last = Mutex("")
-    return try await StreamDiffClient.connect(
-      addresses, isInsecure: insecure, readsLocally: consistency == .local
+    return try StreamDiffClient(
+      addresses, dialer: Dialer(allowsCleartext: insecure), readsLocally: consistency == .local
     ) { notice in
       switch notice {
       case .retrying(let failure):
@@ -62,15 +69,7 @@ struct ServerOptions: ParsableArguments {
 
   /// Runs `body` with a client, and closes it.
   func withClient<Value>(_ body: (StreamDiffClient) async throws -> Value) async throws -> Value {
-    let client = try await connect()
-    do {
-      let value = try await body(client)
-      await client.close()
-      return value
-    } catch {
-      await client.close()
-      throw error
-    }
+    try await connect().closing { try await body($0) }
   }
 
   private func addresses() throws(ValidationError) -> [ServerAddress] {

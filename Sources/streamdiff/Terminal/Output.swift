@@ -11,19 +11,6 @@ enum Output {
   static func complain(_ text: String) { write(Array("streamdiff: \(text)\n".utf8), to: STDERR_FILENO) }
 
   /// Warns that setuid and setgid bits are not transferred.
-  /// - Parameter names: files that have them on the sending side.
-  static func complain(ofRights names: [String]) {
-    for name in names { complain("\(name): setuid and setgid are not transferred, because owners are not") }
-  }
-
-  /// Says that a keyspace has pieces that no file lists.
-  static func complain(ofStrays count: Int) {
-    guard count > 0 else { return }
-    complain(
-      "the keyspace has \(count) pieces that no file lists: a push is running or was interrupted; the next complete "
-        + "push removes them")
-  }
-
   static func note(_ text: String) { write(Array(text.utf8), to: STDERR_FILENO) }
 
   static var isTerminal: Bool { isatty(STDERR_FILENO) == 1 }

@@ -13,22 +13,19 @@ enum ProgressBar {
 
   /// The work whose progress is shown.
   enum Work: Sendable {
-    case scan(ScanMeter)
-    /// The total is known only if everything is sent; otherwise differences are found on the way.
-    case sending(SyncMeter, of: UInt64, PlanSummary)
-    case receiving(SyncMeter)
+    case transfer(TransferPhase)
     case checking(DirectoryCheck.Meter)
     case reading(ReadingMeter)
 
     var reading: Reading {
       switch self {
-      case .scan(let meter): Reading(done: meter.bytes.done, total: meter.bytes.total)
-      case .sending(let meter, let all, let log):
+      case .transfer(.scan(let meter)): Reading(done: meter.bytes.done, total: meter.bytes.total)
+      case .transfer(.sending(let meter, let all, let log)):
         // Encoded operations are slightly larger than their keys and values.
         log.isFull
           ? Reading(done: min(meter.plainBytes.value, all), total: all)
           : Reading(done: meter.plainBytes.value, total: 0)
-      case .receiving(let meter): Reading(done: meter.plainBytes.value, total: 0)
+      case .transfer(.receiving(let meter)): Reading(done: meter.plainBytes.value, total: 0)
       case .checking(let meter): Reading(done: meter.done, total: meter.total)
       case .reading(let meter): meter.reading
       }
@@ -36,9 +33,9 @@ enum ProgressBar {
 
     var label: String {
       switch self {
-      case .scan, .reading: "reading"
-      case .sending: "sending"
-      case .receiving: "receiving"
+      case .transfer(.scan), .reading: "reading"
+      case .transfer(.sending): "sending"
+      case .transfer(.receiving): "receiving"
       case .checking: "checking"
       }
     }

@@ -1,5 +1,4 @@
 import StreamDiffCore
-import StreamDiffService
 
 /// The destination of a pull: a directory, or a file of NDJSON.
 enum LocalSink {
@@ -8,16 +7,16 @@ enum LocalSink {
 
   /// Reads the present content. Creates a missing directory, and changes nothing else.
   static func open(
-    _ path: String, _ kind: KeyspaceKind, _ rules: PullRules, isQuiet: Bool
+    _ path: String, _ kind: KeyspaceKind, _ rules: PullRules, observer: any TransferObserver
   ) async throws -> LocalSink {
     let meter = ScanMeter()
-    return try await ProgressBar.show(.scan(meter), isOn: !isQuiet) {
+    return try await observer.show(.scan(meter)) {
       switch kind {
       case .plain: return .entries(try await NDJSONSink.open(path, rules: rules, meter: meter))
       case .directory:
         let sink = try await DirectorySink.open(path, rules: rules, meter: meter)
         for name in sink.skipped {
-          Output.complain(
+          observer.warn(
             "\(name) is not a file, directory or link: it stays unless the keyspace has an entry of that name"
           )
         }
@@ -49,12 +48,13 @@ enum LocalSink {
   }
 
   /// Makes the pulled content visible at its final paths, or prints it.
-  func complete(_ path: String) async throws {
+  func complete(_ path: String, observer: any TransferObserver) async throws {
     switch self {
     case .directory(let sink):
       let strays = try await sink.orphanedPieces
-      Output.complain(ofStrays: strays)
-    case .entries(let sink) where path == StandardStream.name: try await sink.visitLines { Output.write($0) }
+      observer.warn(ofStrays: strays)
+    case .entries(let sink) where path == StandardStream.name:
+      try await sink.visitLines { observer.output($0) }
     case .entries(let sink): try await sink.publish()
     }
   }

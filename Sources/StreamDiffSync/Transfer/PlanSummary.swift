@@ -1,12 +1,11 @@
 import StreamDiffCore
-import StreamDiffService
 import Synchronization
 
 /// Counts the planned operations of a session as a user does: files and links, or lines. The pieces of a file
 /// count with its record; directories do not count. Can be used from any thread.
-final class PlanSummary: Sendable {
+package final class PlanSummary: Sendable {
   /// Number of names that are kept for listing.
-  static let listed = 1000
+  package static let listed = 1000
 
   private struct State {
     /// A hash of each changed name, so that a key planned again after an interruption counts once.
@@ -51,7 +50,7 @@ final class PlanSummary: Sendable {
   var deleted: Int { state.withLock { $0.deleted.count } }
 
   /// Whether something was planned and the receiver had none of it.
-  var isFull: Bool { state.withLock { $0.isFull && !$0.isEmpty } }
+  package var isFull: Bool { state.withLock { $0.isFull && !$0.isEmpty } }
 
   /// Whether nothing was planned.
   var isEmpty: Bool { state.withLock { $0.isEmpty } }

@@ -1,37 +1,13 @@
 import StreamDiffCore
-import StreamDiffService
 
 /// One push, or the comparison that says what a push would do.
 struct PushAttempt {
-  struct Result {
-    var summary: TransferSummary
-    /// Files and links, or lines, that the push deleted.
-    var deleted: Int
-    /// The server's log index at each comparison, and the one at which the result holds.
-    var comparedAt: [LogIndex]
-    var index: LogIndex
-    /// Entries that others changed meanwhile and that still differ from SOURCE; at most `PlanSummary.listed` names.
-    var differing: [[UInt8]] = []
-    var stillDiffers = false
-    /// Entries of SOURCE that could not be read, or kept changing. The keyspace keeps what it has of them, and what SOURCE lacks.
-    var unread: [UnreadEntry] = []
-    /// Why the push would stop before its first deletion; only in a dry run.
-    var refusal: ClientFailure?
-  }
-
   var local: LocalSource
-  let server: ServerOptions
+  let observer: any TransferObserver
   let options: SyncOptions
   let isDryRun: Bool
 
-  func run() async throws -> Result {
-    try await server.withClient { client in
-      var attempt = self
-      return try await attempt.run(client)
-    }
-  }
-
-  private mutating func run(_ client: StreamDiffClient) async throws -> Result {
+  mutating func run(_ client: StreamDiffClient) async throws -> PushResult {
     let log = PlanSummary(local.kind)
     let meter = SyncMeter()
     var refusal: ClientFailure?
@@ -41,8 +17,8 @@ struct PushAttempt {
       let options = session(log, meter)
       let scanned = local
       let report: SyncReport
-      (report, local) = try await ProgressBar.show(
-        .sending(meter, of: UInt64(local.tree.bytes), log), isOn: !server.json
+      (report, local) = try await observer.show(
+        .sending(meter, of: UInt64(local.tree.bytes), log)
       ) { try await Self.push(scanned, to: client, options, log) }
       (outcome, conflicts) = (report.outcome, report.conflicts)
     } catch let failure as ClientFailure where isDryRun && failure.reason == .tooManyDeletions {
@@ -60,9 +36,8 @@ struct PushAttempt {
     let summary = TransferSummary(
       mode: outcome.mode(changed: log.changed, isFull: log.isFull), entriesTotal: local.entries,
       entriesChanged: log.changed, conflicts: conflicts, bytesLogical: local.bytes,
-      bytesSent: client.bytesSent, bytesReceived: client.bytesReceived, seconds: 0,
       root: outcome.position.content.root)
-    return Result(
+    return PushResult(
       summary: summary, deleted: log.deleted, comparedAt: log.comparedAt, index: outcome.position.index,
       differing: differing, stillDiffers: stillDiffers, unread: local.unread, refusal: refusal)
   }
@@ -104,25 +79,5 @@ struct PushAttempt {
     options.sparesOthers = !local.unread.isEmpty
     log.clear()
     return try await local.push(to: client, options: options)
-  }
-}
-
-extension PushAttempt.Result {
-  var json: JSON {
-    var members = summary.members
-    members += [
-      ("entries_deleted", .number(deleted)), ("index", .number(index.rawValue)),
-      ("compared_at", .array(comparedAt.map { .number($0.rawValue) })),
-      ("entries_skipped", .number(unread.count)),
-      (
-        "skipped",
-        .array(unread.prefix(SkippedEntry.maximumListed).map { JSON.skipped($0.path, $0.error.detail) })
-      ),
-    ]
-    if stillDiffers {
-      members.append(("differing", .array(differing.map { .object(JSON.key($0)) })))
-    }
-    if let refusal { members.append(("refused", .string(refusal.detail))) }
-    return .object(members)
   }
 }

@@ -1,31 +1,27 @@
 import Glibc
 import StreamDiffCore
-import StreamDiffService
 
 /// Waits while another push writes a directory keyspace, which has one writer at a time.
 struct WriterQueue {
   /// The longest wait, counted from the first time that another writer was found.
   let patience: Duration
-  let server: ServerOptions
-  private var end: ContinuousClock.Instant?
-
-  init(patience: Duration, server: ServerOptions) { (self.patience, self.server) = (patience, server) }
+  let client: StreamDiffClient
+  let observer: any TransferObserver
+  var end: ContinuousClock.Instant?
 
   /// Returns when the push can be tried again. The caller has to read its source again first.
   /// - Throws: `busy` after `patience`.
   mutating func wait(after busy: ClientFailure, for options: SyncOptions) async throws {
     if end == nil, patience > .zero {
-      Output.complain("\(busy.detail): waiting for up to \(TimeSpan(patience))")
+      observer.warn("\(busy.detail): waiting for up to \(TimeSpan(patience))")
     }
     let end = end ?? .now + patience
     self.end = end
-    try await server.withClient { client in
-      repeat {
-        guard .now < end else {
-          throw ClientFailure(.failed, "\(busy.detail); --wait sets how long a push waits", reason: .busy)
-        }
-      } while try await !client.awaitTurn(options)
-    }
+    repeat {
+      guard .now < end else {
+        throw ClientFailure(.failed, "\(busy.detail); --wait sets how long a push waits", reason: .busy)
+      }
+    } while try await !client.awaitTurn(options)
   }
 
   /// The name of this push, shown to pushes that wait for it.

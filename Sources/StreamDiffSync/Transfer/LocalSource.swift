@@ -1,29 +1,28 @@
 import Glibc
 import StreamDiffCore
-import StreamDiffService
 
 /// Local content to push or verify: a directory, or a file of NDJSON.
 enum LocalSource {
   case directory(DirectorySource)
   case entries(NDJSONSource)
 
-  /// Reads all content that is not excluded, with a progress bar.
+  /// Reads all content that is not excluded.
   ///
   /// - Parameter isComplete: throws for the first entry that cannot be read. Otherwise `unread` lists such entries.
   static func scan(
-    _ path: String, excluding exclusions: Exclusions = .none, isComplete: Bool, isQuiet: Bool
+    _ path: String, excluding exclusions: Exclusions = .none, isComplete: Bool, observer: any TransferObserver
   ) async throws -> LocalSource {
     let meter = ScanMeter()
-    return try await ProgressBar.show(.scan(meter), isOn: !isQuiet) {
+    return try await observer.show(.scan(meter)) {
       guard try kind(of: path) == .directory else {
         return .entries(try await NDJSONSource.scan(path, excluding: exclusions, meter: meter))
       }
       let source = try await DirectorySource.scan(path, excluding: exclusions, meter: meter)
       if isComplete, let first = source.unread.first { throw first.error }
-      for name in source.skipped { Output.complain("skipped: \(name) is not a file, directory or link") }
-      Output.complain(ofRights: source.setIDFiles)
+      for name in source.skipped { observer.warn("skipped: \(name) is not a file, directory or link") }
+      observer.warn(ofRights: source.setIDFiles)
       if source.partialFiles > 0 {
-        Output.complain("skipped: \(source.partialFiles) partial files of an interrupted pull")
+        observer.warn("skipped: \(source.partialFiles) partial files of an interrupted pull")
       }
       return .directory(source)
     }

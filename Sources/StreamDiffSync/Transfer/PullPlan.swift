@@ -1,14 +1,9 @@
 import StreamDiffCore
-import StreamDiffService
 import Synchronization
 
 /// What a pull would change in DEST, found by the comparison that `verify` makes. Nothing is written.
 struct PullPlan {
-  struct Change {
-    /// Path of a file or link, or key of a line.
-    let path: [UInt8]
-    let isDeletion: Bool
-  }
+  typealias Change = PullResult.Change
 
   /// In key order.
   private(set) var changes: [Change] = []

@@ -1,0 +1,20 @@
+public import Logging
+
+extension StreamDiffServer {
+  /// Starts a server, runs `body`, and stops the server, also if `body` throws or its task is cancelled.
+  /// - Throws: what `body` throws, or a `ClientFailure` if the server cannot start or its replica has failed.
+  public nonisolated(nonsending) static func withServer<Value>(
+    _ configuration: ServerConfiguration, logger: Logger = Logger(label: "streamdiff"),
+    _ body: nonisolated(nonsending) (StreamDiffServer) async throws -> Value
+  ) async throws -> Value {
+    let server: StreamDiffServer
+    do { server = try await start(configuration, logger: logger) } catch { throw ClientFailure(error) }
+    let outcome: Result<Value, any Error>
+    do { outcome = .success(try await body(server)) } catch { outcome = .failure(error) }
+    // A new task does not inherit cancellation, which would skip the final flush and leave the directory locked.
+    let stopped = await Task { try await server.stop() }.result
+    let value = try outcome.get()
+    try stopped.mapError { ClientFailure($0) }.get()
+    return value
+  }
+}

@@ -1,0 +1,5 @@
+// Core's types in the supported API, so that `import StreamDiffSync` is enough.
+@_exported import struct StreamDiffCore.Digest
+@_exported import enum StreamDiffCore.KeyspaceKind
+@_exported import struct StreamDiffCore.KeyspaceName
+@_exported import struct StreamDiffCore.LogIndex

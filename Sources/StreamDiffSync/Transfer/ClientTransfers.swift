@@ -1,0 +1,61 @@
+public import StreamDiffCore
+
+extension StreamDiffClient {
+  /// Makes a keyspace equal to a directory or a file of NDJSON.
+  ///
+  /// If a file cannot be read, the push sends all others, deletes nothing, and returns a result that is not complete.
+  /// - Throws: `.refused` with the reason `.tooManyDeletions` if it would delete more than half of the keyspace.
+  public func push(
+    _ source: String, to keyspace: KeyspaceName = .default, options: PushOptions = PushOptions(),
+    onWarning: @escaping @Sendable (String) -> Void = { _ in }
+  ) async throws(ClientFailure) -> PushResult {
+    try await push(
+      Self.file(source), to: keyspace, options: options, observer: WarningObserver(onWarning: onWarning))
+  }
+
+  /// Makes a directory or a file of NDJSON equal to a keyspace, creating it if necessary.
+  /// - Throws: `.refused` with the reason `.tooManyDeletions` if it would delete more than half of the destination.
+  public func pull(
+    _ keyspace: KeyspaceName = .default, to destination: String, options: PullOptions = PullOptions(),
+    onWarning: @escaping @Sendable (String) -> Void = { _ in }
+  ) async throws(ClientFailure) -> PullResult {
+    try await pull(
+      keyspace, to: Self.file(destination), options: options, observer: WarningObserver(onWarning: onWarning))
+  }
+
+  /// Compares a directory or a file of NDJSON with a keyspace, and changes neither.
+  public func verify(
+    _ path: String, against keyspace: KeyspaceName = .default,
+    onWarning: @escaping @Sendable (String) -> Void = { _ in }
+  ) async throws(ClientFailure) -> VerifyResult {
+    try await verify(Self.file(path), against: keyspace, observer: WarningObserver(onWarning: onWarning)) {
+      _ in
+    }
+  }
+
+  package func push(
+    _ source: String, to keyspace: KeyspaceName, options: PushOptions, observer: any TransferObserver
+  ) async throws(ClientFailure) -> PushResult {
+    let transfer = PushTransfer(source: source, keyspace: keyspace, options: options, observer: observer)
+    do { return try await transfer.run(self) } catch { throw ClientFailure(error) }
+  }
+
+  package func pull(
+    _ keyspace: KeyspaceName, to destination: String, options: PullOptions, observer: any TransferObserver
+  ) async throws(ClientFailure) -> PullResult {
+    let transfer = PullTransfer(keyspace: keyspace, dest: destination, options: options, observer: observer)
+    do { return try await transfer.run(self) } catch { throw ClientFailure(error) }
+  }
+
+  /// - Parameter onFound: receives all differences as they are found, without a limit.
+  package func verify(
+    _ path: String, against keyspace: KeyspaceName, observer: any TransferObserver,
+    onFound: @escaping @Sendable ([VerifyResult.Difference]) -> Void
+  ) async throws(ClientFailure) -> VerifyResult {
+    let verification = Verification(path: path, keyspace: keyspace, observer: observer, onFound: onFound)
+    do { return try await verification.run(self) } catch { throw ClientFailure(error) }
+  }
+
+  /// Only the command line reads "-" as a standard stream.
+  private static func file(_ path: String) -> String { path == StandardStream.name ? "./-" : path }
+}

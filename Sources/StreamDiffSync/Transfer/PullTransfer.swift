@@ -1,0 +1,190 @@
+import Glibc
+package import StreamDiffCore
+
+/// The choices of a pull. The defaults are those of `streamdiff pull`.
+public struct PullOptions: Sendable {
+  /// What happens to entries that only the destination has.
+  public var deletions: SyncOptions.Deletions
+  /// Glob patterns of paths that are neither fetched nor deleted.
+  public var exclude: [String]
+  /// Lists what would change, and changes nothing.
+  public var isDryRun: Bool
+  package var requestedSettings: [Setting] = []
+
+  public init(deletions: SyncOptions.Deletions = .guarded, exclude: [String] = [], isDryRun: Bool = false) {
+    self.deletions = deletions
+    self.exclude = exclude
+    self.isDryRun = isDryRun
+  }
+}
+
+/// The result of a pull, or of its dry run.
+public struct PullResult: Sendable {
+  public struct Change: Sendable {
+    /// Path of a file or link, or key of a line.
+    public let path: [UInt8]
+    public let isDeletion: Bool
+  }
+
+  public internal(set) var summary: TransferSummary
+  /// Number of deleted files and links, or lines.
+  public internal(set) var deleted: Int
+  public internal(set) var skipped: [SkippedEntry] = []
+  public internal(set) var skippedCount = 0
+  public internal(set) var isDryRun = false
+  /// Planned changes; only in a dry run.
+  public internal(set) var changes: [Change] = []
+  /// Why the pull would stop before its first change; only in a dry run.
+  public internal(set) var refusal: ClientFailure?
+
+  /// Whether every entry arrived. If not, `skipped` or `refusal` gives the reason.
+  public var isComplete: Bool { skippedCount == 0 && refusal == nil }
+}
+
+/// Compares a destination with a keyspace, applies the deletion guard, and fetches what differs.
+struct PullTransfer {
+  let keyspace: KeyspaceName
+  let dest: String
+  let options: PullOptions
+  let observer: any TransferObserver
+
+  private var isStream: Bool { dest == StandardStream.name }
+
+  func run(_ client: StreamDiffClient) async throws -> PullResult {
+    let start = TransferStart(client)
+    try await client.open()
+    var result = try await pull(from: client)
+    start.finish(&result.summary)
+    return result
+  }
+
+  private func pull(from client: StreamDiffClient) async throws -> PullResult {
+    let kind = try await kind(from: client)
+    let rules = try rules()
+    if kind == .directory { try rules.exclusions.checkForDirectory() }
+    if options.isDryRun, isStream || access(dest, F_OK) != 0 {
+      return try await preview(.nothing, kind, rules, client)
+    }
+    let sink = try await LocalSink.open(dest, kind, rules, observer: observer)
+    return try await observer.guarding {
+      await sink.close(keepingPartialFiles: options.isDryRun)
+    } during: {
+      try await fetch(into: sink, rules, client)
+    }
+  }
+
+  private func rules() throws -> PullRules {
+    var rules = PullRules()
+    do { rules.exclusions = try Exclusions(sent: options.exclude) } catch {
+      throw ClientFailure(.refused, "--exclude: \(error)")
+    }
+    rules.keepsOthers = options.deletions == .none
+    rules.isGuarded = options.deletions == .guarded
+    return rules
+  }
+
+  /// The kind of the keyspace.
+  /// - Throws: `ClientFailure` if DEST is of another kind.
+  private func kind(from client: StreamDiffClient) async throws -> KeyspaceKind {
+    let kind = try await client.kind(of: keyspace)
+    guard isStream || access(dest, F_OK) == 0 else { return kind }
+    guard try LocalSource.kind(of: dest) == kind else {
+      let wanted = kind == .directory ? "a directory" : "a file of NDJSON"
+      throw ClientFailure(
+        .refused,
+        "\(keyspace) is a \(kind) keyspace: DEST must be \(wanted), which \(dest) is not")
+    }
+    return kind
+  }
+
+  /// Reports which requested settings the server does not apply.
+  private func warn(of meter: SyncMeter) {
+    guard let rejected = meter.report?.rejectedSettings, !rejected.isEmpty else { return }
+    observer.warn("the server does not apply all requested settings: \(printable(rejected.utf8))")
+  }
+
+  /// Finds what a pull would do, for `--dry-run`.
+  private func preview(
+    _ before: ComparedContent, _ kind: KeyspaceKind, _ rules: PullRules, _ client: StreamDiffClient
+  ) async throws -> PullResult {
+    var plan = try await PullPlan.find(
+      for: before, of: kind, in: keyspace, without: rules.exclusions, isComplete: true,
+      from: client)
+    var refusal: ClientFailure?
+    if rules.isGuarded {
+      do { try plan.check() } catch { refusal = ClientFailure(error) }
+    }
+    if rules.keepsOthers { plan.keepOthers() }
+    let content = plan.position.content
+    let summary = TransferSummary(
+      mode: plan.isEqual ? .equal : before.tree.count == 0 ? .full : .merkle, entriesTotal: plan.entries,
+      entriesChanged: plan.changes.count, conflicts: 0, bytesLogical: UInt64(content.bytes),
+      root: content.root)
+    return PullResult(
+      summary: summary, deleted: plan.deleted, isDryRun: true, changes: plan.changes, refusal: refusal)
+  }
+
+  private func fetch(
+    into sink: LocalSink, _ rules: PullRules, _ client: StreamDiffClient
+  ) async throws -> PullResult {
+    let wasEmpty = sink.before.tree.count == 0
+    var isRefused = false
+    do {
+      if options.isDryRun {
+        let result = try await preview(sink.before, sink.kind, rules, client)
+        await sink.close(keepingPartialFiles: true)
+        return result
+      }
+      var mode = TransferSummary.Mode.equal
+      if rules.isGuarded, !wasEmpty {
+        let plan = try await PullPlan.find(
+          for: sink.before, of: sink.kind, in: keyspace, without: rules.exclusions,
+          isComplete: false, from: client)
+        isRefused = true
+        try plan.check()
+        isRefused = false
+        if !plan.isEqual { mode = try await receive(into: sink, rules, wasEmpty, client) }
+      } else {
+        mode = try await receive(into: sink, rules, wasEmpty, client)
+      }
+      let there = try await sink.summary
+      observer.warn(ofRights: there.setIDFiles)
+      if there.withoutMode > 0 {
+        observer.warn(
+          "\(dest) is on a file system that does not store all modes: \(there.withoutMode) differ")
+      }
+      await sink.close()
+      let summary = TransferSummary(
+        mode: mode, entriesTotal: there.entries, entriesChanged: there.changed, conflicts: 0,
+        bytesLogical: there.bytes, root: there.root)
+      return PullResult(
+        summary: summary, deleted: there.deleted, skipped: there.skipped, skippedCount: there.skippedCount)
+    } catch {
+      // The next pull continues partial files, when the server is reachable again or the disk has space.
+      let kind = ClientFailure(error).kind
+      await sink.close(keepingPartialFiles: isRefused || kind == .unreachable || kind == .failed)
+      throw error
+    }
+  }
+
+  /// Fetches what differs.
+  /// - Returns: the mode for the summary.
+  private func receive(
+    into sink: LocalSink, _ rules: PullRules, _ wasEmpty: Bool, _ client: StreamDiffClient
+  ) async throws -> TransferSummary.Mode {
+    let meter = SyncMeter()
+    defer { warn(of: meter) }
+    let report = try await observer.show(.receiving(meter)) {
+      var options = SyncOptions(keyspace: keyspace, kind: sink.kind, session: .random())
+      options.meter = meter
+      options.tuning = SessionTuning(requested: self.options.requestedSettings)
+      options.exclusionsThere = rules.exclusions
+      return try await sink.pull(from: client, options: options)
+    }
+    if case .differs = report.outcome {
+      throw ClientFailure(.verification, "\(dest) differs from \(keyspace) after three rounds")
+    }
+    try await sink.complete(dest, observer: observer)
+    return report.outcome.mode(changed: try await sink.summary.changed, isFull: wasEmpty)
+  }
+}

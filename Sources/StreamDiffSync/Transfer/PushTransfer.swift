@@ -1,0 +1,104 @@
+public import StreamDiffCore
+
+/// The choices of a push. The defaults are those of `streamdiff push`.
+public struct PushOptions: Sendable {
+  /// What happens to entries that only the keyspace has.
+  public var deletions: SyncOptions.Deletions
+  /// Glob patterns of paths that are neither read, sent nor deleted.
+  public var exclude: [String]
+  /// Reports what would change, and changes nothing.
+  public var isDryRun: Bool
+  /// Overwrites what other clients write during the push without comparing it first.
+  public var overwrites = false
+  /// How long to wait for another push that writes the same directory keyspace.
+  public var wait = Duration.seconds(600)
+  package var settings = AdaptationSettings()
+  package var trace: AdaptationTrace?
+
+  public init(deletions: SyncOptions.Deletions = .guarded, exclude: [String] = [], isDryRun: Bool = false) {
+    self.deletions = deletions
+    self.exclude = exclude
+    self.isDryRun = isDryRun
+  }
+
+  /// - Throws: `.refused` for a pattern that is malformed or can never match in `source`.
+  package func exclusions(for source: String) throws(ClientFailure) -> Exclusions {
+    let exclusions: Exclusions
+    do { exclusions = try Exclusions(exclude) } catch { throw ClientFailure(.refused, "--exclude: \(error)") }
+    if (try? LocalSource.kind(of: source)) == .directory { try exclusions.checkForDirectory() }
+    return exclusions
+  }
+}
+
+/// The result of a push, or of its dry run.
+public struct PushResult: Sendable {
+  public internal(set) var summary: TransferSummary
+  /// Files and links, or lines, that the push deleted.
+  public internal(set) var deleted: Int
+  /// The server's log index at each comparison, and the one at which the result holds.
+  public internal(set) var comparedAt: [LogIndex]
+  public internal(set) var index: LogIndex
+  /// Entries that others changed meanwhile and that still differ from SOURCE; at most `PlanSummary.listed` names.
+  public internal(set) var differing: [[UInt8]] = []
+  public internal(set) var stillDiffers = false
+  /// Entries of SOURCE that could not be read, or kept changing. The keyspace keeps what it has of them, and what SOURCE lacks.
+  public internal(set) var unread: [UnreadEntry] = []
+  /// Why the push would stop before its first deletion; only in a dry run.
+  public internal(set) var refusal: ClientFailure?
+
+  /// Whether the whole source arrived. If not, `unread`, `differing` or `refusal` gives the reason.
+  public var isComplete: Bool { !stillDiffers && unread.isEmpty && refusal == nil }
+}
+
+/// Scans a source and pushes it. After waiting for another writer, it scans the source again.
+struct PushTransfer {
+  let source: String
+  let keyspace: KeyspaceName
+  let options: PushOptions
+  let observer: any TransferObserver
+
+  func run(_ client: StreamDiffClient) async throws -> PushResult {
+    let start = TransferStart(client)
+    let exclusions = try options.exclusions(for: source)
+    var queue = WriterQueue(patience: options.wait, client: client, observer: observer)
+    while true {
+      let local = try await LocalSource.scan(
+        source, excluding: exclusions, isComplete: false, observer: observer)
+      let session = session(local.kind, exclusions)
+      try await client.open()
+      do {
+        var attempt = PushAttempt(
+          local: local, observer: observer, options: session, isDryRun: options.isDryRun)
+        var result = try await attempt.run(client)
+        start.finish(&result.summary)
+        return result
+      } catch let failure as ClientFailure where failure.reason == .busy {
+        try await queue.wait(after: failure, for: session)
+      }
+    }
+  }
+
+  private func session(_ kind: KeyspaceKind, _ exclusions: Exclusions) -> SyncOptions {
+    var session = SyncOptions(keyspace: keyspace, kind: kind, session: .random())
+    session.isCompareOnly = options.isDryRun
+    session.deletions = options.deletions
+    session.overwrites = options.overwrites
+    session.writer = WriterQueue.name
+    session.exclusions = exclusions
+    session.tuning = SessionTuning(options.settings)
+    session.trace = options.trace
+    session.refusals = CongestionRefusals { [observer] control, reason in
+      observer.warn("--congestion \(control) is refused by the system, which keeps its own: \(reason)")
+    }
+    return session
+  }
+}
+
+extension Exclusions {
+  /// Refuses a pattern such as `./cache`, which would protect nothing from deletion.
+  func checkForDirectory() throws(ClientFailure) {
+    guard let pattern = matchingNoPath else { return }
+    throw ClientFailure(
+      .refused, "--exclude '\(pattern)' matches nothing: paths begin with the first name in the directory")
+  }
+}

@@ -1,0 +1,50 @@
+/// A stage of a transfer, with the meter that reports its progress.
+package enum TransferPhase: Sendable {
+  case scan(ScanMeter)
+  /// The total is known only if everything is sent; otherwise differences are found on the way.
+  case sending(SyncMeter, of: UInt64, PlanSummary)
+  case receiving(SyncMeter)
+}
+
+/// Connects a transfer to the program that runs it. An observer makes no decision about data.
+package protocol TransferObserver: Sendable {
+  func warn(_ message: String)
+  /// Takes the lines of a pull to `StandardStream.name`.
+  func output(_ bytes: [UInt8])
+  func show<Value>(_ phase: TransferPhase, during body: () async throws -> Value) async throws -> Value
+  /// Runs `body`, and runs `cleanUp` if the process is about to end before `body` does.
+  func guarding<Value>(
+    _ cleanUp: @escaping @Sendable () async -> Void, during body: () async throws -> Value
+  ) async throws -> Value
+}
+
+extension TransferObserver {
+  func warn(ofRights names: [String]) {
+    for name in names { warn("\(name): setuid and setgid are not transferred, because owners are not") }
+  }
+
+  func warn(ofStrays count: Int) {
+    guard count > 0 else { return }
+    warn(
+      "the keyspace has \(count) pieces that no file lists: a push is running or was interrupted; the next complete "
+        + "push removes them")
+  }
+}
+
+/// The library's observer, which leaves the terminal and signals to the application.
+struct WarningObserver: TransferObserver {
+  let onWarning: @Sendable (String) -> Void
+
+  func warn(_ message: String) { onWarning(message) }
+  func output(_ bytes: [UInt8]) { preconditionFailure("the library treats every path as a file") }
+
+  func show<Value>(_ phase: TransferPhase, during body: () async throws -> Value) async throws -> Value {
+    try await body()
+  }
+
+  func guarding<Value>(
+    _ cleanUp: @escaping @Sendable () async -> Void, during body: () async throws -> Value
+  ) async throws -> Value {
+    try await body()
+  }
+}

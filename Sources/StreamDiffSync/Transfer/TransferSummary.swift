@@ -1,0 +1,61 @@
+public import StreamDiffCore
+
+/// The figures of a push or pull. Entries are files and links, or lines of NDJSON.
+public struct TransferSummary: Sendable {
+  public enum Mode: String, Sendable {
+    /// The roots were equal, and nothing was sent.
+    case equal
+    /// The receiver was empty.
+    case full
+    /// Only differences were sent.
+    case merkle
+  }
+
+  public internal(set) var mode: Mode
+  public internal(set) var entriesTotal: Int
+  public internal(set) var entriesChanged: Int
+  public internal(set) var conflicts: Int
+  public internal(set) var bytesLogical: UInt64
+  /// The client's socket bytes during the transfer, including those of calls made at the same time.
+  public internal(set) var bytesSent: UInt64 = 0
+  public internal(set) var bytesReceived: UInt64 = 0
+  public internal(set) var seconds: Double = 0
+  public internal(set) var root: Digest
+}
+
+extension SyncOutcome {
+  /// - Parameters:
+  ///   - changed: number of entries sent, interrupted sessions included.
+  ///   - isFull: whether the receiver was empty.
+  func mode(changed: Int, isFull: Bool) -> TransferSummary.Mode {
+    if case .equal = self, changed == 0 { return .equal }
+    return isFull ? .full : .merkle
+  }
+
+  var position: SyncPosition {
+    switch self {
+    case .equal(let position), .compared(let position, _): position
+    case .sealed(let position, _, _), .differs(let position, _, _): position
+    }
+  }
+}
+
+/// The time and a client's byte counters at the start of a transfer.
+struct TransferStart {
+  private let time = ContinuousClock.now
+  private let client: StreamDiffClient
+  private let sent: UInt64
+  private let received: UInt64
+
+  init(_ client: StreamDiffClient) {
+    self.client = client
+    sent = client.bytesSent
+    received = client.bytesReceived
+  }
+
+  func finish(_ summary: inout TransferSummary) {
+    summary.bytesSent = client.bytesSent - sent
+    summary.bytesReceived = client.bytesReceived - received
+    summary.seconds = time.duration(to: .now).seconds
+  }
+}

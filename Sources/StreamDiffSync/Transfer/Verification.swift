@@ -1,0 +1,126 @@
+public import StreamDiffCore
+import Synchronization
+
+/// The result of comparing a directory or a file of NDJSON with a keyspace.
+public struct VerifyResult: Sendable {
+  public struct Difference: Hashable, Sendable {
+    public enum Kind: String, Sendable {
+      case differs
+      /// Only the keyspace has the entry.
+      case missing
+      /// Only the local path has the entry.
+      case extra
+    }
+
+    /// A file's path, or a line's key.
+    public let key: [UInt8]
+    public let kind: Kind
+  }
+
+  public static let maximumListed = 10_000
+
+  public let isEqual: Bool
+  /// The first `maximumListed` differences, in key order.
+  public let differences: [Difference]
+  public let differenceCount: Int
+  /// The number of local files and links, or lines.
+  public let entries: Int
+  public let root: Digest
+  public let localRoot: Digest
+}
+
+/// Reads every byte of a path and compares it with a keyspace. It writes nothing on either side.
+struct Verification {
+  let path: String
+  let keyspace: KeyspaceName
+  let observer: any TransferObserver
+  let onFound: @Sendable ([VerifyResult.Difference]) -> Void
+
+  func run(_ client: StreamDiffClient) async throws -> VerifyResult {
+    _ = try await client.kind(of: keyspace)
+    let local = try await LocalSource.scan(path, isComplete: true, observer: observer)
+    let found = Differences(local, onFound: onFound)
+    var options = SyncOptions(keyspace: keyspace, kind: local.kind, session: .random())
+    options.isCompareOnly = true
+    options.deletions = .allowed
+    options.order = .byKey
+    // A comparison that breaks off begins again.
+    options.onCompare = { _ in found.begin() }
+    options.onPlan = { _, operations in found.add(operations) }
+    let root = try await local.push(to: client, options: options).outcome.position.content.root
+    observer.warn(ofStrays: found.strays.count)
+    // Only equal roots prove equal content, not an empty list of differences.
+    return VerifyResult(
+      isEqual: root == local.root(withRights: found.rights, strays: found.strays), differences: found.listed,
+      differenceCount: found.count, entries: local.entries, root: root, localRoot: local.tree.root)
+  }
+}
+
+/// Collects the differences, and reports them as they are found.
+private final class Differences: Sendable {
+  typealias Difference = VerifyResult.Difference
+
+  /// Limits the memory for `strays`: the others count as differences.
+  private static let maximumStrays = 1 << 20
+
+  private struct State {
+    var listed: [Difference] = []
+    var count = 0
+    /// The path of the last difference: the pieces of a file follow its record and must not be listed again.
+    var last: [UInt8] = []
+    /// Files that differ only in setuid and setgid, which are not transferred.
+    var rights: [[UInt8]: UInt16] = [:]
+    /// Pieces in the keyspace that no file lists.
+    var strays: [DigestRecord] = []
+  }
+
+  private let local: LocalSource
+  private var kind: KeyspaceKind { local.kind }
+  private let onFound: @Sendable ([Difference]) -> Void
+  private let state = Mutex(State())
+
+  init(_ local: LocalSource, onFound: @escaping @Sendable ([Difference]) -> Void) {
+    self.local = local
+    self.onFound = onFound
+  }
+
+  var count: Int { state.withLock { $0.count } }
+  var listed: [Difference] { state.withLock { $0.listed } }
+  var rights: [[UInt8]: UInt16] { state.withLock { $0.rights } }
+  var strays: [DigestRecord] { state.withLock { $0.strays } }
+
+  /// Forgets everything, before another comparison.
+  func begin() { state.withLock { $0 = State() } }
+
+  func add(_ operations: [PlannedOperation]) {
+    state.withLock { state in
+      var found: [Difference] = []
+      for operation in operations {
+        let name = kind == .plain ? operation.key : DirectoryListing.path(of: operation.key)
+        guard name != state.last || kind == .plain else { continue }
+        if let rights = local.rights(operation) {
+          state.rights[name] = rights
+          continue
+        }
+        let isWhole = kind == .plain || DirectoryListing.path(ofRecord: operation.key) != nil
+        // The record is the same, and lists only what both sides have.
+        if !isWhole, operation.change == .delete, case .digest(let digest) = operation.expectation,
+          state.strays.count < Self.maximumStrays
+        {
+          state.strays.append(DigestRecord(key: operation.key, digest: digest, valueBytes: 0))
+          continue
+        }
+        state.last = name
+        state.count += 1
+        found.append(Difference(key: name, kind: isWhole ? Self.how(operation) : .differs))
+      }
+      state.listed += found.prefix(VerifyResult.maximumListed - state.listed.count)
+      onFound(found)
+    }
+  }
+
+  private static func how(_ operation: PlannedOperation) -> Difference.Kind {
+    if operation.change == .delete { return .missing }
+    return operation.expectation == .absent ? .extra : .differs
+  }
+}

@@ -1,0 +1,19 @@
+import StreamDiffService
+
+/// Shows a transfer's progress and warnings on standard error, and cleans up after SIGINT and SIGTERM.
+struct TerminalObserver: TransferObserver {
+  let showsProgress: Bool
+
+  func warn(_ message: String) { Output.complain(message) }
+  func output(_ bytes: [UInt8]) { Output.write(bytes) }
+
+  func show<Value>(_ phase: TransferPhase, during body: () async throws -> Value) async throws -> Value {
+    try await ProgressBar.show(.transfer(phase), isOn: showsProgress, during: body)
+  }
+
+  func guarding<Value>(
+    _ cleanUp: @escaping @Sendable () async -> Void, during body: () async throws -> Value
+  ) async throws -> Value {
+    try await SignalHandler.guarding(cleanUp, during: body)
+  }
+}

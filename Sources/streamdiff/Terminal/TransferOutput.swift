@@ -1,0 +1,64 @@
+import StreamDiffCore
+import StreamDiffService
+
+extension TransferSummary {
+  var members: [(String, JSON)] {
+    [
+      ("mode", .string(mode.rawValue)), ("entries_total", .number(entriesTotal)),
+      ("entries_changed", .number(entriesChanged)), ("conflicts", .number(conflicts)),
+      ("bytes_logical", .number(bytesLogical)), ("bytes_sent", .number(bytesSent)),
+      ("bytes_received", .number(bytesReceived)), ("seconds", .decimal(seconds)),
+      ("root", .string(root.description)),
+    ]
+  }
+
+  /// - Parameter what: "pushed" or the like.
+  func text(_ what: String) -> String {
+    let rate = readable(bytes: UInt64(seconds > 0 ? Double(bytesLogical) / seconds : 0))
+    let (sent, received) = (readable(bytes: bytesSent), readable(bytes: bytesReceived))
+    return """
+      \(what): \(entriesChanged) changed, \(entriesTotal) entries of \(readable(bytes: bytesLogical)) in all
+      sent \(sent), received \(received) in \(fixed(seconds, digits: 2)) s (\(rate)/s)\
+      \(conflicts > 0 ? ", \(conflicts) conflicts" : "")
+      root \(root)
+      """
+  }
+}
+
+extension PushResult {
+  var json: JSON {
+    var members = summary.members
+    members += [
+      ("entries_deleted", .number(deleted)), ("index", .number(index.rawValue)),
+      ("compared_at", .array(comparedAt.map { .number($0.rawValue) })),
+      ("entries_skipped", .number(unread.count)),
+      (
+        "skipped",
+        .array(unread.prefix(SkippedEntry.maximumListed).map { JSON.skipped($0.path, $0.error.detail) })
+      ),
+    ]
+    if stillDiffers {
+      members.append(("differing", .array(differing.map { .object(JSON.key($0)) })))
+    }
+    if let refusal { members.append(("refused", .string(refusal.detail))) }
+    return .object(members)
+  }
+}
+
+extension PullResult {
+  var json: JSON {
+    var members = summary.members
+    members.append(("entries_deleted", .number(deleted)))
+    if isDryRun {
+      let keys = changes.map { change in
+        JSON.object(JSON.key(change.path) + [("how", .string(change.isDeletion ? "delete" : "write"))])
+      }
+      members.append(("keys", .array(keys)))
+      if let refusal { members.append(("refused", .string(refusal.detail))) }
+    } else {
+      let entries = skipped.map { JSON.skipped($0.path, $0.reason) }
+      members += [("entries_skipped", .number(skippedCount)), ("skipped", .array(entries))]
+    }
+    return .object(members)
+  }
+}

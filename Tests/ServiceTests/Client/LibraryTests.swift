@@ -1,0 +1,141 @@
+import Foundation
+import Logging
+import StreamDiffService
+import Testing
+
+/// Uses only the supported API, with its defaults.
+@Suite final class LibraryTests {
+  private let directory = ReplicaDirectory()
+  private var source: String { directory.path + "/source" }
+  private var copy: String { directory.path + "/copy" }
+  private var configuration: ServerConfiguration {
+    ServerConfiguration(directory: directory.path + "/data", port: 0)
+  }
+
+  private func withClient(_ body: (StreamDiffClient) async throws -> Void) async throws {
+    try await StreamDiffServer.withServer(configuration, logger: .quiet) { server in
+      try await StreamDiffClient.withClient([server.address]) { try await body($0) }
+    }
+  }
+
+  private func write(_ names: [String], in folder: String, text: String = "old") throws {
+    try FileManager.default.createDirectory(atPath: folder, withIntermediateDirectories: true)
+    for name in names { try text.write(toFile: "\(folder)/\(name)", atomically: false, encoding: .utf8) }
+  }
+
+  private func names(in folder: String) throws -> [String] {
+    try FileManager.default.contentsOfDirectory(atPath: folder).sorted()
+  }
+
+  @Test("a pushed directory is pulled back, and verify names what changes afterwards")
+  func roundTrip() async throws {
+    try write(["a", "b", "c"], in: source)
+    try await withClient { client in
+      let pushed = try await client.push(source)
+      let pulled = try await client.pull(to: copy)
+      #expect(pushed.isComplete && pulled.isComplete && pushed.summary.root == pulled.summary.root)
+      #expect(try await client.verify(copy).isEqual)
+      try write(["b", "d"], in: copy, text: "new")
+      try FileManager.default.removeItem(atPath: copy + "/c")
+      let found = try await client.verify(copy)
+      #expect(!found.isEqual && found.differences.map(\.kind) == [.differs, .missing, .extra])
+    }
+  }
+
+  @Test("neither a pull nor a push deletes most of its destination unless the caller allows it")
+  func deletionGuards() async throws {
+    try write(["a"], in: source)
+    try write(["a", "x", "y", "z"], in: copy)
+    try await withClient { client in
+      _ = try await client.push(source)
+      let pull = await expectFailure(ClientFailure.self) { try await client.pull(to: copy) }
+      #expect(pull?.reason == .tooManyDeletions)
+      #expect(try names(in: copy) == ["a", "x", "y", "z"])
+      _ = try await client.push(copy)
+      let push = await expectFailure(ClientFailure.self) { try await client.push(source) }
+      #expect(push?.reason == .tooManyDeletions)
+      #expect(try await client.push(source, options: PushOptions(deletions: .allowed)).deleted == 3)
+      #expect(try await client.pull(to: copy, options: PullOptions(deletions: .allowed)).deleted == 3)
+    }
+  }
+
+  @Test("a push keeps a file that it cannot read")
+  func unreadable() async {
+    // Root reads every file, so a child process gives up its privileges.
+    await #expect(processExitsWith: .success) {
+      if getuid() == 0 { try #require(setuid(65534) == 0) }
+      try await LibraryTests().pushUnreadableFile()
+    }
+  }
+
+  private func pushUnreadableFile() async throws {
+    try write(["a", "b", "c"], in: source)
+    try await withClient { client in
+      _ = try await client.push(source)
+      try write(["a", "b"], in: source, text: "new")
+      try #require(chmod(source + "/b", 0) == 0)
+      let pushed = try await client.push(source)
+      #expect(!pushed.isComplete && pushed.unread.map(\.path) == [Array("b".utf8)])
+      _ = try await client.pull(to: copy)
+      let texts = try names(in: copy).map { try String(contentsOfFile: "\(copy)/\($0)", encoding: .utf8) }
+      #expect(texts == ["new", "old", "old"])
+    }
+  }
+
+  @Test("concurrent conditional puts lose no increment")
+  func conditionalPut() async throws {
+    try await withClient { client in
+      try await withThrowingDiscardingTaskGroup { group in
+        for _ in 0..<12 {
+          group.addTask {
+            while true {
+              let current = try await client.get([1]).value
+              do {
+                try await client.put([1], [(current?[0] ?? 0) + 1], replacing: current)
+                return
+              } catch let failure as ClientFailure where failure.reason == .conflict {}
+            }
+          }
+        }
+      }
+      let failure = await expectFailure(ClientFailure.self) { try await client.put([1], [0], replacing: nil) }
+      #expect(failure?.reason == .conflict)
+      #expect(try await client.get([1]).value == [12])
+    }
+  }
+
+  @Test("a client keeps working after a write was refused")
+  func refusedWrite() async throws {
+    try await withClient { client in
+      try await client.put([1], [1])
+      await #expect(throws: ClientFailure.self) { try await client.put([], [2]) }
+      try await client.put([1], [3])
+      #expect(try await client.get([1]).value == [3])
+    }
+  }
+
+  @Test("a cancelled task stops its server, so that the directory opens again")
+  func cancellation() async throws {
+    try await Task { [configuration] in
+      try await StreamDiffServer.withServer(configuration, logger: .quiet) { server in
+        _ = try await StreamDiffClient.withClient([server.address]) { try await $0.put([1], [2]) }
+        withUnsafeCurrentTask { $0?.cancel() }
+      }
+    }.value
+    try await withClient { client in
+      let entry = try await client.get([1])
+      #expect(entry.value == [2])
+    }
+  }
+
+  @Test("an unencrypted listener beyond loopback and an empty server list are refused")
+  func refusals() async {
+    var exposed = configuration
+    exposed.host = "0.0.0.0"
+    let server = await expectFailure(ClientFailure.self) {
+      try await StreamDiffServer.withServer(exposed) { _ in }
+    }
+    let client = await expectFailure(ClientFailure.self) { try await StreamDiffClient.connect([]) }
+    #expect(server?.kind == .refused && client?.kind == .refused)
+  }
+}
