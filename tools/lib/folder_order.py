@@ -13,7 +13,7 @@ FOLDERS = {
     "Sources/StreamDiffService": ["Replica", "Peers", "Repair", "Trace", "Handlers", "Server"],
 }
 
-TYPE = re.compile(r"\b(?:class|struct|enum|actor|protocol|typealias)\s+([A-Z]\w*)")
+TYPE = re.compile(r"(?<!import )\b(?:class|struct|enum|actor|protocol|typealias)\s+([A-Z]\w*)")
 PRIVATE = re.compile(r"\b(?:private|fileprivate)\b[^\n;{}]*$")
 NAME = re.compile(r"(?<![\w.])[A-Z]\w*")
 
