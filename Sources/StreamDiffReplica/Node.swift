@@ -58,7 +58,8 @@ final class Node {
   private var raft: RaftCore
   private var feed: StateFeed
   private var reads = WaitingReads()
-  private var transfer: TransferRequest?
+  private var transfer = LeadershipHandover()
+  private var maintenance: LogMaintenance
   private let clock: GroupClock
   private let disk: DiskSpaceMonitor
   private let status: ReplicaStatus
@@ -68,32 +69,13 @@ final class Node {
 
   /// The first entry of this leader's term; `nil` while it does not lead.
   private var termStart: LogIndex?
-  /// The last entry that a flush of the state covers.
-  private var flushed = LogIndex.zero
-
-  /// When a leader without room may try again to hand over.
-  private var nextHandOver = Duration.zero
-  private static let handOverPause = Duration.seconds(1)
-
-  /// Bytes logged since the free space was last read.
-  private var unsampledBytes = 0
-  /// Bytes logged between two samples of the free space: small against any `diskFloor`.
-  private static let sampleBytes = 1 << 20
-
-  /// When the log prepares spares, if nothing happens before; `nil` when it has.
-  private var spareTime: Duration?
-  /// When it prepares them in any case, once after a start: spares of an earlier process wait to be checked.
-  private var latestSpareTime: Duration
-  /// How long the node is idle before the one, and how long the other is after the start.
-  private static let (sparePause, longestSparePause) = (Duration.seconds(1), Duration.seconds(10))
   private(set) var hasEnded = false
 
   init(
     log: NodeLog, raft: RaftCore, feed: StateFeed, clock: GroupClock, disk: DiskSpaceMonitor,
-    status: ReplicaStatus, members: MemberFeed?, directory: DirectoryNotes, now: Duration
+    status: ReplicaStatus, members: MemberFeed?, directory: DirectoryNotes, holds: LogHolds, now: Duration
   ) {
-    // The first writes after a start do not share the disk with spares.
-    (spareTime, latestSpareTime) = (now + Self.sparePause, now + Self.longestSparePause)
+    maintenance = LogMaintenance(of: log.disk, holds: holds, disk: disk, status: status, now: now)
     (self.log, self.raft, self.feed, self.clock) = (log, raft, feed, clock)
     (self.disk, self.status, self.members) = (disk, status, members)
     self.directory = directory
@@ -132,21 +114,18 @@ final class Node {
         }
         try hear(events.messages, now)
       }
-      try dropLog(flushed: events.flushed)
+      try maintenance.trim(flushed: events.flushed, raft, members)
       propose(&events.proposals, now)
       ask(&events.reads)
-      if let request = events.transfer.take() { begin(request, now) }
-      if try settle(now) { spareTime = min(now + Self.sparePause, latestSpareTime) }
-      if let due = spareTime, now >= due {
-        log.disk.prepareSpares()
-        (spareTime, latestSpareTime) = (nil, .seconds(Int64.max))
-      }
+      if let request = events.transfer.take() { transfer.begin(request, &raft, status, now) }
+      let hasWritten = try settle(now)
+      maintenance.prepareSpares(afterWrite: hasWritten, now: now)
     } catch {
       fail(error, &events)
       return nil
     }
     if events.isLast { end() }
-    return [spareTime, raft.deadline].compactMap(\.self).min()
+    return [maintenance.spareTime, raft.deadline].compactMap(\.self).min()
   }
 
   /// The state has come further: there is room for more entries, and a new leader may have everything that was committed
@@ -207,34 +186,7 @@ final class Node {
               + "differs from another one's state has arrived")))
     }
     raft.tick(now: now)
-    makeWay(now)
-  }
-
-  /// A leader without room for data, or without the release that the log needs, hands over to a member that has it.
-  private func makeWay(_ now: Duration) {
-    guard termStart != nil, !raft.hasRoom || raft.yieldsLeadership, transfer == nil, now >= nextHandOver
-    else {
-      return
-    }
-    guard let successor = raft.peers.successor(now: now), raft.transfer(to: successor, now: now) else {
-      return
-    }
-    nextHandOver = now + Self.handOverPause
-  }
-
-  /// Drops what neither a restart nor another member needs.
-  private func dropLog(flushed index: LogIndex?) throws {
-    guard status.halt == nil else { return }
-    // What members need changes without a flush.
-    guard index != nil || members != nil && flushed > log.disk.firstIndex else { return }
-    flushed = max(flushed, index ?? .zero)
-    let retention = LogRetention(memberBytes: status.keptLogBytes, hasRoom: disk.refusal == nil)
-    var last = retention.droppable(
-      flushed: flushed, shared: members == nil ? nil : min(raft.sharedLog, status.copyBase ?? .maximum),
-      retained: log.disk.retainedBytes)
-    if let first = members?.firstRead { last = min(last, LogIndex(first.rawValue - 1)) }
-    try log.disk.drop(through: last)
-    if let members { members.write(log.disk.takeMaps(through: flushed)) }
+    if termStart != nil { transfer.yieldIfUnfit(&raft, now) }
   }
 
   private func propose(_ proposals: inout [Proposal], _ now: Duration) {
@@ -275,13 +227,13 @@ final class Node {
       for answer in ready.reads {
         reads.receive(answer, applied: status.applied, refusal: status.noLeader)
       }
-      if let result = ready.transfer { end(result) }
+      if let result = ready.transfer { transfer.end(result) }
       if ready.needsPersist {
         hasWritten = true
         members?.links.speak(for: raft.repeater(now: now))
         try log.write(ready, committed: feed.committed)
         members?.links.speak(for: nil)
-        count(ready)
+        maintenance.wrote(ready)
         raft.persisted(through: ready.number)
       }
       if let links = members?.links {
@@ -315,17 +267,6 @@ final class Node {
     }
   }
 
-  private func count(_ ready: Ready) {
-    let bytes = ready.entries.reduce(0) { $0 + $1.payload.count }
-    status.counters.syncs.add(1)
-    if ready.truncateFrom != nil { status.counters.truncations.add(1) }
-    status.counters.loggedBytes.add(bytes)
-    unsampledBytes += bytes
-    guard unsampledBytes >= Self.sampleBytes else { return }
-    unsampledBytes = 0
-    disk.sample()
-  }
-
   // MARK: Members
 
   /// Proposes a list of members.
@@ -356,32 +297,6 @@ final class Node {
     clock.stop()
     feed.loseProposals(
       ReplicaError(.uncertain, "this replica lost its leadership before the write was committed"))
-  }
-
-  private func begin(_ request: TransferRequest, _ now: Duration) {
-    guard raft.transfer(to: request.target, now: now) else {
-      let reason =
-        raft.status.role == .leader
-        ? ReplicaError(.unavailable, "leadership cannot go to node \(request.target.rawValue) now")
-        : status.noLeader
-      return request.completion(reason)
-    }
-    transfer = request
-  }
-
-  private func end(_ result: TransferResult) {
-    guard let transfer = transfer.take() else { return }
-    let delay: String? =
-      switch result {
-      case .leadershipLost: nil
-      case .targetBehind: "catch up"
-      case .targetSilent: "take over"
-      }
-    transfer.completion(
-      delay.map {
-        ReplicaError(
-          .unavailable, "node \(transfer.target.rawValue) did not \($0) in time: this replica still leads")
-      })
   }
 
   // MARK: The end
@@ -418,7 +333,7 @@ final class Node {
 
   private func leave(_ reason: ReplicaError) {
     reads.refuse(reason)
-    transfer?.completion(reason)
+    transfer.cancel(reason)
     members?.links.speak(for: nil)
     feed.close()
     hasEnded = true

@@ -53,6 +53,7 @@ package final class SteppedReplica: @unchecked Sendable {  // each part is used 
   package var hasPeers: Bool { links != nil }
   private let links: (any PeerLinks)?
   private let inbox: NodeInbox
+  private let logHolds = LogHolds()
   private let applying: ApplyQueue
   private let clock: GroupClock
   private let unapplied: UnappliedChanges
@@ -83,34 +84,12 @@ package final class SteppedReplica: @unchecked Sendable {  // each part is used 
     links: (NodeID, GroupMembers) -> (any PeerLinks)? = { _, _ in nil },
     call: @escaping @Sendable (ReplicaPart) -> Void
   ) throws(StorageError) {
-    let directory =
-      if let locked { locked } else {
-        try DataDirectory(configuration.directory, fileSystem: configuration.fileSystem)
-      }
-    var limits = configuration.limits
-    limits.fit(disk: try configuration.fileSystem.space(at: directory.path).total)
-    try directory.requireLog(configuration.fileSystem)
-    // The log before the state: where there is a state there has been a log.
-    let log = try WriteAheadLog(
-      opening: directory.logPath, fileSystem: configuration.fileSystem, segmentBytes: limits.segmentBytes,
-      preparesSpares: preparesSpares)
-    if let copy, copy.base.index + 1 >= log.firstIndex {
-      let isCommitted = copy.base.index <= log.hardState.commit
-      if isCommitted, let term = log.term(at: copy.base.index), term != copy.base.term {
-        throw StorageError(
-          .damaged, path: directory.logPath,
-          "entry \(copy.base.index.rawValue) of term \(term.rawValue), which was committed, is another one in a copy of the "
-            + "group's state: some member has lost what it promised. Keep all directories, and find out which replicas hold what "
-            + "is missing")
-      }
-      try DataDirectory.allowCopies(in: directory.path, configuration.fileSystem)
-      try log.begin(with: copy)
-    }
-    let store = try Self.openState(beside: log, directory, configuration, logger)
-    Self.report(log.tornTail, store.replaced, logger)
-    do { try directory.removeStates(besides: log.state, configuration) } catch {
-      logger.warning("a former state was not removed: \(error)")
-    }
+    let recovery = try ReplicaRecovery(
+      configuration, locked: locked, adopting: copy, preparesSpares: preparesSpares, logger: logger)
+    let directory = recovery.directory
+    let limits = recovery.limits
+    let log = recovery.log
+    let store = recovery.store
 
     let applied = store.recoveredIndex
     let (id, members) = try GroupFounding.identity(of: directory, store, log, configuration)
@@ -174,7 +153,8 @@ package final class SteppedReplica: @unchecked Sendable {  // each part is used 
       log: NodeLog(log, capacity: links == nil ? 0 : limits.recentBytes), raft: raft,
       feed: StateFeed(applying, applied: applied, limits: limits), clock: clock, disk: disk, status: status,
       members: links.map { MemberFeed($0, reader: lagReader, cheapLogBytes: limits.cheapLogBytes) },
-      directory: DirectoryNotes(path: directory.path, fileSystem: configuration.fileSystem), now: now)
+      directory: DirectoryNotes(path: directory.path, fileSystem: configuration.fileSystem),
+      holds: logHolds, now: now)
     for damage in store.damagedLeaves { status.noteDamage(damage) }
     if log.state.needsCopy {
       inbox.withdraw(
@@ -184,69 +164,6 @@ package final class SteppedReplica: @unchecked Sendable {  // each part is used 
           "the state of this replica cannot be trusted: it answers nobody until a copy of another replica has "
             + "taken its place"))
     }
-  }
-
-  /// Opens the state that belongs to the log. In a group, one that is missing or cannot be opened is moved aside: an empty one stands
-  /// in its place, and serves nobody, until there is a copy of another member's.
-  private static func openState(
-    beside log: WriteAheadLog, _ directory: DataDirectory, _ configuration: ReplicaConfiguration,
-    _ logger: Logger
-  ) throws(StorageError) -> StateStore {
-    let (path, files, bounds) = (
-      directory.statePath(log.state.number), configuration.fileSystem, bounds(of: log, directory)
-    )
-    func open() throws(StorageError) -> StateStore {
-      try directory.settleState(at: path, beside: bounds, files)
-      let store = try configuration.openState(path, bounds)
-      try bounds.validate(store.recoveredIndex)
-      return store
-    }
-    let damage: StorageError
-    do throws(StorageError) { return try open() } catch { damage = error }
-    guard damage.code == .damaged, damage.path?.hasPrefix(path) == true,
-      let members = try directory.notedMembers(files)
-    else { throw damage }
-    let before = LogIndex(log.firstIndex.rawValue - 1)
-    guard let term = log.term(at: before) else { throw damage }
-    logger.critical(
-      "the state cannot be opened, and a copy of another member's has to take its place: \(damage)")
-    var record = log.state
-    record.condition = .damaged
-    try DataDirectory.allowCopies(in: directory.path, files)
-    try log.begin(with: record)
-    if try !files.names(in: path).isEmpty { _ = try StateStore.moveAside(path, files) }
-    try files.createDirectory(path)
-    let empty = try configuration.openState(path, .none)
-    let transaction = try empty.transaction()
-    try transaction.setMembers(members)
-    try empty.commit(transaction, appliedIndex: before, term: term)
-    try empty.close()
-    return try open()
-  }
-
-  private static func report(_ tail: TornTail?, _ replaced: ReplacedState?, _ logger: Logger) {
-    if let tail {
-      logger.notice(
-        "cut off a torn record at the end of the log; it was never acknowledged",
-        metadata: ["file": "\(tail.path)", "offset": "\(tail.offset)", "bytes": "\(tail.bytes)"])
-    }
-    if let replaced {
-      logger.warning(
-        "a table of the state is damaged: the log has everything and rebuilds the state; the old files can be removed",
-        metadata: ["damage": "\(replaced.damage)", "old files": "\(replaced.path)"])
-    }
-  }
-
-  /// The log must reach to the last entry that the state has, and begin no later than the first that it lacks.
-  private static func bounds(of log: WriteAheadLog, _ directory: DataDirectory) -> LogBounds {
-    let (first, last, term, state) = (log.firstIndex, log.lastIndex, log.lastTerm, log.hardState)
-    var bounds = LogBounds(logBegins: first) { [path = directory.logPath] (applied) throws(StorageError) in
-      let mismatch = RecoveryCheck.mismatch(
-        applied: applied, firstIndex: first, lastIndex: last, lastTerm: term, hardState: state)
-      if let mismatch { throw StorageError(.damaged, path: path, mismatch) }
-    }
-    bounds.replacesDamaged = first <= LogIndex(1)
-    return bounds
   }
 
   /// Lets one part do what it has to do now.
@@ -387,7 +304,7 @@ package final class SteppedReplica: @unchecked Sendable {  // each part is used 
   }
 
   /// Keeps the log behind this entry for a copy that is under way; `nil`: there is none any more.
-  package func keepLog(behind entry: LogIndex?) { status.copyBase = entry }
+  package func keepLog(behind entry: LogIndex?) { logHolds.keep(after: entry, for: .repair) }
 
   /// Whether `submit` would refuse a command for want of room.
   package var isFull: Bool { inbox.isFull }
