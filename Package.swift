@@ -37,6 +37,7 @@ let package = Package(
     system("CRocksDB", "rocksdb", "librocksdb-dev"),
     system("CISAL", "libisal", "libisal-dev"),
     system("CCrypto", "libcrypto", "libssl-dev"),
+    system("CX509", "libcrypto", "libssl-dev"),
     system("CJemalloc", "jemalloc", "libjemalloc-dev"),
     .target(name: "CLinux"),
     .target(name: "CStreamDiffProtos", dependencies: ["CProtobufC"]),
@@ -62,7 +63,7 @@ let package = Package(
     .target(
       name: "StreamDiffTransport",
       dependencies: [
-        "StreamDiffCore", "StreamDiffWire", "CLinux",
+        "StreamDiffCore", "StreamDiffWire", "CLinux", "CX509",
         .product(name: "NIOSSL", package: "swift-nio-ssl"),
         .product(name: "NIOTLS", package: "swift-nio"),
         .product(name: "NIOCore", package: "swift-nio"),

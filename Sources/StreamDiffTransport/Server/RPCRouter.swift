@@ -76,6 +76,7 @@ public struct UnaryCall: Sendable {
   let queue: EventLoopQueue
   /// The client's address.
   public let peer: String
+  package let caller: Caller
 
   /// Ends the call with OK. May be called on any thread; responses from other threads share one wake-up of the loop and
   /// one write to the socket.

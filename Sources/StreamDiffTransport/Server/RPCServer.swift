@@ -31,8 +31,19 @@ public final class RPCServer: Sendable {
     group: any EventLoopGroup = MultiThreadedEventLoopGroup.singleton,
     connection: @escaping @Sendable (_ peer: String, _ isOpen: Bool) -> Void = { _, _ in }
   ) async throws -> RPCServer {
+    try await bind(
+      host: host, port: port, router: router, access: nil, limits: limits, logger: logger, group: group,
+      connection: connection)
+  }
+
+  /// - Parameter access: the certificates and rules for TLS; `nil` serves every call in cleartext.
+  package static func bind(
+    host: String, port: Int, router: RPCRouter, access: AccessControl?, limits: RPCLimits, logger: Logger,
+    group: any EventLoopGroup,
+    connection: @escaping @Sendable (_ peer: String, _ isOpen: Bool) -> Void = { _, _ in }
+  ) async throws -> RPCServer {
     let shared = ServerShared(
-      router: router, limits: limits, logger: logger, group: group, onConnection: connection)
+      router: router, access: access, limits: limits, logger: logger, group: group, onConnection: connection)
     let channel = try await ServerBootstrap(group: group)
       .serverChannelOption(.backlog, value: 512)
       .serverChannelOption(.socketOption(.so_reuseaddr), value: 1)
@@ -47,9 +58,12 @@ public final class RPCServer: Sendable {
       .childChannelOption(.maxMessagesPerRead, value: 1)
       .childChannelInitializer { channel in
         channel.eventLoop.makeCompletedFuture {
-          // TLS, where it is wanted, stands before this handler.
           let queue = shared.queue(for: channel.eventLoop)
-          try channel.pipeline.syncOperations.addHandler(ServerConnection(shared: shared, queue: queue))
+          let handler = try ServerConnection(shared: shared, queue: queue)
+          if let access {
+            try channel.pipeline.syncOperations.addHandler(TLSAcceptor(access.credentials, for: handler))
+          }
+          try channel.pipeline.syncOperations.addHandler(handler)
         }
       }
       .bind(host: host, port: port).get()

@@ -20,6 +20,7 @@ final class ServerCall {
 
   let stream: StreamID
   let head: GRPCRequestHead
+  var admission: AccessControl.Admission
   let deadline: NIODeadline?
   var kind: Kind
   var deframer: MessageDeframer
@@ -41,11 +42,13 @@ final class ServerCall {
   var hasUnsentResponse = false
 
   init(
-    stream: StreamID, head: GRPCRequestHead, deadline: NIODeadline?, kind: Kind, messageBytes: Int,
+    stream: StreamID, head: GRPCRequestHead, admission: AccessControl.Admission, deadline: NIODeadline?,
+    kind: Kind, messageBytes: Int,
     now: NIODeadline
   ) {
     self.stream = stream
     self.head = head
+    self.admission = admission
     self.deadline = deadline
     self.kind = kind
     deframer = MessageDeframer(limit: messageBytes)

@@ -17,6 +17,14 @@ extension ServerConnection {
     } catch {
       return reject(error, stream)
     }
+    var admission = AccessControl.Admission(caller: caller)
+    if let access = shared.access {
+      do {
+        admission = try access.admit(head, isServed: shared.router[head.path] != nil, from: caller, at: host)
+      } catch {
+        return reject(.grpc(error), stream)
+      }
+    }
     guard !isReserved || shared.router.reserved.contains(head.path) else {
       shared.counters.callEnded(.unavailable)
       let status = GRPCStatus(.unavailable, "the server has too many connections: try again later")
@@ -41,11 +49,12 @@ extension ServerConnection {
       switch handler {
       case .unary(let body): .unary(ServerCall.UnaryState(body: body, isLarge: false))
       case .largeUnary(let body): .unary(ServerCall.UnaryState(body: body, isLarge: true))
-      case .stream(let body): start(body, on: nil, head, deadline, stream)
-      case .eventLoopStream(let body): start(body, on: queue, head, deadline, stream)
+      case .stream(let body): start(body, on: nil, head, admission.caller, deadline, stream)
+      case .eventLoopStream(let body): start(body, on: queue, head, admission.caller, deadline, stream)
       }
     calls[stream] = ServerCall(
-      stream: stream, head: head, deadline: deadline, kind: kind, messageBytes: limits.messageBytes, now: now)
+      stream: stream, head: head, admission: admission, deadline: deadline, kind: kind,
+      messageBytes: limits.messageBytes, now: now)
     let check = now + limits.stallCheckInterval
     watchDeadline(deadline.map { min($0, check) } ?? check)
   }
@@ -54,13 +63,13 @@ extension ServerConnection {
   /// drain waits until it has returned.
   private func start(
     _ body: @escaping @Sendable (ServerStream) async throws -> Void, on executor: EventLoopQueue?,
-    _ head: GRPCRequestHead, _ deadline: NIODeadline?, _ id: StreamID
+    _ head: GRPCRequestHead, _ caller: Caller, _ deadline: NIODeadline?, _ id: StreamID
   ) -> ServerCall.Kind {
     let pipe = CallPipe(limits: limits) { [bound, queue] pipe in
       queue.post { bound.value.performWork(of: pipe, on: id) }
     }
     let stream = ServerStream(
-      path: head.path, metadata: head.metadata, deadline: deadline, peer: peer,
+      path: head.path, metadata: head.metadata, deadline: deadline, peer: peer, caller: caller,
       link: ConnectionLink(queue: queue) { [bound] in bound.value }, pipe: pipe, server: shared.open)
     let ticket = shared.open.enter("\(head.path) of \(peer)")
     let task = Task(executorPreference: executor) { [shared] in
@@ -94,6 +103,7 @@ extension ServerConnection {
         let count = MessagePrefix.size + message.readableBytes
         hold(call, partial: -count, waiting: count)
         call.messages += 1
+        guard call.admission.pending == nil || authorize(message, of: call) else { return }
         guard case .unary(var unary) = call.kind else {
           arrived.append(message)
           continue
@@ -123,6 +133,17 @@ extension ServerConnection {
         RPCError.notApplied)
     }
     returnCredit(call)
+  }
+
+  /// - Returns: `false` if the caller may not make this request, which ends the call.
+  private func authorize(_ message: ByteBuffer, of call: ServerCall) -> Bool {
+    do {
+      try shared.access?.check(message, &call.admission, path: call.head.path, at: host)
+      return true
+    } catch {
+      end(call, error)
+      return false
+    }
   }
 
   func hold(_ call: ServerCall, partial: Int = 0, waiting: Int = 0) {
@@ -172,7 +193,7 @@ extension ServerConnection {
     unary.body(
       UnaryCall(
         request: request, metadata: call.head.metadata, deadline: call.deadline, eventLoop: queue.loop,
-        stream: call.stream, connection: bound, queue: queue, peer: peer))
+        stream: call.stream, connection: bound, queue: queue, peer: peer, caller: call.admission.caller))
   }
 
   /// - Returns: whether any call has begun.

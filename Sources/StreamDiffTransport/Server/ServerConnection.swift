@@ -7,6 +7,11 @@ import StreamDiffWire
 final class ServerConnection: HTTP2Connection {
   let shared: ServerShared
   private(set) var peer = ""
+  /// The peer's address without its port.
+  private(set) var host = ""
+  private(set) var caller: Caller
+  /// Whether a server with certificates does not know the caller yet. Nothing can be sent until it does.
+  private(set) var isHandshaking: Bool
   private var preface = PrefaceCheck()
   /// Bytes received before the preface is complete.
   private var early = ByteBuffer()
@@ -32,6 +37,8 @@ final class ServerConnection: HTTP2Connection {
 
   init(shared: ServerShared, queue: EventLoopQueue) throws(WireError) {
     self.shared = shared
+    isHandshaking = shared.access != nil
+    caller = shared.access == nil ? .unrestricted : .unauthenticated
     activity = ConnectionActivity(now: .now())
     try super.init(role: .server, limits: shared.limits, queue: queue, bytes: shared.counters.bytes)
   }
@@ -42,6 +49,7 @@ final class ServerConnection: HTTP2Connection {
 
   override func opened() {
     peer = channel?.remoteAddress?.hostAndPort ?? "unknown"
+    host = channel?.remoteAddress?.ipAddress ?? peer
     ticket = shared.open.enter(peer)
     shared.onConnection(peer, true)
     switch shared.admit(bound, activity) {
@@ -62,6 +70,12 @@ final class ServerConnection: HTTP2Connection {
     isEstablished = true
     session.terminate(code)
     closeGently("refused: \(code)")
+  }
+
+  /// Called after the handshake, and again when the caller's rights may have grown.
+  func authenticated(_ caller: Caller) {
+    self.caller = caller
+    isHandshaking = false
   }
 
   override func receive(_ bytes: ByteBuffer) {
@@ -146,6 +160,20 @@ final class ServerConnection: HTTP2Connection {
   }
 
   // MARK: The connection ends
+
+  override func closeGently(_ reason: String, last: ByteBuffer? = nil) {
+    if isHandshaking { closeNow(reason) } else { super.closeGently(reason, last: last) }
+  }
+
+  /// Ends all calls and closes, because the caller is not accepted. UNAVAILABLE makes a client connect again, which
+  /// succeeds if it has a new certificate by now.
+  func revoke(_ reason: String) {
+    guard isOpen else { return }
+    caller = .unauthenticated
+    if isEstablished { session.goAway(.noError, "authenticate again") }
+    for call in calls.values { end(call, GRPCStatus(.unavailable, reason)) }
+    closeGently(reason)
+  }
 
   /// Closes an idle connection, because another needs its slot.
   func evict() {

@@ -21,6 +21,8 @@ final class ServerShared: Sendable {
   }
 
   private let methods: Mutex<RPCRouter>
+  /// `nil` for a server without certificates.
+  let access: AccessControl?
   let limits: RPCLimits
   let logger: Logger
   let counters = RPCCounters()
@@ -34,11 +36,12 @@ final class ServerShared: Sendable {
   private let state = Mutex(State())
 
   init(
-    router: RPCRouter, limits: RPCLimits, logger: Logger, group: any EventLoopGroup,
+    router: RPCRouter, access: AccessControl?, limits: RPCLimits, logger: Logger, group: any EventLoopGroup,
     onConnection: @escaping OnConnection
   ) {
     self.onConnection = onConnection
     methods = Mutex(router)
+    self.access = access
     self.limits = limits
     self.logger = logger
     queues = Dictionary(

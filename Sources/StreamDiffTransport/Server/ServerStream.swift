@@ -9,19 +9,22 @@ public final class ServerStream: Sendable {
   public let deadline: NIODeadline?
   /// The client's address.
   public let peer: String
+  package let caller: Caller
   public let link: ConnectionLink
   private let pipe: CallPipe
   private let server: DrainGroup
   private let trailers = Mutex(Metadata())
 
   init(
-    path: String, metadata: Metadata, deadline: NIODeadline?, peer: String, link: ConnectionLink,
+    path: String, metadata: Metadata, deadline: NIODeadline?, peer: String, caller: Caller,
+    link: ConnectionLink,
     pipe: CallPipe, server: DrainGroup
   ) {
     self.path = path
     self.metadata = metadata
     self.deadline = deadline
     self.peer = peer
+    self.caller = caller
     self.link = link
     self.pipe = pipe
     self.server = server

@@ -1,0 +1,116 @@
+import Logging
+package import NIOCore
+package import StreamDiffCore
+import StreamDiffWire
+
+/// What a method requires of its callers.
+package enum AccessRule: Sendable {
+  case needs(Permission)
+  /// The role, in the keyspace that the request names.
+  case inKeyspace(AccessRole, @Sendable (ByteBuffer) throws -> KeyspaceName)
+  /// Whatever the stream's opening message requires. The function returns `nil` for a heartbeat before it.
+  case byOpening(@Sendable (ByteBuffer) throws -> [Permission]?)
+  /// The role `operator`. The function describes the request for the log.
+  case operatorAction(@Sendable (ByteBuffer) throws -> String)
+}
+
+/// Authorizes every call of a server that has certificates, before a handler sees its request.
+package final class AccessControl: Sendable {
+  /// A call that has passed the checks of its headers.
+  struct Admission {
+    let caller: Caller
+    /// The rule that still has to see the request.
+    var pending: AccessRule?
+  }
+
+  let credentials: TLSCredentials
+  private let rules: [String: AccessRule]
+
+  /// - Parameter rules: by method path. A method without a rule is denied.
+  package init(credentials: TLSCredentials, rules: [String: AccessRule]) {
+    self.credentials = credentials
+    self.rules = rules
+  }
+
+  /// - Parameters:
+  ///   - isServed: whether the method has a handler. A caller with any role may learn that it has none.
+  ///   - sender: the other end of the connection.
+  func admit(_ head: GRPCRequestHead, isServed: Bool, from sender: Caller, at host: String) throws(GRPCStatus)
+    -> Admission
+  {
+    if sender.identity == nil { credentials.log.countCleartextCall() }
+    let caller = try caller(of: head, from: sender, at: host)
+    let rule = rules[head.path]
+    var admission = Admission(caller: caller, pending: rule)
+    var needed = Permission(.reader, in: .anyKeyspace)
+    switch rule {
+    case .needs(let permission):
+      needed = permission
+      admission.pending = nil
+    case .inKeyspace(let role, _):
+      // Most callers have their role everywhere, and their requests need not be decoded twice.
+      if caller.rights.allows(Permission(role)) { return Admission(caller: caller) }
+      needed = Permission(role, in: .anyKeyspace)
+    case .byOpening: break
+    case .operatorAction: needed = Permission(.operator)
+    case nil: if isServed { throw denial("no role allows \(caller) to call \(head.path)", at: host) }
+    }
+    try require(needed, of: caller, for: head.path, at: host)
+    return admission
+  }
+
+  /// Applies the pending rule to a message of the call.
+  func check(_ message: ByteBuffer, _ admission: inout Admission, path: String, at host: String)
+    throws(GRPCStatus)
+  {
+    var needed: [Permission] = []
+    do {
+      switch admission.pending {
+      case nil, .needs: break
+      case .inKeyspace(let role, let keyspace):
+        needed = [Permission(role, in: .keyspace(try keyspace(message)))]
+      case .byOpening(let permissions):
+        guard let found = try permissions(message) else { return }
+        needed = found
+      case .operatorAction(let describe):
+        let action = printable(try describe(message).utf8.prefix(500))
+        credentials.log.logger.notice("operator request by \(admission.caller.name) from \(host): \(action)")
+      }
+    } catch {
+      throw error as? GRPCStatus ?? (error as? WireError).map { GRPCStatus($0) }
+        ?? GRPCStatus(.invalidArgument, "\(error)")
+    }
+    for permission in needed { try require(permission, of: admission.caller, for: path, at: host) }
+    admission.pending = nil
+  }
+
+  /// A forwarded identity gets the rights that this server's own roles file gives it.
+  private func caller(of head: GRPCRequestHead, from sender: Caller, at host: String) throws(GRPCStatus)
+    -> Caller
+  {
+    guard head.metadata[Caller.header] != nil else { return sender }
+    try require(Permission(.node), of: sender, for: "forwarding an identity", at: host)
+    // A name that arrives in cleartext proves nothing, and must not appear in the log as if it did.
+    guard sender.identity != nil else { return sender }
+    let bytes = head.metadata.binary(Caller.header) ?? []
+    if bytes == Caller.anonymous {
+      return credentials.files.mode == .optional ? .unrestricted : .unauthenticated
+    }
+    guard let identity = CallerIdentity(encoded: bytes) else {
+      throw denial("\(sender) forwarded a malformed identity", at: host)
+    }
+    return Caller(identity, roles: credentials.roles)
+  }
+
+  private func require(_ permission: Permission, of caller: Caller, for action: String, at host: String)
+    throws(GRPCStatus)
+  {
+    if caller.rights.allows(permission) { return }
+    throw denial("\(caller) needs \(permission) for \(printable(action.utf8.prefix(200)))", at: host)
+  }
+
+  private func denial(_ reason: String, at host: String) -> GRPCStatus {
+    credentials.log.refused(.call, "denied a call from \(host): \(reason)")
+    return GRPCStatus(.permissionDenied, "permission denied: \(reason)")
+  }
+}

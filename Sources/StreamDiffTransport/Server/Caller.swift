@@ -1,0 +1,36 @@
+package import StreamDiffCore
+package import StreamDiffWire
+
+/// The client on whose behalf a call runs.
+package final class Caller: Sendable, CustomStringConvertible {
+  /// A cleartext client of a server that accepts cleartext.
+  static let unrestricted = Caller(identity: nil, rights: .all)
+  /// A client that has not proved who it is to a server that requires TLS.
+  static let unauthenticated = Caller(identity: nil, rights: Rights())
+
+  /// The header in which a node names the client whose call it forwards.
+  static let header = "streamdiff-caller-bin"
+  /// The value of that header for a client without a certificate.
+  static let anonymous = Array("cleartext".utf8)
+
+  let identity: CallerIdentity?
+  package let rights: Rights
+
+  private init(identity: CallerIdentity?, rights: Rights) {
+    self.identity = identity
+    self.rights = rights
+  }
+
+  convenience init(_ identity: CallerIdentity, roles: RolesFile) {
+    self.init(identity: identity, rights: roles.rights(of: identity))
+  }
+
+  var name: String { identity?.description ?? "a cleartext client" }
+  package var description: String { identity == nil ? name : "\(name) (\(rights))" }
+
+  /// Returns `metadata` for a forwarded call, which then has the rights of this caller instead of the node's.
+  package func forwarding(_ metadata: Metadata) -> Metadata {
+    let field = HeaderField(Self.header, Base64.encode(identity?.encoded ?? Self.anonymous, isPadded: false))
+    return Metadata(fields: metadata.fields.filter { $0.name != Self.header } + [field])
+  }
+}

@@ -1,0 +1,126 @@
+import Glibc
+package import StreamDiffCore
+
+/// A directory with a CA (`ca.crt`, `ca.key`) and the certificates that it issued (`NAME.crt`, `NAME.key`).
+package struct CertificateDirectory {
+  package struct Issued {
+    package let certificate: Certificate
+    package let certificatePath: String
+    package let keyPath: String
+  }
+
+  package struct Entry {
+    package let file: String
+    /// `nil` if the file cannot be read.
+    package var certificate: Certificate?
+    package var role: AccessRole?
+    /// The rights that a server with this directory's `ca.crt` and `roles.conf` grants; `nil` for a CA.
+    package var rights: Rights?
+    package var problem: String?
+  }
+
+  private let path: String
+
+  package init(_ path: String) { self.path = path.hasSuffix("/") ? String(path.dropLast()) : path }
+
+  /// Whether `name` can be both a common name and a file name.
+  package static func isName(_ name: String) -> Bool {
+    isWord(name[...], limit: 64, punctuation: "._-@") && !name.hasPrefix(".") && name != "ca"
+  }
+
+  /// Whether `host` is an IP address or a DNS name, which may begin with `*.`.
+  package static func isHost(_ host: String) -> Bool {
+    if let address = IPAddress(host) { return !["0.0.0.0", "::"].contains(address.description) }
+    let labels = host.dropFirst(host.hasPrefix("*.") ? 2 : 0).split(
+      separator: ".", omittingEmptySubsequences: false)
+    return host.utf8.count <= 253 && labels.allSatisfy { isWord($0, limit: 63, punctuation: "_-") }
+      && labels.last?.allSatisfy(\.isNumber) == false
+  }
+
+  private static func isWord(_ text: Substring, limit: Int, punctuation: String) -> Bool {
+    (1...limit).contains(text.utf8.count)
+      && text.allSatisfy { $0.isASCII && ($0.isLetter || $0.isNumber || punctuation.contains($0)) }
+  }
+
+  package func createAuthority(lifetime: Duration) throws(TLSError) -> Issued {
+    // During a rotation two CAs share a file, and verifiers look an issuer up by its name.
+    let name = "StreamDiff CA \(String(UInt32.random(in: 0x1000_0000 ... .max), radix: 16))"
+    let key = try PrivateKey()
+    let request = CertificateRequest(name: name, lifetimeSeconds: Int(lifetime.components.seconds))
+    return try store(try request.sign(key, issuer: nil), key, as: "ca")
+  }
+
+  /// Issues a certificate that expires after `lifetime`, or with the CA if that is earlier.
+  /// - Parameter output: where the files go, if not here.
+  package func issue(
+    _ name: String, role: AccessRole, hosts: [String] = [], lifetime: Duration, into output: Self? = nil
+  ) throws(TLSError) -> Issued {
+    guard Self.isName(name), hosts.allSatisfy(Self.isHost) else {
+      throw TLSError("the name or a host is not valid")
+    }
+    guard let pem = try CredentialFile.readIfPresent("\(path)/ca.key") else {
+      throw TLSError("\(path)/ca.key does not exist; `streamdiff certs init \(path)` creates a CA")
+    }
+    let signer = try PrivateKey(pem: pem, path: "\(path)/ca.key")
+    guard let authority = try authorities().certificates.first(where: signer.belongs) else {
+      throw TLSError("\(path)/ca.key does not belong to a certificate in \(path)/ca.crt")
+    }
+    guard authority.hasUnit(Certificate.authorityUnit) else {
+      throw TLSError(
+        "\(path)/ca.crt was not made by `streamdiff certs init`; use that CA's own tools and roles.conf")
+    }
+    if let problem = authority.timeProblem { throw TLSError("the CA in \(path)/ca.crt \(problem)") }
+    let key = try PrivateKey()
+    let seconds = min(Int(lifetime.components.seconds), authority.secondsLeft)
+    let request = CertificateRequest(name: name, role: role, hosts: hosts, lifetimeSeconds: seconds)
+    return try (output ?? self).store(try request.sign(key, issuer: (authority, signer)), key, as: name)
+  }
+
+  /// Describes each CA in `ca.crt` and the first certificate of every other `.crt` file.
+  package func entries() throws(TLSError) -> [Entry] {
+    let trusted = try authorities()
+    let rolesPath = "\(path)/\(TLSFiles.rolesName)"
+    let roles = try RolesFile(try CredentialFile.readIfPresent(rolesPath) ?? [], path: rolesPath)
+    var entries = trusted.certificates.map { Entry(file: "ca.crt", certificate: $0, problem: $0.timeProblem) }
+    for file in try CredentialFile.names(in: "\(path)/") where file.hasSuffix(".crt") && file != "ca.crt" {
+      var entry = Entry(file: printable(file.utf8))
+      do throws(TLSError) {
+        let chain = try Certificate.all(in: try CredentialFile.read("\(path)/\(file)"), path: entry.file)
+        entry.certificate = chain[0]
+        entry.problem = chain[0].timeProblem
+        if !chain[0].isAuthority {
+          let identity = trusted.identity(of: chain[0])
+          entry.role = identity.role
+          entry.rights = roles.rights(of: identity)
+          entry.problem = trusted.problem(
+            with: chain, for: chain[0].isValid(for: .client) ? .client : .server)
+        }
+      } catch {
+        entry.problem = error.description
+      }
+      entries.append(entry)
+    }
+    return entries
+  }
+
+  private func authorities() throws(TLSError) -> TrustedAuthorities {
+    try TrustedAuthorities(pem: try CredentialFile.read("\(path)/ca.crt"), path: "\(path)/ca.crt")
+  }
+
+  /// Writes both files or neither.
+  private func store(_ certificate: Certificate, _ key: PrivateKey, as name: String) throws(TLSError)
+    -> Issued
+  {
+    let issued = Issued(
+      certificate: certificate, certificatePath: "\(path)/\(name).crt", keyPath: "\(path)/\(name).key")
+    try CredentialFile.createParents(of: issued.keyPath)
+    try CredentialFile.create(issued.keyPath, key.pem, mode: 0o600)
+    do {
+      try CredentialFile.create(issued.certificatePath, certificate.pem, mode: 0o644)
+    } catch {
+      unlink(issued.keyPath)
+      throw error
+    }
+    return issued
+  }
+}

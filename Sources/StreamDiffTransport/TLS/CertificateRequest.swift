@@ -1,0 +1,67 @@
+import CX509
+import StreamDiffCore
+
+/// The content of a certificate that `streamdiff certs` issues.
+struct CertificateRequest {
+  /// Certificates start this many seconds in the past, so that a machine with a slow clock accepts them at once.
+  private static let clockSkew = 3600
+
+  var name: String
+  /// `nil` for a CA.
+  var role: AccessRole?
+  /// Valid DNS names and IP addresses.
+  var hosts: [String] = []
+  var lifetimeSeconds: Int
+
+  /// - Parameter issuer: `nil` for a self-signed certificate.
+  func sign(_ key: PrivateKey, issuer: (certificate: Certificate, key: PrivateKey)?) throws(TLSError)
+    -> Certificate
+  {
+    func check(_ isDone: Bool, _ part: String) throws(TLSError) {
+      guard isDone else { throw TLSError("libcrypto cannot set the \(part) of the certificate for \(name)") }
+    }
+    guard let new = X509_new() else { preconditionFailure("libcrypto is out of memory") }
+    let certificate = Certificate(owning: new)
+    defer { withExtendedLifetime((key, issuer)) {} }
+    let parent = issuer?.certificate.pointer ?? new
+    try check(X509_set_version(new, Int(X509_VERSION_3)) == 1, "version")
+    try check(
+      ASN1_INTEGER_set_uint64(X509_get_serialNumber(new), .random(in: 1 ... .max)) == 1, "serial number")
+    try check(X509_gmtime_adj(X509_getm_notBefore(new), -Self.clockSkew) != nil, "start")
+    try check(X509_gmtime_adj(X509_getm_notAfter(new), lifetimeSeconds) != nil, "expiry")
+    try check(X509_set_pubkey(new, key.pointer) == 1, "public key")
+    for (field, text) in [("OU", role.map(Certificate.unit) ?? Certificate.authorityUnit), ("CN", name)] {
+      try check(
+        X509_NAME_add_entry_by_txt(X509_get_subject_name(new), field, MBSTRING_UTF8, text, -1, -1, 0) == 1,
+        field)
+    }
+    try check(X509_set_issuer_name(new, X509_get_subject_name(parent)) == 1, "issuer")
+    var context = X509V3_CTX()
+    X509V3_set_ctx(&context, parent, new, nil, nil, 0)
+    for (field, text) in extensions {
+      let value = X509V3_EXT_nconf(nil, &context, field, text)
+      defer { X509_EXTENSION_free(value) }
+      try check(value != nil && X509_add_ext(new, value, -1) == 1, field)
+    }
+    try check(X509_sign(new, (issuer?.key ?? key).pointer, EVP_sha256()) > 0, "signature")
+    return certificate
+  }
+
+  /// Extensions in the syntax of x509v3_config(5).
+  private var extensions: [(String, String)] {
+    guard let role else {
+      return [
+        ("basicConstraints", "critical,CA:TRUE,pathlen:0"), ("keyUsage", "critical,keyCertSign,cRLSign"),
+        ("subjectKeyIdentifier", "hash"),
+      ]
+    }
+    var extensions = [
+      ("basicConstraints", "critical,CA:FALSE"), ("keyUsage", "critical,digitalSignature"),
+      ("extendedKeyUsage", role == .node ? "serverAuth,clientAuth" : "clientAuth"),
+      ("subjectKeyIdentifier", "hash"), ("authorityKeyIdentifier", "keyid:always"),
+    ]
+    let names = hosts.map { host in IPAddress(host).map { "IP:\($0)" } ?? "DNS:\(host)" }
+    if !names.isEmpty { extensions.append(("subjectAltName", names.joined(separator: ","))) }
+    return extensions
+  }
+}

@@ -1,0 +1,115 @@
+import NIOCore
+import NIOSSL
+import StreamDiffCore
+
+/// The first handler of a client's TLS connection. It verifies the server, and reports how the handshake ended.
+///
+/// In TLS 1.3 a client finishes its handshake before the server has checked the client's certificate. The outcome is
+/// therefore known only with the server's first HTTP/2 frame.
+final class TLSConnector: ChannelInboundHandler {
+  typealias InboundIn = ByteBuffer
+
+  enum Outcome: Sendable {
+    case established
+    /// The server answered with a cleartext HTTP/2 frame, so no certificate was exchanged.
+    case cleartext
+    case refused(TLSError)
+    case broken(String)
+  }
+
+  let outcome: EventLoopFuture<Outcome>
+  private var promise: EventLoopPromise<Outcome>?
+  private let timeout: Duration
+  private let connection: ClientConnection
+  private var timer: Scheduled<Void>?
+  private var hasReceived = false
+
+  /// Adds the TLS handlers to the end of the pipeline. The caller adds `connection` after them.
+  /// - Parameter host: the name or address that the server's certificate must have.
+  init(
+    on channel: any Channel, for connection: ClientConnection, host: String, credentials: TLSCredentials,
+    timeout: Duration
+  ) throws {
+    let promise = channel.eventLoop.makePromise(of: Outcome.self)
+    self.promise = promise
+    self.timeout = timeout
+    self.connection = connection
+    outcome = promise.futureResult
+    let contexts = credentials.contexts
+    let monitor = TLSPeerMonitor(credentials, contexts, peerIs: .server) { [self] event in
+      switch event {
+      case .accepted: break
+      case .confirmed: finish(.established)
+      case .refused(let reason):
+        credentials.log.refused(.connection, "TLS with \(host) failed: \(reason)")
+        finish(.refused(reason))
+        // A failing handshake first sends its alert.
+        channel.eventLoop.assumeIsolated().scheduleTask(in: .milliseconds(1)) {
+          connection.closeNow(reason.description)
+        }
+      }
+    }
+    let serverName = IPAddress(host.prefix { $0 != "%" }) == nil ? host : nil
+    // The callback replaces swift-nio-ssl's verification, which does not say why it failed, and which accepts a
+    // certificate for the address to which a name resolved in place of one for the name.
+    let handler = try NIOSSLClientHandler(
+      context: contexts.context, serverHostname: serverName,
+      customVerificationCallback: { presented, result in
+        do throws(TLSError) {
+          monitor.chain = try Self.verify(presented, host: host, by: contexts.authorities)
+          result.succeed(.certificateVerified)
+        } catch {
+          result.succeed(.failed)
+          monitor.refuse(error)
+        }
+      })
+    try channel.pipeline.syncOperations.addHandlers([self, handler, monitor])
+  }
+
+  deinit { promise?.succeed(.broken("the TLS handshake did not start")) }
+
+  private static func verify(
+    _ presented: [NIOSSLCertificate], host: String, by authorities: TrustedAuthorities
+  ) throws(TLSError) -> [Certificate] {
+    let chain = presented.compactMap { (try? $0.toDERBytes()).flatMap { Certificate(der: $0) } }
+    guard let leaf = chain.first, chain.count == presented.count else {
+      throw TLSError("its certificate cannot be read")
+    }
+    if let problem = authorities.problem(with: chain, for: .server) {
+      throw TLSError("its certificate \(problem)")
+    }
+    guard leaf.isValid(forHost: host) else {
+      let valid =
+        leaf.hosts.isEmpty
+        ? "it has no subjectAltName" : "only for \(leaf.hosts.prefix(8).joined(separator: ", "))"
+      throw TLSError("its certificate is not valid for the host name \(host) (\(valid))")
+    }
+    return chain
+  }
+
+  private func finish(_ outcome: Outcome) {
+    timer?.cancel()
+    promise.take()?.succeed(outcome)
+  }
+
+  func channelActive(context: ChannelHandlerContext) {
+    timer = context.eventLoop.assumeIsolated().scheduleTask(in: TimeAmount(timeout)) { [self] in
+      finish(.broken("the TLS handshake took longer than \(TimeSpan(timeout))"))
+      connection.closeNow("the TLS handshake timed out")
+    }
+    context.fireChannelActive()
+  }
+
+  func channelRead(context: ChannelHandlerContext, data: NIOAny) {
+    // A short HTTP/2 frame begins with a zero byte, and no TLS record does.
+    guard !exchange(&hasReceived, with: true), unwrapInboundIn(data).readableBytesView.first == 0 else {
+      return context.fireChannelRead(data)
+    }
+    finish(.cleartext)
+    connection.closeNow("the server does not use TLS")
+  }
+
+  func handlerRemoved(context: ChannelHandlerContext) {
+    finish(.broken("the connection closed during the TLS handshake"))
+  }
+}

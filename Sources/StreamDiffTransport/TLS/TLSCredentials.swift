@@ -1,0 +1,202 @@
+package import Logging
+import NIOPosix
+import StreamDiffCore
+import Synchronization
+
+/// The current certificate, CAs and roles of a client or a server. The object follows its files as long as it lives.
+package final class TLSCredentials: Sendable {
+  /// Files are compared by content, which also notices swapped links and preserved modification times.
+  private static let pollInterval = Duration.milliseconds(500)
+  private static let expiryWarningDays = 30
+
+  private struct State {
+    var contexts: TLSContexts
+    var roles: RolesFile
+    var reloadProblems: [String] = []
+    var reloads: UInt64 = 0
+    var observers: [ObjectIdentifier: @Sendable () -> Void] = [:]
+  }
+
+  /// Certificates and roles are reloaded independently: a broken certificate must not delay a lockout.
+  private struct Sources {
+    var certificates: WatchedSource<TLSContexts.Source>
+    var roles: WatchedSource<[UInt8]>
+  }
+
+  package let files: TLSFiles
+  let purpose: Certificate.Purpose
+  let log: AccessLog
+  private let state: Mutex<State>
+  /// Held while files are read. Event loops never take this lock.
+  private let sources: Mutex<Sources>
+
+  /// Reads and checks the files.
+  /// - Parameter isServer: whether the certificate must be valid for a server, and roles apply.
+  /// - Throws: `TLSError` naming the file at fault.
+  package static func load(_ files: TLSFiles, isServer: Bool, logger: Logger) async throws -> TLSCredentials {
+    func read() async throws -> TLSCredentials {
+      try await NIOThreadPool.singleton.runIfActive {
+        try TLSCredentials(files, purpose: isServer ? .server : .client, logger: logger)
+      }
+    }
+    let first = try? await read()
+    if first == nil {
+      // A renewal replaces the certificate and the key one after the other.
+      try await Task.sleep(for: .milliseconds(250))
+    }
+    let credentials = if let first { first } else { try await read() }
+    Task.detached { [weak credentials] in
+      while (try? await Task.sleep(for: pollInterval)) != nil, let credentials {
+        await credentials.reload(onlyIfSettled: true)
+      }
+    }
+    return credentials
+  }
+
+  private init(_ files: TLSFiles, purpose: Certificate.Purpose, logger: Logger) throws {
+    let certificates = try TLSContexts.Source(reading: files)
+    let rules = try Self.readRoles(files, purpose)
+    let contexts = try TLSContexts(certificates, files: files, purpose: purpose)
+    let roles = try RolesFile(rules, path: files.rolesPath)
+    self.files = files
+    self.purpose = purpose
+    log = AccessLog(logger)
+    state = Mutex(State(contexts: contexts, roles: roles))
+    sources = Mutex(Sources(certificates: WatchedSource(certificates), roles: WatchedSource(rules)))
+    guard purpose == .server else { return }
+    report("TLS is \(files.mode.rawValue)")
+    for warning in warnings { logger.warning("\(warning)") }
+  }
+
+  var contexts: TLSContexts { state.withLock { $0.contexts } }
+  var roles: RolesFile { state.withLock { $0.roles } }
+
+  // MARK: Reloading
+
+  /// Reads the files again. If one is broken, the working version stays in use and the reason is logged.
+  /// - Parameter onlyIfSettled: whether a change must be seen twice, so that a half-written file is not used.
+  package func reload(onlyIfSettled: Bool = false) async {
+    try? await NIOThreadPool.singleton.runIfActive {
+      self.sources.withLock { self.reload(&$0, onlyIfSettled: onlyIfSettled) }
+    }
+  }
+
+  private func reload(_ sources: inout Sources, onlyIfSettled: Bool) {
+    let contexts = sources.certificates.update(onlyIfSettled: onlyIfSettled) {
+      try TLSContexts.Source(reading: files)
+    } parse: {
+      try TLSContexts($0, files: files, purpose: purpose)
+    }
+    let roles = sources.roles.update(onlyIfSettled: onlyIfSettled) {
+      try Self.readRoles(files, purpose)
+    } parse: {
+      try RolesFile($0, path: files.rolesPath)
+    }
+    let problems = [sources.certificates.problem, sources.roles.problem].compactMap { problem in
+      problem.map { "reload failed, and the previous version stays in use: \($0)" }
+    }
+    let known = state.withLock { exchange(&$0.reloadProblems, with: problems) }
+    for problem in problems where !known.contains(problem) || !onlyIfSettled {
+      log.logger.error("\(problem)")
+    }
+    guard contexts != nil || roles != nil else { return }
+    let observers = state.withLock { state in
+      state.contexts = contexts ?? state.contexts
+      state.roles = roles ?? state.roles
+      state.reloads += 1
+      return Array(state.observers.values)
+    }
+    for observer in observers { observer() }
+    report("reloaded the TLS files")
+  }
+
+  private static func readRoles(_ files: TLSFiles, _ purpose: Certificate.Purpose) throws -> [UInt8] {
+    guard purpose == .server else { return [] }
+    if let path = files.roles { return try CredentialFile.read(path) }
+    return try CredentialFile.readIfPresent(files.rolesPath) ?? []
+  }
+
+  /// Has `observer` called on any thread after each reload; `nil` ends that.
+  func setObserver(_ id: ObjectIdentifier, _ observer: (@Sendable () -> Void)?) {
+    state.withLock { $0.observers[id] = observer }
+  }
+
+  // MARK: Status
+
+  private func report(_ event: String) {
+    let contexts = contexts
+    guard let own = contexts.chain.first else { return }
+    log.logger.info(
+      "\(event)",
+      metadata: [
+        "name": "\(own.name)", "expires": "\(own.expiry)",
+        "cas": "\(contexts.authorities.certificates.count)",
+        "roles": "\(files.rolesPath)", "rules": "\(roles.count)",
+      ])
+  }
+
+  /// What an operator should act on.
+  package var warnings: [String] {
+    var warnings = state.withLock { $0.reloadProblems }
+    if purpose == .server, files.mode == .optional {
+      warnings.append(
+        "TLS is optional: cleartext callers have every right until the server runs with --tls required")
+    }
+    let contexts = contexts
+    for (path, certificates) in [
+      (files.certificate ?? "", contexts.chain), (files.ca, contexts.authorities.certificates),
+    ] {
+      guard let first = certificates.min(by: { $0.secondsLeft < $1.secondsLeft }),
+        first.secondsLeft < Self.expiryWarningDays * 86_400
+      else { continue }
+      warnings.append(
+        "the certificate of \(first.name) in \(path) \(first.timeProblem ?? "expires at \(first.expiry)")")
+    }
+    return warnings
+  }
+
+  package var counters: [(name: String, value: UInt64)] {
+    func secondsLeft(_ certificates: [Certificate]) -> UInt64 {
+      UInt64(clamping: certificates.map(\.secondsLeft).min() ?? 0)
+    }
+    return [
+      ("tls_certificate_seconds_left", secondsLeft(contexts.chain)),
+      ("tls_ca_seconds_left", secondsLeft(contexts.authorities.certificates)),
+      ("tls_reloads", state.withLock { $0.reloads }),
+    ] + log.counters
+  }
+}
+
+/// Tracks the content of files from one poll to the next.
+private struct WatchedSource<Content: Equatable & Sendable>: Sendable {
+  private var inUse: Content
+  /// `nil` if the files could not be read.
+  private var lastSeen: Content?
+  /// Why the files on disk are not in use.
+  private(set) var problem: String?
+
+  init(_ content: Content) {
+    inUse = content
+    lastSeen = content
+  }
+
+  /// Rejected content is parsed again at each poll, because a certificate can become valid with time.
+  /// - Returns: the new value, if the content has changed and is valid.
+  mutating func update<Value>(
+    onlyIfSettled: Bool, read: () throws -> Content, parse: (Content) throws -> Value
+  ) -> Value? {
+    let result = Result { try read() }
+    let previous = exchange(&lastSeen, with: try? result.get())
+    guard !onlyIfSettled || previous == lastSeen else { return nil }
+    do {
+      let content = try result.get()
+      let value = content == inUse ? nil : try parse(content)
+      inUse = content
+      problem = nil
+      return value
+    } catch {
+      problem = "\(error)"
+      return nil
+    }
+  }
+}

@@ -1,0 +1,119 @@
+import NIOCore
+import NIOSSL
+import NIOTLS
+import StreamDiffCore
+
+/// Stands between TLS and HTTP/2. It identifies the peer after the handshake, and checks the peer again after each
+/// reload and when its certificate expires.
+final class TLSPeerMonitor: ChannelInboundHandler {
+  typealias InboundIn = ByteBuffer
+  typealias InboundOut = ByteBuffer
+
+  enum Event {
+    /// Sent after the handshake, and after each later check that the peer passes.
+    case accepted(Caller)
+    /// The first decrypted bytes have arrived, so the peer has accepted this side too.
+    case confirmed
+    /// One side does not accept the other, or no longer does. No event or data follows.
+    case refused(TLSError)
+  }
+
+  /// Timers use the monotonic clock and certificates the wall clock, which can jump.
+  private static let longestCheckInterval = 600
+
+  private let credentials: TLSCredentials
+  private let purpose: Certificate.Purpose
+  /// The CAs against which the peer was last verified.
+  private var verifiedBy: TrustedAuthorities
+  private var caller: Caller?
+  private var timer: Scheduled<Void>?
+  private var hasData = false
+  private var onEvent: ((Event) -> Void)?
+  /// The peer's verified certificate, then its intermediates. swift-nio-ssl shows a server only the first.
+  var chain: [Certificate] = []
+
+  /// - Parameters:
+  ///   - contexts: the version with which the handshake is made.
+  ///   - purpose: the peer's side of the connection.
+  init(
+    _ credentials: TLSCredentials, _ contexts: TLSContexts, peerIs purpose: Certificate.Purpose,
+    onEvent: @escaping (Event) -> Void
+  ) {
+    self.credentials = credentials
+    self.purpose = purpose
+    self.onEvent = onEvent
+    verifiedBy = contexts.authorities
+  }
+
+  func userInboundEventTriggered(context: ChannelHandlerContext, event: Any) {
+    guard case TLSUserEvent.handshakeCompleted(let negotiated) = event else {
+      return context.fireUserInboundEventTriggered(event)
+    }
+    guard onEvent != nil else { return }
+    guard negotiated == TLSContexts.applicationProtocol else {
+      return refuse(TLSError("it does not offer HTTP/2 (ALPN h2)"))
+    }
+    if chain.isEmpty, let der = try? context.pipeline.syncOperations.nioSSL_peerCertificate()?.toDERBytes(),
+      let certificate = Certificate(der: der)
+    {
+      chain = [certificate]
+    }
+    let loop = context.eventLoop
+    let bound = NIOLoopBound(self, eventLoop: loop)
+    credentials.setObserver(ObjectIdentifier(self)) { loop.execute { bound.value.check(on: loop) } }
+    check(on: loop)
+  }
+
+  private func check(on loop: any EventLoop) {
+    guard let onEvent else { return }
+    guard let certificate = chain.first else { return refuse(TLSError("its certificate cannot be read")) }
+    let contexts = credentials.contexts
+    // A resumed session skips verification, so the dates are checked even right after a handshake.
+    var problem = certificate.timeProblem
+    if !verifiedBy.certificates.allSatisfy({ contexts.authorities.certificates.contains($0) }) {
+      // A client whose intermediate CA is unknown here loses its connection, and its next handshake decides.
+      problem = contexts.authorities.problem(with: chain + contexts.chain.dropFirst(), for: purpose)
+      verifiedBy = contexts.authorities
+    }
+    if let problem { return refuse(TLSError("the certificate of \(certificate.name) \(problem)")) }
+    let identity = caller?.identity ?? verifiedBy.identity(of: certificate)
+    let current = Caller(identity, roles: credentials.roles)
+    // Open streams were authorized with the earlier rights.
+    if purpose == .client, let caller, !current.rights.covers(caller.rights) {
+      return refuse(TLSError("\(current) has lost a role"))
+    }
+    // Raft messages and repairs also flow from the side that accepted the connection.
+    if purpose == .server, credentials.purpose == .server, !current.rights.allows(Permission(.node)) {
+      return refuse(TLSError("\(current) needs the role node"))
+    }
+    caller = current
+    timer?.cancel()
+    let seconds = min(certificate.secondsLeft + 1, Self.longestCheckInterval)
+    timer = loop.assumeIsolated().scheduleTask(in: .seconds(Int64(seconds))) { [weak self] in
+      self?.check(on: loop)
+    }
+    onEvent(.accepted(current))
+  }
+
+  func refuse(_ reason: TLSError) { onEvent.take()?(.refused(reason)) }
+
+  func channelRead(context: ChannelHandlerContext, data: NIOAny) {
+    guard let onEvent, caller != nil else { return }
+    if !exchange(&hasData, with: true) { onEvent(.confirmed) }
+    // The TLS handler reuses one large buffer. A queued message that was a slice of it would keep all of it alive.
+    context.fireChannelRead(wrapInboundOut(ByteBuffer(bytes: unwrapInboundIn(data).readableBytesView)))
+  }
+
+  func errorCaught(context: ChannelHandlerContext, error: any Error) {
+    // The channel becomes inactive next, as it does for cleartext.
+    if case NIOSSLError.uncleanShutdown = error { return }
+    if !hasData, let reason = TLSError(explaining: error) { refuse(reason) }
+    context.fireErrorCaught(error)
+  }
+
+  func handlerRemoved(context: ChannelHandlerContext) {
+    onEvent = nil
+    timer?.cancel()
+    credentials.setObserver(ObjectIdentifier(self), nil)
+  }
+}
