@@ -34,6 +34,7 @@ let package = Package(
     system("CNghttp2", "libnghttp2", "libnghttp2-dev"),
     system("CProtobufC", "libprotobuf-c", "libprotobuf-c-dev"),
     system("CZstd", "libzstd", "libzstd-dev"),
+    system("CSnappy", "snappy", "libsnappy-dev"),
     system("CRocksDB", "rocksdb", "librocksdb-dev"),
     system("CISAL", "libisal", "libisal-dev"),
     system("CCrypto", "libcrypto", "libssl-dev"),
@@ -45,7 +46,7 @@ let package = Package(
     .target(
       name: "StreamDiffCore",
       dependencies: [
-        "CISAL", "CCrypto", "CZstd", .product(name: "DequeModule", package: "swift-collections"),
+        "CISAL", "CCrypto", "CZstd", "CSnappy", .product(name: "DequeModule", package: "swift-collections"),
       ],
       swiftSettings: strict + [.strictMemorySafety()]),
     .target(
