@@ -27,6 +27,8 @@ public struct ReplicaError: Error, Hashable, Sendable, CustomStringConvertible {
   public var isDamage = false
   /// The leader's address, HOST:PORT, beside `.notLeader`.
   public var leader: String?
+  /// The id of the group that `leader` leads.
+  package var group: String?
 
   public init(_ code: Code, _ detail: String) { (self.code, self.detail) = (code, detail) }
 

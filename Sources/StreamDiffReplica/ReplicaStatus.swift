@@ -127,6 +127,7 @@ package final class ReplicaStatus: Sendable {
       }
       var error = ReplicaError(.notLeader, "node \(raft.leader.rawValue) leads, not this replica")
       error.leader = address
+      error.group = members.map { "\($0.group)" }
       return error
     }
     if raft.role != .leader {
@@ -192,7 +193,10 @@ package final class ReplicaStatus: Sendable {
       case .newerFormat: "start this replica with that release"
       default: "start again when the disk is healed"
       }
-    var error = ReplicaError(.halted, "read-only: \(doing): \(cause); reads go on; \(remedy)")
+    // In a group, the client should try another member.
+    let isAlone = (members?.members.count ?? 1) == 1
+    var error = ReplicaError(
+      isAlone ? .halted : .unavailable, "read-only: \(doing): \(cause); reads go on; \(remedy)")
     error.isDamage = cause.code == .damaged
     let isFirst = content.withLock { state in
       guard state.halt == nil else { return false }

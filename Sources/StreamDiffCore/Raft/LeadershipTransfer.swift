@@ -26,8 +26,14 @@ struct LeadershipTransfer: Sendable {
   private var step: Step
   private(set) var deadline: Duration
 
-  init(to target: NodeID, last: LogIndex, now: Duration) {
-    (self.target, step, deadline) = (target, .catchingUp(goal: last), now + Self.catchUpLimit)
+  /// Added to each limit. Every step takes a round trip, and distant members have a longer election timeout.
+  private let allowance: Duration
+
+  init(to target: NodeID, last: LogIndex, timers: RaftTimers, now: Duration) {
+    self.target = target
+    allowance = max(.zero, timers.election - RaftTimers().election)
+    step = .catchingUp(goal: last)
+    deadline = now + Self.catchUpLimit + allowance
   }
 
   var freezesWrites: Bool { step == .frozen || step == .handingOver }
@@ -36,10 +42,10 @@ struct LeadershipTransfer: Sendable {
   /// - Returns: whether the target must begin its election now.
   mutating func advance(match: LogIndex, last: LogIndex, now: Duration) -> Bool {
     if case .catchingUp(let goal) = step, match >= goal {
-      (step, deadline) = (.frozen, now + Self.freezeLimit)
+      (step, deadline) = (.frozen, now + Self.freezeLimit + allowance)
     }
     guard step == .frozen, match == last else { return false }
-    (step, deadline) = (.handingOver, now + Self.electionLimit)
+    (step, deadline) = (.handingOver, now + Self.electionLimit + allowance)
     return true
   }
 

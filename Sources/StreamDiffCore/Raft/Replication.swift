@@ -271,7 +271,8 @@ extension RaftCore {
     guard let leadership, leadership.transfer == nil, target != id, members.isVoter(target) else {
       return false
     }
-    self.leadership?.transfer = LeadershipTransfer(to: target, last: tail.last.index, now: now)
+    self.leadership?.transfer = LeadershipTransfer(
+      to: target, last: tail.last.index, timers: timers, now: now)
     advanceTransfer(now: now)
     return true
   }

@@ -47,6 +47,8 @@ public struct Failover<Server: Hashable & Sendable>: Sendable {
 
   private struct Round {
     var tried: Set<Server> = []
+    /// Servers that another one overtook while the client was connecting.
+    var slow: Set<Server> = []
     var followed = 0
     /// Whether a server responded and could not name a leader that was not tried yet.
     var isLeaderless = false
@@ -60,6 +62,9 @@ public struct Failover<Server: Hashable & Sendable>: Sendable {
     precondition(!servers.isEmpty, "a client needs a server")
     (self.servers, self.isPatient) = (servers, isPatient)
   }
+
+  /// Notes that another server responded before `server` did. This round returns to it only if it is named as the leader.
+  package mutating func bypassed(_ server: Server) { round.slow.insert(server) }
 
   /// Notes a failed attempt.
   ///
@@ -102,7 +107,9 @@ public struct Failover<Server: Hashable & Sendable>: Sendable {
   /// The first server of the list, from the one behind `server` on and around, that this round has not tried.
   private func untried(after server: Server) -> Server? {
     let next = (servers.firstIndex(of: server) ?? -1) + 1
-    return (servers[next...] + servers[..<next]).first { !round.tried.contains($0) }
+    return (servers[next...] + servers[..<next]).first {
+      !round.tried.contains($0) && !round.slow.contains($0)
+    }
   }
 
   /// - Returns: how long to wait before the next round; `nil`: none follows.

@@ -14,6 +14,8 @@ public struct KeyValueService: Sendable {
   let counters: ServiceCounters
   /// Learns how long writes take, and slows transfers in their favour.
   let governor: SendGovernor
+  /// `nil`: followers always redirect.
+  var forwarding: LeaderForwarding?
 
   public init(replica: Replica, pool: ReadPool, counters: ServiceCounters, governor: SendGovernor) {
     (self.replica, self.pool, self.counters, self.governor) = (replica, pool, counters, governor)
@@ -36,8 +38,9 @@ public struct KeyValueService: Sendable {
     do throws(WireError) {
       let request = try GetRequest(decoding: call.request)
       if request.isLocal { return read(request, call) }
+      if let redirect = replica.redirect { return fail(call, "Get", redirect) }
       replica.whenCurrent { stale in
-        if let stale { Self.fail(call, stale) } else { read(request, call) }
+        if let stale { fail(call, "Get", stale) } else { read(request, call) }
       }
     } catch {
       call.fail(GRPCStatus(error))
@@ -82,16 +85,18 @@ public struct KeyValueService: Sendable {
 
   // MARK: Put and Delete
 
-  @Sendable private func put(_ call: UnaryCall) { whenLeading(call) { try putNow(call) } }
-  @Sendable private func delete(_ call: UnaryCall) { whenLeading(call) { try deleteNow(call) } }
+  @Sendable private func put(_ call: UnaryCall) { whenLeading(call, "Put") { try putNow(call) } }
+  @Sendable private func delete(_ call: UnaryCall) { whenLeading(call, "Delete") { try deleteNow(call) } }
 
-  private func whenLeading(_ call: UnaryCall, _ body: @escaping @Sendable () throws -> Void) {
+  private func whenLeading(_ call: UnaryCall, _ method: String, _ body: @escaping @Sendable () throws -> Void)
+  {
+    if let redirect = replica.redirect { return fail(call, method, redirect) }
     replica.whenLeading { error in
       do {
         if let error { throw error }
         try body()
       } catch {
-        Self.fail(call, error)
+        fail(call, method, error)
       }
     }
   }
@@ -128,6 +133,7 @@ public struct KeyValueService: Sendable {
     let batch = OperationBatch(
       keyspace: name, kind: .plain, session: session, firstOrdinal: session == nil ? Ordinal(1) : ordinal,
       operations: try EncodedOperations([operation]))
+    let method = operation.change == .delete ? "Delete" : "Put"
     let start = ContinuousClock.now
     try replica.submit(.operations(batch)) { result in
       do {
@@ -135,13 +141,17 @@ public struct KeyValueService: Sendable {
         governor.committed(in: start.duration(to: .now))
         call.respond(response(try Self.index(of: applied, ordinal)))
       } catch {
-        Self.fail(call, error)
+        fail(call, method, error)
       }
     }
   }
 
-  private static func fail(_ call: UnaryCall, _ error: any Error) {
+  /// Ends a call with `error`, or forwards it if the error only says that another member leads.
+  private func fail(_ call: UnaryCall, _ method: String, _ error: any Error) {
     let failure = RPCError(mapping: error)
+    if let forwarding, let target = LeaderForwarding.target(after: failure, call.metadata) {
+      return forwarding.forward(call, "/\(Self.name)/\(method)", to: target)
+    }
     call.fail(failure.status, trailers: failure.trailers)
   }
 
@@ -225,7 +235,17 @@ extension KeyValueService {
       let status = GRPCStatus(
         .deadlineExceeded, "no page could leave for \(SessionLimits.scanPage): scan again after the last key")
       try await timeout.run(limit: SessionLimits.scanPage, timeout: status, on: stream) {
-        if !request.isLocal { try await replica.waitUntilCurrent() }
+        if !request.isLocal {
+          do {
+            if let redirect = replica.redirect { throw redirect }
+            try await replica.waitUntilCurrent()
+          } catch {
+            guard let forwarding,
+              let target = LeaderForwarding.target(after: RPCError(mapping: error), stream.metadata)
+            else { throw error }
+            return try await forwarding.forward(stream, request: bytes, to: target) { timeout.touch() }
+          }
+        }
         let view = try await pool.run { try replica.view() }
         if let refusal = replica.refusal(of: keyspace) { throw refusal }
         try await sendPages(of: view, keyspace, request, to: stream, timeout)

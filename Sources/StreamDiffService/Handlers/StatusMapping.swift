@@ -92,7 +92,8 @@ extension ReplicaError {
   /// Beside the note that nothing happened: where to go instead, or that there is nothing to wait for.
   fileprivate var trailers: Metadata {
     var fields = RPCError.notApplied.fields
-    if let leader { fields.append(HeaderField("streamdiff-leader", leader)) }
+    if let leader { fields.append(HeaderField(Redirect.leaderField, leader)) }
+    if let group { fields.append(HeaderField(Redirect.groupField, group)) }
     if code == .readOnly { fields.append(RPCError.noRetry) }
     return Metadata(fields: fields)
   }

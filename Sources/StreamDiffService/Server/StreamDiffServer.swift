@@ -12,6 +12,7 @@ import Synchronization
 /// members are served.
 public final class StreamDiffServer: Sendable {
   private let supervisor: ReplicaSupervisor
+  private let forwarding: LeaderForwarding
   private let health = Mutex<HealthService?>(nil)
   private let configuration: ServerConfiguration
   let pool: ReadPool
@@ -38,6 +39,7 @@ public final class StreamDiffServer: Sendable {
   ) {
     (self.configuration, self.tuning, self.traces) = (configuration, tuning, traces)
     self.logger = logger
+    forwarding = LeaderForwarding(dialer: dialer)
     pool = ReadPool(threads: configuration.readThreads, queued: configuration.queuedReads)
     background = ReadPool(threads: configuration.readThreads, queued: 0, isBackground: true)
     supervisor = ReplicaSupervisor(
@@ -162,8 +164,9 @@ public final class StreamDiffServer: Sendable {
     ) { [weak self] in
       self?.listening.withLock { $0 }.map { ("\($0.host):\($0.port)", $0.counters()) }
     }
-    var router = KeyValueService(replica: replica, pool: pool, counters: counters, governor: governor)
-      .router
+    var keyValue = KeyValueService(replica: replica, pool: pool, counters: counters, governor: governor)
+    keyValue.forwarding = forwarding
+    var router = keyValue.router
     router.merge(group.router)
     router.merge(ScrubService(replica: replica, pool: pool).router)
     router.merge(
@@ -177,6 +180,7 @@ public final class StreamDiffServer: Sendable {
         tuning: tuning, traces: traces, governor: governor
       ).router)
     router.merge(TuningService(tuning: tuning, pool: pool).router)
+    router = router.guarded { replica.refusal(ofCallWith: $0) }
     let health = HealthService(services: router.services)
     self.health.withLock { $0 = health }
     router.merge(health.router)

@@ -37,6 +37,8 @@ final class FailoverConnection: Sendable {
     var rpc: RPCClient?
     /// The server in use, or the last that was.
     var server: ServerAddress
+    /// The latest redirect that was followed.
+    var redirect: Redirect?
     /// Socket bytes of earlier connections.
     var sent: UInt64 = 0
     var received: UInt64 = 0
@@ -58,7 +60,7 @@ final class FailoverConnection: Sendable {
   }
 
   private let servers: [ServerAddress]
-  private let dialer: Dialer
+  private let race: ConnectionRace
   private let isPatient: Bool
   private let notify: @Sendable (ClientNotice) -> Void
   private let state: Mutex<State>
@@ -73,7 +75,8 @@ final class FailoverConnection: Sendable {
     _ servers: [ServerAddress], dialer: Dialer, isPatient: Bool,
     notify: @escaping @Sendable (ClientNotice) -> Void
   ) throws(ClientFailure) {
-    (self.servers, self.dialer, self.isPatient, self.notify) = (servers, dialer, isPatient, notify)
+    (self.servers, self.isPatient, self.notify) = (servers, isPatient, notify)
+    race = ConnectionRace { try await Self.dial($0, with: dialer, hasAlternative: servers != [$0]) }
     state = Mutex(State(server: servers[0]))
     for server in servers { try dialer.check(server) }
   }
@@ -83,6 +86,7 @@ final class FailoverConnection: Sendable {
   var bytesReceived: UInt64 { state.withLock { $0.received + ($0.rpc?.bytesReceived ?? 0) } }
 
   func close() async {
+    race.abandon()
     let rpc = state.withLock { $0.leave() }
     await rpc?.close()
   }
@@ -107,14 +111,23 @@ final class FailoverConnection: Sendable {
     var last: RPCClient?
     var round = RoundFailures()
     var cuts: CutSizes? = CutSizes()
+    var hasBypassed = false
+    defer { if hasBypassed { race.abandon() } }
     while true {
       var attempt: Attempt?
       do {
         let connected = try await connect(to: server, after: last)
+        if connected.server != server {
+          hasBypassed = true
+          failover.bypassed(server)
+        }
         (attempt, last, server) = (connected, connected.rpc, connected.server)
         return try await body(connected.rpc)
       } catch {
         guard var failure = classify(error) else { throw error }
+        if let redirect = (error as? RPCError).flatMap(Redirect.init) {
+          state.withLock { $0.redirect = redirect }
+        }
         if failure == .broken, attempt?.hasReceived != true { failure = .unreachable }
         if let attempt, !failure.isResponse { leave(attempt.rpc) }
         if case RPCError.lost = error, let attempt, let size = cuts?.cut(after: attempt.bytesSent) {
@@ -140,19 +153,31 @@ final class FailoverConnection: Sendable {
   /// Returns the connection in use, or a new one to `server` if that one `failed` and another server is wanted.
   private func connect(to server: ServerAddress, after failed: RPCClient?) async throws -> Attempt {
     if let open = state.withLock({ $0.open(to: server, after: failed) }) { return open }
-    // A person waits: keepalive is faster here than between servers.
-    var limits = RPCLimits()
-    (limits.keepaliveInterval, limits.keepaliveTimeout) = (.seconds(5), .seconds(10))
-    // Where others may respond, a machine that is gone gets two SYNs: the second leaves after 1 s (RFC 6298 §2).
-    let timeout = Duration.seconds(servers == [server] ? 10 : 2)
-    let fresh = try await dialer.connect(to: server, limits: limits, timeout: timeout)
+    let winner = try await race.run(server, or: servers.filter { $0 != server })
     return state.withLock { state in
       // Another call may have connected meanwhile.
       if let open = state.open(to: server, after: failed) { return open }
       state.leave()
-      (state.rpc, state.server) = (fresh, server)
-      return Attempt(fresh, server)
+      // An address that the caller did not name is used only for the group that named it.
+      let redirect = servers.contains(winner.server) ? nil : state.redirect
+      winner.rpc.attach(redirect?.metadata ?? Metadata(fields: [Redirect.request]))
+      state.rpc = winner.rpc
+      state.server = winner.server
+      return Attempt(winner.rpc, winner.server)
     }
+  }
+
+  /// - Parameter hasAlternative: whether another server could take over. The client then gives up on this one sooner.
+  private static func dial(_ server: ServerAddress, with dialer: Dialer, hasAlternative: Bool) async throws
+    -> RPCClient
+  {
+    var limits = RPCLimits()
+    limits.keepaliveInterval = .seconds(hasAlternative ? 1 : 5)
+    limits.keepaliveTimeout = .seconds(hasAlternative ? 4 : 10)
+    // Where others may respond, a machine that is gone gets two SYNs: the second leaves after 1 s (RFC 6298 §2).
+    let rpc = try await dialer.connect(to: server, limits: limits, timeout: .seconds(hasAlternative ? 2 : 10))
+    if hasAlternative { await rpc.untilGreeted(timeout: .seconds(10)) }
+    return rpc
   }
 
   private func leave(_ failed: RPCClient) {
@@ -223,10 +248,5 @@ extension Failover.Failure where Server == ServerAddress {
 
 extension RPCError {
   /// The leader that a replica names instead of serving a call that only the leader can serve; `nil` for other errors.
-  var leader: ServerAddress? {
-    guard case .status(let status, let trailers) = self, status.code == .failedPrecondition,
-      let address = trailers["streamdiff-leader"].flatMap(ServerAddress.init), address.port > 0
-    else { return nil }
-    return address
-  }
+  var leader: ServerAddress? { Redirect(self)?.leader }
 }

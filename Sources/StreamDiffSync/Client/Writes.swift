@@ -8,8 +8,10 @@ extension StreamDiffClient {
   /// Time after which a write is given up as *unknown*. It is below the time for which an expired session is remembered,
   /// so that a write in it is refused and not taken for a new one (`SessionExpiryPolicy.remembered`).
   static let writePatience = Duration.seconds(30)
-  /// Time for a response to one attempt; then it is made again elsewhere.
-  static let writeTimeout = Duration.seconds(5)
+
+  /// Time for a response to one attempt; then it is made again elsewhere. It allows 16 KiB/s for sending and replicating
+  /// the request. Keepalive detects a server that makes no progress sooner.
+  static func writeTimeout(bytes: Int) -> Duration { .seconds(5) + .seconds(bytes) / (16 << 10) }
 
   /// Writes a value exactly once, however often the request has to be sent: over a lost connection, or to another server.
   /// - Returns: the log index that applied it.
@@ -69,7 +71,11 @@ extension StreamDiffClient {
     do {
       let bytes = try await connection.run(until: end, classify: Self.failure) { rpc in
         do throws(RPCError) {
-          return try await rpc.unary(Self.path(method), request(id).encode(), timeout: Self.writeTimeout)
+          let message = request(id).encode()
+          var timeout = Self.writeTimeout(bytes: message.readableBytes)
+          // A repeated write has to arrive while the server still remembers its session.
+          if doubt != nil { timeout = min(timeout, end + Self.writePatience - .now) }
+          return try await rpc.unary(Self.path(method), message, timeout: timeout)
         } catch {
           switch WriteAttempt(error) {
           case .refused where isConditional && error.status.code == .aborted && error.sessionEnd == nil:

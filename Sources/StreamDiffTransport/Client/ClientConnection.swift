@@ -9,6 +9,7 @@ final class ClientConnection: HTTP2Connection {
   /// The reason why no call can begin any more.
   private var goingAway: String?
   private var hasReceived = false
+  private var onGreeting: (() -> Void)?
   /// Set when the peer does not speak HTTP/2.
   private var refusal: GRPCStatus?
 
@@ -24,6 +25,19 @@ final class ClientConnection: HTTP2Connection {
     for call in calls.values { end(call, refusal.map { .refused($0) } ?? .lost(reason)) }
     calls = [:]
     streams = [:]
+    onGreeting.take()?()
+  }
+
+  /// Calls `body` when the server's first bytes have arrived or the connection has ended, which it does after `timeout`.
+  func whenGreeted(timeout: TimeAmount, _ body: @escaping () -> Void) {
+    guard isOpen, !hasReceived else { return body() }
+    let timer = queue.loop.assumeIsolated().scheduleTask(in: timeout) { [weak self] in
+      self?.closeNow("the server accepts connections and does not respond")
+    }
+    onGreeting = {
+      timer.cancel()
+      body()
+    }
   }
 
   // MARK: Calls
@@ -109,6 +123,7 @@ final class ClientConnection: HTTP2Connection {
       return closeNow(reason)
     }
     hasReceived = true
+    onGreeting.take()?()
     feed(bytes)
   }
 

@@ -12,6 +12,7 @@ public final class RPCClient: Sendable {
   private let limits: RPCLimits
   private let authority: String
   private let bytes: ByteCounters
+  private let commonMetadata = Mutex(Metadata())
 
   private init(
     channel: any Channel, queue: EventLoopQueue, connection: NIOLoopBound<ClientConnection>,
@@ -73,6 +74,19 @@ public final class RPCClient: Sendable {
   public var bytesSent: UInt64 { bytes.sent.load(ordering: .relaxed) }
   public var bytesReceived: UInt64 { bytes.received.load(ordering: .relaxed) }
 
+  /// Sends `metadata` with every later call.
+  package func attach(_ metadata: Metadata) { commonMetadata.withLock { $0 = metadata } }
+
+  /// Waits for the server's first bytes: the kernel also accepts connections for a process that is frozen. After
+  /// `timeout` the connection closes, and calls report why. One task waits at a time.
+  package func untilGreeted(timeout: Duration) async {
+    await withCheckedContinuation { (continuation: CheckedContinuation<Void, Never>) in
+      queue.post { [connection] in
+        connection.value.whenGreeted(timeout: TimeAmount(timeout)) { continuation.resume() }
+      }
+    }
+  }
+
   /// Begins a call. If the server cannot be reached, the first `next` or `send` throws.
   ///
   /// - Parameters:
@@ -84,6 +98,8 @@ public final class RPCClient: Sendable {
     let pipe = CallPipe(limits: limits) { [queue, connection] pipe in
       queue.post { connection.value.performWork(of: pipe) }
     }
+    let common = commonMetadata.withLock { $0 }
+    let metadata = metadata.isEmpty ? common : Metadata(fields: metadata.fields + common.fields)
     let head = GRPCRequestHead(
       path: path, authority: authority, scheme: "http", timeout: timeout, metadata: metadata)
     let deadline = timeout.map { NIODeadline.now() + TimeAmount($0) }

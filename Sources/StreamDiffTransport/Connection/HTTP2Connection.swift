@@ -34,6 +34,9 @@ class HTTP2Connection: ChannelInboundHandler {
   private var isFlushing = false
   private var isFlushScheduled = false
   private var pings: UInt64 = 0
+  private let isServer: Bool
+  /// When the first bytes arrived after which nothing has been sent.
+  private var unansweredSince: NIODeadline?
   private(set) var roundTrips = RoundTripEstimator()
   private var hasOpened = false
   /// Within a batch of reads or a timer, which ends with a flush: what is sent now need not schedule one.
@@ -50,6 +53,7 @@ class HTTP2Connection: ChannelInboundHandler {
     self.limits = limits
     self.queue = queue
     self.bytes = bytes
+    isServer = role == .server
     let now = NIODeadline.now()
     keepalive = KeepaliveTimer(limits: limits, pingsWithoutCalls: role == .server, now: now)
     floodGuard = FloodGuard(limits: limits, now: now)
@@ -187,6 +191,7 @@ class HTTP2Connection: ChannelInboundHandler {
       while context.channel.isWritable, let output = try session.takeOutput(limit: Self.outputBytes) {
         for buffer in output.buffers { context.write(wrapOutboundOut(buffer), promise: nil) }
         bytes.sent.add(UInt64(output.byteCount), ordering: .relaxed)
+        unansweredSince = nil
         context.flush()
         dispatchEvents()
       }
@@ -308,8 +313,18 @@ class HTTP2Connection: ChannelInboundHandler {
 
   func channelReadComplete(context: ChannelHandlerContext) {
     isInBatch = false
-    keepalive.received(now: .now())
+    let now = NIODeadline.now()
+    keepalive.received(now: now)
+    if isServer, isOpen, hasCalls, context.channel.isWritable { confirmProgress(now: now) }
     flush()
+  }
+
+  /// Sends a PING once a second while a long request arrives. On a slow link the client's own keepalive PING waits
+  /// behind that request, so the client would otherwise take this server for dead.
+  private func confirmProgress(now: NIODeadline) {
+    let since = unansweredSince ?? now
+    unansweredSince = since
+    if now - since >= .seconds(1) { ping() }
   }
 
   func channelWritabilityChanged(context: ChannelHandlerContext) {

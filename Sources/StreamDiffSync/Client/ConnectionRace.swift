@@ -1,0 +1,57 @@
+import StreamDiffCore
+import StreamDiffTransport
+import Synchronization
+
+/// Connects to the first of several servers that responds, with staggered starts as in RFC 8305.
+///
+/// A connection attempt that loses goes on, and a later race takes it up. Otherwise a nearby follower would always win
+/// against the distant leader that it names.
+final class ConnectionRace: Sendable {
+  /// The head start that each server has over the next.
+  private static let stagger = Duration.milliseconds(250)
+
+  private typealias Dial = AsyncCondition<Result<RPCClient, any Error>?>
+  private let dials = Mutex<[ServerAddress: Dial]>([:])
+  private let connect: @Sendable (ServerAddress) async throws -> RPCClient
+
+  /// - Parameter connect: must end within a timeout of its own.
+  init(connect: @escaping @Sendable (ServerAddress) async throws -> RPCClient) { self.connect = connect }
+
+  /// - Throws: why `preferred` cannot be reached, as soon as that is known.
+  func run(
+    _ preferred: ServerAddress, or others: [ServerAddress]
+  ) async throws -> (server: ServerAddress, rpc: RPCClient) {
+    try await withThrowingTaskGroup(of: (server: ServerAddress, rpc: RPCClient)?.self) { group in
+      defer { group.cancelAll() }
+      group.addTask { (preferred, try await self.connection(to: preferred)) }
+      for (position, server) in others.enumerated() {
+        group.addTask {
+          try await Task.sleep(for: Self.stagger * (position + 1))
+          return try? await (server, self.connection(to: server))
+        }
+      }
+      for try await case let winner? in group { return winner }
+      preconditionFailure("the preferred server neither connected nor failed")
+    }
+  }
+
+  /// Releases the connections that lost, which closes them.
+  func abandon() { dials.withLock { $0.removeAll() } }
+
+  private func connection(to server: ServerAddress) async throws -> RPCClient {
+    let dial = dials.withLock { dials in
+      if let running = dials[server] { return running }
+      let dial = Dial(nil)
+      dials[server] = dial
+      Task { [connect] in
+        let result: Result<RPCClient, any Error>
+        do { result = .success(try await connect(server)) } catch { result = .failure(error) }
+        dial.update { $0 = result }
+      }
+      return dial
+    }
+    let result: Result<RPCClient, any Error> = try await dial.waitUnlessCancelled { $0 }
+    dials.withLock { if $0[server] === dial { $0[server] = nil } }
+    return try result.get()
+  }
+}

@@ -1,0 +1,28 @@
+package import StreamDiffTransport
+package import StreamDiffWire
+
+/// A follower's answer to a call that only the leader can serve. `keyvalue.proto` specifies the metadata.
+package struct Redirect: Hashable, Sendable {
+  package static let leaderField = "streamdiff-leader"
+  package static let groupField = "streamdiff-group"
+  /// Asks a follower to redirect a call instead of forwarding it.
+  package static let request = HeaderField("streamdiff-redirect", "yes")
+
+  package let leader: ServerAddress
+  /// `nil` from a release that does not name its group.
+  package let group: String?
+
+  /// - Returns: `nil` for any other error.
+  package init?(_ error: RPCError) {
+    guard case .status(let status, let trailers) = error, status.code == .failedPrecondition,
+      let address = trailers[Self.leaderField].flatMap(ServerAddress.init), address.port > 0
+    else { return nil }
+    leader = address
+    group = trailers[Self.groupField]
+  }
+
+  /// Metadata for calls to the leader. A member of another group that now has its address refuses them.
+  package var metadata: Metadata {
+    Metadata(fields: [Self.request] + (group.map { [HeaderField(Self.groupField, $0)] } ?? []))
+  }
+}
