@@ -53,6 +53,10 @@ LAWS = {
     "merkle_cost": [[*PYTHON, str(ROOT / "tools/benches/merkle_cost.py")]],
     "damaged_state": program("damaged_state", "--flips", "64"),
     "flipped_state": program("flipped_state", "--places", "200"),
+    "flipped_log": program("flipped_log", "--flips", "64"),
+    "catch_up": program("catch_up"),
+    "chaos": program("chaos"),
+    "simulated_groups": program("simulated_groups"),
     "fuzz": fuzz(10_800_000),
 }
 

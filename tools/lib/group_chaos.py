@@ -20,6 +20,7 @@ import grpc
 
 # Calls of one key: more would take the check too long.
 CALLS = 40
+FAULTS = ["kill", "kill all", "pause", "isolate", "one way"]
 
 
 class History:
@@ -91,10 +92,9 @@ class Client(threading.Thread):
             return False
 
 
-def befall(group, network, chance):
+def befall(group, network, chance, kind):
     """One fault, and its end."""
     victim = group.leader() if chance.random() < 0.6 else chance.choice(group.replicas)
-    kind = chance.choice(["kill", "kill all", "pause", "isolate", "one way"])
     lasts = chance.uniform(0.2, 2.5)
     if kind.startswith("kill"):
         victims = group.replicas if kind == "kill all" else [victim]
@@ -117,7 +117,6 @@ def befall(group, network, chance):
         time.sleep(lasts)
         network.heal()
     time.sleep(chance.uniform(0, 1))
-    return kind
 
 
 def disturb(work, options, history):
@@ -129,7 +128,10 @@ def disturb(work, options, history):
         clients = [Client(GroupClient(group.replicas, modules, number), history) for number in range(options.clients)]
         for client in clients:
             client.start()
-        kinds = [befall(group, network, chance) for _ in range(options.rounds)]
+        # Every kind comes once before any repeats, so that a short run has them all.
+        kinds = (chance.sample(FAULTS, len(FAULTS)) + chance.choices(FAULTS, k=options.rounds))[: options.rounds]
+        for kind in kinds:
+            befall(group, network, chance, kind)
         for client in clients:
             client.ends = True
         for client in clients:

@@ -19,3 +19,8 @@ def group(tmp_path):
     with Group(tmp_path) as running:
         running.leader()
         yield running
+
+
+def pytest_collection_modifyitems(items):
+    """The programs take longest, so they start first."""
+    items.sort(key=lambda item: item.path.name != "test_programs.py")

@@ -171,9 +171,12 @@ def law():
             run("push", trees[0], "--keyspace", "site", server=server)
             rounds = Rounds(server, work, choice, options.pulls)
             rounds.know(trees[0])
-            for number in range(options.rounds):
-                rounds.round(number, trees[: choice.randint(2, 3)])
-            killed(server, work, choice)
+            # The killed writer has its own keyspace, so the rounds run while its turn expires.
+            with concurrent.futures.ThreadPoolExecutor(1) as pool:
+                takeover = pool.submit(killed, server, work, random.Random(options.seed))
+                for number in range(options.rounds):
+                    rounds.round(number, trees[: choice.randint(2, 3)])
+                takeover.result()
             require(server.stop() == 0, "the server did not stop well")
         run("check", "--data-dir", work / "data")
     require(rounds.waited > 0, "no two pushes met")

@@ -3,8 +3,11 @@
 found something. Whatever befalls a group, nothing acknowledged is lost, and clients cannot tell it from one replica.
 
 STREAMDIFF_SEED=N runs the 200 seeds from N on, as a failure prints them.
+
+usage: simulated_groups.py [--first N] [--seeds N]
 """
 
+import argparse
 import os
 import pathlib
 import random
@@ -27,11 +30,15 @@ def groups(first, seeds):
 
 
 def law():
+    parser = argparse.ArgumentParser()
+    parser.add_argument("--first", type=int, default=random.randrange(1 << 40))
+    parser.add_argument("--seeds", type=int, default=SEEDS)
+    options = parser.parse_args()
     for seed in FOUND:
         groups(seed, 1)
-    first = int(os.environ.get("STREAMDIFF_SEED") or random.randrange(1 << 40))
+    first = int(os.environ.get("STREAMDIFF_SEED") or options.first)
     print(f"seeds from {first} on", flush=True)
-    return f"seeds from {first} on: {groups(first, SEEDS)}"
+    return f"seeds from {first} on: {groups(first, options.seeds)}"
 
 
 if __name__ == "__main__":

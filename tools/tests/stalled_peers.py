@@ -12,9 +12,11 @@ beside them others get and put. A server that takes a push and stops reading; on
 """
 
 import argparse
+import concurrent.futures
 import json
 import os
 import pathlib
+import shutil
 import signal
 import socket
 import statistics
@@ -114,27 +116,27 @@ def cost(server, clients, reads_socket, peers):
     return (at_rest(lambda: rss_anon(server.pid)) - base) / clients
 
 
-def stalled_pulls(server, clients, looks, probes):
+def stalled_pulls(server, reads_socket, clients, looks, probes):
     figures = []
-    for reads_socket, name in ((True, "without credit"), (False, "unread sockets")):
-        run("pull", server.data_dir.parent / "out.ndjson", server=server)  # buffers and caches have their size
-        peers = []
-        try:
-            for count, times in ((1, looks), (clients, 1)):
-                grown = []
-                for _ in range(times):
-                    end(peers, server)
-                    grown.append(cost(server, count, reads_socket, peers))
-                each = statistics.median(grown)
-                mib = ", ".join(f"{one / (1 << 20):.2f}" for one in sorted(grown))
-                require(count * each <= count * MOST + ONCE, f"{count} {name}: {mib} MiB each")
-                figures.append(f"{count} {name} {each / (1 << 20):.2f} MiB each" + (f" ({mib})" if times > 1 else ""))
-            require(len(status(server)["sessions"]) == clients, "the sessions are not all open")
-            latencies(server, 100)
-            if probes:
-                figures.append(compared(server, peers, reads_socket, probes))
-        finally:
-            end(peers, server)
+    name = "without credit" if reads_socket else "unread sockets"
+    run("pull", server.data_dir.with_suffix(".ndjson"), server=server)  # buffers and caches have their size
+    peers = []
+    try:
+        for count, times in ((1, looks), (clients, 1)):
+            grown = []
+            for _ in range(times):
+                end(peers, server)
+                grown.append(cost(server, count, reads_socket, peers))
+            each = statistics.median(grown)
+            mib = ", ".join(f"{one / (1 << 20):.2f}" for one in sorted(grown))
+            require(count * each <= count * MOST + ONCE, f"{count} {name}: {mib} MiB each")
+            figures.append(f"{count} {name} {each / (1 << 20):.2f} MiB each" + (f" ({mib})" if times > 1 else ""))
+        require(len(status(server)["sessions"]) == clients, "the sessions are not all open")
+        latencies(server, 100)
+        if probes:
+            figures.append(compared(server, peers, reads_socket, probes))
+    finally:
+        end(peers, server)
     return figures
 
 
@@ -225,6 +227,19 @@ def stopped_server(server, source, gives_up):
     return figures
 
 
+def stalled_pushes(server, source, gives_up):
+    return [unread_push(source), *stopped_server(server, source, gives_up)]
+
+
+def on_copy(data, name, part, *arguments):
+    """Runs `part` against a new server on a copy of `data`. Its heap is as small as it gets: what a stalled peer takes shows."""
+    with Server(shutil.copytree(data, data.with_name(name))) as server:
+        figures = part(server, *arguments)
+        require(server.process.poll() is None, "the server has ended")
+        require(server.stop() == 0, "it did not stop well")
+    return figures
+
+
 def law():
     parser = argparse.ArgumentParser()
     parser.add_argument("--clients", type=int, default=16)
@@ -241,14 +256,16 @@ def law():
         with Server(work / "data") as server:
             run("push", source, server=server)
             server.stop()
-            server.start()  # its heap is as small as it gets: what a stalled peer takes shows
-            pid = server.pid
-            figures = stalled_pulls(server, options.clients, options.looks, options.latency)
-            figures.append(unread_push(source))
-            figures += stopped_server(server, source, options.give_up)
-            require(server.process.poll() is None and server.pid == pid, "not the same process")
-            require(server.stop() == 0, "it did not stop well")
-    return "; ".join(figures)
+        sizes = (options.clients, options.looks, options.latency)
+        parts = [
+            ("credit", stalled_pulls, True, *sizes),
+            ("sockets", stalled_pulls, False, *sizes),
+            ("pushes", stalled_pushes, source, options.give_up),
+        ]
+        # The parts mostly wait for memory to settle, so they overlap unless latency is measured.
+        with concurrent.futures.ThreadPoolExecutor(1 if options.latency else len(parts)) as pool:
+            results = [pool.submit(on_copy, work / "data", *part) for part in parts]
+    return "; ".join(figure for result in results for figure in result.result())
 
 
 if __name__ == "__main__":
