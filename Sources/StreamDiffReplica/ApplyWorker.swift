@@ -200,11 +200,15 @@ final class ApplyWorker {
 final class UnappliedChanges: Sendable {
   /// Hashes of keys, by keyspace. A collision causes a needless refusal, never a stale read.
   private let keys = Mutex<[KeyspaceName: Set<Int>]>([:])
+  private let dropped = Mutex<Set<KeyspaceName>>([])
   private let isEmpty = Atomic<Bool>(true)
 
   func note(_ command: Command) {
     switch command {
-    case .noop, .seal, .openSession, .expireSessions, .leave, .members, .mark, .verdict: return
+    case .noop, .seal, .openSession, .expireSessions, .leave, .members, .mark, .verdict, .featureLevel: return
+    case .dropKeyspace(let name, _):
+      dropped.withLock { _ = $0.insert(name) }
+      keys.withLock { $0[name] = [] }
     case .createKeyspace(let name, _): keys.withLock { $0[name, default: []].formUnion([]) }
     case .operations(let batch):
       let bytes = batch.operations.bytes
@@ -221,7 +225,9 @@ final class UnappliedChanges: Sendable {
   /// - Parameter cause: why entries cannot be applied.
   func refusal(of key: [UInt8], in keyspace: KeyspaceName, _ cause: ReplicaError?) -> ReplicaError? {
     guard !isEmpty.load(ordering: .acquiring) else { return nil }
-    let isStale = keys.withLock { $0[keyspace]?.contains(Self.hash(key[...])) ?? false }
+    let isStale =
+      dropped.withLock { $0.contains(keyspace) }
+      || keys.withLock { $0[keyspace]?.contains(Self.hash(key[...])) ?? false }
     return isStale ? refusal("this key", cause) : nil
   }
 

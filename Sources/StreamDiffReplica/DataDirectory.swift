@@ -5,7 +5,9 @@ public import StreamDiffStorage
 ///
 ///     LOCK     locked by the serving process; always empty
 ///     format   "streamdiff data N\n": the version of everything below. 2 is the first with a group's members, and 3 the first
-///              whose log may name another state than the first; only directories that have such things have it
+///              whose log may name another state than the first. 4 is the first with a feature level. The number rises when
+///              a directory first needs it, and never falls
+///     mode     from format 4 on: "group\n" for a member of a group, else "alone\n". Before, only members had format 2 or 3
 ///     identity, members, incomplete   see DirectoryIdentity
 ///     wal/     the log, see WriteAheadLog
 ///     state/   the state, see StateStore; state-N/ after copies of other members' states have taken its place N times
@@ -15,6 +17,9 @@ public struct DataDirectory: Sendable {
   private static let aloneFormat = 1
   private static let groupFormat = 2
   private static let copyFormat = 3
+  private static let dropFormat = 4
+  private static let newestFormat = dropFormat
+  private static let modeName = "mode"
   private static let formatPrefix = "streamdiff data "
   public static let tunablesName = "tunables.conf"
 
@@ -110,17 +115,49 @@ public struct DataDirectory: Sendable {
 
   /// Whether the directory is, or was about to become, that of a group's member.
   package func isGroups(_ fileSystem: any FileSystem) throws(StorageError) -> Bool {
-    try Self.format(of: path, fileSystem) ?? 0 >= Self.groupFormat
+    let format = try Self.format(of: path, fileSystem) ?? 0
+    guard format >= Self.dropFormat else { return format >= Self.groupFormat }
+    let file = path + "/" + Self.modeName
+    let mode = try fileSystem.readFile(file, limit: 4096)
+    guard mode == Self.mode(isGroups: true) || mode == Self.mode(isGroups: false) else {
+      throw StorageError(.damaged, path: file, "this file must contain \"group\" or \"alone\": put it back")
+    }
+    return mode == Self.mode(isGroups: true)
   }
+
+  private static func mode(isGroups: Bool) -> [UInt8] { Array((isGroups ? "group\n" : "alone\n").utf8) }
 
   /// Notes that a group's members will be in the log. Earlier releases refuse the directory by name from then on.
   func prepareForGroup(_ fileSystem: any FileSystem) throws(StorageError) {
-    if try !isGroups(fileSystem) { try Self.set(Self.groupFormat, path, fileSystem) }
+    guard try !isGroups(fileSystem) else { return }
+    if try Self.format(of: path, fileSystem) ?? 0 >= Self.dropFormat {
+      try fileSystem.replaceFile(path + "/" + Self.modeName, with: Self.mode(isGroups: true))
+    } else {
+      try Self.raise(to: Self.groupFormat, path, fileSystem)
+    }
   }
 
   /// Notes that the log may name another state than the first, or that one is to take its place.
   static func allowCopies(in path: String, _ fileSystem: any FileSystem) throws(StorageError) {
-    if try format(of: path, fileSystem) != copyFormat { try set(copyFormat, path, fileSystem) }
+    try raise(to: copyFormat, path, fileSystem)
+  }
+
+  /// Notes that the log and the state may use a feature level. Releases without it refuse the directory from then on.
+  static func allow(_ level: FeatureLevel, in path: String, _ fileSystem: any FileSystem) throws(StorageError)
+  {
+    switch level {
+    case .base: return
+    case .drop: try raise(to: dropFormat, path, fileSystem)
+    }
+  }
+
+  private static func raise(to next: Int, _ path: String, _ fileSystem: any FileSystem) throws(StorageError) {
+    let current = try format(of: path, fileSystem) ?? 0
+    guard current < next else { return }
+    if current < dropFormat, next >= dropFormat {
+      try fileSystem.replaceFile(path + "/" + modeName, with: mode(isGroups: current >= groupFormat))
+    }
+    try set(next, path, fileSystem)
   }
 
   private static func set(_ format: Int, _ path: String, _ fileSystem: any FileSystem) throws(StorageError) {
@@ -148,10 +185,10 @@ public struct DataDirectory: Sendable {
     else {
       throw StorageError(.damaged, path: file, "does not contain \"\(formatPrefix)N\"")
     }
-    guard version <= copyFormat else {
+    guard version <= newestFormat else {
       throw StorageError(
         .newerFormat, path: file,
-        "data format \(version) is newer than \(copyFormat), which this release knows: use the one that wrote it"
+        "data format \(version) is newer than \(newestFormat), which this release knows: use the one that wrote it"
       )
     }
     guard version >= 1 else { throw StorageError(.damaged, path: file, "data format \(version)") }

@@ -101,9 +101,10 @@ extension DataDirectory {
     }
   }
 
-  /// Checks both files.
+  /// Checks the files `mode`, `identity` and `incomplete`.
   /// - Throws: `.damaged`, naming the file, also for a directory that lacks what it has promised.
   public func checkIdentity(_ fileSystem: any FileSystem) throws(StorageError) {
+    _ = try isGroups(fileSystem)
     _ = try knownID(fileSystem)
     guard let reason = try missingPromise(fileSystem) else { return }
     throw StorageError(.damaged, path: path + "/" + Self.incompleteName, reason)
@@ -124,6 +125,11 @@ struct DirectoryNotes: Sendable {
 
   /// Call it before the log first names a state that needs a copy: earlier releases do not know that.
   func allowCopies() throws(StorageError) { try DataDirectory.allowCopies(in: path, fileSystem) }
+
+  /// Call it before an entry that sets this level is logged.
+  func allow(_ level: FeatureLevel) throws(StorageError) {
+    try DataDirectory.allow(level, in: path, fileSystem)
+  }
 
   /// Notes the group's members, which state and log have too.
   func note(_ members: GroupMembers) { try? DataDirectory.note(members, in: path, fileSystem) }

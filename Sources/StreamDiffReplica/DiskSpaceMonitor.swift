@@ -8,17 +8,19 @@ final class DiskSpaceMonitor: Sendable {
   private struct State {
     var floor: DiskSpacePolicy
     var refusal: ReplicaError?
+    var accepted = SpaceDemand.newData
+    var available = UInt64.max
+    var compactionBytes: UInt64 = 0
   }
 
   private let directory: String
-  /// Bytes accepted by now, or before the next sample, that may still need space on disk.
-  private let owed: UInt64
+  private let queuedBytes: UInt64
+  private let unflushedBytes: UInt64
   private let segmentBytes: UInt64
   private let fileSystem: any FileSystem
   private let logger: Logger
   private let state: Mutex<State>
   private let isReadOnly = Atomic<Bool>(false)
-  private let isFull = Atomic<Bool>(false)
 
   /// - Parameter limits: bound the owed bytes: a log segment, the queued proposals, and what no flush covers yet.
   init(
@@ -26,7 +28,8 @@ final class DiskSpaceMonitor: Sendable {
   ) {
     (self.directory, self.fileSystem, self.logger) = (directory, fileSystem, logger)
     segmentBytes = UInt64(limits.segmentBytes)
-    owed = UInt64(limits.segmentBytes + limits.queuedProposalBytes + limits.unflushedBytes)
+    queuedBytes = UInt64(limits.queuedProposalBytes)
+    unflushedBytes = UInt64(limits.unflushedBytes)
     state = Mutex(State(floor: DiskSpacePolicy(floor)))
   }
 
@@ -36,25 +39,36 @@ final class DiskSpaceMonitor: Sendable {
     return state.withLock { $0.refusal }
   }
 
-  /// Whether `command` needs free space. Of a session that begins this is true where the log may find no room for its next segment:
-  /// that would end the replica, and all reads with it. In a group it may be so for the others.
-  func needsRoom(_ command: Command, hasPeers: Bool) -> Bool {
-    if case .openSession = command { return hasPeers || isFull.load(ordering: .relaxed) }
-    return command.addsBytes
+  /// The greatest demand that the disk accepts now.
+  var accepted: SpaceDemand {
+    isReadOnly.load(ordering: .acquiring) ? state.withLock { $0.accepted } : .newData
   }
+
+  /// The bytes that a flush or a compaction may write without taking the space of the next log segment.
+  var spareBytes: UInt64 { state.withLock { $0.available - min($0.available, segmentBytes) } }
+
+  /// Keeps this much space free for a compaction, from the next sample on.
+  func reserve(forCompaction bytes: UInt64) { state.withLock { $0.compactionBytes = bytes } }
 
   /// Reads the free space. Call it on a thread that may block.
   func sample() {
     // An error here changes nothing: a failing disk also fails a write.
     guard let space = try? fileSystem.space(at: directory), space.total > 0 else { return }
+    let buffer = min(TableSizes(disk: space.total).file, unflushedBytes / 2)
+    let compaction = state.withLock { $0.compactionBytes }
+    // What accepted writes may still need: in the log, and in the state with its two write buffers.
+    let owed = segmentBytes + queuedBytes + max(unflushedBytes, 2 * buffer + compaction)
     let reading = DiskSpacePolicy.Reading(total: space.total, available: space.available, owed: owed)
     let (change, reason): (Bool, String) = state.withLock { state in
       let change = state.floor.take(reading)
+      state.available = space.available
+      state.accepted = state.floor.acceptedDemand(
+        reading, reserve: segmentBytes + buffer, compaction: compaction)
+      let remedy = state.accepted >= .deletion ? "; add disk space, delete keys or drop a keyspace" : ""
       let reason =
         "read-only: only \(readable(space.available)) free of \(readable(space.total)) in \(directory); needs "
-        + readable(state.floor.needed(reading))
+        + readable(state.floor.needed(reading)) + remedy
       state.refusal = state.floor.isReadOnly ? ReplicaError(.readOnly, reason) : nil
-      isFull.store(space.available < segmentBytes, ordering: .relaxed)
       isReadOnly.store(state.floor.isReadOnly, ordering: .releasing)
       return (change, reason)
     }
@@ -66,7 +80,7 @@ final class DiskSpaceMonitor: Sendable {
     }
   }
 
-  private func readable(_ bytes: UInt64) -> String {
+  func readable(_ bytes: UInt64) -> String {
     let tenths = bytes / (1 << 20) * 10 + bytes % (1 << 20) * 10 / (1 << 20)
     return "\(tenths / 10).\(tenths % 10) MiB"
   }

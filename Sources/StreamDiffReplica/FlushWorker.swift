@@ -6,6 +6,7 @@ final class FlushWorker {
   private struct Content: Sendable {
     var unflushedBytes = 0
     var hasReplayed = false
+    var allowsCompaction = false
     var isClosed = false
   }
 
@@ -26,7 +27,6 @@ final class FlushWorker {
   private var canFlush = true
   /// When to let the engine rewrite files; `nil` before the log was replayed.
   private var compactionTime: Duration?
-  private var isCompacting = false
 
   /// - Parameter threshold: logged bytes that the state's files may lack. Entries replayed at the start count too,
   ///   since they are applied again.
@@ -50,6 +50,11 @@ final class FlushWorker {
   /// acknowledged entries must be in the state by then.
   func replayed() { mailbox.add(isWork: { _ in false }) { $0.hasReplayed = true } }
 
+  var hasReplayed: Bool { mailbox.withLock(\.hasReplayed) }
+
+  /// Whether the start is over, so that files may be rewritten.
+  var allowsCompaction: Bool { mailbox.withLock(\.allowsCompaction) }
+
   func close() { mailbox.add { $0.isClosed = true } }
 
   func step(now: Duration) -> Step {
@@ -66,9 +71,10 @@ final class FlushWorker {
       return .again
     case nil:
       if now >= nextSample ?? now {
+        disk.reserve(forCompaction: StateFiles(of: store)?.compactionReserve ?? 0)
         disk.sample()
         checkState()
-        if !isCompacting, mailbox.withLock(\.hasReplayed) { startCompaction(now) }
+        if hasReplayed { controlCompaction(now) }
         nextSample = now + Self.samplePeriod
       }
       return .idle(until: nextSample)
@@ -77,13 +83,23 @@ final class FlushWorker {
 
   /// A member of a group knows a little after its start whether a copy of another one's state takes the place of its own. Then nothing is
   /// rewritten.
-  private func startCompaction(_ now: Duration) {
+  private func controlCompaction(_ now: Duration) {
     let due = compactionTime ?? now + Self.samplePeriod
     compactionTime = due
     guard now >= due, status.halt == nil, status.withdrawal == nil else { return }
-    isCompacting = true
-    do throws(StorageError) { try store.startCompaction() } catch {
-      status.halt("the state cannot be compacted", error)
+    mailbox.add(isWork: { _ in false }) { $0.allowsCompaction = true }
+    do throws(StorageError) {
+      // A compaction that runs out of space would take the log's with it.
+      if let files = StateFiles(of: store), files.tableBytes > disk.spareBytes,
+        files.nextCompactionBytes > disk.spareBytes
+      {
+        try files.pauseBackgroundCompaction()
+      } else {
+        try store.startCompaction()
+      }
+    } catch {
+      // The setting takes effect even if the engine cannot record it.
+      if error.code != .noSpace { status.halt("the state cannot be compacted", error) }
     }
   }
 

@@ -64,5 +64,14 @@ package final class MarkedViews: Sendable {
     return due
   }
 
+  /// Releases the views that no repair has asked for, since they keep deleted entries on disk.
+  func removeUnused() {
+    let former = kept.withLock { kept in
+      defer { kept.removeAll { !$0.wasUsed } }
+      return kept
+    }
+    withExtendedLifetime(former) {}
+  }
+
   func removeAll() { kept.withLock { $0 = [] } }
 }

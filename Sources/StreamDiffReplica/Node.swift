@@ -69,6 +69,8 @@ final class Node {
 
   /// The first entry of this leader's term; `nil` while it does not lead.
   private var termStart: LogIndex?
+  /// Whether the disk had no space for the last append. Deletions cannot pass those entries.
+  private var hasRefusedEntries = false
   private(set) var hasEnded = false
 
   init(
@@ -163,9 +165,15 @@ final class Node {
   private func hear(_ messages: [(message: Message, sender: NodeID)], _ now: Duration) throws {
     // A state that takes no more entries needs all of them for ever.
     let isOverfull = status.halt != nil && log.disk.retainedBytes > status.keptLogBytes
-    raft.hasRoom = disk.refusal == nil && !isOverfull
-    for (message, sender) in messages {
-      raft.receive(raft.hasRoom ? message : message.withoutData, from: sender, log: log.disk, now: now)
+    let accepted = isOverfull ? SpaceDemand.upkeep : disk.accepted
+    raft.hasRoom = accepted == .newData
+    raft.takesDeletions = accepted == .replication || accepted == .deletion && !hasRefusedEntries
+    for (var message, sender) in messages {
+      if case .append(var append) = message, !append.entries.isEmpty {
+        hasRefusedEntries = append.limit(to: accepted)
+        message = .append(append)
+      }
+      raft.receive(message, from: sender, log: log.disk, now: now)
     }
     if let (entry, leader) = raft.lostCommit {
       let error = StorageError(
@@ -231,6 +239,9 @@ final class Node {
       if ready.needsPersist {
         hasWritten = true
         members?.links.speak(for: raft.repeater(now: now))
+        for entry in ready.entries {
+          if let level = Command.level(in: entry.payload) { try directory.allow(level) }
+        }
         try log.write(ready, committed: feed.committed)
         members?.links.speak(for: nil)
         maintenance.wrote(ready)
@@ -352,14 +363,15 @@ final class Node {
   }
 }
 
-extension Message {
-  /// What a replica takes whose disk is almost full: entries before the first that adds data.
-  fileprivate var withoutData: Message {
-    guard case .append(var append) = self else { return self }
-    let first = append.entries.firstIndex { entry in
-      (try? Command(decoding: entry.payload))?.addsBytes ?? true
+extension Append {
+  /// Cuts the entries before the first one that a disk below its floor does not accept.
+  /// - Returns: whether entries were removed.
+  fileprivate mutating func limit(to accepted: SpaceDemand) -> Bool {
+    guard accepted < .replication else { return false }
+    let first = entries.firstIndex { entry in
+      ((try? Command(decoding: entry.payload))?.spaceDemand ?? .newData) > accepted
     }
-    if let first { append.entries.removeSubrange(first...) }
-    return .append(append)
+    if let first { entries.removeSubrange(first...) }
+    return first != nil
   }
 }

@@ -184,13 +184,3 @@ extension Message {
     return append.entries.reduce(0) { $0 + $1.payload.count }
   }
 }
-
-extension Command {
-  /// Whether a disk that is almost full refuses the command. Deletions are `operations` too: the log grows with them.
-  var addsBytes: Bool {
-    switch self {
-    case .operations, .createKeyspace: true
-    case .noop, .openSession, .expireSessions, .leave, .seal, .members, .mark, .verdict: false
-    }
-  }
-}

@@ -20,4 +20,11 @@ public protocol PeerLinks: Sendable {
 
   /// The newest kind of log entry that all members can read (`Command.newestKind`).
   var newestKind: UInt8 { get }
+
+  /// The newest kind of log entry that one member is known to read.
+  func newestKind(of member: NodeID) -> UInt8
+}
+
+extension PeerLinks {
+  public func newestKind(of member: NodeID) -> UInt8 { newestKind }
 }

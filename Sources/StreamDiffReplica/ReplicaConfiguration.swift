@@ -77,6 +77,8 @@ public struct ReplicaLimits: Hashable, Sendable {
     let fitting = max(unit, Int(clamping: total / 16) / unit * unit)
     guard fitting < segmentBytes else { return }
     segmentBytes = fitting
+    // A batch is never split between table files.
+    batchBytes = min(batchBytes, Int(TableSizes(disk: total).file))
     unflushedBytes = min(unflushedBytes, 2 * fitting)
     queuedProposalBytes = min(queuedProposalBytes, fitting)
     queuedApplyBytes = min(queuedApplyBytes, fitting)

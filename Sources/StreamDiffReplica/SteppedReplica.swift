@@ -31,6 +31,8 @@ package enum ReplicaPart: Int, CaseIterable, Sendable {
   case roots
   /// What nobody reads.
   case scrub
+  /// Reclaims the disk space of deleted entries.
+  case compaction
 }
 
 /// A replica without threads, clock and sockets: parts that each do one step when they are called. `Replica` gives each a
@@ -41,6 +43,7 @@ package final class SteppedReplica: @unchecked Sendable {  // each part is used 
   private let apply: ApplyWorker
   private let trees: TreeWorker
   private let flush: FlushWorker
+  private let compaction: CompactionWorker
   private let sessions: SessionExpirer
   private let lagReader: LagReader
   private let roots: RootWorker
@@ -120,6 +123,9 @@ package final class SteppedReplica: @unchecked Sendable {  // each part is used 
     flush = FlushWorker(
       store: store, node: inbox, threshold: limits.unflushedBytes, disk: disk, status: status
     ) { call(.flush) }
+    compaction = CompactionWorker(
+      store: store, node: inbox, flush: flush, disk: disk, marked: marked, status: status, logger: logger
+    ) { call(.compaction) }
     trees = TreeWorker(store: store, status: status, unapplied: unapplied) {
       call(.trees)
     }
@@ -174,6 +180,7 @@ package final class SteppedReplica: @unchecked Sendable {  // each part is used 
     case .apply: apply.step()
     case .trees: trees.step(now: now)
     case .flush: flush.step(now: now)
+    case .compaction: compaction.step(now: now)
     case .sessions: sessions.step(now: now)
     case .lag: lagReader.step()
     case .roots: roots.step(now: now)
@@ -234,8 +241,39 @@ package final class SteppedReplica: @unchecked Sendable {  // each part is used 
     {
       throw ReplicaError(.unavailable, "a member runs a release that does not know that members change")
     }
-    let needsRoom = disk.needsRoom(command, hasPeers: hasPeers)
-    if needsRoom, let refusal = status.refusalOfData(disk.refusal, now: now) { throw refusal }
+    if case .featureLevel(let level) = command, let reason = obstacle(to: level) {
+      throw ReplicaError(.unavailable, reason)
+    }
+    if command.requiredLevel > .base, command.requiredLevel > store.featureLevel {
+      throw ReplicaError(
+        .unavailable, "the group has not committed feature level \(command.requiredLevel.rawValue)")
+    }
+    guard let refusal = status.refusalOfData(disk.refusal, now: now) else { return }
+    switch command.spaceDemand {
+    case .upkeep: return
+    case .deletion where disk.accepted >= .deletion && status.outlook(now: now).takesDeletions: return
+    case .deletion, .replication, .newData: throw refusal
+    }
+  }
+
+  /// Why the group cannot commit a feature level, naming the members to upgrade; `nil` if it can.
+  package func obstacle(to level: FeatureLevel) -> String? {
+    guard let links, let members = status.members?.members else { return nil }
+    let older = members.filter {
+      $0.node != status.raft.id && !level.isSupported(newestKind: links.newestKind(of: $0.node))
+    }
+    guard !older.isEmpty else { return nil }
+    let missing = links.missing
+    let names = older.map {
+      "node \($0.node.rawValue) (\(missing.contains($0.node) ? "unreachable" : $0.address))"
+    }
+    return "this needs feature level \(level.rawValue) on all members: upgrade and start, or remove, "
+      + names.joined(separator: ", ")
+  }
+
+  /// Compacts the whole state. `completion` gets why that failed.
+  package func compact(completion: @escaping @Sendable (ReplicaError?) -> Void) {
+    compaction.request(completion)
   }
 
   /// Takes a message from another member.
@@ -339,6 +377,7 @@ package final class SteppedReplica: @unchecked Sendable {  // each part is used 
   package func finish(_ reason: ReplicaError) {
     inbox.close(reason)
     flush.close()
+    compaction.close(reason)
     sessions.close()
     lagReader.close()
     rootNews.close()

@@ -125,14 +125,15 @@ public final class MemoryEngine: StateEngine {
     guard let batch = batch as? MemoryBatch else { preconditionFailure("a batch of another engine") }
     try final { () throws(StorageError) in
       try faults.onWrite(point)
+      let changes = batch.changes(to: table)
       try change { state in
-        state.unflushed.append(batch.changes)
-        state.digest.fold(unordered: batch.changes) { digest, change in
+        state.unflushed.append(changes)
+        state.digest.fold(unordered: changes) { digest, change in
           digest.fold(change.key)
           if let value = change.value { digest.fold(value) }
         }
         state.content = current.withLock { current in
-          current.table.apply(batch.changes)
+          current.table.apply(changes)
           return current.table.content
         }
       }
@@ -201,7 +202,9 @@ private struct MemoryReads: EngineReads {
     return true
   }
 
-  func iterator() -> any EngineIterator { MemoryIterator(engine, table ?? engine.table) }
+  func iterator(below upper: [UInt8]?) -> any EngineIterator {
+    MemoryIterator(engine, table ?? engine.table, below: upper)
+  }
 
   private func lend(
     _ bytes: [UInt8], _ body: (UnsafeRawBufferPointer) throws(StorageError) -> Void
@@ -215,12 +218,14 @@ private struct MemoryReads: EngineReads {
 private final class MemoryIterator: EngineIterator {
   private let engine: MemoryEngine
   private let table: MemoryTable
+  private let upper: [UInt8]?
   private var position: MemoryTable.Position
   private var failure: StorageError?
   /// Bytes lent by `key` and `value`, until the next move.
   private var lent: [UnsafeMutableRawBufferPointer] = []
 
-  init(_ engine: MemoryEngine, _ table: MemoryTable) {
+  init(_ engine: MemoryEngine, _ table: MemoryTable, below upper: [UInt8]?) {
+    self.upper = upper
     (self.engine, self.table) = (engine, table)
     position = table.end
   }
@@ -251,6 +256,10 @@ private final class MemoryIterator: EngineIterator {
     release()
     self.position = position
     guard let record = table[position] else { return }
+    if let upper, !record.key.lexicographicallyPrecedes(upper) {
+      self.position = table.end
+      return
+    }
     do throws(StorageError) { try engine.faults.onRead(record.key) } catch { failure = error }
   }
 
@@ -268,7 +277,9 @@ private final class MemoryIterator: EngineIterator {
 }
 
 private final class MemoryBatch: EngineBatch {
-  private(set) var changes: [MemoryTable.Change] = []
+  private var changes: [MemoryTable.Change] = []
+  /// Range deletions, each with the number of changes before it.
+  private var ranges: [(lower: [UInt8], upper: [UInt8], position: Int)] = []
   private(set) var byteCount = 0
 
   func put(_ key: UnsafeRawBufferPointer, _ head: UnsafeRawBufferPointer, _ rest: UnsafeRawBufferPointer) {
@@ -278,6 +289,26 @@ private final class MemoryBatch: EngineBatch {
     append(Array(key), Array(value))
   }
   func delete(_ key: UnsafeRawBufferPointer) { append(Array(key), nil) }
+
+  func delete(from lower: [UInt8], below upper: [UInt8]) {
+    ranges.append((lower, upper, changes.count))
+    byteCount += 12 + lower.count + upper.count
+  }
+
+  /// The changes, with each range deletion replaced by deletions of the keys that it covers.
+  func changes(to table: MemoryTable) -> [MemoryTable.Change] {
+    var all = changes
+    for range in ranges.reversed() {
+      var before = table
+      before.apply(Array(changes[..<range.position]))
+      var position = before.position(of: range.lower)
+      while let key = before[position]?.key, key.lexicographicallyPrecedes(range.upper) {
+        all.insert((key, nil), at: range.position)
+        position = before.position(after: position)
+      }
+    }
+    return all
+  }
 
   private func append(_ key: [UInt8], _ value: [UInt8]?) {
     changes.append((key, value))

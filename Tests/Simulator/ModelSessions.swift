@@ -7,6 +7,7 @@ struct ModelSessions: Equatable {
   private var writers: [KeyspaceName: KeyspaceWriter] = [:]
   /// Sessions that left or lost a keyspace and were not opened since.
   private var revoked: Set<SessionID> = []
+  private var drops: [KeyspaceName: LogIndex] = [:]
 
   enum Admission {
     case refused(StateMachine.Refusal)
@@ -15,6 +16,9 @@ struct ModelSessions: Equatable {
 
   mutating func admit(_ batch: OperationBatch, of id: SessionID, at index: LogIndex) -> Admission {
     table.clock = max(table.clock, batch.time)
+    if batch.fence > .zero, batch.fence < drops[batch.keyspace] ?? .zero {
+      return .refused(.dropped(batch.keyspace))
+    }
     guard let record = records[id] else {
       guard batch.fence == .zero, batch.firstOrdinal == Ordinal(1) else { return .refused(.sessionUnknown) }
       return .admitted(
@@ -82,6 +86,11 @@ struct ModelSessions: Equatable {
       if let record = records[writer.session], record.fence == writer.fence { revoke(record) }
     }
     return .none
+  }
+
+  mutating func drop(_ name: KeyspaceName, at index: LogIndex) {
+    writers[name] = nil
+    drops[name] = index
   }
 
   private mutating func revoke(_ record: SessionRecord) {

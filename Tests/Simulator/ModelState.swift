@@ -10,6 +10,7 @@ struct ModelState: Equatable {
   }
 
   private(set) var keyspaces: [KeyspaceName: Keyspace] = [:]
+  private var created: UInt32 = 0
 
   /// The result that a command must have.
   enum Expected: Equatable {
@@ -41,7 +42,13 @@ struct ModelState: Equatable {
       }
       create(name, kind)
       return .plain(.none)
-    case .seal, .members, .mark, .verdict: return .plain(.none)
+    case .seal, .members, .mark, .verdict, .featureLevel: return .plain(.none)
+    case .dropKeyspace(let name, let id):
+      if keyspaces[name]?.id == id {
+        keyspaces[name] = nil
+        sessions.drop(name, at: index)
+      }
+      return .plain(.none)
     case .openSession(let opening): return .plain(sessions.open(opening, at: index))
     case .leave(let leave): return .plain(sessions.leave(leave))
     case .expireSessions(let expiry): return .plain(sessions.expire(expiry, at: index))
@@ -119,7 +126,8 @@ struct ModelState: Equatable {
   }
 
   private mutating func create(_ name: KeyspaceName, _ kind: KeyspaceKind) {
-    keyspaces[name] = Keyspace(id: UInt32(keyspaces.count + 1), kind: kind)
+    created += 1
+    keyspaces[name] = Keyspace(id: created, kind: kind)
   }
 
   private static func read(

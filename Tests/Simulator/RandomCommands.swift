@@ -9,8 +9,9 @@ struct RandomCommands {
   ///   - model: the state after all commands so far.
   ///   - count: how many entries came before.
   ///   - time: the group's time.
+  ///   - level: the feature level that the replica has applied.
   func next(
-    after model: ModelState, count: Int, time: LogTime, using random: inout SeededRandom
+    after model: ModelState, count: Int, time: LogTime, level: FeatureLevel, using random: inout SeededRandom
   ) throws -> Command {
     let name = names[random.below(names.count)]
     let session = Self.sessions[random.below(Self.sessions.count)]
@@ -28,6 +29,10 @@ struct RandomCommands {
           usedBefore: LogIndex(UInt64(count + random.below(4))),
           forgetBefore: time - .milliseconds(1800)))
     case 4: return .leave(WriterLeave(name, session: session, fence: known?.fence ?? .zero))
+    case 5 where random.oneIn(3):
+      guard level >= .drop else { return .featureLevel(.drop) }
+      // Sometimes with an id that is out of date.
+      return .dropKeyspace(name, id: random.oneIn(4) ? 1 : model.keyspaces[name]?.id ?? 1)
     default: break
     }
     let operations = try EncodedOperations(

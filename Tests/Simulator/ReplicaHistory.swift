@@ -167,7 +167,8 @@ package struct ReplicaHistory {
     // Before it leads, and once its log is closed, it takes nothing.
     guard let time = replica.groupTime(at: simulation.now) else { return }
     let command = try proposals.next(
-      after: models[models.count - 1], count: entries.count, time: time, using: &random)
+      after: models[models.count - 1], count: entries.count, time: time, level: replica.store.featureLevel,
+      using: &random)
     let results = results
     do {
       try replica.submit(command, now: simulation.now) { result in results.list.withLock { $0.append(result) }

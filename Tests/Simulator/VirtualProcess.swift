@@ -81,7 +81,7 @@ package final class VirtualProcess {
   }
 
   /// Identifies a part among those of all processes.
-  func key(of part: ReplicaPart) -> Int { Int(number) << 3 | part.rawValue }
+  func key(of part: ReplicaPart) -> Int { Int(number) * ReplicaPart.allCases.count + part.rawValue }
 
   /// - Returns: `nil` if the part does nothing more.
   func step(_ part: ReplicaPart, at now: Duration) -> Step? {

@@ -56,7 +56,7 @@ def floor(work, disk):
             if told:
                 break
         require(told and told.startswith("read-only: only"), f"status says {told!r}")
-        for command in (["put", "k", "v"], ["delete", "kept"]):
+        for command in (["put", "k", "v"], ["put", "kept", "v"]):
             refused = status(server)["counters"]["proposals_refused"]
             done = run(*command, "--keyspace", "single", server=server, codes=None)
             require(done.returncode == 5 and "read-only" in done.stderr, f"{command}: {done}")

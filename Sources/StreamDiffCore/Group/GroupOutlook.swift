@@ -22,6 +22,13 @@ public struct GroupOutlook: Sendable {
     isMajority(of: members, own: true) { $0.answers(now: now) && !$0.isLeftBehind }
   }
 
+  /// Whether a quorum has the disk space for deletions, provided that the leader has.
+  package var takesDeletions: Bool {
+    isMajority(of: members, own: true) {
+      $0.answers(now: now) && !$0.isLeftBehind && ($0.hasRoom || $0.takesDeletions)
+    }
+  }
+
   /// Voters that cannot take data, if therefore none can be written; else `nil`.
   /// - Parameter ownRoom: whether the leader's own disk has room.
   public func withoutRoom(ownRoom: Bool) -> [PeerStatus]? {

@@ -16,6 +16,10 @@ public enum Command: Hashable, Sendable {
   case mark
   /// Changes nothing. A majority of voters has found this root at a mark; who has found another one needs a copy.
   case verdict(GroupRoot)
+  /// Raises the group's feature level.
+  case featureLevel(FeatureLevel)
+  /// Removes a keyspace and its entries if it has this id. A repeated command therefore spares a newer keyspace of that name.
+  case dropKeyspace(KeyspaceName, id: UInt32)
 }
 
 /// Operations on one keyspace that are applied in order at one log index.
@@ -58,7 +62,9 @@ extension Command {
     case .leave(var leave):
       leave.time = time
       return .leave(leave)
-    case .noop, .createKeyspace, .operations, .expireSessions, .seal, .members, .mark, .verdict: return self
+    case .noop, .createKeyspace, .operations, .expireSessions, .seal, .members, .mark, .verdict,
+      .featureLevel, .dropKeyspace:
+      return self
     }
   }
 }

@@ -15,6 +15,8 @@
 ///     9 mark:
 ///     10 verdict:         index u64 | term u64 | digest 32 bytes
 ///     11 changed members: as 8, for lists with a version above 0. Who cannot read it does not know that members change
+///     12 feature level:   level u8
+///     13 drop keyspace:   name | id u32
 ///
 /// where name is length u8 | bytes, operations are encoded by `OperationEncoding`, and times are `LogTime` in
 /// milliseconds.
@@ -26,7 +28,7 @@ extension Command {
   private enum Kind: UInt8, CaseIterable {
     case noop, createKeyspace, operations, seal, openSession, expireSessions, openToWrite, leave, members,
       mark,
-      verdict, changedMembers
+      verdict, changedMembers, featureLevel, dropKeyspace
   }
 
   /// The newest kind of command that this program can read. It can read all earlier ones.
@@ -37,6 +39,16 @@ extension Command {
 
   /// The kind with which members change.
   public static let kindOfChangedMembers = Kind.changedMembers.rawValue
+
+  static let kindOfDrop = Kind.dropKeyspace.rawValue
+
+  /// The level that a payload sets; `nil` for all other commands.
+  package static func level(in payload: [UInt8]) -> FeatureLevel? {
+    guard payload.count == 3, payload[0] == version, payload[1] == Kind.featureLevel.rawValue else {
+      return nil
+    }
+    return FeatureLevel(rawValue: payload[2])
+  }
 
   /// The list in a payload that holds one; `nil` for all others, of which it reads two bytes.
   public static func members(in payload: [UInt8]) -> GroupMembers? {
@@ -109,6 +121,11 @@ extension Command {
       bytes.append(littleEndian: root.entry.index.rawValue)
       bytes.append(littleEndian: root.entry.term.rawValue)
       bytes += root.digest.bytes
+    case .featureLevel(let level): bytes = [Self.version, Kind.featureLevel.rawValue, level.rawValue]
+    case .dropKeyspace(let name, let id):
+      bytes = [Self.version, Kind.dropKeyspace.rawValue]
+      Self.append(name, to: &bytes)
+      bytes.append(littleEndian: id)
     }
     return bytes
   }
@@ -164,6 +181,13 @@ extension Command {
         throw CommandError(.malformed, "a verdict about entry \(entry.index.rawValue)")
       }
       self = .verdict(GroupRoot(entry: entry, digest: digest))
+    case .featureLevel:
+      let number: UInt8 = try reader.integer(bytes)
+      guard let level = FeatureLevel(rawValue: number) else {
+        throw CommandError(.unknown, "feature level \(number)")
+      }
+      self = .featureLevel(level)
+    case .dropKeyspace: self = .dropKeyspace(try reader.name(bytes), id: try reader.integer(bytes))
     }
     guard reader.position == bytes.count else {
       throw CommandError(.malformed, "\(bytes.count - reader.position) bytes are left over")

@@ -54,7 +54,8 @@ extension RaftCore {
       heartbeats: speaks ? heartbeats ?? [] : [], interval: timers.heartbeat,
       next: leadership?.nextHeartbeat ?? now, leader: leader,
       answer: speaks && follows
-        ? HeartbeatAnswer(term: term, round: 0, hasRoom: hasRoom, needsCopy: needsCopy) : nil,
+        ? HeartbeatAnswer(
+          term: term, round: 0, hasRoom: hasRoom, needsCopy: needsCopy, takesDeletions: takesDeletions) : nil,
       now: now)
   }
 }

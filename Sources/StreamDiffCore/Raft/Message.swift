@@ -85,10 +85,15 @@ public struct HeartbeatAnswer: Hashable, Sendable {
   public var round: UInt64
   /// Whether the follower's disk has room for more entries.
   public var hasRoom: Bool
+  /// Whether the member accepts deletions although `hasRoom` is false.
+  public var takesDeletions: Bool
   /// Whether the follower's state has to be replaced by a copy of another one.
   public var needsCopy: Bool
 
-  public init(term: Term, round: UInt64, hasRoom: Bool = true, needsCopy: Bool = false) {
+  public init(
+    term: Term, round: UInt64, hasRoom: Bool = true, needsCopy: Bool = false, takesDeletions: Bool = false
+  ) {
+    self.takesDeletions = takesDeletions
     (self.term, self.round, self.hasRoom, self.needsCopy) = (term, round, hasRoom, needsCopy)
   }
 }

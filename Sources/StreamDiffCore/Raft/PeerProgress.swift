@@ -31,6 +31,7 @@ struct PeerProgress: Sendable {
   /// The last heartbeat that it answered.
   private(set) var confirmedRound: UInt64 = 0
   var hasRoom = true
+  var takesDeletions = false
   /// Whether it has said that its state has to be replaced by a copy.
   var needsCopy = false
   /// The last entry that the member had when a copy was found cheaper than the log behind that; `nil` while it is to take the log.
@@ -54,7 +55,7 @@ struct PeerProgress: Sendable {
     PeerStatus(
       id: id, isVoter: isVoter, match: match, lastContact: lastContact, hasRoom: hasRoom,
       isLeftBehind: state == .behindLog,
-      needsCopy: needsCopy || state == .behindLog)
+      needsCopy: needsCopy || state == .behindLog, takesDeletions: takesDeletions)
   }
 
   mutating func heard(now: Duration) {

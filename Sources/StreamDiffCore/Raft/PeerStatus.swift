@@ -9,6 +9,8 @@ public struct PeerStatus: Hashable, Sendable {
   public var lastContact: Duration?
   /// Whether its disk has room for more entries.
   public var hasRoom: Bool
+  /// Whether the member accepts deletions although `hasRoom` is false.
+  public var takesDeletions: Bool
   /// Whether the leader's log no longer has the entries that it lacks.
   public var isLeftBehind: Bool
   /// Whether a copy has to take the place of its state. Unless it is left behind, it takes entries all the same.
@@ -16,8 +18,9 @@ public struct PeerStatus: Hashable, Sendable {
 
   public init(
     id: NodeID, isVoter: Bool, match: LogIndex, lastContact: Duration?, hasRoom: Bool, isLeftBehind: Bool,
-    needsCopy: Bool
+    needsCopy: Bool, takesDeletions: Bool = false
   ) {
+    self.takesDeletions = takesDeletions
     (self.id, self.isVoter, self.match, self.lastContact) = (id, isVoter, match, lastContact)
     (self.hasRoom, self.isLeftBehind, self.needsCopy) = (hasRoom, isLeftBehind, needsCopy)
   }

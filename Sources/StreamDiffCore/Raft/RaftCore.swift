@@ -55,6 +55,8 @@ public struct RaftCore: Sendable {
 
   /// Whether this replica's disk has room for more entries. Leaders learn it from the answers to heartbeats.
   public var hasRoom = true
+  /// Whether this replica accepts deletions although `hasRoom` is false.
+  public var takesDeletions = false
   /// Whether this replica's state has to be replaced by a copy of another one. Leaders learn it likewise.
   public var needsCopy = false
   /// Since when leaders have said that their logs no longer have what this replica lacks; `nil` if the last one did not.

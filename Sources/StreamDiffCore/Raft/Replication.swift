@@ -34,7 +34,8 @@ extension RaftCore {
   /// - Parameter round: 0 for the leader of an older term. It learns that there is a newer one, and nothing else: it may lead that
   ///   one itself by now, where its rounds are counted anew.
   private mutating func answer(round: UInt64, to leader: NodeID) {
-    let answer = HeartbeatAnswer(term: term, round: round, hasRoom: hasRoom, needsCopy: needsCopy)
+    let answer = HeartbeatAnswer(
+      term: term, round: round, hasRoom: hasRoom, needsCopy: needsCopy, takesDeletions: takesDeletions)
     ready.messages.append(Envelope(to: leader, .heartbeatAnswer(answer)))
   }
 
@@ -104,6 +105,7 @@ extension RaftCore {
   private mutating func receive(_ answer: HeartbeatAnswer, from sender: NodeID, now: Duration) {
     guard let position = positionOfPeer(sender, answeringIn: answer.term, now: now) else { return }
     leadership?.peers[position].hasRoom = answer.hasRoom
+    leadership?.peers[position].takesDeletions = answer.takesDeletions
     // A copy has taken the place of its state: what it lacks now is another question.
     let hasCopy = leadership?.peers[position].needsCopy == true && !answer.needsCopy
     leadership?.peers[position].needsCopy = answer.needsCopy

@@ -41,3 +41,40 @@ public struct DiskSpacePolicy: Hashable, Sendable {
     return true
   }
 }
+
+/// What a log entry asks of the disk. A disk that fills up refuses the greatest demand first.
+package enum SpaceDemand: Comparable, Sendable {
+  /// A small entry that keeps the group running.
+  case upkeep
+  /// A deletion, or an entry that has to precede one.
+  case deletion
+  /// Data that the leader has already logged. A follower that refuses it cannot receive the deletions behind it.
+  case replication
+  /// Data from a client.
+  case newData
+}
+
+extension DiskSpacePolicy {
+  /// The greatest demand that the disk accepts. Call it after `take`.
+  /// - Parameters:
+  ///   - reserve: space for the next log segment and the next flush.
+  ///   - compaction: space for one compaction.
+  package func acceptedDemand(_ reading: Reading, reserve: UInt64, compaction: UInt64) -> SpaceDemand {
+    guard isReadOnly else { return .newData }
+    guard reading.available >= reserve else { return .upkeep }
+    let replicationFloor = max(needed(reading) - reading.owed, reserve + compaction)
+    return reading.available >= replicationFloor ? .replication : .deletion
+  }
+}
+
+extension Command {
+  /// The demand of the command when it is proposed.
+  package var spaceDemand: SpaceDemand {
+    switch self {
+    case .operations(let batch): batch.operations.contains { $0.kind == .put } ? .newData : .deletion
+    case .createKeyspace: .newData
+    case .dropKeyspace, .featureLevel, .openSession: .deletion
+    case .noop, .expireSessions, .leave, .seal, .members, .mark, .verdict: .upkeep
+    }
+  }
+}

@@ -5,6 +5,12 @@ extension StateMachine {
   ) throws(T.StoreError) -> Outcome {
     var table = try transaction.sessionTable()
     table.advance(to: batch.time)
+    if batch.fence > .zero,
+      let refusal = transaction.drops.refusal(ofPushTo: batch.keyspace, since: batch.fence)
+    {
+      try transaction.setSessionTable(table)
+      return .refused(refusal)
+    }
     let known = try transaction.session(session)
     let admission = table.admit(
       session, first: batch.firstOrdinal, count: batch.operations.count, fence: batch.fence, record: known,
@@ -83,7 +89,7 @@ extension SyncProtocolError {
   public init(_ refusal: StateMachine.Refusal) {
     let code: Code =
       switch refusal {
-      case .wrongKind: .refused
+      case .wrongKind, .dropped: .refused
       case .sessionUnknown, .sessionExpired: .sessionExpired
       case .superseded, .gap: .sessionSuperseded
       case .busy, .revoked: .busy

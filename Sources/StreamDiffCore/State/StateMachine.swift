@@ -46,6 +46,8 @@ public struct StateMachine: ~Copyable {
     case busy(KeyspaceName, writer: String)
     /// No longer the writer of its directory keyspace: it ended its turn or timed out.
     case revoked
+    /// The keyspace was dropped after the push began.
+    case dropped(KeyspaceName)
 
     public var description: String {
       switch self {
@@ -62,6 +64,7 @@ public struct StateMachine: ~Copyable {
       case .tooManySessions:
         "\(Limits.sessionRecords) sessions are known, which is the limit; they expire with time"
       case .busy(let name, let writer): "keyspace \(name) is being written by \(writer)"
+      case .dropped(let name): "keyspace \(name) was dropped during this push; push again to create it anew"
       case .revoked:
         "another push writes the keyspace, since this one was silent for \(KeyspaceWriter.timeout)"
       }
@@ -90,6 +93,15 @@ public struct StateMachine: ~Copyable {
     case .leave(let leave): return try self.leave(leave, &transaction)
     case .members(let members):
       try transaction.setMembers(members)
+      return .none
+    case .featureLevel(let level):
+      transaction.featureLevel = max(transaction.featureLevel, level)
+      return .none
+    case .dropKeyspace(let name, let id):
+      guard let record = try transaction.keyspace(named: name), record.id == id else { return .none }
+      try transaction.removeKeyspace(record)
+      try transaction.setWriter(nil, of: name)
+      transaction.drops.add(record, at: index)
       return .none
     }
   }

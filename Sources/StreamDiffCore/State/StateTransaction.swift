@@ -36,10 +36,16 @@ public protocol StateTransaction {
 
   mutating func keyspace(named name: KeyspaceName) throws(StoreError) -> KeyspaceRecord?
 
-  /// Called only for a name that `keyspace(named:)` does not find.
+  /// Called only for a name that `keyspace(named:)` does not find. The id is above all present ones and `drops.highestID`.
   mutating func createKeyspace(
     _ name: KeyspaceName, kind: KeyspaceKind
   ) throws(StoreError) -> KeyspaceRecord
+
+  /// Removes a keyspace and all its entries.
+  mutating func removeKeyspace(_ keyspace: KeyspaceRecord) throws(StoreError)
+
+  var drops: DropHistory { get set }
+  var featureLevel: FeatureLevel { get set }
 
   /// The entry digest of `key`; `nil` when it is absent.
   mutating func digest(of key: Span<UInt8>, in keyspace: KeyspaceRecord) throws(StoreError) -> Digest?

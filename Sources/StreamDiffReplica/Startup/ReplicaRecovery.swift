@@ -39,6 +39,8 @@ struct ReplicaRecovery {
       try log.begin(with: copy)
     }
     let store = try Self.openState(beside: log, directory, configuration, logger)
+    // A repair can bring a level whose entry this log never had.
+    try DataDirectory.allow(store.featureLevel, in: directory.path, configuration.fileSystem)
     Self.report(log.tornTail, store.replaced, logger)
     do { try directory.removeStates(besides: log.state, configuration) } catch {
       logger.warning("a former state was not removed: \(error)")

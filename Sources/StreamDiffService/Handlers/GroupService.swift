@@ -20,10 +20,12 @@ public struct GroupService: Sendable {
   let server: @Sendable () -> (address: String, counters: RPCCounters.Snapshot)?
 
   public var router: RPCRouter {
-    RPCRouter([
+    var router = RPCRouter([
       "/\(Self.name)/Status": .unary(status), "/\(Self.name)/TransferLeadership": .unary(transferLeadership),
       "/\(Self.name)/Verify": .unary(verify),
     ])
+    router.merge(MaintenanceService(replica: replica, sessions: sessions).router)
+    return router
   }
 
   @Sendable private func transferLeadership(_ call: UnaryCall) {

@@ -62,6 +62,13 @@ public final class SyncRegistry: Sendable {
     for timeout in older { timeout.end(SyncProtocolError(StateMachine.Refusal.superseded)) }
   }
 
+  /// The handles with which to end the sessions that write a keyspace now.
+  func pushes(to keyspace: KeyspaceName) -> [IdleTimeout] {
+    state.withLock { state in
+      state.sessions.values.filter { $0.keyspace == keyspace && !$0.isSending }.map(\.timeout)
+    }
+  }
+
   /// Chooses the session to end: the one idle longest, if for `idleGrace` at least.
   public static func evictionCandidate(among sessions: some Sequence<(id: UInt64, idle: Duration)>) -> UInt64?
   {

@@ -58,7 +58,7 @@ public final class Replica: Sendable {
           switch part {
           case .log, .apply: streamdiff_run_soon()
           case .scrub: streamdiff_yield_to_others()
-          case .trees, .flush, .sessions, .lag, .roots: break
+          case .trees, .flush, .sessions, .lag, .roots, .compaction: break
           }
           Self.run(part, of: parts, from: start, bells[part.rawValue]) {
             if part == .log { takings.update { $0 += 1 } }
@@ -159,6 +159,21 @@ public final class Replica: Sendable {
 
   /// Why this replica answers no client although it votes and keeps the log; `nil` while it does.
   public var withdrawal: ReplicaError? { status.withdrawal }
+
+  // MARK: Maintenance
+
+  /// Commits a feature level unless the group has it. Call it on the leader before each use of a feature.
+  /// - Throws: `MemberRefusal`, naming the members that do not support the level.
+  func require(_ level: FeatureLevel) async throws {
+    guard store.featureLevel < level else { return }
+    if let reason = parts.obstacle(to: level) { throw MemberRefusal(.unsafe, reason) }
+    _ = try await propose(.featureLevel(level))
+  }
+
+  /// Compacts this replica's state. `completion` gets why that failed.
+  func compact(completion: @escaping @Sendable (ReplicaError?) -> Void) {
+    parts.compact(completion: completion)
+  }
 
   // MARK: Scrubs
 

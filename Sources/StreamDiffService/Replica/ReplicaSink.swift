@@ -65,6 +65,12 @@ public final class ReplicaSink: SyncSink {
       return SinkOpening(content: content)
     }
     try sender.check(is: .sender, of: keyspace, kind: kind)
+    // A push that lost its connection does not resume across a drop.
+    if sender.resumes, let record = try replica.store.session(session),
+      let refusal = replica.store.drops.refusal(ofPushTo: keyspace, since: record.used.index)
+    {
+      throw SyncProtocolError(refusal)
+    }
     let writes = kind == .directory ? WriterRequest(keyspace, writer: sender.writer) : nil
     let opening = SessionOpening(session, resumes: sender.resumes, writes: writes)
     let outcome = try await replica.propose(.openSession(opening)).outcome

@@ -245,7 +245,8 @@ struct KeyspaceInspection: ~Copyable {
     }
     if leaves.contains(where: \.isDirty) {
       var stored = MerkleTree(leaves: leaves)
-      var cursor = DigestCursor(reads.iterator(), keyspace: record.id, path: reads.path)
+      var cursor = DigestCursor(
+        reads.iterator(in: .digests, record.id), keyspace: record.id, path: reads.path)
       do throws(StorageError) {
         _ = try stored.refresh(reading: &cursor)
         if stored.root != tree.root {
@@ -304,7 +305,7 @@ private final class AreaReader {
     _ reads: any EngineReads, _ area: StoreKey.Area, _ keyspace: UInt32, below upper: [UInt8]? = nil,
     findings: Findings
   ) {
-    iterator = reads.iterator()
+    iterator = reads.iterator(in: area, keyspace)
     (self.area, self.keyspace, self.upper, self.findings) = (area, keyspace, upper, findings)
     buffer = StoreKeyBuffer(area, keyspace)
   }

@@ -66,7 +66,8 @@ struct RocksDBFileFormat {
   }
 
   private func read(_ path: String) throws(StorageError) -> [UInt8]? {
-    try fileSystem.readFile(path, limit: 256 << 20)
+    // `Database` bounds a MANIFEST at 64 MiB, but release 0.1.0 let it grow past 1 GiB.
+    try fileSystem.readFile(path, limit: 1280 << 20)
   }
 
   private func damage(_ path: String, _ offset: Int?, _ detail: String) {

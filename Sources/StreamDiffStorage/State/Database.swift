@@ -1,4 +1,5 @@
 import CRocksDB
+import CRocksDBLogger
 import Glibc
 import StreamDiffCore
 import Synchronization
@@ -25,6 +26,7 @@ package final class Database: StateEngine, @unchecked Sendable {
 
   package let path: String
   let handle: OpaquePointer
+  let sizes: TableSizes
   private let options: OpaquePointer
   private let writeOptions: OpaquePointer
   private let readOptions: OpaquePointer
@@ -55,7 +57,11 @@ package final class Database: StateEngine, @unchecked Sendable {
   ) throws(StorageError) {
     self.path = path
     if !opening.isReadOnly { try Self.checkRoom(at: path) }
-    let options = try Self.options(configuration, path)
+    // A new database has no directory yet.
+    let parent = String(path[..<(path.lastIndex(of: "/") ?? path.startIndex)])
+    let space = (try? PosixFileSystem().space(at: path)) ?? (try? PosixFileSystem().space(at: parent))
+    sizes = TableSizes(disk: space?.total ?? 0)
+    let options = try Self.options(configuration, sizes, path)
     self.options = options
     rocksdb_options_set_create_if_missing(options, opening == .creating ? 1 : 0)
     // Until `startCompaction`.
@@ -92,7 +98,7 @@ package final class Database: StateEngine, @unchecked Sendable {
     rocksdb_options_destroy(options)
   }
 
-  /// Debian's build aborts the process where it opens a database on a full disk.
+  /// Opening a database writes several files, so a full disk is reported before any of them is begun.
   private static func checkRoom(at path: String) throws(StorageError) {
     var status = statvfs()
     // Where nothing can be found out, RocksDB says why.
@@ -108,7 +114,7 @@ package final class Database: StateEngine, @unchecked Sendable {
   private static let blockCacheTier: CInt = 1
 
   private static func options(
-    _ configuration: Configuration, _ path: String
+    _ configuration: Configuration, _ sizes: TableSizes, _ path: String
   ) throws(StorageError) -> OpaquePointer {
     let defaults: OpaquePointer = rocksdb_options_create()
     defer { rocksdb_options_destroy(defaults) }
@@ -123,11 +129,7 @@ package final class Database: StateEngine, @unchecked Sendable {
       rocksdb_options_destroy(options)
       throw error
     }
-    rocksdb_options_set_write_buffer_size(options, configuration.writeBufferBytes)
-    // One is filled while the other is flushed.
-    rocksdb_options_set_max_write_buffer_number(options, 2)
-    // Blocks large enough for malloc to map them, so that a flushed buffer leaves no holes in the heap.
-    rocksdb_options_set_arena_block_size(options, min(8 << 20, configuration.writeBufferBytes / 8))
+    setSizes(of: options, sizes, writeBufferBytes: min(configuration.writeBufferBytes, Int(sizes.file)))
     rocksdb_options_set_max_background_jobs(options, 2)
     rocksdb_options_set_level_compaction_dynamic_level_bytes(options, 1)
     rocksdb_options_set_bytes_per_sync(options, 1 << 20)
@@ -137,10 +139,7 @@ package final class Database: StateEngine, @unchecked Sendable {
     // Each put that expects an absent key looks it up: the filter avoids a search of the write buffer.
     rocksdb_options_set_memtable_prefix_bloom_size_ratio(options, 0.02)
     rocksdb_options_set_memtable_whole_key_filtering(options, 1)
-    // RocksDB's own log file: warnings and errors, in two files of 1 MiB.
-    rocksdb_options_set_info_log_level(options, 2)
-    rocksdb_options_set_keep_log_file_num(options, 2)
-    rocksdb_options_set_max_log_file_size(options, 1 << 20)
+    streamdiff_rocksdb_discard_log(options)
     rocksdb_options_set_stats_dump_period_sec(options, 0)
     rocksdb_options_set_stats_persist_period_sec(options, 0)
 
@@ -172,6 +171,22 @@ package final class Database: StateEngine, @unchecked Sendable {
     return options
   }
 
+  private static func setSizes(of options: OpaquePointer, _ sizes: TableSizes, writeBufferBytes: Int) {
+    rocksdb_options_set_write_buffer_size(options, writeBufferBytes)
+    // One is filled while the other is flushed.
+    rocksdb_options_set_max_write_buffer_number(options, 2)
+    // Blocks large enough for malloc to map them, so that a flushed buffer leaves no holes in the heap.
+    rocksdb_options_set_arena_block_size(options, writeBufferBytes / 8)
+    rocksdb_options_set_target_file_size_base(options, sizes.file)
+    rocksdb_options_set_max_bytes_for_level_base(options, sizes.baseLevel)
+    rocksdb_options_set_max_compaction_bytes(options, min(sizes.compaction, 25 * sizes.file))
+    rocksdb_options_set_level0_slowdown_writes_trigger(options, CInt(min(sizes.flushedFiles, 20)))
+    rocksdb_options_set_level0_stop_writes_trigger(options, CInt(sizes.flushedFiles))
+    // Every start reads the MANIFEST into memory (`RocksDBFileFormat`). At this size RocksDB begins a new one.
+    rocksdb_options_set_max_manifest_file_size(options, Int(sizes.file))
+    rocksdb_options_set_manifest_preallocation_size(options, Int(min(sizes.file, 4 << 20)))
+  }
+
   /// Flushes write uncompressed tables, since writers may wait for them; compaction writes LZ4.
   /// Measured, LZ4 to none: 122 MB of JSON and Python in 64 KiB values take 32 and 122 MB, a flush of them
   /// 0.40 and 0.12 s; 500 000 entries of 100 bytes take 40 and 79 MB; reads cost the same, since the
@@ -200,22 +215,30 @@ package final class Database: StateEngine, @unchecked Sendable {
     try named(point.rawValue) { rocksdb_flush(handle, options, $0) }
   }
 
-  package func startCompaction() throws(StorageError) {
-    guard !isCompacting.exchange(true, ordering: .relaxed) else { return }
+  package func startCompaction() throws(StorageError) { try setCompaction(isOn: true) }
+
+  /// Switches RocksDB's own compactions on or off. One that is running finishes.
+  func setCompaction(isOn: Bool) throws(StorageError) {
+    guard isCompacting.exchange(isOn, ordering: .relaxed) != isOn else { return }
     func characters(_ text: StaticString) -> UnsafePointer<CChar>? {
       UnsafeRawPointer(text.utf8Start).assumingMemoryBound(to: CChar.self)
     }
-    let (names, values) = ([characters("disable_auto_compactions")], [characters("false")])
+    let (names, values) = ([characters("disable_auto_compactions")], [characters(isOn ? "false" : "true")])
     try Self.check(path) { rocksdb_set_options(handle, 1, names, values, $0) }
   }
 
   package func checkBackground() throws(StorageError) {
-    var errors: UInt64 = 0
-    guard rocksdb_property_int(handle, "rocksdb.background-errors", &errors) == 0, errors > 0 else { return }
+    guard property("background-errors") > 0 else { return }
     // The property only counts errors. An empty write reports the error, and whether writes go on.
     let empty = WriteBatch()
     defer { withExtendedLifetime(empty) {} }
     try named("compaction") { rocksdb_write(handle, writeOptions, empty.handle, $0) }
+  }
+
+  /// An integer property, named without its prefix "rocksdb."; 0 if RocksDB has no value.
+  func property(_ name: String) -> UInt64 {
+    var value: UInt64 = 0
+    return rocksdb_property_int(handle, "rocksdb." + name, &value) == 0 ? value : 0
   }
 
   /// Adds the name of our call to RocksDB's error message.
@@ -299,7 +322,7 @@ extension StorageError {
   /// Derives the code from RocksDB's message, the text of `rocksdb::Status::ToString`.
   init(rocksDB message: String, path: String) {
     let code: Code
-    if message.hasPrefix("Corruption") {
+    if message.hasPrefix("Corruption") || Self.isUnreadable(message) {
       code = .damaged
     } else if message.hasPrefix("Result incomplete") {
       code = .notCached
@@ -319,6 +342,13 @@ extension StorageError {
     if code == .damaged, !message.contains("No such file") { self = located }
   }
 
+  /// Whether a read failed with EIO, EBADMSG or EUCLEAN: the device or the file system has lost those bytes.
+  private static func isUnreadable(_ message: String) -> Bool {
+    let calls = ["While pread", "While reading", "for random read", "for sequentially reading"]
+    let causes = ["Input/output error", "Bad message", "Structure needs cleaning"]
+    return calls.contains(where: message.contains) && causes.contains(where: message.contains)
+  }
+
   /// The error with the file and offset of a bad block, taken from RocksDB's message.
   var located: StorageError {
     guard let path else { return self }
@@ -333,71 +363,4 @@ extension StorageError {
 
   /// Whether RocksDB found damaged bytes, not a missing file.
   var isCorruption: Bool { code == .damaged && detail.hasPrefix("RocksDB: Corruption") }
-}
-
-/// Changes for one atomic write to RocksDB.
-final class WriteBatch: EngineBatch {
-  let handle: OpaquePointer
-  private let spares: SpareBatch?
-
-  /// - Parameter spares: has the memory of an earlier batch, and gets this one's back.
-  init(_ spares: SpareBatch? = nil) {
-    self.spares = spares
-    handle = spares?.take() ?? rocksdb_writebatch_create()
-  }
-
-  deinit {
-    if spares?.put(handle, bytes: byteCount) != true { rocksdb_writebatch_destroy(handle) }
-  }
-
-  var byteCount: Int {
-    var size = 0
-    _ = rocksdb_writebatch_data(handle, &size)
-    return size
-  }
-
-  func put(_ key: UnsafeRawBufferPointer, _ value: UnsafeRawBufferPointer) {
-    rocksdb_writebatch_put(handle, key.characters, key.count, value.characters, value.count)
-  }
-
-  func put(_ key: UnsafeRawBufferPointer, _ head: UnsafeRawBufferPointer, _ rest: UnsafeRawBufferPointer) {
-    var (keyStart, keySize) = (key.characters, key.count)
-    withUnsafeTemporaryAllocation(of: UnsafePointer<CChar>?.self, capacity: 2) { parts in
-      withUnsafeTemporaryAllocation(of: Int.self, capacity: 2) { sizes in
-        (parts[0], sizes[0]) = (head.characters, head.count)
-        (parts[1], sizes[1]) = (rest.characters, rest.count)
-        rocksdb_writebatch_putv(handle, 1, &keyStart, &keySize, 2, parts.baseAddress, sizes.baseAddress)
-      }
-    }
-  }
-
-  func delete(_ key: UnsafeRawBufferPointer) {
-    rocksdb_writebatch_delete(handle, key.characters, key.count)
-  }
-}
-
-/// Keeps one batch that was used, since a new one grows from nothing: with batches of some MiB that takes a tenth of the time of a write.
-final class SpareBatch: Sendable {
-  /// The size up to which one is kept: four commands of a push.
-  private static let maximumBytes = 5 << 20
-
-  /// The batch's address, or 0.
-  private let address = Atomic<UInt>(0)
-
-  deinit { if let batch = take() { rocksdb_writebatch_destroy(batch) } }
-
-  func take() -> OpaquePointer? { OpaquePointer(bitPattern: address.exchange(0, ordering: .acquiring)) }
-
-  /// - Returns: whether it is kept.
-  func put(_ batch: OpaquePointer, bytes: Int) -> Bool {
-    guard bytes <= Self.maximumBytes else { return false }
-    // Keeps its memory.
-    rocksdb_writebatch_clear(batch)
-    return address.compareExchange(expected: 0, desired: UInt(bitPattern: batch), ordering: .releasing)
-      .exchanged
-  }
-}
-
-extension UnsafeRawBufferPointer {
-  var characters: UnsafePointer<CChar>? { baseAddress?.assumingMemoryBound(to: CChar.self) }
 }

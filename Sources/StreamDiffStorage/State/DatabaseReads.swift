@@ -3,24 +3,18 @@ import CRocksDB
 /// A RocksDB snapshot: the database at one moment.
 final class DatabaseSnapshot: @unchecked Sendable {  // constant; RocksDB releases it on any thread
   private let database: Database
-  private let handle: OpaquePointer
+  let handle: OpaquePointer
   /// Options for reads of single records.
   let readOptions: OpaquePointer
-  /// Options for iterators: blocks read once do not displace cached ones.
-  let scanOptions: OpaquePointer
 
   init(of database: Database) {
     self.database = database
     handle = rocksdb_create_snapshot(database.handle)
     readOptions = rocksdb_readoptions_create()
     rocksdb_readoptions_set_snapshot(readOptions, handle)
-    scanOptions = rocksdb_readoptions_create()
-    rocksdb_readoptions_set_snapshot(scanOptions, handle)
-    rocksdb_readoptions_set_fill_cache(scanOptions, 0)
   }
 
   deinit {
-    rocksdb_readoptions_destroy(scanOptions)
     rocksdb_readoptions_destroy(readOptions)
     rocksdb_release_snapshot(database.handle, handle)
   }
@@ -56,23 +50,43 @@ struct DatabaseReads: EngineReads, @unchecked Sendable {  // constant; RocksDB l
     return true
   }
 
-  func iterator() -> any EngineIterator {
-    DatabaseIterator(database, snapshot?.scanOptions ?? options, snapshot)
+  func iterator(below upper: [UInt8]?) -> any EngineIterator {
+    DatabaseIterator(database, snapshot, readTier: rocksdb_readoptions_get_read_tier(options), below: upper)
   }
 }
 
 final class DatabaseIterator: EngineIterator {
   private let database: Database
   private let snapshot: DatabaseSnapshot?
+  /// RocksDB keeps pointers to the options and the bound for as long as the iterator lives.
+  private let options: OpaquePointer
+  private let bound: UnsafeMutableRawBufferPointer
   private let handle: OpaquePointer
 
-  init(_ database: Database, _ options: OpaquePointer, _ snapshot: DatabaseSnapshot?) {
+  init(_ database: Database, _ snapshot: DatabaseSnapshot?, readTier: CInt, below upper: [UInt8]?) {
     self.database = database
     self.snapshot = snapshot
+    options = rocksdb_readoptions_create()
+    rocksdb_readoptions_set_read_tier(options, readTier)
+    if let snapshot {
+      rocksdb_readoptions_set_snapshot(options, snapshot.handle)
+      // Blocks that a scan reads once do not displace cached ones.
+      rocksdb_readoptions_set_fill_cache(options, 0)
+    }
+    bound = .allocate(byteCount: upper?.count ?? 0, alignment: 1)
+    if let upper {
+      bound.copyBytes(from: upper)
+      rocksdb_readoptions_set_iterate_upper_bound(
+        options, UnsafeRawBufferPointer(bound).characters, bound.count)
+    }
     handle = rocksdb_create_iterator(database.handle, options)
   }
 
-  deinit { rocksdb_iter_destroy(handle) }
+  deinit {
+    rocksdb_iter_destroy(handle)
+    rocksdb_readoptions_destroy(options)
+    bound.deallocate()
+  }
 
   func seek(_ key: UnsafeRawBufferPointer) { rocksdb_iter_seek(handle, key.characters, key.count) }
 

@@ -52,6 +52,13 @@ struct KeyspaceTrees: Sendable {
     for refresh in refreshes { refresh.changes?.add(keys) }
   }
 
+  /// Forgets a keyspace that was dropped.
+  mutating func remove(_ keyspace: UInt32) {
+    trees[keyspace] = nil
+    refreshed[keyspace] = nil
+    unstored.removeAll { $0 == keyspace }
+  }
+
   mutating func add(_ changes: LaterChanges) { refreshes.append(Reference(changes: changes)) }
 
   /// Puts refreshed trees in place, except where a tree of the same or a later state is. The store must have all leaves
@@ -65,6 +72,8 @@ struct KeyspaceTrees: Sendable {
   ) -> Bool {
     var isReplaced = false
     for (keyspace, tree) in new where refreshed[keyspace].map({ $0 < commits }) ?? true {
+      // The keyspace may have been dropped during the refresh.
+      guard trees[keyspace] != nil else { continue }
       if storesLeaves, !voidLeaves.contains(keyspace) {
         trees[keyspace]?.replace(by: tree)
         unstored.append(keyspace)

@@ -41,7 +41,9 @@ public protocol EngineReads: Sendable {
   func read(
     _ key: UnsafeRawBufferPointer, _ body: (UnsafeRawBufferPointer) throws(StorageError) -> Void
   ) throws(StorageError) -> Bool
-  func iterator() -> any EngineIterator
+  /// - Parameter upper: the iterator ends before this key. Without it, the step after the last wanted record passes over all
+  ///   deleted records that follow.
+  func iterator(below upper: [UInt8]?) -> any EngineIterator
 }
 
 /// Iterates over records in bytewise order of their keys. Used by one thread, and released before any waiting.
@@ -67,9 +69,18 @@ public protocol EngineBatch: AnyObject {
   func put(_ key: UnsafeRawBufferPointer, _ head: UnsafeRawBufferPointer, _ rest: UnsafeRawBufferPointer)
   func put(_ key: UnsafeRawBufferPointer, _ value: UnsafeRawBufferPointer)
   func delete(_ key: UnsafeRawBufferPointer)
+  /// Deletes a range of keys, at a cost that does not depend on their number.
+  func delete(from lower: [UInt8], below upper: [UInt8])
 }
 
 extension EngineReads {
+  public func iterator() -> any EngineIterator { iterator(below: nil) }
+
+  /// An iterator that ends with a keyspace's records in one area.
+  func iterator(in area: StoreKey.Area, _ keyspace: UInt32) -> any EngineIterator {
+    iterator(below: StoreKey.end(of: StoreKey.prefix(area, keyspace)))
+  }
+
   /// - Returns: the result of `body`; `nil` if there is no record.
   func get<R>(
     _ key: UnsafeRawBufferPointer, _ body: (UnsafeRawBufferPointer) throws(StorageError) -> R
@@ -81,6 +92,14 @@ extension EngineReads {
 }
 
 extension EngineBatch {
+  /// Deletes a keyspace's entries, digest records and Merkle leaves.
+  func deleteKeyspace(_ id: UInt32) {
+    for area in StoreKey.Area.allCases {
+      let prefix = StoreKey.prefix(area, id)
+      delete(from: prefix, below: StoreKey.end(of: prefix))
+    }
+  }
+
   package func put(_ key: [UInt8], _ value: [UInt8]) {
     key.withBytes { key in value.withBytes { put(key, $0) } }
   }

@@ -38,6 +38,8 @@ public final class StateStore: Sendable {
     var writers: [KeyspaceName: KeyspaceWriter]
     /// `nil` in a group of one that was never formed.
     var members: GroupMembers?
+    var featureLevel: FeatureLevel
+    var drops: DropHistory
     /// Whether the next batch writes all copies of system records: it may be the first that the next flush covers.
     var needsCopies = true
     /// The first failed write or flush. None is tried again until the state is reopened.
@@ -58,6 +60,8 @@ public final class StateStore: Sendable {
   /// Locked from the write of a batch until it is published, so that a view sees the content, its index and its trees
   /// together.
   let trees: Mutex<KeyspaceTrees>
+  /// Bytes that were deleted and not yet compacted, by keyspace id.
+  let garbage = Mutex<[UInt32: UInt64]>([:])
 
   init(
     _ engine: any StateEngine, _ state: Published, _ trees: KeyspaceTrees, damagedTable: StorageError?,
@@ -87,6 +91,9 @@ public final class StateStore: Sendable {
 
   /// The group's members as of the last entry applied; `nil` in a group of one that was never formed.
   public var members: GroupMembers? { published.withLock { $0.members } }
+
+  public var featureLevel: FeatureLevel { published.withLock { $0.featureLevel } }
+  package var drops: DropHistory { published.withLock { $0.drops } }
 
   /// The session that writes a directory keyspace; `nil` if another may begin at `now`.
   public func writer(of name: KeyspaceName, now: LogTime) throws(StorageError) -> KeyspaceWriter? {
@@ -118,12 +125,17 @@ public final class StateStore: Sendable {
       try trees.withLock { (trees) throws(StorageError) in
         try checkUsable()
         trees.mark(transaction.overlay, in: batch)
+        // Last, so that it covers what the same batch wrote to those keyspaces.
+        for id in transaction.removedKeyspaces { batch.deleteKeyspace(id) }
         try transaction.engine.write(batch, .stateBatch)
+        for id in transaction.removedKeyspaces { trees.remove(id) }
         published.withLock { state in
           precondition(index >= state.applied, "applied moved back: \(state.applied) to \(index)")
           (state.applied, state.term) = (index, term)
           (state.keyspaces, state.writers) = (transaction.keyspaces, transaction.writers)
           state.members = transaction.members
+          state.featureLevel = transaction.featureLevel
+          state.drops = transaction.drops
           state.sessions = transaction.sessions.table
           // A flush that ended since then requests them again.
           if transaction.needsCopies { state.needsCopies = false }
@@ -132,6 +144,8 @@ public final class StateStore: Sendable {
     } catch {
       throw stopped(by: error)
     }
+    let deleted = transaction.deletedBytes
+    if !deleted.isEmpty { garbage.withLock { $0.merge(deleted, uniquingKeysWith: +) } }
   }
 
   /// Allows the engine to rewrite its files in the background. Call it after the replay: damaged files stop the

@@ -179,7 +179,8 @@ extension StateStore {
       engine,
       Published(
         engine: engine, applied: applied, term: term, keyspaces: keyspaces, sessions: sessions,
-        writers: try readWriters(reads), members: try readMembers(reads)),
+        writers: try readWriters(reads), members: try readMembers(reads),
+        featureLevel: try readFeatureLevel(reads), drops: try readDrops(reads)),
       KeyspaceTrees(trees, voidLeaves: voidLeaves), damagedTable: damagedTable, damagedLeaves: damagedLeaves,
       replaced: replaced)
   }
@@ -241,15 +242,37 @@ extension StateStore {
     return writers
   }
 
-  private static func readMembers(_ reads: any EngineReads) throws(StorageError) -> GroupMembers? {
-    var value: [UInt8]?
+  /// A system record that a state may lack, or its copy if the record cannot be read. Each flush writes the copy of a record that
+  /// exists. For the members, the data directory also knows whether there must be any.
+  private static func optionalRecord(_ key: [UInt8], _ reads: any EngineReads) throws(StorageError)
+    -> [UInt8]?
+  {
     do throws(StorageError) {
-      value = try reads.value(of: StoreKey.members)
+      return try reads.value(of: key)
     } catch  where error.code == .damaged {
-      // Without a copy there are none, or they are lost: the data directory's format says whether it is a group's.
-      value = try? reads.value(of: SystemCopies.key(of: StoreKey.members))
+      return try? reads.value(of: SystemCopies.key(of: key))
     }
-    guard let value else { return nil }
+  }
+
+  private static func readFeatureLevel(_ reads: any EngineReads) throws(StorageError) -> FeatureLevel {
+    guard let value = try optionalRecord(StoreKey.featureLevel, reads) else { return .base }
+    guard case .featureLevel(let level)? = value.withBytes({ SystemRecord(key: StoreKey.featureLevel, $0) })
+    else {
+      throw StorageError(.damaged, path: reads.path, "the record of the feature level")
+    }
+    return level
+  }
+
+  private static func readDrops(_ reads: any EngineReads) throws(StorageError) -> DropHistory {
+    guard let value = try optionalRecord(StoreKey.drops, reads) else { return DropHistory() }
+    guard let drops = DropHistory(decoding: value) else {
+      throw StorageError(.damaged, path: reads.path, "the record of dropped keyspaces")
+    }
+    return drops
+  }
+
+  private static func readMembers(_ reads: any EngineReads) throws(StorageError) -> GroupMembers? {
+    guard let value = try optionalRecord(StoreKey.members, reads) else { return nil }
     guard let members = GroupMembers(decoding: value) else {
       throw StorageError(.damaged, path: reads.path, "the record of the group's members")
     }
@@ -260,7 +283,7 @@ extension StateStore {
     of keyspace: KeyspaceRecord, _ reads: any EngineReads
   ) throws(StorageError) -> MerkleTree {
     var leaves: [MerkleTree.LeafRecord] = []
-    let iterator = reads.iterator()
+    let iterator = reads.iterator(in: .leaves, keyspace.id)
     StoreKey.prefix(.leaves, keyspace.id).withBytes { iterator.seek($0) }
     while iterator.isValid, let lower = iterator.key.withinArea(.leaves, keyspace.id) {
       let lower = Array(lower)

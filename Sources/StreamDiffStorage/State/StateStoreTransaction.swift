@@ -16,11 +16,20 @@ public final class StateStoreTransaction: StateTransaction {
   private(set) var sessions: SessionOverlay
   private(set) var writers: [KeyspaceName: KeyspaceWriter]
   private(set) var members: GroupMembers?
+  public var featureLevel: FeatureLevel { didSet { hasNewLevel = true } }
+  public var drops: DropHistory { didSet { hasNewDrops = true } }
+  private(set) var removedKeyspaces: [UInt32] = []
+  /// The disk space that a compaction can reclaim after the commit, by keyspace id.
+  private(set) var deletedBytes: [UInt32: UInt64] = [:]
+  /// The least garbage that a drop counts as, so that the range deletions of many small keyspaces are compacted too.
+  private static let dropGarbage: UInt64 = 256 << 10
   /// Whether copies of unchanged system records are written too.
   let needsCopies: Bool
   private var hasNewKeyspaces = false
   private var hasNewWriters = false
   private var hasNewMembers = false
+  private var hasNewLevel = false
+  private var hasNewDrops = false
   private(set) var overlay = TransactionOverlay()
   private var entryKey = StoreKeyBuffer(.entries, 0)
   private var digestKey = StoreKeyBuffer(.digests, 0)
@@ -34,6 +43,8 @@ public final class StateStoreTransaction: StateTransaction {
     batch = engine.makeBatch()
     (keyspaces, writers, needsCopies) = (state.keyspaces, state.writers, state.needsCopies)
     members = state.members
+    featureLevel = state.featureLevel
+    drops = state.drops
     sessions = SessionOverlay(state.sessions)
   }
 
@@ -56,8 +67,7 @@ public final class StateStoreTransaction: StateTransaction {
     _ name: KeyspaceName, kind: KeyspaceKind
   ) throws(StorageError) -> KeyspaceRecord {
     precondition(keyspaces[name] == nil, "keyspace \(name) exists")
-    // Numbers are never reused, since keyspaces are never removed.
-    let id = (keyspaces.values.map(\.id).max() ?? 0) + 1
+    let id = keyspaces.values.map(\.id).reduce(drops.highestID, max) + 1
     let record = KeyspaceRecord(id: id, name: name, kind: kind)
     batch.put(StoreKey.keyspace(name), record.stored)
     keyspaces[name] = record
@@ -65,10 +75,25 @@ public final class StateStoreTransaction: StateTransaction {
     return record
   }
 
+  public func removeKeyspace(_ keyspace: KeyspaceRecord) throws(StorageError) {
+    operations += 1
+    batch.delete(StoreKey.keyspace(keyspace.name))
+    keyspaces[keyspace.name] = nil
+    hasNewKeyspaces = true
+    removedKeyspaces.append(keyspace.id)
+    deletedBytes[keyspace.id, default: 0] += Self.dropGarbage
+  }
+
   public func digest(of key: Span<UInt8>, in keyspace: KeyspaceRecord) throws(StorageError) -> Digest? {
+    try digestRecord(of: key, in: keyspace)?.digest
+  }
+
+  private func digestRecord(of key: Span<UInt8>, in keyspace: KeyspaceRecord) throws(StorageError)
+    -> StoredDigest?
+  {
     try key.withRawBytes { (key) throws(StorageError) in
       switch overlay.find(key, in: keyspace.id) {
-      case .present(let record): return record.digest
+      case .present(let record): return record
       case .deleted: return nil
       case nil: break
       }
@@ -78,7 +103,7 @@ public final class StateStoreTransaction: StateTransaction {
           guard let record = StoredDigest(value) else {
             throw StorageError(.damaged, path: reads.path, "digest record of \(value.count) bytes")
           }
-          return record.digest
+          return record
         }
       }
     }
@@ -103,6 +128,11 @@ public final class StateStoreTransaction: StateTransaction {
 
   public func delete(key: Span<UInt8>, in keyspace: KeyspaceRecord) throws(StorageError) {
     operations += 1
+    // The size is only an estimate: an entry whose record is damaged can be deleted too.
+    if let record = try? digestRecord(of: key, in: keyspace) {
+      deletedBytes[keyspace.id, default: 0] += UInt64(
+        2 * key.count + record.valueBytes + StoredDigest.byteCount)
+    }
     key.withRawBytes { overlay.set($0, in: keyspace.id, to: nil) }
   }
 
@@ -204,6 +234,15 @@ public final class StateStoreTransaction: StateTransaction {
       if hasNewMembers { batch.put(StoreKey.members, list) }
       batch.put(SystemCopies.key(of: StoreKey.members), list)
     }
+    if featureLevel > .base, needsCopies || hasNewLevel {
+      putWithCopy(StoreKey.featureLevel, [featureLevel.rawValue])
+    }
+    if drops.highestID > 0, needsCopies || hasNewDrops { putWithCopy(StoreKey.drops, drops.encode()) }
+  }
+
+  private func putWithCopy(_ key: [UInt8], _ value: [UInt8]) {
+    batch.put(key, value)
+    batch.put(SystemCopies.key(of: key), value)
   }
 }
 

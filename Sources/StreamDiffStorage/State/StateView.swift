@@ -57,7 +57,7 @@ public final class StateView: Sendable {
 
   /// A cursor over digest records. Release it before waiting for anything.
   public func cursor(of keyspace: KeyspaceRecord) -> DigestCursor {
-    DigestCursor(reads.iterator(), keyspace: keyspace.id, path: reads.path)
+    DigestCursor(reads.iterator(in: .digests, keyspace.id), keyspace: keyspace.id, path: reads.path)
   }
 
   /// Digest records of several ranges, one range after another.
@@ -106,7 +106,7 @@ public final class StateView: Sendable {
     in keyspace: KeyspaceRecord, prefix: [UInt8] = [], after last: [UInt8]? = nil, maximumEntries: Int,
     maximumBytes: Int
   ) throws(StorageError) -> ScanPage {
-    var scanner = entryScanner(of: keyspace)
+    var scanner = entryScanner(of: keyspace, prefix: prefix)
     var page = ScanPage(entries: [], isLast: false)
     var bytes = 0
     // The first key after `last` is `last` with a zero byte appended.
@@ -125,8 +125,9 @@ public final class StateView: Sendable {
     return page
   }
 
-  private func entryScanner(of keyspace: KeyspaceRecord) -> EntryScanner {
-    EntryScanner(reads.iterator(), keyspace: keyspace, path: reads.path)
+  private func entryScanner(of keyspace: KeyspaceRecord, prefix: [UInt8] = []) -> EntryScanner {
+    let end = StoreKey.end(of: StoreKey.prefix(.entries, keyspace.id) + prefix)
+    return EntryScanner(reads.iterator(below: end), keyspace: keyspace, path: reads.path)
   }
 }
 

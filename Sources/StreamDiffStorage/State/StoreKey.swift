@@ -3,7 +3,7 @@ import StreamDiffCore
 /// The layout of the state in its one column family. The first byte of a key selects the area:
 ///
 /// ```text
-/// 0 | 0 to 3, 0 | 6, 0 | 7              copies of the records with the same second byte in area 4 (SystemCopies)
+/// 0 | 0 to 3, 0 | 6 to 9                copies of the records with the same second byte in area 4 (SystemCopies)
 /// 1 | keyspace id u32 BE | key          an entry: first 8 bytes of its entry digest | its value
 /// 2 | keyspace id u32 BE | key          its digest record: entry digest, 32 bytes | value length u32 LE
 /// 3 | keyspace id u32 BE | lower bound  a Merkle leaf (MerkleTree.LeafRecord); if the first one is a zero byte,
@@ -19,6 +19,8 @@ import StreamDiffCore
 /// 4 | 6 | name                          the writer of that directory keyspace: session, 16 bytes | fence u64 LE | name
 /// 4 | 7                                 the group's members (GroupMembers.encode); none in a group of one that was
 ///                                       never formed
+/// 4 | 8                                 the group's feature level u8; none at level 0
+/// 4 | 9                                 dropped keyspaces (DropHistory.encode); none before the first drop
 /// ```
 ///
 /// A batch changes all of them together, so that the state is consistent after a crash.
@@ -27,7 +29,7 @@ import StreamDiffCore
 /// of 8 µs of CPU a random read, 500 000 entries on a busy machine). A value altered at rest passes with a probability
 /// of 2⁻⁶⁴; the offline check compares complete digests.
 enum StoreKey {
-  enum Area: UInt8 {
+  enum Area: UInt8, CaseIterable {
     case entries = 1
     case digests = 2
     case leaves = 3
@@ -44,12 +46,14 @@ enum StoreKey {
   static let sessionUses: [UInt8] = [systemArea, 5]
   static let writers: [UInt8] = [systemArea, 6]
   static let members: [UInt8] = [systemArea, 7]
+  static let featureLevel: [UInt8] = [systemArea, 8]
+  static let drops: [UInt8] = [systemArea, 9]
 
   static let voidLeaves: [UInt8] = [0]
 
   /// Format 2 added sessions; format 3 added writers of directories and copies of system records. Older states are
   /// accepted unchanged: they just lack these records. The record of members has no format of its own here: the data
-  /// directory's format announces it, since it is in the log before it is in the state.
+  /// directory's format announces it, since it is in the log before it is in the state. So it is with feature levels.
   static let currentFormat: UInt32 = 3
 
   /// Size of the area and keyspace id before a client's key.
@@ -57,6 +61,14 @@ enum StoreKey {
 
   static func prefix(_ area: Area, _ keyspace: UInt32) -> [UInt8] {
     withUnsafeBytes(of: keyspace.bigEndian) { [area.rawValue] + Array($0) }
+  }
+
+  /// The first key after all keys with a prefix, which begins with an area.
+  static func end(of prefix: [UInt8]) -> [UInt8] {
+    var key = prefix
+    while key.last == .max { key.removeLast() }
+    key[key.count - 1] += 1
+    return key
   }
 
   static func session(_ id: SessionID) -> [UInt8] { sessions + id.bytes }
@@ -166,6 +178,8 @@ enum SystemRecord {
   case sessionUse(SessionID, SessionUse)
   case writer(KeyspaceName, KeyspaceWriter)
   case members(GroupMembers)
+  case featureLevel(FeatureLevel)
+  case drops(DropHistory)
 
   /// - Returns: `nil` for an unknown key or an invalid value.
   init?(key: [UInt8], _ value: UnsafeRawBufferPointer) {
@@ -205,6 +219,12 @@ enum SystemRecord {
     } else if key == StoreKey.members {
       guard let members = GroupMembers(decoding: Array(value)) else { return nil }
       self = .members(members)
+    } else if key == StoreKey.featureLevel {
+      guard value.count == 1, let level = FeatureLevel(rawValue: value[0]) else { return nil }
+      self = .featureLevel(level)
+    } else if key == StoreKey.drops {
+      guard let drops = DropHistory(decoding: Array(value)) else { return nil }
+      self = .drops(drops)
     } else {
       return nil
     }

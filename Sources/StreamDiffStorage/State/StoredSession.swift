@@ -114,7 +114,7 @@ struct SessionUses {
   private let path: String
 
   init(_ reads: any EngineReads) {
-    iterator = reads.iterator()
+    iterator = reads.iterator(below: StoreKey.end(of: StoreKey.sessionUses))
     path = reads.path
   }
 

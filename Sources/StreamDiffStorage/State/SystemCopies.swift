@@ -10,7 +10,7 @@ enum SystemCopies {
   /// Keys of the single records that have copies, and prefixes of the named ones.
   static let originals = [
     StoreKey.format, StoreKey.applied, StoreKey.sessionTable, StoreKey.keyspaces, StoreKey.writers,
-    StoreKey.members,
+    StoreKey.members, StoreKey.featureLevel, StoreKey.drops,
   ]
 
   /// Key of a record's copy. Named records have one copy together.
@@ -63,7 +63,7 @@ extension EngineReads {
   /// The system records whose keys begin with `prefix`, or their copies if one of the records cannot be read.
   func systemRecords(_ prefix: [UInt8]) throws(StorageError) -> [(key: [UInt8], value: [UInt8])] {
     var records: [(key: [UInt8], value: [UInt8])] = []
-    let iterator = iterator()
+    let iterator = iterator(below: StoreKey.end(of: prefix))
     prefix.withBytes { iterator.seek($0) }
     while iterator.isValid, iterator.key.starts(with: prefix) {
       records.append((Array(iterator.key), Array(iterator.value)))

@@ -30,7 +30,8 @@ extension Message {
       self = .heartbeatAnswer(
         HeartbeatAnswer(
           term: try ProtoCoding.term(answer.term, "term"), round: try round(answer.round),
-          hasRoom: answer.has_room != 0, needsCopy: answer.needs_copy != 0))
+          hasRoom: answer.has_room != 0, needsCopy: answer.needs_copy != 0,
+          takesDeletions: answer.takes_deletions != 0))
     case STREAMDIFF__V1__PEER_MESSAGE__MESSAGE_APPEND: self = .append(try Append(message))
     case STREAMDIFF__V1__PEER_MESSAGE__MESSAGE_APPEND_ANSWER:
       self = .appendAnswer(try AppendAnswer(message.append_answer.pointee))
@@ -67,6 +68,7 @@ extension Message {
       message.heartbeat_answer = arena.message(streamdiff__v1__heartbeat_answer__init) { message, _ in
         (message.term, message.round) = (answer.term.rawValue, answer.round)
         message.has_room = answer.hasRoom ? 1 : 0
+        message.takes_deletions = answer.takesDeletions ? 1 : 0
         message.needs_copy = answer.needsCopy ? 1 : 0
       }
     case .append(let append):

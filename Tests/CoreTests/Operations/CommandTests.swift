@@ -74,6 +74,8 @@ struct CommandTests {
         ]
       ),
       (.mark, [2, 9]),
+      (.featureLevel(.drop), [2, 12, 1]),
+      (.dropKeyspace(Self.name, id: 258), [2, 13] + Self.nameBytes + [2, 1, 0, 0]),
       (Self.verdict, [2, 10] + word(3, 1) + word(2, 0) + Array(repeating: 0xab, count: 32)),
     ]
     for (command, bytes) in golden {
@@ -118,7 +120,7 @@ struct CommandTests {
         SessionOpening(SessionID(high: 1, low: 2), writes: WriterRequest(Self.name, writer: "me"))),
       .leave(WriterLeave(Self.name, session: SessionID(high: 1, low: 2), fence: LogIndex(1))),
       .expireSessions(SessionExpiry(now: .zero, idleSince: .zero, usedBefore: .zero, forgetBefore: .zero)),
-      Self.members, .mark, Self.verdict,
+      Self.members, .mark, Self.verdict, .featureLevel(.drop), .dropKeyspace(Self.name, id: 1),
     ] {
       let bytes = command.encode()
       for count in 0..<bytes.count {
@@ -131,7 +133,8 @@ struct CommandTests {
   @Test(
     "payloads of a newer version are distinguished from damage",
     arguments: [
-      ([3, 0], .unknown), ([1, 4], .unknown), ([2, 12], .unknown), ([1, 1, 1, 0x61, 3], .unknown),
+      ([3, 0], .unknown), ([1, 4], .unknown), ([2, 14], .unknown), ([2, 12, 2], .unknown),
+      ([1, 1, 1, 0x61, 3], .unknown),
       ([1, 3, 0], .malformed), ([2, 8], .malformed), ([1, 8], .unknown),
       ([1, 3, 1, 0x2f], .malformed),
       ([1, 2, 1, 0x61, 1, 0] + Array(repeating: 255, count: 8) + [0, 0, 0, 0], .malformed),

@@ -18,11 +18,18 @@ struct MemoryStore: StateTransaction, RemembersSessions {
   }
 
   mutating func createKeyspace(_ name: KeyspaceName, kind: KeyspaceKind) throws(Failure) -> KeyspaceRecord {
-    let record = KeyspaceRecord(id: UInt32(records.count + 1), name: name, kind: kind)
+    let record = KeyspaceRecord(
+      id: records.map(\.id).reduce(drops.highestID, max) + 1, name: name, kind: kind)
     records.append(record)
     contents[record.id] = ReferenceKeyspace()
     digests[record.id] = [:]
     return record
+  }
+
+  mutating func removeKeyspace(_ keyspace: KeyspaceRecord) throws(Failure) {
+    records.removeAll { $0 == keyspace }
+    contents[keyspace.id] = nil
+    digests[keyspace.id] = nil
   }
 
   mutating func digest(of key: Span<UInt8>, in keyspace: KeyspaceRecord) throws(Failure) -> Digest? {
@@ -43,6 +50,8 @@ struct MemoryStore: StateTransaction, RemembersSessions {
   }
 
   var sessions = MemorySessions()
+  var drops = DropHistory()
+  var featureLevel = FeatureLevel.base
 
   mutating func tree(of name: KeyspaceName) -> MerkleTree {
     guard let record = records.first(where: { $0.name == name }) else { return MerkleTree() }

@@ -104,6 +104,10 @@ struct Content: RemembersSessions {
   func keyspace(named: KeyspaceName) throws(Never) -> KeyspaceRecord? { Self.record }
   func createKeyspace(_: KeyspaceName, kind: KeyspaceKind) throws(Never) -> KeyspaceRecord { Self.record }
 
+  var drops = DropHistory()
+  var featureLevel = FeatureLevel.base
+  func removeKeyspace(_: KeyspaceRecord) throws(Never) { preconditionFailure("a sync drops no keyspace") }
+
   func digest(of key: Span<UInt8>, in: KeyspaceRecord) throws(Never) -> Digest? {
     let key = key.copied
     return values[key].map { EntryDigest.of(key, $0) }

@@ -68,11 +68,22 @@ struct MapStore: StateTransaction {
   }
 
   mutating func createKeyspace(_ name: KeyspaceName, kind: KeyspaceKind) throws(Never) -> KeyspaceRecord {
-    let record = KeyspaceRecord(id: UInt32(keyspaces.count) + 1, name: name, kind: kind)
+    let record = KeyspaceRecord(
+      id: keyspaces.map(\.id).reduce(drops.highestID, max) + 1, name: name, kind: kind)
     keyspaces.append(record)
     contents[record.id] = MapContent()
     bytes += name.description.utf8.count
     return record
+  }
+
+  var drops = DropHistory()
+  var featureLevel = FeatureLevel.base
+
+  mutating func removeKeyspace(_ keyspace: KeyspaceRecord) throws(Never) {
+    keyspaces.removeAll { $0 == keyspace }
+    for (key, value) in contents.removeValue(forKey: keyspace.id)?.values ?? [:] {
+      bytes -= key.count + value.count
+    }
   }
 
   func digest(of key: Span<UInt8>, in keyspace: KeyspaceRecord) throws(Never) -> Digest? {

@@ -48,7 +48,8 @@ enum MessageSamples {
     (scrub.nodeID, scrub.entries, scrub.bytes, scrub.damageCount) = (NodeID(1), 2, 3, 4)
     scrub.damages = [.init(keyspace: "k", key: [5], detail: "d")]
     return [
-      StatusRequest(skipRoots: true), status, StatusResponse(), VerifyRequest(), verification, ScrubRequest(),
+      StatusRequest(skipRoots: true), status, StatusResponse(), VerifyRequest(), verification,
+      DropKeyspaceRequest(), DropKeyspaceResponse(), CompactResponse(), ScrubRequest(),
       scrub,
     ] + changes
   }()

@@ -55,6 +55,7 @@ enum Samples {
         members: (1...3).map {
           GroupMember(node: NodeID($0), directory: DirectoryID(high: 3, low: $0), address: "host-\($0):7400")
         })),
+    .featureLevel(.drop), .dropKeyspace(photos, id: 2),
   ]
 
   static let commands = commandValues.map { $0.encode() }

@@ -281,6 +281,9 @@ struct PushStore: StateTransaction {
   mutating func setWriter(_ writer: KeyspaceWriter?, of keyspace: KeyspaceName) throws(Never) {
     self.writer = writer
   }
+  var drops = DropHistory()
+  var featureLevel = FeatureLevel.base
+  func removeKeyspace(_: KeyspaceRecord) throws(Never) { preconditionFailure("a push drops no keyspace") }
   func setMembers(_ members: GroupMembers) throws(Never) {}
 
   private static func copy(_ bytes: Span<UInt8>) -> [UInt8] { bytes.withUnsafeBufferPointer { Array($0) } }

@@ -12,6 +12,7 @@ extension VirtualGroup {
       return simulation.add(.call(client: client), after: .milliseconds(20))
     }
     if random.oneIn(40) { openSessions(1, at: process) }
+    if random.oneIn(15) { try fillOrDrop(at: process) }
     follow(try clients.call(by: client, to: process, now: simulation.now, using: &random), process)
   }
 
@@ -21,6 +22,21 @@ extension VirtualGroup {
       let opening = SessionOpening(SessionID(high: 1, low: random.next()))
       try? process.replica.submit(.openSession(opening), now: process.time(at: simulation.now)) { _ in }
     }
+  }
+
+  /// Writes to a second keyspace, or drops it. Clients never read it: the members' states must agree on it, also after repairs.
+  private mutating func fillOrDrop(at process: VirtualProcess) throws {
+    guard let name = KeyspaceName("scratch") else { return }
+    let store = process.replica.store
+    let command: Command
+    if let keyspace = store.keyspace(named: name), random.oneIn(2) {
+      command = store.featureLevel < .drop ? .featureLevel(.drop) : .dropKeyspace(name, id: keyspace.id)
+    } else {
+      let put = Operation(key: GroupClients.bytes(random.below(10)), change: .put(value: [1]))
+      command = .operations(
+        OperationBatch(keyspace: name, kind: .plain, operations: try EncodedOperations([put])))
+    }
+    try? process.replica.submit(command, now: process.time(at: simulation.now)) { _ in }
   }
 
   private mutating func follow(_ call: Int, _ process: VirtualProcess) {

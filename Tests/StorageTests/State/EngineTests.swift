@@ -60,8 +60,8 @@ extension EngineReads {
     return found
   }
 
-  fileprivate func all() throws(StorageError) -> [String] {
-    let iterator = iterator()
+  fileprivate func all(below upper: String? = nil) throws(StorageError) -> [String] {
+    let iterator = iterator(below: upper.map(bytes))
     iterator.seek([])
     var found: [String] = []
     while iterator.isValid {
@@ -99,6 +99,32 @@ struct EngineTests {
     try engine.write(batch, .stateBatch)
     #expect(try engine.latest.get("key") == "two parts")
     #expect(try engine.cached.get("key") == "two parts")
+  }
+
+  @Test("an iterator ends before its upper bound", arguments: EngineKind.allCases)
+  func upperBound(kind: EngineKind) throws {
+    let engine = try kind.make(in: directory).open()
+    try engine.write([("a", "1"), ("ab", "2"), ("b", "3")])
+    for reads in [engine.latest, engine.readView()] {
+      #expect(try reads.all(below: "b") == ["a=1", "ab=2"])
+      #expect(try reads.all(below: "a") == [])
+    }
+  }
+
+  @Test(
+    "a range deletion covers earlier changes, and spares later ones and views", arguments: EngineKind.allCases
+  )
+  func rangeDeletion(kind: EngineKind) throws {
+    let engine = try kind.make(in: directory).open()
+    try engine.write([("a", "1"), ("b", "1"), ("e", "1")])
+    let view = engine.readView()
+    let batch = engine.makeBatch()
+    batch.put(bytes("c"), bytes("2"))
+    batch.delete(from: bytes("b"), below: bytes("e"))
+    batch.put(bytes("d"), bytes("2"))
+    try engine.write(batch, .stateBatch)
+    #expect(try engine.latest.all() == ["a=1", "d=2", "e=1"])
+    #expect(try view.all() == ["a=1", "b=1", "e=1"])
   }
 
   @Test("iterators follow the bytewise order of keys, not signs or lengths", arguments: EngineKind.allCases)

@@ -79,6 +79,7 @@ enum Samples {
     ]),
     ChangeMembersRequest.promote([NodeID(4), NodeID(2)]), ChangeMembersRequest.remove([NodeID(1)]),
     ScrubRequest(), scrub, ScrubResponse(),
+    DropKeyspaceRequest(), DropKeyspaceResponse(), CompactRequest(), CompactResponse(),
     HealthCheckRequest(service: "streamdiff.v1.KeyValue"), HealthCheckResponse(status: .notServing),
     ReflectionRequest(host: "h", query: .file(named: "a.proto")),
     ReflectionRequest(query: .fileContaining(symbol: "a.B")),

@@ -7,6 +7,186 @@
 #endif
 
 #include "streamdiff/v1/group.pb-c.h"
+void   streamdiff__v1__drop_keyspace_request__init
+                     (Streamdiff__V1__DropKeyspaceRequest         *message)
+{
+  static const Streamdiff__V1__DropKeyspaceRequest init_value = STREAMDIFF__V1__DROP_KEYSPACE_REQUEST__INIT;
+  *message = init_value;
+}
+size_t streamdiff__v1__drop_keyspace_request__get_packed_size
+                     (const Streamdiff__V1__DropKeyspaceRequest *message)
+{
+  assert(message->base.descriptor == &streamdiff__v1__drop_keyspace_request__descriptor);
+  return protobuf_c_message_get_packed_size ((const ProtobufCMessage*)(message));
+}
+size_t streamdiff__v1__drop_keyspace_request__pack
+                     (const Streamdiff__V1__DropKeyspaceRequest *message,
+                      uint8_t       *out)
+{
+  assert(message->base.descriptor == &streamdiff__v1__drop_keyspace_request__descriptor);
+  return protobuf_c_message_pack ((const ProtobufCMessage*)message, out);
+}
+size_t streamdiff__v1__drop_keyspace_request__pack_to_buffer
+                     (const Streamdiff__V1__DropKeyspaceRequest *message,
+                      ProtobufCBuffer *buffer)
+{
+  assert(message->base.descriptor == &streamdiff__v1__drop_keyspace_request__descriptor);
+  return protobuf_c_message_pack_to_buffer ((const ProtobufCMessage*)message, buffer);
+}
+Streamdiff__V1__DropKeyspaceRequest *
+       streamdiff__v1__drop_keyspace_request__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data)
+{
+  return (Streamdiff__V1__DropKeyspaceRequest *)
+     protobuf_c_message_unpack (&streamdiff__v1__drop_keyspace_request__descriptor,
+                                allocator, len, data);
+}
+void   streamdiff__v1__drop_keyspace_request__free_unpacked
+                     (Streamdiff__V1__DropKeyspaceRequest *message,
+                      ProtobufCAllocator *allocator)
+{
+  if(!message)
+    return;
+  assert(message->base.descriptor == &streamdiff__v1__drop_keyspace_request__descriptor);
+  protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
+}
+void   streamdiff__v1__drop_keyspace_response__init
+                     (Streamdiff__V1__DropKeyspaceResponse         *message)
+{
+  static const Streamdiff__V1__DropKeyspaceResponse init_value = STREAMDIFF__V1__DROP_KEYSPACE_RESPONSE__INIT;
+  *message = init_value;
+}
+size_t streamdiff__v1__drop_keyspace_response__get_packed_size
+                     (const Streamdiff__V1__DropKeyspaceResponse *message)
+{
+  assert(message->base.descriptor == &streamdiff__v1__drop_keyspace_response__descriptor);
+  return protobuf_c_message_get_packed_size ((const ProtobufCMessage*)(message));
+}
+size_t streamdiff__v1__drop_keyspace_response__pack
+                     (const Streamdiff__V1__DropKeyspaceResponse *message,
+                      uint8_t       *out)
+{
+  assert(message->base.descriptor == &streamdiff__v1__drop_keyspace_response__descriptor);
+  return protobuf_c_message_pack ((const ProtobufCMessage*)message, out);
+}
+size_t streamdiff__v1__drop_keyspace_response__pack_to_buffer
+                     (const Streamdiff__V1__DropKeyspaceResponse *message,
+                      ProtobufCBuffer *buffer)
+{
+  assert(message->base.descriptor == &streamdiff__v1__drop_keyspace_response__descriptor);
+  return protobuf_c_message_pack_to_buffer ((const ProtobufCMessage*)message, buffer);
+}
+Streamdiff__V1__DropKeyspaceResponse *
+       streamdiff__v1__drop_keyspace_response__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data)
+{
+  return (Streamdiff__V1__DropKeyspaceResponse *)
+     protobuf_c_message_unpack (&streamdiff__v1__drop_keyspace_response__descriptor,
+                                allocator, len, data);
+}
+void   streamdiff__v1__drop_keyspace_response__free_unpacked
+                     (Streamdiff__V1__DropKeyspaceResponse *message,
+                      ProtobufCAllocator *allocator)
+{
+  if(!message)
+    return;
+  assert(message->base.descriptor == &streamdiff__v1__drop_keyspace_response__descriptor);
+  protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
+}
+void   streamdiff__v1__compact_request__init
+                     (Streamdiff__V1__CompactRequest         *message)
+{
+  static const Streamdiff__V1__CompactRequest init_value = STREAMDIFF__V1__COMPACT_REQUEST__INIT;
+  *message = init_value;
+}
+size_t streamdiff__v1__compact_request__get_packed_size
+                     (const Streamdiff__V1__CompactRequest *message)
+{
+  assert(message->base.descriptor == &streamdiff__v1__compact_request__descriptor);
+  return protobuf_c_message_get_packed_size ((const ProtobufCMessage*)(message));
+}
+size_t streamdiff__v1__compact_request__pack
+                     (const Streamdiff__V1__CompactRequest *message,
+                      uint8_t       *out)
+{
+  assert(message->base.descriptor == &streamdiff__v1__compact_request__descriptor);
+  return protobuf_c_message_pack ((const ProtobufCMessage*)message, out);
+}
+size_t streamdiff__v1__compact_request__pack_to_buffer
+                     (const Streamdiff__V1__CompactRequest *message,
+                      ProtobufCBuffer *buffer)
+{
+  assert(message->base.descriptor == &streamdiff__v1__compact_request__descriptor);
+  return protobuf_c_message_pack_to_buffer ((const ProtobufCMessage*)message, buffer);
+}
+Streamdiff__V1__CompactRequest *
+       streamdiff__v1__compact_request__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data)
+{
+  return (Streamdiff__V1__CompactRequest *)
+     protobuf_c_message_unpack (&streamdiff__v1__compact_request__descriptor,
+                                allocator, len, data);
+}
+void   streamdiff__v1__compact_request__free_unpacked
+                     (Streamdiff__V1__CompactRequest *message,
+                      ProtobufCAllocator *allocator)
+{
+  if(!message)
+    return;
+  assert(message->base.descriptor == &streamdiff__v1__compact_request__descriptor);
+  protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
+}
+void   streamdiff__v1__compact_response__init
+                     (Streamdiff__V1__CompactResponse         *message)
+{
+  static const Streamdiff__V1__CompactResponse init_value = STREAMDIFF__V1__COMPACT_RESPONSE__INIT;
+  *message = init_value;
+}
+size_t streamdiff__v1__compact_response__get_packed_size
+                     (const Streamdiff__V1__CompactResponse *message)
+{
+  assert(message->base.descriptor == &streamdiff__v1__compact_response__descriptor);
+  return protobuf_c_message_get_packed_size ((const ProtobufCMessage*)(message));
+}
+size_t streamdiff__v1__compact_response__pack
+                     (const Streamdiff__V1__CompactResponse *message,
+                      uint8_t       *out)
+{
+  assert(message->base.descriptor == &streamdiff__v1__compact_response__descriptor);
+  return protobuf_c_message_pack ((const ProtobufCMessage*)message, out);
+}
+size_t streamdiff__v1__compact_response__pack_to_buffer
+                     (const Streamdiff__V1__CompactResponse *message,
+                      ProtobufCBuffer *buffer)
+{
+  assert(message->base.descriptor == &streamdiff__v1__compact_response__descriptor);
+  return protobuf_c_message_pack_to_buffer ((const ProtobufCMessage*)message, buffer);
+}
+Streamdiff__V1__CompactResponse *
+       streamdiff__v1__compact_response__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data)
+{
+  return (Streamdiff__V1__CompactResponse *)
+     protobuf_c_message_unpack (&streamdiff__v1__compact_response__descriptor,
+                                allocator, len, data);
+}
+void   streamdiff__v1__compact_response__free_unpacked
+                     (Streamdiff__V1__CompactResponse *message,
+                      ProtobufCAllocator *allocator)
+{
+  if(!message)
+    return;
+  assert(message->base.descriptor == &streamdiff__v1__compact_response__descriptor);
+  protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
+}
 void   streamdiff__v1__scrub_request__init
                      (Streamdiff__V1__ScrubRequest         *message)
 {
@@ -772,6 +952,242 @@ void   streamdiff__v1__counter__free_unpacked
   assert(message->base.descriptor == &streamdiff__v1__counter__descriptor);
   protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
 }
+static const ProtobufCFieldDescriptor streamdiff__v1__drop_keyspace_request__field_descriptors[3] =
+{
+  {
+    "keyspace",
+    1,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_STRING,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__DropKeyspaceRequest, keyspace),
+    NULL,
+    &protobuf_c_empty_string,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "dry_run",
+    2,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__DropKeyspaceRequest, dry_run),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "id",
+    3,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT32,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__DropKeyspaceRequest, id),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+};
+static const unsigned streamdiff__v1__drop_keyspace_request__field_indices_by_name[] = {
+  1,   /* field[1] = dry_run */
+  2,   /* field[2] = id */
+  0,   /* field[0] = keyspace */
+};
+static const ProtobufCIntRange streamdiff__v1__drop_keyspace_request__number_ranges[1 + 1] =
+{
+  { 1, 0 },
+  { 0, 3 }
+};
+const ProtobufCMessageDescriptor streamdiff__v1__drop_keyspace_request__descriptor =
+{
+  PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.DropKeyspaceRequest",
+  "DropKeyspaceRequest",
+  "Streamdiff__V1__DropKeyspaceRequest",
+  "streamdiff.v1",
+  sizeof(Streamdiff__V1__DropKeyspaceRequest),
+  3,
+  streamdiff__v1__drop_keyspace_request__field_descriptors,
+  streamdiff__v1__drop_keyspace_request__field_indices_by_name,
+  1,  streamdiff__v1__drop_keyspace_request__number_ranges,
+  (ProtobufCMessageInit) streamdiff__v1__drop_keyspace_request__init,
+  NULL,NULL,NULL    /* reserved[123] */
+};
+static const ProtobufCFieldDescriptor streamdiff__v1__drop_keyspace_response__field_descriptors[5] =
+{
+  {
+    "id",
+    1,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT32,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__DropKeyspaceResponse, id),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "index",
+    2,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__DropKeyspaceResponse, index),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "has_size",
+    3,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__DropKeyspaceResponse, has_size),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "entries",
+    4,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__DropKeyspaceResponse, entries),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "bytes",
+    5,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__DropKeyspaceResponse, bytes),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+};
+static const unsigned streamdiff__v1__drop_keyspace_response__field_indices_by_name[] = {
+  4,   /* field[4] = bytes */
+  3,   /* field[3] = entries */
+  2,   /* field[2] = has_size */
+  0,   /* field[0] = id */
+  1,   /* field[1] = index */
+};
+static const ProtobufCIntRange streamdiff__v1__drop_keyspace_response__number_ranges[1 + 1] =
+{
+  { 1, 0 },
+  { 0, 5 }
+};
+const ProtobufCMessageDescriptor streamdiff__v1__drop_keyspace_response__descriptor =
+{
+  PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.DropKeyspaceResponse",
+  "DropKeyspaceResponse",
+  "Streamdiff__V1__DropKeyspaceResponse",
+  "streamdiff.v1",
+  sizeof(Streamdiff__V1__DropKeyspaceResponse),
+  5,
+  streamdiff__v1__drop_keyspace_response__field_descriptors,
+  streamdiff__v1__drop_keyspace_response__field_indices_by_name,
+  1,  streamdiff__v1__drop_keyspace_response__number_ranges,
+  (ProtobufCMessageInit) streamdiff__v1__drop_keyspace_response__init,
+  NULL,NULL,NULL    /* reserved[123] */
+};
+#define streamdiff__v1__compact_request__field_descriptors NULL
+#define streamdiff__v1__compact_request__field_indices_by_name NULL
+#define streamdiff__v1__compact_request__number_ranges NULL
+const ProtobufCMessageDescriptor streamdiff__v1__compact_request__descriptor =
+{
+  PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.CompactRequest",
+  "CompactRequest",
+  "Streamdiff__V1__CompactRequest",
+  "streamdiff.v1",
+  sizeof(Streamdiff__V1__CompactRequest),
+  0,
+  streamdiff__v1__compact_request__field_descriptors,
+  streamdiff__v1__compact_request__field_indices_by_name,
+  0,  streamdiff__v1__compact_request__number_ranges,
+  (ProtobufCMessageInit) streamdiff__v1__compact_request__init,
+  NULL,NULL,NULL    /* reserved[123] */
+};
+static const ProtobufCFieldDescriptor streamdiff__v1__compact_response__field_descriptors[3] =
+{
+  {
+    "node_id",
+    1,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__CompactResponse, node_id),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "bytes_before",
+    2,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__CompactResponse, bytes_before),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "bytes_now",
+    3,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__CompactResponse, bytes_now),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+};
+static const unsigned streamdiff__v1__compact_response__field_indices_by_name[] = {
+  1,   /* field[1] = bytes_before */
+  2,   /* field[2] = bytes_now */
+  0,   /* field[0] = node_id */
+};
+static const ProtobufCIntRange streamdiff__v1__compact_response__number_ranges[1 + 1] =
+{
+  { 1, 0 },
+  { 0, 3 }
+};
+const ProtobufCMessageDescriptor streamdiff__v1__compact_response__descriptor =
+{
+  PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.CompactResponse",
+  "CompactResponse",
+  "Streamdiff__V1__CompactResponse",
+  "streamdiff.v1",
+  sizeof(Streamdiff__V1__CompactResponse),
+  3,
+  streamdiff__v1__compact_response__field_descriptors,
+  streamdiff__v1__compact_response__field_indices_by_name,
+  1,  streamdiff__v1__compact_response__number_ranges,
+  (ProtobufCMessageInit) streamdiff__v1__compact_response__init,
+  NULL,NULL,NULL    /* reserved[123] */
+};
 #define streamdiff__v1__scrub_request__field_descriptors NULL
 #define streamdiff__v1__scrub_request__field_indices_by_name NULL
 #define streamdiff__v1__scrub_request__number_ranges NULL
@@ -2157,16 +2573,20 @@ const ProtobufCMessageDescriptor streamdiff__v1__counter__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__counter__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCMethodDescriptor streamdiff__v1__group__method_descriptors[5] =
+static const ProtobufCMethodDescriptor streamdiff__v1__group__method_descriptors[7] =
 {
   { "Status", &streamdiff__v1__status_request__descriptor, &streamdiff__v1__status_response__descriptor },
   { "TransferLeadership", &streamdiff__v1__transfer_leadership_request__descriptor, &streamdiff__v1__transfer_leadership_response__descriptor },
   { "Verify", &streamdiff__v1__verify_request__descriptor, &streamdiff__v1__verify_response__descriptor },
   { "ChangeMembers", &streamdiff__v1__change_members_request__descriptor, &streamdiff__v1__change_members_response__descriptor },
   { "Scrub", &streamdiff__v1__scrub_request__descriptor, &streamdiff__v1__scrub_response__descriptor },
+  { "DropKeyspace", &streamdiff__v1__drop_keyspace_request__descriptor, &streamdiff__v1__drop_keyspace_response__descriptor },
+  { "Compact", &streamdiff__v1__compact_request__descriptor, &streamdiff__v1__compact_response__descriptor },
 };
 const unsigned streamdiff__v1__group__method_indices_by_name[] = {
   3,        /* ChangeMembers */
+  6,        /* Compact */
+  5,        /* DropKeyspace */
   4,        /* Scrub */
   0,        /* Status */
   1,        /* TransferLeadership */
@@ -2179,7 +2599,7 @@ const ProtobufCServiceDescriptor streamdiff__v1__group__descriptor =
   "Group",
   "Streamdiff__V1__Group",
   "streamdiff.v1",
-  5,
+  7,
   streamdiff__v1__group__method_descriptors,
   streamdiff__v1__group__method_indices_by_name
 };
@@ -2222,6 +2642,22 @@ void streamdiff__v1__group__scrub(ProtobufCService *service,
 {
   assert(service->descriptor == &streamdiff__v1__group__descriptor);
   service->invoke(service, 4, (const ProtobufCMessage *) input, (ProtobufCClosure) closure, closure_data);
+}
+void streamdiff__v1__group__drop_keyspace(ProtobufCService *service,
+                                          const Streamdiff__V1__DropKeyspaceRequest *input,
+                                          Streamdiff__V1__DropKeyspaceResponse_Closure closure,
+                                          void *closure_data)
+{
+  assert(service->descriptor == &streamdiff__v1__group__descriptor);
+  service->invoke(service, 5, (const ProtobufCMessage *) input, (ProtobufCClosure) closure, closure_data);
+}
+void streamdiff__v1__group__compact(ProtobufCService *service,
+                                    const Streamdiff__V1__CompactRequest *input,
+                                    Streamdiff__V1__CompactResponse_Closure closure,
+                                    void *closure_data)
+{
+  assert(service->descriptor == &streamdiff__v1__group__descriptor);
+  service->invoke(service, 6, (const ProtobufCMessage *) input, (ProtobufCClosure) closure, closure_data);
 }
 void streamdiff__v1__group__init (Streamdiff__V1__Group_Service *service,
                                   Streamdiff__V1__Group_ServiceDestroy destroy)

@@ -1905,7 +1905,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__heartbeat__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__heartbeat__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__heartbeat_answer__field_descriptors[4] =
+static const ProtobufCFieldDescriptor streamdiff__v1__heartbeat_answer__field_descriptors[5] =
 {
   {
     "term",
@@ -1955,17 +1955,30 @@ static const ProtobufCFieldDescriptor streamdiff__v1__heartbeat_answer__field_de
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "takes_deletions",
+    5,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__HeartbeatAnswer, takes_deletions),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__heartbeat_answer__field_indices_by_name[] = {
   2,   /* field[2] = has_room */
   3,   /* field[3] = needs_copy */
   1,   /* field[1] = round */
+  4,   /* field[4] = takes_deletions */
   0,   /* field[0] = term */
 };
 static const ProtobufCIntRange streamdiff__v1__heartbeat_answer__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 4 }
+  { 0, 5 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__heartbeat_answer__descriptor =
 {
@@ -1975,7 +1988,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__heartbeat_answer__descriptor =
   "Streamdiff__V1__HeartbeatAnswer",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__HeartbeatAnswer),
-  4,
+  5,
   streamdiff__v1__heartbeat_answer__field_descriptors,
   streamdiff__v1__heartbeat_answer__field_indices_by_name,
   1,  streamdiff__v1__heartbeat_answer__number_ranges,

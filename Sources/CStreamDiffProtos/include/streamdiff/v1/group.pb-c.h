@@ -16,6 +16,10 @@ PROTOBUF_C__BEGIN_DECLS
 
 #include "streamdiff/v1/common.pb-c.h"
 
+typedef struct Streamdiff__V1__DropKeyspaceRequest Streamdiff__V1__DropKeyspaceRequest;
+typedef struct Streamdiff__V1__DropKeyspaceResponse Streamdiff__V1__DropKeyspaceResponse;
+typedef struct Streamdiff__V1__CompactRequest Streamdiff__V1__CompactRequest;
+typedef struct Streamdiff__V1__CompactResponse Streamdiff__V1__CompactResponse;
 typedef struct Streamdiff__V1__ScrubRequest Streamdiff__V1__ScrubRequest;
 typedef struct Streamdiff__V1__ScrubResponse Streamdiff__V1__ScrubResponse;
 typedef struct Streamdiff__V1__Damage Streamdiff__V1__Damage;
@@ -39,6 +43,75 @@ typedef struct Streamdiff__V1__Counter Streamdiff__V1__Counter;
 
 
 /* --- messages --- */
+
+struct  Streamdiff__V1__DropKeyspaceRequest
+{
+  ProtobufCMessage base;
+  /*
+   * required: an empty name does not stand for "default" here
+   */
+  char *keyspace;
+  /*
+   * only report the keyspace's id and size
+   */
+  protobuf_c_boolean dry_run;
+  /*
+   * The id from a dry run makes retries safe: if that keyspace is gone, the call succeeds and leaves a newer one of the same name alone.
+   * 0 drops whichever keyspace has the name.
+   */
+  uint32_t id;
+};
+#define STREAMDIFF__V1__DROP_KEYSPACE_REQUEST__INIT \
+ { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__drop_keyspace_request__descriptor) \
+    , (char *)protobuf_c_empty_string, 0, 0 }
+
+
+struct  Streamdiff__V1__DropKeyspaceResponse
+{
+  ProtobufCMessage base;
+  uint32_t id;
+  /*
+   * a log index at which the keyspace is gone; in a dry run, at which it was measured
+   */
+  uint64_t index;
+  /*
+   * only in a dry run, and not if damage prevents counting
+   */
+  protobuf_c_boolean has_size;
+  uint64_t entries;
+  /*
+   * of keys and values
+   */
+  uint64_t bytes;
+};
+#define STREAMDIFF__V1__DROP_KEYSPACE_RESPONSE__INIT \
+ { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__drop_keyspace_response__descriptor) \
+    , 0, 0, 0, 0, 0 }
+
+
+struct  Streamdiff__V1__CompactRequest
+{
+  ProtobufCMessage base;
+};
+#define STREAMDIFF__V1__COMPACT_REQUEST__INIT \
+ { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__compact_request__descriptor) \
+     }
+
+
+struct  Streamdiff__V1__CompactResponse
+{
+  ProtobufCMessage base;
+  uint64_t node_id;
+  /*
+   * of the state's table files and write buffers when the call began
+   */
+  uint64_t bytes_before;
+  uint64_t bytes_now;
+};
+#define STREAMDIFF__V1__COMPACT_RESPONSE__INIT \
+ { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__compact_response__descriptor) \
+    , 0, 0, 0 }
+
 
 struct  Streamdiff__V1__ScrubRequest
 {
@@ -390,6 +463,82 @@ struct  Streamdiff__V1__Counter
     , (char *)protobuf_c_empty_string, 0 }
 
 
+/* Streamdiff__V1__DropKeyspaceRequest methods */
+void   streamdiff__v1__drop_keyspace_request__init
+                     (Streamdiff__V1__DropKeyspaceRequest         *message);
+size_t streamdiff__v1__drop_keyspace_request__get_packed_size
+                     (const Streamdiff__V1__DropKeyspaceRequest   *message);
+size_t streamdiff__v1__drop_keyspace_request__pack
+                     (const Streamdiff__V1__DropKeyspaceRequest   *message,
+                      uint8_t             *out);
+size_t streamdiff__v1__drop_keyspace_request__pack_to_buffer
+                     (const Streamdiff__V1__DropKeyspaceRequest   *message,
+                      ProtobufCBuffer     *buffer);
+Streamdiff__V1__DropKeyspaceRequest *
+       streamdiff__v1__drop_keyspace_request__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data);
+void   streamdiff__v1__drop_keyspace_request__free_unpacked
+                     (Streamdiff__V1__DropKeyspaceRequest *message,
+                      ProtobufCAllocator *allocator);
+/* Streamdiff__V1__DropKeyspaceResponse methods */
+void   streamdiff__v1__drop_keyspace_response__init
+                     (Streamdiff__V1__DropKeyspaceResponse         *message);
+size_t streamdiff__v1__drop_keyspace_response__get_packed_size
+                     (const Streamdiff__V1__DropKeyspaceResponse   *message);
+size_t streamdiff__v1__drop_keyspace_response__pack
+                     (const Streamdiff__V1__DropKeyspaceResponse   *message,
+                      uint8_t             *out);
+size_t streamdiff__v1__drop_keyspace_response__pack_to_buffer
+                     (const Streamdiff__V1__DropKeyspaceResponse   *message,
+                      ProtobufCBuffer     *buffer);
+Streamdiff__V1__DropKeyspaceResponse *
+       streamdiff__v1__drop_keyspace_response__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data);
+void   streamdiff__v1__drop_keyspace_response__free_unpacked
+                     (Streamdiff__V1__DropKeyspaceResponse *message,
+                      ProtobufCAllocator *allocator);
+/* Streamdiff__V1__CompactRequest methods */
+void   streamdiff__v1__compact_request__init
+                     (Streamdiff__V1__CompactRequest         *message);
+size_t streamdiff__v1__compact_request__get_packed_size
+                     (const Streamdiff__V1__CompactRequest   *message);
+size_t streamdiff__v1__compact_request__pack
+                     (const Streamdiff__V1__CompactRequest   *message,
+                      uint8_t             *out);
+size_t streamdiff__v1__compact_request__pack_to_buffer
+                     (const Streamdiff__V1__CompactRequest   *message,
+                      ProtobufCBuffer     *buffer);
+Streamdiff__V1__CompactRequest *
+       streamdiff__v1__compact_request__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data);
+void   streamdiff__v1__compact_request__free_unpacked
+                     (Streamdiff__V1__CompactRequest *message,
+                      ProtobufCAllocator *allocator);
+/* Streamdiff__V1__CompactResponse methods */
+void   streamdiff__v1__compact_response__init
+                     (Streamdiff__V1__CompactResponse         *message);
+size_t streamdiff__v1__compact_response__get_packed_size
+                     (const Streamdiff__V1__CompactResponse   *message);
+size_t streamdiff__v1__compact_response__pack
+                     (const Streamdiff__V1__CompactResponse   *message,
+                      uint8_t             *out);
+size_t streamdiff__v1__compact_response__pack_to_buffer
+                     (const Streamdiff__V1__CompactResponse   *message,
+                      ProtobufCBuffer     *buffer);
+Streamdiff__V1__CompactResponse *
+       streamdiff__v1__compact_response__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data);
+void   streamdiff__v1__compact_response__free_unpacked
+                     (Streamdiff__V1__CompactResponse *message,
+                      ProtobufCAllocator *allocator);
 /* Streamdiff__V1__ScrubRequest methods */
 void   streamdiff__v1__scrub_request__init
                      (Streamdiff__V1__ScrubRequest         *message);
@@ -715,6 +864,18 @@ void   streamdiff__v1__counter__free_unpacked
                       ProtobufCAllocator *allocator);
 /* --- per-message closures --- */
 
+typedef void (*Streamdiff__V1__DropKeyspaceRequest_Closure)
+                 (const Streamdiff__V1__DropKeyspaceRequest *message,
+                  void *closure_data);
+typedef void (*Streamdiff__V1__DropKeyspaceResponse_Closure)
+                 (const Streamdiff__V1__DropKeyspaceResponse *message,
+                  void *closure_data);
+typedef void (*Streamdiff__V1__CompactRequest_Closure)
+                 (const Streamdiff__V1__CompactRequest *message,
+                  void *closure_data);
+typedef void (*Streamdiff__V1__CompactResponse_Closure)
+                 (const Streamdiff__V1__CompactResponse *message,
+                  void *closure_data);
 typedef void (*Streamdiff__V1__ScrubRequest_Closure)
                  (const Streamdiff__V1__ScrubRequest *message,
                   void *closure_data);
@@ -793,6 +954,14 @@ struct Streamdiff__V1__Group_Service
                 const Streamdiff__V1__ScrubRequest *input,
                 Streamdiff__V1__ScrubResponse_Closure closure,
                 void *closure_data);
+  void (*drop_keyspace)(Streamdiff__V1__Group_Service *service,
+                        const Streamdiff__V1__DropKeyspaceRequest *input,
+                        Streamdiff__V1__DropKeyspaceResponse_Closure closure,
+                        void *closure_data);
+  void (*compact)(Streamdiff__V1__Group_Service *service,
+                  const Streamdiff__V1__CompactRequest *input,
+                  Streamdiff__V1__CompactResponse_Closure closure,
+                  void *closure_data);
 };
 typedef void (*Streamdiff__V1__Group_ServiceDestroy)(Streamdiff__V1__Group_Service *);
 void streamdiff__v1__group__init (Streamdiff__V1__Group_Service *service,
@@ -805,7 +974,9 @@ void streamdiff__v1__group__init (Streamdiff__V1__Group_Service *service,
       function_prefix__ ## transfer_leadership,\
       function_prefix__ ## verify,\
       function_prefix__ ## change_members,\
-      function_prefix__ ## scrub  }
+      function_prefix__ ## scrub,\
+      function_prefix__ ## drop_keyspace,\
+      function_prefix__ ## compact  }
 void streamdiff__v1__group__status(ProtobufCService *service,
                                    const Streamdiff__V1__StatusRequest *input,
                                    Streamdiff__V1__StatusResponse_Closure closure,
@@ -826,9 +997,21 @@ void streamdiff__v1__group__scrub(ProtobufCService *service,
                                   const Streamdiff__V1__ScrubRequest *input,
                                   Streamdiff__V1__ScrubResponse_Closure closure,
                                   void *closure_data);
+void streamdiff__v1__group__drop_keyspace(ProtobufCService *service,
+                                          const Streamdiff__V1__DropKeyspaceRequest *input,
+                                          Streamdiff__V1__DropKeyspaceResponse_Closure closure,
+                                          void *closure_data);
+void streamdiff__v1__group__compact(ProtobufCService *service,
+                                    const Streamdiff__V1__CompactRequest *input,
+                                    Streamdiff__V1__CompactResponse_Closure closure,
+                                    void *closure_data);
 
 /* --- descriptors --- */
 
+extern const ProtobufCMessageDescriptor streamdiff__v1__drop_keyspace_request__descriptor;
+extern const ProtobufCMessageDescriptor streamdiff__v1__drop_keyspace_response__descriptor;
+extern const ProtobufCMessageDescriptor streamdiff__v1__compact_request__descriptor;
+extern const ProtobufCMessageDescriptor streamdiff__v1__compact_response__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__scrub_request__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__scrub_response__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__damage__descriptor;

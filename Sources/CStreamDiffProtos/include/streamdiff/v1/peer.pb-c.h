@@ -385,10 +385,14 @@ struct  Streamdiff__V1__HeartbeatAnswer
    * the replica's state has to be replaced by a copy of another one
    */
   protobuf_c_boolean needs_copy;
+  /*
+   * without has_room: the disk still takes entries that only delete
+   */
+  protobuf_c_boolean takes_deletions;
 };
 #define STREAMDIFF__V1__HEARTBEAT_ANSWER__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__heartbeat_answer__descriptor) \
-    , 0, 0, 0, 0 }
+    , 0, 0, 0, 0, 0 }
 
 
 struct  Streamdiff__V1__Append

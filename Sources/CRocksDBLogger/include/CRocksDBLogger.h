@@ -1,0 +1,15 @@
+#pragma once
+
+#ifdef __cplusplus
+extern "C" {
+#endif
+
+struct rocksdb_options_t;
+
+/// Keeps RocksDB from writing its LOG file. Version 7.8 built with assertions, as Debian builds it, aborts the process after a
+/// failed write to that file, and its C API cannot create another logger. Calls still return their errors.
+void streamdiff_rocksdb_discard_log(struct rocksdb_options_t *options);
+
+#ifdef __cplusplus
+}
+#endif

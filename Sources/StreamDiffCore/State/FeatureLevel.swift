@@ -1,0 +1,43 @@
+/// The features that a group may use. The level is part of the replicated state, and never falls.
+///
+/// The leader commits a level when one of its features is first used, provided that all members support it. Until then an
+/// upgrade can be rolled back. From then on the group refuses members that run an older release.
+///
+/// A new level needs a case here, at least one new kind of log entry, and a data directory format.
+public enum FeatureLevel: UInt8, CaseIterable, Comparable, Sendable {
+  /// The features of release 0.1.0.
+  case base = 0
+  /// Keyspaces can be dropped.
+  case drop = 1
+
+  public static func < (left: Self, right: Self) -> Bool { left.rawValue < right.rawValue }
+
+  /// - Parameter newestKind: the newest kind of log entry that a release can read, as its hello reports it.
+  public func isSupported(newestKind: UInt8) -> Bool {
+    switch self {
+    case .base: true
+    case .drop: newestKind >= Command.kindOfDrop
+    }
+  }
+
+  /// Why a group at this level refuses a replica; `nil` if its release supports the level.
+  public func refusal(of hello: PeerHello) -> PeerRefusal? {
+    guard !isSupported(newestKind: hello.newestKind) else { return nil }
+    return PeerRefusal(
+      .foreign,
+      "the group uses feature level \(rawValue), which the release on node \(hello.node.rawValue) does not support: "
+        + "upgrade that node")
+  }
+}
+
+extension Command {
+  /// The level that a group must commit before its leader proposes this command.
+  package var requiredLevel: FeatureLevel {
+    switch self {
+    case .dropKeyspace: .drop
+    case .noop, .createKeyspace, .operations, .openSession, .expireSessions, .leave, .seal, .members, .mark,
+      .verdict, .featureLevel:
+      .base
+    }
+  }
+}

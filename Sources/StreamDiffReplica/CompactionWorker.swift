@@ -1,0 +1,186 @@
+import Logging
+import StreamDiffCore
+import StreamDiffStorage
+
+/// Returns the disk space of deleted entries, after large deletions and on request. The engine itself compacts only as new data
+/// arrives, which a full disk prevents.
+final class CompactionWorker {
+  /// Receives why the compaction failed, or `nil`.
+  typealias Completion = @Sendable (ReplicaError?) -> Void
+
+  private struct Content: Sendable {
+    var requests: [Completion] = []
+    var closed: ReplicaError?
+  }
+
+  /// Garbage that a compaction can reclaim once no view is older than `sequence`.
+  private struct Plan {
+    let garbage: [CompactionPolicy.Candidate]
+    let sequence: UInt64
+
+    init(_ garbage: [CompactionPolicy.Candidate], _ files: StateFiles) {
+      self.garbage = garbage
+      sequence = files.sequence
+    }
+  }
+
+  /// Time between two checks. A plan waits that long too, so that one compaction covers a burst of deletions.
+  private static let period = Duration.seconds(2)
+  /// The pause after an automatic compaction, as a multiple of its duration. There is none below the disk floor.
+  private static let pauseFactor = 3
+  /// Requests that may wait. One compaction serves all of them.
+  private static let maximumRequests = 64
+
+  private let store: StateStore
+  private let node: NodeInbox
+  private let flush: FlushWorker
+  private let disk: DiskSpaceMonitor
+  private let marked: MarkedViews
+  private let status: ReplicaStatus
+  private let logger: Logger
+  private let mailbox: Mailbox<Content>
+
+  private var plan: Plan?
+  private var nextCheck = Duration.zero
+  private var pauseEnd = Duration.zero
+  /// When the automatic compaction of the previous step began.
+  private var lastStart: Duration?
+  /// `nil` before the first check.
+  private var wasBelowFloor: Bool?
+  private var hasWarned = false
+
+  init(
+    store: StateStore, node: NodeInbox, flush: FlushWorker, disk: DiskSpaceMonitor, marked: MarkedViews,
+    status: ReplicaStatus, logger: Logger, call: @escaping @Sendable () -> Void
+  ) {
+    self.store = store
+    self.node = node
+    self.flush = flush
+    self.disk = disk
+    self.marked = marked
+    self.status = status
+    self.logger = logger
+    mailbox = Mailbox(Content(), call: call)
+  }
+
+  /// Compacts the whole state.
+  func request(_ completion: @escaping Completion) {
+    let refusal: ReplicaError? = mailbox.add { content in
+      if let closed = content.closed { return closed }
+      guard content.requests.count < Self.maximumRequests else {
+        return ReplicaError(.overloaded, "\(Self.maximumRequests) compactions are waiting: try again later")
+      }
+      content.requests.append(completion)
+      return nil
+    }
+    if let refusal { completion(refusal) }
+  }
+
+  /// Cancels a running compaction, and refuses further ones.
+  func close(_ reason: ReplicaError) {
+    mailbox.add { $0.closed = reason }
+    StateFiles(of: store)?.cancelCompactions()
+  }
+
+  func step(now: Duration) -> Step {
+    if let start = lastStart.take() { pauseEnd = now + (now - start) * Self.pauseFactor }
+    let content: Content? = mailbox.take { content in
+      guard content.closed != nil || !content.requests.isEmpty else { return nil }
+      defer { content.requests = [] }
+      return content
+    }
+    if let content {
+      let failure = obstacle ?? compactAll(now)
+      for completion in content.requests { completion(failure) }
+      return content.closed == nil ? .again : .ended
+    }
+    guard let files = StateFiles(of: store) else { return .idle(until: nil) }
+    guard now >= nextCheck else { return .idle(until: nextCheck) }
+    nextCheck = now + Self.period
+    if flush.allowsCompaction, obstacle == nil { check(files, now) }
+    return .again
+  }
+
+  private var obstacle: ReplicaError? {
+    mailbox.withLock(\.closed) ?? status.failure ?? status.withdrawal ?? status.halt
+  }
+
+  private func check(_ files: StateFiles, _ now: Duration) {
+    let isBelowFloor = disk.refusal != nil
+    if wasBelowFloor == nil || isBelowFloor && wasBelowFloor == false { findGarbage(files) }
+    wasBelowFloor = isBelowFloor
+    guard isBelowFloor || now >= pauseEnd else { return }
+    let latest = Plan(CompactionPolicy(isBelowFloor: isBelowFloor).select(from: files.garbage), files)
+    guard let earlier = plan, !latest.garbage.isEmpty else {
+      plan = latest.garbage.isEmpty ? nil : latest
+      return
+    }
+    releaseMarks(now)
+    // Under constant reads some view is always older than the latest plan, but not older than the earlier one.
+    guard let due = [latest, earlier].first(where: { !files.hasView(before: $0.sequence) }) else { return }
+    lastStart = now
+    let failure = compact(due.garbage.map(\.keyspace), files, reclaiming: due.garbage)
+    if let failure, !hasWarned, obstacle == nil { logger.warning("\(failure.detail)") }
+    hasWarned = failure != nil
+  }
+
+  private func compactAll(_ now: Duration) -> ReplicaError? {
+    guard let files = StateFiles(of: store) else { return nil }
+    guard flush.hasReplayed else {
+      return ReplicaError(.unavailable, "this replica is replaying its log: try again")
+    }
+    releaseMarks(now)
+    findGarbage(files)
+    let all = Plan(files.garbage, files)
+    return compact(nil, files, reclaiming: files.hasView(before: all.sequence) ? [] : all.garbage)
+  }
+
+  private func findGarbage(_ files: StateFiles) {
+    if let view = try? store.view() { files.findGarbage(in: view) }
+  }
+
+  private func releaseMarks(_ now: Duration) {
+    // A member under repair is about to ask for the last mark.
+    if !status.peers.contains(where: { $0.needsCopy && $0.answers(now: now) }) { marked.removeUnused() }
+  }
+
+  /// - Parameter keyspaces: `nil` for the whole state.
+  /// - Returns: why the compaction failed.
+  private func compact(
+    _ keyspaces: [UInt32]?, _ files: StateFiles, reclaiming garbage: [CompactionPolicy.Candidate]
+  ) -> ReplicaError? {
+    plan = nil
+    do throws(StorageError) {
+      // A flush that fails ends all writes.
+      if let shortage = shortage(of: files.bufferedBytes) { return shortage }
+      let covered = try store.flush()
+      status.counters.flushes.add(1)
+      node.flushed(through: covered)
+      let before = files.tableBytes
+      let reclaimed = garbage.reduce(UInt64(0)) { $0 + min($1.garbage, $1.stored) }
+      if let shortage = shortage(of: min(files.nextCompactionBytes, before - min(before, reclaimed))) {
+        return shortage
+      }
+      try files.compact(keyspaces)
+      if let obstacle { return obstacle }
+      files.forget(garbage)
+      logger.info("compacted the state from \(disk.readable(before)) to \(disk.readable(files.tableBytes))")
+      disk.reserve(forCompaction: files.compactionReserve)
+      disk.sample()
+      return nil
+    } catch {
+      // If the state cannot be written any more, the flush worker halts the replica.
+      return error.code == .noSpace ? ReplicaError(.readOnly, "\(error)") : ReplicaError(reading: error)
+    }
+  }
+
+  private func shortage(of needed: UInt64) -> ReplicaError? {
+    disk.sample()
+    let spare = disk.spareBytes
+    guard needed > spare else { return nil }
+    return ReplicaError(
+      .readOnly,
+      "too little disk space to compact: it needs \(disk.readable(needed)), and \(disk.readable(spare)) is free beyond "
+        + "the log's reserve; add disk space or delete more")
+  }
+}

@@ -1,0 +1,123 @@
+import StreamDiffCore
+import StreamDiffReplica
+import StreamDiffStorage
+import StreamDiffTransport
+import StreamDiffWire
+
+/// `streamdiff.v1.Group/DropKeyspace` and `Compact`: the calls that free disk space.
+struct MaintenanceService: Sendable {
+  private static let reportPeriod = Duration.seconds(1)
+
+  let replica: Replica
+  let sessions: SyncRegistry
+
+  var router: RPCRouter {
+    RPCRouter([
+      "/\(GroupService.name)/DropKeyspace": .unary(dropKeyspace),
+      "/\(GroupService.name)/Compact": .stream(compact),
+    ])
+  }
+
+  // MARK: Drop
+
+  @Sendable private func dropKeyspace(_ call: UnaryCall) {
+    Task {
+      do {
+        call.respond(try await drop(DropKeyspaceRequest(decoding: call.request)).encode())
+      } catch {
+        let failure = RPCError(mapping: error)
+        call.fail(failure.status, trailers: failure.trailers)
+      }
+    }
+  }
+
+  private func drop(_ request: DropKeyspaceRequest) async throws -> DropKeyspaceResponse {
+    guard !request.keyspace.isEmpty, let name = KeyspaceName(request.keyspace) else {
+      throw GRPCStatus(.invalidArgument, "name the keyspace to drop: 1 to 128 of A-Z a-z 0-9 . _ -")
+    }
+    try await replica.waitForLeader()
+    try await replica.waitUntilCurrent()
+    var response = DropKeyspaceResponse()
+    guard let keyspace = replica.store.keyspace(named: name), request.id == 0 || request.id == keyspace.id
+    else {
+      guard !request.isDryRun, wasDropped(request.id) else {
+        throw GRPCStatus(
+          .notFound, "there is no keyspace \(name)" + (request.id == 0 ? "" : " with id \(request.id)"))
+      }
+      response.id = request.id
+      response.index = replica.store.appliedIndex
+      return response
+    }
+    if request.isDryRun { return try await measure(keyspace) }
+    try await replica.require(.drop)
+    // The state refuses their next operations anyway, but an idle push would keep its view, and with it the disk space.
+    let pushes = sessions.pushes(to: name)
+    response.id = keyspace.id
+    response.index = try await replica.propose(.dropKeyspace(name, id: keyspace.id)).index
+    for push in pushes { push.end(SyncProtocolError(StateMachine.Refusal.dropped(name))) }
+    return response
+  }
+
+  private func wasDropped(_ id: UInt32) -> Bool {
+    id > 0 && id <= replica.store.drops.highestID && !replica.store.keyspaces.contains { $0.id == id }
+  }
+
+  private func measure(_ keyspace: KeyspaceRecord) async throws -> DropKeyspaceResponse {
+    var response = DropKeyspaceResponse()
+    response.id = keyspace.id
+    do {
+      let view = try await replica.refreshedView(of: keyspace.name)
+      let position = try view.position(of: keyspace)
+      response.index = view.index
+      response.hasSize = true
+      response.entries = position.entries
+      response.bytes = position.bytes
+    } catch let error as ReplicaError where error.code == .damaged {
+      // A damaged keyspace can be dropped too.
+      response.index = replica.applied
+    }
+    return response
+  }
+
+  // MARK: Compact
+
+  @Sendable private func compact(_ stream: ServerStream) async throws {
+    do {
+      guard let bytes = try await stream.next() else {
+        throw GRPCStatus(.invalidArgument, "the stream ended without a request")
+      }
+      _ = try CompactRequest(decoding: bytes)
+      let before = tableBytes + Int(StateFiles(of: replica.store)?.bufferedBytes ?? 0)
+      let result = AsyncCondition<Result<Void, ReplicaError>?>(nil)
+      replica.compact { failure in result.update { $0 = failure.map { .failure($0) } ?? .success(()) } }
+      try await withThrowingTaskGroup(of: Void.self) { group in
+        defer { group.cancelAll() }
+        group.addTask { try await result.waitUnlessCancelled { $0 }.get() }
+        group.addTask {
+          while true {
+            try await Task.sleep(for: Self.reportPeriod)
+            try await stream.send(report(before: before).encode())
+          }
+        }
+        group.addTask {
+          try await stream.untilDraining()
+          throw ServerStream.shuttingDown
+        }
+        try await group.next()
+      }
+      try await stream.send(report(before: before).encode())
+    } catch {
+      throw RPCError(mapping: error)
+    }
+  }
+
+  private var tableBytes: Int { Int(StateFiles(of: replica.store)?.tableBytes ?? 0) }
+
+  private func report(before: Int) -> CompactResponse {
+    var response = CompactResponse()
+    response.nodeID = replica.raft.id
+    response.bytesBefore = before
+    response.bytesNow = tableBytes
+    return response
+  }
+}

@@ -1,0 +1,163 @@
+import CRocksDB
+package import StreamDiffCore
+import Synchronization
+
+/// Measures and compacts the table files of a state. Like a view, it keeps the engine open.
+package struct StateFiles {
+  private let store: StateStore
+  private let database: Database
+
+  /// - Returns: `nil` if the state is closed, or its engine has no files.
+  package init?(of store: StateStore) {
+    guard let engine = try? store.current().0, let database = engine as? Database else { return nil }
+    self.store = store
+    self.database = database
+  }
+
+  // MARK: Sizes
+
+  package var tableBytes: UInt64 { database.property("live-sst-files-size") }
+  /// Bytes in memory that the next flush writes.
+  package var bufferedBytes: UInt64 { database.property("cur-size-all-mem-tables") }
+
+  /// The disk space that one compaction needs while compactions keep up with writes.
+  package var compactionReserve: UInt64 { min(tableBytes, database.sizes.compaction) }
+
+  /// The disk space that the next compaction may need. Flushed files span all keys, so they are merged with the entire base level.
+  package var nextCompactionBytes: UInt64 {
+    let baseLevel = database.property("base-level")
+    let files = rocksdb_livefiles(database.handle)
+    defer { rocksdb_livefiles_destroy(files) }
+    var bytes: UInt64 = 0
+    for index in 0..<rocksdb_livefiles_count(files) where rocksdb_livefiles_level(files, index) <= baseLevel {
+      bytes += UInt64(rocksdb_livefiles_size(files, index))
+    }
+    return max(bytes, compactionReserve)
+  }
+
+  private func storedBytes(of keyspace: UInt32, in areas: [StoreKey.Area] = StoreKey.Area.allCases) -> UInt64
+  {
+    areas.reduce(0) { sum, area in
+      var bytes: UInt64 = 0
+      withBounds(of: keyspace...keyspace, in: area) { lower, upper in
+        // An estimate that fails stays 0.
+        _ = try? database.check {
+          rocksdb_approximate_sizes(
+            database.handle, 1, [lower.characters], [lower.count], [upper.characters], [upper.count], &bytes,
+            $0)
+        }
+      }
+      return sum + bytes
+    }
+  }
+
+  private func withBounds(
+    of keyspaces: ClosedRange<UInt32>, in area: StoreKey.Area,
+    _ body: (UnsafeRawBufferPointer, UnsafeRawBufferPointer) -> Void
+  ) {
+    let upper = StoreKey.end(of: StoreKey.prefix(area, keyspaces.upperBound))
+    StoreKey.prefix(area, keyspaces.lowerBound).withBytes { lower in upper.withBytes { body(lower, $0) } }
+  }
+
+  // MARK: Garbage
+
+  /// The keyspaces with deleted entries, by ascending id. All that is stored of a dropped keyspace is garbage.
+  package var garbage: [CompactionPolicy.Candidate] {
+    let deleted = store.garbage.withLock { $0 }
+    guard !deleted.isEmpty else { return [] }
+    let live = Set(store.keyspaces.map(\.id))
+    return deleted.sorted { $0.key < $1.key }.map { id, bytes in
+      let stored = storedBytes(of: id)
+      return CompactionPolicy.Candidate(
+        keyspace: id, garbage: live.contains(id) ? bytes : max(bytes, stored), stored: stored)
+    }
+  }
+
+  /// Estimates garbage that this process has not counted, by comparing the files with the Merkle trees: deletions before a restart
+  /// or during a repair, and overwritten values.
+  /// - Parameter view: keyspaces whose trees are not up to date in it are skipped.
+  package func findGarbage(in view: StateView) {
+    let live = Dictionary(uniqueKeysWithValues: view.keyspaces.map { ($0.id, $0) })
+    for id in 0...live.keys.reduce(store.drops.highestID, max) {
+      let tree = live[id].map { view.presentTree(of: $0) } ?? MerkleTree()
+      // A generous allowance for indexes, filters and the framing of records.
+      let expected = UInt64(tree.bytes + tree.bytes / 8 + 32 * tree.count)
+      let stored = storedBytes(of: id, in: [.entries])
+      guard tree.isClean, stored > expected else { continue }
+      store.garbage.withLock { $0[id] = max($0[id] ?? 0, stored - expected) }
+    }
+  }
+
+  /// Stops counting garbage that was compacted. Later deletions stay counted.
+  package func forget(_ reclaimed: [CompactionPolicy.Candidate]) {
+    store.garbage.withLock { garbage in
+      for each in reclaimed {
+        let counted = garbage[each.keyspace] ?? 0
+        garbage[each.keyspace] = counted > each.garbage ? counted - each.garbage : nil
+      }
+    }
+  }
+
+  /// Rises with every write.
+  package var sequence: UInt64 { rocksdb_get_latest_sequence_number(database.handle) }
+
+  /// Whether a view from before a write is open. A compaction keeps everything that such a view can read.
+  package func hasView(before sequence: UInt64) -> Bool {
+    let oldest = database.property("oldest-snapshot-sequence")
+    return oldest > 0 && oldest < sequence
+  }
+
+  // MARK: Compaction
+
+  /// `kForceOptimized` of `rocksdb::BottommostLevelCompaction`: the last level is rewritten too, but no file twice.
+  private static let forceOptimized: UInt8 = 3
+
+  /// Rewrites files without their deleted and overwritten records, and blocks until that is done or cancelled.
+  /// - Parameter keyspaces: ascending ids; `nil` for the whole state.
+  package func compact(_ keyspaces: [UInt32]?) throws(StorageError) {
+    let options = rocksdb_compactoptions_create()
+    defer { rocksdb_compactoptions_destroy(options) }
+    rocksdb_compactoptions_set_exclusive_manual_compaction(options, 0)
+    rocksdb_compactoptions_set_bottommost_level_compaction(options, Self.forceOptimized)
+    let errors = database.property("background-errors")
+    if let keyspaces {
+      let runs = runs(of: keyspaces)
+      for area in StoreKey.Area.allCases {
+        for run in runs {
+          withBounds(of: run, in: area) {
+            rocksdb_compact_range_opt(
+              database.handle, options, $0.characters, $0.count, $1.characters, $1.count)
+          }
+        }
+      }
+    } else {
+      rocksdb_compact_range_opt(database.handle, options, nil, 0, nil, 0)
+    }
+    // The C API returns no status. Every failure but a lack of space also stops writes.
+    try store.checkWritable()
+    guard database.property("background-errors") == errors else {
+      throw StorageError(.noSpace, path: database.path, "the compaction ran out of disk space")
+    }
+  }
+
+  /// Joins keyspaces with less than a file between them, so that a file which they share is rewritten once.
+  private func runs(of keyspaces: [UInt32]) -> [ClosedRange<UInt32>] {
+    var runs: [ClosedRange<UInt32>] = []
+    for id in keyspaces {
+      if let last = runs.last,
+        (last.upperBound + 1..<id).map({ storedBytes(of: $0) }).reduce(0, +) < database.sizes.file
+      {
+        runs[runs.count - 1] = last.lowerBound...id
+      } else {
+        runs.append(id...id)
+      }
+    }
+    return runs
+  }
+
+  /// Makes a running call of `compact`, and all later ones, return early.
+  package func cancelCompactions() { rocksdb_disable_manual_compaction(database.handle) }
+
+  /// Stops the engine's own compactions until `StateStore.startCompaction`.
+  package func pauseBackgroundCompaction() throws(StorageError) { try database.setCompaction(isOn: false) }
+}

@@ -1,0 +1,70 @@
+import ArgumentParser
+import Glibc
+import StreamDiffCore
+import StreamDiffService
+
+struct Drop: AsyncParsableCommand {
+  static let configuration = CommandConfiguration(
+    abstract: "Remove a keyspace and all its entries.",
+    discussion: """
+      Shows the size of the keyspace and asks before it removes anything. Running pushes to the keyspace end. Works below \
+      the disk floor, and every member reclaims the disk space by itself.
+
+      All members must support drop. After the first drop, release 0.1.0 can no longer open their data directories.
+
+      Example:
+        streamdiff drop old-builds --yes
+
+      \(Exit.table)
+      """)
+
+  @OptionGroup var server: ServerOptions
+  @Argument(help: "The keyspace to remove.", transform: Self.keyspace(named:)) var keyspace: KeyspaceName
+  @Flag(name: .shortAndLong, help: "Do not ask. Required if standard input is not a terminal.") var yes =
+    false
+
+  func run() async throws {
+    do {
+      try await server.withClient { client in
+        let plan = try await client.planDrop(of: keyspace)
+        if !yes { try confirm(plan) }
+        let index = try await client.drop(plan)
+        guard server.json else { return Output.print("dropped \(describe(plan))") }
+        Output.print(
+          JSON.object([
+            ("keyspace", .string(plan.keyspace.description)), ("id", .number(Int(plan.id))),
+            ("entries", plan.entries.map { JSON.number($0) } ?? .null),
+            ("bytes", plan.bytes.map { JSON.number($0) } ?? .null), ("index", .number(index.rawValue)),
+          ]).text)
+      }
+    } catch {
+      throw Exit.because(of: error, json: server.json)
+    }
+  }
+
+  /// An empty argument, as from an unset shell variable, must not stand for the default keyspace.
+  private static func keyspace(named text: String) throws -> KeyspaceName {
+    guard !text.isEmpty, let name = KeyspaceName(text) else {
+      throw ValidationError("a keyspace name is 1 to 128 of A-Z a-z 0-9 . _ -")
+    }
+    return name
+  }
+
+  private func confirm(_ plan: DropPlan) throws(ClientFailure) {
+    guard isatty(STDIN_FILENO) == 1 else {
+      throw ClientFailure(
+        .refused, "\(describe(plan)) was not dropped: there is no terminal to ask at; pass --yes")
+    }
+    Output.note("Drop \(describe(plan))? This cannot be undone. [y/N] ")
+    let answer = (readLine() ?? "").lowercased().filter { !$0.isWhitespace }
+    guard answer == "y" || answer == "yes" else { throw ClientFailure(.failed, "nothing was dropped") }
+  }
+
+  private func describe(_ plan: DropPlan) -> String {
+    guard let entries = plan.entries, let bytes = plan.bytes else {
+      return "keyspace \(plan.keyspace) (damaged, size unknown)"
+    }
+    return
+      "keyspace \(plan.keyspace) (\(entries) \(entries == 1 ? "entry" : "entries"), \(readable(bytes: bytes)))"
+  }
+}
