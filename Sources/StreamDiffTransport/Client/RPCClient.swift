@@ -28,6 +28,7 @@ public final class RPCClient: Sendable {
 
   deinit { queue.post { [connection] in connection.value.shutDown() } }
 
+  /// - Parameter connectTimeout: starts when `host` has been resolved.
   /// - Throws: `.unreachable`.
   public static func connect(
     host: String, port: Int, limits: RPCLimits = RPCLimits(), connectTimeout: Duration = .seconds(10),
@@ -35,8 +36,12 @@ public final class RPCClient: Sendable {
   ) async throws(RPCError) -> RPCClient {
     let bytes = ByteCounters()
     let queue = EventLoopQueue(for: group.next())
+    let authority = Self.authority(host: host, port: port)
+    guard UInt16(exactly: port) != nil else { throw .unreachable("\(authority): the port is out of range") }
     do {
+      let addresses = try await NameResolver.shared.addresses(of: host)
       let bootstrap = ClientBootstrap(group: queue.loop)
+        .resolver(ResolvedHost(addresses: addresses, loop: queue.loop))
         .connectTimeout(TimeAmount(connectTimeout))
         .channelOption(.tcpOption(.tcp_nodelay), value: 1)
         .channelOption(.writeBufferWaterMark, value: .forConnections)
@@ -51,10 +56,16 @@ public final class RPCClient: Sendable {
       }
       return RPCClient(
         channel: channel, queue: queue, connection: connection, limits: limits,
-        authority: "\(host):\(port)", bytes: bytes)
+        authority: authority, bytes: bytes)
     } catch {
-      throw .unreachable("\(host):\(port): \(Self.reason(error))")
+      throw .unreachable("\(authority): \(Self.reason(error))")
     }
+  }
+
+  /// The value of `:authority`. An IPv6 address stands in brackets (RFC 3986 §3.2.2), without its zone, which has a
+  /// meaning only on this machine.
+  package static func authority(host: String, port: Int) -> String {
+    host.contains(":") ? "[\(host.prefix { $0 != "%" })]:\(port)" : "\(host):\(port)"
   }
 
   /// Prefers the system's message, which a person can act on.
