@@ -125,7 +125,7 @@ def disturb(work, options, history):
     with Group(work, count=options.replicas, network=network) as group:
         network.pids = {replica.number: replica.pid for replica in group.replicas}
         group.leader()
-        clients = [Client(GroupClient(group.replicas, modules, number), history) for number in range(options.clients)]
+        clients = [Client(GroupClient(group.replicas, modules, number, redirects=number > 0), history) for number in range(options.clients)]
         for client in clients:
             client.start()
         # Every kind comes once before any repeats, so that a short run has them all.

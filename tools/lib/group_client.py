@@ -9,8 +9,10 @@ class GroupClient:
     # A replica that was killed is tried again soon after its start.
     OPTIONS = [(f"grpc.{name}_reconnect_backoff_ms", 100) for name in ("initial", "min", "max")]
 
-    def __init__(self, replicas, modules, first=0):
+    def __init__(self, replicas, modules, first=0, redirects=True):
         """`modules`: what `streamdiff_grpc.stubs` returned. `first`: the replica to begin with."""
+        # Without this, a follower forwards the call.
+        self.metadata = [("streamdiff-redirect", "yes")] if redirects else []
         self.messages, service = modules
         self.stubs = {
             replica.address: service.KeyValueStub(grpc.insecure_channel(replica.address, self.OPTIONS)) for replica in replicas
@@ -29,7 +31,7 @@ class GroupClient:
         """One attempt. After a failure the next one goes to the leader that the replica named, or to the next replica."""
         self.was_redirected = False
         try:
-            return getattr(self.stubs[self.target], method)(request, timeout=timeout)
+            return getattr(self.stubs[self.target], method)(request, timeout=timeout, metadata=self.metadata)
         except grpc.RpcError as error:
             addresses = list(self.stubs)
             following = addresses[(addresses.index(self.target) + 1) % len(addresses)]

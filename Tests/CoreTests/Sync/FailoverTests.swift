@@ -27,6 +27,16 @@ import Testing
     #expect(run.path == expected)
   }
 
+  @Test("a round ends without a server that was bypassed, unless it is named as the leader")
+  func bypassed() {
+    var random = SplitMix64(seed: 1)
+    var failover = Failover(Array("AB"), isPatient: false)
+    failover.bypassed("A")
+    #expect(
+      failover.failed(.notLeader("A"), at: "B", now: .zero, using: &random) == .connect("A", after: .zero))
+    #expect(failover.failed(.unavailable, at: "B", now: .zero, using: &random) == .giveUp)
+  }
+
   @Test("without patience every server is tried once")
   func once() {
     var run = Run("ABC", isPatient: false)

@@ -1,0 +1,11 @@
+"""The examples in Library.md are the programs that tools/consumer builds."""
+
+import pytest
+
+from streamdiff_tools import ROOT
+
+
+@pytest.mark.parametrize("example", ["Embedded", "ClientOnly"])
+def test_manual_shows_the_example(example):
+    program = (ROOT / "Tests/Consumer" / example / "main.swift").read_text()
+    assert f"```swift\n{program}```" in (ROOT / "Sources/streamdiff/CommandLine.docc/Library.md").read_text()
