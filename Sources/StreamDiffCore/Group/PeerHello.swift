@@ -57,6 +57,8 @@ public struct PeerHello: Hashable, Sendable {
   public var address = ""
   /// The member for which the caller takes the other replica; `.none` where it only asks who is there.
   public var callee = NodeID.none
+  /// Whether this replica accepts appends in compressed chunks.
+  public var readsChunks = false
 
   public init(
     node: NodeID, directory: DirectoryID, process: UInt64, group: GroupMembers?, peers: [PeerAddress],

@@ -13,6 +13,8 @@ public struct GroupService: Sendable {
   let pool: ReadPool
   let counters: ServiceCounters
   let sessions: SyncRegistry
+  /// `nil` for a single server.
+  let replication: ReplicationSessions?
   let governor: SendGovernor
   let tuning: ServerTuning
   let version: String
@@ -111,6 +113,7 @@ public struct GroupService: Sendable {
     response.keyspaces = view.map { keyspaces($0, roots: roots) } ?? []
     response.members = members(raft, address: server?.address ?? "")
     response.sessions = sessions.statuses
+    if raft.role == .leader, let replication { response.sessions += replication.statuses }
     response.counters =
       (counters.snapshot + replica.counters.snapshot
       + [

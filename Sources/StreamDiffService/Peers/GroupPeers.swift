@@ -124,6 +124,7 @@ final class GroupPeers: Sendable {
     let held = replica?.held
     return state.withLock { state in
       var hello = state.hello
+      hello.readsChunks = true
       (hello.held, hello.heard) = (held ?? hello.held, state.roster.heard)
       return hello
     }

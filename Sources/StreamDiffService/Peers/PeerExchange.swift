@@ -102,8 +102,11 @@ extension PeerNetwork {
       await hearRefusal(on: stream, by: hello.node)
       throw refusal
     }
+    let appends =
+      lane == .bulk && hello.readsChunks ? replication.begin(to: address(of: hello), on: stream) : nil
+    defer { if let appends { replication.end(appends) } }
     let queue = PeerQueue { [handlers] element in
-      guard stream.offer(element.encode()) else { return false }
+      guard appends?.offer(element) ?? stream.offer(element.encode()) else { return false }
       if element.entries != nil { handlers.delivered(hello.node) }
       return true
     }
@@ -117,8 +120,8 @@ extension PeerNetwork {
       }
       try await withThrowingTaskGroup(of: Void.self) { group in
         defer { group.cancelAll() }
-        group.addTask { try await self.receive(from: stream, link) }
-        group.addTask { try await self.send(to: stream, link) }
+        group.addTask { try await self.receive(from: stream, link, appends) }
+        group.addTask { try await self.send(to: stream, link, appends) }
         group.addTask { try await link.untilEnded() }
         try await group.next()
       }
@@ -127,6 +130,10 @@ extension PeerNetwork {
       end(link, "\(error)")
       throw error
     }
+  }
+
+  private func address(of hello: PeerHello) -> String {
+    state.withLock { $0.peers.first { $0.node == hello.node }?.address } ?? "node \(hello.node.rawValue)"
   }
 
   /// - Returns: whether it is a member.
@@ -183,12 +190,20 @@ extension PeerNetwork {
     }
   }
 
-  private func receive(from stream: some PeerStream, _ link: PeerLink) async throws {
+  private func receive(from stream: some PeerStream, _ link: PeerLink, _ appends: AppendSender?) async throws
+  {
     let sender = link.key.node
+    var chunks = MessageChunkReader()
     while let bytes = try await stream.next() {
       link.heard(now: now)
-      switch try PeerMessage(known: bytes) {
+      var received = try PeerMessage(known: bytes)
+      if case .chunk(let chunk) = received {
+        guard let whole = try chunks.receive(chunk) else { continue }
+        received = try PeerMessage(known: ByteBuffer(bytes: whole))
+      }
+      switch received {
       case nil, .hello: break
+      case .chunk: throw WireError(.malformed, "a chunk contains another chunk")
       case .refusal(let refusal):
         handlers.refused(refusal, sender)
         throw refusal
@@ -196,13 +211,15 @@ extension PeerNetwork {
       case .root(let root): if link.isMember { handlers.found(root, sender) }
       case .raft(let message):
         if case .heartbeat(let heartbeat) = message { answer(heartbeat, from: sender) }
+        if case .appendAnswer(let answer) = message { appends?.receive(answer) }
         if link.isMember || !message.isAnswer { handlers.deliver(message, sender) }
       }
       if link.key.lane == .bulk { await handlers.waitForRoom() }
     }
   }
 
-  private func send(to stream: some PeerStream, _ link: PeerLink) async throws {
+  private func send(to stream: some PeerStream, _ link: PeerLink, _ appends: AppendSender?) async throws {
+    if let appends { return try await appends.run(link.queue) { handlers.delivered(link.key.node) } }
     while true {
       let element = try await link.queue.take()
       try await stream.send(element.encode())

@@ -41,6 +41,7 @@ final class PeerLink: Sendable {
 
 /// One end of an `Exchange` call.
 protocol PeerStream: Sendable {
+  var link: ConnectionLink { get }
   func next() async throws(RPCError) -> ByteBuffer?
   func send(_ message: ByteBuffer) async throws(RPCError)
   /// - Returns: `false` where `send` would wait or throw.

@@ -35,6 +35,7 @@ public final class PeerNetwork: PeerLinks {
   var group: any EventLoopGroup { dialer.loops }
   let dialer: Dialer
   let state = AsyncCondition(State())
+  let replication = ReplicationSessions()
   let speech = Mutex(Speech())
   private let start: ContinuousClock.Instant
   /// The entries that were sent last: an append mostly goes to all members.
@@ -187,6 +188,9 @@ public final class PeerNetwork: PeerLinks {
       state.failures[key] = "\(error)"
     }
   }
+
+  /// The member lists in the hellos of connected peers.
+  var memberLists: [GroupMembers] { state.withLock { $0.links.values.compactMap(\.hello.group) } }
 
   /// Two for each peer.
   public var status: [PeerLinkStatus] {

@@ -93,7 +93,7 @@ final class EncodedEntries: Sendable {
   }
 
   private let first: EntryID
-  private let last: EntryID
+  let last: EntryID
   private let count: Int
   let payloadBytes: Int
   private let content: Mutex<Content>

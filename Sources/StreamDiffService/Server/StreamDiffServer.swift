@@ -105,7 +105,11 @@ public final class StreamDiffServer: Sendable {
   }
 
   private func configure(_ replica: Replica) {
-    tuning.follow { [weak replica] settings in replica?.keepLog(bytes: settings.logKeep) }
+    let replication = supervisor.membership?.network.replication
+    tuning.follow { [weak replica, unowned tuning] settings in
+      replica?.keepLog(bytes: settings.logKeep)
+      replication?.follow(tuning.table)
+    }
     replica.pauseScrub { [governor] in governor.areCommitsLate }
   }
 
@@ -159,7 +163,8 @@ public final class StreamDiffServer: Sendable {
     let counters = supervisor.counters
     let registry = SyncRegistry()
     let group = GroupService(
-      replica: replica, pool: pool, counters: counters, sessions: registry, governor: governor,
+      replica: replica, pool: pool, counters: counters, sessions: registry,
+      replication: supervisor.membership?.network.replication, governor: governor,
       tuning: tuning, version: configuration.version
     ) { [weak self] in
       self?.listening.withLock { $0 }.map { ("\($0.host):\($0.port)", $0.counters()) }

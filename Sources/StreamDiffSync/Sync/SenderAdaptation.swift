@@ -73,11 +73,16 @@ final class SenderAdaptation: Sendable {
   var decision: Decision { state.withLock { $0.controller.decision } }
 
   func encoded(_ chunk: Chunk, as encoding: ChunkEncoding, in time: Duration) {
+    encoded(
+      plainBytes: Int(chunk.header.plainLength), payloadBytes: chunk.payload.count, as: encoding, in: time)
+  }
+
+  func encoded(plainBytes: Int, payloadBytes: Int, as encoding: ChunkEncoding, in time: Duration) {
     state.withLock { state in
       state.tally.encoding = encoding
       state.tally.chunks += 1
-      state.tally.plainBytes += Int(chunk.header.plainLength)
-      state.tally.payloadBytes += chunk.payload.count
+      state.tally.plainBytes += plainBytes
+      state.tally.payloadBytes += payloadBytes
       state.tally.encodeTime += time
     }
   }

@@ -341,7 +341,7 @@ final class SenderSession<Source: SyncSource, Transport: SyncTransport>: Sendabl
 extension CodecProbeResult {
   /// Compresses `sample` at `level`.
   /// - Returns: `nil` where there is no memory for it.
-  fileprivate init?(of sample: [UInt8], level: Int32) {
+  init?(of sample: [UInt8], level: Int32) {
     let start = ContinuousClock.now
     guard !sample.isEmpty, let bytes = try? CodecProbe().measure(sample.span.bytes, level: level) else {
       return nil

@@ -30,6 +30,7 @@ extension PeerHello {
       held: try message.held.map { held throws(WireError) in try Promise(held.pointee) } ?? .none)
     newestKind = UInt8(clamping: message.newest_kind)
     callee = NodeID(message.callee)
+    readsChunks = message.reads_chunks != 0
     address = try ProtoCoding.string(message.address, "address", limit: addressBytes)
     guard message.n_heard <= GroupMembers.maximumCount else {
       throw WireError(.tooLarge, "\(message.n_heard) promises; the limit is \(GroupMembers.maximumCount)")
@@ -62,6 +63,7 @@ extension PeerHello {
     if let group { message.members = arena.bytes(group.encode()) }
     message.newest_kind = UInt32(newestKind)
     message.callee = callee.rawValue
+    message.reads_chunks = readsChunks ? 1 : 0
     message.address = arena.string(address)
     message.n_heard = heard.count
     message.heard = arena.messages(heard, streamdiff__v1__heard_promise__init) { message, heard, arena in

@@ -21,6 +21,8 @@ public enum PeerMessage: WireMessage {
   /// What the sender has found at a mark, to the leader.
   case root(RootReport)
   case raft(Message)
+  /// A part of another message, cut by a `MessageChunkWriter`.
+  case chunk(Chunk)
 
   /// - Throws: `.unsupported` for what a newer version may say.
   public init(decoding bytes: ByteBuffer) throws(WireError) {
@@ -50,6 +52,13 @@ public enum PeerMessage: WireMessage {
         return .promise(try Promise(message.promise.pointee))
       case STREAMDIFF__V1__PEER_MESSAGE__MESSAGE_ROOT:
         return .root(try RootReport(message.root.pointee))
+      case STREAMDIFF__V1__PEER_MESSAGE__MESSAGE_CHUNK:
+        // Never `.unsupported`, which a receiver skips: later chunks depend on this one.
+        guard case .chunk(let chunk)? = try? SyncMessage(decoding: ByteBuffer(bytes: [UInt8](message.chunk)))
+        else {
+          throw WireError(.malformed, "the \(message.chunk.len) bytes of field chunk are not a valid chunk")
+        }
+        return .chunk(chunk)
       default: return .raft(try Message(message))
       }
     }
@@ -76,6 +85,9 @@ public enum PeerMessage: WireMessage {
       case .root(let root):
         message.message_case = STREAMDIFF__V1__PEER_MESSAGE__MESSAGE_ROOT
         message.root = arena.message(streamdiff__v1__peer_root__init) { root.fill(&$0, &$1) }
+      case .chunk(let chunk):
+        message.message_case = STREAMDIFF__V1__PEER_MESSAGE__MESSAGE_CHUNK
+        message.chunk = arena.bytes(Array(buffer: SyncMessage.chunk(chunk).encode()))
       case .raft(let raft): raft.fill(&message, &arena)
       }
     }

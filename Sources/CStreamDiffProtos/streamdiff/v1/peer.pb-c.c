@@ -817,7 +817,7 @@ void   streamdiff__v1__append_refusal__free_unpacked
   assert(message->base.descriptor == &streamdiff__v1__append_refusal__descriptor);
   protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
 }
-static const ProtobufCFieldDescriptor streamdiff__v1__peer_message__field_descriptors[14] =
+static const ProtobufCFieldDescriptor streamdiff__v1__peer_message__field_descriptors[15] =
 {
   {
     "hello",
@@ -987,10 +987,23 @@ static const ProtobufCFieldDescriptor streamdiff__v1__peer_message__field_descri
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "chunk",
+    20,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BYTES,
+    offsetof(Streamdiff__V1__PeerMessage, message_case),
+    offsetof(Streamdiff__V1__PeerMessage, chunk),
+    NULL,
+    NULL,
+    0 | PROTOBUF_C_FIELD_FLAG_ONEOF,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__peer_message__field_indices_by_name[] = {
   9,   /* field[9] = append */
   10,   /* field[10] = append_answer */
+  14,   /* field[14] = chunk */
   13,   /* field[13] = entries */
   7,   /* field[7] = heartbeat */
   8,   /* field[8] = heartbeat_answer */
@@ -1004,11 +1017,12 @@ static const unsigned streamdiff__v1__peer_message__field_indices_by_name[] = {
   5,   /* field[5] = vote */
   6,   /* field[6] = vote_answer */
 };
-static const ProtobufCIntRange streamdiff__v1__peer_message__number_ranges[2 + 1] =
+static const ProtobufCIntRange streamdiff__v1__peer_message__number_ranges[3 + 1] =
 {
   { 1, 0 },
   { 15, 13 },
-  { 0, 14 }
+  { 20, 14 },
+  { 0, 15 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__peer_message__descriptor =
 {
@@ -1018,14 +1032,14 @@ const ProtobufCMessageDescriptor streamdiff__v1__peer_message__descriptor =
   "Streamdiff__V1__PeerMessage",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__PeerMessage),
-  14,
+  15,
   streamdiff__v1__peer_message__field_descriptors,
   streamdiff__v1__peer_message__field_indices_by_name,
-  2,  streamdiff__v1__peer_message__number_ranges,
+  3,  streamdiff__v1__peer_message__number_ranges,
   (ProtobufCMessageInit) streamdiff__v1__peer_message__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__peer_hello__field_descriptors[11] =
+static const ProtobufCFieldDescriptor streamdiff__v1__peer_hello__field_descriptors[12] =
 {
   {
     "lane",
@@ -1159,6 +1173,18 @@ static const ProtobufCFieldDescriptor streamdiff__v1__peer_hello__field_descript
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "reads_chunks",
+    20,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PeerHello, reads_chunks),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__peer_hello__field_indices_by_name[] = {
   9,   /* field[9] = address */
@@ -1172,11 +1198,13 @@ static const unsigned streamdiff__v1__peer_hello__field_indices_by_name[] = {
   1,   /* field[1] = node_id */
   5,   /* field[5] = peers */
   3,   /* field[3] = process */
+  11,   /* field[11] = reads_chunks */
 };
-static const ProtobufCIntRange streamdiff__v1__peer_hello__number_ranges[1 + 1] =
+static const ProtobufCIntRange streamdiff__v1__peer_hello__number_ranges[2 + 1] =
 {
   { 1, 0 },
-  { 0, 11 }
+  { 20, 11 },
+  { 0, 12 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__peer_hello__descriptor =
 {
@@ -1186,10 +1214,10 @@ const ProtobufCMessageDescriptor streamdiff__v1__peer_hello__descriptor =
   "Streamdiff__V1__PeerHello",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__PeerHello),
-  11,
+  12,
   streamdiff__v1__peer_hello__field_descriptors,
   streamdiff__v1__peer_hello__field_indices_by_name,
-  1,  streamdiff__v1__peer_hello__number_ranges,
+  2,  streamdiff__v1__peer_hello__number_ranges,
   (ProtobufCMessageInit) streamdiff__v1__peer_hello__init,
   NULL,NULL,NULL    /* reserved[123] */
 };

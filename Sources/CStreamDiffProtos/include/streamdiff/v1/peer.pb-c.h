@@ -86,7 +86,8 @@ typedef enum {
   STREAMDIFF__V1__PEER_MESSAGE__MESSAGE_APPEND = 10,
   STREAMDIFF__V1__PEER_MESSAGE__MESSAGE_APPEND_ANSWER = 11,
   STREAMDIFF__V1__PEER_MESSAGE__MESSAGE_TIMEOUT_NOW = 12,
-  STREAMDIFF__V1__PEER_MESSAGE__MESSAGE_ROOT = 13
+  STREAMDIFF__V1__PEER_MESSAGE__MESSAGE_ROOT = 13,
+  STREAMDIFF__V1__PEER_MESSAGE__MESSAGE_CHUNK = 20
     PROTOBUF_C__FORCE_ENUM_TO_BE_INT_SIZE(STREAMDIFF__V1__PEER_MESSAGE__MESSAGE__CASE)
 } Streamdiff__V1__PeerMessage__MessageCase;
 
@@ -125,6 +126,11 @@ struct  Streamdiff__V1__PeerMessage
      * what the sender has found at a mark, to the leader
      */
     Streamdiff__V1__PeerRoot *root;
+    /*
+     * An encoded StreamDiffRequest with a chunk. The puts up to is_last_chunk, their values joined, are one PeerMessage
+     * of at most 4 MiB. Sent on the bulk lane, and only if the receiver's hello has reads_chunks.
+     */
+    ProtobufCBinaryData chunk;
   };
 };
 #define STREAMDIFF__V1__PEER_MESSAGE__INIT \
@@ -175,10 +181,14 @@ struct  Streamdiff__V1__PeerHello
    * --advertise; empty where others find the replica as --peers says
    */
   char *address;
+  /*
+   * the sender accepts PeerMessage.chunk
+   */
+  protobuf_c_boolean reads_chunks;
 };
 #define STREAMDIFF__V1__PEER_HELLO__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__peer_hello__descriptor) \
-    , STREAMDIFF__V1__PEER_LANE__LANE_UNSPECIFIED, 0, {0,NULL}, 0, {0,NULL}, 0,NULL, NULL, 0, 0,NULL, 0, (char *)protobuf_c_empty_string }
+    , STREAMDIFF__V1__PEER_LANE__LANE_UNSPECIFIED, 0, {0,NULL}, 0, {0,NULL}, 0,NULL, NULL, 0, 0,NULL, 0, (char *)protobuf_c_empty_string, 0 }
 
 
 /*

@@ -1,0 +1,17 @@
+extension TuningTable {
+  /// The settings with which a leader sends appends to `peer`.
+  ///
+  /// A server-wide `rate-max` protects commits from transfers, so it must not slow the commits themselves. Only one that is
+  /// set for this peer applies.
+  package func replicationSettings(for peer: TuningPeer?) -> AdaptationSettings {
+    var result = settings(for: peer)
+    let isCapped = peer != nil && settings(setFor: peer).contains { $0.name == Tunable.rateMax.rawValue }
+    if !isCapped { result.rateMax = nil }
+    return result
+  }
+}
+
+extension Limits {
+  /// Unacknowledged bytes of entries for one follower, before compression.
+  package static var appendBytesInFlight: Int { PeerProgress.maximumBytesInFlight }
+}

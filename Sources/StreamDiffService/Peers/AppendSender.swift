@@ -1,0 +1,65 @@
+import NIOCore
+import StreamDiffCore
+import StreamDiffSync
+import StreamDiffTransport
+import StreamDiffWire
+
+/// Sends the bulk lane to a member that reads chunks. The controller decides how appends are encoded.
+final class AppendSender: Sendable {
+  /// The member's address, HOST:PORT.
+  let address: String
+  let tuning = SessionTuning()
+  private let stream: any PeerStream
+  private let sender: AdaptiveSender
+
+  init(to address: String, on stream: any PeerStream, settings: AdaptationSettings) {
+    self.address = address
+    self.stream = stream
+    tuning.change(to: settings)
+    sender = AdaptiveSender(tuning: tuning)
+  }
+
+  var meter: SyncMeter { sender.meter }
+
+  /// Sends a message at once unless it has to wait or to be compressed. Runs on the node's thread.
+  func offer(_ element: PeerQueue.Element) -> Bool {
+    guard let entries = element.entries else { return stream.offer(element.encode()) }
+    guard !sender.wantsChunks(forMessageOf: entries.payloadBytes) else { return false }
+    let message = element.encode()
+    guard stream.offer(message) else { return false }
+    expectAnswer(to: entries)
+    sender.sentPlain(message.readableBytes)
+    return true
+  }
+
+  /// Sends what `offer` has left in the queue, until the task is cancelled or the connection fails.
+  /// - Parameter delivered: called whenever the connection has taken bytes of entries.
+  func run(_ queue: PeerQueue, delivered: () -> Void) async throws {
+    async let _ = sender.adapt(to: stream.link)
+    while true {
+      let element = try await sender.idle { try await queue.take() }
+      guard let entries = element.entries else {
+        try await stream.send(element.encode())
+        continue
+      }
+      expectAnswer(to: entries)
+      try await sender.send(element.encode()) { message in
+        try await stream.send(message)
+      } chunked: { chunk in
+        try await stream.send(PeerMessage.chunk(chunk).encode())
+      }
+      delivered()
+    }
+  }
+
+  func receive(_ answer: AppendAnswer) {
+    switch answer.result {
+    case .accepted(let last): sender.acknowledged(through: Ordinal(last.rawValue))
+    case .refused: sender.rejected()
+    }
+  }
+
+  private func expectAnswer(to entries: EncodedEntries) {
+    sender.expectAcknowledgement(of: entries.payloadBytes, at: Ordinal(entries.last.index.rawValue))
+  }
+}

@@ -1,0 +1,57 @@
+import StreamDiffCore
+import StreamDiffSync
+import StreamDiffWire
+import Synchronization
+
+/// The append senders of a replica. It keeps their tunables current and lists them for `Group.Status`.
+final class ReplicationSessions: Sendable {
+  /// Shown in place of a keyspace. No keyspace can have this name.
+  private static let label = "(raft)"
+
+  private struct State {
+    var table: TuningTable?
+    var senders: [(number: UInt64, sender: AppendSender)] = []
+    /// Starts far above the numbers of sync sessions.
+    var lastNumber: UInt64 = 1 << 48
+
+    func settings(for address: String) -> AdaptationSettings {
+      table?.replicationSettings(for: TuningPeer(connection: address)) ?? AdaptationSettings()
+    }
+  }
+
+  private let state = Mutex(State())
+
+  func begin(to address: String, on stream: any PeerStream) -> AppendSender {
+    state.withLock { state in
+      let sender = AppendSender(to: address, on: stream, settings: state.settings(for: address))
+      state.lastNumber += 1
+      state.senders.append((state.lastNumber, sender))
+      return sender
+    }
+  }
+
+  func end(_ sender: AppendSender) { state.withLock { $0.senders.removeAll { $0.sender === sender } } }
+
+  /// Applies the server's tunables to present and future senders.
+  func follow(_ table: TuningTable) {
+    state.withLock { state in
+      state.table = table
+      for (_, sender) in state.senders { sender.tuning.change(to: state.settings(for: sender.address)) }
+    }
+  }
+
+  var statuses: [StatusResponse.SessionStatus] {
+    state.withLock { $0.senders }.map { number, sender in
+      var status = StatusResponse.SessionStatus()
+      status.number = number
+      status.peer = sender.address
+      status.keyspace = Self.label
+      status.isSending = true
+      status.bytesSent = sender.meter.payloadBytes.value
+      status.inFlight = UInt64(sender.meter.bytesInFlight)
+      status.report = sender.meter.report
+      status.report?.bytesInFlight = UInt64(Limits.appendBytesInFlight)
+      return status
+    }
+  }
+}
