@@ -75,3 +75,15 @@ package final class MarkedViews: Sendable {
 
   func removeAll() { kept.withLock { $0 = [] } }
 }
+
+extension SteppedReplica {
+  /// Asks `target` what this replica should do now for a member that needs a repair.
+  package func nextStep(of target: inout RepairTarget, now: Duration) -> RepairTarget.Step {
+    // Read before the role: the outlook of a deposed leader looks like a lost quorum.
+    let outlook = status.outlook(now: now)
+    let situation = RepairTarget.Situation(
+      isLeader: status.raft.role == .leader, needsRepair: status.withdrawal != nil, outlook: outlook,
+      agreement: status.agreement.withLock { $0 })
+    return target.next(situation, now: now) { marked.find($0)?.root }
+  }
+}

@@ -161,6 +161,11 @@ GROUP_MUTATIONS = [
         "copies: who has not told its root agrees",
         f"{CORE}/Group/GroupRoot.swift", "return unable.contains(voter) ? false : nil", "return !unable.contains(voter)",
     ),
+    (
+        "repair: the leader offers its state before the verdict",
+        f"{CORE}/Group/RepairTarget.swift", "case .open, .agreed: return .wait",
+        "case .open, .agreed: return ownRoot(mark) == nil ? .wait : .offerAgreed(mark)",
+    ),
 ]  # fmt: skip
 
 

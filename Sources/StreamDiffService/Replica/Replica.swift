@@ -155,7 +155,10 @@ public final class Replica: Sendable {
   public var canMark: Bool { parts.canMark }
 
   /// What an operator has to decide; `nil` if there is nothing.
-  public var alarm: String? { status.alarm }
+  public var alarm: String? {
+    let alarms = [status.alarm, repairAlarm.withLock { $0 }].compactMap(\.self)
+    return alarms.isEmpty ? nil : alarms.joined(separator: "; ")
+  }
 
   /// Why this replica answers no client although it votes and keeps the log; `nil` while it does.
   public var withdrawal: ReplicaError? { status.withdrawal }
@@ -192,6 +195,9 @@ public final class Replica: Sendable {
   func untilCopyIsNeeded() async throws(CancellationError) {
     try await status.state.waitUnlessCancelled { $0.needsCopy ? () : nil }
   }
+  /// Set while the repair makes no progress.
+  let repairAlarm = Mutex<String?>(nil)
+  func nextStep(of target: inout RepairTarget) -> RepairTarget.Step { parts.nextStep(of: &target, now: now) }
   /// Where that copy grows.
   var copyPath: String { parts.copyPath }
   func checkSpace() throws(ReplicaError) { try parts.checkSpace() }

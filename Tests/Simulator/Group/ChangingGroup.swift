@@ -13,11 +13,6 @@ extension VirtualGroup {
     lists.contains { $0[members[position].directory] != nil }
   }
 
-  /// Whether these members are enough to commit entries.
-  func isMajority(_ positions: [Int]) -> Bool {
-    Members(group).isMajority { id in positions.contains(Int(id.rawValue) - 1) }
-  }
-
   private func entry(of position: Int) -> GroupMember {
     let member = members[position]
     return GroupMember(node: member.id, directory: member.directory, address: "node-\(member.id.rawValue):1")

@@ -4,6 +4,17 @@ import StreamDiffStorage
 
 // Members whose state has to be replaced. How the copy travels is not simulated: it is there at once.
 
+/// A member's call to the leader that chooses the target of its repair.
+struct RepairRequest {
+  let position: Int
+  let source: Int
+  /// The processes of both. The call ends with either of them.
+  let processes: [UInt64?]
+  var target: RepairTarget
+  /// The outcome of proposing the mark.
+  let mark = AsyncCondition<Result<LogIndex, ReplicaError>?>(nil)
+}
+
 extension VirtualGroup {
   /// Whether a member has a reason to want a copy of the group's state.
   func needsCopy(_ position: Int) -> Bool {
@@ -39,34 +50,77 @@ extension VirtualGroup {
     }
   }
 
-  /// What the leader has applied takes the place of a member's state, if both are still there. Where a majority takes entries, the
-  /// members compare their states first, and nobody is copied from while they differ. Otherwise the copy is what the leader has.
-  mutating func takeCopy(_ position: Int) throws {
+  /// Calls the leader that `RepairSources` names.
+  mutating func requestRepair(_ position: Int) throws {
     members[position].awaitsCopy = false
-    guard members[position].isWhole, isListed(position), let former = members[position].stateRecord,
-      former.needsCopy,
-      let source = reachable(from: position).first(where: serves),
-      let state = members[source].state
+    guard let process = members[position].process, let known = process.replica.status.members,
+      let sources = RepairSources(
+        for: members[position].id, leader: process.replica.status.raft.leader, known: known,
+        announced: reachable(from: position).compactMap { members[$0].hello?.group })
     else { return }
-    let others = ([source] + reachable(from: source)).filter {
-      members[$0].stateRecord.map { $0.condition != .leftBehind } == true
+    let source = Int(sources.leader.node.rawValue) - 1
+    guard let leader = members[source].process else { return }
+    try continueRepair(
+      RepairRequest(
+        position: position, source: source, processes: [process.number, leader.number],
+        target: RepairTarget(now: leader.time(at: simulation.now))))
+  }
+
+  /// Carries out one step of the leader's `RepairTarget`. After a failure, `askForCopies` starts again.
+  mutating func continueRepair(_ request: RepairRequest) throws {
+    var request = request
+    let position = request.position
+    members[position].awaitsCopy = false
+    guard members[position].isWhole, isListed(position), reachable(from: position).contains(request.source),
+      let leader = members[request.source].process,
+      request.processes == [members[position].process?.number, leader.number],
+      let former = members[position].stateRecord, former.needsCopy
+    else { return }
+    switch request.mark.withLock({ $0.take() }) {
+    case .success(let index): request.target.markApplied(at: index)
+    case .failure: return
+    case nil: break
     }
-    let voices = others.filter { members[$0].stateRecord?.needsCopy == false }
-    let canCommit = isMajority(others)
-    if canCommit, voices.contains(where: { members[$0].isAltered != members[source].isAltered }) { return }
-    let witnesses = voices.filter { members[$0].stateRecord?.isUnjudged == false }
-    let isJudged = canCommit && isMajority(witnesses)
+    let now = leader.time(at: simulation.now)
+    switch leader.replica.nextStep(of: &request.target, now: now) {
+    case .refuse: return
+    case .wait: break
+    case .proposeMark:
+      do {
+        try leader.replica.submit(.mark, now: now) { [mark = request.mark] result in
+          mark.withLock { $0 = result.map(\.index) }
+        }
+      } catch { return }
+      simulation.schedule(leader)
+    case .offerAgreed(let index):
+      guard let marked = leader.replica.marked.find(index), agreed[marked.root.entry] == marked.root.digest
+      else {
+        throw Broken(
+          "replica \(position + 1) is offered a state at entry \(index.rawValue) that no majority agreed on")
+      }
+      return try replaceState(of: position, former, with: marked.view, isJudged: true)
+    case .offerApplied:
+      guard let state = members[request.source].state else { return }
+      let refresh = try StateStore.open(on: MemoryEngine("source", opening: state.current())).beginRefresh()
+      if let error = refresh.run().values.first { throw Broken("a state cannot be copied: \(error)") }
+      return try replaceState(of: position, former, with: refresh.view, isJudged: false)
+    }
+    members[position].awaitsCopy = true
+    simulation.add(.repairStep(request), after: .milliseconds(10))
+  }
+
+  private mutating func replaceState(
+    of position: Int, _ former: StateRecord, with view: StateView, isJudged: Bool
+  ) throws {
     let image = members[position].state?.current() ?? EngineImage()
-    let base = try Self.bring(state, to: image, isTrusted: former.condition == .leftBehind)
+    let base = try Self.bring(view, to: image, isTrusted: former.condition == .leftBehind)
     let copy = StateRecord(number: former.number + 1, base: base, isUnjudged: !isJudged)
     end(position, losesPower: false)
     let path = "\(Self.directory)/state-\(copy.number)"
     members[position].disk.plantState(image, in: path)
     count(members[position].isAltered ? .repair : isJudged ? .copy : .unjudgedCopy)
     // An entry that no digest knows stays where it is: nobody asks for it.
-    let isRight =
-      states[base.index].map { $0 == image.content }
-      ?? (!members[source].isAltered || image.content != state.content)
+    let isRight = try states[base.index].map { $0 == image.content } ?? !Self.hasAlteredEntry(image)
     if !isRight {
       members[position].alteredPath = path
     } else if members[position].alteredPath == path {
@@ -82,12 +136,10 @@ extension VirtualGroup {
   ///   - isTrusted: whether the entries in it are what their digests say.
   /// - Returns: the entry after which the source has its state.
   private static func bring(
-    _ source: EngineImage, to copy: EngineImage, isTrusted: Bool
+    _ view: StateView, to copy: EngineImage, isTrusted: Bool
   ) throws -> EntryID {
     do {
-      let refresh = try StateStore.open(on: MemoryEngine("source", opening: source.current())).beginRefresh()
-      if let error = refresh.run().values.first { throw error }
-      let (view, base) = (refresh.view, EntryID(refresh.view.index, term: refresh.view.term))
+      let base = EntryID(view.index, term: view.term)
       let growing = StateCopy(on: try MemoryEngine("copy", opening: copy))
       try growing.removeRecords()
       try growing.add(view.commonRecords(after: nil, maximumBytes: .max))
@@ -111,8 +163,13 @@ extension VirtualGroup {
     }
   }
 
-  private func serves(_ position: Int) -> Bool {
-    members[position].leads && members[position].process?.replica.status.withdrawal == nil
+  /// Whether a state has the entry that `alterState` writes, with or without a digest record.
+  private static func hasAlteredEntry(_ image: EngineImage) throws -> Bool {
+    let engine = try MemoryEngine("inspected", opening: image.current())
+    return try StateStore.open(on: engine).keyspaces.contains { keyspace in
+      let entry: [UInt8] = withUnsafeBytes(of: keyspace.id.bigEndian) { [1] + Array($0) }
+      return engine.table.value(of: entry + "altered".utf8) != nil
+    }
   }
 
   /// Whether voters have different states and no majority says which is right.

@@ -27,6 +27,8 @@ package struct VirtualGroup {
     case change
     /// A member gets a copy of the group's state.
     case copy(Int)
+    /// A leader goes on choosing the state for a repair.
+    case repairStep(RepairRequest)
     /// There is room on the disk again.
     case room(Int)
     /// The member gets its own files back.
@@ -71,7 +73,7 @@ package struct VirtualGroup {
   /// Members that some leader's log has left behind.
   var behindLog: Set<NodeID> = []
   /// The roots on which members have agreed.
-  private var agreed: [EntryID: Digest] = [:]
+  private(set) var agreed: [EntryID: Digest] = [:]
   /// What the state is after each entry.
   private(set) var states: [LogIndex: UInt64] = [:]
   package private(set) var counts: [GroupEvent: Int] = [:]
@@ -269,7 +271,8 @@ package struct VirtualGroup {
     case .start(let position): try start(position)
     case .fault: try befall()
     case .change: changeMembers()
-    case .copy(let position): try takeCopy(position)
+    case .copy(let position): try requestRepair(position)
+    case .repairStep(let request): try continueRepair(request)
     case .room(let position): members[position].disk.setCapacity(.max)
     case .restoration(let position): try restore(position)
     case .discovery: try discoverCopy()
