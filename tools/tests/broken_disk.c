@@ -1,6 +1,6 @@
 // Makes the n-th matching call of a process fail, or take its time, from then on if told so: loaded with LD_PRELOAD.
 //
-//   BREAK_CALL     fdatasync, fsync, write (and pwrite), fallocate, rename or open
+//   BREAK_CALL     fdatasync, fsync, write (and pwrite), read (pread only), fallocate, rename or open
 //   BREAK_PATH     a part of the file's path
 //   BREAK_AFTER    matching calls that succeed first
 //   BREAK_ERRNO    what the others fail with, as a number
@@ -112,6 +112,13 @@ ssize_t pwrite(int file, const void *bytes, size_t count, off_t offset) {
 }
 ssize_t pwrite64(int file, const void *bytes, size_t count, off64_t offset) {
   return breaks_file("write", file) ? -1 : REAL(pwrite64)(file, bytes, count, offset);
+}
+
+ssize_t pread(int file, void *bytes, size_t count, off_t offset) {
+  return breaks_file("read", file) ? -1 : REAL(pread)(file, bytes, count, offset);
+}
+ssize_t pread64(int file, void *bytes, size_t count, off64_t offset) {
+  return breaks_file("read", file) ? -1 : REAL(pread64)(file, bytes, count, offset);
 }
 
 int posix_fallocate(int file, off_t offset, off_t length) {

@@ -1,3 +1,4 @@
+import NIOCore
 package import StreamDiffCore
 import StreamDiffReplica
 package import StreamDiffStorage
@@ -22,19 +23,26 @@ package struct CopyAttempt: Sendable {
   let path: String
   /// The state whose files it begins with.
   let former: StateStore
-  /// Whether the values of `former` are what their digests say.
-  let isTrusted: Bool
+  let preparation: RepairProgress.Preparation
   let pool: ReadPool
   /// Throws where the disk has no room for more.
   let checkSpace: @Sendable () throws -> Void
   /// Called with the entry after which the group had the state.
   let begins: @Sendable (LogIndex) -> Void
+  /// The group whose state is wanted. The leader's address may lead to a restored backup by now.
+  var group: GroupID?
+  /// Called when the preparation is complete and on disk.
+  var prepared: @Sendable () -> Void = {}
+  /// Counts the entries that are received.
+  let meter = SyncMeter()
+  /// Counts the entries that are kept from damaged files.
+  let salvaged = Count()
 
   package init(
-    path: String, former: StateStore, isTrusted: Bool, pool: ReadPool,
+    path: String, former: StateStore, preparation: RepairProgress.Preparation, pool: ReadPool,
     checkSpace: @escaping @Sendable () throws -> Void, begins: @escaping @Sendable (LogIndex) -> Void
   ) {
-    (self.path, self.former, self.isTrusted, self.pool) = (path, former, isTrusted, pool)
+    (self.path, self.former, self.preparation, self.pool) = (path, former, preparation, pool)
     (self.checkSpace, self.begins) = (checkSpace, begins)
   }
 
@@ -42,13 +50,9 @@ package struct CopyAttempt: Sendable {
   package func run(leader: GroupMember, others: [GroupMember], dialer: Dialer) async throws -> Copy {
     try checkSpace()
     let connection = try await Connection(to: leader, dialer)
-    // What cannot be copied from is not needed: the copy then begins with nothing.
-    var growing: StateCopy? = try await pool.run {
-      do { return try StateCopy(in: path, beginningWith: former) } catch {
-        try StateStore.remove(path)
-        return try StateCopy(in: path, beginningWith: nil)
-      }
-    }
+    var growing = try await reuseFiles()
+    let isTrusted = growing == nil || preparation == .reuse
+    if growing == nil { growing = try await salvage() }
     let target = try await describe(to: growing, from: connection)
     begins(target.root.entry.index)
     let store = try await pool.run { [growing] in
@@ -57,7 +61,13 @@ package struct CopyAttempt: Sendable {
     growing = nil
     guard let store else { preconditionFailure("there is a copy") }
     do {
-      let meter = SyncMeter()
+      if !isTrusted {
+        _ = try await pool.run { try store.flush() }
+        prepared()
+      }
+      if let group, let found = store.members?.group, found != group {
+        throw ClientFailure(.refused, "\(leader.address) belongs to group \(found), not to \(group)")
+      }
       let sources = Sources(members: others, leader: connection, pool: pool)
       // A member may send another state than it should. Then what the leader has decides.
       var isWhole = false
@@ -80,6 +90,33 @@ package struct CopyAttempt: Sendable {
       try? await pool.run { try store.close() }
       throw error
     }
+  }
+
+  /// Opens what an earlier attempt has left, or else hard links to the files of the former state.
+  /// - Returns: `nil` if those files cannot be used.
+  private func reuseFiles() async throws -> StateCopy? {
+    guard preparation != .salvage else { return nil }
+    do {
+      return try await pool.run { try StateCopy(in: path, beginningWith: former) }
+    } catch let error as StorageError where error.code != .locked {
+      return nil
+    }
+  }
+
+  /// Starts again in fresh files, with the intact entries of the former state.
+  private func salvage() async throws -> StateCopy {
+    let copy = try await pool.run {
+      try StateStore.remove(path)
+      return try StateCopy(in: path, beginningWith: nil)
+    }
+    let salvage = try await pool.run { try StateSalvage(from: former, into: copy) }
+    while let count = try await pool.run({ try salvage.step() }) {
+      salvaged.add(count)
+      try Task.checkCancellation()
+      try checkSpace()
+    }
+    prepared()
+    return copy
   }
 
   /// Asks the leader what the copy has to become, and brings all records but the entries of keyspaces.
@@ -114,13 +151,17 @@ private struct Connection: Sendable {
     }
     node = member.node
     self.dialer = dialer
-    client = try await dialer.connect(to: address, timeout: .seconds(2))
+    // Another member can take over from a frozen source, so give it up sooner than a client would.
+    var limits = RPCLimits()
+    limits.keepaliveInterval = .seconds(2)
+    limits.keepaliveTimeout = .seconds(8)
+    client = try await dialer.connect(to: address, limits: limits, timeout: .seconds(2))
   }
 }
 
 /// The members that may have the state at a mark. The leader is spared while another one can send it.
 private actor Sources {
-  private let members: [GroupMember]
+  private var members: [GroupMember]
   private let leader: Connection
   private let pool: ReadPool
   private var others: [NodeID: Connection] = [:]
@@ -153,6 +194,10 @@ private actor Sources {
         return try await pull(from: connection)
       } catch {
         try Task.checkCancellation()
+        // No other source helps with a fault of the local disk.
+        if error is StorageError { throw error }
+        // A member may not have reached the mark yet. Any other failure could cost a timeout for each keyspace.
+        if (error as? RPCError)?.status.code != .failedPrecondition { members.removeAll { $0 == member } }
         guard let connection = others.removeValue(forKey: member.node) else { continue }
         lost = (lost.received + connection.client.bytesReceived, lost.sent + connection.client.bytesSent)
       }

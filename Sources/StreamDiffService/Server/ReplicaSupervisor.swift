@@ -88,7 +88,8 @@ final class ReplicaSupervisor: Sendable {
   private func exchange(_ replica: Replica, _ membership: Membership) async throws -> Replica {
     try await replica.untilCopyIsNeeded()
     let fetch = StateFetch(
-      replica: replica, pool: background, dialer: dialer, counters: counters, logger: logger)
+      replica: replica, network: membership.network, pool: background, dialer: dialer, counters: counters,
+      logger: logger)
     let copy = try await withTaskExecutorPreference(background) { try await fetch.run() }
     announce(nil)
     return try await membership.reopen(replica, adopting: copy)

@@ -55,7 +55,11 @@ final class PosixFile: File {
       if count == 0 { break }
       if count < 0 && errno == EINTR { continue }
       guard count > 0 else {
-        throw StorageError(errno: errno, path: path, offset: offset + UInt64(done), "read")
+        let code = errno
+        var error = StorageError(errno: code, path: path, offset: offset + UInt64(done), "read")
+        // A bad sector, or a checksum of the file system: these bytes are lost.
+        if code == EIO { error.code = .damaged }
+        throw error
       }
       done += count
     }

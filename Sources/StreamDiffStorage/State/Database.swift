@@ -33,6 +33,7 @@ package final class Database: StateEngine, @unchecked Sendable {
   private let cachedReadOptions: OpaquePointer
   private let isCompacting = Atomic(false)
   private let spares = SpareBatch()
+  private let hasMetDamage = Atomic(false)
 
   package enum Opening: Sendable {
     /// Creates the database if there is none.
@@ -253,7 +254,11 @@ package final class Database: StateEngine, @unchecked Sendable {
   }
 
   /// Makes a database with the same files in `directory`, by hard links, after a flush. It is there completely or not at all.
+  /// - Throws: `.damaged` if a call has met a bad file, which the clone would share.
   func clone(to directory: String) throws(StorageError) {
+    guard !hasMetDamage.load(ordering: .relaxed) else {
+      throw StorageError(.damaged, path: path, "a database with a damaged file cannot be cloned")
+    }
     let checkpoint = try check { rocksdb_checkpoint_object_create(handle, $0) }.unwrapped(path)
     defer { rocksdb_checkpoint_object_destroy(checkpoint) }
     try check { rocksdb_checkpoint_create(checkpoint, directory, 0, $0) }
@@ -279,7 +284,9 @@ package final class Database: StateEngine, @unchecked Sendable {
   ) throws(StorageError) -> R {
     do throws(StorageError) {
       return try Self.check(path, call)
-    } catch  where error.code == .damaged && error.path == path {
+    } catch  where error.code == .damaged {
+      hasMetDamage.store(true, ordering: .relaxed)
+      guard error.path == path else { throw error }
       let files = RocksDBFileFormat(directory: path, fileSystem: PosixFileSystem(), findings: Findings())
       try files.inspect(tables: Set(liveFiles.map(\.name)))
       guard let found = files.findings.damages.first else { throw error }

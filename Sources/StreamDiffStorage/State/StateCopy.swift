@@ -36,7 +36,7 @@ extension StateView {
 /// It begins with the files of this replica's state, or with what an earlier attempt has left there, so that only what differs has to
 /// come. Common records are replaced first. Then the copy is opened as a state whose entries can be compared and changed.
 public final class StateCopy: @unchecked Sendable {  // one thread at a time uses it
-  private let engine: any StateEngine
+  let engine: any StateEngine
   private var batch: any EngineBatch
 
   /// Bytes that the engine collects before it writes them to disk by itself: what a crash can lose.
@@ -173,6 +173,7 @@ public final class StateCopy: @unchecked Sendable {  // one thread at a time use
       iterator.next()
       try writeIfFull()
     }
+    if !iterator.isValid { try iterator.check() }
     let unread = MerkleTree.unread.leaf(covering: [UInt8]().span)
     batch.put(StoreKey.prefix(.leaves, keyspace), unread.encode())
     try write()
@@ -197,6 +198,7 @@ extension StateStore {
 
   /// Makes a state with the same files in another directory, by hard links. An engine in memory has none: then nothing is made.
   func clone(to directory: String) throws(StorageError) {
+    if let damagedTable { throw damagedTable }
     guard let database = try current().0 as? Database else { return }
     try database.clone(to: directory)
   }

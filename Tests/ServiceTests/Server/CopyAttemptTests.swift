@@ -76,7 +76,7 @@ private struct SendingEnd: SyncTransport {
     _ former: StateStore, checkSpace: @escaping @Sendable () throws -> Void = {}
   ) -> CopyAttempt {
     CopyAttempt(
-      path: directory.path + "/copy", former: former, isTrusted: true, pool: Self.pool,
+      path: directory.path + "/copy", former: former, preparation: .reuse, pool: Self.pool,
       checkSpace: checkSpace, begins: { #expect($0 == LogIndex(90)) })
   }
 

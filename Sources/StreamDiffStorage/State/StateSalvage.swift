@@ -1,0 +1,100 @@
+import StreamDiffCore
+
+/// Writes the readable entries of a damaged state into new files, as the base of a repair.
+///
+/// RocksDB can neither read past a bad block nor compact it away, so a state that shares the file by a hard link is damaged
+/// too. Salvage leaves out what it cannot read or verify, and the repair fetches that like any other difference. The new
+/// state is consistent after each step.
+package final class StateSalvage: @unchecked Sendable {  // one thread at a time uses it
+  private static let stepBytes = 4 << 20
+
+  private let reads: any EngineReads
+  private let engine: any StateEngine
+  /// For each unfinished keyspace, the first key that is still to be read.
+  private var remaining: [(keyspace: UInt32, key: [UInt8])]
+
+  /// - Parameter copy: must be empty.
+  package init(from damaged: StateStore, into copy: StateCopy) throws(StorageError) {
+    let view = try damaged.view()
+    reads = view.reads
+    engine = copy.engine
+    remaining = view.keyspaces.map { ($0.id, []) }
+    let batch = engine.makeBatch()
+    let unread = MerkleTree.unread.leaf(covering: [UInt8]().span).encode()
+    for keyspace in view.keyspaces { batch.put(StoreKey.prefix(.leaves, keyspace.id), unread) }
+    try engine.write(batch, .stateCopyBatch)
+    // Flushed tables are not compressed.
+    try engine.startCompaction()
+  }
+
+  /// Salvages a few megabytes.
+  /// - Returns: the number of entries written; `nil` when the salvage is complete and on disk.
+  /// - Throws: errors of the new state only.
+  package func step() throws(StorageError) -> Int? {
+    guard let (keyspace, start) = remaining.popLast() else {
+      try engine.flush(.stateFlush)
+      return nil
+    }
+    let entries = iterator(.entries, keyspace, from: start)
+    let batch = engine.makeBatch()
+    var digestKey = StoreKeyBuffer(.digests, keyspace)
+    var hash = SHA256()
+    var next = start
+    var count = 0
+    while batch.byteCount < Self.stepBytes, entries.isValid,
+      let key = entries.key.withinArea(.entries, keyspace)
+    {
+      if let record = Self.verify(entries.value, key: key, using: &hash) {
+        batch.put(entries.key, entries.value)
+        digestKey.with(key) { key in record.withBytes { batch.put(key, $0) } }
+        count += 1
+      }
+      next = Array(key) + [0]
+      entries.next()
+    }
+    if entries.hasFailed {
+      if let key = readableKey(from: next, in: keyspace) { remaining.append((keyspace, key)) }
+    } else if batch.byteCount >= Self.stepBytes {
+      remaining.append((keyspace, next))
+    }
+    try engine.write(batch, .stateCopyBatch)
+    return count
+  }
+
+  /// Finds a key behind an unreadable range of entries. Digest records have the same keys and lie in other blocks. The
+  /// stride doubles, so a failing disk gets few reads, and at most twice the damaged range is skipped.
+  /// - Returns: `nil` if there is none, or the digest records are unreadable as well.
+  private func readableKey(from start: [UInt8], in keyspace: UInt32) -> [UInt8]? {
+    let digests = iterator(.digests, keyspace, from: start + [0])
+    var passed = 0
+    while digests.isValid, let key = digests.key.withinArea(.digests, keyspace) {
+      passed += 1
+      if passed.nonzeroBitCount == 1, iterator(.entries, keyspace, from: Array(key)).isValid {
+        return Array(key)
+      }
+      digests.next()
+    }
+    return nil
+  }
+
+  private func iterator(_ area: StoreKey.Area, _ keyspace: UInt32, from key: [UInt8]) -> any EngineIterator {
+    let iterator = reads.iterator()
+    (StoreKey.prefix(area, keyspace) + key).withBytes { iterator.seek($0) }
+    return iterator
+  }
+
+  /// - Returns: the entry's digest record; `nil` if the value does not match the check stored before it.
+  private static func verify(
+    _ stored: UnsafeRawBufferPointer, key: UnsafeRawBufferPointer, using hash: inout SHA256
+  ) -> StoredDigest? {
+    guard stored.count >= StoredEntry.checkBytes else { return nil }
+    let value = UnsafeRawBufferPointer(rebasing: stored[StoredEntry.checkBytes...])
+    let digest = EntryDigest.of(key: key.bytes, value: value.bytes, using: &hash)
+    let matches = StoredEntry.withCheck(of: digest) { stored.starts(with: $0) }
+    return matches ? StoredDigest(digest: digest, valueBytes: value.count) : nil
+  }
+}
+
+extension EngineIterator {
+  fileprivate var hasFailed: Bool { !isValid && (try? check()) == nil }
+}
