@@ -41,6 +41,6 @@ struct StreamDiff: AsyncParsableCommand {
     version: version,
     subcommands: [
       Serve.self, Push.self, Pull.self, Verify.self, Get.self, Put.self, Delete.self, Scan.self, Status.self,
-      Drop.self, Compact.self, Tune.self, Member.self, TransferLeader.self, Check.self,
+      Drop.self, Compact.self, Tune.self, Member.self, TransferLeader.self, Check.self, Certs.self,
     ])
 }
