@@ -14,7 +14,7 @@ struct Serve: AsyncParsableCommand {
     abstract: "Serve a data directory.",
     discussion: """
       Prints `ready listen=HOST:PORT` once it serves. SIGTERM and SIGINT stop it gracefully: open calls finish, \
-      and everything accepted is on disk. SIGHUP makes it read DIR/tunables.conf again.
+      and everything accepted is on disk. SIGHUP makes it read DIR/tunables.conf, the TLS files and the roles again.
 
       Tunables apply where the server sends (pulls): the stricter limit of both sides holds, and a pull cannot \
       override other settings. For pushes the server asks the client to keep the limits given here and all settings \
@@ -26,11 +26,13 @@ struct Serve: AsyncParsableCommand {
         streamdiff serve --data-dir /var/lib/streamdiff
         streamdiff serve --data-dir ./data --listen 127.0.0.1:0
         streamdiff serve --data-dir ./data --listen 0.0.0.0:7400 --insecure
+        streamdiff serve --data-dir ./data --listen 0.0.0.0:7400 --tls-cert node.crt --tls-key node.key --tls-ca ca.crt
 
       \(Exit.table)
       """)
 
   @OptionGroup(title: "Server") var flags: Flags
+  @OptionGroup(title: "TLS") var security: TLSOptions
   @OptionGroup(title: "Adaptation (pulls; limits also apply to pushes)") var tunables: TunableOptions
 
   struct Flags: ParsableArguments {
@@ -127,6 +129,14 @@ struct Serve: AsyncParsableCommand {
     @Option(
       help: ArgumentHelp(
         """
+        Roles of TLS callers by name, in lines such as `writer photos = alice` or `deny = bob`. Default: roles.conf \
+        next to the CA file, if it exists.
+        """, valueName: "file"))
+    var roles: String?
+
+    @Option(
+      help: ArgumentHelp(
+        """
         Write every decision of the controller and its inputs as NDJSON, for sessions in which the server sends: one \
         file each, streamdiff-trace-….ndjson, of at most 64 MiB. Above 1 GiB in total the oldest are removed.
         """, valueName: "dir"))
@@ -172,6 +182,7 @@ struct Serve: AsyncParsableCommand {
     }
     guard !flags.dataDir.isEmpty else { throw ValidationError("--data-dir is empty") }
     _ = try tunables.settings()
+    _ = try security.serverFiles(roles: flags.roles)
   }
 
   /// Reads `1=HOST:PORT,2=HOST:PORT`.
@@ -204,6 +215,7 @@ struct Serve: AsyncParsableCommand {
       var server = ServerConfiguration(
         directory: replica.directory, host: address.host, port: address.port, version: StreamDiff.version)
       server.replica = replica
+      server.tls = try security.serverFiles(roles: flags.roles)
       server.isInsecure = flags.insecure
       server.tunables = tunables.given + logKeep
       server.traceDirectory = flags.trace
@@ -245,7 +257,12 @@ private struct ServerService: Service {
     server.whenFailed { input.yield($0) }
     let keeper = Task { await Allocator.freeIdle() }
     defer { keeper.cancel() }
-    let reloader = Task { for await _ in hangups { await server.reloadTunables() } }
+    let reloader = Task {
+      for await _ in hangups {
+        await server.reloadTLS()
+        await server.reloadTunables()
+      }
+    }
     defer { reloader.cancel() }
     // Ends at the shutdown signal, or when the replica fails.
     var failure: (any Error)?

@@ -1,6 +1,7 @@
 import ArgumentParser
 import StreamDiffCore
 import StreamDiffService
+import StreamDiffTransport
 
 struct Status: AsyncParsableCommand {
   static let configuration = CommandConfiguration(
@@ -34,6 +35,7 @@ struct Status: AsyncParsableCommand {
   func run() async throws {
     do {
       let client = try await server.connect()
+      for warning in client.tls?.warnings ?? [] { Output.complain(warning) }
       guard watch else {
         let lines = try await lines(of: client)
         await client.close()

@@ -17,6 +17,7 @@ public struct GroupService: Sendable {
   let replication: ReplicationSessions?
   let governor: SendGovernor
   let tuning: ServerTuning
+  let tls: TLSCredentials?
   let version: String
   /// Address and counters of the server; `nil` until its port is bound.
   let server: @Sendable () -> (address: String, counters: RPCCounters.Snapshot)?
@@ -124,6 +125,8 @@ public struct GroupService: Sendable {
       ] + (replica.sinceScrub.map { [("last_scrub_seconds_ago", UInt64($0.seconds))] } ?? []) + sending
       + Self.counters(server?.counters))
       .map { StatusResponse.Counter($0.name, $0.value) }
+    if let tls { response.add(tls) }
+    response.restrict(to: call.caller)
     call.respond(response.encode())
   }
 

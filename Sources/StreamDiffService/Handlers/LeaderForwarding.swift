@@ -80,7 +80,8 @@ final class LeaderForwarding: Sendable {
     do {
       let leader = try await connect(to: target)
       defer { withExtendedLifetime(leader) {} }
-      let pages = try await leader.open(stream.path, timeout: Self.timeLeft(until: stream.deadline))
+      let pages = try await leader.open(
+        stream.path, metadata: metadata(for: stream.caller), timeout: Self.timeLeft(until: stream.deadline))
       // If the call has already ended, `next` throws the reason.
       try? await pages.sendLast(request)
       while let page = try await pages.next() {
@@ -103,13 +104,17 @@ final class LeaderForwarding: Sendable {
     do {
       let leader = try await connection.value
       let timeout = min(try Self.timeLeft(until: call.deadline) ?? Self.maximumTime, Self.maximumTime)
-      return try await leader.unary(path, call.request, timeout: timeout)
+      return try await leader.unary(
+        path, call.request, metadata: metadata(for: call.caller), timeout: timeout)
     } catch {
       if case RPCError.status = error { throw error }
       state.withLock { if $0.connection?.task == connection { $0.connection = nil } }
       throw error
     }
   }
+
+  /// Names the client, so that the leader applies the client's rights instead of this node's.
+  private func metadata(for caller: Caller) -> Metadata { dialer.tls == nil ? Metadata() : caller.forwarded }
 
   private func connect(to target: Redirect) async throws -> RPCClient {
     var limits = RPCLimits()

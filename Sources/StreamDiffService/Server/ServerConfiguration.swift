@@ -7,6 +7,8 @@ public struct ServerConfiguration: Sendable {
   public var host: String
   /// 0 picks a free one.
   public var port: Int
+  /// The certificate, key, CAs and roles for clients and peers; `nil` for cleartext.
+  public var tls: TLSFiles?
   /// Allows unencrypted connections from other machines.
   public var isInsecure = false
   public var limits = RPCLimits()
@@ -29,10 +31,10 @@ public struct ServerConfiguration: Sendable {
   /// - Throws: `.refused` if other machines could connect without encryption, unless `isInsecure` is set.
   func checkListener() throws(ClientFailure) {
     let address = ServerAddress(host: host, port: port)
-    guard !address.isLoopback, !isInsecure else { return }
+    guard !address.isLoopback, !isInsecure, tls?.mode != .required else { return }
     throw ClientFailure(
       .refused,
-      "\(address) is reachable from other machines, and connections would not be encrypted: --insecure allows it"
+      "\(address) is reachable from other machines, and connections would not be encrypted: --insecure allows it, or require TLS (see `streamdiff certs`)"
     )
   }
 }

@@ -20,6 +20,7 @@ public final class StreamDiffServer: Sendable {
   private let background: ReadPool
   private let tuning: ServerTuning
   private let traces: TraceDirectory?
+  private let tls: TLSCredentials?
   private let logger: Logger
   /// `nil` until the port is bound.
   private let listening = Mutex<RPCServer?>(nil)
@@ -39,6 +40,7 @@ public final class StreamDiffServer: Sendable {
   ) {
     (self.configuration, self.tuning, self.traces) = (configuration, tuning, traces)
     self.logger = logger
+    tls = dialer.tls
     forwarding = LeaderForwarding(dialer: dialer)
     pool = ReadPool(threads: configuration.readThreads, queued: configuration.queuedReads)
     background = ReadPool(threads: configuration.readThreads, queued: 0, isBackground: true)
@@ -52,9 +54,12 @@ public final class StreamDiffServer: Sendable {
     try? await NIOThreadPool.singleton.runIfActive { tuning.reload() }
   }
 
+  /// Reads the TLS files and the roles now, instead of within a second. A broken file is logged and changes nothing.
+  public func reloadTLS() async { await tls?.reload() }
+
   /// Opens the data directory and listens. What the log has beyond the state may still be replayed when this returns: calls
   /// wait for it.
-  /// - Throws: `StorageError` naming the file or directory at fault, `GroupStart.Refusal`, or why the address cannot be used.
+  /// - Throws: `StorageError` or `TLSError` naming the file or directory at fault, `GroupStart.Refusal`, or why the address cannot be used.
   public static func start(
     _ configuration: ServerConfiguration, logger: Logger,
     group: any EventLoopGroup = MultiThreadedEventLoopGroup.singleton
@@ -65,8 +70,11 @@ public final class StreamDiffServer: Sendable {
       logger.notice(
         "the limit of open files allows \(limits.connections) connections; raise `ulimit -n` for more")
     }
+    let tls = try await NIOThreadPool.singleton.runIfActive {
+      try configuration.tls.map { try TLSCredentials.load($0, isServer: true, logger: logger) }
+    }
     // A member that listens on loopback, behind a proxy, still has to reach the addresses that its operator named.
-    let dialer = Dialer(allowsCleartext: true, loops: group)
+    let dialer = Dialer(allowsCleartext: true, tls: tls, loops: group)
     let traces = try configuration.traceDirectory.map { path throws(ClientFailure) in
       try TraceDirectory(path, logger: logger)
     }
@@ -83,6 +91,7 @@ public final class StreamDiffServer: Sendable {
     do {
       let bound = try await RPCServer.bind(
         host: configuration.host, port: configuration.port, router: server.router(for: replica),
+        access: tls.map { AccessControl(credentials: $0, rules: MethodRoles.table) },
         limits: limits, logger: logger, group: group)
       server.listening.withLock { $0 = bound }
     } catch {
@@ -165,7 +174,7 @@ public final class StreamDiffServer: Sendable {
     let group = GroupService(
       replica: replica, pool: pool, counters: counters, sessions: registry,
       replication: supervisor.membership?.network.replication, governor: governor,
-      tuning: tuning, version: configuration.version
+      tuning: tuning, tls: tls, version: configuration.version
     ) { [weak self] in
       self?.listening.withLock { $0 }.map { ("\($0.host):\($0.port)", $0.counters()) }
     }

@@ -55,6 +55,7 @@ public struct ClientFailure: Error, Hashable, Sendable, CustomStringConvertible 
     case let error as SyncProtocolError: self.init(sync: error)
     case let error as any ClientFailureConvertible: self = error.clientFailure
     case let error as GroupStart.Refusal: self.init(.refused, error.description)
+    case let error as TLSError: self.init(.refused, error.description)
     case let error as PeerRefusal: self.init(.refused, error.detail)
     case let error as WireError:
       self.init(.failed, "a response of the server cannot be read: \(error.detail)")

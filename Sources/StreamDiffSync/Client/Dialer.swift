@@ -1,3 +1,4 @@
+import Logging
 package import NIOCore
 import NIOPosix
 package import StreamDiffTransport
@@ -6,26 +7,49 @@ package import StreamDiffTransport
 package struct Dialer: Sendable {
   /// Whether unencrypted connections to other machines are allowed.
   private let allowsCleartext: Bool
+  /// `nil` for cleartext.
+  package let tls: TLSCredentials?
   package let loops: any EventLoopGroup
 
-  package init(allowsCleartext: Bool, loops: any EventLoopGroup = MultiThreadedEventLoopGroup.singleton) {
+  package init(
+    allowsCleartext: Bool, tls: TLSCredentials? = nil,
+    loops: any EventLoopGroup = MultiThreadedEventLoopGroup.singleton
+  ) {
     self.allowsCleartext = allowsCleartext
+    self.tls = tls
     self.loops = loops
+  }
+
+  /// Makes a client's dialer, reading its TLS files if it has any.
+  package init(allowsCleartext: Bool, files: TLSFiles?) throws(ClientFailure) {
+    let silent = Logger(label: "streamdiff.client") { _ in SwiftLogNoOpLogHandler() }
+    let tls: TLSCredentials?
+    do {
+      tls = try files.map { try TLSCredentials.load($0, isServer: false, logger: silent) }
+    } catch {
+      throw ClientFailure(error)
+    }
+    self.init(allowsCleartext: allowsCleartext, tls: tls)
   }
 
   /// - Throws: `.refused` if the policy forbids a connection to `server`.
   package func check(_ server: ServerAddress) throws(ClientFailure) {
-    guard !allowsCleartext, !server.isLoopback else { return }
+    guard !allowsCleartext, !server.isLoopback, tls?.files.mode != .required else { return }
     throw ClientFailure(
       .refused,
-      "\(server) is another machine, and the connection would not be encrypted: --insecure allows it")
+      "\(server) is another machine, and the connection would not be encrypted: --insecure allows it, or require TLS (see `streamdiff certs`)"
+    )
   }
 
-  /// - Throws: as `check` does, or `RPCError.unreachable`.
+  /// - Throws: as `check` does, `TLSError` if one side refuses the other, or `RPCError.unreachable`.
   package func connect(
     to server: ServerAddress, limits: RPCLimits = RPCLimits(), timeout: Duration
   ) async throws -> RPCClient {
     try check(server)
+    if let tls {
+      return try await RPCClient.connect(
+        host: server.host, port: server.port, tls: tls, limits: limits, connectTimeout: timeout, group: loops)
+    }
     return try await RPCClient.connect(
       host: server.host, port: server.port, limits: limits, connectTimeout: timeout, group: loops)
   }

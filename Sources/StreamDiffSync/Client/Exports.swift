@@ -1,5 +1,7 @@
-// Core's types in the supported API, so that `import StreamDiffSync` is enough.
+// Other modules' types in the supported API, so that `import StreamDiffSync` is enough.
 @_exported import struct StreamDiffCore.Digest
 @_exported import enum StreamDiffCore.KeyspaceKind
 @_exported import struct StreamDiffCore.KeyspaceName
 @_exported import struct StreamDiffCore.LogIndex
+@_exported import struct StreamDiffTransport.TLSError
+@_exported import struct StreamDiffTransport.TLSFiles

@@ -124,7 +124,8 @@ final class FailoverConnection: Sendable {
         (attempt, last, server) = (connected, connected.rpc, connected.server)
         return try await body(connected.rpc)
       } catch {
-        guard var failure = classify(error) else { throw error }
+        // One server with a bad certificate must not hide the others.
+        guard var failure = error is TLSError ? .unreachable : classify(error) else { throw error }
         if let redirect = (error as? RPCError).flatMap(Redirect.init) {
           state.withLock { $0.redirect = redirect }
         }
@@ -142,6 +143,7 @@ final class FailoverConnection: Sendable {
         }
         server = next
         if wait > .zero {
+          if round.hasOnlyRefusals { throw reason }
           notify(.retrying(ClientFailure(reason)))
           round = RoundFailures()
           try await Task.sleep(for: wait)
@@ -191,6 +193,10 @@ final class FailoverConnection: Sendable {
 private struct RoundFailures {
   private var response: (any Error)?
   private var unreachable: [(server: ServerAddress, error: any Error)] = []
+  private var refusal: TLSError?
+
+  /// Whether only certificates stood in the way, so that waiting does not help.
+  var hasOnlyRefusals: Bool { refusal != nil && response == nil && unreachable.isEmpty }
 
   /// - Returns: what a server responded last; if none did, why each cannot be reached.
   mutating func add(
@@ -198,10 +204,12 @@ private struct RoundFailures {
   ) -> any Error {
     switch failure {
     case .notLeader: break  // what happens at the leader says more
+    case .unreachable where error is TLSError: refusal = error as? TLSError
     case .unreachable: unreachable.append((server, error))
     case .broken, .silent, .unavailable: response = error
     }
     if let response { return response }
+    if let refusal { return refusal }
     guard unreachable.count > 1 else { return unreachable.first?.error ?? error }
     return RPCError.unreachable(
       unreachable.map { Self.reason(of: $0.error, at: $0.server) }.joined(separator: "; "))

@@ -1,6 +1,6 @@
 import NIOCore
 public import StreamDiffCore
-import StreamDiffTransport
+public import StreamDiffTransport
 import StreamDiffWire
 
 /// Calls a server, or the next one of a list where that does not respond, or the leader that a replica names. Every method
@@ -12,6 +12,7 @@ public final class StreamDiffClient: Sendable {
   static let rootsTimeout = Duration.seconds(120)
 
   let connection: FailoverConnection
+  package let tls: TLSCredentials?
   private let pool: ReadPool
   let writes = WriteSessions()
   /// Whether `get` and `scan` read the state of the replica that is asked, which may lag behind its leader.
@@ -27,6 +28,7 @@ public final class StreamDiffClient: Sendable {
     }
     connection = try FailoverConnection(servers, dialer: dialer, isPatient: isPatient, notify: notify)
     pool = ReadPool(threads: 2, queued: 64)
+    tls = dialer.tls
     self.readsLocally = readsLocally
   }
 
@@ -34,27 +36,29 @@ public final class StreamDiffClient: Sendable {
   ///
   /// - Parameters:
   ///   - servers: at least one, in the order to try them.
-  ///   - isInsecure: whether connections to other machines, which are not encrypted, are allowed.
+  ///   - tls: the client's certificate, key and CAs; `nil` for cleartext.
+  ///   - isInsecure: whether cleartext connections to other machines are allowed.
   ///   - isPatient: whether an operation is tried again after every server has failed once.
   ///   - readsLocally: whether `get` and `scan` read the state of the replica that is asked, which may lag behind its leader.
   ///   - notify: called before waits, and with what a person should know.
   public static func connect(
-    _ servers: [ServerAddress], isInsecure: Bool = false, isPatient: Bool = true,
+    _ servers: [ServerAddress], tls: TLSFiles? = nil, isInsecure: Bool = false, isPatient: Bool = true,
     readsLocally: Bool = false,
     notify: @escaping @Sendable (ClientNotice) -> Void = { _ in }
   ) async throws(ClientFailure) -> StreamDiffClient {
     try await StreamDiffClient(
-      servers, dialer: Dialer(allowsCleartext: isInsecure), isPatient: isPatient, readsLocally: readsLocally,
+      servers, dialer: Dialer(allowsCleartext: isInsecure, files: tls), isPatient: isPatient,
+      readsLocally: readsLocally,
       notify: notify
     ).opened()
   }
 
   /// Connects, runs `body`, and closes the client, also if `body` throws.
   public nonisolated(nonsending) static func withClient<Value>(
-    _ servers: [ServerAddress], isInsecure: Bool = false,
+    _ servers: [ServerAddress], tls: TLSFiles? = nil, isInsecure: Bool = false,
     _ body: nonisolated(nonsending) (StreamDiffClient) async throws -> Value
   ) async throws -> Value {
-    try await connect(servers, isInsecure: isInsecure).closing(after: body)
+    try await connect(servers, tls: tls, isInsecure: isInsecure).closing(after: body)
   }
 
   /// Connects unless a connection is open, trying each server once.
@@ -208,6 +212,8 @@ public final class StreamDiffClient: Sendable {
       "Group/Status", StatusRequest(skipRoots: true, fromLeader: true))
     let keyspaces = ServerStatus(response).keyspaces
     guard let kind = keyspaces.first(where: { $0.name == keyspace.description })?.kind else {
+      // The status omits keyspaces that the caller may not read. A read tells the two cases apart.
+      if tls != nil { _ = try await get([0], in: keyspace) }
       throw ClientFailure(.failed, "there is no keyspace \(keyspace)")
     }
     return kind

@@ -119,7 +119,11 @@ final class ClientConnection: HTTP2Connection {
   override func receive(_ bytes: ByteBuffer) {
     if !hasReceived, let other = Self.otherProtocol(bytes) {
       let reason = "the server speaks \(other), not HTTP/2 in clear text"
-      refusal = GRPCStatus(.unimplemented, "\(reason) (nginx: listen … http2; HAProxy: bind … proto h2)")
+      let remedy =
+        other == "TLS"
+        ? "pass a certificate with --tls-cert, --tls-key and --tls-ca"
+        : "nginx: listen … http2; HAProxy: bind … proto h2"
+      refusal = GRPCStatus(.unimplemented, "\(reason) (\(remedy))")
       return closeNow(reason)
     }
     hasReceived = true

@@ -11,18 +11,22 @@ public final class RPCClient: Sendable {
   private let connection: NIOLoopBound<ClientConnection>
   private let limits: RPCLimits
   private let authority: String
+  /// `nil` for cleartext.
+  private let handshake: EventLoopFuture<TLSConnector.Outcome>?
   private let bytes: ByteCounters
   private let commonMetadata = Mutex(Metadata())
 
   private init(
     channel: any Channel, queue: EventLoopQueue, connection: NIOLoopBound<ClientConnection>,
-    limits: RPCLimits, authority: String, bytes: ByteCounters
+    limits: RPCLimits, authority: String, handshake: EventLoopFuture<TLSConnector.Outcome>?,
+    bytes: ByteCounters
   ) {
     self.channel = channel
     self.queue = queue
     self.connection = connection
     self.limits = limits
     self.authority = authority
+    self.handshake = handshake
     self.bytes = bytes
   }
 
@@ -33,6 +37,51 @@ public final class RPCClient: Sendable {
   public static func connect(
     host: String, port: Int, limits: RPCLimits = RPCLimits(), connectTimeout: Duration = .seconds(10),
     group: any EventLoopGroup = MultiThreadedEventLoopGroup.singleton
+  ) async throws(RPCError) -> RPCClient {
+    try await begin(
+      host: host, port: port, tls: nil, limits: limits, connectTimeout: connectTimeout, group: group)
+  }
+
+  /// Connects with TLS, and returns when both sides have accepted each other.
+  /// - Throws: `TLSError` if one side refuses the other, or `RPCError.unreachable`.
+  package static func connect(
+    host: String, port: Int, tls: TLSCredentials, limits: RPCLimits, connectTimeout: Duration,
+    group: any EventLoopGroup
+  ) async throws -> RPCClient {
+    while true {
+      let contexts = tls.contexts
+      let client = try await begin(
+        host: host, port: port, tls: tls, limits: limits, connectTimeout: connectTimeout, group: group)
+      guard let handshake = client.handshake else { preconditionFailure("a TLS connection has a handshake") }
+      let outcome = try await withTaskCancellationHandler {
+        try await handshake.get()
+      } onCancel: {
+        client.channel.close(promise: nil)
+      }
+      switch outcome {
+      case .established: return client
+      case .broken(let reason): throw RPCError.unreachable("\(client.authority): \(reason)")
+      case .cleartext:
+        guard tls.files.mode == .optional else {
+          let reason = "\(client.authority) does not use TLS; give it certificates, or use --tls optional"
+          tls.log.refused(.connection, reason)
+          throw TLSError(reason)
+        }
+        return try await connect(
+          host: host, port: port, limits: limits, connectTimeout: connectTimeout, group: group)
+      case .refused(let reason):
+        // The files may have been replaced since the last poll. A server retries by itself.
+        if tls.purpose == .client { await tls.reload() }
+        guard tls.contexts === contexts else { continue }
+        throw TLSError("TLS with \(client.authority) failed: \(reason)")
+      }
+    }
+  }
+
+  /// Opens the socket, and starts the handshake if there is one.
+  private static func begin(
+    host: String, port: Int, tls: TLSCredentials?, limits: RPCLimits, connectTimeout: Duration,
+    group: any EventLoopGroup
   ) async throws(RPCError) -> RPCClient {
     let bytes = ByteCounters()
     let queue = EventLoopQueue(for: group.next())
@@ -46,17 +95,21 @@ public final class RPCClient: Sendable {
         .channelOption(.tcpOption(.tcp_nodelay), value: 1)
         .channelOption(.writeBufferWaterMark, value: .forConnections)
         .channelOption(.recvAllocator, value: AdaptiveRecvByteBufferAllocator.forConnections)
-      let (channel, connection) = try await bootstrap.connect(host: host, port: port) { channel in
+      let (channel, connection, handshake) = try await bootstrap.connect(host: host, port: port) { channel in
         channel.eventLoop.makeCompletedFuture {
-          // TLS, where it is wanted, stands before this handler.
           let connection = try ClientConnection(limits: limits, queue: queue, bytes: bytes)
+          let connector = try tls.map {
+            try TLSConnector(
+              on: channel, for: connection, host: host, credentials: $0,
+              timeout: Duration(limits.prefaceTimeout))
+          }
           try channel.pipeline.syncOperations.addHandler(connection)
-          return (channel, NIOLoopBound(connection, eventLoop: channel.eventLoop))
+          return (channel, NIOLoopBound(connection, eventLoop: channel.eventLoop), connector?.outcome)
         }
       }
       return RPCClient(
         channel: channel, queue: queue, connection: connection, limits: limits,
-        authority: authority, bytes: bytes)
+        authority: authority, handshake: handshake, bytes: bytes)
     } catch {
       throw .unreachable("\(authority): \(Self.reason(error))")
     }
@@ -112,7 +165,8 @@ public final class RPCClient: Sendable {
     let common = commonMetadata.withLock { $0 }
     let metadata = metadata.isEmpty ? common : Metadata(fields: metadata.fields + common.fields)
     let head = GRPCRequestHead(
-      path: path, authority: authority, scheme: "http", timeout: timeout, metadata: metadata)
+      path: path, authority: authority, scheme: handshake == nil ? "http" : "https", timeout: timeout,
+      metadata: metadata)
     let deadline = timeout.map { NIODeadline.now() + TimeAmount($0) }
     queue.post { [connection] in connection.value.start(pipe, head, deadline) }
     return ClientStream(

@@ -28,9 +28,10 @@ package final class Caller: Sendable, CustomStringConvertible {
   var name: String { identity?.description ?? "a cleartext client" }
   package var description: String { identity == nil ? name : "\(name) (\(rights))" }
 
-  /// Returns `metadata` for a forwarded call, which then has the rights of this caller instead of the node's.
-  package func forwarding(_ metadata: Metadata) -> Metadata {
-    let field = HeaderField(Self.header, Base64.encode(identity?.encoded ?? Self.anonymous, isPadded: false))
-    return Metadata(fields: metadata.fields.filter { $0.name != Self.header } + [field])
+  /// The metadata with which a node forwards a call of this caller.
+  package var forwarded: Metadata {
+    Metadata(fields: [
+      HeaderField(Self.header, Base64.encode(identity?.encoded ?? Self.anonymous, isPadded: false))
+    ])
   }
 }

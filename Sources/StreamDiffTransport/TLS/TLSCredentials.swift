@@ -1,3 +1,4 @@
+import Glibc
 package import Logging
 import NIOPosix
 import StreamDiffCore
@@ -30,21 +31,15 @@ package final class TLSCredentials: Sendable {
   /// Held while files are read. Event loops never take this lock.
   private let sources: Mutex<Sources>
 
-  /// Reads and checks the files.
+  /// Reads and checks the files. Blocks.
   /// - Parameter isServer: whether the certificate must be valid for a server, and roles apply.
   /// - Throws: `TLSError` naming the file at fault.
-  package static func load(_ files: TLSFiles, isServer: Bool, logger: Logger) async throws -> TLSCredentials {
-    func read() async throws -> TLSCredentials {
-      try await NIOThreadPool.singleton.runIfActive {
-        try TLSCredentials(files, purpose: isServer ? .server : .client, logger: logger)
-      }
-    }
-    let first = try? await read()
-    if first == nil {
-      // A renewal replaces the certificate and the key one after the other.
-      try await Task.sleep(for: .milliseconds(250))
-    }
-    let credentials = if let first { first } else { try await read() }
+  package static func load(_ files: TLSFiles, isServer: Bool, logger: Logger) throws -> TLSCredentials {
+    let purpose: Certificate.Purpose = isServer ? .server : .client
+    let first = try? TLSCredentials(files, purpose: purpose, logger: logger)
+    // A renewal replaces the certificate and the key one after the other, so a failure gets a second attempt.
+    if first == nil { usleep(250_000) }
+    let credentials = try first ?? TLSCredentials(files, purpose: purpose, logger: logger)
     Task.detached { [weak credentials] in
       while (try? await Task.sleep(for: pollInterval)) != nil, let credentials {
         await credentials.reload(onlyIfSettled: true)

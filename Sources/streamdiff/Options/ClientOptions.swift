@@ -2,6 +2,7 @@ import ArgumentParser
 import Glibc
 import StreamDiffCore
 import StreamDiffService
+import StreamDiffTransport
 import Synchronization
 
 /// Options of every client command: which servers, and how results are printed.
@@ -22,10 +23,12 @@ struct ServerOptions: ParsableArguments {
   @Flag(name: .long, help: "Print the result as one JSON object.")
   var json = false
 
+  @OptionGroup(title: "TLS") var security: TLSOptions
+
   func validate() throws { _ = try addresses() }
 
   /// Connects to the first server that can be reached. A person at a terminal is told why a command waits.
-  /// - Throws: `.refused` for an address beyond this machine without `--insecure`.
+  /// - Throws: `.refused` for an address beyond this machine without TLS or `--insecure`.
   func connect(_ consistency: Consistency = .linearizable) async throws(ClientFailure) -> StreamDiffClient {
     try await client(consistency).opened()
   }
@@ -35,11 +38,17 @@ struct ServerOptions: ParsableArguments {
   /// Makes a client that has not connected yet.
   func client(_ consistency: Consistency = .linearizable) throws(ClientFailure) -> StreamDiffClient {
     let addresses: [ServerAddress]
-    do { addresses = try self.addresses() } catch { throw ClientFailure(.failed, "\(error)") }
+    let files: TLSFiles?
+    do {
+      addresses = try self.addresses()
+      files = try security.files()
+    } catch {
+      throw ClientFailure(.failed, "\(error)")
+    }
     let isTold = !json && Output.isTerminal
     let last = Mutex("")
     return try StreamDiffClient(
-      addresses, dialer: Dialer(allowsCleartext: insecure), readsLocally: consistency == .local
+      addresses, dialer: Dialer(allowsCleartext: insecure, files: files), readsLocally: consistency == .local
     ) { notice in
       switch notice {
       case .retrying(let failure):

@@ -1,0 +1,96 @@
+import NIOCore
+import StreamDiffCore
+import StreamDiffSync
+import StreamDiffTransport
+import StreamDiffWire
+
+/// The role that each method requires. A server with certificates denies every method that is missing here.
+enum MethodRoles {
+  static let table: [String: AccessRule] = [
+    "/grpc.health.v1.Health/Check": anyRole,
+    "/grpc.health.v1.Health/Watch": anyRole,
+    "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo": anyRole,
+    "/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo": anyRole,
+    "/streamdiff.v1.Group/Status": anyRole,
+    "/streamdiff.v1.Tuning/Get": .needs(Permission(.reader)),
+
+    "/streamdiff.v1.KeyValue/Get": keyed(.reader) { try GetRequest(decoding: $0).keyspace },
+    "/streamdiff.v1.KeyValue/Scan": keyed(.reader) { try ScanRequest(decoding: $0).keyspace },
+    "/streamdiff.v1.KeyValue/Put": keyed(.writer) { try PutRequest(decoding: $0).keyspace },
+    "/streamdiff.v1.KeyValue/Delete": keyed(.writer) { try DeleteRequest(decoding: $0).keyspace },
+    "/streamdiff.v1.StreamDiff/Sync": .byOpening(permissions(forSync:)),
+
+    "/streamdiff.v1.Group/ChangeMembers": .operatorAction(describe(memberChange:)),
+    "/streamdiff.v1.Group/TransferLeadership": .operatorAction {
+      "transfer-leader \(try TransferLeadershipRequest(decoding: $0).target.rawValue)"
+    },
+    "/streamdiff.v1.Group/Verify": .operatorAction { _ in "verify --group" },
+    "/streamdiff.v1.Group/Scrub": .operatorAction { _ in "verify --deep" },
+    "/streamdiff.v1.Group/Compact": .operatorAction { _ in "compact" },
+    "/streamdiff.v1.Group/DropKeyspace": .operatorAction {
+      let request = try DropKeyspaceRequest(decoding: $0)
+      return "drop \(try KeyValueService.keyspace(request.keyspace))\(request.isDryRun ? " --dry-run" : "")"
+    },
+    "/streamdiff.v1.Tuning/Set": .operatorAction(describe(tuning:)),
+
+    "/streamdiff.v1.Peer/Exchange": .needs(Permission(.node)),
+    "/streamdiff.v1.Peer/Copy": .needs(Permission(.node)),
+  ]
+
+  private static let anyRole = AccessRule.needs(Permission(.reader, in: .anyKeyspace))
+
+  private static func keyed(_ role: AccessRole, _ name: @escaping @Sendable (ByteBuffer) throws -> String)
+    -> AccessRule
+  {
+    .inKeyspace(role) { try KeyValueService.keyspace(try name($0)) }
+  }
+
+  private static func permissions(forSync message: ByteBuffer) throws -> [Permission]? {
+    guard message.readableBytes > 0 else { return nil }
+    let opening: SyncMessage
+    do { opening = try SyncMessage(decoding: message) } catch { throw GRPCStatus(mapping: error) }
+    guard case .hello(let hello) = opening else {
+      throw GRPCStatus(.invalidArgument, "the first message is not a hello")
+    }
+    let writes = hello.role == .sender && !hello.isCompareOnly
+    let access = Permission(writes ? .writer : .reader, in: .keyspace(hello.keyspace))
+    // Only a repair reads the state at a mark.
+    return hello.mark == .zero ? [access] : [Permission(.node), access]
+  }
+
+  private static func describe(memberChange message: ByteBuffer) throws -> String {
+    let words: [String] =
+      switch try ChangeMembersRequest(decoding: message) {
+      case .add(let peers): ["add"] + peers.map { "\($0.node.rawValue)=\($0.address)" }
+      case .promote(let nodes): ["promote"] + nodes.map { "\($0.rawValue)" }
+      case .remove(let nodes): ["remove"] + nodes.map { "\($0.rawValue)" }
+      }
+    return "member \(words.joined(separator: " "))"
+  }
+
+  private static func describe(tuning message: ByteBuffer) throws -> String {
+    let request = try SetTuningRequest(decoding: message)
+    var words = request.settings.map { "\($0.name)=\($0.value)" }
+    words += request.reset.map { "--reset \($0)" }
+    if !request.peer.isEmpty { words.append("--peer \(request.peer)") }
+    return "tune \(words.joined(separator: " "))"
+  }
+}
+
+extension StatusResponse {
+  /// Removes the keyspaces and sessions that `caller` may not read.
+  mutating func restrict(to caller: Caller) {
+    func isHidden(_ name: String) -> Bool {
+      !caller.rights.allows(
+        Permission(.reader, in: KeyspaceName(name).map { .keyspace($0) } ?? .allKeyspaces))
+    }
+    keyspaces.removeAll { isHidden($0.name) }
+    sessions.removeAll { isHidden($0.keyspace) }
+  }
+
+  /// Adds the warnings and counters of a server's TLS files.
+  mutating func add(_ tls: TLSCredentials) {
+    alarm = ((alarm.isEmpty ? [] : [alarm]) + tls.warnings).joined(separator: "; ")
+    counters += tls.counters.map { Counter($0.name, $0.value) }
+  }
+}

@@ -1,0 +1,67 @@
+import ArgumentParser
+import Glibc
+import StreamDiffTransport
+
+/// The TLS options of `serve` and of every client command. A flag takes precedence over its environment variable.
+struct TLSOptions: ParsableArguments {
+  @Option(help: ArgumentHelp("Certificate to present (PEM). Also STREAMDIFF_TLS_CERT.", valueName: "file"))
+  var tlsCert: String?
+
+  @Option(help: ArgumentHelp("Private key of the certificate. Also STREAMDIFF_TLS_KEY.", valueName: "file"))
+  var tlsKey: String?
+
+  @Option(help: ArgumentHelp("CAs that verify the other side. Also STREAMDIFF_TLS_CA.", valueName: "file"))
+  var tlsCa: String?
+
+  @Option(
+    help: ArgumentHelp(
+      """
+      required: the default when files are given. optional: also use cleartext with those who have no TLS, while a \
+      group moves to TLS. off: ignore the files. Also STREAMDIFF_TLS.
+      """, valueName: "mode"))
+  var tls: String?
+
+  func validate() throws { _ = try files() }
+
+  /// - Returns: `nil` for cleartext.
+  func files() throws(ValidationError) -> TLSFiles? {
+    let name = tls ?? Self.variable("STREAMDIFF_TLS")
+    guard name != "off" else {
+      guard tls != nil || (tlsCert ?? tlsKey ?? tlsCa) == nil else {
+        throw ValidationError("STREAMDIFF_TLS=off contradicts the TLS flags: unset it, or add --tls required")
+      }
+      return nil
+    }
+    guard let mode = TLSFiles.Mode(rawValue: name ?? "required") else {
+      throw ValidationError("--tls \(name ?? ""): choose required, optional or off")
+    }
+    let certificate = tlsCert ?? Self.variable("STREAMDIFF_TLS_CERT")
+    let key = tlsKey ?? Self.variable("STREAMDIFF_TLS_KEY")
+    guard (certificate == nil) == (key == nil) else {
+      throw ValidationError("--tls-cert and --tls-key must be given together")
+    }
+    guard let ca = tlsCa ?? Self.variable("STREAMDIFF_TLS_CA") else {
+      if name == nil, certificate == nil { return nil }
+      throw ValidationError(
+        "TLS needs --tls-ca to verify the other side; `streamdiff certs` creates the files")
+    }
+    return TLSFiles(certificate: certificate, key: key, ca: ca, mode: mode)
+  }
+
+  /// The files of a server, which must have a certificate.
+  func serverFiles(roles: String?) throws(ValidationError) -> TLSFiles? {
+    guard var files = try files() else {
+      guard roles == nil else { throw ValidationError("--roles needs --tls-cert, --tls-key and --tls-ca") }
+      return nil
+    }
+    guard files.certificate != nil else {
+      throw ValidationError("a TLS server needs --tls-cert and --tls-key")
+    }
+    files.roles = roles
+    return files
+  }
+
+  private static func variable(_ name: String) -> String? {
+    getenv(name).map { String(cString: $0) }.flatMap { $0.isEmpty ? nil : $0 }
+  }
+}
