@@ -44,6 +44,8 @@ final class DiskSpaceMonitor: Sendable {
     isReadOnly.load(ordering: .acquiring) ? state.withLock { $0.accepted } : .newData
   }
 
+  var availableBytes: UInt64 { state.withLock { $0.available } }
+
   /// The bytes that a flush or a compaction may write without taking the space of the next log segment.
   var spareBytes: UInt64 { state.withLock { $0.available - min($0.available, segmentBytes) } }
 

@@ -25,6 +25,8 @@ final class FlushWorker {
   private let mailbox: Mailbox<Content>
   private var nextSample: Duration?
   private var canFlush = true
+  /// Whether a flush is due and waits for disk space.
+  private var isPostponed = false
   /// When to let the engine rewrite files; `nil` before the log was replayed.
   private var compactionTime: Duration?
 
@@ -34,7 +36,9 @@ final class FlushWorker {
     store: StateStore, node: NodeInbox, threshold: Int, disk: DiskSpaceMonitor, status: ReplicaStatus,
     call: @escaping @Sendable () -> Void
   ) {
-    (self.store, self.node, self.threshold, self.disk, self.status) = (store, node, threshold, disk, status)
+    (self.store, self.node, self.disk, self.status) = (store, node, disk, status)
+    // The engine flushes a full buffer even to a full disk. This worker checks the space, so it has to come first.
+    self.threshold = min(threshold, (StateFiles(of: store)?.reducedBufferBytes ?? .max) / 2)
     mailbox = Mailbox(Content(), call: call)
   }
 
@@ -74,6 +78,7 @@ final class FlushWorker {
         disk.reserve(forCompaction: StateFiles(of: store)?.compactionReserve ?? 0)
         disk.sample()
         checkState()
+        if isPostponed { flush() }
         if hasReplayed { controlCompaction(now) }
         nextSample = now + Self.samplePeriod
       }
@@ -117,6 +122,11 @@ final class FlushWorker {
   private func flush() {
     // With a damaged table, replayed entries stay in memory.
     guard canFlush, store.damagedTable == nil else { return }
+    if let files = StateFiles(of: store) {
+      disk.sample()
+      isPostponed = files.bufferedBytes > disk.availableBytes
+      if isPostponed { return }
+    }
     do throws(StorageError) {
       // The covered index is read before the flush begins.
       let covered = try store.flush()

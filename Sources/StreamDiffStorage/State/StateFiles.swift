@@ -20,6 +20,11 @@ package struct StateFiles {
   /// Bytes in memory that the next flush writes.
   package var bufferedBytes: UInt64 { database.property("cur-size-all-mem-tables") }
 
+  /// The size of a write buffer if a small disk has reduced it; otherwise `nil`.
+  package var reducedBufferBytes: Int? {
+    database.sizes.file < TableSizes(disk: .max).file ? Int(database.sizes.file) : nil
+  }
+
   /// The disk space that one compaction needs while compactions keep up with writes.
   package var compactionReserve: UInt64 { min(tableBytes, database.sizes.compaction) }
 
