@@ -16,6 +16,8 @@ struct NewerReleaseTests {
     func follow(_ group: GroupMembers) {}
     var missing: [NodeID] { [] }
     var newestKind: UInt8 { Command.newestKind }
+    /// Node 3 runs release 0.1.0.
+    func newestKind(of member: NodeID) -> UInt8 { member == NodeID(3) ? 11 : Command.newestKind }
   }
 
   /// Makes the data directory of the first of three members.
@@ -29,6 +31,24 @@ struct NewerReleaseTests {
       })
     _ = try directory.id(disk) { members.members[0].directory }
     try GroupFounding.write(members, to: directory, disk, segmentBytes: 1 << 20)
+  }
+
+  @Test("a feature is refused until all members support its level, and the older member is named")
+  func featureLevel() throws {
+    let disk = VirtualDisk(seed: 1)
+    try Self.found(on: disk)
+    let configuration = ReplicaConfiguration(directory: "data", on: disk)
+    let process = try VirtualProcess(opening: configuration, on: VirtualClock(), number: 0, links: Sent())
+    let refusals: [(Command, String)] = [
+      (.featureLevel(.drop), "or remove, node 3 (node-3:1)"),
+      (.dropKeyspace(.default, id: 1), "has not committed feature level 1"),
+    ]
+    for (command, reason) in refusals {
+      let error = #expect(throws: ReplicaError.self) {
+        try process.replica.submit(command, now: .zero) { _ in }
+      }
+      #expect(error?.detail.hasSuffix(reason) == true)
+    }
   }
 
   @Test("an entry of an unknown kind is logged and acknowledged, and nothing after it is applied")

@@ -1,5 +1,6 @@
 import StreamDiffCore
 import StreamDiffReplica
+import StreamDiffStorage
 
 // What clients do, and what becomes of it.
 

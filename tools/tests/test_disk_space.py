@@ -1,0 +1,176 @@
+"""A full disk accepts deletions, and deleted entries give their disk space back."""
+
+import contextlib
+import errno
+import os
+import random
+import re
+import shutil
+import subprocess
+
+import pytest
+
+from broken_disk_shim import shim
+from replica_group import Group
+from streamdiff_tools import Server, run, run_json, status, wait_until
+from versions import wait_for_success
+
+MIB = 1 << 20
+
+
+@pytest.fixture
+def small_disk(tmp_path):
+    """Returns a function that mounts a tmpfs of so many MiB."""
+    mounted = []
+
+    def mount(mebibytes):
+        disk = tmp_path / f"disk-{len(mounted)}"
+        disk.mkdir()
+        if subprocess.run(["mount", "-t", "tmpfs", "-o", f"size={mebibytes}m", "streamdiff-test", disk]).returncode:
+            pytest.skip("needs the right to mount a tmpfs")
+        mounted.append(disk)
+        return disk
+
+    yield mount
+    for disk in mounted:
+        subprocess.run(["umount", "--lazy", disk], check=True)
+
+
+def tree(path, mebibytes):
+    """A directory of incompressible files of 1 MiB."""
+    path.mkdir()
+    source = random.Random(path.name)
+    for number in range(mebibytes):
+        (path / f"{number:03d}").write_bytes(source.randbytes(MIB))
+    return path
+
+
+def state_bytes(server):
+    total = 0
+    for path in (server.data_dir / "state").iterdir():
+        with contextlib.suppress(FileNotFoundError):
+            total += path.stat().st_size
+    return total
+
+
+def wait_for_size(server, mebibytes, seconds=60):
+    wait_until(lambda: state_bytes(server) < mebibytes * MIB, seconds, f"a state below {mebibytes} MiB", pause=0.1)
+
+
+def leave_free(server, mebibytes):
+    """Fills the server's disk, as another program might, and waits until the server has noticed."""
+    disk = server.data_dir.parent
+
+    def is_noticed():
+        with open(disk / "ballast", "ab", buffering=0) as file, contextlib.suppress(OSError):
+            file.write(bytes(max(0, shutil.disk_usage(disk).free - mebibytes * MIB)))
+        free = re.search(r"only ([\d.]+) MiB", status(server)["read_only"] or "")
+        return free and float(free[1]) <= mebibytes
+
+    wait_until(is_noticed, 30, "the disk floor", pause=0.1)
+
+
+def group_on(small_disk, tmp_path, mebibytes):
+    group = Group(tmp_path)
+    for member in group.replicas:
+        member.data_dir = small_disk(mebibytes) / "data"
+    return group
+
+
+@pytest.mark.alone
+def test_deleting_200_mb_shrinks_the_state_within_20_seconds(server, tmp_path):
+    source = tree(tmp_path / "source", 210)
+    run("push", source, server=server)
+    run("verify", "--group", server=server)  # keeps a view of the state for repairs
+    wait_until(lambda: state_bytes(server) > 150 * MIB, 60, "flushes", pause=0.1)
+    for number, path in enumerate(sorted(source.iterdir())):
+        if number % 21:
+            path.unlink()
+    run("push", source, "--delete-anyway", server=server)
+    wait_for_size(server, 20, seconds=20)
+    run("verify", source, server=server)
+
+
+def test_a_restart_finds_garbage_that_was_not_yet_compacted(server, tmp_path):
+    run("push", tree(tmp_path / "source", 12), server=server)
+    run("compact", server=server)
+    assert state_bytes(server) > 12 * MIB
+    run("drop", "default", "--yes", server=server)
+    assert server.stop() == 0
+    server.start()
+    wait_for_size(server, 1)
+
+
+def test_compact_reclaims_overwritten_values_on_each_listed_replica(group, tmp_path):
+    for name in ("first", "second"):
+        run("push", tree(tmp_path / name, 3), "--delete-anyway", server=group)
+    group.agreed()
+    reports = run_json("compact", server=group)["replicas"]
+    assert [report["node_id"] for report in reports] == [1, 2, 3]
+    assert all(3 * MIB < report["bytes_after"] < 4 * MIB < report["bytes_before"] for report in reports)
+    run("verify", tmp_path / "second", server=group)
+
+
+@pytest.mark.parametrize("way_out", ["drop", "push"])
+def test_a_group_that_filled_its_disks_recovers(way_out, small_disk, tmp_path):
+    kept, large = tree(tmp_path / "kept", 20), tree(tmp_path / "large", 90)
+    with group_on(small_disk, tmp_path, 128) as group:
+        group.leader()
+        run("push", kept, "--keyspace", "kept", server=group)
+        run("push", large, server=group, codes=(4, 5))
+        if way_out == "drop":
+            wait_for_success(group, "drop", "default", "--yes")
+        else:
+            wait_for_success(group, "push", tree(tmp_path / "empty", 0), "--delete-anyway")
+        for member in group.replicas:
+            wait_for_size(member, 32)
+        wait_for_success(group, "put", "key", "value", "--keyspace", "new")
+        group.agreed()
+        run("verify", kept, "--keyspace", "kept", server=group)
+
+
+def test_a_group_accepts_deletions_until_its_logs_have_no_space(small_disk, tmp_path):
+    with group_on(small_disk, tmp_path, 64) as group:
+        wait_for_success(group, "put", "key", "value")
+        group.agreed()
+        for member in group.replicas:
+            leave_free(member, 12)
+        assert "drop a keyspace" in run("put", "more", "x", server=group, codes=(5,)).stderr
+        run("delete", "key", server=group)
+        run("get", "key", server=group, codes=(1,))
+        for member in group.replicas:
+            leave_free(member, 2)
+        run("delete", "other", server=group, codes=(5,))
+
+
+def test_a_completely_full_disk_refuses_compact_and_recovers_without_a_restart(small_disk, tmp_path):
+    with Server(small_disk(64) / "data") as server:
+        run("put", "key", "value", server=server)
+        leave_free(server, 0)
+        assert "too little disk space" in run("compact", server=server, codes=(5,)).stderr
+        assert run("get", "key", server=server).stdout == "value"
+        (server.data_dir.parent / "ballast").unlink()
+        run("compact", server=server)
+        run("put", "key", "new", server=server)
+        assert server.stop() == 0
+
+
+def test_rocksdb_does_not_depend_on_its_log_file(tmp_path):
+    broken = {"BREAK_CALL": "write", "BREAK_PATH": "state/LOG", "BREAK_ERRNO": errno.EDQUOT, "BREAK_TIMES": 0}
+    with Server(tmp_path / "data", environment={"LD_PRELOAD": shim(tmp_path), **broken}) as server:
+        run("put", "key", "value", server=server)
+        assert server.stop() == 0
+
+
+def test_the_manifest_is_bounded(small_disk):
+    with Server(small_disk(64) / "data") as server:
+        manifests = set()
+        # The MANIFEST records each file's first and last key, and here files end at long keys.
+        for number in range(12):
+            value = random.Random(number).randbytes(600_000)
+            run("put", f"{number:02d}" + "k" * 8000, "-", stdin=value, text=False, server=server)
+            run("compact", server=server)
+            manifests.add((server.data_dir / "state/CURRENT").read_text().strip())
+        assert server.stop() == 0
+        assert len(manifests) > 1
+        assert all(os.path.getsize(path) < MIB for path in server.data_dir.glob("state/MANIFEST-*"))
