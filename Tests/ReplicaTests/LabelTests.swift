@@ -45,10 +45,11 @@ struct LabelTests {
 
   @Test("only calls with a label make something durable")
   func noOtherCalls() throws {
-    // NDJSONSink writes files of the client's user, not of a replica.
+    // NDJSONSink and CredentialFile write files of the client's user, not of a replica.
     let allowed = [
       "fsync(": [
-        "StreamDiffService/Files/NDJSON/NDJSONSink.swift", "StreamDiffStorage/Files/PosixFileSystem.swift",
+        "StreamDiffStorage/Files/PosixFileSystem.swift", "StreamDiffSync/Files/NDJSON/NDJSONSink.swift",
+        "StreamDiffTransport/TLS/CredentialFile.swift",
       ],
       "fdatasync(": ["StreamDiffStorage/Files/PosixFile.swift"],
       "rocksdb_flush(": ["StreamDiffStorage/State/Database.swift"],
