@@ -200,6 +200,11 @@ let package = Package(
   ]
 )
 
+// Optimizing these tests takes longer than running them unoptimized. CoreTests and StorageTests contain simulations.
+for target in package.targets where target.isTest && !["CoreTests", "StorageTests"].contains(target.name) {
+  target.swiftSettings?.append(.unsafeFlags(["-Onone"], .when(configuration: .release)))
+}
+
 // SwiftPM builds every test target, whatever the filter. STREAMDIFF_TESTS=CoreTests,WireTests leaves out the others.
 if let selected = Context.environment["STREAMDIFF_TESTS"]?.split(separator: ","), !selected.isEmpty {
   package.targets.removeAll { $0.isTest && !selected.contains($0.name[...]) }
