@@ -46,28 +46,32 @@ public struct GroupOutlook: Sendable {
     isWhole && peers.contains { $0.id != member && $0.isWhole(now: now) }
   }
 
-  /// Holds a change of members against what is known: afterwards a majority of voters has to be whole and to answer. Who is not can
-  /// be removed at any time.
+  /// Checks that the voters after a change form a healthy quorum. To remove voters that are unhealthy themselves, it is enough
+  /// that a quorum of the others answers.
   /// - Parameters:
   ///   - next: the next list. What counts is how the change ends.
   ///   - start: when the change was asked for. Only who has answered since is there: with one that has died a moment before, the
   ///     group could neither finish the change nor elect a leader.
   /// - Throws: who is missing.
   public func check(_ next: GroupMembers, since start: Duration) throws(MemberRefusal) {
-    func isThere(_ peer: PeerStatus) -> Bool { peer.isWhole(now: now) && (peer.lastContact ?? start) > start }
     let after = Members(next.settled)
-    let missing = peers.filter { after.isVoter($0.id) && !isThere($0) }
-    let unknown = after.voters.filter { id in id != leader && !peers.contains { $0.id == id } }
     let removed = members.voters.filter { !after.isVoter($0) }
-    let losesWhole = removed.contains { id in
+    let addsVoter = after.voters.contains { !members.isVoter($0) }
+    guard addsVoter || !removed.isEmpty else { return }
+    let removesHealthy = removed.contains { id in
       id == leader || peers.contains { $0.id == id && $0.isWhole(now: now) }
     }
-    guard losesWhole || after.voters.contains(where: { !members.isVoter($0) }) else { return }
-    guard !isMajority(of: after, own: true, isThere) else { return }
+    func counts(_ peer: PeerStatus) -> Bool {
+      guard let contact = peer.lastContact, contact > start else { return false }
+      return addsVoter || removesHealthy ? peer.isWhole(now: now) : peer.answers(now: now)
+    }
+    guard !isMajority(of: after, own: true, counts) else { return }
+    let missing = peers.filter { after.isVoter($0.id) && !counts($0) }
+    let unknown = after.voters.filter { id in id != leader && !peers.contains { $0.id == id } }
     let names =
       missing.map { "node \($0.id.rawValue) (\($0.condition(now: now).rawValue))" }
       + unknown.map { "node \($0.rawValue)" }
     throw MemberRefusal(
-      .unsafe, "no majority of the voters would be whole and answer: \(names.joined(separator: ", "))")
+      .unsafe, "too few healthy voters would remain for a quorum: \(names.joined(separator: ", "))")
   }
 }
