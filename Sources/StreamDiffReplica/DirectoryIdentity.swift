@@ -8,6 +8,7 @@ public import StreamDiffStorage
 ///                  zeros
 ///     members      only in a group: its members as the directory knew them last (GroupMembers.encode), and the CRC32C of that
 ///                  u32 LE; for who has lost the state, which has them too
+///     addresses    only there if the group has moved: the new addresses (AddressOverride.encode)
 ///     left         only there if the replica has given up groups (`LostGroup`): their ids, one a line
 ///     incomplete   only there if entries are missing that the directory has promised to keep: why
 ///
@@ -17,6 +18,7 @@ extension DataDirectory {
   static let identityName = "identity"
   private static let incompleteName = "incomplete"
   private static let membersName = "members"
+  private static let addressesName = "addresses"
   private static let leftName = "left"
   /// The maximum size of the reason, which came from another replica.
   private static let reasonBytes = 4096
@@ -72,6 +74,23 @@ extension DataDirectory {
       path + "/" + membersName, with: list + [UInt8](littleEndian: CRC32C(list).rawValue))
   }
 
+  /// The addresses of the last `--readdress`; `nil` if there was none.
+  package func addressOverride(_ fileSystem: any FileSystem) throws(StorageError) -> AddressOverride? {
+    let file = path + "/" + Self.addressesName
+    guard let bytes = try fileSystem.readFile(file, limit: 1 << 20) else { return nil }
+    guard let addresses = AddressOverride(decoding: bytes) else {
+      throw StorageError(
+        .damaged, path: file, "the addresses are unreadable: start with --readdress and the current --peers")
+    }
+    return addresses
+  }
+
+  package static func save(
+    _ addresses: AddressOverride, in path: String, _ fileSystem: any FileSystem
+  ) throws(StorageError) {
+    try fileSystem.replaceFile(path + "/" + addressesName, with: addresses.encode())
+  }
+
   /// The groups that the replica has given up.
   func leftGroups(_ fileSystem: any FileSystem) throws(StorageError) -> [GroupID] {
     let text = try fileSystem.readFile(path + "/" + Self.leftName, limit: 1 << 20) ?? []
@@ -106,6 +125,7 @@ extension DataDirectory {
   public func checkIdentity(_ fileSystem: any FileSystem) throws(StorageError) {
     _ = try isGroups(fileSystem)
     _ = try knownID(fileSystem)
+    _ = try addressOverride(fileSystem)
     guard let reason = try missingPromise(fileSystem) else { return }
     throw StorageError(.damaged, path: path + "/" + Self.incompleteName, reason)
   }

@@ -8,11 +8,12 @@ package enum LostGroup {
   /// was is unknown without the others.
   /// - Parameters:
   ///   - group: the group that is given up.
+  ///   - address: where others find the replica from now on; `nil` keeps the stored address.
   ///   - draw: draws the new id.
   /// - Returns: the new group; `nil`, and nothing has changed, if the replica has left `group` before.
   /// - Throws: `.foreign` for a directory that was never in `group`, and for a replica that cannot go on alone.
   package static func leave(
-    _ group: GroupID, _ directory: DataDirectory, _ fileSystem: any FileSystem,
+    _ group: GroupID, _ directory: DataDirectory, _ fileSystem: any FileSystem, address: String? = nil,
     segmentBytes: Int = WriteAheadLog.defaultSegmentBytes, drawing draw: () -> GroupID
   ) throws(StorageError) -> GroupMembers? {
     let hasLeft = try directory.leftGroups(fileSystem).contains(group)
@@ -51,6 +52,12 @@ package enum LostGroup {
         "this replica needs a copy of the group's state: choose another survivor")
     }
     member.role = .voter
+    member.address = address ?? member.address
+    guard GroupMember.isAddress(member.address) else {
+      throw StorageError(
+        .foreign, path: directory.path,
+        "--advertise takes HOST:PORT of at most \(GroupMember.addressBytes) bytes")
+    }
     // First, so that a repetition after a crash is recognized.
     try directory.noteLeft(group, fileSystem)
     let next = GroupMembers(group: draw(), version: current.version + 1, members: [member])

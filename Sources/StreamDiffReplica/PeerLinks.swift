@@ -15,6 +15,9 @@ public protocol PeerLinks: Sendable {
   /// The group has other members from now on: connects with them, and leaves who is none any more. Does not block.
   func follow(_ group: GroupMembers)
 
+  /// Addresses that replace the stored ones, if the group has moved.
+  var addressOverride: AddressOverride? { get }
+
   /// Members without a connection.
   var missing: [NodeID] { get }
 
@@ -27,4 +30,11 @@ public protocol PeerLinks: Sendable {
 
 extension PeerLinks {
   public func newestKind(of member: NodeID) -> UInt8 { newestKind }
+
+  public var addressOverride: AddressOverride? { nil }
+
+  /// A stored member list with the addresses to use for connections and redirects.
+  package func readdressed(_ stored: GroupMembers) -> GroupMembers {
+    addressOverride?.applied(to: stored) ?? stored
+  }
 }

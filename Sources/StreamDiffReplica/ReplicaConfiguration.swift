@@ -14,6 +14,8 @@ public struct ReplicaConfiguration: Sendable {
   public var lostGroup: GroupID?
   /// Where a new group tells others to find this replica, HOST:PORT; `nil` for what `peers` says.
   public var advertisedAddress: String?
+  /// Whether `peers` and `advertisedAddress` replace the addresses that the group has stored (`AddressOverride`).
+  public var readdresses = false
   public var timers = RaftTimers()
   /// Seeds election timeouts: a different one for each start of each replica.
   public var seed: UInt64 = 0

@@ -22,8 +22,6 @@ package final class ReplicaStatus: Sendable {
     var alarm: String?
     var damageAlarm: String?
     var lastScrub: Duration?
-    /// The entry behind which a copy that is under way will need the log.
-    var copyBase: LogIndex?
     /// Messages about damage that were logged, each once.
     var logged: Set<String> = []
   }
@@ -34,6 +32,9 @@ package final class ReplicaStatus: Sendable {
   package let counters = ReplicaCounters()
   /// The group's members, as far as they are committed; `nil` for a group of one that was never formed.
   package var members: GroupMembers? { content.withLock { $0.group } }
+  /// `members` with the addresses in use, which differ from the stored ones while the group moves.
+  package var addressedMembers: GroupMembers? { members.map { links?.readdressed($0) ?? $0 } }
+  package var disconnectedMembers: [NodeID] { links?.missing ?? [] }
   /// What the directory held at the start: no less than it had promised.
   private let found: Promise
   private let links: (any PeerLinks)?
@@ -117,10 +118,11 @@ package final class ReplicaStatus: Sendable {
   }
 
   /// Why nothing can be proposed or read here now, while the replica has not failed.
-  package var noLeader: ReplicaError {
-    let (raft, applied) = (raft, applied)
+  package var noLeader: ReplicaError { refusalToLead(in: raft) }
+
+  package func refusalToLead(in raft: RaftCore.Status) -> ReplicaError {
     if raft.leader != .none, raft.leader != raft.id {
-      guard let address = members?[raft.leader]?.address else {
+      guard let address = addressedMembers?[raft.leader]?.address else {
         // It is no member any more, or this replica has not heard of it yet.
         return ReplicaError(
           .unavailable, "node \(raft.leader.rawValue) leads, and this replica does not know where: try again")
@@ -131,7 +133,7 @@ package final class ReplicaStatus: Sendable {
       return error
     }
     if raft.role != .leader {
-      let missing = (links?.missing ?? []).map { "node \($0.rawValue)" }.joined(separator: ", ")
+      let missing = disconnectedMembers.map { "node \($0.rawValue)" }.joined(separator: ", ")
       let reason = missing.isEmpty ? "" : "; this replica does not reach \(missing)"
       return ReplicaError(.unavailable, "the group has no leader now: try again\(reason)")
     }
@@ -226,12 +228,6 @@ package final class ReplicaStatus: Sendable {
 
   /// Which state the log names, and whether that needs a copy. Tasks wait here for it.
   package let state: AsyncCondition<StateRecord>
-
-  /// The entry behind which a copy that is under way will need the log; `nil` while there is none.
-  package var copyBase: LogIndex? {
-    get { content.withLock { $0.copyBase } }
-    set { content.withLock { $0.copyBase = newValue } }
-  }
 
   /// A member lacks much of the log: what that takes was compared with what differs.
   func noteChoice(of member: NodeID, log: UInt64, difference: UInt64, isCopy: Bool) {

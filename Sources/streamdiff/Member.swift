@@ -96,7 +96,7 @@ struct Member: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
       abstract: "Remove members for good.",
       discussion: """
-        A member that does not answer can always be removed. Its directory is never taken in again: start with an empty one to \
+        A quorum of the remaining voters has to answer. A removed directory is never taken in again: start with an empty one to \
         bring the machine back.
         """)
 
@@ -158,7 +158,10 @@ struct Member: AsyncParsableCommand {
     let members = try await client.members()
     if json { return Output.print(JSON.object([("members", .array(members.map(Status.json)))]).text) }
     let rows = members.map { member in
-      ["\(member.nodeID)", member.address, member.role, member.state, "\(member.lag)"]
+      [
+        "\(member.nodeID)", member.address, member.role, member.state,
+        member.knownLag.map { "\($0)" } ?? "unknown",
+      ]
     }
     let lines = TextTable.lines([["node", "address", "role", "state", "lag"]] + rows, right: [0, 4])
     Output.print(lines.joined(separator: "\n"))

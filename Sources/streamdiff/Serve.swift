@@ -63,9 +63,17 @@ struct Serve: AsyncParsableCommand {
     @Option(
       help: ArgumentHelp(
         """
-        Where the members of a new group and its clients find this replica. Default: its address in --peers, or --listen.
+        Where members and clients find this replica in a new, forced or readdressed group. \
+        Default: its address in --peers, or --listen.
         """, valueName: "host:port"))
     var advertise: String?
+
+    @Flag(
+      help: """
+        The group has moved, or is a clone: replace its stored addresses with --peers and --advertise, and never call the old \
+        ones. Give every member the same --peers. Has no effect once that is done.
+        """)
+    var readdress = false
 
     @Option(
       help: ArgumentHelp(
@@ -180,6 +188,9 @@ struct Serve: AsyncParsableCommand {
     guard !flags.join || flags.nodeID != nil else {
       throw ValidationError("--join needs --node-id, a number that the group does not have yet")
     }
+    guard !flags.readdress || !peers.isEmpty || flags.advertise != nil else {
+      throw ValidationError("--readdress needs the new addresses: --peers, or --advertise in a group of one")
+    }
     guard !flags.dataDir.isEmpty else { throw ValidationError("--data-dir is empty") }
     _ = try tunables.settings()
     _ = try security.serverFiles(roles: flags.roles)
@@ -206,6 +217,7 @@ struct Serve: AsyncParsableCommand {
       replica.joins = flags.join
       replica.lostGroup = flags.forceNewGroup.flatMap { GroupID($0) }
       replica.advertisedAddress = flags.advertise
+      replica.readdresses = flags.readdress
       replica.timers = RaftTimers(heartbeat: flags.heartbeat.duration, election: flags.election.duration)
       replica.rootInterval = flags.rootInterval.duration
       replica.scrubPeriod = flags.scrubPeriod.duration

@@ -92,7 +92,8 @@ struct Status: AsyncParsableCommand {
     return .object([
       ("node_id", .number(member.nodeID)), ("address", .string(member.address)),
       ("role", .string(member.role)),
-      ("match", isKnown ? .number(member.match) : .null), ("lag", isKnown ? .number(member.lag) : .null),
+      ("match", isKnown ? .number(member.match) : .null),
+      ("lag", member.knownLag.map { .number($0) } ?? .null),
       ("state", isKnown ? .string(member.state) : .null),
       ("contact_ms", isKnown ? .number(UInt64(member.contact.seconds * 1000)) : .null),
     ])
@@ -141,9 +142,11 @@ struct Status: AsyncParsableCommand {
     for member in status.members {
       var parts = [member.address, member.state.isEmpty ? "known to the leader alone" : member.state]
       if member.role == "learner" { parts.insert("learner", at: 1) }
-      if member.state == "silent" { parts[1] += " for \(Int(member.contact.seconds)) s" }
+      if member.state == "silent" { parts[parts.count - 1] += " for \(Int(member.contact.seconds)) s" }
       // Only the leader knows how long the log is.
-      if status.role == "leader" { parts += ["match \(member.match)", "lag \(member.lag)"] }
+      if status.role == "leader" {
+        parts += ["match \(member.match)", "lag \(member.knownLag?.description ?? "unknown")"]
+      }
       lines.append("member \(member.nodeID)   \(parts.joined(separator: ", "))")
     }
     if let sending = sending(status) { lines.append(sending) }
@@ -171,6 +174,11 @@ struct Status: AsyncParsableCommand {
     }
     return "sends    \(parts.joined(separator: ", "))"
   }
+}
+
+extension ServerStatus.Member {
+  /// `nil` where 0 would suggest that a member keeps up although it does not answer, or only the leader can tell.
+  var knownLag: UInt64? { state.isEmpty || state == "silent" && lag == 0 ? nil : lag }
 }
 
 extension KeyspaceKind {

@@ -28,7 +28,7 @@ public struct GroupMember: Hashable, Sendable {
   }
 
   /// Whether a text can stand for an address in a list of members: printable ASCII without spaces.
-  static func isAddress(_ text: String) -> Bool {
+  package static func isAddress(_ text: String) -> Bool {
     1...addressBytes ~= text.utf8.count && text.utf8.allSatisfy { 0x21...0x7e ~= $0 }
   }
 }

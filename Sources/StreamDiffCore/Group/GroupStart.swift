@@ -94,7 +94,7 @@ public enum GroupStart: Hashable, Sendable {
   }
 
   /// - Returns: the replica's own number.
-  private static func check(_ peers: [PeerAddress], node: NodeID?) throws(Refusal) -> NodeID {
+  static func check(_ peers: [PeerAddress], node: NodeID?) throws(Refusal) -> NodeID {
     func refuse(_ text: String) -> Refusal { Refusal(code: .peers, description: text) }
     guard let node else { throw refuse("--peers needs --node-id, to tell which of them is this replica") }
     guard peers.count <= GroupMembers.maximumCount else {

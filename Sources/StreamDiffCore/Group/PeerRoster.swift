@@ -71,6 +71,12 @@ public struct PeerRoster: Hashable, Sendable {
     return others.map { kinds[$0.directory] ?? $0.newestKind }.reduce(own.newestKind, min)
   }
 
+  /// The newest kind of log entry that one member can read; 0 for a replica that is not a member.
+  public func newestKind(of node: NodeID) -> UInt8 {
+    guard node != own.node else { return own.newestKind }
+    return own.group?[node].map { kinds[$0.directory] ?? $0.newestKind } ?? 0
+  }
+
   /// Takes note of a member's promise, which each tells all others once a second.
   public mutating func heard(_ promise: Promise, from member: NodeID) {
     guard let directory = own.group?[member]?.directory, let known = promises[directory] else { return }

@@ -34,26 +34,38 @@ public struct GroupService: Sendable {
   @Sendable private func transferLeadership(_ call: UnaryCall) {
     do {
       let target = try TransferLeadershipRequest(decoding: call.request).target
-      // The leader has nothing to do then.
       if replica.raft.leader == target { return call.respond(ByteBuffer()) }
+      // Only the leader knows the members and their condition.
+      if replica.members != nil, let refusal = replica.refusalToLead { throw refusal }
       guard let member = replica.members?[target] else {
         throw GRPCStatus(.invalidArgument, "node \(target.rawValue) is no member of this group")
       }
       guard member.votes else {
         throw GRPCStatus(.failedPrecondition, "node \(target.rawValue) does not vote: promote it first")
       }
-      let state = members(replica.raft, address: "").first { $0.nodeID == target }?.state ?? ""
-      guard state.isEmpty || state == "follower" else {
-        throw GRPCStatus(.failedPrecondition, "node \(target.rawValue) cannot lead now: \(state)")
-      }
+      try checkCondition(of: target)
       replica.transferLeadership(to: target) { refusal in
         guard let refusal else { return call.respond(ByteBuffer()) }
         let failure = RPCError(mapping: refusal)
         call.fail(failure.status, trailers: failure.trailers)
       }
     } catch {
-      call.fail(GRPCStatus(mapping: error))
+      let failure = RPCError(mapping: error)
+      call.fail(failure.status, trailers: failure.trailers)
     }
+  }
+
+  /// Refuses a member that cannot take over the leadership.
+  private func checkCondition(of target: NodeID) throws {
+    // Without an entry, this replica has just lost its leadership. The transfer reports that.
+    guard let peer = replica.peers.first(where: { $0.id == target }) else { return }
+    let condition = peer.condition(now: replica.now)
+    guard condition != .follower else { return }
+    // A new leader may not have heard a connected member yet.
+    let isPending = peer.lastContact == nil && !replica.disconnectedMembers.contains(target)
+    let reason = "node \(target.rawValue) cannot lead now: \(condition.rawValue)"
+    if isPending { throw ReplicaError(.unavailable, reason) }
+    throw GRPCStatus(.failedPrecondition, reason)
   }
 
   @Sendable private func verify(_ call: UnaryCall) {
@@ -74,6 +86,9 @@ public struct GroupService: Sendable {
   @Sendable private func status(_ call: UnaryCall) {
     do {
       let request = try StatusRequest(decoding: call.request)
+      if request.fromLeader, replica.hasOtherVoters, let reason = replica.failure ?? replica.halt {
+        throw ReplicaError(.unavailable, reason.detail)
+      }
       // A failed replica still reports its identity, and that it failed.
       if replica.failure != nil { return respond(to: call, nil, roots: false) }
       if request.fromLeader, let refusal = replica.refusalToLead { throw refusal }
@@ -110,7 +125,7 @@ public struct GroupService: Sendable {
     response.applied = view?.index ?? replica.applied
     response.version = version
     response.readOnly = (replica.withdrawal ?? replica.readOnly)?.detail ?? ""
-    response.alarm = replica.alarm ?? ""
+    response.alarm = replica.alarm ?? (replica.isStalled ? "the disk of the log does not respond" : "")
     response.keyspaces = view.map { keyspaces($0, roots: roots) } ?? []
     response.members = members(raft, address: server?.address ?? "")
     response.sessions = sessions.statuses
@@ -131,7 +146,7 @@ public struct GroupService: Sendable {
   }
 
   private func members(_ raft: RaftCore.Status, address: String) -> [StatusResponse.MemberStatus] {
-    let (peers, now) = (replica.peers, replica.now)
+    let (peers, now) = (raft.role == .leader ? replica.peers : [], replica.now)
     let group =
       replica.members?.members.map { (node: $0.node, address: $0.address, role: $0.role.name) } ?? [
         (node: raft.id, address: address, role: GroupMember.Role.voter.name)

@@ -47,7 +47,9 @@ struct MemberService: Sendable {
     switch request {
     case .add(let new):
       var members: [GroupMember] = []
-      for address in new { members.append(try await find(address, group, network)) }
+      for address in new {
+        members.append(try await find(address, group, replica.store.featureLevel, network))
+      }
       change = .add(members)
     case .promote(let nodes): change = .promote(nodes)
     case .remove(let nodes): change = .remove(nodes)
@@ -72,6 +74,7 @@ struct MemberService: Sendable {
       } catch {
         guard replica.now - start < Self.patience else { throw error }
       }
+      if let refusal = replica.refusalToLead, refusal.code == .notLeader { throw refusal }
       try await Task.sleep(for: Self.look)
     }
     return nil
@@ -89,7 +92,8 @@ struct MemberService: Sendable {
   }
 
   /// Asks a replica at an address who it is.
-  private func find(_ new: PeerAddress, _ group: GroupMembers, _ network: PeerNetwork) async throws
+  private func find(_ new: PeerAddress, _ group: GroupMembers, _ level: FeatureLevel, _ network: PeerNetwork)
+    async throws
     -> GroupMember
   {
     let hello: PeerHello
@@ -121,6 +125,7 @@ struct MemberService: Sendable {
       throw MemberRefusal(
         .invalid, "\(new.address) forms another group: start it with --join, and without --peers")
     }
+    if let refusal = level.refusal(of: hello) { throw MemberRefusal(.unsafe, refusal.detail) }
     var member = GroupMember(node: new.node, directory: hello.directory, address: new.address)
     member.newestKind = hello.newestKind
     return member

@@ -1,6 +1,7 @@
 import Logging
 import StreamDiffCore
 import StreamDiffReplica
+import StreamDiffStorage
 import Synchronization
 
 /// A replica among the others of its group: it says who it is and decides who they are. Where there is no group yet, it forms
@@ -30,6 +31,9 @@ final class GroupPeers: Sendable {
     /// Whether it exists only in this replica's memory so far.
     var isNew: Bool
   }
+
+  /// How many different refusals are logged.
+  private static let loggedTexts = 1000
 
   private let state: Mutex<State>
   /// The members once they are known, or why this replica cannot belong to them.
@@ -96,7 +100,7 @@ final class GroupPeers: Sendable {
 
   /// What connections ask and tell.
   var handlers: PeerHandlers {
-    PeerHandlers(
+    var handlers = PeerHandlers(
       ownHello: { self.hello }, admit: { hello throws(PeerRefusal) in try self.admit(hello) },
       refused: { self.refused($0, by: $1) },
       deliver: { self.deliver($0, from: $1) },
@@ -105,6 +109,9 @@ final class GroupPeers: Sendable {
       found: { self.replica?.receive($0, from: $1) },
       newestKind: { self.state.withLock { $0.roster.newestKind } },
       delivered: { self.replica?.delivered(to: $0) }, changed: { self.follow($0) })
+    handlers.memberKind = { node in self.state.withLock { $0.roster.newestKind(of: node) } }
+    handlers.refusedByStranger = { self.log($0, by: $1) }
+    return handlers
   }
 
   private func deliver(_ message: Message, from sender: NodeID) {
@@ -118,7 +125,7 @@ final class GroupPeers: Sendable {
     replica?.receive(message, from: sender)
   }
 
-  private var replica: Replica? { state.withLock { $0.replica } }
+  var replica: Replica? { state.withLock { $0.replica } }
 
   private var hello: PeerHello {
     let held = replica?.held
@@ -150,7 +157,9 @@ final class GroupPeers: Sendable {
           refused(removal, by: hello.node)
           return false
         }
-        return try state.withLock { state throws(PeerRefusal) in try state.roster.receive(hello) } == .member
+        let standing = try state.withLock { state throws(PeerRefusal) in try state.roster.receive(hello) }
+        if let refusal = replica?.store.featureLevel.refusal(of: hello) { throw refusal }
+        return standing == .member
       }
     } catch {
       // Before there is a group, the other side's group refuses this replica.
@@ -160,9 +169,15 @@ final class GroupPeers: Sendable {
     return false
   }
 
-  private func refused(_ refusal: PeerRefusal, by sender: NodeID) {
-    let isNew = state.withLock { $0.logged.insert(refusal.detail).inserted }
+  private func log(_ refusal: PeerRefusal, by sender: NodeID) {
+    let isNew = state.withLock {
+      $0.logged.count < Self.loggedTexts && $0.logged.insert(refusal.detail).inserted
+    }
     if isNew { logger.error("node \(sender.rawValue) refuses this replica: \(refusal)") }
+  }
+
+  private func refused(_ refusal: PeerRefusal, by sender: NodeID) {
+    log(refusal, by: sender)
     if waiting != nil {
       // One that joins is told by whoever takes it in. Others may know a former replica of that number.
       let joins = state.withLock { $0.hello.peers.isEmpty }

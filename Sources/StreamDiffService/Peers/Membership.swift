@@ -13,19 +13,20 @@ struct Membership: Sendable {
   private let logger: Logger
   /// The instant from which the replica and its connections count time.
   private let start: ContinuousClock.Instant
-  /// Where to look for the others.
-  private let addresses: [PeerAddress]
-  /// Whether the directory belonged to the group before this start.
-  private let isFormed: Bool
+  private let addresses: MemberAddresses
+  /// Whether `--force-new-group` took effect at this start.
+  private var isForced = false
 
   private init(
-    _ hello: PeerHello, _ addresses: [PeerAddress], _ configuration: ReplicaConfiguration,
+    _ hello: PeerHello, _ configuration: ReplicaConfiguration,
     start: ContinuousClock.Instant, dialer: Dialer, logger: Logger
   ) {
     peers = GroupPeers(hello, logger: logger)
     network = PeerNetwork(node: hello.node, handlers: peers.handlers, start: start, dialer: dialer)
-    (self.addresses, self.configuration, self.start, self.logger) = (addresses, configuration, start, logger)
-    isFormed = hello.group != nil
+    addresses = MemberAddresses(peers: peers, network: network, configuration: configuration, logger: logger)
+    self.configuration = configuration
+    self.start = start
+    self.logger = logger
   }
 
   /// Opens a directory as what it is. Blocks.
@@ -40,9 +41,12 @@ struct Membership: Sendable {
       throw StorageError(.foreign, path: directory.path, "must not serve: \(reason)")
     }
     var random = SystemRandomNumberGenerator()
+    var isForced = false
     if let lost = configuration.lostGroup,
-      let group = try LostGroup.leave(lost, directory, files, drawing: { GroupID(using: &random) })
+      let group = try LostGroup.leave(
+        lost, directory, files, address: configuration.canonicalAddress, drawing: { GroupID(using: &random) })
     {
+      isForced = true
       logger.critical(
         "this replica has given up group \(lost) and is group \(group.group) alone; it and the former members refuse each other"
       )
@@ -63,10 +67,11 @@ struct Membership: Sendable {
         hello.address = configuration.advertisedAddress ?? ""
         return (
           nil,
-          Membership(hello, configuration.peers, configuration, start: start, dialer: dialer, logger: logger)
+          Membership(hello, configuration, start: start, dialer: dialer, logger: logger)
         )
       }
     }
+    let newAddresses = try MemberAddresses.load(from: directory, configuration)
     var membership: Membership?
     let replica = try Replica(opening: configuration, locked: directory, logger: logger, start: start) {
       (node, group) in
@@ -75,7 +80,9 @@ struct Membership: Sendable {
         node: node, directory: member.directory, process: process, group: group, peers: configuration.peers,
         held: .none)
       membership = Membership(
-        hello, group.addresses, configuration, start: start, dialer: dialer, logger: logger)
+        hello, configuration, start: start, dialer: dialer, logger: logger)
+      membership?.isForced = isForced
+      membership?.network.addressOverride = newAddresses
       return membership?.network
     }
     membership?.peers.serve(replica)
@@ -83,25 +90,13 @@ struct Membership: Sendable {
   }
 
   /// Begins to connect with the others.
-  /// - Parameter port: where this replica listens.
-  func connect(listeningOn port: Int) {
-    // The log may have named others since the directory was opened.
-    let addresses = peers.members?.addresses ?? addresses
-    network.setPeers(addresses)
+  func connect(listeningOn listener: ServerAddress) {
+    if isForced { addresses.chooseForNewGroup(listeningOn: listener) }
+    let current = peers.members.map { network.readdressed($0).addresses } ?? configuration.peers
+    network.setPeers(current)
     peers.logWaiting()
-    let listed = addresses.first { $0.node == network.node }?.address ?? ""
-    // A group that has still to form learns the address that this replica gives.
-    let known = isFormed ? listed : configuration.advertisedAddress ?? listed
-    if !known.isEmpty, !known.hasSuffix(":\(port)") {
-      logger.warning("this replica listens on port \(port), and its group sends others to \(known)")
-    }
-    if isFormed, let own = configuration.advertisedAddress, own != known {
-      logger.warning("--advertise changes nothing: the group knows this replica as \(known)")
-    }
-    if !configuration.peers.isEmpty, Set(configuration.peers) != Set(addresses) {
-      let list = addresses.map { "\($0.node.rawValue)=\($0.address)" }.joined(separator: ",")
-      logger.warning("--peers changes nothing: the group's members are \(list)")
-    }
+    addresses.warnOfMismatches(with: current, port: listener.port)
+    addresses.start()
   }
 
   /// Waits until the group has formed, writes its members down, and opens the replica.
@@ -195,13 +190,14 @@ struct Membership: Sendable {
 
   /// Ends all connections.
   func leave() async {
+    await addresses.stop()
     await network.stop()
     peers.serve(nil)
   }
 
   /// Hands leadership to another member, if this one leads.
   static func handOver(_ replica: Replica) async {
-    guard let successor = replica.peers.successor(now: replica.now) else { return }
+    guard !replica.isStalled, let successor = replica.peers.successor(now: replica.now) else { return }
     await withCheckedContinuation { (continuation: CheckedContinuation<Void, Never>) in
       replica.transferLeadership(to: successor) { _ in continuation.resume() }
     }

@@ -94,12 +94,14 @@ extension PeerNetwork {
     on stream: some PeerStream, with hello: PeerHello, after own: PeerHello, _ lane: PeerLane
   ) async throws {
     let isMember: Bool
+    let foreign = handlers.ownHello().refusal(ofForeign: hello)
     do {
+      if let foreign { throw foreign }
       isMember = try await judge(hello)
     } catch let refusal as PeerRefusal {
       try await stream.send(PeerMessage.refusal(refusal).encode())
       stream.halfClose()
-      await hearRefusal(on: stream, by: hello.node)
+      await hearRefusal(on: stream, by: hello.node, isStranger: foreign != nil || refusal.code == .copied)
       throw refusal
     }
     let appends =
@@ -176,12 +178,13 @@ extension PeerNetwork {
   }
 
   /// Waits for the end of a connection to a replica that was refused. It may refuse this one.
-  private func hearRefusal(on stream: some PeerStream, by sender: NodeID) async {
+  private func hearRefusal(on stream: some PeerStream, by sender: NodeID, isStranger: Bool) async {
+    let report = isStranger ? handlers.refusedByStranger : handlers.refused
     await withTaskGroup(of: Void.self) { group in
       group.addTask {
         while let bytes = try? await stream.next() {
           guard case .refusal(let refusal)? = try? PeerMessage(decoding: bytes) else { continue }
-          self.handlers.refused(refusal, sender)
+          report(refusal, sender)
         }
       }
       group.addTask { try? await Task.sleep(for: Self.lastWords) }

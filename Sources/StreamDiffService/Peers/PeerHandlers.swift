@@ -23,6 +23,10 @@ public struct PeerHandlers: Sendable {
   public var delivered: @Sendable (_ to: NodeID) -> Void
   /// Tells that the group has other members from now on.
   public var changed: @Sendable (GroupMembers) -> Void
+  /// The newest kind of log entry that one member can read.
+  var memberKind: @Sendable (NodeID) -> UInt8 = { _ in Command.newestKind }
+  /// Reports a refusal by a replica of another group, or by a clone. It must not stop this replica.
+  var refusedByStranger: @Sendable (PeerRefusal, _ by: NodeID) -> Void = { _, _ in }
 
   public init(
     ownHello: @escaping @Sendable () -> PeerHello,

@@ -37,6 +37,7 @@ public final class PeerNetwork: PeerLinks {
   let state = AsyncCondition(State())
   let replication = ReplicationSessions()
   let speech = Mutex(Speech())
+  private let newAddresses = Mutex<AddressOverride?>(nil)
   private let start: ContinuousClock.Instant
   /// The entries that were sent last: an append mostly goes to all members.
   private let lastEntries = Mutex<EncodedEntries?>(nil)
@@ -85,7 +86,9 @@ public final class PeerNetwork: PeerLinks {
       state.peers = others
       let left = state.dialers.keys.filter { !others.contains($0) }
       let tasks = left.flatMap { state.dialers.removeValue(forKey: $0) ?? [] }
-      for peer in others where state.dialers[peer] == nil {
+      for peer in others where state.dialers[peer] == nil && peer.address != AddressOverride.unknownAddress {
+        // Also for a peer that calls first: its address may be needed during a later DNS outage.
+        if let address = ServerAddress(peer.address) { NameResolver.shared.prefetch(address.host) }
         state.dialers[peer] = PeerLane.allCases.map { lane in Task { await dial(peer, lane, atOnce: atOnce) }
         }
       }
@@ -189,8 +192,10 @@ public final class PeerNetwork: PeerLinks {
     }
   }
 
-  /// The member lists in the hellos of connected peers.
-  var memberLists: [GroupMembers] { state.withLock { $0.links.values.compactMap(\.hello.group) } }
+  /// The member lists in the hellos of connected peers, with the addresses in use.
+  var memberLists: [GroupMembers] {
+    state.withLock { $0.links.values.compactMap(\.hello.group) }.map { readdressed($0) }
+  }
 
   /// Two for each peer.
   public var status: [PeerLinkStatus] {
@@ -210,7 +215,7 @@ public final class PeerNetwork: PeerLinks {
 
   public func follow(_ group: GroupMembers) {
     handlers.changed(group)
-    setPeers(group.addresses, atOnce: true)
+    setPeers(readdressed(group).addresses, atOnce: true)
     // Who was unknown may be a member now: both greet each other again.
     for link in state.withLock({ Array($0.links.values) }) where !link.isMember {
       end(link, "the members have changed")
@@ -245,6 +250,13 @@ public final class PeerNetwork: PeerLinks {
   }
 
   public var newestKind: UInt8 { handlers.newestKind() }
+
+  public func newestKind(of member: NodeID) -> UInt8 { handlers.memberKind(member) }
+
+  public internal(set) var addressOverride: AddressOverride? {
+    get { newAddresses.withLock { $0 } }
+    set { newAddresses.withLock { $0 = newValue } }
+  }
 
   public var missing: [NodeID] {
     state.withLock { state in

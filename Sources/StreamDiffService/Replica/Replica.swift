@@ -23,8 +23,9 @@ public final class Replica: Sendable {
   private let takings: AsyncCondition<UInt64>
   /// The instant from which the parts count time.
   private let start: ContinuousClock.Instant
-  /// The group's members, as far as they are committed; `nil` for a group of one that was never formed.
-  public var members: GroupMembers? { status.members }
+  private let watchdog: AsyncCondition<NodeWatchdog>
+  /// The committed members, with the addresses in use; `nil` for a group of one that was never formed.
+  public var members: GroupMembers? { status.addressedMembers }
 
   public var store: StateStore { parts.store }
   private var status: ReplicaStatus { parts.status }
@@ -52,6 +53,8 @@ public final class Replica: Sendable {
     ) { part in bells[part.rawValue].ring() }
     let takings = AsyncCondition<UInt64>(0)
     (self.configuration, self.parts, self.start, self.takings) = (configuration, parts, start, takings)
+    let watchdog = AsyncCondition(NodeWatchdog(timers: configuration.timers))
+    self.watchdog = watchdog
     threads = Mutex(
       ReplicaPart.allCases.map { part in
         let thread = WorkerThread("sd-\(part)") {
@@ -60,7 +63,9 @@ public final class Replica: Sendable {
           case .scrub: streamdiff_yield_to_others()
           case .trees, .flush, .sessions, .lag, .roots, .compaction: break
           }
-          Self.run(part, of: parts, from: start, bells[part.rawValue]) {
+          Self.run(
+            part, of: parts, from: start, bells[part.rawValue], watchdog: part == .log ? watchdog : nil
+          ) {
             if part == .log { takings.update { $0 += 1 } }
           }
         }
@@ -72,11 +77,14 @@ public final class Replica: Sendable {
   /// - Parameter hasWorked: called after each step that did something, and at the end.
   private static func run(
     _ part: ReplicaPart, of parts: SteppedReplica, from start: ContinuousClock.Instant, _ bell: Doorbell,
-    hasWorked: () -> Void
+    watchdog: AsyncCondition<NodeWatchdog>?, hasWorked: () -> Void
   ) {
     while true {
       let now = start.duration(to: .now)
-      switch parts.step(part, now: now) {
+      watchdog?.withLock { $0.stepStart = now }
+      let step = parts.step(part, now: now)
+      watchdog?.withLock { $0.stepStart = nil }
+      switch step {
       case .again: hasWorked()
       case .idle(let deadline): bell.wait(for: deadline.map { max(.zero, $0 - now) })
       case .ended: return hasWorked()
@@ -103,15 +111,43 @@ public final class Replica: Sendable {
       }
     }
     if let reason = status.failure ?? status.withdrawal { throw reason }
-    if parts.groupTime(at: .zero) == nil { throw status.noLeader }
+    if let refusalToLead { throw refusalToLead }
   }
 
   /// Why this replica does not lead now; `nil` if it does.
-  var refusalToLead: ReplicaError? { parts.groupTime(at: .zero) == nil ? status.noLeader : nil }
+  var refusalToLead: ReplicaError? {
+    stallRefusal ?? (parts.groupTime(at: .zero) == nil ? status.noLeader : nil)
+  }
+
+  /// Whether the thread that runs Raft has waited too long for its disk.
+  var isStalled: Bool { watchdog.withLock { $0 }.isStalled(isSoleVoter: !hasOtherVoters, now: now) }
+  /// When a leader was last heard, on the clock of `now`.
+  var lastHeartbeat: Duration? { watchdog.withLock { $0.lastHeartbeat } }
+  var disconnectedMembers: [NodeID] { status.disconnectedMembers }
+  var hasOtherVoters: Bool {
+    let id = status.raft.id
+    return status.members?.members.contains { $0.votes && $0.node != id } ?? false
+  }
+
+  /// Replaces the published status while this replica is stalled and another could lead.
+  private var stalledStatus: RaftCore.Status? {
+    guard parts.hasPeers else { return nil }
+    let now = now
+    let watchdog = watchdog.withLock { $0 }
+    guard watchdog.isStalled(isSoleVoter: false, now: now), hasOtherVoters else { return nil }
+    return watchdog.stalledStatus(after: status.raft, now: now)
+  }
+
+  /// Sends clients elsewhere instead of queueing their calls behind a hung disk.
+  private var stallRefusal: ReplicaError? {
+    guard let stalled = stalledStatus else { return nil }
+    guard stalled.leader == .none else { return status.refusalToLead(in: stalled) }
+    return ReplicaError(.unavailable, "the disk of this replica does not respond: try another member")
+  }
 
   /// Calls `body` when this replica leads: at once, on this thread, if it does now.
   public func whenLeading(_ body: @escaping @Sendable ((any Error)?) -> Void) {
-    if parts.groupTime(at: .zero) != nil { return body(status.withdrawal) }
+    if parts.groupTime(at: .zero) != nil { return body(status.withdrawal ?? stallRefusal) }
     Task {
       do { try await waitForLeader() } catch { return body(error) }
       body(nil)
@@ -121,6 +157,7 @@ public final class Replica: Sendable {
   /// Calls `body` when the state here has everything that was acknowledged before the call: at once, on this thread, if it
   /// has now. Every read that must not be stale begins with it.
   public func whenCurrent(_ body: @escaping @Sendable ((any Error)?) -> Void) {
+    if let stallRefusal { return body(stallRefusal) }
     // The only voter that leads has applied each entry before it is acknowledged.
     if parts.hasPeers { parts.confirmRead { body($0) } } else { whenLeading(body) }
   }
@@ -136,7 +173,12 @@ public final class Replica: Sendable {
   // MARK: Other members
 
   /// Takes a message from another member.
-  public func receive(_ message: Message, from sender: NodeID) { parts.receive(message, from: sender) }
+  public func receive(_ message: Message, from sender: NodeID) {
+    if case .heartbeat(let heartbeat) = message {
+      watchdog.withLock { $0.heard(sender, term: heartbeat.term, now: now) }
+    }
+    parts.receive(message, from: sender)
+  }
 
   /// Returns when there is room for another message with entries.
   public func waitForMessageRoom() async {
@@ -250,6 +292,7 @@ public final class Replica: Sendable {
   /// Queues a command, or throws at once why it cannot. `completion` runs exactly once if this returns, and never if
   /// it throws. Commands of one caller are applied in the order of the calls.
   public func submit(_ command: Command, completion: @escaping ProposalCompletion) throws(ReplicaError) {
+    if let stallRefusal { throw stallRefusal }
     try parts.submit(command, now: start.duration(to: .now), completion: completion)
   }
 
@@ -338,6 +381,9 @@ public final class Replica: Sendable {
   /// Why the replica accepts no writes although it serves reads; `nil` while it accepts them.
   public var readOnly: ReplicaError? { parts.readOnly }
 
+  /// Why this process applies no more entries; `nil` while it does.
+  var halt: ReplicaError? { status.halt }
+
   /// Why the replica no longer serves; `nil` while it does.
   public var failure: ReplicaError? { status.failure }
   public func whenFailed(_ listener: @escaping @Sendable (ReplicaError) -> Void) {
@@ -346,7 +392,7 @@ public final class Replica: Sendable {
   /// Counts and logs an error if it is a read that found damage.
   public func noteDamage(_ error: any Error) { status.noteDamage(error) }
   public var counters: ReplicaCounters { status.counters }
-  public var raft: RaftCore.Status { status.raft }
+  public var raft: RaftCore.Status { stalledStatus ?? status.raft }
   public var applied: LogIndex { status.applied }
 
   /// Stops accepting proposals, finishes all accepted ones, flushes the state and unlocks the directory. Blocks; only

@@ -43,11 +43,12 @@ final class ReplicaSupervisor: Sendable {
 
   /// Takes over the first replica and connects to its peers.
   /// - Parameter onChange: called with `nil` before a replica closes, and then with its successor.
-  func start(_ replica: Replica?, port: Int, onChange: @escaping @Sendable (Replica?) -> Void) {
+  func start(_ replica: Replica?, at address: ServerAddress, onChange: @escaping @Sendable (Replica?) -> Void)
+  {
     state.withLock { $0.onChange = onChange }
     if let replica { take(replica) }
     guard let membership else { return }
-    membership.connect(listeningOn: port)
+    membership.connect(listeningOn: address)
     keepOpen(replica, membership)
   }
 
@@ -117,7 +118,7 @@ final class ReplicaSupervisor: Sendable {
       state.withLock { $0.membership = membership }
       announce(next)
       take(next)
-      membership.connect(listeningOn: address.port)
+      membership.connect(listeningOn: address)
       keepOpen(next, membership)
       return (next, membership.network)
     } catch {

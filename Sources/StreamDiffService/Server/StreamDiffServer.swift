@@ -13,7 +13,7 @@ import Synchronization
 public final class StreamDiffServer: Sendable {
   private let supervisor: ReplicaSupervisor
   private let forwarding: LeaderForwarding
-  private let health = Mutex<HealthService?>(nil)
+  private let health: HealthMonitor
   private let configuration: ServerConfiguration
   let pool: ReadPool
   /// For copies between members.
@@ -40,6 +40,7 @@ public final class StreamDiffServer: Sendable {
   ) {
     (self.configuration, self.tuning, self.traces) = (configuration, tuning, traces)
     self.logger = logger
+    health = HealthMonitor(timers: configuration.replica.timers, logger: logger)
     tls = dialer.tls
     forwarding = LeaderForwarding(dialer: dialer)
     pool = ReadPool(threads: configuration.readThreads, queued: configuration.queuedReads)
@@ -95,6 +96,7 @@ public final class StreamDiffServer: Sendable {
         limits: limits, logger: logger, group: group)
       server.listening.withLock { $0 = bound }
     } catch {
+      server.health.stop()
       server.pool.stop()
       server.background.stop()
       try? await NIOThreadPool.singleton.runIfActive { try replica?.stop() }
@@ -102,8 +104,8 @@ public final class StreamDiffServer: Sendable {
     }
     for loop in group.makeIterator() { loop.execute { streamdiff_run_soon() } }
     if let replica { server.configure(replica) }
-    server.whenFailed { [weak server] _ in server?.health.withLock { $0 }?.set(isServing: false) }
-    server.supervisor.start(replica, port: server.port) { server.serve($0) }
+    server.whenFailed { [weak server] _ in server?.health.stop() }
+    server.supervisor.start(replica, at: server.address) { server.serve($0) }
     return server
   }
 
@@ -131,7 +133,7 @@ public final class StreamDiffServer: Sendable {
   /// everything accepted to disk, and traces to their files. A leader hands its leadership over first.
   /// - Throws: why the replica failed, now or before.
   public func stop(grace: Duration = .seconds(30)) async throws {
-    health.withLock { $0 }?.set(isServing: false)
+    health.stop()
     await supervisor.leaveGroup()
     let replica = replica
     await listening.withLock { $0 }?.drain(grace: grace)
@@ -161,6 +163,8 @@ public final class StreamDiffServer: Sendable {
     }
     if let replica, membership != nil { router.merge(CopyService(replica: replica, pool: pool).router) }
     if replica == nil {
+      health.follow(nil, services: [])
+      router.merge(health.router)
       router.otherwise = {
         GRPCStatus(.unavailable, membership?.peers.waiting ?? "this replica opens: try again")
       }
@@ -176,7 +180,9 @@ public final class StreamDiffServer: Sendable {
       replication: supervisor.membership?.network.replication, governor: governor,
       tuning: tuning, tls: tls, version: configuration.version
     ) { [weak self] in
-      self?.listening.withLock { $0 }.map { ("\($0.host):\($0.port)", $0.counters()) }
+      self?.listening.withLock { $0 }.map {
+        ("\(ServerAddress(host: $0.host, port: $0.port))", $0.counters())
+      }
     }
     var keyValue = KeyValueService(replica: replica, pool: pool, counters: counters, governor: governor)
     keyValue.forwarding = forwarding
@@ -195,8 +201,7 @@ public final class StreamDiffServer: Sendable {
       ).router)
     router.merge(TuningService(tuning: tuning, pool: pool).router)
     router = router.guarded { replica.refusal(ofCallWith: $0) }
-    let health = HealthService(services: router.services)
-    self.health.withLock { $0 = health }
+    health.follow(replica, services: router.services)
     router.merge(health.router)
     router.merge(ReflectionService(methods: router.paths).router)
     return router

@@ -31,9 +31,15 @@ public final class HealthService: Sendable {
     }
   }
 
-  public var router: RPCRouter {
+  public var router: RPCRouter { self.router(refresh: {}) }
+
+  /// - Parameter refresh: brings the statuses up to date before each check. Must not block.
+  package func router(refresh: @escaping @Sendable () -> Void) -> RPCRouter {
     RPCRouter([
-      "/grpc.health.v1.Health/Check": .unary { self.check($0) },
+      "/grpc.health.v1.Health/Check": .unary { call in
+        refresh()
+        self.check(call)
+      },
       "/grpc.health.v1.Health/Watch": .eventLoopStream { try await self.watch($0) },
     ])
   }

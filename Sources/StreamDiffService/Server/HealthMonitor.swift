@@ -1,0 +1,103 @@
+import Logging
+import StreamDiffCore
+import StreamDiffReplica
+import StreamDiffTransport
+import Synchronization
+
+/// Keeps `grpc.health.v1.Health` up to date for the life of a server, and logs why it changes.
+///
+/// The empty service name is liveness: SERVING until the server fails or stops. Named services are readiness: they also need
+/// a quorum, a usable state and a disk that responds.
+final class HealthMonitor: Sendable {
+  private struct State {
+    /// `nil` while the group forms, and while a repair reopens the replica.
+    var replica: Replica?
+    var services: Set<String>
+    var quorum: QuorumWatch
+    var isStalled = false
+    /// What the named services report.
+    var isReady = false
+    var isStopped = false
+    var poller: Task<Void, Never>?
+  }
+
+  private static let pollInterval = Duration.milliseconds(200)
+  /// Services that probes can ask for before a replica is open.
+  private static let services = ["Group", "KeyValue", "StreamDiff", "Tuning"].map { "streamdiff.v1.\($0)" }
+
+  private let health = HealthService(services: [])
+  private let state: Mutex<State>
+  private let logger: Logger
+
+  init(timers: RaftTimers, logger: Logger) {
+    state = Mutex(State(services: Set(Self.services), quorum: QuorumWatch(timers: timers)))
+    self.logger = logger
+    for service in Self.services { health.set(service, isServing: false) }
+  }
+
+  var router: RPCRouter { health.router { self.refresh() } }
+
+  /// Reports on this replica from now on.
+  /// - Parameter services: the names of the services that run on it.
+  func follow(_ replica: Replica?, services: [String]) {
+    state.withLock { state in
+      guard !state.isStopped else { return }
+      state.replica = replica
+      state.services.formUnion(services)
+      for service in services { health.set(service, isServing: state.isReady) }
+      guard state.poller == nil else { return }
+      state.poller = Task { [weak self] in
+        while (try? await Task.sleep(for: Self.pollInterval)) != nil, let self { self.refresh() }
+      }
+    }
+    refresh()
+  }
+
+  /// Reports NOT_SERVING for all names from now on.
+  func stop() {
+    state.withLock { state in
+      state.isStopped = true
+      state.replica = nil
+      state.poller?.cancel()
+      health.set(isServing: false)
+    }
+  }
+
+  private func refresh() {
+    state.withLock { state in
+      guard !state.isStopped else { return }
+      let isReady = examine(&state)
+      guard isReady != state.isReady else { return }
+      state.isReady = isReady
+      for service in state.services { health.set(service, isServing: isReady) }
+    }
+  }
+
+  /// Logs what has changed.
+  /// - Returns: whether the replica can serve clients.
+  private func examine(_ state: inout State) -> Bool {
+    guard let replica = state.replica else { return false }
+    if replica.isStalled != state.isStalled {
+      state.isStalled.toggle()
+      if state.isStalled {
+        logger.error("the disk of the log does not respond: this replica cannot lead or accept entries")
+      } else {
+        logger.notice("the disk of the log responds again")
+      }
+    }
+    guard !state.isStalled, replica.failure == nil else { return false }
+    // A single server is its own quorum, and still serves reads after its writes have ended.
+    guard replica.members != nil else { return true }
+    let raft = replica.raft
+    let now = replica.now
+    switch state.quorum.observe(contact: raft.role == .leader ? now : replica.lastHeartbeat, now: now) {
+    case .lost:
+      let missing = replica.disconnectedMembers.map { "node \($0.rawValue)" }.joined(separator: ", ")
+      logger.warning(
+        "lost the quorum: no leader is in contact\(missing.isEmpty ? "" : "; cannot reach \(missing)")")
+    case .regained: logger.notice("regained the quorum in term \(raft.term.rawValue)")
+    case nil: break
+    }
+    return state.quorum.hasQuorum && replica.withdrawal == nil && replica.halt == nil
+  }
+}
