@@ -91,7 +91,7 @@ class RandomKeys:
     """Puts of peers/puts.c to `entries` keys. It gives the same figures."""
 
     def __init__(self, entries):
-        self.program, self.entries, self.seed = c_peer("puts", "libnghttp2"), entries, 0
+        self.program, self.entries, self.seed = c_peer("puts", "libnghttp2", "libssl"), entries, 0
 
     def put(self, store, requests, clients, streams):
         self.seed += 7919

@@ -4,13 +4,14 @@
 //
 // KEY-FIELD is the number of the key's field in the request; the value's is the next. Each connection keeps STREAMS calls
 // open. A key comes again only after all KEYS have had their turn. Prints puts a second and the 50th and 99th percentile in
-// milliseconds, and fails unless every call ends with grpc-status 0.
+// milliseconds, and fails unless every call ends with grpc-status 0. With PUTS_CERT, PUTS_KEY and PUTS_CA set it uses TLS.
 #define _GNU_SOURCE
 #include <errno.h>
 #include <fcntl.h>
 #include <netdb.h>
 #include <netinet/tcp.h>
 #include <nghttp2/nghttp2.h>
+#include <openssl/ssl.h>
 #include <poll.h>
 #include <stdint.h>
 #include <stdio.h>
@@ -31,12 +32,13 @@ typedef struct {
 
 typedef struct {
   int socket;
+  SSL *tls;  // NULL for cleartext
   nghttp2_session *session;
   uint8_t out[BUFFER_BYTES];  // what the socket has not taken yet: from `taken` to `filled`
   size_t taken, filled;
 } Connection;
 
-static const char *path, *authority;
+static const char *path, *authority, *scheme = "http";
 static unsigned key_field;
 static size_t requests, begun, ended, failed;
 static uint32_t keys, key_mask, key_state;
@@ -93,7 +95,7 @@ static ssize_t read_message(
 static void begin_call(nghttp2_session *session, Call *call) {
   write_message(call);
   nghttp2_nv head[] = {
-      FIELD(":method", "POST"), FIELD(":scheme", "http"), FIELD(":path", path), FIELD(":authority", authority),
+      FIELD(":method", "POST"), FIELD(":scheme", scheme), FIELD(":path", path), FIELD(":authority", authority),
       FIELD("content-type", "application/grpc"), FIELD("te", "trailers")};
   nghttp2_data_provider body = {.source = {.ptr = call}, .read_callback = read_message};
   call->begin = now();
@@ -126,10 +128,36 @@ static int close_stream(nghttp2_session *session, int32_t stream, uint32_t error
   return 0;
 }
 
+static SSL *start_tls(int socket) {
+  SSL_CTX *context = SSL_CTX_new(TLS_client_method());
+  if (SSL_CTX_use_certificate_chain_file(context, getenv("PUTS_CERT")) != 1 ||
+      SSL_CTX_use_PrivateKey_file(context, getenv("PUTS_KEY"), SSL_FILETYPE_PEM) != 1 ||
+      SSL_CTX_load_verify_file(context, getenv("PUTS_CA")) != 1)
+    fail("cannot read the TLS files");
+  SSL_CTX_set_verify(context, SSL_VERIFY_PEER, NULL);
+  SSL_CTX_set_alpn_protos(context, (const uint8_t *)"\2h2", 3);
+  SSL *tls = SSL_new(context);
+  SSL_CTX_free(context);
+  SSL_set_fd(tls, socket);
+  if (SSL_connect(tls) != 1) fail("the TLS handshake failed");
+  scheme = "https";
+  return tls;
+}
+
+// Like read(2) and write(2). OpenSSL leaves the socket's EAGAIN in errno.
+static ssize_t read_some(Connection *connection, uint8_t *bytes, size_t count) {
+  return connection->tls ? SSL_read(connection->tls, bytes, (int)count) : read(connection->socket, bytes, count);
+}
+
+static ssize_t write_some(Connection *connection, const uint8_t *bytes, size_t count) {
+  return connection->tls ? SSL_write(connection->tls, bytes, (int)count) : write(connection->socket, bytes, count);
+}
+
 static void connect_to(Connection *connection, const struct addrinfo *address, const nghttp2_session_callbacks *callbacks) {
   connection->socket = socket(address->ai_family, SOCK_STREAM, 0);
   if (connection->socket < 0 || connect(connection->socket, address->ai_addr, address->ai_addrlen) != 0) fail(strerror(errno));
   setsockopt(connection->socket, IPPROTO_TCP, TCP_NODELAY, &(int){1}, sizeof(int));
+  if (getenv("PUTS_CERT")) connection->tls = start_tls(connection->socket);
   fcntl(connection->socket, F_SETFL, O_NONBLOCK);
   if (nghttp2_session_client_new(&connection->session, callbacks, connection) != 0) fail("no session");
   nghttp2_submit_settings(connection->session, NGHTTP2_FLAG_NONE, NULL, 0);
@@ -139,7 +167,7 @@ static void connect_to(Connection *connection, const struct addrinfo *address, c
 static void send_all(Connection *connection) {
   while (1) {
     while (connection->taken < connection->filled) {
-      ssize_t count = write(connection->socket, connection->out + connection->taken, connection->filled - connection->taken);
+      ssize_t count = write_some(connection, connection->out + connection->taken, connection->filled - connection->taken);
       if (count < 0 && errno == EAGAIN) return;
       if (count < 0) fail(strerror(errno));
       connection->taken += (size_t)count;
@@ -161,7 +189,7 @@ static void send_all(Connection *connection) {
 static void receive_all(Connection *connection) {
   static uint8_t buffer[BUFFER_BYTES];
   ssize_t count;
-  while ((count = read(connection->socket, buffer, sizeof buffer)) > 0) {
+  while ((count = read_some(connection, buffer, sizeof buffer)) > 0) {
     ssize_t used = nghttp2_session_mem_recv(connection->session, buffer, (size_t)count);
     if (used < 0) fail(nghttp2_strerror((int)used));
     if ((size_t)count < sizeof buffer) return;
