@@ -63,7 +63,11 @@ def test_show_lists_roles_expiry_and_problems(authority):
     authority["junk"].certificate.write_text("junk")
     authority.roles.write_text("writer docs = alice\n")
     shown = {each["file"]: each for each in run_json("certs", "show", authority.directory)["certificates"]}
-    assert [shown["alice.crt"][field] for field in ("role", "rights", "problem")] == ["operator", "writer in docs", None]
+    assert [shown["alice.crt"][field] for field in ("role", "rights", "problem")] == [
+        "operator",
+        "writer in docs",
+        None,
+    ]
     assert 86400 < shown["alice.crt"]["seconds_left"] <= 2 * 86400
     assert shown["node.crt"]["hosts"] == ["127.0.0.1"]
     assert shown["node.crt"]["seconds_left"] < 3651 * 86400

@@ -1,0 +1,183 @@
+"""What each role may do, through grpcio and through the commands."""
+
+import random
+import re
+
+import grpc
+import pytest
+
+from certificates import Authority
+from replica_group import Group
+from streamdiff_tools import ROOT, run, run_json, wait_until
+
+DENIED = grpc.StatusCode.PERMISSION_DENIED
+OK = grpc.StatusCode.OK
+OPERATORS = {"operator"}
+WRITERS = OPERATORS | {"writer"}
+READERS = WRITERS | {"reader", "node"}
+ANY_ROLE = READERS | {"scoped"}
+CALLERS = ANY_ROLE | {"locked"}
+
+# Who may call each method with an empty request, which names the keyspace "default".
+ALLOWED = {
+    "Health/Check": ANY_ROLE,
+    "Health/Watch": ANY_ROLE,
+    "ServerReflection/ServerReflectionInfo": ANY_ROLE,
+    "StreamDiff/Sync": ANY_ROLE,  # until its hello
+    "KeyValue/Get": READERS,
+    "KeyValue/Scan": READERS,
+    "KeyValue/Put": WRITERS,
+    "KeyValue/Delete": WRITERS,
+    "Tuning/Get": READERS,
+    "Tuning/Set": OPERATORS,
+    "Group/Status": ANY_ROLE,
+    "Group/TransferLeadership": OPERATORS,
+    "Group/Verify": OPERATORS,
+    "Group/ChangeMembers": OPERATORS,
+    "Group/Scrub": OPERATORS,
+    "Group/Compact": OPERATORS,
+    "Group/DropKeyspace": OPERATORS,
+    "Peer/Exchange": {"node"},
+    "Peer/Copy": {"node"},
+}
+
+
+def declared_methods():
+    for path in sorted((ROOT / "Protos").rglob("*.proto")):
+        scope = {}
+        for kind, name in re.findall(r"^\s*(package|service|rpc) ([\w.]+)", path.read_text(), re.MULTILINE):
+            scope[kind] = name
+            if kind == "rpc":
+                yield f"/{scope['package']}.{scope['service']}/{name}"
+
+
+@pytest.fixture(scope="module")
+def authority(tmp_path_factory):
+    authority = Authority(tmp_path_factory.mktemp("certs"))
+    authority.node()
+    for name in CALLERS - {"node"}:
+        authority.client(name, name if name in READERS else "operator")
+    authority.roles.write_text("writer photos = scoped\nreader docs = scoped\ndeny = locked\n")
+    return authority
+
+
+@pytest.fixture(scope="module")
+def secured(tmp_path_factory, authority):
+    with Group(tmp_path_factory.mktemp("group"), arguments=[*authority["node"].flags, "--election=1500ms"]) as group:
+        group.client_flags = authority["operator"].flags
+        run("put", "k", "v", server=group)
+        group.agreed()
+        yield group
+
+
+def field(number, value):
+    """Encodes a protobuf field that holds a small number or a few bytes."""
+    is_number = isinstance(value, int)
+    tag = number << 3 | (0 if is_number else 2)
+    head = bytes([tag] if tag < 128 else [tag & 127 | 128, tag >> 7])
+    return head + (bytes([value]) if is_number else bytes([len(value)]) + value)
+
+
+def outcome(identity, server, path, *messages, metadata=()):
+    """Returns OK if the call yields a message other than a heartbeat, and otherwise its status."""
+    with identity.channel(server.address) as channel:
+        try:
+            next(filter(None, channel.stream_stream(path)(iter(messages), timeout=60, metadata=metadata)), None)
+        except grpc.RpcError as error:
+            return error.code()
+    return OK
+
+
+def admitted(authority, *call, **options):
+    return {name for name in CALLERS if outcome(authority[name], *call, **options) != DENIED}
+
+
+def test_every_served_method_has_its_roles(secured, authority):
+    leader = secured.leader()
+    found = {}
+    for path in declared_methods():
+        if outcome(authority["operator"], leader, path, b"") != grpc.StatusCode.UNIMPLEMENTED:
+            name = path.rsplit(".", 1)[1]
+            found[name] = admitted(authority, leader, path, b"")
+            assert found[name] == ALLOWED.get(name), f"{path} needs the same entry here and in MethodRoles"
+    assert found == ALLOWED
+    assert "operator (operator) needs the role node for /streamdiff.v1.Peer/Copy" in leader.log_text()
+
+
+def test_a_sync_is_authorized_by_its_hello(secured, authority):
+    leader = secured.leader()
+    sender, receiver, compares, repairs = field(1, 1), field(1, 2), field(13, 1), field(18, 1)
+    for hello, allowed in [
+        (receiver, READERS),
+        (receiver + field(3, b"docs"), ANY_ROLE),
+        (receiver + repairs, {"node"}),
+        (sender + compares, READERS),
+        (sender, WRITERS),
+        (sender + field(3, b"docs"), WRITERS),
+        (sender + field(3, b"photos"), WRITERS | {"scoped"}),
+        (sender + repairs, set()),
+    ]:
+        call = (leader, "/streamdiff.v1.StreamDiff/Sync", b"", field(6, field(2, 1) + hello))
+        assert admitted(authority, *call, metadata=[("streamdiff-heartbeat", "yes")]) == allowed, hello
+
+
+def test_only_a_node_forwards_an_identity_and_the_call_has_its_rights(secured, authority):
+    leader = secured.leader()
+    put = ("/streamdiff.v1.KeyValue/Put", field(2, b"k") + field(3, b"v"))
+    for forwarded, allowed in [
+        (b"writer\nCN=carol", {"node"}),
+        (b"reader\nCN=carol", set()),
+        (b"operator\nCN=locked", set()),
+        (b"cleartext", set()),
+        (b"\xff", set()),
+    ]:
+        assert admitted(authority, leader, *put, metadata=[("streamdiff-caller-bin", forwarded)]) == allowed
+    for replica in secured.replicas:
+        assert admitted(authority, replica, *put) == WRITERS
+        wait_until(lambda r=replica: outcome(authority["writer"], r, *put) == OK, 20, "a put through each member")
+
+
+def test_commands_exit_with_5_without_their_role(secured, authority, tmp_path):
+    def command(name, *arguments, code=0):
+        return run(*arguments, "--server", secured.address, *authority[name].flags, codes=(code,))
+
+    source, copy = tmp_path / "source", tmp_path / "copy"
+    source.mkdir()
+    content = random.Random(1).randbytes(3 << 20)
+    (source / "file").write_bytes(content)
+    command("writer", "put", "k", "v")
+    command("writer", "push", source, "--keyspace=docs")
+    command("reader", "pull", copy, "--keyspace=docs")
+    (copy / "extra").write_text("the guard compares before this is deleted")
+    command("scoped", "pull", copy, "--keyspace=docs")
+    assert (copy / "file").read_bytes() == content
+    command("reader", "verify", copy, "--keyspace=docs")
+    (source / "file").write_text("changed")
+    command("reader", "push", source, "--keyspace=docs", "--dry-run")
+    command("scoped", "push", source, "--keyspace=photos")
+
+    before = secured.agreed()
+    for name, role, *arguments in [
+        ("reader", "writer", "put", "k", "other"),
+        ("reader", "writer", "delete", "k"),
+        ("reader", "writer", "push", source, "--keyspace=docs"),
+        ("scoped", "writer", "push", source, "--keyspace=docs"),
+        ("scoped", "reader", "pull", tmp_path / "out.ndjson"),
+        ("scoped", "reader", "verify", source),
+        ("scoped", "reader", "scan"),
+        ("writer", "operator", "member", "remove", "3"),
+        ("writer", "operator", "compact"),
+        ("writer", "operator", "verify", "--deep"),
+        ("writer", "operator", "verify", "--group"),
+    ]:
+        done = command(name, *arguments, code=5)
+        assert f"needs the role {role}" in done.stdout + done.stderr
+    assert [each["root"] for each in secured.agreed()] == [each["root"] for each in before]
+    status = run_json("status", "--server", secured.address, *authority["scoped"].flags)
+    assert {each["name"] for each in status["keyspaces"]} == {"docs", "photos"}
+
+
+def test_operator_requests_are_logged_with_the_name(secured, authority):
+    leader = secured.leader()
+    run("transfer-leader", leader.number, *authority.client("olga").flags, server=leader)
+    assert f"operator request by olga from 127.0.0.1: transfer-leader {leader.number}" in leader.log_text()
