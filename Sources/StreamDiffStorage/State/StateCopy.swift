@@ -109,13 +109,8 @@ public final class StateCopy: @unchecked Sendable {  // one thread at a time use
       while iterator.isValid, iterator.key.first == area.rawValue, iterator.key.count >= StoreKey.prefixBytes
       {
         let keyspace = UInt32(bigEndian: iterator.key.loadUnaligned(fromByteOffset: 1, as: UInt32.self))
-        if keyspaces.contains(keyspace) {
-          StoreKey.prefix(area, keyspace + 1).withBytes { iterator.seek($0) }
-        } else {
-          batch.delete(iterator.key)
-          iterator.next()
-          try writeIfFull()
-        }
+        if !keyspaces.contains(keyspace) { batch.deleteKeyspace(keyspace) }
+        StoreKey.end(of: StoreKey.prefix(area, keyspace)).withBytes { iterator.seek($0) }
       }
       if !iterator.isValid { try iterator.check() }
     }

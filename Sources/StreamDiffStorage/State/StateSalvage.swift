@@ -78,7 +78,7 @@ package final class StateSalvage: @unchecked Sendable {  // one thread at a time
   }
 
   private func iterator(_ area: StoreKey.Area, _ keyspace: UInt32, from key: [UInt8]) -> any EngineIterator {
-    let iterator = reads.iterator()
+    let iterator = reads.iterator(in: area, keyspace)
     (StoreKey.prefix(area, keyspace) + key).withBytes { iterator.seek($0) }
     return iterator
   }
