@@ -126,8 +126,8 @@ struct Serve: AsyncParsableCommand {
       parsing: .unconditional,
       help: ArgumentHelp(
         """
-        Free disk space below which writes are refused; reads continue. At least what accepted writes may still \
-        need: 208 MiB, down to 16 MiB on disks under 1 GiB. Default: that plus 256 MiB, or 5 % of a smaller disk.
+        Free disk space below which new data is refused; reads and deletions continue. At least what accepted writes \
+        and one compaction need. Default: that plus 256 MiB, or 5 % of a smaller disk.
         """, valueName: "bytes"))
     var diskFloor: ByteSize?
 
