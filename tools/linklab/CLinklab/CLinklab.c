@@ -53,39 +53,40 @@ int linklab_tun(const char *name) {
   return fd;
 }
 
-static void set_address(struct ifreq *request, uint32_t address) {
-  struct sockaddr_in *target = (struct sockaddr_in *)&request->ifr_addr;
-  memset(target, 0, sizeof *target);
-  target->sin_family = AF_INET;
-  target->sin_addr.s_addr = htonl(address);
-}
-
-int linklab_configure(const char *name, uint32_t address, int prefix, int mtu, int ring) {
+static int interface_call(const char *name, unsigned long call, struct ifreq *request) {
   int fd = socket(AF_INET, SOCK_DGRAM | SOCK_CLOEXEC, 0);
   if (fd < 0) return -1;
+  strncpy(request->ifr_name, name, IFNAMSIZ - 1);
+  if (ioctl(fd, call, request) != 0) return failed_after(fd);
+  return close(fd);
+}
+
+static int address_call(const char *name, unsigned long call, uint32_t address) {
+  struct sockaddr_in value = {.sin_family = AF_INET, .sin_addr.s_addr = htonl(address)};
   struct ifreq request = {0};
-  strncpy(request.ifr_name, name, IFNAMSIZ - 1);
-  request.ifr_mtu = mtu;
-  if (ioctl(fd, SIOCSIFMTU, &request) != 0) return failed_after(fd);
-  request.ifr_qlen = ring;
-  if (ioctl(fd, SIOCSIFTXQLEN, &request) != 0) return failed_after(fd);
-  set_address(&request, address);
-  if (ioctl(fd, SIOCSIFADDR, &request) != 0) return failed_after(fd);
-  set_address(&request, 0xffffffffu << (32 - prefix));
-  if (ioctl(fd, SIOCSIFNETMASK, &request) != 0) return failed_after(fd);
-  close(fd);
-  return linklab_up(name);
+  memcpy(&request.ifr_addr, &value, sizeof value);
+  return interface_call(name, call, &request);
+}
+
+int linklab_set_mtu(const char *name, int mtu) {
+  return interface_call(name, SIOCSIFMTU, &(struct ifreq){.ifr_mtu = mtu});
+}
+
+int linklab_set_queue(const char *name, int packets) {
+  return interface_call(name, SIOCSIFTXQLEN, &(struct ifreq){.ifr_qlen = packets});
+}
+
+int linklab_set_address(const char *name, uint32_t address) { return address_call(name, SIOCSIFADDR, address); }
+
+int linklab_set_prefix(const char *name, int prefix) {
+  return address_call(name, SIOCSIFNETMASK, 0xffffffffu << (32 - prefix));
 }
 
 int linklab_up(const char *name) {
-  int fd = socket(AF_INET, SOCK_DGRAM | SOCK_CLOEXEC, 0);
-  if (fd < 0) return -1;
   struct ifreq request = {0};
-  strncpy(request.ifr_name, name, IFNAMSIZ - 1);
-  if (ioctl(fd, SIOCGIFFLAGS, &request) != 0) return failed_after(fd);
+  if (interface_call(name, SIOCGIFFLAGS, &request) != 0) return -1;
   request.ifr_flags |= IFF_UP;
-  if (ioctl(fd, SIOCSIFFLAGS, &request) != 0) return failed_after(fd);
-  return close(fd);
+  return interface_call(name, SIOCSIFFLAGS, &request);
 }
 
 int linklab_realtime(int priority) {

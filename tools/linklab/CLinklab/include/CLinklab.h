@@ -17,8 +17,11 @@ int linklab_unbind(const char *path);
 // A TUN interface `name` in the thread's namespace, without packet information or offloads: one read, one packet as on
 // the wire. Non-blocking. It lives as long as the descriptor.
 int linklab_tun(const char *name);
-// Its address (host byte order), MTU and ring in packets; then it goes up.
-int linklab_configure(const char *name, uint32_t address, int prefix, int mtu, int ring);
+// Settings of an interface: netdevice(7). The address is in host byte order.
+int linklab_set_mtu(const char *name, int mtu);
+int linklab_set_queue(const char *name, int packets);
+int linklab_set_address(const char *name, uint32_t address);
+int linklab_set_prefix(const char *name, int prefix);
 int linklab_up(const char *name);
 
 // SCHED_FIFO for this process, not for what it starts: sched_setscheduler(2).
