@@ -149,9 +149,9 @@ private final class LineBlocks: Sendable {
     try state.withLock { state throws(FileError) in
       guard !state.isDone else { return nil }
       let offset = state.offset - UInt64(state.carried.count)
-      var bytes = state.carried
-      let held = bytes.count
-      bytes.append(contentsOf: repeatElement(0, count: blockBytes))
+      let held = state.carried.count
+      var bytes = [UInt8](repeating: 0, count: held + blockBytes)
+      bytes.replaceSubrange(..<held, with: state.carried)
       let result = bytes.withUnsafeMutableBytes { room -> Result<Int, FileError> in
         do throws(FileError) {
           return .success(
