@@ -4,14 +4,18 @@ public import Testing
 
 @Suite("Bytes from outside")
 struct FuzzTests {
-  /// For each entry point, in `tools/test`; `tools/fuzz` runs millions.
-  static let executions = 5_000
+  // For each entry point; `tools/fuzz` runs millions.
+  #if DEBUG
+    static let executions = 200
+  #else
+    static let executions = 2_500
+  #endif
 
   @Test("never harm, from seeded samples on", arguments: EntryPoints.all)
   func mutated(entry: EntryPoint) async {
     let (observations, broken) = await onThread { () -> (Int, String?) in
       var campaign = Campaign(entry, found: FoundInputs.of(entry).map(\.bytes), seed: 1)
-      for _ in 0..<Self.executions / entry.cost {
+      for _ in 0..<max(40, Self.executions / entry.cost) {
         let input = campaign.next()
         do throws(LawBroken) {
           campaign.saw(try entry.run(input), of: input)

@@ -8,7 +8,7 @@ struct HistoryTests {
     "nothing acknowledged is lost, applied in part or applied twice, whatever call the crash cuts off",
     arguments: 0..<8)
   func crashes(part: Int) throws {
-    for seed in Seed.chosen(count: 1000) where seed.number % 8 == UInt64(part) {
+    for seed in Seed.chosen(count: 500) where seed.number % 8 == UInt64(part) {
       do {
         var history = ReplicaHistory(seed: seed)
         try history.run(lives: 5)
@@ -44,7 +44,7 @@ struct HistoryTests {
     "a failed sync is final: the replica stops, names file and call, and does not retry; a restart has everything",
     arguments: SyncPoint.allCases, [StorageError.Code.io, .noSpace])
   func failedSync(point: SyncPoint, code: StorageError.Code) throws {
-    try fail(.sync(point), with: code, times: 5)
+    try fail(.sync(point), with: code, times: testSize(5, debug: 1))
   }
 
   @Test(
@@ -52,7 +52,7 @@ struct HistoryTests {
     // One replica alone takes no copies.
     arguments: ChangePoint.allCases.filter { $0 != .stateCopyBatch }, [StorageError.Code.io, .noSpace])
   func failedChange(point: ChangePoint, code: StorageError.Code) throws {
-    try fail(.change(point), with: code, times: 5)
+    try fail(.change(point), with: code, times: testSize(5, debug: 1))
   }
 
   private func fail(_ call: DiskCall, with code: StorageError.Code, times: Int) throws {

@@ -8,9 +8,12 @@ public struct Seed: Hashable, Sendable, CustomStringConvertible {
   public var description: String { "\(number)" }
 
   /// The seeds to run: one if `STREAMDIFF_SEED=N` is set, N if `STREAMDIFF_SEEDS=N` is set, else `count`.
+  /// A debug build runs a 25th of `count`.
   public static func chosen(count: Int) -> [Seed] {
     if let one = value("STREAMDIFF_SEED") { return [Seed(one)] }
-    return (0..<(value("STREAMDIFF_SEEDS") ?? UInt64(count))).map { Seed($0) }
+    return (0..<(value("STREAMDIFF_SEEDS") ?? UInt64(testSize(count, debug: (count + 24) / 25)))).map {
+      Seed($0)
+    }
   }
 
   /// The command that repeats one run.

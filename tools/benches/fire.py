@@ -39,6 +39,7 @@ LAWS = {
     "exactly_once": program("exactly_once", "--cuts", "500", "--kills", "50"),
     "kill9": program("kill9", "--kills", "100", "--entries", "200000"),
     "simulation": suite("SimulationTests|LabelTests", STREAMDIFF_SEEDS=4000),
+    "histories": suite(r"\.(HistoryTests|LogCrashTests|OverlappingPushTests)/", STREAMDIFF_SEEDS=2000),
     "two_writers": program("two_writers", "--rounds", "20", "--entries", "100000"),
     "overlapping_pushes": program("overlapping_pushes", "--rounds", "200", "--pulls", "10"),
     "killed_pull": program("killed_pull", "--kills", "50", "--large", "300"),

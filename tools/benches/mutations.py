@@ -230,7 +230,7 @@ let package = Package(name: "mutant", targets: [
     copied += [
         f"{CORE}/Group/{name}.swift" for name in ("GroupMembers", "GroupMembersCoding", "GroupOutlook", "MemberChange", "PeerHello")
     ]
-    copied += ["Tests/CoreTests/Raft/Simulation", "Tests/CoreTests/SeededBytes.swift"]
+    copied += ["Tests/CoreTests/Raft/Simulation", "Tests/CoreTests/SeededBytes.swift", "Tests/CoreTests/TestSize.swift"]
     build_options = ["--build-tests"]
     command_source = """
 public enum Command {

@@ -114,7 +114,9 @@ import Testing
 
   // MARK: Caps
 
-  @Test("a cap applies to every interval, except for one burst, and is used in full", arguments: 0..<10)
+  @Test(
+    "a cap applies to every interval, except for one burst, and is used in full",
+    arguments: 0..<testSize(10, debug: 3))
   func caps(seed: Int) {
     var random = SplitMix64(seed: seed)
     var node = GovernedNode(seed: seed)

@@ -97,7 +97,8 @@ import Testing
   }
 
   @Test(
-    "transfers are as fast behind a proxy, and at least half as fast with PINGs that lie", arguments: 0..<40)
+    "transfers are as fast behind a proxy, and at least half as fast with PINGs that lie",
+    arguments: 0..<testSize(40, debug: 4))
   func transfers(seed: Int) {
     var random = SplitMix64(seed: seed)
     let now = SweepTests.conditions(&random)

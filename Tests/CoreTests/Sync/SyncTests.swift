@@ -41,7 +41,9 @@ struct SyncTests {
     return (base, other)
   }
 
-  @Test("the receiver ends equal, by exactly the operations that it lacked", arguments: shapes, 0..<4)
+  @Test(
+    "the receiver ends equal, by exactly the operations that it lacked", arguments: shapes,
+    0..<testSize(4, debug: 3))
   func endsEqual(shape: String, seed: Int) throws {
     var random = SplitMix64(seed: seed)
     let (source, target) = Self.contents(shape, &random, size: [40, 300, 1500, 4000][seed])
@@ -140,7 +142,7 @@ struct SyncTests {
   /// After an interruption the next connection compares again: that must cost little, however often it happens.
   @Test(
     "what a receiver has of an interrupted transfer is found for a few kilobytes",
-    arguments: [30, 700, 5000, 20_000, 39_000])
+    arguments: testSize([30, 700, 5000, 20_000, 39_000], debug: [20_000]))
   func beginning(of count: Int) throws {
     let source = Content.numbered(0..<40_000) { [UInt8(truncatingIfNeeded: $0)] }
     let beginning = Content.numbered(0..<count) { [UInt8(truncatingIfNeeded: $0)] }
@@ -158,7 +160,9 @@ struct SyncTests {
 
   @Test(
     "planning stays one window ahead of a caller that takes operations late, whatever differs",
-    arguments: ["to empty", "from empty", "disjoint", "interleaved", "many changed", "every value"])
+    arguments: testSize(
+      ["to empty", "from empty", "disjoint", "interleaved", "many changed", "every value"],
+      debug: ["interleaved"]))
   func bounded(shape: String) throws {
     var random = SplitMix64(seed: 5)
     var (source, target) = Self.contents(shape, &random, size: 30_000)
@@ -198,7 +202,9 @@ struct SyncTests {
     #expect(try receiver.ended() == .sealed(position, rounds: 1, conflicts: 0))
   }
 
-  @Test("a path that somebody made deep costs a round trip for 63 of its levels", arguments: 0..<3)
+  @Test(
+    "a path that somebody made deep costs a round trip for 63 of its levels",
+    arguments: 0..<testSize(3, debug: 1))
   func deepPath(seed: Int) throws {
     let chain = GroundKeys.chain(of: 1 << 18, seed: seed)
     let source = Content(Dictionary(uniqueKeysWithValues: chain.map { ($0, [1]) }))

@@ -152,7 +152,9 @@ import Testing
     #expect(try TreeFixture.read(dest) == ["rests": .file([7], mode: 0o644)])
   }
 
-  @Test("a file of thousands of pieces has its list of pieces in pages, and a change sends few of them")
+  @Test(
+    "a file of thousands of pieces has its list of pieces in pages, and a change sends few of them",
+    .enabled(if: testSize(true, debug: false), "100 MiB take too long in a debug build"))
   func pieceListPages() async throws {
     var numbers = SeededRandom(seed: 5)
     var bytes = numbers.bytes(100 << 20)

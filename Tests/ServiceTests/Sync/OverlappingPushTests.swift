@@ -1,3 +1,4 @@
+import Simulator
 import StreamDiffCore
 import StreamDiffService
 import Testing
@@ -5,11 +6,11 @@ import Testing
 @Suite("Pushes that overlap")
 struct OverlappingPushTests {
   @Test(
-    "at every log index the keyspace can be pulled, and each path is one of the versions that were pushed",
-    arguments: 0..<8)
-  func law(group: UInt64) throws {
+    "at every log index the keyspace can be pulled, and each path is one of the versions that were pushed")
+  func law() throws {
     var (finished, refused) = (0, 0)
-    for seed in group * 250..<(group + 1) * 250 {
+    let seeds = Seed.chosen(count: 250).map(\.number)
+    for seed in seeds {
       var pushes = OverlappingPushes(seed: seed)
       do { try pushes.run(steps: 150) } catch {
         Issue.record("seed \(seed): \(error)")
@@ -19,7 +20,8 @@ struct OverlappingPushTests {
       refused += pushes.refused
     }
     // They met, and got through.
-    #expect(finished > 500 && refused > 500, "\(finished) finished, \(refused) refused")
+    #expect(
+      finished > 2 * seeds.count && refused > 2 * seeds.count, "\(finished) finished, \(refused) refused")
   }
 
   @Test("each former mistake is found", arguments: OverlappingPushes.Mistake.allCases)

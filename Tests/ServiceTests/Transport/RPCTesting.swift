@@ -50,8 +50,14 @@ func text(_ string: String) -> ByteBuffer { ByteBuffer(string: string) }
 
 /// Deterministic bytes that differ from offset to offset.
 func pattern(_ count: Int, seed: Int = 0) -> ByteBuffer {
-  ByteBuffer(bytes: (0..<count).map { UInt8(truncatingIfNeeded: ($0 &+ seed) &* 31 >> 3) })
+  var buffer = ByteBuffer()
+  let start = seed & 255
+  while buffer.readableBytes < start + count { buffer.writeImmutableBuffer(patternPeriod) }
+  return buffer.getSlice(at: start, length: count)!
 }
+
+/// The pattern repeats after 256 bytes. Copying them is fast without optimization too.
+private let patternPeriod = ByteBuffer(bytes: (0..<256).map { UInt8(truncatingIfNeeded: $0 * 3) })
 
 /// Lets one task wait until another has reached a point.
 final class Signal: Sendable {

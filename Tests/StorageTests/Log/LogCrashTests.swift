@@ -35,7 +35,7 @@ struct LogCrashTests {
   @Test(
     "after a crash in any call, the log is as it was at some moment since the last sync", arguments: 0..<8)
   func crashes(part: Int) throws {
-    for seed in Seed.chosen(count: 1000) where seed.number % 8 == UInt64(part) {
+    for seed in Seed.chosen(count: 500) where seed.number % 8 == UInt64(part) {
       var history = LogHistory(seed: seed)
       do { try history.run(lives: 6) } catch {
         Issue.record("seed \(seed): \(error); \(seed.replay("LogCrashTests"))")

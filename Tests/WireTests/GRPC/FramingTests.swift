@@ -71,7 +71,9 @@ import Testing
     }
   }
 
-  @Test("Credit covers released messages and the received part of an incomplete one", arguments: 0..<20)
+  @Test(
+    "Credit covers released messages and the received part of an incomplete one",
+    arguments: 0..<testSize(20, debug: 4))
   func credit(seed: Int) throws {
     var random = SplitMix64(seed: UInt64(seed))
     var deframer = MessageDeframer(limit: 5_000)

@@ -178,7 +178,8 @@ import Testing
   }
 
   @Test(
-    "Messages of all sizes arrive complete and in order, however the bytes are divided", arguments: 0..<20)
+    "Messages of all sizes arrive complete and in order, however the bytes are divided",
+    arguments: 0..<testSize(20, debug: 3))
   func anySizes(seed: Int) throws {
     var random = SplitMix64(seed: UInt64(seed))
     var settings = HTTP2Settings()

@@ -61,7 +61,11 @@ enum Mistake: CaseIterable {
 
 @Suite("Raft, planted bugs")
 struct PlantedBugTests {
-  @Test("the simulation finds a broken rule", arguments: Mistake.allCases)
+  /// Mistakes in membership changes take too many seeds for a debug build.
+  static let mistakes = testSize(
+    Mistake.allCases, debug: Mistake.allCases.filter { !Mistake.ofMembers.contains($0) })
+
+  @Test("the simulation finds a broken rule", arguments: mistakes)
   func found(mistake: Mistake) {
     let concernsMembers = Mistake.ofMembers.contains(mistake)
     let seeds = concernsMembers ? 2000 : 500
