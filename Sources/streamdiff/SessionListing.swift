@@ -27,7 +27,7 @@ enum SessionListing {
       time(report.rtt), time(report.minRTT), "\(fixed(report.loss * 100, digits: 2)) %",
       "\(readable(bytes: report.wireRate))/s", "\(readable(bytes: report.plainRate))/s",
       "\(ByteSize(UInt64(report.chunk)))",
-      encoding.codec == .none ? "none" : "\(encoding.codec) \(encoding.level)",
+      "\(encoding)",
       session.isSending ? "\(readable(binary: session.inFlight)) of \(limit)" : "of \(limit)",
       report.congestion.isEmpty ? "-" : printable(report.congestion.utf8), printable(report.reason.utf8),
     ]

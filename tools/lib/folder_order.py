@@ -9,7 +9,7 @@ import re
 
 # Target -> its folders in order.
 FOLDERS = {
-    "Sources/StreamDiffSync": ["Platform", "Sync", "Files", "Client", "Transfer"],
+    "Sources/StreamDiffSync": ["Platform", "Layout", "Sync", "Files", "Client", "Transfer"],
     "Sources/StreamDiffService": ["Replica", "Peers", "Repair", "Trace", "Handlers", "Server"],
 }
 

@@ -14,6 +14,16 @@ public struct AdaptationSettings: Hashable, Sendable {
     case auto
     case none
     case zstd
+    case snappy
+
+    var hasLevels: Bool { self == .auto || self == .zstd }
+  }
+
+  public enum DeltaChoice: String, Hashable, Sendable, CaseIterable {
+    /// Reuses renamed files on any link, and sends deltas where they save time.
+    case auto
+    case always
+    case never
   }
 
   public enum CongestionChoice: String, Hashable, Sendable, CaseIterable {
@@ -35,6 +45,7 @@ public struct AdaptationSettings: Hashable, Sendable {
   public var levelMin: Int32 = -7
   public var levelMax: Int32 = 12
   public var codec = CodecChoice.auto
+  public var delta = DeltaChoice.auto
   /// Window of loss and rates: 1 to 8 s.
   public var window = Duration.seconds(2)
   /// Factor by which a chunk grows with `threshold`.
@@ -72,7 +83,7 @@ public struct AdaptationSettings: Hashable, Sendable {
         "chunk \(ByteSize(UInt64(chunk))) is not between chunk-min \(ByteSize(UInt64(chunkMin))) and "
           + "chunk-max \(ByteSize(UInt64(chunkMax)))")
     }
-    guard codec == .none || levelMin...levelMax ~= level else {
+    guard !codec.hasLevels || levelMin...levelMax ~= level else {
       throw TunableError(
         .level, "level \(level) is not between level-min \(levelMin) and level-max \(levelMax)")
     }
@@ -118,7 +129,8 @@ public struct AdaptationSettings: Hashable, Sendable {
     for tunable in given where !uses(tunable) {
       let what = "\(tunable.rawValue) \(text(of: tunable))"
       guard let needed = tunable.policy, needed != policy else {
-        return TunableError(tunable, "\(what) has no effect with codec none: set codec to zstd or auto")
+        return TunableError(
+          tunable, "\(what) has no effect with codec \(codec.rawValue): set codec to zstd or auto")
       }
       let name = tunable.rawValue
       let bounds = needed == .fixed ? ", or bounds by \(name)-min and \(name)-max" : ""
@@ -132,7 +144,7 @@ public struct AdaptationSettings: Hashable, Sendable {
 
   /// Whether the tunable has an effect with this policy and codec.
   func uses(_ tunable: Tunable) -> Bool {
-    tunable.policy ?? policy == policy && (tunable != .level || codec != .none)
+    tunable.policy ?? policy == policy && (tunable != .level || codec.hasLevels)
   }
 }
 

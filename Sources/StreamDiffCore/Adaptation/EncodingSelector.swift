@@ -212,6 +212,7 @@ struct EncodingSelector: Sendable {
   }
 
   static func candidates(_ bounds: AdaptationBounds) -> [ChunkEncoding] {
+    guard bounds.codec != .snappy else { return [.snappy] }
     var candidates: [ChunkEncoding] = bounds.codec == .zstd ? [] : [.plain]
     guard bounds.codec != .none else { return candidates }
     candidates += CodecProfile.levels.lazy.filter { bounds.levels.contains($0) }
@@ -231,5 +232,5 @@ struct EncodingSelector: Sendable {
 }
 
 extension ChunkEncoding: CustomStringConvertible {
-  public var description: String { codec == .zstd ? "zstd \(level)" : "none" }
+  public var description: String { codec == .zstd ? "zstd \(level)" : "\(codec)" }
 }

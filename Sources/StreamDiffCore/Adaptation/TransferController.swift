@@ -15,6 +15,7 @@ public struct TransferController: Sendable {
   private var congestion: CongestionRule
   /// What limits the session's speed at present.
   public private(set) var limit = SpeedLimit()
+  private var deltas = DeltaRule()
   private var hint = AdaptationHint()
   private var lastTime = Duration.zero
   private var lastNotSent = false
@@ -82,6 +83,7 @@ public struct TransferController: Sendable {
     lastNotSent = isNotSent
     link.receive(observation, isBusy: isBusy && length > .zero, window: settings.window)
     limit.update(observation, over: length)
+    deltas.update(observation, link)
     decision = decide(after: observation)
     return decision
   }
@@ -102,6 +104,9 @@ public struct TransferController: Sendable {
     decision.bytesInFlight = min(bounds.bytesInFlight, decision.bytesInFlight)
     return decision
   }
+
+  /// How much work deltas are worth on this link.
+  package var deltaEffort: DeltaEffort { deltas.effort(settings) }
 
   /// The settings' bounds, narrowed by the receiver's hint.
   public var bounds: AdaptationBounds {
@@ -162,6 +167,7 @@ public struct AdaptationBounds: Hashable, Sendable {
 
   /// - Returns: the nearest encoding that is allowed.
   public func clamped(_ encoding: ChunkEncoding) -> ChunkEncoding {
+    guard codec != .snappy else { return .snappy }
     guard codec != .none, encoding.codec == .zstd || codec == .zstd else { return .plain }
     let level = min(levels.upperBound, max(levels.lowerBound, encoding.codec == .zstd ? encoding.level : 1))
     return ChunkEncoding(codec: .zstd, level: level == 0 ? (levels.upperBound > 0 ? 1 : -1) : level)

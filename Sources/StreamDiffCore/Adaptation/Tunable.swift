@@ -17,6 +17,7 @@ public enum Tunable: String, Hashable, Sendable, CaseIterable {
   case inflightMax = "inflight-max"
   case rateMax = "rate-max"
   case congestion
+  case delta
   case logKeep = "log-keep"
 
   /// Those that say how a session adapts.
@@ -27,6 +28,7 @@ public enum Tunable: String, Hashable, Sendable, CaseIterable {
     switch self {
     case .policy: Self.choices(AdaptationSettings.Policy.self)
     case .codec: Self.choices(AdaptationSettings.CodecChoice.self)
+    case .delta: Self.choices(AdaptationSettings.DeltaChoice.self)
     case .congestion: Self.choices(AdaptationSettings.CongestionChoice.self)
     case .chunkMin, .chunkMax, .chunk: "1 to 1MiB"
     case .level, .levelMin, .levelMax: "-7 to 19, and not 0"
@@ -66,7 +68,7 @@ public enum Tunable: String, Hashable, Sendable, CaseIterable {
     switch self {
     case .chunkMin, .chunkMax, .levelMin, .levelMax, .inflightMax, .rateMax: true
     case .policy, .chunk, .codec, .level, .window, .growth, .backoff, .rttThreshold, .lossThreshold,
-      .congestion, .logKeep:
+      .congestion, .delta, .logKeep:
       false
     }
   }
@@ -134,6 +136,7 @@ extension AdaptationSettings {
     switch tunable {
     case .policy: policy = try unwrap(Policy(rawValue: text))
     case .codec: codec = try unwrap(CodecChoice(rawValue: text))
+    case .delta: delta = try unwrap(DeltaChoice(rawValue: text))
     case .congestion: congestion = try unwrap(CongestionChoice(rawValue: text))
     case .chunkMin: chunkMin = try bytes(1...Limits.chunkBytes)
     case .chunkMax: chunkMax = try bytes(1...Limits.chunkBytes)
@@ -170,6 +173,7 @@ extension AdaptationSettings {
     switch tunable {
     case .policy: policy.rawValue
     case .codec: codec.rawValue
+    case .delta: delta.rawValue
     case .congestion: congestion.rawValue
     case .chunkMin: "\(ByteSize(UInt64(chunkMin)))"
     case .chunkMax: "\(ByteSize(UInt64(chunkMax)))"

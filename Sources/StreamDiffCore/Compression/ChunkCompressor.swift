@@ -41,6 +41,10 @@ import CZstd
       try pass(payload)
       output += payload
       return encoded
+    case .snappy:
+      _ = pool.takeFrame(number)
+      output += Snappy.compress(plain)
+      encoding = .snappy
     case .zstd:
       let start = output.count
       do {

@@ -22,8 +22,15 @@ import CZstd
     _ payload: RawSpan, codec: Codec, isNewFrame: Bool, prefixLength: Int, plainLength: Int,
     into output: inout [UInt8]
   ) throws(CodecError) {
-    guard codec != .none else {
-      let plain = unsafe payload.withUnsafeBytes { unsafe [UInt8]($0) }
+    guard codec == .zstd else {
+      isOpen = false
+      try Self.check(isNewFrame, prefixLength, plainLength)
+      let plain: [UInt8]
+      if codec == .snappy {
+        plain = try Snappy.decompress(payload, plainLength: plainLength)
+      } else {
+        plain = unsafe payload.withUnsafeBytes { unsafe [UInt8]($0) }
+      }
       try pass(plain, isNewFrame: isNewFrame, prefixLength: prefixLength, plainLength: plainLength)
       output += plain
       return

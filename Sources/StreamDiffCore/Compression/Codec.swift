@@ -4,17 +4,19 @@ import CZstd
 public enum Codec: UInt8, Hashable, Sendable {
   case none = 0
   case zstd = 1
+  case snappy = 2
 }
 
 /// The codec and level of a chunk.
 public struct ChunkEncoding: Hashable, Sendable {
   public var codec: Codec
-  /// zstd's compression level, −7 to 19. Ignored for `none`.
+  /// zstd's compression level, −7 to 19. Other codecs ignore it.
   public var level: Int32
 
   public init(codec: Codec, level: Int32) { (self.codec, self.level) = (codec, level) }
 
   public static let plain = ChunkEncoding(codec: .none, level: 0)
+  public static let snappy = ChunkEncoding(codec: .snappy, level: 0)
 }
 
 /// How a chunk's payload relates to a zstd frame, as its header states it.

@@ -17,7 +17,7 @@ public enum FastCDC {
   private static let rareLimit: UInt64 = 1 << 49
   private static let commonLimit: UInt64 = 1 << 53
 
-  private static let gear: [UInt64] = {
+  static let gear: [UInt64] = {
     var hash = SHA256()
     return (0..<256).map { index in
       hash.update(Array("StreamDiff gear ".utf8) + [UInt8(index)])

@@ -12,6 +12,12 @@ public struct OperationRun: Hashable, Sendable {
   public var lastOrdinal: Ordinal { Ordinal(firstOrdinal.rawValue + UInt64(count) - 1) }
 }
 
+/// Consecutive operations of a session, as they arrive.
+package enum PatchPart: Sendable {
+  case run(OperationRun)
+  case group(DeltaGroup, firstOrdinal: Ordinal)
+}
+
 /// Unpacks chunks into complete operations. It checks the checksum of a payload before it decodes, and that of the
 /// plain bytes before it returns operations; memory stays below two chunks and one operation of full size,
 /// and the 1.5 MiB of history that later chunks may refer to.
@@ -43,6 +49,13 @@ public struct ChunkReader: ~Copyable {
   /// - Returns: the operations that this chunk completes, as runs of at most `runBytes`; usually one run.
   /// - Throws: `SyncProtocolError`; the reader is unusable afterwards.
   public mutating func receive(_ chunk: borrowing Chunk) throws(SyncProtocolError) -> [OperationRun] {
+    try receive(chunk, takesDeltas: false).compactMap { if case .run(let run) = $0 { run } else { nil } }
+  }
+
+  /// Returns the runs and delta groups that this chunk completes. Without `takesDeltas`, a group is an error.
+  package mutating func receive(_ chunk: borrowing Chunk, takesDeltas: Bool) throws(SyncProtocolError)
+    -> [PatchPart]
+  {
     let payloadCRC = CRC32C(chunk.payload)
     try check(chunk.header, sequence: chunk.sequence, wireCRC: chunk.wireCRC(payload: payloadCRC))
     var plain = exchange(&pending, with: [])
@@ -62,7 +75,7 @@ public struct ChunkReader: ~Copyable {
     guard plainCRC == chunk.header.plainCRC else {
       throw SyncProtocolError(.dataLoss, "chunk \(chunk.sequence) decodes to other bytes than were sent")
     }
-    let runs = try split(consume plain, roomForNext: Int(chunk.header.plainLength))
+    let runs = try split(consume plain, roomForNext: Int(chunk.header.plainLength), takesDeltas: takesDeltas)
     if chunk.isLast, !pending.isEmpty {
       throw .violation("the patch ends within operation \(lastOrdinal.rawValue + 1)")
     }
@@ -118,9 +131,9 @@ public struct ChunkReader: ~Copyable {
   /// Returns the complete operations; the rest becomes `pending`. The common case returns the buffer itself and
   /// copies the short rest to a new one with room for the next chunk.
   private mutating func split(
-    _ plain: consuming [UInt8], roomForNext room: Int
-  ) throws(SyncProtocolError) -> [OperationRun] {
-    let parts = try Self.parts(of: plain.span, after: lastOrdinal)
+    _ plain: consuming [UInt8], roomForNext room: Int, takesDeltas: Bool
+  ) throws(SyncProtocolError) -> [PatchPart] {
+    let parts = try Self.parts(of: plain.span, after: lastOrdinal, takesDeltas: takesDeltas)
     guard let last = parts.last else {
       pending = plain
       return []
@@ -128,25 +141,38 @@ public struct ChunkReader: ~Copyable {
     let rest = plain.count - last.bytes.upperBound
     pending.reserveCapacity(rest > 0 ? rest + room : 0)
     pending.append(copying: plain.span.extracting(droppingFirst: last.bytes.upperBound))
-    if parts.count == 1 {
+    if parts.count == 1, !last.isGroup {
       if rest > 0 { plain.removeSubrange(last.bytes.upperBound...) }
-      return [run(of: plain, count: last.count)]
+      return [numbered(last, bytes: plain)]
     }
     return parts.map { part in
-      run(of: [UInt8](copying: plain.span.extracting(part.bytes)), count: part.count)
+      numbered(part, bytes: [UInt8](copying: plain.span.extracting(part.bytes)))
     }
   }
 
+  private typealias Part = (bytes: Range<Int>, count: Int, isGroup: Bool)
+
   /// Finds the complete operations from the start of `plain`, grouped to at most `runBytes`.
   private static func parts(
-    of plain: Span<UInt8>, after last: Ordinal
-  ) throws(SyncProtocolError) -> [(bytes: Range<Int>, count: Int)] {
-    var parts: [(bytes: Range<Int>, count: Int)] = []
+    of plain: Span<UInt8>, after last: Ordinal, takesDeltas: Bool
+  ) throws(SyncProtocolError) -> [Part] {
+    var parts: [Part] = []
     var (start, end, count, total) = (0, 0, 0, UInt64(0))
     do throws(OperationError) {
-      while let operation = try OperationLayout(parsing: plain, at: end) {
+      while end < plain.count {
+        if takesDeltas, plain[end] == DeltaGroup.kind {
+          guard let group = try DeltaGroup.layout(in: plain, at: end) else { break }
+          if count > 0 { parts.append((start..<end, count, false)) }
+          parts.append((group.body, group.count, true))
+          end = group.body.upperBound
+          start = end
+          count = 0
+          total += UInt64(group.count)
+          continue
+        }
+        guard let operation = try OperationLayout(parsing: plain, at: end) else { break }
         if operation.end - start > runBytes {
-          parts.append((start..<end, count))
+          parts.append((start..<end, count, false))
           (start, count) = (end, 0)
         }
         end = operation.end
@@ -158,13 +184,17 @@ public struct ChunkReader: ~Copyable {
       throw SyncProtocolError(
         error.code == .tooLarge ? .limit : .protocolViolation, "operation \(ordinal): \(error.detail)")
     }
-    if count > 0 { parts.append((start..<end, count)) }
+    if count > 0 { parts.append((start..<end, count, false)) }
     return parts
   }
 
-  private mutating func run(of bytes: [UInt8], count: Int) -> OperationRun {
+  private mutating func numbered(_ part: Part, bytes: [UInt8]) -> PatchPart {
     let first = lastOrdinal + 1
-    lastOrdinal = lastOrdinal + UInt64(count)
-    return OperationRun(firstOrdinal: first, operations: EncodedOperations(checked: bytes, count: count))
+    lastOrdinal = lastOrdinal + UInt64(part.count)
+    guard !part.isGroup else {
+      return .group(DeltaGroup(count: part.count, body: bytes), firstOrdinal: first)
+    }
+    return .run(
+      OperationRun(firstOrdinal: first, operations: EncodedOperations(checked: bytes, count: part.count)))
   }
 }

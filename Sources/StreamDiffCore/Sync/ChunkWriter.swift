@@ -84,6 +84,15 @@ public struct ChunkWriter: ~Copyable {
     lastOrdinal = lastOrdinal + UInt64(operations.count)
   }
 
+  /// Appends a group. All its operations end with its last byte.
+  package mutating func append(_ group: DeltaGroup) {
+    buffer.append(DeltaGroup.kind)
+    Varint.append(group.count, to: &buffer)
+    Varint.append(group.body.count, to: &buffer)
+    buffer += group.body
+    for _ in 0..<group.count { appended() }
+  }
+
   private mutating func appended() {
     ends.append(buffer.count)
     lastOrdinal = lastOrdinal + 1

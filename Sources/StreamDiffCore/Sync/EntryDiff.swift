@@ -15,6 +15,7 @@ struct EntryDiff: Sendable {
 
   private let ranges: [DifferingRange]
   let isStreaming: Bool
+  let keyFormat: Expand.KeyFormat
   private let salt: UInt64
   private let ignoresExtraEntries: Bool
   private var stage = Stage.done
@@ -25,13 +26,17 @@ struct EntryDiff: Sendable {
   /// Our records without a match.
   private var unmatchedRecords: [DigestRecord] = []
   private var keys: [KeyDigest] = []
+  /// The receiver's fingerprints, where records stream past keys that come without digests.
+  private var peerFingerprints: Set<UInt64> = []
 
   /// - Parameters:
   ///   - window: with more entries than this of our own, the records stream.
   ///   - firstRead: the number of the first request for records; `lastRead` is that of the last.
   init(
-    _ ranges: [DifferingRange], window: Int, salt: UInt64, ignoresExtraEntries: Bool, firstRead: UInt64
+    _ ranges: [DifferingRange], window: Int, salt: UInt64, ignoresExtraEntries: Bool,
+    keyFormat: Expand.KeyFormat, firstRead: UInt64
   ) {
+    self.keyFormat = keyFormat
     self.ranges = ranges
     self.salt = salt
     self.ignoresExtraEntries = ignoresExtraEntries
@@ -61,7 +66,8 @@ struct EntryDiff: Sendable {
       startMerging()
       return []
     }
-    let expand = descent.expand(first.source, .entries, filled.map(\.peerIndices))
+    var expand = descent.expand(first.source, .entries, filled.map(\.peerIndices))
+    expand.keyFormat = keyFormat
     stage = .fetchingFingerprints(expand)
     return [.send(.expand(expand))]
   }
@@ -73,7 +79,9 @@ struct EntryDiff: Sendable {
     return [.readRecords(cursor.request)]
   }
 
-  private mutating func startMerging() { stage = .paused(EntryMerge(against: exchange(&keys, with: []))) }
+  private mutating func startMerging() {
+    stage = .paused(EntryMerge(against: exchange(&keys, with: []), keyFormat))
+  }
 
   // MARK: The receiver's entries
 
@@ -97,6 +105,7 @@ struct EntryDiff: Sendable {
         .limit, "\(fingerprints.count) entries for a request of at most \(SyncLimits.keptEntries)")
     }
     guard !isStreaming else {
+      if keyFormat != .full { peerFingerprints = Set(fingerprints) }
       return requestKeys(fingerprints.isEmpty ? [] : [0..<fingerprints.count], of: expand.request, &descent)
     }
     stage = .fetched(source: expand.request, fingerprints)
@@ -125,7 +134,8 @@ struct EntryDiff: Sendable {
   ) -> [SyncAction] {
     descent.release(source)
     guard !runs.isEmpty else { return keysReceived() }
-    let expand = descent.expand(source, .keys, runs)
+    var expand = descent.expand(source, .keys, runs)
+    expand.keyFormat = keyFormat
     stage = .fetchingKeys(expand)
     return [.send(.expand(expand))]
   }
@@ -143,6 +153,9 @@ struct EntryDiff: Sendable {
       throw .violation("more keys than were requested")
     }
     for entry in frontier.keys {
+      if keyFormat == .short, keys.last?.key == entry.key {
+        throw .mismatch("two pieces have the same short key")
+      }
       let isNext = keys.last.map { KeyOrder.precedes($0.key, entry.key) } ?? true
       guard isNext, 1...Limits.keyBytes ~= entry.key.count, isInRange(entry.key) else {
         throw .violation("frontier \(frontier.request) names keys out of order or out of its range")
@@ -157,6 +170,7 @@ struct EntryDiff: Sendable {
   private func isInRange(_ key: [UInt8]) -> Bool {
     guard let first = ranges.first, let last = ranges.last else { return false }
     return KeyRange(from: first.keys.lower, to: last.keys.upper).contains(key)
+      || keyFormat.names(first.keys.lower, by: key)
   }
 
   private mutating func keysReceived() -> [SyncAction] {
@@ -164,10 +178,10 @@ struct EntryDiff: Sendable {
       startMerging()
       return []
     }
-    var merge = EntryMerge(against: exchange(&keys, with: []))
+    var merge = EntryMerge(against: exchange(&keys, with: []), keyFormat)
     stage = .done
     unmatched = (0, 0)
-    return planned(merge.plan(exchange(&unmatchedRecords, with: []), isEnd: true))
+    return planned(merge.plan(exchange(&unmatchedRecords, with: []), isEnd: true) { _ in false })
   }
 
   // MARK: Our entries
@@ -191,7 +205,9 @@ struct EntryDiff: Sendable {
       return requestKeys(runs(of: indices), of: source, &descent)
     case .merging(var merge):
       let hasMore = cursor.advance(past: records, isEnd: isEnd)
-      let plan = merge.plan(records, isEnd: !hasMore)
+      let plan = merge.plan(records, isEnd: !hasMore) { digest in
+        peerFingerprints.contains(Fingerprint.entry(digest: digest, salt: salt, using: &hasher))
+      }
       stage = hasMore ? .paused(merge) : .done
       return planned(plan)
     default:
@@ -218,24 +234,32 @@ struct EntryDiff: Sendable {
 private struct EntryMerge: Sendable {
   /// Rising; those before `next` are done.
   private let keys: [KeyDigest]
+  private let format: Expand.KeyFormat
   private var next = 0
 
-  init(against keys: [KeyDigest]) { self.keys = keys }
+  init(against keys: [KeyDigest], _ format: Expand.KeyFormat) {
+    self.keys = keys
+    self.format = format
+  }
 
   /// - Parameters:
   ///   - records: ours, in key order, after those of the previous call.
   ///   - isEnd: no record of ours follows.
+  ///   - peerHas: tells whether the peer has an entry with this digest, where it withheld its own.
   /// - Returns: operations in key order. Entries with equal digests need none.
-  mutating func plan(_ records: [DigestRecord], isEnd: Bool) -> [PlannedOperation] {
+  mutating func plan(_ records: [DigestRecord], isEnd: Bool, peerHas: (Digest) -> Bool) -> [PlannedOperation]
+  {
     var plan: [PlannedOperation] = []
     plan.reserveCapacity(records.count)
     for record in records {
-      while next < keys.count, KeyOrder.precedes(keys[next].key, record.key) { delete(into: &plan) }
+      while next < keys.count, KeyOrder.precedes(keys[next].key, record.key),
+        !format.names(record.key, by: keys[next].key)
+      { delete(into: &plan) }
       var expectation = Expectation.absent
-      if next < keys.count, keys[next].key == record.key {
+      if next < keys.count, format.names(record.key, by: keys[next].key) {
         let held = keys[next].digest
         next += 1
-        if held == record.digest { continue }
+        if format == .full ? held == record.digest : peerHas(record.digest) { continue }
         expectation = .digest(held)
       }
       plan.append(

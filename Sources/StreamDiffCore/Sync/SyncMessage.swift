@@ -10,6 +10,10 @@ public enum SyncMessage: Hashable, Sendable {
   case hint(AdaptationHint)
   case report(AdaptationReport)
   case chunk(Chunk)
+  /// Sender to receiver: asks for block hashes. Only after `Hello.takesDeltas`.
+  case signatureRequest([UInt8])
+  /// Receiver to sender: the response to the oldest open request.
+  case signatures([UInt8])
 
   var isHello: Bool { if case .hello = self { true } else { false } }
 
@@ -24,6 +28,8 @@ public enum SyncMessage: Hashable, Sendable {
     case .hint: "a hint"
     case .report: "a report"
     case .chunk: "a chunk"
+    case .signatureRequest: "a signature request"
+    case .signatures: "signatures"
     }
   }
 }
@@ -76,6 +82,10 @@ public struct Hello: Hashable, Sendable {
   public var mark = LogIndex.zero
   /// Receiver: how many Expands it takes before the response to the first of them; 0 counts as 1.
   public var openRequests: UInt32 = 0
+  /// Receiver: it understands `Expand.keyFormat`, signature requests and delta groups.
+  public var takesDeltas = false
+  /// Receiver: it decodes `Codec.snappy`.
+  public var takesSnappy = false
 
   public init(role: SyncRole, keyspace: KeyspaceName) {
     self.role = role
@@ -125,6 +135,23 @@ public struct Expand: Hashable, Sendable {
     case keys = 2
   }
 
+  /// How a KEYS response names entries.
+  public enum KeyFormat: UInt8, Hashable, Sendable {
+    /// Keys and digests, in `Frontier.keys`.
+    case full = 0
+    /// Keys alone, in `Frontier.packedKeys`.
+    case packed = 1
+    /// The same, with short keys for the pieces and pages of files.
+    case short = 2
+    /// As `packed`, without any pieces and pages. They have no fingerprints in the ENTRIES response either.
+    case records = 3
+
+    /// Whether `name`, from a response in this format, stands for `key`.
+    func names(_ key: [UInt8], by name: [UInt8]) -> Bool {
+      key == name || self == .short && key.starts(with: name) && ContentID.isShort(name)
+    }
+  }
+
   /// 1, 2, 3 … within a round.
   public var request: UInt64
   /// The request whose response has the subtrees or entries; 0 stands for Hello or SealResult, which have the root.
@@ -134,6 +161,7 @@ public struct Expand: Hashable, Sendable {
   public var runs: [Range<UInt32>]
   /// Requests whose responses will not be a source again; `source` may be among them.
   public var release: [UInt64]
+  public var keyFormat = KeyFormat.full
 
   public init(request: UInt64, source: UInt64, mode: Mode, runs: [Range<UInt32>], release: [UInt64] = []) {
     self.request = request
@@ -154,6 +182,8 @@ public struct Frontier: Hashable, Sendable {
   /// Results for each run of the request, in its order.
   public var sizes: [UInt32]
   public var keys: [KeyDigest]
+  /// Replaces `keys` unless the request had `KeyFormat.full`.
+  public var packedKeys: [UInt8] = []
 
   public init(
     request: UInt64, fingerprints: [UInt64] = [], counts: [UInt32] = [], sizes: [UInt32] = [],
@@ -164,6 +194,34 @@ public struct Frontier: Hashable, Sendable {
     self.counts = counts
     self.sizes = sizes
     self.keys = keys
+  }
+
+  /// Moves `keys` to `packedKeys`, without their digests.
+  mutating func packKeys(as format: Expand.KeyFormat) {
+    guard format != .full, !keys.isEmpty else { return }
+    var writer = PackedWriter()
+    var previous: [UInt8] = []
+    for entry in exchange(&keys, with: []) {
+      writer.append(key: format == .short ? ContentID.shortened(entry.key) : entry.key, after: &previous)
+    }
+    packedKeys = writer.compressed
+  }
+
+  /// Decodes `packedKeys`. Each digest is `Digest.withheld`.
+  package func unpackedKeys() throws(SyncProtocolError) -> [KeyDigest] {
+    guard !packedKeys.isEmpty else { return [] }
+    var reader = try PackedReader(compressed: packedKeys)
+    var previous: [UInt8] = []
+    var keys: [KeyDigest] = []
+    var bytes = 0
+    while !reader.isAtEnd {
+      guard bytes < SyncLimits.keyBytesPerMessage else {
+        throw SyncProtocolError(.limit, "frontier \(request) has over \(bytes) bytes of keys")
+      }
+      keys.append(KeyDigest(key: try reader.key(after: &previous), digest: .withheld))
+      bytes += previous.count
+    }
+    return keys
   }
 
   /// Checks that this can be the response to `expand`: its number, and sizes for each run that account for the

@@ -23,6 +23,8 @@ public struct SyncReceiver: Sendable {
     public var exclude: [String] = []
     /// The mark at which the sender's content is wanted; zero: as it is now.
     public var mark = LogIndex.zero
+    /// The caller answers signature requests and rebuilds delta groups.
+    package var takesDeltas = false
 
     public init(keyspace: KeyspaceName, kind: KeyspaceKind?, tree: MerkleTree, salt: UInt64) {
       precondition(tree.isClean, "a tree with changes that are not in its root")
@@ -72,6 +74,8 @@ public struct SyncReceiver: Sendable {
     hello.exclude = configuration.exclude
     hello.mark = configuration.mark
     hello.openRequests = UInt32(SyncLimits.openRequests)
+    hello.takesDeltas = configuration.takesDeltas
+    hello.takesSnappy = true
     return [.send(.hello(hello))]
   }
 
@@ -86,6 +90,7 @@ public struct SyncReceiver: Sendable {
       guard peer?.root != nil else { throw .violation("a sender without a root compares") }
       return try responder.respond(to: expand)
     case (.chunk(let chunk), .open): return try receive(chunk)
+    case (.signatureRequest, .open) where configuration.takesDeltas && peer?.isCompareOnly == false: return []
     case (.report, _): return []
     default: throw .violation("the sender sent \(message.name) out of turn")
     }

@@ -55,6 +55,10 @@ public struct SyncSender: Sendable {
   /// The receiver's last acknowledgement.
   public private(set) var acknowledged: Ack?
 
+  /// The format in which to request keys, if the receiver takes deltas. With another than `.full`, planned operations
+  /// may have short keys and withheld digests, and must travel in delta groups.
+  package var keyFormat = Expand.KeyFormat.full
+
   public init(_ configuration: Configuration) { self.configuration = configuration }
 
   /// The number of the first operation on this connection; known with the receiver's hello.
@@ -88,7 +92,7 @@ public struct SyncSender: Sendable {
     case (.frontier(let frontier), .comparing): return advance(try comparison?.receive(frontier) ?? [])
     case (.ack(let ack), _): try acknowledge(ack)
     case (.sealResult(let result), .sealing): return try finish(result)
-    case (.hint, _): break
+    case (.hint, _), (.signatures, .comparing), (.signatures, .sealing): break
     default: throw .violation("the receiver sent \(message.name) out of turn")
     }
     return []
@@ -141,6 +145,9 @@ public struct SyncSender: Sendable {
   /// Continues the comparison after `actions`, as far as the backlog has room.
   private mutating func advance(_ actions: [SyncAction]) -> [SyncAction] {
     var (actions, next) = ([SyncAction](), actions)
+    // Later rounds use full keys, and so correct what a collision of short keys has left.
+    let format = round == 1 && peer?.takesDeltas == true ? keyFormat : .full
+    comparison?.keyFormat = format
     repeat {
       for case .plan(let operations) in next {
         backlog.planned(operations)

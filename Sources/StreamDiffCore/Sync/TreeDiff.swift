@@ -19,6 +19,8 @@ struct TreeDiff: Sendable {
   private var isDescending = false
   private(set) var isDone = false
   private var nextRead: UInt64
+  /// The format in which the next windows request keys.
+  var keyFormat = Expand.KeyFormat.full
   private let ignoresExtraEntries: Bool
   /// Windows that the receiver lets be compared at once, and those of them for which there is memory.
   private let windowLimit: Int
@@ -84,7 +86,7 @@ struct TreeDiff: Sendable {
     case .compare(let ranges):
       var next = EntryDiff(
         ranges, window: window, salt: descent.salt, ignoresExtraEntries: ignoresExtraEntries,
-        firstRead: nextRead)
+        keyFormat: keyFormat, firstRead: nextRead)
       nextRead += Self.readsOfWindow
       let actions = next.start(with: &descent)
       windows.append(Window(entries: next))
@@ -112,6 +114,8 @@ struct TreeDiff: Sendable {
       isDescending = false
       return []
     }
+    var frontier = frontier
+    if windows[index].entries.keyFormat != .full { frontier.keys = try frontier.unpackedKeys() }
     for entry in frontier.keys { countKey(entry.key) }
     return keep(try windows[index].entries.receive(frontier, with: &descent), of: index)
   }

@@ -183,6 +183,7 @@ struct TreeDiffResponder: Sendable {
         .limit, "\(keptEntries.requested + requested) entries; the limit is \(SyncLimits.keptEntries)")
     }
     entries = EntryResponse(request: expand.request, runs: runs)
+    entries.hasRecordsOnly = expand.keyFormat == .records
     reading = .fingerprints
     return read(entries.ranges)
   }
@@ -194,7 +195,7 @@ struct TreeDiffResponder: Sendable {
       throw .violation(
         "index \(runs.last?.upperBound ?? 0) in a response with \(entries.fingerprints.count) entries")
     }
-    keys = KeyResponse(request: expand.request, runs: runs.count)
+    keys = KeyResponse(request: expand.request, runs: runs.count, format: expand.keyFormat)
     for (run, indices) in runs.enumerated() { keys.request(entries.fingerprints[indices], run: run) }
     reading = .keys
     return read(entries.ranges(with: runs))
@@ -216,7 +217,7 @@ struct TreeDiffResponder: Sendable {
     case .none:
       return []
     case .fingerprints:
-      for record in records {
+      for record in records where !entries.hasRecordsOnly || ContentID(key: record.key) == nil {
         entries.add(record.key, Fingerprint.entry(digest: record.digest, salt: salt, using: &hasher))
       }
       guard keptEntries.found + entries.fingerprints.count <= 2 * SyncLimits.keptEntries else {
@@ -257,6 +258,8 @@ private struct EntryResponse: Sendable {
   /// The requested subtrees in key order: the range, the run that names it, and the index of its first entry.
   private var subtrees: [(range: KeyRange, run: Int, start: Int)] = []
   private var current = 0
+  /// Whether the pieces and pages of files are left out.
+  var hasRecordsOnly = false
 
   init(request: UInt64, runs: [ArraySlice<MerkleTree.Subtree>]) {
     self.request = request
@@ -309,14 +312,16 @@ private struct EntryResponse: Sendable {
 /// Collects the keys that a request names by fingerprint, and divides them into messages.
 private struct KeyResponse: Sendable {
   private let request: UInt64
+  private let format: Expand.KeyFormat
   /// Fingerprint to the run of the request that names it.
   private var requested: [UInt64: Int] = [:]
   private var sizes: [UInt32]
   private var found: [KeyDigest] = []
   private var foundBytes = 0
 
-  init(request: UInt64, runs: Int) {
+  init(request: UInt64, runs: Int, format: Expand.KeyFormat = .full) {
     self.request = request
+    self.format = format
     sizes = Array(repeating: 0, count: runs)
   }
 
@@ -335,6 +340,8 @@ private struct KeyResponse: Sendable {
 
   mutating func takeMessage(isLast: Bool) -> Frontier {
     foundBytes = 0
-    return Frontier(request: request, sizes: isLast ? sizes : [], keys: exchange(&found, with: []))
+    var frontier = Frontier(request: request, sizes: isLast ? sizes : [], keys: exchange(&found, with: []))
+    frontier.packKeys(as: format)
+    return frontier
   }
 }

@@ -71,6 +71,10 @@ struct PartialContent<Source: SyncSource>: SyncSource {
   }
 }
 
+extension PartialContent: DeltaBase where Source: DeltaBase {
+  func expectations(of keys: [[UInt8]]) throws -> [Expectation] { try source.expectations(of: keys) }
+}
+
 /// Serves a client that only compares.
 private struct ComparedSink<Content: SyncContent>: SyncSink {
   let compared: Content

@@ -30,7 +30,7 @@ final class StateSink: SyncSink {
   func apply(
     _ run: OperationRun, done: @escaping @Sendable (Result<AppliedRun, any Error>) -> Void
   ) async throws {
-    let isLarge = meter.plainBytes.value > Self.uncompactedBytes
+    let isLarge = meter.rebuiltBytes > Self.uncompactedBytes
     try await pool.run { [store, keyspace, checkSpace] in
       try checkSpace()
       if isLarge { try store.startCompaction() }

@@ -29,11 +29,25 @@ public struct ReplicaContent: SyncSource {
     guard let keyspace else {
       throw SyncLocalError(.sourceFailed, "a keyspace that does not exist has no values")
     }
-    for (index, value) in try view.values(of: keys, in: keyspace).enumerated() {
+    // The view reads in key order.
+    let order = keys.indices.sorted { KeyOrder.precedes(keys[$0], keys[$1]) }
+    var values = [[UInt8]?](repeating: nil, count: keys.count)
+    for (index, value) in zip(order, try view.values(of: order.map { keys[$0] }, in: keyspace)) {
+      values[index] = value
+    }
+    for (index, value) in values.enumerated() {
       guard let value else {
         throw SyncLocalError(.sourceChanged, "a value that the view's records announce is not there")
       }
       try visit(index, value.span.bytes)
     }
+  }
+}
+
+extension ReplicaContent: DeltaBase {
+  package func expectations(of keys: [[UInt8]]) throws -> [Expectation] {
+    guard let keyspace, !keys.isEmpty else { return keys.map { _ in .absent } }
+    var records = try view.digests(in: keyspace, ranges: keys.map { (lower: $0, upper: $0 + [0]) })[...]
+    return keys.map { records.first?.key == $0 ? .digest(records.removeFirst().digest) : .absent }
   }
 }

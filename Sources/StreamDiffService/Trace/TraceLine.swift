@@ -41,7 +41,8 @@ extension TraceLine {
     switch try object.text("kind") {
     case "settings":
       var settings = AdaptationSettings()
-      for tunable in Tunable.ofSessions {
+      // Traces of older versions have no `delta`.
+      for tunable in Tunable.ofSessions where tunable != .delta || object.has(tunable.rawValue) {
         settings = try object.text(tunable.rawValue) { text in
           var changed = settings
           return (try? changed.set(tunable, to: text)).map { changed }
@@ -156,7 +157,7 @@ extension TraceLine {
   private static func encoding(
     _ object: inout ObjectReader, _ codec: String, _ level: String
   ) throws(JSONProblem) -> ChunkEncoding {
-    let codecs: [String: Codec] = ["none": .none, "zstd": .zstd]
+    let codecs: [String: Codec] = ["none": .none, "zstd": .zstd, "snappy": .snappy]
     return ChunkEncoding(codec: try object.text(codec) { codecs[$0] }, level: try object.number(level))
   }
 }

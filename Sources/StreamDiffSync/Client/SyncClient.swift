@@ -66,7 +66,7 @@ public struct SyncClient: Sendable {
         if state.progress > progress { (failures, progress) = (0, state.progress) }
         failures += 1
         guard failures < Self.attempts else { throw error }
-        if isExpired { state.restart(as: .random()) }
+        if isExpired { state.restart(as: .random()) } else { state.verificationFailed() }
       }
     }
   }

@@ -1,3 +1,4 @@
+import StreamDiffCore
 import Synchronization
 
 /// Refuses a push that would delete over half of what the receiver has, unless the caller allows it. Deletions are counted
@@ -25,7 +26,8 @@ public final class DeletionGuard: Sendable {
 
     /// - Parameter isFile: whether a user would count it.
     public mutating func delete(_ key: [UInt8], isFile: Bool) {
-      if isDirectory { entries.insert(key.hashValue) }
+      // One round may know a piece by its short key, and the next by its full key.
+      if isDirectory { entries.insert(ContentID.shortened(key).hashValue) }
       if isFile { files.insert(key.hashValue) }
     }
 

@@ -7,6 +7,8 @@ final class ReceiverSession<Sink: SyncSink, Transport: SyncTransport>: Sendable 
   private struct State {
     var machine: SyncReceiver
     var content: any SyncContent
+    /// `nil` if the session takes no deltas.
+    var deltas: DeltaReceiver?
     /// Runs that the sink is applying.
     var runsInFlight = 0
     /// Conflicts of the session, over all its connections.
@@ -76,8 +78,12 @@ final class ReceiverSession<Sink: SyncSink, Transport: SyncTransport>: Sendable 
     configuration.conflicts = opening.conflicts
     configuration.exclude = options.exclusionsThere.texts
     configuration.mark = options.mark
+    // An empty receiver has nothing to reuse.
+    let deltas = content.tree.count > 0 && resumeState.allowsDeltas ? DeltaReceiver(content) : nil
+    configuration.takesDeltas = deltas != nil
     state = AsyncCondition(
-      State(machine: SyncReceiver(configuration), content: content, conflicts: opening.conflicts))
+      State(
+        machine: SyncReceiver(configuration), content: content, deltas: deltas, conflicts: opening.conflicts))
   }
 
   /// - Parameter opening: the sender's hello, where it has been read already.
@@ -131,6 +137,9 @@ final class ReceiverSession<Sink: SyncSink, Transport: SyncTransport>: Sendable 
     case .hello:
       resumeState.sending(chunk: meter.report.map { Int($0.chunk) } ?? TransferController.firstChunkBytes)
     case .chunk(let chunk): try await receive(chunk, decoder)
+    case .signatureRequest(let request):
+      let deltas = try deltas()
+      try await enqueue(.signatures(try await pool.run { try deltas.signatures(for: request) }))
     case .report(let report): meter.update(report: report)
     default: break
     }
@@ -140,9 +149,10 @@ final class ReceiverSession<Sink: SyncSink, Transport: SyncTransport>: Sendable 
   private func receive(_ chunk: Chunk, _ decoder: ChunkDecoder) async throws {
     let bytes = Int(chunk.header.plainLength)
     let begun = decoder.now
-    let runs = try decoder.decode(chunk)
+    let parts = try decoder.decode(chunk, takesDeltas: state.withLock { $0.deltas != nil })
     let decoded = decoder.now
-    for run in runs { try await apply(run) }
+    // One group at a time: the sink limits rebuilt bytes, however few bytes they took on the wire.
+    for part in parts { try await apply(try await operations(of: part)) }
     let now = decoder.now
     meter.plainBytes.add(bytes)
     meter.payloadBytes.add(chunk.payload.count)
@@ -151,6 +161,24 @@ final class ReceiverSession<Sink: SyncSink, Transport: SyncTransport>: Sendable 
       let pace = decoder.pace
       state.update { $0.hint(pace) }
     }
+  }
+
+  private func operations(of part: PatchPart) async throws -> OperationRun {
+    switch part {
+    case .run(let run): return run
+    case .group(let group, let firstOrdinal):
+      let deltas = try deltas()
+      let (operations, reusedBytes) = try await pool.run { try deltas.rebuild(group) }
+      meter.reusedBytes.add(reusedBytes)
+      return OperationRun(firstOrdinal: firstOrdinal, operations: operations)
+    }
+  }
+
+  private func deltas() throws -> DeltaReceiver {
+    guard let deltas = state.withLock({ $0.deltas }) else {
+      throw SyncProtocolError(.protocolViolation, "this session takes no deltas")
+    }
+    return deltas
   }
 
   private func perform(_ actions: [SyncAction]) async throws {
@@ -205,6 +233,7 @@ final class ReceiverSession<Sink: SyncSink, Transport: SyncTransport>: Sendable 
     let content = try await sink.seal()
     return state.withLock { state in
       state.content = content
+      if state.deltas != nil { state.deltas = DeltaReceiver(content) }
       return state.machine.sealed(tree: content.tree, index: content.index, salt: .random(in: .min ... .max))
     }
   }
@@ -271,8 +300,8 @@ private final class ChunkDecoder {
 
   var now: Duration { start.duration(to: .now) }
 
-  func decode(_ chunk: Chunk) throws(SyncProtocolError) -> [OperationRun] {
+  func decode(_ chunk: Chunk, takesDeltas: Bool) throws(SyncProtocolError) -> [PatchPart] {
     if reader == nil { reader = ChunkReader(firstOrdinal: firstOrdinal) }
-    return try reader?.receive(chunk) ?? []
+    return try reader?.receive(chunk, takesDeltas: takesDeltas) ?? []
   }
 }

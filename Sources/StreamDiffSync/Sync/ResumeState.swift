@@ -13,6 +13,7 @@ public final class ResumeState: Sendable {
   }
 
   private let state: Mutex<State>
+  private let verificationFailures = Count()
 
   public init(_ id: SessionID) { state = Mutex(State(id: id)) }
 
@@ -50,6 +51,15 @@ public final class ResumeState: Sendable {
       (state.progress, state.chunkSize) = (progress, chunkSize)
     }
   }
+
+  // MARK: Deltas
+
+  /// Notes that an attempt ended because a checksum or digest did not match.
+  func verificationFailed() { verificationFailures.add(1) }
+
+  /// A second attempt has a new salt and new signatures, which cures a collision or a changed base. If that one fails
+  /// too, values travel whole.
+  var allowsDeltas: Bool { verificationFailures.value < 2 }
 
   // MARK: Chunk size
 

@@ -10,6 +10,7 @@ enum SendWork: Sendable {
 enum SendBatch: Sendable {
   /// - Parameter dequeued: how many planned operations leave the machine's queue with these.
   case operations(EncodedOperations, dequeued: Int)
+  case groups([DeltaGroup], reusedBytes: Int)
   case seal
 }
 
@@ -30,8 +31,10 @@ struct SendPlanner<Source: SyncSource>: Sendable {
   let options: SyncOptions
   let pool: ReadPool
   let batches: BoundedChannel<SendBatch>
-  /// Plain bytes of the chunks that are made now.
-  let chunkBytes: @Sendable () -> Int
+  let adaptation: SenderAdaptation
+  let signatures: SignatureExchange
+  /// Known before the first work arrives.
+  let peerTakesDeltas: @Sendable () -> Bool
 
   /// - Parameters:
   ///   - entries: how many the receiver holds now.
@@ -39,35 +42,45 @@ struct SendPlanner<Source: SyncSource>: Sendable {
   func run(
     _ work: AsyncStream<SendWork>, entries: @Sendable () -> Int, decided: @Sendable (Progress) -> Void
   ) async throws {
-    var sorter = makeSorter()
-    var held = Held()
-    var current = 1
+    var open: Round?
     for await item in work {
+      var round = open.take() ?? makeRound()
       switch item {
-      case .plan(let operations, let round):
-        current = round
-        let sorted = try sorter.sort(operations)
-        try options.deletionGuard.check(sorter.deletions, entries: entries())
-        report(sorted, round: round)
+      case .plan(let operations, let number):
+        round.number = number
+        let sorted = try round.sorter.sort(operations)
+        try options.deletionGuard.check(round.sorter.deletions, entries: entries())
+        report(sorted, round: number)
+        round.pipeline.observe(operations)
         let waits = options.isCompareOnly || mustWait(entries())
-        let batched = waits ? 0 : sorted.now.count { $0.isNew }
+        let dequeues = !waits && !round.pipeline.buffers && sorted.now.allSatisfy(\.isNew)
         decided(
           Progress(
-            dequeued: operations.count - batched, skipped: sorted.skipped, selected: sorted.selected))
-        try await take(sorted, waits: waits, &held)
+            dequeued: operations.count - (dequeues ? sorted.now.count : 0), skipped: sorted.skipped,
+            selected: sorted.selected))
+        try await take(sorted, waits: waits, dequeues: dequeues, &round)
+        open = round
       case .seal:
-        try await finish(&sorter, &held, round: current, entries(), decided)
-        for var operations in [held.now] + held.later {
-          try await operations.takeAll(on: pool) { try await send($0.map { ($0, false) }) }
+        try await finish(&round, entries(), decided)
+        for var operations in [round.held] + round.later {
+          try await operations.takeAll(on: pool) { try await round.pipeline.send($0) }
         }
+        try await round.pipeline.flush()
         await batches.put(.seal)
-        (sorter, held) = (makeSorter(), Held())
       }
     }
     // A session that only compares ends without a seal.
-    if options.isCompareOnly { try await finish(&sorter, &held, round: current, entries(), decided) }
+    if options.isCompareOnly {
+      var round = open ?? makeRound()
+      try await finish(&round, entries(), decided)
+    }
     batches.finish()
     try Task.checkCancellation()
+  }
+
+  private func makeRound() -> Round {
+    let usesDeltas = peerTakesDeltas() && options.resumeState.allowsDeltas && !options.isCompareOnly
+    return Round(sorter: makeSorter(), pipeline: BatchPipeline(self, usesDeltas: usesDeltas))
   }
 
   private func makeSorter() -> any OperationSorter {
@@ -77,11 +90,13 @@ struct SendPlanner<Source: SyncSource>: Sendable {
     }
   }
 
-  /// Operations that wait for the end of a round.
-  private struct Held {
-    /// Operations that would have been sent already, but for deletions that are not decided.
-    var now = HeldOperations()
-    /// Operations of each stage.
+  private struct Round {
+    var number = 1
+    var sorter: any OperationSorter
+    var pipeline: BatchPipeline<Source>
+    /// Operations that wait until the deletions of the round are known: for the guard, or to find renames.
+    var held = HeldOperations()
+    /// Operations of each stage at the end of the round.
     var later = SortedOperations.Stage.allCases.map { _ in HeldOperations() }
   }
 
@@ -91,29 +106,37 @@ struct SendPlanner<Source: SyncSource>: Sendable {
       && !options.deletionGuard.allowsChanges(entries: entries)
   }
 
-  private func take(_ sorted: SortedOperations, waits: Bool, _ held: inout Held) async throws {
+  private func take(_ sorted: SortedOperations, waits: Bool, dequeues: Bool, _ round: inout Round)
+    async throws
+  {
     guard !options.isCompareOnly else { return }
-    if waits {
-      for (operation, _) in sorted.now { try held.now.append(operation) }
-      try await held.now.spillIfFull(on: pool)
+    if waits || round.pipeline.looksAhead {
+      for (operation, _) in sorted.now { try round.held.append(operation) }
+      do {
+        try await round.held.spillIfFull(on: pool)
+      } catch is FileError where !waits {
+        // Without space for temporary files, the rest of the round goes without deltas.
+        round.pipeline.stopLookingAhead()
+      }
     } else {
-      try await send(sorted.now)
+      var held = exchange(&round.held, with: HeldOperations())
+      try await held.takeAll(on: pool) { try await round.pipeline.send($0) }
+      try await round.pipeline.send(sorted.now.map(\.operation), dequeues: dequeues)
     }
-    for (operation, stage) in sorted.later { try held.later[stage.rawValue].append(operation) }
-    for stage in held.later.indices { try await held.later[stage].spillIfFull(on: pool) }
+    for (operation, stage) in sorted.later { try round.later[stage.rawValue].append(operation) }
+    for stage in round.later.indices { try await round.later[stage].spillIfFull(on: pool) }
   }
 
-  /// Ends a round: everything of the source that it needs has been read.
-  private func finish(
-    _ sorter: inout any OperationSorter, _ held: inout Held, round: Int, _ entries: Int,
-    _ decided: @Sendable (Progress) -> Void
-  ) async throws {
-    let rest = sorter.finish()
-    report(rest, round: round)
+  /// Ends the comparison of a round, and checks its deletions.
+  private func finish(_ round: inout Round, _ entries: Int, _ decided: @Sendable (Progress) -> Void)
+    async throws
+  {
+    let rest = round.sorter.finish()
+    report(rest, round: round.number)
     decided(Progress(dequeued: 0, skipped: rest.skipped, selected: rest.selected))
-    try await take(rest, waits: mustWait(entries), &held)
+    try await take(rest, waits: mustWait(entries), dequeues: false, &round)
     try options.deletionGuard.pass(
-      sorter.deletions, entries: entries, source: (source.tree.count, source.countedEntries))
+      round.sorter.deletions, entries: entries, source: (source.tree.count, source.countedEntries))
   }
 
   private func report(_ sorted: SortedOperations, round: Int) {
@@ -121,36 +144,6 @@ struct SendPlanner<Source: SyncSource>: Sendable {
     options.meter.plannedOperations.add(operations.count)
     options.meter.plannedBytes.add(operations.reduce(0) { $0 + $1.bytes })
     if !operations.isEmpty { options.onPlan?(round, operations) }
-  }
-
-  private func send(_ operations: [(operation: PlannedOperation, isNew: Bool)]) async throws {
-    var start = 0
-    while start < operations.count {
-      let end = batchEnd(operations, from: start)
-      let batch = operations[start..<end].map(\.operation)
-      let dequeued = operations[start..<end].count { $0.isNew }
-      await batches.waitForRoom()
-      let (source, overwrites) = (source, options.overwrites)
-      let encoded = try await pool.run {
-        try EncodedOperations(reading: batch, from: source, overwrites: overwrites)
-      }
-      await batches.put(.operations(encoded, dequeued: dequeued))
-      start = end
-    }
-  }
-
-  /// - Returns: the end of the next batch, of one operation at least.
-  private func batchEnd(
-    _ operations: [(operation: PlannedOperation, isNew: Bool)], from start: Int
-  ) -> Int {
-    let limit = SessionLimits.batchBytes(forChunks: chunkBytes())
-    var (end, bytes) = (start, 0)
-    while end < operations.count, end - start < SessionLimits.batchOperations {
-      bytes += operations[end].operation.maximumEncodedBytes
-      if end > start, bytes > limit { break }
-      end += 1
-    }
-    return end
   }
 }
 
@@ -161,12 +154,12 @@ extension PlannedOperation {
   }
 
   /// Size when encoded, at most: beside key and value there are two kinds, two lengths and an expected digest.
-  fileprivate var maximumEncodedBytes: Int { bytes + 48 }
+  var maximumEncodedBytes: Int { bytes + 48 }
 }
 
 extension EncodedOperations {
   /// Encodes a batch with the values that `source` reads. Blocks.
-  fileprivate init(
+  init(
     reading batch: [PlannedOperation], from source: some SyncSource, overwrites: Bool
   ) throws {
     var bytes: [UInt8] = []
@@ -235,7 +228,7 @@ public struct HeldOperations: Sendable {
   /// Moves the operations out of memory when they take much of it.
   public mutating func spillIfFull(on pool: ReadPool) async throws {
     guard buffer.count >= Self.memoryBytes else { return }
-    let bytes = exchange(&buffer, with: [])
+    let bytes = buffer
     let (file, start) = (spill?.file, spill?.bytes ?? 0)
     let spilled = try await pool.run {
       let file = try file ?? SpillFile()
@@ -243,6 +236,7 @@ public struct HeldOperations: Sendable {
       return file
     }
     spill = (spilled, start + UInt64(bytes.count))
+    buffer = []
   }
 
   /// Removes all operations, and hands them to `body` in the order they came, batch by batch.

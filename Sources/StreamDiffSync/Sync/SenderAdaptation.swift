@@ -25,6 +25,8 @@ final class SenderAdaptation: Sendable {
     /// Settings that the receiver requested and does not get.
     var rejected: [String] = []
     var probe: [Int32]?
+    /// Until the receiver has said so, not even a report may name Snappy.
+    var peerTakesSnappy = false
     /// Number of the last round trip that an observation has included.
     var roundTrip: UInt64 = 0
     var waiting: (reason: WaitReason, since: ContinuousClock.Instant)?
@@ -57,7 +59,8 @@ final class SenderAdaptation: Sendable {
   init(_ options: SyncOptions) {
     (tuning, resumeState, meter) = (options.tuning, options.resumeState, options.meter)
     (trace, refusals) = (options.trace, options.refusals)
-    let settings = tuning.settings
+    var settings = tuning.settings
+    if settings.codec == .snappy { settings.codec = .zstd }
     flow = options.governor.join(rateMax: settings.rateMax)
     state = Mutex(State(controller: TransferController(settings)))
     trace?(.settings(settings, .zero))
@@ -71,6 +74,8 @@ final class SenderAdaptation: Sendable {
 
   /// How the next chunk is made, and how much may be in flight.
   var decision: Decision { state.withLock { $0.controller.decision } }
+
+  var deltaEffort: DeltaEffort { state.withLock { $0.controller.deltaEffort } }
 
   func encoded(_ chunk: Chunk, as encoding: ChunkEncoding, in time: Duration) {
     encoded(
@@ -129,15 +134,21 @@ final class SenderAdaptation: Sendable {
     trace?(.hint(hint, now))
   }
 
-  /// Applies a chunk limit that the session has kept from an earlier connection.
-  func resumed() { state.withLock { negotiate(&$0) } }
+  /// Applies the receiver's codecs, and a chunk limit that the session has kept from an earlier connection.
+  func begin(peerTakesSnappy: Bool) {
+    state.withLock { state in
+      state.peerTakesSnappy = peerTakesSnappy
+      negotiate(&state)
+    }
+  }
 
   /// Combines the settings of the operator and of the receiver with the session's chunk limit. Not only at the next
   /// sample: they hold for the first byte.
   private func negotiate(_ state: inout State) {
     let result = tuning.negotiating(state.hints.hint.settings, refused: state.refusal?.control)
-    let settings = result.settings.limited(toChunks: resumeState.chunkLimit)
+    var settings = result.settings.limited(toChunks: resumeState.chunkLimit)
     state.rejected = result.rejected
+    if settings.codec == .snappy, !state.peerTakesSnappy { settings.codec = .zstd }
     guard settings != state.controller.settings else { return }
     if settings.congestion != state.controller.settings.congestion { state.refusal = nil }
     state.controller.change(to: settings)

@@ -36,6 +36,7 @@ final class SenderSession<Source: SyncSource, Transport: SyncTransport>: Sendabl
   private let pool: ReadPool
   private let batches = BoundedChannel<SendBatch>(capacity: SessionLimits.waitingBatches)
   private let adaptation: SenderAdaptation
+  private let signatures: SignatureExchange
   /// The sending task waits here for credit.
   private let state: AsyncCondition<State>
   private let control: AsyncStream<Control>
@@ -58,6 +59,7 @@ final class SenderSession<Source: SyncSource, Transport: SyncTransport>: Sendabl
     state = AsyncCondition(State(machine: SyncSender(configuration)))
     (control, controlInput) = AsyncStream.makeStream()
     (work, workInput) = AsyncStream.makeStream()
+    signatures = SignatureExchange { [controlInput] in controlInput.yield(.send($0)) }
   }
 
   /// - Parameter opening: the receiver's hello, where it has been read already.
@@ -124,6 +126,7 @@ final class SenderSession<Source: SyncSource, Transport: SyncTransport>: Sendabl
   private func receive(_ message: SyncMessage) throws {
     try step { state in
       if let outcome = Self.outcomeDespiteSkipped(message, state) { return [.finish(outcome)] }
+      state.machine.keyFormat = keyFormat
       let actions = try state.machine.receive(message)
       switch message {
       case .hello(let hello):
@@ -134,11 +137,12 @@ final class SenderSession<Source: SyncSource, Transport: SyncTransport>: Sendabl
           options.resumeState.begin()
           options.resumeState.acknowledged(through: hello.lastOrdinal)
           options.resumeState.connectionBegan()
-          adaptation.resumed()
+          adaptation.begin(peerTakesSnappy: hello.takesSnappy)
         }
       case .hint(let hint):
         if hint.credit > 0 { state.flight.credit = Int(clamping: hint.credit) }
         adaptation.receive(hint)
+      case .signatures(let response): try signatures.receive(response)
       case .ack(let ack):
         let (bytes, delay) = state.flight.acknowledged(through: ack.ordinal, now: adaptation.now)
         adaptation.acknowledged(bytes, delay: delay)
@@ -155,6 +159,17 @@ final class SenderSession<Source: SyncSource, Transport: SyncTransport>: Sendabl
       }
       return actions
     }
+  }
+
+  /// How much of the receiver's keys and digests the comparison needs.
+  private var keyFormat: Expand.KeyFormat {
+    guard options.resumeState.allowsDeltas, options.onPlan == nil || options.plansPathsOnly else {
+      return .full
+    }
+    let effort = adaptation.deltaEffort
+    guard options.kind == .directory, effort > .off else { return effort > .renames ? .packed : .full }
+    // The deletion guard of a pull only asks which files the other side lacks.
+    return options.plansPathsOnly && options.isCompareOnly && options.ignoresExtraEntries ? .records : .short
   }
 
   /// Ends a session whose last round found nothing but what is to be left alone, although roots differ: it has compared
@@ -194,10 +209,10 @@ final class SenderSession<Source: SyncSource, Transport: SyncTransport>: Sendabl
   }
 
   private func plan() async throws {
-    let planner = SendPlanner(source: source, options: options, pool: pool, batches: batches) {
-      [adaptation] in
-      adaptation.decision.settings.bytes
-    }
+    let planner = SendPlanner(
+      source: source, options: options, pool: pool, batches: batches, adaptation: adaptation,
+      signatures: signatures
+    ) { [state] in state.withLock { $0.machine.peer?.takesDeltas == true } }
     try await planner.run(work, entries: { state.withLock { $0.peerEntries } }) { progress in
       step { state in
         state.skipped += progress.skipped
@@ -260,6 +275,16 @@ final class SenderSession<Source: SyncSource, Transport: SyncTransport>: Sendabl
         while let chunk = try nextChunk(&writer) {
           try await send(chunk, lastOrdinal: writer.lastOrdinalTaken)
         }
+      case .groups(let groups, let reusedBytes):
+        for group in groups {
+          writer.append(group)
+          options.meter.operations.add(group.count)
+        }
+        options.meter.reusedBytes.add(reusedBytes)
+        // A few bytes of deltas may be much work for the receiver, so they do not wait for a full chunk.
+        while let chunk = try nextChunk(&writer, flush: true) {
+          try await send(chunk, lastOrdinal: writer.lastOrdinalTaken)
+        }
       case .seal:
         while let chunk = try nextChunk(&writer, ending: true) {
           try await send(chunk, lastOrdinal: writer.lastOrdinalTaken)
@@ -274,13 +299,16 @@ final class SenderSession<Source: SyncSource, Transport: SyncTransport>: Sendabl
     await adaptation.wait(for: .source) { await batches.take() }
   }
 
-  private func nextChunk(_ writer: inout ChunkWriter, ending: Bool = false) throws -> Chunk? {
+  private func nextChunk(_ writer: inout ChunkWriter, flush: Bool = false, ending: Bool = false) throws
+    -> Chunk?
+  {
     let settings = adaptation.decision.settings
     let start = ContinuousClock.now
     let rtt = options.meter.report?.rtt ?? .zero
     guard
       let chunk = try writer.nextChunk(
-        settings: settings, ending: ending, rttMilliseconds: UInt32(clamping: rtt.nanoseconds / 1_000_000))
+        settings: settings, flush: flush, ending: ending,
+        rttMilliseconds: UInt32(clamping: rtt.nanoseconds / 1_000_000))
     else { return nil }
     adaptation.encoded(chunk, as: writer.encoding, in: start.duration(to: .now))
     if let levels = adaptation.takeProbe() { probe(levels, writer.recentPlain(CodecProbe.sampleBytes)) }

@@ -9,6 +9,13 @@ public enum SessionLimits {
   public static func batchBytes(forChunks bytes: Int) -> Int { max(128 << 10, bytes) }
   /// Operations of a batch: small ones cost more than their bytes.
   public static let batchOperations = 1024
+  /// Memory in which a sender notes the changed files of a round, for renames and deltas: about 300 bytes for each file
+  /// and 12 for each piece. A server that is pulled from allows less, because it has many sessions.
+  static let pushedChangesBytes = 256 << 20
+  static let pulledChangesBytes = 32 << 20
+  /// Complete files of a pull that wait for one sync before they replace the old ones: enough to make a sync cheap for
+  /// each, few enough to bound their disk space.
+  static let unsyncedFiles = (files: 1024, bytes: 64 << 20)
   /// Batches that wait to be sent: one is enough for reading, compressing and sending to overlap.
   public static let waitingBatches = 1
   /// Messages of a receiver that wait to be sent; of acknowledgements only the newest waits.

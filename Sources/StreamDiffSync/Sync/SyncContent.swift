@@ -47,7 +47,7 @@ public protocol SyncSource: SyncContent {
 
   /// Visits the value of each key once, in order. One session makes one call at a time, from any thread.
   /// - Parameter keys: a run of planned puts, a few thousand with a few MiB of values: in key order, except that a
-  ///   file's record may come behind its parts and pieces.
+  ///   file's record may come behind its parts and pieces, and its pieces may come in file order.
   /// - Throws: `SyncLocalError(.sourceChanged)` when a value is gone or no longer has its digest, or what `visit` throws.
   func readValues(of keys: [[UInt8]], _ visit: (_ index: Int, _ value: RawSpan) throws -> Void) throws
 

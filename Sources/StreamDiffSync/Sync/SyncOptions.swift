@@ -56,6 +56,11 @@ public struct SyncOptions: Sendable {
   /// Called with the operations about to be sent, or the differences found, as they are found. A key may come again in a
   /// later round: somebody else has changed it meanwhile.
   public var onPlan: (@Sendable (_ round: Int, _ operations: [PlannedOperation]) -> Void)?
+  /// `onPlan` needs only paths and kinds of change. Without this, a session with `onPlan` fetches the full key and digest
+  /// of every entry that it replaces or deletes.
+  package var plansPathsOnly = false
+  /// A fixed size of block hashes. Tests provoke collisions with it.
+  package var blockHashBytes: Int?
   /// Called with the receiver's log index at which a round compares. Its operations replace what was there then.
   public var onCompare: (@Sendable (LogIndex) -> Void)?
   /// Shares the sending rate among all sessions that have the same governor.
@@ -87,6 +92,8 @@ public final class SyncMeter: Sendable {
   public let operations = Count()
   public let plainBytes = Count()
   public let payloadBytes = Count()
+  /// Bytes of new values that did not travel, because the receiver took them from old versions or renamed files.
+  public let reusedBytes = Count()
   public let appliedOperations = Count()
   public let conflicts = Count()
   /// Messages received.
@@ -96,6 +103,9 @@ public final class SyncMeter: Sendable {
   private let currentReport = Mutex<AdaptationReport?>(nil)
 
   public init() {}
+
+  /// Bytes of operations so far, whether they travelled or were reused.
+  package var rebuiltBytes: UInt64 { plainBytes.value + reusedBytes.value }
 
   /// A number that changes while the session makes progress.
   var progress: UInt64 {

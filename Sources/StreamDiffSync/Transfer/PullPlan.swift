@@ -40,6 +40,8 @@ struct PullPlan {
     // A comparison that breaks off begins again.
     options.onCompare = { _ in plan.withLock { $0 = PullPlan(before, kind, exclusions) } }
     options.onPlan = { _, operations in plan.withLock { $0.add(operations) } }
+    // Digests only tell which changes to list.
+    options.plansPathsOnly = !isComplete
     let report = try await client.push(before, options: options)
     return try plan.withLock { plan in
       if let path = plan.unexpected {

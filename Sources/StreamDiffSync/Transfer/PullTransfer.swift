@@ -135,6 +135,7 @@ struct PullTransfer {
         await sink.close(keepingPartialFiles: true)
         return result
       }
+      let meter = SyncMeter()
       var mode = TransferSummary.Mode.equal
       if rules.isGuarded, !wasEmpty {
         let plan = try await PullPlan.find(
@@ -143,9 +144,9 @@ struct PullTransfer {
         isRefused = true
         try plan.check()
         isRefused = false
-        if !plan.isEqual { mode = try await receive(into: sink, rules, wasEmpty, client) }
+        if !plan.isEqual { mode = try await receive(into: sink, rules, wasEmpty, meter, client) }
       } else {
-        mode = try await receive(into: sink, rules, wasEmpty, client)
+        mode = try await receive(into: sink, rules, wasEmpty, meter, client)
       }
       let there = try await sink.summary
       observer.warn(ofRights: there.setIDFiles)
@@ -156,7 +157,7 @@ struct PullTransfer {
       await sink.close()
       let summary = TransferSummary(
         mode: mode, entriesTotal: there.entries, entriesChanged: there.changed, conflicts: 0,
-        bytesLogical: there.bytes, root: there.root)
+        bytesLogical: there.bytes, bytesReused: meter.reusedBytes.value, root: there.root)
       return PullResult(
         summary: summary, deleted: there.deleted, skipped: there.skipped, skippedCount: there.skippedCount)
     } catch {
@@ -170,9 +171,8 @@ struct PullTransfer {
   /// Fetches what differs.
   /// - Returns: the mode for the summary.
   private func receive(
-    into sink: LocalSink, _ rules: PullRules, _ wasEmpty: Bool, _ client: StreamDiffClient
+    into sink: LocalSink, _ rules: PullRules, _ wasEmpty: Bool, _ meter: SyncMeter, _ client: StreamDiffClient
   ) async throws -> TransferSummary.Mode {
-    let meter = SyncMeter()
     defer { warn(of: meter) }
     let report = try await observer.show(.receiving(meter)) {
       var options = SyncOptions(keyspace: keyspace, kind: sink.kind, session: .random())

@@ -36,6 +36,7 @@ struct PushAttempt {
     let summary = TransferSummary(
       mode: outcome.mode(changed: log.changed, isFull: log.isFull), entriesTotal: local.entries,
       entriesChanged: log.changed, conflicts: conflicts, bytesLogical: local.bytes,
+      bytesReused: meter.reusedBytes.value,
       root: outcome.position.content.root)
     return PushResult(
       summary: summary, deleted: log.deleted, comparedAt: log.comparedAt, index: outcome.position.index,
@@ -48,6 +49,7 @@ struct PushAttempt {
     options.session = .random()
     options.meter = meter
     options.onPlan = { log.add($1) }
+    options.plansPathsOnly = true
     options.onCompare = { log.compares(at: $0) }
     return options
   }

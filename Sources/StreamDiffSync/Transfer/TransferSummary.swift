@@ -16,6 +16,8 @@ public struct TransferSummary: Sendable {
   public internal(set) var entriesChanged: Int
   public internal(set) var conflicts: Int
   public internal(set) var bytesLogical: UInt64
+  /// Bytes of changed content that the receiver took from old versions and renamed files. Unchanged pieces do not count.
+  public internal(set) var bytesReused: UInt64 = 0
   /// The client's socket bytes during the transfer, including those of calls made at the same time.
   public internal(set) var bytesSent: UInt64 = 0
   public internal(set) var bytesReceived: UInt64 = 0

@@ -243,8 +243,9 @@ extension StatusResponse.SessionStatus {
     guard message.chunk > 0 else { return }
     var report = AdaptationReport()
     report.chunk = message.chunk
-    let isPlain = try ProtoCoding.string(message.codec, "codec") == "none"
-    report.encoding = isPlain ? .plain : ChunkEncoding(codec: .zstd, level: message.level)
+    let withoutLevels: [String: ChunkEncoding] = ["none": .plain, "snappy": .snappy]
+    let codec = try ProtoCoding.string(message.codec, "codec")
+    report.encoding = withoutLevels[codec] ?? ChunkEncoding(codec: .zstd, level: message.level)
     report.bytesInFlight = message.in_flight_max
     report.rtt = .microseconds(Int64(clamping: message.rtt_us))
     report.minRTT = .microseconds(Int64(clamping: message.min_rtt_us))

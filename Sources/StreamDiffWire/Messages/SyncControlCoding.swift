@@ -30,6 +30,8 @@ extension Hello {
     awaitsTurn = message.awaits_turn != 0
     mark = try ProtoCoding.index(message.mark, "mark")
     openRequests = message.open_requests
+    takesDeltas = message.takes_deltas != 0
+    takesSnappy = message.takes_snappy != 0
     exclude.reserveCapacity(message.n_exclude)
     for index in 0..<message.n_exclude {
       guard let pattern = String(validating: [UInt8](message.exclude[index]), as: UTF8.self) else {
@@ -58,6 +60,8 @@ extension Hello {
     message.awaits_turn = awaitsTurn ? 1 : 0
     message.mark = mark.rawValue
     message.open_requests = openRequests
+    message.takes_deltas = takesDeltas ? 1 : 0
+    message.takes_snappy = takesSnappy ? 1 : 0
     message.n_exclude = exclude.count
     message.exclude = arena.array(copying: exclude.map { arena.bytes(Array($0.utf8)) })
   }
@@ -81,12 +85,17 @@ extension Expand {
     self.init(
       request: message.request, source: message.source, mode: mode, runs: runs,
       release: Array(message.release, count: message.n_release))
+    guard let format = UInt8(exactly: message.key_format.rawValue).flatMap(KeyFormat.init) else {
+      throw WireError(.unsupported, "key format \(message.key_format.rawValue)")
+    }
+    keyFormat = format
   }
 
   func fill(_ message: inout Streamdiff__V1__Expand, _ arena: inout MessageArena) {
     message.request = request
     message.source = source
     message.mode = .init(rawValue: UInt32(mode.rawValue))
+    message.key_format = .init(rawValue: UInt32(keyFormat.rawValue))
     message.n_first = runs.count
     message.first = arena.array(copying: runs.map(\.lowerBound))
     message.n_length = runs.count
@@ -118,6 +127,7 @@ extension Frontier {
       },
       counts: Array(message.counts, count: message.n_counts),
       sizes: Array(message.sizes, count: message.n_sizes), keys: keys)
+    packedKeys = [UInt8](message.packed_keys)
   }
 
   func fill(_ message: inout Streamdiff__V1__Frontier, _ arena: inout MessageArena) {
@@ -127,6 +137,7 @@ extension Frontier {
     message.counts = arena.array(copying: counts)
     message.n_sizes = sizes.count
     message.sizes = arena.array(copying: sizes)
+    message.packed_keys = arena.bytes(packedKeys)
     message.n_keys = keys.count
     message.keys = arena.messages(keys, streamdiff__v1__key_digest__init) {
       $0.key = $2.bytes($1.key)

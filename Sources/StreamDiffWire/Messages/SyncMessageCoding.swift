@@ -34,6 +34,10 @@ extension SyncMessage: WireMessage {
         return .sealResult(try SealResult(message.seal_result.pointee))
       case STREAMDIFF__V1__STREAM_DIFF_REQUEST__CONTROL_REPORT:
         return .report(try AdaptationReport(message.report.pointee))
+      case STREAMDIFF__V1__STREAM_DIFF_REQUEST__CONTROL_SIGNATURE_REQUEST:
+        return .signatureRequest([UInt8](message.signature_request))
+      case STREAMDIFF__V1__STREAM_DIFF_REQUEST__CONTROL_SIGNATURES:
+        return .signatures([UInt8](message.signatures))
       default: return .hint(try AdaptationHint(message.hint.pointee))
       }
     }
@@ -87,6 +91,12 @@ extension SyncMessage: WireMessage {
     case .report(let report):
       message.control_case = STREAMDIFF__V1__STREAM_DIFF_REQUEST__CONTROL_REPORT
       message.report = arena.message(streamdiff__v1__adaptation_report__init) { report.fill(&$0, &$1) }
+    case .signatureRequest(let request):
+      message.control_case = STREAMDIFF__V1__STREAM_DIFF_REQUEST__CONTROL_SIGNATURE_REQUEST
+      message.signature_request = arena.bytes(request)
+    case .signatures(let signatures):
+      message.control_case = STREAMDIFF__V1__STREAM_DIFF_REQUEST__CONTROL_SIGNATURES
+      message.signatures = arena.bytes(signatures)
     case .chunk: preconditionFailure("a chunk is not a control message")
     }
   }

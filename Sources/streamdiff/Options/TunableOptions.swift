@@ -93,6 +93,14 @@ struct TunableOptions: ParsableArguments {
     ))
   var congestion: String?
 
+  @Option(
+    name: .long, parsing: .unconditional,
+    help: Self.help(
+      .delta, "when",
+      "Send changed files and large values as differences from the receiver's versions. `auto`: where that saves time; renamed files are reused on any link"
+    ))
+  var delta: String?
+
   /// Help text with the range and the default of a tunable.
   private static func help(_ tunable: Tunable, _ valueName: String, _ text: String) -> ArgumentHelp {
     let usual = AdaptationSettings().text(of: tunable)
@@ -117,6 +125,7 @@ struct TunableOptions: ParsableArguments {
       (.inflightMax, inflightMax),
       (.rateMax, rateMax),
       (.congestion, congestion),
+      (.delta, delta),
     ]
     return values.compactMap { tunable, value in value.map { (tunable, $0) } }
   }

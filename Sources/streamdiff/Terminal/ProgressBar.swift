@@ -23,9 +23,9 @@ enum ProgressBar {
       case .transfer(.sending(let meter, let all, let log)):
         // Encoded operations are slightly larger than their keys and values.
         log.isFull
-          ? Reading(done: min(meter.plainBytes.value, all), total: all)
-          : Reading(done: meter.plainBytes.value, total: 0)
-      case .transfer(.receiving(let meter)): Reading(done: meter.plainBytes.value, total: 0)
+          ? Reading(done: min(meter.rebuiltBytes, all), total: all)
+          : Reading(done: meter.rebuiltBytes, total: 0)
+      case .transfer(.receiving(let meter)): Reading(done: meter.rebuiltBytes, total: 0)
       case .checking(let meter): Reading(done: meter.done, total: meter.total)
       case .reading(let meter): meter.reading
       }

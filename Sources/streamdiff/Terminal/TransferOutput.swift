@@ -7,7 +7,8 @@ extension TransferSummary {
       ("mode", .string(mode.rawValue)), ("entries_total", .number(entriesTotal)),
       ("entries_changed", .number(entriesChanged)), ("conflicts", .number(conflicts)),
       ("bytes_logical", .number(bytesLogical)), ("bytes_sent", .number(bytesSent)),
-      ("bytes_received", .number(bytesReceived)), ("seconds", .decimal(seconds)),
+      ("bytes_received", .number(bytesReceived)), ("bytes_reused", .number(bytesReused)),
+      ("seconds", .decimal(seconds)),
       ("root", .string(root.description)),
     ]
   }
@@ -19,6 +20,7 @@ extension TransferSummary {
     return """
       \(what): \(entriesChanged) changed, \(entriesTotal) entries of \(readable(bytes: bytesLogical)) in all
       sent \(sent), received \(received) in \(fixed(seconds, digits: 2)) s (\(rate)/s)\
+      \(bytesReused > 0 ? ", reused \(readable(bytes: bytesReused))" : "")\
       \(conflicts > 0 ? ", \(conflicts) conflicts" : "")
       root \(root)
       """

@@ -261,9 +261,10 @@ struct SweepTests {
     switch bounds.codec {
     case .none: #expect(encoding.codec == .none)
     case .zstd: #expect(encoding.codec == .zstd)
-    case .auto: break
+    case .snappy: #expect(encoding == .snappy)
+    case .auto: #expect(encoding.codec != .snappy)
     }
-    #expect(encoding.codec == .none || bounds.levels ~= encoding.level)
+    #expect(encoding.codec != .zstd || bounds.levels ~= encoding.level)
     #expect(decision.probe.allSatisfy { bounds.levels ~= $0 || $0 == encoding.level })
     #expect(decision.probe.count <= 32)
     #expect(decision.reason.utf8.count <= 400)

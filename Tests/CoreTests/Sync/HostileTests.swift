@@ -308,6 +308,7 @@ private struct Tamperer {
     case .hint(var hint):
       hint.credit = number()
       return .hint(hint)
+    case .signatureRequest(let bytes), .signatures(let bytes): return .signatures(bytes + [0])
     case .report(var report):
       report.chunk = UInt32(truncatingIfNeeded: number())
       return .report(report)

@@ -106,6 +106,8 @@ private final class Said {
         + ", \(result.isEqual ? "equal" : "differs"), conflicts \(result.conflicts)"
     case .hint: return "hint"
     case .report: return "report"
+    case .signatureRequest: return "signature request"
+    case .signatures: return "signatures"
     case .chunk(let chunk):
       return "chunk \(chunk.sequence): \(chunk.header.plainLength) bytes from operation "
         + "\(chunk.header.firstOrdinal.rawValue)\(chunk.isLast ? ", last" : "")"

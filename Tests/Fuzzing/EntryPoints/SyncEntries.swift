@@ -170,6 +170,8 @@ extension SyncMessage {
     case .sealResult: "seal result"
     case .hint: "hint"
     case .report: "report"
+    case .signatureRequest: "signature request"
+    case .signatures: "signatures"
     case .chunk: "chunk"
     }
   }

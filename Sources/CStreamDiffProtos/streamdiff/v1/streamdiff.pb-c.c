@@ -502,7 +502,7 @@ void   streamdiff__v1__adaptation_report__free_unpacked
   assert(message->base.descriptor == &streamdiff__v1__adaptation_report__descriptor);
   protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
 }
-static const ProtobufCFieldDescriptor streamdiff__v1__stream_diff_request__field_descriptors[12] =
+static const ProtobufCFieldDescriptor streamdiff__v1__stream_diff_request__field_descriptors[14] =
 {
   {
     "diff_patch",
@@ -648,6 +648,30 @@ static const ProtobufCFieldDescriptor streamdiff__v1__stream_diff_request__field
     0 | PROTOBUF_C_FIELD_FLAG_ONEOF,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "signature_request",
+    13,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BYTES,
+    offsetof(Streamdiff__V1__StreamDiffRequest, control_case),
+    offsetof(Streamdiff__V1__StreamDiffRequest, signature_request),
+    NULL,
+    NULL,
+    0 | PROTOBUF_C_FIELD_FLAG_ONEOF,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "signatures",
+    14,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BYTES,
+    offsetof(Streamdiff__V1__StreamDiffRequest, control_case),
+    offsetof(Streamdiff__V1__StreamDiffRequest, signatures),
+    NULL,
+    NULL,
+    0 | PROTOBUF_C_FIELD_FLAG_ONEOF,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__stream_diff_request__field_indices_by_name[] = {
   8,   /* field[8] = ack */
@@ -662,11 +686,13 @@ static const unsigned streamdiff__v1__stream_diff_request__field_indices_by_name
   11,   /* field[11] = report */
   9,   /* field[9] = seal_result */
   1,   /* field[1] = sequence_id */
+  12,   /* field[12] = signature_request */
+  13,   /* field[13] = signatures */
 };
 static const ProtobufCIntRange streamdiff__v1__stream_diff_request__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 12 }
+  { 0, 14 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__stream_diff_request__descriptor =
 {
@@ -676,14 +702,14 @@ const ProtobufCMessageDescriptor streamdiff__v1__stream_diff_request__descriptor
   "Streamdiff__V1__StreamDiffRequest",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__StreamDiffRequest),
-  12,
+  14,
   streamdiff__v1__stream_diff_request__field_descriptors,
   streamdiff__v1__stream_diff_request__field_indices_by_name,
   1,  streamdiff__v1__stream_diff_request__number_ranges,
   (ProtobufCMessageInit) streamdiff__v1__stream_diff_request__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__stream_diff_response__field_descriptors[12] =
+static const ProtobufCFieldDescriptor streamdiff__v1__stream_diff_response__field_descriptors[14] =
 {
   {
     "diff_patch",
@@ -829,6 +855,30 @@ static const ProtobufCFieldDescriptor streamdiff__v1__stream_diff_response__fiel
     0 | PROTOBUF_C_FIELD_FLAG_ONEOF,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "signature_request",
+    13,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BYTES,
+    offsetof(Streamdiff__V1__StreamDiffResponse, control_case),
+    offsetof(Streamdiff__V1__StreamDiffResponse, signature_request),
+    NULL,
+    NULL,
+    0 | PROTOBUF_C_FIELD_FLAG_ONEOF,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "signatures",
+    14,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BYTES,
+    offsetof(Streamdiff__V1__StreamDiffResponse, control_case),
+    offsetof(Streamdiff__V1__StreamDiffResponse, signatures),
+    NULL,
+    NULL,
+    0 | PROTOBUF_C_FIELD_FLAG_ONEOF,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__stream_diff_response__field_indices_by_name[] = {
   8,   /* field[8] = ack */
@@ -843,11 +893,13 @@ static const unsigned streamdiff__v1__stream_diff_response__field_indices_by_nam
   11,   /* field[11] = report */
   9,   /* field[9] = seal_result */
   1,   /* field[1] = sequence_id */
+  12,   /* field[12] = signature_request */
+  13,   /* field[13] = signatures */
 };
 static const ProtobufCIntRange streamdiff__v1__stream_diff_response__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 12 }
+  { 0, 14 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__stream_diff_response__descriptor =
 {
@@ -857,7 +909,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__stream_diff_response__descripto
   "Streamdiff__V1__StreamDiffResponse",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__StreamDiffResponse),
-  12,
+  14,
   streamdiff__v1__stream_diff_response__field_descriptors,
   streamdiff__v1__stream_diff_response__field_indices_by_name,
   1,  streamdiff__v1__stream_diff_response__number_ranges,
@@ -980,7 +1032,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__chunk_header__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__chunk_header__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__hello__field_descriptors[19] =
+static const ProtobufCFieldDescriptor streamdiff__v1__hello__field_descriptors[21] =
 {
   {
     "role",
@@ -1210,6 +1262,30 @@ static const ProtobufCFieldDescriptor streamdiff__v1__hello__field_descriptors[1
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "takes_deltas",
+    20,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__Hello, takes_deltas),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "takes_snappy",
+    21,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__Hello, takes_snappy),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__hello__field_indices_by_name[] = {
   16,   /* field[16] = awaits_turn */
@@ -1229,13 +1305,15 @@ static const unsigned streamdiff__v1__hello__field_indices_by_name[] = {
   5,   /* field[5] = root */
   9,   /* field[9] = salt */
   4,   /* field[4] = session */
+  19,   /* field[19] = takes_deltas */
+  20,   /* field[20] = takes_snappy */
   1,   /* field[1] = version */
   15,   /* field[15] = writer */
 };
 static const ProtobufCIntRange streamdiff__v1__hello__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 19 }
+  { 0, 21 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__hello__descriptor =
 {
@@ -1245,7 +1323,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__hello__descriptor =
   "Streamdiff__V1__Hello",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__Hello),
-  19,
+  21,
   streamdiff__v1__hello__field_descriptors,
   streamdiff__v1__hello__field_indices_by_name,
   1,  streamdiff__v1__hello__number_ranges,
@@ -1282,7 +1360,39 @@ const ProtobufCEnumDescriptor streamdiff__v1__expand__mode__descriptor =
   streamdiff__v1__expand__mode__value_ranges,
   NULL,NULL,NULL,NULL   /* reserved[1234] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__expand__field_descriptors[6] =
+static const ProtobufCEnumValue streamdiff__v1__expand__key_format__enum_values_by_number[4] =
+{
+  { "FULL", "STREAMDIFF__V1__EXPAND__KEY_FORMAT__FULL", 0 },
+  { "PACKED", "STREAMDIFF__V1__EXPAND__KEY_FORMAT__PACKED", 1 },
+  { "SHORT", "STREAMDIFF__V1__EXPAND__KEY_FORMAT__SHORT", 2 },
+  { "RECORDS", "STREAMDIFF__V1__EXPAND__KEY_FORMAT__RECORDS", 3 },
+};
+static const ProtobufCIntRange streamdiff__v1__expand__key_format__value_ranges[] = {
+{0, 0},{0, 4}
+};
+static const ProtobufCEnumValueIndex streamdiff__v1__expand__key_format__enum_values_by_name[4] =
+{
+  { "FULL", 0 },
+  { "PACKED", 1 },
+  { "RECORDS", 3 },
+  { "SHORT", 2 },
+};
+const ProtobufCEnumDescriptor streamdiff__v1__expand__key_format__descriptor =
+{
+  PROTOBUF_C__ENUM_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.Expand.KeyFormat",
+  "KeyFormat",
+  "Streamdiff__V1__Expand__KeyFormat",
+  "streamdiff.v1",
+  4,
+  streamdiff__v1__expand__key_format__enum_values_by_number,
+  4,
+  streamdiff__v1__expand__key_format__enum_values_by_name,
+  1,
+  streamdiff__v1__expand__key_format__value_ranges,
+  NULL,NULL,NULL,NULL   /* reserved[1234] */
+};
+static const ProtobufCFieldDescriptor streamdiff__v1__expand__field_descriptors[7] =
 {
   {
     "request",
@@ -1356,9 +1466,22 @@ static const ProtobufCFieldDescriptor streamdiff__v1__expand__field_descriptors[
     0 | PROTOBUF_C_FIELD_FLAG_PACKED,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "key_format",
+    7,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_ENUM,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__Expand, key_format),
+    &streamdiff__v1__expand__key_format__descriptor,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__expand__field_indices_by_name[] = {
   3,   /* field[3] = first */
+  6,   /* field[6] = key_format */
   4,   /* field[4] = length */
   2,   /* field[2] = mode */
   5,   /* field[5] = release */
@@ -1368,7 +1491,7 @@ static const unsigned streamdiff__v1__expand__field_indices_by_name[] = {
 static const ProtobufCIntRange streamdiff__v1__expand__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 6 }
+  { 0, 7 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__expand__descriptor =
 {
@@ -1378,14 +1501,14 @@ const ProtobufCMessageDescriptor streamdiff__v1__expand__descriptor =
   "Streamdiff__V1__Expand",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__Expand),
-  6,
+  7,
   streamdiff__v1__expand__field_descriptors,
   streamdiff__v1__expand__field_indices_by_name,
   1,  streamdiff__v1__expand__number_ranges,
   (ProtobufCMessageInit) streamdiff__v1__expand__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__frontier__field_descriptors[5] =
+static const ProtobufCFieldDescriptor streamdiff__v1__frontier__field_descriptors[6] =
 {
   {
     "request",
@@ -1447,18 +1570,31 @@ static const ProtobufCFieldDescriptor streamdiff__v1__frontier__field_descriptor
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "packed_keys",
+    6,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BYTES,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__Frontier, packed_keys),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__frontier__field_indices_by_name[] = {
   2,   /* field[2] = counts */
   1,   /* field[1] = fingerprints */
   4,   /* field[4] = keys */
+  5,   /* field[5] = packed_keys */
   0,   /* field[0] = request */
   3,   /* field[3] = sizes */
 };
 static const ProtobufCIntRange streamdiff__v1__frontier__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 5 }
+  { 0, 6 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__frontier__descriptor =
 {
@@ -1468,7 +1604,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__frontier__descriptor =
   "Streamdiff__V1__Frontier",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__Frontier),
-  5,
+  6,
   streamdiff__v1__frontier__field_descriptors,
   streamdiff__v1__frontier__field_indices_by_name,
   1,  streamdiff__v1__frontier__number_ranges,
@@ -2003,17 +2139,19 @@ const ProtobufCMessageDescriptor streamdiff__v1__adaptation_report__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__adaptation_report__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCEnumValue streamdiff__v1__codec__enum_values_by_number[2] =
+static const ProtobufCEnumValue streamdiff__v1__codec__enum_values_by_number[3] =
 {
   { "NONE", "STREAMDIFF__V1__CODEC__NONE", 0 },
   { "ZSTD", "STREAMDIFF__V1__CODEC__ZSTD", 1 },
+  { "SNAPPY", "STREAMDIFF__V1__CODEC__SNAPPY", 2 },
 };
 static const ProtobufCIntRange streamdiff__v1__codec__value_ranges[] = {
-{0, 0},{0, 2}
+{0, 0},{0, 3}
 };
-static const ProtobufCEnumValueIndex streamdiff__v1__codec__enum_values_by_name[2] =
+static const ProtobufCEnumValueIndex streamdiff__v1__codec__enum_values_by_name[3] =
 {
   { "NONE", 0 },
+  { "SNAPPY", 2 },
   { "ZSTD", 1 },
 };
 const ProtobufCEnumDescriptor streamdiff__v1__codec__descriptor =
@@ -2023,9 +2161,9 @@ const ProtobufCEnumDescriptor streamdiff__v1__codec__descriptor =
   "Codec",
   "Streamdiff__V1__Codec",
   "streamdiff.v1",
-  2,
+  3,
   streamdiff__v1__codec__enum_values_by_number,
-  2,
+  3,
   streamdiff__v1__codec__enum_values_by_name,
   1,
   streamdiff__v1__codec__value_ranges,

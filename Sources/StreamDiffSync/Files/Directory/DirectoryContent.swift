@@ -44,12 +44,31 @@ struct DirectoryEntry: Sendable {
 
   /// Visits the entry's digest records in key order: its record, its pages, its pieces.
   func forEachRecord(using hash: inout SHA256, _ body: (DigestRecord) -> Void) {
-    body(DigestRecord(key: DirectoryKey.record(path), value: record.encode(), using: &hash))
-    guard let file else { return }
-    for page in file.pagesInKeyOrder {
-      body(DigestRecord(key: DirectoryKey.page(path, page.digest), value: file.bytes(of: page), using: &hash))
+    forEachRecord(from: [], using: &hash) { record in
+      body(record)
+      return true
     }
-    for index in file.order { body(DigestRecord(file.pieces[Int(index)].item, of: path, using: &hash)) }
+  }
+
+  /// Visits the digest records from the key `lower` on, until `body` returns false. It hashes no others.
+  func forEachRecord(from lower: [UInt8], using hash: inout SHA256, while body: (DigestRecord) -> Bool) {
+    let recordKey = DirectoryKey.record(path)
+    let isWhole = !KeyOrder.precedes(recordKey, lower)
+    if isWhole, !body(DigestRecord(key: recordKey, value: record.encode(), using: &hash)) { return }
+    guard let file else { return }
+    if !file.pages.isEmpty, KeyOrder.precedes(lower, recordKey + [DirectoryKey.pieceTag]) {
+      for page in file.pagesInKeyOrder {
+        let key = DirectoryKey.page(path, page.digest)
+        if KeyOrder.precedes(key, lower) { continue }
+        guard body(DigestRecord(key: key, value: file.bytes(of: page), using: &hash)) else { return }
+      }
+    }
+    let first = file.order.partitioningIndex {
+      isWhole || !KeyOrder.precedes(DirectoryKey.piece(path, file.pieces[Int($0)].digest), lower)
+    }
+    for index in file.order[first...] {
+      guard body(DigestRecord(file.pieces[Int(index)].item, of: path, using: &hash)) else { return }
+    }
   }
 }
 
@@ -168,19 +187,26 @@ struct FileContent: Sendable {
 
 /// A directory tree as the content of a keyspace: its entries, digest records and Merkle tree. Holds no file bytes.
 struct DirectoryContent: SyncContent {
-  /// Digest records of a path that its entry does not list.
+  /// A path with digest records that its entry does not list: pieces in partial files, which need not be sent again, and
+  /// pieces and pages that no record lists.
   private struct Extra {
     let path: [UInt8]
-    /// The pieces in these need not be sent again.
-    var partialFiles: [PartialFile] = []
-    /// Pieces and pages that no record lists.
-    var orphans: [DigestRecord] = []
+    /// All records of the path in key order, each key once.
+    private(set) var records: [DigestRecord]
+
+    init(path: [UInt8], records: consuming [DigestRecord]) {
+      self.path = path
+      self.records = records
+      self.records.sort { KeyOrder.precedes($0.key, $1.key) }
+      var previous: [UInt8]?
+      self.records = self.records.filter { exchange(&previous, with: $0.key) != $0.key }
+    }
   }
 
   /// In key order, each path once.
   private(set) var entries: [DirectoryEntry]
   /// In key order, each path once.
-  private let extras: [Extra]
+  private var extras: [Extra] = []
   private(set) var tree = MerkleTree()
   var index: LogIndex { .zero }
 
@@ -189,20 +215,21 @@ struct DirectoryContent: SyncContent {
   ///   - orphans: records that the peer has and the disk does not; they count in the tree.
   init(_ entries: [DirectoryEntry], partialFiles: [PartialFile] = [], orphans: [DigestRecord] = []) {
     self.entries = entries
-    var extras: [[UInt8]: Extra] = [:]
-    for file in partialFiles {
-      extras[file.path, default: Extra(path: file.path)].partialFiles.append(file)
-    }
-    for orphan in orphans {
-      let path = Array(DirectoryKey.path(of: orphan.key))
-      extras[path, default: Extra(path: path)].orphans.append(orphan)
-    }
-    self.extras = extras.values.sorted { KeyOrder.precedes($0.path, $1.path) }
-    var builder = MerkleTreeBuilder()
     var hash = SHA256()
+    var unlisted = Dictionary(grouping: orphans) { Array(DirectoryKey.path(of: $0.key)) }
+    for file in partialFiles {
+      file.forEachRecord(using: &hash) { unlisted[file.path, default: []].append($0) }
+    }
+    for path in unlisted.keys.sorted(by: { KeyOrder.precedes($0, $1) }) {
+      var records = unlisted.removeValue(forKey: path) ?? []
+      entry(path)?.forEachRecord(using: &hash) { records.append($0) }
+      extras.append(Extra(path: path, records: records))
+    }
+    var builder = MerkleTreeBuilder()
     forEachPath(from: []) { entry, extra in
-      Self.forEachRecord(of: entry, extra, using: &hash) {
-        builder.append(key: $0.key, digest: $0.digest, valueBytes: $0.valueBytes)
+      Self.forEachRecord(of: entry, extra, from: [], using: &hash) { record in
+        builder.append(key: record.key, digest: record.digest, valueBytes: record.valueBytes)
+        return true
       }
       return true
     }
@@ -247,11 +274,12 @@ struct DirectoryContent: SyncContent {
       {
         return false
       }
-      Self.forEachRecord(of: entry, extra, using: &hash) { record in
-        guard room > 0, !KeyOrder.precedes(record.key, lower) else { return }
-        if let upper, !KeyOrder.precedes(record.key, upper) { return }
+      Self.forEachRecord(of: entry, extra, from: lower, using: &hash) { record in
+        guard room > 0 else { return false }
+        if let upper, !KeyOrder.precedes(record.key, upper) { return false }
         records.append(record)
         room -= 1
+        return true
       }
       return room > 0
     }
@@ -273,20 +301,18 @@ struct DirectoryContent: SyncContent {
     }
   }
 
-  /// Visits all digest records of a path in key order, each key once.
+  /// Visits the digest records of a path from the key `lower` on, until `body` returns false.
   private static func forEachRecord(
-    of entry: DirectoryEntry?, _ extra: Extra?, using hash: inout SHA256, _ body: (DigestRecord) -> Void
+    of entry: DirectoryEntry?, _ extra: Extra?, from lower: [UInt8], using hash: inout SHA256,
+    while body: (DigestRecord) -> Bool
   ) {
-    guard let extra else {
-      entry?.forEachRecord(using: &hash, body)
+    guard let records = extra?.records else {
+      entry?.forEachRecord(from: lower, using: &hash, while: body)
       return
     }
-    var records = extra.orphans
-    entry?.forEachRecord(using: &hash) { records.append($0) }
-    for file in extra.partialFiles { file.forEachRecord(using: &hash) { records.append($0) } }
-    records.sort { KeyOrder.precedes($0.key, $1.key) }
-    for (index, record) in records.enumerated() where index == 0 || records[index - 1].key != record.key {
-      body(record)
+    let first = records.partitioningIndex { !KeyOrder.precedes($0.key, lower) }
+    for record in records[first...] {
+      guard body(record) else { return }
     }
   }
 }

@@ -106,7 +106,7 @@ public final class DirectorySink: SyncSink {
   public func content() async throws -> any SyncContent {
     try await FileThreads.run { () throws in
       try self.removeUseless()
-      return try self.withWriter { try $0.resume() }
+      return self.base(try self.withWriter { try $0.resume() })
     }
   }
 
@@ -129,7 +129,11 @@ public final class DirectorySink: SyncSink {
   }
 
   public func seal() async throws -> any SyncContent {
-    try await FileThreads.run { () throws in try self.withWriter { try $0.settle() } }
+    try await FileThreads.run { () throws in self.base(try self.withWriter { try $0.settle() }) }
+  }
+
+  private func base(_ content: DirectoryContent) -> DirectoryBase {
+    DirectoryBase(content: content, root: root, name: path)
   }
 
   public func summary() async throws -> PullSummary {

@@ -72,28 +72,7 @@ public struct DirectorySource: SyncSource {
   /// - Throws: `SyncLocalError` (`.sourceChanged`) that names the file when it has changed since the scan.
   public func readValues(of keys: [[UInt8]], _ visit: (_ index: Int, _ value: RawSpan) throws -> Void) throws
   {
-    var reader = try PieceReader(RootedDirectory(opening: path), usesChecksums: true)
-    var entry: DirectoryEntry?
-    for (index, key) in keys.enumerated() {
-      let decoded = try DirectoryKey(decoding: key.span)
-      if entry?.path != decoded.path { entry = content.entry(decoded.path) }
-      guard let entry else { throw foreign(key) }
-      switch decoded.tail {
-      case .record:
-        try visit(index, entry.record.encode().span.bytes)
-      case .page(let digest):
-        guard let file = entry.file, let page = file.page(digest) else { throw foreign(key) }
-        try visit(index, file.bytes(of: page).span.bytes)
-      case .piece(let digest):
-        guard let piece = entry.file?.piece(digest) else { throw foreign(key) }
-        do {
-          try reader.read(piece, of: entry.path) { try visit(index, $0.bytes) }
-        } catch let error as FileError where error.concernsOneSource {
-          changes.note(entry.path)
-          throw SyncLocalError(.sourceChanged, error.description)
-        }
-      }
-    }
+    try content.readValues(of: keys, in: RootedDirectory(opening: path), onChange: changes.note, visit)
   }
 
   /// Reads again what has changed since the scan. What changes all the time or is gone moves to `unread`, so that another session
@@ -113,6 +92,38 @@ public struct DirectorySource: SyncSource {
     }
     renewed.changes = next
     return renewed
+  }
+}
+
+extension DirectoryContent {
+  /// Reads values from the files below `tree`.
+  /// - Parameter onChange: called with the path of a file that differs from this content, before the error is thrown.
+  func readValues(
+    of keys: [[UInt8]], in tree: RootedDirectory, onChange: ([UInt8]) -> Void,
+    _ visit: (_ index: Int, _ value: RawSpan) throws -> Void
+  ) throws {
+    var reader = PieceReader(tree, usesChecksums: true)
+    var entry: DirectoryEntry?
+    for (index, key) in keys.enumerated() {
+      let decoded = try DirectoryKey(decoding: key.span)
+      if entry?.path != decoded.path { entry = self.entry(decoded.path) }
+      guard let entry else { throw foreign(key) }
+      switch decoded.tail {
+      case .record:
+        try visit(index, entry.record.encode().span.bytes)
+      case .page(let digest):
+        guard let file = entry.file, let page = file.page(digest) else { throw foreign(key) }
+        try visit(index, file.bytes(of: page).span.bytes)
+      case .piece(let digest):
+        guard let piece = entry.file?.piece(digest) else { throw foreign(key) }
+        do {
+          try reader.read(piece, of: entry.path) { try visit(index, $0.bytes) }
+        } catch let error as FileError where error.concernsOneSource {
+          onChange(entry.path)
+          throw SyncLocalError(.sourceChanged, error.description)
+        }
+      }
+    }
   }
 
   private func foreign(_ key: [UInt8]) -> SyncLocalError {

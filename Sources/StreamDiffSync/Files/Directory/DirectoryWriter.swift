@@ -11,10 +11,6 @@ import StreamDiffCore
 /// A path is skipped when the directory cannot hold it, or the peer lacks some of its content. Its old entry stays, and
 /// the records received for it count in `skippedContent`, so that both sides still agree on all the rest.
 final class DirectoryWriter {
-  /// Complete files that wait for one sync: enough to make a sync cheap for each, few enough to bound their disk space.
-  private static let maximumPending = 1024
-  private static let maximumPendingBytes: UInt64 = 64 << 20
-
   /// A complete file or a link under a temporary name.
   private struct Finished {
     let path: [UInt8]
@@ -309,7 +305,8 @@ final class DirectoryWriter {
   private func wait(for finished: Finished, bytes: UInt64) throws {
     pending.append(finished)
     pendingBytes += bytes
-    if pending.count >= Self.maximumPending || pendingBytes >= Self.maximumPendingBytes {
+    if pending.count >= SessionLimits.unsyncedFiles.files || pendingBytes >= SessionLimits.unsyncedFiles.bytes
+    {
       try renamePending()
     }
   }

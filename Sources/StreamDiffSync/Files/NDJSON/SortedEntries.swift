@@ -1,7 +1,7 @@
 import StreamDiffCore
 
 /// The entries of a plain keyspace in one sorted spill file, with their Merkle tree and a sparse index in memory.
-struct SortedEntries: SyncContent {
+struct SortedEntries: SyncContent, DeltaBase {
   /// The approximate size of a block of the file: the index has one key for each.
   private static let blockBytes: UInt64 = 64 << 10
 
@@ -80,6 +80,8 @@ struct SortedEntries: SyncContent {
       }
     }
   }
+
+  func expectations(of keys: [[UInt8]]) -> [Expectation] { keys.map { _ in .any } }
 
   /// Visits every entry in key order.
   func visitAll(_ visit: (RunEntry) throws(FileError) -> Void) throws(FileError) {

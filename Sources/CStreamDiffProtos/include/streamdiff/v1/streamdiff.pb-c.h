@@ -49,6 +49,25 @@ typedef enum _Streamdiff__V1__Expand__Mode {
   STREAMDIFF__V1__EXPAND__MODE__KEYS = 2
     PROTOBUF_C__FORCE_ENUM_TO_BE_INT_SIZE(STREAMDIFF__V1__EXPAND__MODE)
 } Streamdiff__V1__Expand__Mode;
+typedef enum _Streamdiff__V1__Expand__KeyFormat {
+  /*
+   * Frontier.keys
+   */
+  STREAMDIFF__V1__EXPAND__KEY_FORMAT__FULL = 0,
+  /*
+   * Frontier.packed_keys
+   */
+  STREAMDIFF__V1__EXPAND__KEY_FORMAT__PACKED = 1,
+  /*
+   * Frontier.packed_keys, with short keys for pieces and pages
+   */
+  STREAMDIFF__V1__EXPAND__KEY_FORMAT__SHORT = 2,
+  /*
+   * as PACKED; with ENTRIES, leaves out pieces and pages
+   */
+  STREAMDIFF__V1__EXPAND__KEY_FORMAT__RECORDS = 3
+    PROTOBUF_C__FORCE_ENUM_TO_BE_INT_SIZE(STREAMDIFF__V1__EXPAND__KEY_FORMAT)
+} Streamdiff__V1__Expand__KeyFormat;
 typedef enum _Streamdiff__V1__Codec {
   /*
    * the payload is the plain bytes
@@ -57,7 +76,11 @@ typedef enum _Streamdiff__V1__Codec {
   /*
    * the payload is the next flush of the session's zstd frame
    */
-  STREAMDIFF__V1__CODEC__ZSTD = 1
+  STREAMDIFF__V1__CODEC__ZSTD = 1,
+  /*
+   * the payload is one block in Snappy's raw format; only after Hello.takes_snappy
+   */
+  STREAMDIFF__V1__CODEC__SNAPPY = 2
     PROTOBUF_C__FORCE_ENUM_TO_BE_INT_SIZE(STREAMDIFF__V1__CODEC)
 } Streamdiff__V1__Codec;
 typedef enum _Streamdiff__V1__Role {
@@ -77,7 +100,9 @@ typedef enum {
   STREAMDIFF__V1__STREAM_DIFF_REQUEST__CONTROL_ACK = 9,
   STREAMDIFF__V1__STREAM_DIFF_REQUEST__CONTROL_SEAL_RESULT = 10,
   STREAMDIFF__V1__STREAM_DIFF_REQUEST__CONTROL_HINT = 11,
-  STREAMDIFF__V1__STREAM_DIFF_REQUEST__CONTROL_REPORT = 12
+  STREAMDIFF__V1__STREAM_DIFF_REQUEST__CONTROL_REPORT = 12,
+  STREAMDIFF__V1__STREAM_DIFF_REQUEST__CONTROL_SIGNATURE_REQUEST = 13,
+  STREAMDIFF__V1__STREAM_DIFF_REQUEST__CONTROL_SIGNATURES = 14
     PROTOBUF_C__FORCE_ENUM_TO_BE_INT_SIZE(STREAMDIFF__V1__STREAM_DIFF_REQUEST__CONTROL__CASE)
 } Streamdiff__V1__StreamDiffRequest__ControlCase;
 
@@ -117,6 +142,11 @@ struct  Streamdiff__V1__StreamDiffRequest
     Streamdiff__V1__SealResult *seal_result;
     Streamdiff__V1__AdaptationHint *hint;
     Streamdiff__V1__AdaptationReport *report;
+    /*
+     * see "Deltas" below
+     */
+    ProtobufCBinaryData signature_request;
+    ProtobufCBinaryData signatures;
   };
 };
 #define STREAMDIFF__V1__STREAM_DIFF_REQUEST__INIT \
@@ -132,7 +162,9 @@ typedef enum {
   STREAMDIFF__V1__STREAM_DIFF_RESPONSE__CONTROL_ACK = 9,
   STREAMDIFF__V1__STREAM_DIFF_RESPONSE__CONTROL_SEAL_RESULT = 10,
   STREAMDIFF__V1__STREAM_DIFF_RESPONSE__CONTROL_HINT = 11,
-  STREAMDIFF__V1__STREAM_DIFF_RESPONSE__CONTROL_REPORT = 12
+  STREAMDIFF__V1__STREAM_DIFF_RESPONSE__CONTROL_REPORT = 12,
+  STREAMDIFF__V1__STREAM_DIFF_RESPONSE__CONTROL_SIGNATURE_REQUEST = 13,
+  STREAMDIFF__V1__STREAM_DIFF_RESPONSE__CONTROL_SIGNATURES = 14
     PROTOBUF_C__FORCE_ENUM_TO_BE_INT_SIZE(STREAMDIFF__V1__STREAM_DIFF_RESPONSE__CONTROL__CASE)
 } Streamdiff__V1__StreamDiffResponse__ControlCase;
 
@@ -156,6 +188,11 @@ struct  Streamdiff__V1__StreamDiffResponse
     Streamdiff__V1__SealResult *seal_result;
     Streamdiff__V1__AdaptationHint *hint;
     Streamdiff__V1__AdaptationReport *report;
+    /*
+     * see "Deltas" below
+     */
+    ProtobufCBinaryData signature_request;
+    ProtobufCBinaryData signatures;
   };
 };
 #define STREAMDIFF__V1__STREAM_DIFF_RESPONSE__INIT \
@@ -291,10 +328,21 @@ struct  Streamdiff__V1__Hello
    * receiver: how many Expands it takes before its response to the first of them, which
    */
   uint32_t open_requests;
+  /*
+   * it answers in their order; 0 counts as 1
+   */
+  /*
+   * receiver: the sender may use everything under "Deltas" above
+   */
+  protobuf_c_boolean takes_deltas;
+  /*
+   * receiver: the sender may use the codec SNAPPY
+   */
+  protobuf_c_boolean takes_snappy;
 };
 #define STREAMDIFF__V1__HELLO__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__hello__descriptor) \
-    , STREAMDIFF__V1__ROLE__ROLE_UNSPECIFIED, 0, (char *)protobuf_c_empty_string, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED, {0,NULL}, {0,NULL}, 0, 0, 0, 0, 0, 0, 0, 0, 0,NULL, (char *)protobuf_c_empty_string, 0, 0, 0 }
+    , STREAMDIFF__V1__ROLE__ROLE_UNSPECIFIED, 0, (char *)protobuf_c_empty_string, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED, {0,NULL}, {0,NULL}, 0, 0, 0, 0, 0, 0, 0, 0, 0,NULL, (char *)protobuf_c_empty_string, 0, 0, 0, 0, 0 }
 
 
 /*
@@ -325,10 +373,14 @@ struct  Streamdiff__V1__Expand
    */
   size_t n_release;
   uint64_t *release;
+  /*
+   * FULL unless Hello.takes_deltas
+   */
+  Streamdiff__V1__Expand__KeyFormat key_format;
 };
 #define STREAMDIFF__V1__EXPAND__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__expand__descriptor) \
-    , 0, 0, STREAMDIFF__V1__EXPAND__MODE__TREE, 0,NULL, 0,NULL, 0,NULL }
+    , 0, 0, STREAMDIFF__V1__EXPAND__MODE__TREE, 0,NULL, 0,NULL, 0,NULL, STREAMDIFF__V1__EXPAND__KEY_FORMAT__FULL }
 
 
 /*
@@ -362,10 +414,14 @@ struct  Streamdiff__V1__Frontier
    */
   size_t n_keys;
   Streamdiff__V1__KeyDigest **keys;
+  /*
+   * KEYS without digests: a packed message of keys, see "Deltas" above
+   */
+  ProtobufCBinaryData packed_keys;
 };
 #define STREAMDIFF__V1__FRONTIER__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__frontier__descriptor) \
-    , 0, {0,NULL}, 0,NULL, 0,NULL, 0,NULL }
+    , 0, {0,NULL}, 0,NULL, 0,NULL, 0,NULL, {0,NULL} }
 
 
 struct  Streamdiff__V1__KeyDigest
@@ -805,6 +861,7 @@ extern const ProtobufCMessageDescriptor streamdiff__v1__chunk_header__descriptor
 extern const ProtobufCMessageDescriptor streamdiff__v1__hello__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__expand__descriptor;
 extern const ProtobufCEnumDescriptor    streamdiff__v1__expand__mode__descriptor;
+extern const ProtobufCEnumDescriptor    streamdiff__v1__expand__key_format__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__frontier__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__key_digest__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__ack__descriptor;

@@ -1,0 +1,28 @@
+import CSnappy
+
+/// Snappy's raw format. Each chunk is compressed by itself, so neither side keeps a context.
+enum Snappy {
+  static func compress(_ plain: RawSpan) -> [UInt8] {
+    var length = snappy_max_compressed_length(plain.byteCount)
+    var payload = [UInt8](repeating: 0, count: length)
+    let status = unsafe plain.withUnsafeBytes {
+      unsafe snappy_compress($0.baseAddress, $0.count, &payload, &length)
+    }
+    precondition(status == SNAPPY_OK, "Snappy exceeded its own bound for \(plain.byteCount) bytes")
+    payload.removeLast(payload.count - length)
+    return payload
+  }
+
+  /// - Throws: `.malformed` unless the payload expands to exactly `plainLength` bytes.
+  static func decompress(_ payload: RawSpan, plainLength: Int) throws(CodecError) -> [UInt8] {
+    var length = plainLength
+    var plain = [UInt8](repeating: 0, count: length)
+    let status = unsafe payload.withUnsafeBytes {
+      unsafe snappy_uncompress($0.baseAddress, $0.count, &plain, &length)
+    }
+    guard status == SNAPPY_OK, length == plainLength else {
+      throw CodecError(.malformed, "a Snappy payload does not expand to its \(plainLength) plain bytes")
+    }
+    return plain
+  }
+}

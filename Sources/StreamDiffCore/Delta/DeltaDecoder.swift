@@ -1,0 +1,253 @@
+/// A receiver's content as it was compared, from which deltas are rebuilt. Calls may block.
+package protocol DeltaBase: Sendable {
+  /// Appends at most `limit` records with `lower <= key < upper`, in key order.
+  func readRecords(
+    from lower: [UInt8], to upper: [UInt8]?, limit: Int, into records: inout [DigestRecord]
+  ) throws
+
+  /// Visits the value of each key in turn. Throws at a value that is gone or damaged.
+  func readValues(of keys: [[UInt8]], _ visit: (_ index: Int, _ value: RawSpan) throws -> Void) throws
+
+  /// For each key, the expectation that holds while its entry is unchanged; `.any` if the sink checks none.
+  func expectations(of keys: [[UInt8]]) throws -> [Expectation]
+}
+
+/// Rebuilds the operations of a `DeltaGroup`. The group may be hostile: the output never exceeds one command, and is
+/// returned only if it has the sender's SHA-256.
+///
+/// The decoder first lays out all values, with gaps for what the base has. It then reads each base value once.
+package struct DeltaDecoder {
+  private struct Entry {
+    var action: DeltaGroup.Action
+    var key: [UInt8]
+    /// `nil`: the base has it.
+    var expectation: Expectation?
+    /// A range of `values`.
+    var value = 0..<0
+    var literalBytes = 0
+    /// Gaps that list other entries of the group.
+    var items: [(offset: Int, entry: Int)] = []
+
+    var isPut: Bool { action == .put || action == .putContent }
+  }
+
+  /// Upper bound of an encoded operation's bytes beside the key and value in a group.
+  private static let operationOverhead = 48 + Digest.byteCount
+
+  private let base: any DeltaBase
+  private let blocks: BlockTable
+  private let digest: Digest
+  private var program: PackedReader
+  private var literals: PackedReader
+  private var entries: [Entry] = []
+  private var values: [UInt8] = []
+  /// Gaps in `values`, by the key of the base value that fills them.
+  private var gaps: [[UInt8]: [(offset: Int, source: StoredExtent)]] = [:]
+  private var room = ChunkReader.runBytes
+  private var reusedBytes = 0
+  private var lastKey: [UInt8] = []
+  private var lastStoredKey: [UInt8] = []
+  private var nextBlock = 0
+  private var nextItem = 0
+
+  /// - Returns: the operations, and how many of their bytes came from the base.
+  /// - Throws: `.dataLoss` after a hash collision or a change of the base; other codes for a malformed group.
+  package static func rebuild(
+    _ group: DeltaGroup, from base: any DeltaBase, blocks: BlockTable
+  ) throws(SyncProtocolError) -> (operations: EncodedOperations, reusedBytes: Int) {
+    var decoder = try DeltaDecoder(group.body, base, blocks)
+    do {
+      for _ in 0..<group.count { try decoder.parseEntry() }
+      guard decoder.program.isAtEnd, decoder.literals.isAtEnd else {
+        throw SyncProtocolError.violation("delta: a group has trailing bytes")
+      }
+      try decoder.fillGaps()
+      try decoder.completeKeysAndLists()
+      try decoder.verify()
+      return (try decoder.operations(), decoder.reusedBytes)
+    } catch let error as SyncProtocolError {
+      throw error
+    } catch let error as OperationError {
+      throw SyncProtocolError(.limit, "delta: \(error.detail)")
+    } catch {
+      throw .mismatch("\(error)")
+    }
+  }
+
+  private init(_ body: [UInt8], _ base: any DeltaBase, _ blocks: BlockTable) throws(SyncProtocolError) {
+    var reader = PackedReader(body)
+    self.base = base
+    self.blocks = blocks
+    digest = try reader.digest()
+    let length = try reader.number("length of the program")
+    program = PackedReader(Array(try reader.take(length)))
+    literals = reader
+    values.reserveCapacity(body.count)
+  }
+
+  // MARK: Laying out
+
+  private mutating func parseEntry() throws {
+    let head = try program.number("kind of an operation")
+    guard let action = DeltaGroup.Action(rawValue: head & 3),
+      let expects = DeltaGroup.Expects(rawValue: head >> 2)
+    else { throw SyncProtocolError.violation("delta: unknown kind of operation \(head)") }
+    var entry = Entry(action: action, key: try program.key(after: &lastKey))
+    try reserve(entry.key.count + Self.operationOverhead)
+    switch expects {
+    case .anything: entry.expectation = .any
+    case .absence: entry.expectation = .absent
+    case .digest: entry.expectation = .digest(try program.digest())
+    case .compared: break
+    }
+    if action == .deleteShortKey {
+      let record = try record(entry.key)
+      entry.key = record.key
+      entry.expectation = entry.expectation ?? .digest(record.digest)
+    }
+    let start = values.count
+    while entry.isPut, try parseInstruction(of: &entry) {}
+    entry.value = start..<values.count
+    entries.append(entry)
+  }
+
+  /// - Returns: `false` at the end of the value.
+  private mutating func parseInstruction(of entry: inout Entry) throws -> Bool {
+    let head = try program.number("instruction")
+    let count = head >> 3
+    switch DeltaGroup.Opcode(rawValue: head & 7) {
+    case .end: return false
+    case .literal:
+      try reserve(count)
+      values += try literals.take(count)
+      entry.literalBytes += count
+    case .blocks:
+      let first = nextBlock + (try program.signedNumber("block number"))
+      nextBlock = first + count
+      for extent in try blocks.extents(of: first..<nextBlock) { try appendGap(for: extent) }
+    case .storedValue:
+      let record = try storedRecord()
+      try appendGap(
+        for: StoredExtent(key: record.key, valueBytes: record.valueBytes, range: 0..<record.valueBytes))
+    case .storedItem:
+      let record = try storedRecord()
+      try reserve(ContentID.itemBytes)
+      values += Self.item(key: record.key, valueBytes: record.valueBytes)
+    case .groupItem:
+      let index = nextItem + (try program.signedNumber("item number"))
+      nextItem = index + 1
+      try reserve(ContentID.itemBytes)
+      entry.items.append((values.count, index))
+      values += [UInt8](repeating: 0, count: ContentID.itemBytes)
+    case nil: throw SyncProtocolError.violation("delta: unknown instruction \(head & 7)")
+    }
+    return true
+  }
+
+  private mutating func appendGap(for extent: StoredExtent) throws(SyncProtocolError) {
+    // Tiny gaps count for more, so that their number is bounded too.
+    try reserve(max(32, extent.range.count))
+    gaps[extent.key, default: []].append((values.count, extent))
+    values += [UInt8](repeating: 0, count: extent.range.count)
+    reusedBytes += extent.range.count
+  }
+
+  private mutating func reserve(_ bytes: Int) throws(SyncProtocolError) {
+    room -= bytes
+    guard room >= 0 else {
+      throw SyncProtocolError(.limit, "delta: a group expands to more than \(ChunkReader.runBytes) bytes")
+    }
+  }
+
+  private mutating func storedRecord() throws -> DigestRecord {
+    let shortKey = try program.key(after: &lastStoredKey)
+    return try record(shortKey)
+  }
+
+  /// Finds the only entry with this short key.
+  private func record(_ shortKey: [UInt8]) throws -> DigestRecord {
+    let missing = Digest.byteCount - ContentID.digestBytes
+    var found: [DigestRecord] = []
+    try base.readRecords(
+      from: shortKey, to: shortKey + [UInt8](repeating: 0xff, count: missing + 1), limit: 2, into: &found)
+    guard found.count == 1, found[0].key.count == shortKey.count + missing else {
+      throw SyncProtocolError.mismatch(
+        "a piece of \(printable(ContentID.path(of: shortKey))) is missing or ambiguous")
+    }
+    return found[0]
+  }
+
+  private static func item(key: [UInt8], valueBytes: Int) -> [UInt8] {
+    Array(key.suffix(Digest.byteCount)) + [UInt8](littleEndian: UInt32(valueBytes))
+  }
+
+  // MARK: Rebuilding
+
+  private mutating func fillGaps() throws {
+    let base = base
+    var rest = gaps.sorted { KeyOrder.precedes($0.key, $1.key) }[...]
+    while !rest.isEmpty {
+      // A base may hold all values of one call in memory.
+      var bytes = 0
+      let batch = rest.prefix { source in
+        defer { bytes += source.value[0].source.valueBytes }
+        return bytes < Limits.valueBytes
+      }
+      rest = rest.dropFirst(batch.count)
+      try base.readValues(of: batch.map(\.key)) { index, value in
+        for (offset, source) in batch[batch.startIndex + index].value {
+          guard value.byteCount == source.valueBytes else {
+            throw SyncProtocolError.mismatch("a base value has changed")
+          }
+          let copied = unsafe value.extracting(source.range).withUnsafeBytes { unsafe [UInt8]($0) }
+          values.replaceSubrange(offset..<offset + copied.count, with: copied)
+        }
+      }
+    }
+  }
+
+  /// Appends the digests to the keys of pieces, then fills in the lists that name these pieces.
+  private mutating func completeKeysAndLists() throws(SyncProtocolError) {
+    var sha = SHA256()
+    let lists = entries.indices.filter { !entries[$0].items.isEmpty }
+    for index in entries.indices.filter({ entries[$0].items.isEmpty }) + lists {
+      for (offset, listed) in entries[index].items {
+        guard entries.indices.contains(listed), entries[listed].action == .putContent,
+          entries[listed].items.isEmpty
+        else { throw .violation("delta: operation \(listed) of a group is listed, but is no piece") }
+        let item = Self.item(key: entries[listed].key, valueBytes: entries[listed].value.count)
+        values.replaceSubrange(offset..<offset + item.count, with: item)
+      }
+      guard entries[index].action == .putContent else { continue }
+      let value = values[entries[index].value]
+      unsafe sha.update(value.span.bytes)
+      sha.finish().append(to: &entries[index].key)
+    }
+  }
+
+  private func verify() throws(SyncProtocolError) {
+    var rebuilt = GroupDigest()
+    for entry in entries where entry.isPut {
+      rebuilt.add(entry.key[...])
+      if entry.action == .put, entry.literalBytes < entry.value.count { rebuilt.add(values[entry.value]) }
+    }
+    guard rebuilt.finish() == digest else { throw .mismatch("the rebuilt values have another SHA-256") }
+  }
+
+  private func operations() throws -> EncodedOperations {
+    var compared = try base.expectations(of: entries.filter { $0.expectation == nil }.map(\.key))[...]
+    var bytes: [UInt8] = []
+    bytes.reserveCapacity(ChunkReader.runBytes - room)
+    for entry in entries {
+      let expectation = entry.expectation ?? compared.removeFirst()
+      let key = entry.key
+      let value = values[entry.value]
+      if entry.isPut {
+        try OperationEncoding.append(put: key.span, expecting: expectation, value: value.span, to: &bytes)
+      } else {
+        try OperationEncoding.append(deleting: key, expecting: expectation, to: &bytes)
+      }
+    }
+    return EncodedOperations(checked: bytes, count: entries.count)
+  }
+}

@@ -1,0 +1,21 @@
+/// Limits of deltas. They bound the memory of both sides, whatever the size of a file.
+package enum DeltaLimits {
+  /// Bytes of operations that share one signature request.
+  package static let batchBytes = 512 << 10
+  /// Batches that wait for their signatures: the sender begins with few, and allows more while blocks match.
+  static let pipelinedBatches = 4...32
+  /// Operations of a group, and parts of a signature request.
+  package static let operations = 1024
+  /// Bytes of an encoded group: one operation of full size, and the group's header.
+  static let groupBytes = OperationEncoding.maximumBytes + 1024
+
+  /// Changed pieces of one file that are put in file order or serve as a base: about 6 GiB. A request selects each with
+  /// four bytes, and must fit a message.
+  package static let filePieces = 768 << 10
+  /// Bytes that a receiver signs for one request. Even with the smallest blocks and longest hashes, the response fits a message.
+  package static let signedBytes = 24 << 20
+  /// Blocks in each of the two generations that a sender searches: together 32 to 64 MiB of a base.
+  static let searchedBlocks = 128 << 10
+  /// Memory in which a receiver remembers where signed blocks are. It covers the sender's window and pipeline.
+  static let blockTableBytes = 8 << 20
+}

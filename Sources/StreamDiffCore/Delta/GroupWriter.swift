@@ -1,0 +1,80 @@
+/// Serializes operations as one `DeltaGroup`.
+struct GroupWriter: ~Copyable {
+  private var program = PackedWriter()
+  private var literals: [UInt8] = []
+  private var digest = GroupDigest()
+  /// The position of each piece in the group, by its digest.
+  private var pieces: [ArraySlice<UInt8>: Int] = [:]
+  // Keys and numbers are written relative to the previous one of their kind.
+  private var lastKey: [UInt8] = []
+  private var lastStoredKey: [UInt8] = []
+  private var nextBlock = 0
+  private var nextItem = 0
+
+  static func group(of operations: [DeltaOperation]) -> DeltaGroup {
+    var writer = GroupWriter()
+    for (index, operation) in operations.enumerated()
+    where operation.action == .putContent && ContentID(key: operation.key)?.isPiece == true {
+      writer.pieces[operation.key.suffix(Digest.byteCount)] = index
+    }
+    for operation in operations { writer.append(operation) }
+    var body = writer.digest.finish().bytes
+    Varint.append(writer.program.bytes.count, to: &body)
+    body += writer.program.bytes
+    body += writer.literals
+    return DeltaGroup(count: operations.count, body: body)
+  }
+
+  private mutating func append(_ operation: DeltaOperation) {
+    let expects: DeltaGroup.Expects =
+      switch operation.expectation {
+      case .any: .anything
+      case .absent: .absence
+      case .digest(let expected): expected == .withheld ? .compared : .digest
+      }
+    program.append(expects.rawValue << 2 | operation.action.rawValue)
+    let isContent = operation.action == .putContent
+    program.append(key: Array(operation.key.dropLast(isContent ? Digest.byteCount : 0)), after: &lastKey)
+    if expects == .digest, case .digest(let expected) = operation.expectation {
+      expected.append(to: &program.bytes)
+    }
+    guard isContent || operation.action == .put else { return }
+    let literalsBefore = literals.count
+    for instruction in operation.instructions { append(instruction, of: operation.value) }
+    append(.end)
+    digest.add(operation.key[...])
+    if !isContent, literals.count - literalsBefore < operation.value.count {
+      digest.add(operation.value[...])
+    }
+  }
+
+  private mutating func append(_ instruction: DeltaInstruction, of value: [UInt8]) {
+    switch instruction {
+    case .literal(let range):
+      append(.literal, range.count)
+      literals += value[range]
+    case .blocks(let blocks):
+      append(.blocks, blocks.count)
+      program.append(signed: blocks.lowerBound - nextBlock)
+      nextBlock = blocks.upperBound
+    case .storedValue(let shortKey):
+      append(.storedValue)
+      program.append(key: shortKey, after: &lastStoredKey)
+    case .item(let range, let shortKey):
+      if let index = pieces[value[range].prefix(Digest.byteCount)] {
+        append(.groupItem)
+        program.append(signed: index - nextItem)
+        nextItem = index + 1
+      } else if let shortKey {
+        append(.storedItem)
+        program.append(key: shortKey, after: &lastStoredKey)
+      } else {
+        append(.literal(range), of: value)
+      }
+    }
+  }
+
+  private mutating func append(_ opcode: DeltaGroup.Opcode, _ count: Int = 0) {
+    program.append(count << 3 | opcode.rawValue)
+  }
+}

@@ -1,0 +1,103 @@
+/// Asks the receiver for the block hashes of content that it has. The format is in streamdiff.proto.
+package struct SignatureRequest: Hashable, Sendable {
+  package enum Source: Hashable, Sendable {
+    /// The value of a key. `Part.count` limits its bytes.
+    case value(key: [UInt8])
+    /// The selected pieces of a file, in file order. The selectors are sorted.
+    case file(path: [UInt8], selectors: [UInt32])
+    /// Further pieces of the file that was named last.
+    case sameFile
+  }
+
+  package struct Part: Hashable, Sendable {
+    package var source: Source
+    /// Pieces to pass over.
+    package var skip = 0
+    /// Pieces to sign after those.
+    package var count: Int
+    package var hashBytes: Int
+  }
+
+  package var salt: UInt64
+  package var parts: [Part] = []
+
+  package var encoded: [UInt8] {
+    var writer = PackedWriter(bytes: [UInt8](littleEndian: salt))
+    var previous: [UInt8] = []
+    writer.append(parts.count)
+    for part in parts {
+      switch part.source {
+      case .value(let key):
+        writer.append(0)
+        writer.append(key: key, after: &previous)
+      case .file(let path, let selectors):
+        writer.append(1)
+        writer.append(key: path, after: &previous)
+        writer.append(selectors.count)
+        for selector in selectors { writer.bytes.append(littleEndian: selector) }
+      case .sameFile: writer.append(2)
+      }
+      for number in [part.skip, part.count, part.hashBytes] { writer.append(number) }
+    }
+    return writer.compressed
+  }
+}
+
+extension SignatureRequest {
+  package init(decoding message: [UInt8]) throws(SyncProtocolError) {
+    var reader = try PackedReader(compressed: message)
+    var previous: [UInt8] = []
+    salt = try reader.integer(bytes: 8)
+    for _ in 0..<(try reader.number("number of parts", atMost: DeltaLimits.operations)) {
+      let part = Part(
+        source: try Self.source(&reader, after: &previous), skip: try reader.number("number of pieces"),
+        count: try reader.number("size of a part"), hashBytes: try reader.number("hash size", atMost: 8))
+      guard part.hashBytes > 0 else { throw .violation("delta: the hash size is 0") }
+      parts.append(part)
+    }
+    guard reader.isAtEnd else { throw .violation("delta: a signature request has trailing bytes") }
+  }
+
+  private static func source(
+    _ reader: inout PackedReader, after previous: inout [UInt8]
+  ) throws(SyncProtocolError) -> Source {
+    switch try reader.number("kind of a part", atMost: 2) {
+    case 0: return .value(key: try reader.key(after: &previous))
+    case 1:
+      let path = try reader.key(after: &previous)
+      var selectors: [UInt32] = []
+      for _ in 0..<(try reader.number("number of selectors", atMost: DeltaLimits.filePieces)) {
+        selectors.append(UInt32(try reader.integer(bytes: 4)))
+      }
+      return .file(path: path, selectors: selectors)
+    default: return .sameFile
+    }
+  }
+
+  /// Encodes the response.
+  /// - Parameter hashes: the block hashes of each part.
+  package func response(_ hashes: [[UInt64]]) -> [UInt8] {
+    var writer = PackedWriter()
+    for (part, hashes) in zip(parts, hashes) {
+      writer.append(hashes.count)
+      for hash in hashes {
+        writer.bytes.append(littleEndian: hash)
+        writer.bytes.removeLast(8 - part.hashBytes)
+      }
+    }
+    return writer.compressed
+  }
+
+  /// Decodes the response into the block hashes of each part.
+  package func hashes(in response: [UInt8]) throws(SyncProtocolError) -> [[UInt64]] {
+    var reader = try PackedReader(compressed: response)
+    var hashes = [[UInt64]](repeating: [], count: parts.count)
+    for (index, part) in parts.enumerated() {
+      for _ in 0..<(try reader.number("number of blocks")) {
+        hashes[index].append(try reader.integer(bytes: part.hashBytes))
+      }
+    }
+    guard reader.isAtEnd else { throw .violation("delta: signatures have trailing bytes") }
+    return hashes
+  }
+}

@@ -1,0 +1,25 @@
+import StreamDiffCore
+
+/// The destination of a pull as it was compared, with access to the bytes of its files.
+struct DirectoryBase: SyncContent, DeltaBase {
+  let content: DirectoryContent
+  let root: OpenFile
+  /// The root's path, for messages.
+  let name: String
+
+  var index: LogIndex { content.index }
+  var tree: MerkleTree { content.tree }
+
+  func readRecords(
+    from lower: [UInt8], to upper: [UInt8]?, limit: Int, into records: inout [DigestRecord]
+  ) throws {
+    try content.readRecords(from: lower, to: upper, limit: limit, into: &records)
+  }
+
+  /// Checks pieces by their checksums only: what is built from them is verified by its SHA-256.
+  func readValues(of keys: [[UInt8]], _ visit: (_ index: Int, _ value: RawSpan) throws -> Void) throws {
+    try content.readValues(of: keys, in: RootedDirectory(root: root, name: name), onChange: { _ in }, visit)
+  }
+
+  func expectations(of keys: [[UInt8]]) -> [Expectation] { keys.map { _ in .any } }
+}

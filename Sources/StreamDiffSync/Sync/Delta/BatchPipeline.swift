@@ -1,0 +1,170 @@
+import DequeModule
+import StreamDiffCore
+import Synchronization
+
+/// Turns the sorted operations of one round into encoded batches.
+///
+///     operations ─▶ file order ─▶ batches ─▶ delta planner ─▶ wait for signatures ─▶ read values, encode
+///
+/// Only the last step holds values, one batch at a time. Without deltas, batches go straight to it.
+struct BatchPipeline<Source: SyncSource> {
+  private let context: SendPlanner<Source>
+  private let order = PoolState(FileOrder())
+  private let encoder = PoolState(DeltaEncoder())
+  /// `nil` if the receiver takes no deltas.
+  private var planner: DeltaPlanner?
+  private var waiting: Deque<(operations: [PlannedOperation], batch: DeltaBatch)> = []
+
+  private var options: SyncOptions { context.options }
+
+  init(_ context: SendPlanner<Source>, usesDeltas: Bool) {
+    self.context = context
+    guard usesDeltas else { return }
+    var files =
+      switch options.order {
+      case .contentFirst: ChangedFiles(memory: SessionLimits.pushedChangesBytes)
+      case .byKey:
+        ChangedFiles(memory: SessionLimits.pulledChangesBytes, buffered: SessionLimits.unsyncedFiles)
+      }
+    if context.adaptation.deltaEffort == .off { files.close() }
+    planner = DeltaPlanner(
+      files: options.kind == .directory ? files : nil, salt: .random(in: .min ... .max),
+      overwrites: options.overwrites, hashBytes: options.blockHashBytes)
+  }
+
+  /// Whether operations must wait for the end of the comparison: the old path of a renamed file may come last.
+  var looksAhead: Bool { planner?.files?.isOpen == true }
+
+  /// Whether `send` may return before it has made batches of all its operations.
+  var buffers: Bool { planner != nil || options.kind == .directory }
+
+  /// Takes note of operations as the comparison finds them.
+  mutating func observe(_ operations: [PlannedOperation]) { planner?.files?.add(operations) }
+
+  mutating func stopLookingAhead() { planner?.files?.close() }
+
+  /// - Parameter dequeues: the operations leave the machine's queue with their batches. Not allowed if it `buffers`.
+  mutating func send(_ operations: [PlannedOperation], dequeues: Bool = false) async throws {
+    let adaptation = context.adaptation
+    // Key order is faster to store, so it stays where neither a codec nor a delta would gain.
+    let gains = adaptation.decision.settings.encoding != .plain || planner != nil
+    guard options.kind == .directory, gains || !order.withLock({ $0.isEmpty }) else {
+      return try await makeBatches(operations, dequeues: dequeues)
+    }
+    order.withLock { $0.add(operations) }
+    try await sendInFileOrder(isEnd: false)
+  }
+
+  /// Sends everything that is buffered.
+  mutating func flush() async throws {
+    try await sendInFileOrder(isEnd: true)
+    while !waiting.isEmpty { try await encodeFirstWaiting() }
+  }
+
+  private mutating func sendInFileOrder(isEnd: Bool) async throws {
+    while !order.withLock({ $0.isEmpty }) {
+      let operations = try await context.pool.run { [order, source = context.source] in
+        order.withLock { $0.take(isEnd: isEnd, read: source.readValues) }
+      }
+      guard !operations.isEmpty else { return }
+      try await makeBatches(operations, dequeues: false)
+    }
+  }
+
+  private mutating func makeBatches(_ operations: [PlannedOperation], dequeues: Bool) async throws {
+    var rest = operations[...]
+    while !rest.isEmpty {
+      let effort = planner == nil ? .off : context.adaptation.deltaEffort
+      let limit = effort > .renames ? DeltaLimits.batchBytes : SessionLimits.batchBytes(forChunks: chunkBytes)
+      let next = Self.takeBatch(
+        from: &rest, bytes: limit, keepsFiles: effort > .renames && options.kind == .directory)
+      guard let batch = planner?.plan(next, effort: effort) else {
+        try await sendWhole(next, dequeued: dequeues ? next.count : 0)
+        continue
+      }
+      if !batch.request.parts.isEmpty { context.signatures.request(batch.request) }
+      waiting.append((next, batch))
+      while let first = waiting.first, let depth = planner?.pipelineDepth,
+        first.batch.request.parts.isEmpty || waiting.count >= depth
+      {
+        try await encodeFirstWaiting()
+      }
+    }
+  }
+
+  private var chunkBytes: Int { context.adaptation.decision.settings.bytes }
+
+  /// Large groups repeat fewer digests. But where chunks are small, the link may not carry much more at a time.
+  private var groupBytes: Int {
+    chunkBytes < TransferController.firstChunkBytes ? chunkBytes : DeltaLimits.batchBytes
+  }
+
+  /// Takes one operation at least.
+  /// - Parameter keepsFiles: ends the batch between two files if possible, so that a list can refer to its pieces.
+  private static func takeBatch(
+    from rest: inout ArraySlice<PlannedOperation>, bytes limit: Int, keepsFiles: Bool
+  )
+    -> [PlannedOperation]
+  {
+    var bytes = 0
+    var fitting = rest.prefix(SessionLimits.batchOperations).prefix { operation in
+      bytes += operation.maximumEncodedBytes
+      return bytes <= limit
+    }
+    if keepsFiles, fitting.endIndex < rest.endIndex {
+      let split = DirectoryKey.path(of: rest[fitting.endIndex].key)
+      if let last = fitting.lastIndex(where: { DirectoryKey.path(of: $0.key) != split }) {
+        fitting = fitting[...last]
+      }
+    }
+    let batch = Array(rest.prefix(max(1, fitting.count)))
+    rest = rest.dropFirst(batch.count)
+    return batch
+  }
+
+  private func sendWhole(_ operations: [PlannedOperation], dequeued: Int) async throws {
+    await context.batches.waitForRoom()
+    let encoded = try await context.pool.run { [source = context.source, overwrites = options.overwrites] in
+      try EncodedOperations(reading: operations, from: source, overwrites: overwrites)
+    }
+    await context.batches.put(.operations(encoded, dequeued: dequeued))
+  }
+
+  private mutating func encodeFirstWaiting() async throws {
+    let (operations, batch) = waiting.removeFirst()
+    guard !batch.isOrdinary else { return try await sendWhole(operations, dequeued: 0) }
+    let signatures = batch.request.parts.isEmpty ? nil : try await context.signatures.nextResponse()
+    await context.batches.waitForRoom()
+    let output = try await context.pool.run { [encoder, groupBytes, source = context.source] in
+      let values = try source.values(of: batch.keysToRead)
+      return try encoder.withLock {
+        try $0.encode(batch, values: values, signatures: signatures, groupBytes: groupBytes)
+      }
+    }
+    planner?.record(output)
+    await context.batches.put(.groups(output.groups, reusedBytes: output.reusedBytes))
+  }
+}
+
+/// State that a task lends to its jobs on a pool.
+private final class PoolState<State: Sendable>: Sendable {
+  private let state: Mutex<State>
+
+  init(_ state: State) { self.state = Mutex(state) }
+
+  func withLock<Value: Sendable>(_ body: (inout State) throws -> Value) rethrows -> Value {
+    try state.withLock { try body(&$0) }
+  }
+}
+
+extension SyncSource {
+  fileprivate func values(of keys: [[UInt8]]) throws -> [[UInt8]] {
+    guard !keys.isEmpty else { return [] }
+    var values: [[UInt8]] = []
+    try readValues(of: keys) { _, value in values.append(value.withUnsafeBytes { Array($0) }) }
+    guard values.count == keys.count, values.allSatisfy({ $0.count <= Limits.valueBytes }) else {
+      throw SyncLocalError(.sourceFailed, "the source gave other values than it announced")
+    }
+    return values
+  }
+}

@@ -1,0 +1,95 @@
+import StreamDiffCore
+import Synchronization
+
+/// The receiver's side of deltas in one round: signs its content, and rebuilds operations from it. Calls block.
+final class DeltaReceiver: Sendable {
+  private let base: any DeltaBase
+  private let signer: Mutex<Signer>
+
+  /// - Returns: `nil` for content whose values cannot be read.
+  init?(_ content: any SyncContent) {
+    guard let base = content as? any DeltaBase else { return nil }
+    self.base = base
+    signer = Mutex(Signer(base))
+  }
+
+  func signatures(for message: [UInt8]) throws -> [UInt8] {
+    let request = try SignatureRequest(decoding: message)
+    return request.response(signer.withLock { $0.sign(request) })
+  }
+
+  func rebuild(_ group: DeltaGroup) throws -> (operations: EncodedOperations, reusedBytes: Int) {
+    try DeltaDecoder.rebuild(group, from: base, blocks: signer.withLock { $0.blocks })
+  }
+}
+
+/// Reads and hashes the values that signature requests name.
+private struct Signer: Sendable {
+  /// Pieces in one read: at most 1 MiB.
+  private static let piecesPerRead = 32
+
+  private let base: any DeltaBase
+  private(set) var blocks = BlockTable()
+  private var file: PieceCursor?
+  private var selectors: [UInt32] = []
+  /// For each selector, whether its piece was found: a file may list a piece many times.
+  private var isFound: [Bool] = []
+  /// Bytes that the current request may still have signed.
+  private var budget = 0
+  /// Items of piece lists that it may still walk.
+  private var steps = 0
+
+  init(_ base: any DeltaBase) { self.base = base }
+
+  mutating func sign(_ request: SignatureRequest) -> [[UInt64]] {
+    budget = DeltaLimits.signedBytes
+    steps = PieceList.maximumPieces
+    return request.parts.map { sign($0, salt: request.salt) }
+  }
+
+  private mutating func sign(_ part: SignatureRequest.Part, salt: UInt64) -> [UInt64] {
+    switch part.source {
+    case .value(let key): return sign([key], limit: part.count, salt: salt, hashBytes: part.hashBytes)
+    case .file(let path, let selectors):
+      file = PieceCursor(path, read: base.readValues)
+      self.selectors = selectors
+      isFound = Array(repeating: false, count: selectors.count)
+    case .sameFile: break
+    }
+    var skipped = 0
+    while skipped < part.skip, nextPiece() != nil { skipped += 1 }
+    var hashes: [UInt64] = []
+    for start in stride(from: 0, to: part.count, by: Self.piecesPerRead) {
+      let keys = (0..<min(Self.piecesPerRead, part.count - start)).compactMap { _ in nextPiece() }
+      guard !keys.isEmpty else { break }
+      hashes += sign(keys, limit: FastCDC.maximum, salt: salt, hashBytes: part.hashBytes)
+    }
+    return hashes
+  }
+
+  /// The key of the next selected piece of the file.
+  private mutating func nextPiece() -> [UInt8]? {
+    let base = base
+    while steps > 0, let path = file?.path, let piece = file?.next(read: base.readValues) {
+      steps -= 1
+      let selector = ContentID.selector(of: piece.digest)
+      let index = selectors.partitioningIndex { $0 >= selector }
+      guard index < selectors.count, selectors[index] == selector, !isFound[index] else { continue }
+      isFound[index] = true
+      return DirectoryKey.piece(path, piece.digest)
+    }
+    return nil
+  }
+
+  private mutating func sign(_ keys: [[UInt8]], limit: Int, salt: UInt64, hashBytes: Int) -> [UInt64] {
+    guard budget > 0 else { return [] }
+    let base = base
+    var hashes: [UInt64] = []
+    // A value that has changed or is damaged gets no signatures, and the sender sends literals in its place.
+    try? base.readValues(of: keys) { index, value in
+      hashes += blocks.sign(value, of: keys[index], limit: limit, salt: salt, hashBytes: hashBytes)
+      budget -= max(256, value.byteCount)
+    }
+    return hashes
+  }
+}
