@@ -150,8 +150,8 @@ def theirs(work: Path, old: Path, new: Path, lab: Lab | None) -> list[Cost]:
 def measure(name: str, lab: Lab | None) -> list[str]:
     """Prints the rows of one change, and returns those that miss their target."""
     versions, target = CHANGES[name]
-    # The renamed directory is over half of its tree.
-    flags = (() if lab else LEVEL_3) + (("--delete-anyway",) if name == "rename" else ())
+    # In these two changes, over half of the content gets another name.
+    flags = (() if lab else LEVEL_3) + (("--delete-anyway",) if name in ("rename", "libraries") else ())
     with scratch() as directory:
         work = Path(directory)
         old, new = versions(work)

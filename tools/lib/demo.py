@@ -60,7 +60,10 @@ def demo():
         with Server(work / "data") as server:
             say(f"a server on {server.address}: push the old version, the new one, it again; pull it")
             in_demo = ("--keyspace", "demo")
-            results = [run_json("push", tree, *in_demo, server=server) for tree in (old, new, new)]
+            # On loopback, the controller would choose neither deltas nor compression.
+            as_on_slow_link = ("--delta", "always", "--policy", "fixed", "--level", "6")
+            results = [run_json("push", old, *in_demo, server=server)]
+            results += [run_json("push", new, *in_demo, *as_on_slow_link, server=server) for _ in range(2)]
             results.append(run_json("pull", work / "pulled", *in_demo, server=server))
             say("proof")
             prove_equal(new, work / "pulled")
@@ -69,6 +72,12 @@ def demo():
             require(len(roots) == 1, f"roots differ: {sorted(roots)}")
             print(f"root of both pushes, of what was pulled and of the server: {roots.pop()}")
             table(results)
+            change = results[1]
+            traffic, size = change["bytes_sent"] + change["bytes_received"], change["bytes_logical"]
+            print(
+                f"\nWith {' '.join(as_on_slow_link)}, the new version took {traffic / 1e6:.1f} MB in both directions:\n"
+                f"{traffic / size:.1%} of the {size / 1e6:.0f} MB tree. Deltas reused {change['bytes_reused'] / 1e6:.1f} MB."
+            )
             require(server.stop() == 0, "the server did not end well")
 
 

@@ -34,6 +34,7 @@ WRONG = {
     "loss-threshold": ("0.5", "0% to 100%, as 0.5%"),
     "inflight-max": ("0", "64KiB to 1GiB"),
     "rate-max": ("100Mb", "in bits that is 100Mbit, in bytes 100MB"),
+    "delta": ("sometimes", "auto, always, never"),
     "congestion": ("reno", "auto, bbr, cubic"),
 }
 CONTRADICTIONS = [

@@ -47,6 +47,24 @@ private func code(_ body: () throws(CodecError) -> Void) -> CodecError.Code? {
 private let one = ChunkEncoding(codec: .zstd, level: 1)
 
 @Suite struct CodecTests {
+  @Test("Snappy alternates with zstd, and its declared length is enforced")
+  func snappy() throws {
+    var random = SplitMix64(seed: 1)
+    let plain = sample(20_000, &random)
+    let payloads = try compress([(plain, .snappy), (plain, one), ([], .snappy), (plain, one)])
+    #expect(payloads[0].bytes.count < plain.count / 2)
+    var decompressor = ChunkDecompressor()
+    var output: [UInt8] = []
+    for payload in payloads { try decompressor.take(payload, into: &output) }
+    for difference in [-1, 1] {
+      var wrong = payloads[0]
+      wrong.plainLength += difference
+      let result = code { () throws(CodecError) in try decompressor.take(wrong, into: &output) }
+      #expect(result == .malformed)
+    }
+    #expect(output == plain + plain + plain)
+  }
+
   @Test("decompression restores all bytes, through any changes of codec and level", arguments: 0..<12)
   func roundTrip(seed: Int) throws {
     var random = SplitMix64(seed: seed)

@@ -4,9 +4,11 @@ import StreamDiffWire
 
 extension EntryPoints {
   /// A session's chunks, damaged ones included, through checksums and decoders into operations.
-  static let chunks = [
-    chunkEntry("chunks-honest-checksums", fixesChecksums: true), chunkEntry("chunks", fixesChecksums: false),
-  ]
+  static let chunks =
+    [
+      chunkEntry("chunks-honest-checksums", fixesChecksums: true),
+      chunkEntry("chunks", fixesChecksums: false),
+    ] + deltas
 
   /// - Parameter fixesChecksums: makes the checksums match, as a hostile peer would, so that the code behind them is
   ///   reached.
@@ -74,6 +76,7 @@ struct ChecksumFixer: ~Copyable {
 enum ChunkSamples {
   /// Chunks of a few operations, as gRPC messages end to end.
   static let streams: [[UInt8]] = [
+    stream([(150, .snappy), (90, ChunkEncoding(codec: .zstd, level: 1))]),
     stream([(64, .plain)]), stream([(100, ChunkEncoding(codec: .zstd, level: 1))]),
     stream([
       (90, ChunkEncoding(codec: .zstd, level: 1)), (200, .plain), (70, ChunkEncoding(codec: .zstd, level: 3)),

@@ -1,0 +1,41 @@
+import StreamDiffCore
+import Testing
+
+@Suite struct DeltaEffortTests {
+  /// The effort after a second on a link that is idle, or full at `rate` bytes per second.
+  private func effort(rtt: Duration, rate: UInt64 = 0, _ tunables: (name: String, text: String)...) throws
+    -> DeltaEffort
+  {
+    var settings = AdaptationSettings()
+    try settings.apply(tunables)
+    var controller = TransferController(settings)
+    for tick in UInt64(1)...20 {
+      var link = LinkSample()
+      link.rtt = rtt
+      link.minRTT = rtt
+      link.bytesSent = rate * tick / 20
+      link.bytesAcknowledged = link.bytesSent
+      link.bytesNotSent = rate
+      var observation = Observation()
+      observation.time = .milliseconds(50 * tick)
+      observation.link = link
+      _ = controller.receive(observation)
+    }
+    return controller.deltaEffort
+  }
+
+  @Test("distance decides until the link's rate is known")
+  func links() throws {
+    #expect(try effort(rtt: .microseconds(30)) == .renames)
+    #expect(try effort(rtt: .milliseconds(40)) == .whileMatching)
+    #expect(try effort(rtt: .microseconds(200), rate: 12_000_000) == .whileMatching)
+    #expect(try effort(rtt: .milliseconds(40), rate: 1_000_000_000) == .renames)
+  }
+
+  @Test("settings overrule the link")
+  func settings() throws {
+    #expect(try effort(rtt: .microseconds(30), ("rate-max", "20Mbit")) == .whileMatching)
+    #expect(try effort(rtt: .microseconds(30), ("delta", "always")) == .full)
+    #expect(try effort(rtt: .milliseconds(40), ("delta", "never")) == .off)
+  }
+}
