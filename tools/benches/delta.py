@@ -45,7 +45,9 @@ def wheel(name: str, version: str, pattern: str = "") -> Path:
             download = [sys.executable, "-m", "pip", "download", "-q", "--no-deps", "-d", work, *platform]
             subprocess.run([*download, f"{name}=={version}"], check=True)
             with zipfile.ZipFile(next(Path(work).glob("*.whl"))) as archive:
-                archive.extractall(Path(work, "tree"), [each for each in archive.namelist() if re.search(pattern, each)])
+                archive.extractall(
+                    Path(work, "tree"), [each for each in archive.namelist() if re.search(pattern, each)]
+                )
             Path(work, "tree").rename(destination)
     return destination
 

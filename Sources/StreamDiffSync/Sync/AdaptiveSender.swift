@@ -22,6 +22,8 @@ package final class AdaptiveSender: Sendable {
     self.tuning = tuning
     meter = options.meter
     adaptation = SenderAdaptation(options)
+    // Every member that reads chunks also reads Snappy.
+    adaptation.begin(peerTakesSnappy: true)
   }
 
   /// Samples the connection and adapts until the task is cancelled. Nothing can be sent afterwards.
