@@ -27,10 +27,12 @@ final class HealthMonitor: Sendable {
 
   private let health = HealthService(services: [])
   private let state: Mutex<State>
+  private let timers: RaftTimers
   private let logger: Logger
 
   init(timers: RaftTimers, logger: Logger) {
     state = Mutex(State(services: Set(Self.services), quorum: QuorumWatch(timers: timers)))
+    self.timers = timers
     self.logger = logger
     for service in Self.services { health.set(service, isServing: false) }
   }
@@ -43,6 +45,8 @@ final class HealthMonitor: Sendable {
     state.withLock { state in
       guard !state.isStopped else { return }
       state.replica = replica
+      // A closed replica hears no heartbeats. That is not a loss of the quorum.
+      if replica == nil, state.quorum.hasQuorum { state.quorum = QuorumWatch(timers: timers) }
       state.services.formUnion(services)
       for service in services { health.set(service, isServing: state.isReady) }
       guard state.poller == nil else { return }
