@@ -109,7 +109,8 @@ struct MemberChangeTests {
     arguments: [
       ("vvv", "+-", "v-v", "node 3 (silent)"), ("vvv", "+-", "vv", nil),
       ("vvv", "+b", "v-v", "node 3 (needs a copy)"),
-      // Whoever is lost can always go.
+      // A lost member can go if a quorum of the others answers.
+      ("vvv", "--", "vv", "node 2 (silent)"), ("vvvvv", "+---", "vvvv", "node 4 (silent)"),
       ("vvv", "d-", "vv", nil), ("vvvv", "+--", "vv-v", nil), ("vll", "+-", "vvv", nil),
       ("vl", "-", "vv", "node 2 (silent)"),
       ("vvv", "+-", "-vv", "node 3 (silent)"), ("vvv", "+-", "vvvl", nil),
@@ -141,5 +142,6 @@ struct MemberChangeTests {
     let (outlook, next) = (Self.outlook("vvv", "++"), Self.list("v-v"))
     #expect(throws: Never.self) { try outlook.check(next, since: .seconds(8)) }
     #expect(throws: MemberRefusal.self) { try outlook.check(next, since: .seconds(9)) }
+    #expect(throws: MemberRefusal.self) { try Self.outlook("vvv", "-+").check(next, since: .seconds(9)) }
   }
 }

@@ -3,7 +3,18 @@ import StreamDiffCore
 
 extension EntryPoints {
   /// Parsers of Core: operations, commands, names, and content to cut.
-  static let core = [operations, command, stateMachine, leafRecord, fastCDC, names]
+  static let core = [operations, command, stateMachine, leafRecord, fastCDC, names, addresses]
+
+  /// The input gets a valid checksum, so that mutations reach the parser.
+  static let addresses = EntryPoint(
+    "addresses", seeds: { [Array("\(GroupID(high: 1, low: 2)) pending 1=a:1 2=[::1]:2".utf8)] }
+  ) { input, seen in
+    let file = input + Array(" \(String(CRC32C(input).rawValue, radix: 16))\n".utf8)
+    guard let decoded = AddressOverride(decoding: file) else { return }
+    seen.note(count: decoded.addresses.count)
+    try require(!decoded.addresses.isEmpty, "an override without addresses")
+    try require(decoded.encode() == file, "an override changes when it is encoded")
+  }
 
   // MARK: Operations
 
