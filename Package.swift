@@ -187,9 +187,11 @@ let package = Package(
     .testTarget(
       name: "StorageTests", dependencies: ["Simulator", "StreamDiffStorage", "StreamDiffCore"],
       swiftSettings: strict),
+    .target(name: "CTestWidth", path: "Tests/CTestWidth"),
     .testTarget(
       name: "ServiceTests",
       dependencies: [
+        "CTestWidth",
         "Simulator", "StreamDiffService", "StreamDiffTransport", "StreamDiffReplica", "StreamDiffWire",
         "StreamDiffStorage", "StreamDiffCore",
         .product(name: "NIOCore", package: "swift-nio"),
