@@ -45,12 +45,8 @@ struct LabelTests {
 
   @Test("only calls with a label make something durable")
   func noOtherCalls() throws {
-    // NDJSONSink and CredentialFile write files of the client's user, not of a replica.
     let allowed = [
-      "fsync(": [
-        "StreamDiffStorage/Files/PosixFileSystem.swift", "StreamDiffSync/Files/NDJSON/NDJSONSink.swift",
-        "StreamDiffTransport/TLS/CredentialFile.swift",
-      ],
+      "fsync(": ["StreamDiffStorage/Files/PosixFileSystem.swift"],
       "fdatasync(": ["StreamDiffStorage/Files/PosixFile.swift"],
       "rocksdb_flush(": ["StreamDiffStorage/State/Database.swift"],
     ]

@@ -8,6 +8,8 @@ struct SweepTests {
   private static let scale =
     ProcessInfo.processInfo.environment["STREAMDIFF_SWEEPS"].flatMap { Int($0) } ?? 1
 
+  private static func seeds(_ count: Int) -> Range<Int> { 0..<testSize(count, debug: count / 10) * scale }
+
   typealias Conditions = VirtualTransfer.Conditions
 
   /// Chooses a value from `low` to `high`, with even chances for each power of two between.
@@ -42,7 +44,7 @@ struct SweepTests {
   func stationary() {
     var ratios: [Double] = []
     var restless = 0
-    for seed in 0..<400 * Self.scale {
+    for seed in Self.seeds(400) {
       var random = SplitMix64(seed: seed)
       let now = Self.conditions(&random)
       var transfer = VirtualTransfer(seed: seed)
@@ -60,7 +62,7 @@ struct SweepTests {
 
   @Test("incompressible data is sent without a codec, on any link")
   func incompressible() {
-    for seed in 0..<60 * Self.scale {
+    for seed in Self.seeds(60) {
       var random = SplitMix64(seed: seed)
       var now = Self.conditions(&random)
       (now.shrink, now.wander) = (0, 0)
@@ -78,7 +80,7 @@ struct SweepTests {
     arguments: [0, 0.15, 0.3])
   func processorBound(_ wander: Double) {
     var ratios: [Double] = []
-    for seed in 0..<60 * Self.scale {
+    for seed in Self.seeds(60) {
       var random = SplitMix64(seed: seed)
       var now = Self.conditions(&random)
       (now.rtt, now.rate) = (0.005, .random(in: 8e6...125e6, using: &random))
@@ -100,7 +102,7 @@ struct SweepTests {
     "it follows each change of a condition, and its return", arguments: Change.allCases)
   func changing(_ change: Change) {
     var late = 0
-    for seed in 0..<60 * Self.scale {
+    for seed in Self.seeds(60) {
       var random = SplitMix64(seed: seed)
       let before = Self.conditions(&random)
       let after = change.applied(to: before)
@@ -113,7 +115,7 @@ struct SweepTests {
       }
     }
     // A network that is never full is tested again after 16 s at the latest.
-    #expect(late <= 1 + Self.scale, "\(late) of \(180 * Self.scale) parts")
+    #expect(late <= 1 + Self.scale, "\(late) of \(3 * Self.seeds(60).count) parts")
   }
 
   enum Change: CaseIterable {
@@ -134,7 +136,7 @@ struct SweepTests {
 
   @Test("without kernel samples, acknowledgements suffice")
   func withoutKernel() {
-    for seed in 0..<40 * Self.scale {
+    for seed in Self.seeds(40) {
       var random = SplitMix64(seed: seed)
       let now = Self.conditions(&random)
       var transfer = VirtualTransfer(seed: seed)
@@ -147,7 +149,7 @@ struct SweepTests {
 
   @Test("hints and acknowledgements that lie cost at most half of the goodput")
   func lies() {
-    for seed in 0..<60 * Self.scale {
+    for seed in Self.seeds(60) {
       var random = SplitMix64(seed: seed)
       let now = Self.conditions(&random)
       let kind = seed % 4
@@ -183,7 +185,7 @@ struct SweepTests {
 
   @Test("a change of tunables that a policy does not use keeps what it has learned")
   func tuned() {
-    for seed in 0..<20 * Self.scale {
+    for seed in Self.seeds(20) {
       var random = SplitMix64(seed: seed)
       let now = Self.conditions(&random)
       var left = VirtualTransfer(seed: seed)
@@ -201,7 +203,7 @@ struct SweepTests {
 
   @Test("every decision is within the limits, whatever the observations")
   func anything() {
-    for seed in 0..<400 * Self.scale {
+    for seed in Self.seeds(400) {
       var random = SplitMix64(seed: seed)
       var settings = AdaptationSettings()
       settings.policy = AdaptationSettings.Policy.allCases.randomElement(using: &random)!

@@ -74,7 +74,8 @@ extension EntryPoints {
   }
 
   static let pieceList = EntryPoint(
-    "piece-list", seeds: { [[], Array(repeating: 1, count: 72), Array(repeating: 0, count: 36)] }
+    "piece-list",
+    seeds: { [[], Array(repeating: 1, count: 72), Array(repeating: 0, count: 36), AdapterSamples.pieceList] }
   ) { input, seen in
     guard let items = PieceList.decode(page: input) else { return seen.note("no list") }
     try require(1...PieceList.maximumPageItems ~= items.count, "a part of \(items.count) pieces")
@@ -85,6 +86,9 @@ extension EntryPoints {
 }
 
 enum AdapterSamples {
+  /// A valid page of two pieces.
+  static let pieceList: [UInt8] = (0..<72).map { $0 % 4 == 1 ? 1 : 0 }
+
   static let lines = [
     #"{"key":"k","value":"v"}"#, #" { "value" : "v" , "key" : "k" } "#,
     #"{"key_base64":"AP+A","value_base64":"AA=="}"#,
