@@ -99,6 +99,8 @@ struct MemberService: Sendable {
     let hello: PeerHello
     do { hello = try await network.identify(new) } catch let refusal as PeerRefusal {
       throw MemberRefusal(.invalid, "\(new.address): \(refusal)")
+    } catch let refusal as TLSError {
+      throw GRPCStatus(.failedPrecondition, "node \(new.node.rawValue) cannot be added: \(refusal)")
     } catch {
       if let member = group[new.node] {
         throw MemberRefusal(
