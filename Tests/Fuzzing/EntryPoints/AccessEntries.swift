@@ -1,0 +1,62 @@
+import StreamDiffCore
+
+extension EntryPoints {
+  /// `roles.conf`, which operators write, and the identities that nodes forward.
+  static let access = [rolesFile, forwardedIdentity]
+
+  static let rolesFile = EntryPoint(
+    "roles-file", shape: .lines, dictionary: AccessSamples.words, seeds: { AccessSamples.files }
+  ) { input, seen in
+    let lines = input.split(separator: UInt8(ascii: "\n"), omittingEmptySubsequences: false)
+    let file: RolesFile
+    do throws(RolesFile.Problem) {
+      file = try RolesFile(input)
+    } catch {
+      try require(1...lines.count ~= error.line, "line \(error.line) of \(lines.count)")
+      try require(error.detail.utf8.allSatisfy { $0 >= 0x20 }, "the message has a control character")
+      return seen.note(String(error.detail.suffix(16)))
+    }
+    seen.note(count: file.count)
+    let windows = try? RolesFile(Array(lines.joined(separator: "\r\n".utf8)))
+    try require(windows == file, "CRLF changes the rules")
+    // The first line stays, because it may have a byte order mark.
+    let reordered = try? RolesFile(
+      Array(([lines[0]] + lines.dropFirst().reversed()).joined(separator: "\n".utf8)))
+    let locked = try? RolesFile(input + Array("\ndeny = *".utf8))
+    for identity in AccessSamples.identities {
+      let rights = file.rights(of: identity)
+      seen.note(rights.description)
+      try require(
+        reordered?.rights(of: identity) == rights, "the order of lines changes the rights of \(identity)")
+      try require(
+        locked.map { Rights().covers($0.rights(of: identity)) } == true, "deny leaves \(identity) a role")
+    }
+  }
+
+  static let forwardedIdentity = EntryPoint(
+    "forwarded-identity", shape: .lines, dictionary: AccessSamples.words,
+    seeds: { AccessSamples.identities.map(\.encoded) }
+  ) { input, seen in
+    guard let identity = CallerIdentity(encoded: input) else { return seen.note("malformed") }
+    seen.note(count: identity.names.count)
+    try require(CallerIdentity(encoded: identity.encoded) == identity, "forwarding changes the identity")
+  }
+}
+
+private enum AccessSamples {
+  static let words = [
+    "reader", "writer", "operator", "node", "deny", " = ", ",", "*", "\"", "#", "CN=", "DNS:", "IP:", "URI:",
+    "::1",
+  ].map { Array($0.utf8) }
+
+  static let files = [
+    "operator = alice, \"CN=Site Reliability\"\nwriter photos, docs = spiffe://corp/*\ndeny = bob # left\n",
+    "\u{feff}# members\r\nnode = DNS:*.db.test, IP:::1\r\nreader = *\r\n",
+  ].map { Array($0.utf8) }
+
+  static let identities = [
+    CallerIdentity(names: [.init(.common, "alice".utf8)], role: .writer),
+    CallerIdentity(names: [.init(.uri, "spiffe://corp/job".utf8)], role: nil),
+    CallerIdentity(names: [.init(.dns, "a.db.test".utf8), .init(.ip, "::1".utf8)], role: .node),
+  ]
+}

@@ -1,0 +1,187 @@
+"""Groups with TLS: the manual's commands, peers and repairs, and changes under load."""
+
+import contextlib
+import json
+import os
+import random
+import re
+import signal
+import subprocess
+import threading
+from concurrent.futures import ThreadPoolExecutor
+
+from altered_state import Alteration
+from certificates import Authority, replace_file
+from replica_group import Group
+from streamdiff_tools import BINARY, ROOT, Server, free_port, run, wait_until
+
+
+def test_the_manual_starts_a_group_that_survives_its_leader(tmp_path):
+    page = (ROOT / "Sources/streamdiff/CommandLine.docc/Security.md").read_text()
+    ports = {f":740{number}": f":{free_port()}" for number in (1, 2, 3)}
+    page = re.sub(r":740[123]", lambda match: ports[match[0]], page)
+    certificates, servers, client, curl = re.findall(r"```sh\n(.*?)```", page, re.DOTALL)
+    environment = {**os.environ, "PATH": f"{BINARY.parent}:{os.environ['PATH']}", "no_proxy": "*"}
+    output = tmp_path / "output"
+    with output.open("w") as sink:
+        shell = subprocess.Popen(
+            ["bash", "-e"], stdin=subprocess.PIPE, stdout=sink, cwd=tmp_path, env=environment, start_new_session=True
+        )
+
+    def enter(commands):
+        start = len(output.read_text())
+        shell.stdin.write(f"{commands}\necho FINISHED\n".encode())
+        shell.stdin.flush()
+        wait_until(lambda: "FINISHED" in output.read_text()[start:] or shell.poll(), 60, commands, pause=0.02)
+        assert shell.poll() is None, commands
+        return output.read_text()[start:].split("FINISHED")[0]
+
+    with shell:
+        try:
+            enter(certificates + servers)
+            wait_until(lambda: output.read_text().count("ready listen=") == 3, 60, "three servers", pause=0.02)
+            assert "hello" in enter(client)
+            wait_until(lambda: "grpc-status: 0" in enter(curl), 30, "curl's health check", pause=0.1)
+            while not (leader := json.loads(enter("streamdiff status --json"))["leader"]):
+                pass
+            enter(f"kill -9 %{leader}")
+            assert "hello" in enter("streamdiff put after failover; streamdiff get greeting")
+        finally:
+            with contextlib.suppress(ProcessLookupError):
+                os.killpg(shell.pid, signal.SIGKILL)
+
+
+def test_repairs_redirects_and_a_locked_out_member(tmp_path):
+    authority = Authority(tmp_path / "certs")
+    group = Group(tmp_path)
+    group.client_flags = authority.client("alice").flags
+    for replica in group.replicas:
+        replica.arguments += tuple(authority.node(f"n{replica.number}").flags)
+    first, *others = group.replicas
+    with group:
+        run("put", "k", "v", server=group)
+        group.agreed()
+        first.stop()
+        Alteration(tmp_path).alter_value(first, b"k")
+        group.rejoin(first)
+        run("verify", "--deep", *group.client_flags, server=first, codes=None)
+        wait_until(lambda: (now := group.status(first)) and now["counters"]["copies_taken"], 60, "a repair", pause=0.1)
+        group.agreed()
+
+        # Open connections survive a new certificate, so the leader keeps leading with one for another host.
+        leader = group.leader()
+        follower = next(replica for replica in group.replicas if replica is not leader)
+        files = authority[f"n{leader.number}"]
+        original = {path: path.read_bytes() for path in (files.certificate, files.key)}
+        files.install(authority.node("elsewhere", "elsewhere.test"))
+        wait_until(lambda: "reloaded" in leader.log_text(), 30, "the reload", pause=0.05)
+        run("status", "--server", f"{leader.address},{follower.address}", *group.client_flags)
+        done = run("member", "list", *group.client_flags, server=follower, codes=(0, 5))
+        assert "host name 127.0.0.1" in done.stderr or group.status(follower)["leader"] != leader.number
+        for path, content in original.items():
+            replace_file(path, content)
+        group.agreed()
+
+        # The others dial node 1, so they have to check the side that accepts.
+        replace_file(authority.roles, b"deny = n1")
+        wait_until(lambda: all("n1 (locked out" in each.log_text() for each in others), 30, "the lockout", pause=0.05)
+        wait_until(lambda: group.status(first)["role"] != "leader", 30, "node 1 not to lead", pause=0.05)
+        run("put", "secret", "v", "--server", ",".join(each.address for each in others), *group.client_flags)
+        run("get", "secret", "--consistency=local", *group.client_flags, server=first, codes=(1,))
+        authority.roles.unlink()
+        group.agreed()
+
+
+def test_a_joining_member_needs_a_certificate_of_the_groups_ca(tmp_path):
+    authority = Authority(tmp_path / "certs")
+    foreign = Authority(tmp_path / "other").node().trusting(authority.ca)
+    with (
+        Server(tmp_path / "first", *authority.node().flags) as first,
+        Server(tmp_path / "second", *foreign.flags, "--join", "--node-id=2") as second,
+    ):
+        first.client_flags = authority.client("alice").flags
+        assert "unknown CA" in run("member", "add", f"2={second.address}", server=first, codes=(5,)).stderr
+        foreign.install(authority.node("second"))
+        wait_until(lambda: "reloaded" in second.log_text(), 30, "the reload", pause=0.05)
+        run("member", "add", f"2={second.address}", server=first)
+        run("member", "promote", "2", server=first)
+        run("put", "k", "v", server=first)
+
+
+class Load:
+    """Puts, gets and pushes by the command-line client. The first one that fails ends the test."""
+
+    def __init__(self, group, directory):
+        self.group = group
+        self.directory = directory
+        self.rounds = {self.put: 0, self.push: 0}
+        self.stopping = threading.Event()
+        self.pool = ThreadPoolExecutor()
+
+    def __enter__(self):
+        self.directory.mkdir()
+        self.workers = [self.pool.submit(self.repeat, work) for work in self.rounds]
+        return self
+
+    def __exit__(self, *_):
+        self.stopping.set()
+        self.pool.shutdown()
+        for worker in self.workers:
+            worker.result()
+
+    def repeat(self, work):
+        while not self.stopping.is_set():
+            work(self.rounds[work])
+            self.rounds[work] += 1
+
+    def put(self, number):
+        run("put", f"key-{number}", number, server=self.group)
+        assert run("get", f"key-{number}", server=self.group).stdout.strip() == str(number)
+
+    def push(self, number):
+        (self.directory / "file").write_bytes(random.Random(number).randbytes(400_000))
+        run("push", self.directory, "--keyspace=files", "--rate-max=1MB", server=self.group)
+
+    def advance(self):
+        """Waits until the commands that are running now have ended."""
+        before = dict(self.rounds)
+        while any(self.rounds[work] == count for work, count in before.items()):
+            assert not any(worker.done() for worker in self.workers)
+            self.stopping.wait(0.02)
+
+
+def test_moving_to_tls_and_replacing_the_ca_fail_no_call(group, tmp_path):
+    old, new = Authority(tmp_path / "old"), Authority(tmp_path / "new")
+    node, alice = old.node(), old.client("alice")
+
+    def restart_each(*flags):
+        for replica in group.replicas:
+            assert replica.stop() == 0
+            replica.arguments += flags
+            group.rejoin(replica)
+            load.advance()
+
+    def wait_for_reload(count):
+        for replica in group.replicas:
+            wait_until(lambda r=replica: r.log_text().count("reloaded the TLS") == count, 30, "a reload", pause=0.05)
+        load.advance()
+
+    with Load(group, tmp_path / "source") as load:
+        restart_each(*node.flags, "--tls=optional")
+        group.client_flags = alice.flags
+        load.advance()
+        restart_each("--tls=required")
+        run("status", "--server", group.address, codes=(5,))
+
+        replace_file(old.ca, old.ca.read_bytes() + new.ca.read_bytes())
+        wait_for_reload(1)
+        node.install(new.node())
+        alice.install(new.client("alice"))
+        wait_for_reload(2)
+        retired = old.client("retired")
+        replace_file(old.ca, new.ca.read_bytes())
+        wait_for_reload(3)
+        load.advance()
+    assert "does not trust the CA" in run("status", "--server", group.address, *retired.flags, codes=(5,)).stderr
+    assert {each["name"]: each["entries"] for each in group.agreed()}["default"] == load.rounds[load.put]
+    run("verify", load.directory, "--keyspace=files", server=group)
