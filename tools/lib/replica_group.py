@@ -14,7 +14,7 @@ class Group:
     `network` stands between them if it is given: a `PeerNetwork`.
     """
 
-    client_flags = ()
+    client_flags: tuple[str, ...] = ()
 
     def __init__(self, directory, count=3, arguments=(), network=None, ports=None):
         ports = ports or [free_port() for _ in range(count)]

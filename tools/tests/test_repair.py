@@ -131,7 +131,9 @@ def test_repair_from_a_leader_that_joined_meanwhile(tmp_path):
         Churn(tmp_path, random.Random(1))(group)
         with Server(tmp_path / "node-4", "--node-id", "4", "--join", *flags) as new:
             run("member", "add", f"4={new.address}", "--promote", server=group)
-            wait_until(lambda: run("transfer-leader", 4, server=group, codes=None).returncode == 0, 60, "node 4 to lead")
+            wait_until(
+                lambda: run("transfer-leader", 4, server=group, codes=None).returncode == 0, 60, "node 4 to lead"
+            )
             run("put", "written", "meanwhile", server=group)
             away.start()
             assert wait_until_healthy(group, away)["counters"]["copies_taken"] >= 1
