@@ -44,7 +44,8 @@ struct SweepTests {
   func stationary() {
     var ratios: [Double] = []
     var restless = 0
-    for seed in Self.seeds(400) {
+    // The fifth percentile needs a larger sample than the other sweeps.
+    for seed in 0..<testSize(400, debug: 120) * Self.scale {
       var random = SplitMix64(seed: seed)
       let now = Self.conditions(&random)
       var transfer = VirtualTransfer(seed: seed)
