@@ -49,6 +49,15 @@ final class DiskSpaceMonitor: Sendable {
   /// The bytes that a flush or a compaction may write without taking the space of the next log segment.
   var spareBytes: UInt64 { state.withLock { $0.available - min($0.available, segmentBytes) } }
 
+  /// Just below the floor a few segments are still kept: a follower that is a moment behind would otherwise need a repair, when its
+  /// own disk is likely to be full too.
+  func retention(upTo bytes: UInt64) -> LogRetention {
+    let accepted = accepted
+    return LogRetention(
+      memberBytes: accepted == .newData ? bytes : min(bytes, 3 * segmentBytes),
+      hasRoom: accepted >= .replication)
+  }
+
   /// Keeps this much space free for a compaction, from the next sample on.
   func reserve(forCompaction bytes: UInt64) { state.withLock { $0.compactionBytes = bytes } }
 
@@ -89,10 +98,10 @@ final class DiskSpaceMonitor: Sendable {
 }
 
 extension SteppedReplica {
-  /// Reads the free space now, for who writes much beside the log.
+  /// Reads the free space now, for a repair. Like replication, it may continue just below the floor: it may bring deletions.
   /// - Throws: why nothing that takes space may be written.
   package func checkSpace() throws(ReplicaError) {
     disk.sample()
-    if let refusal = disk.refusal { throw refusal }
+    if disk.accepted < .replication, let refusal = disk.refusal { throw refusal }
   }
 }

@@ -39,7 +39,7 @@ struct LogMaintenance {
     flushed = max(flushed, index ?? .zero)
     var shared = holds.oldest
     if members != nil { shared = min(raft.sharedLog, shared ?? .maximum) }
-    let retention = LogRetention(memberBytes: status.keptLogBytes, hasRoom: disk.refusal == nil)
+    let retention = disk.retention(upTo: status.keptLogBytes)
     var last = retention.droppable(flushed: flushed, shared: shared, retained: log.retainedBytes)
     if let first = members?.firstRead { last = min(last, LogIndex(first.rawValue - 1)) }
     try log.drop(through: last)

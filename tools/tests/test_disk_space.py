@@ -47,7 +47,7 @@ def tree(path, mebibytes):
 
 def state_bytes(server):
     total = 0
-    for path in (server.data_dir / "state").iterdir():
+    for path in server.data_dir.glob("state*/*"):
         with contextlib.suppress(FileNotFoundError):
             total += path.stat().st_size
     return total
@@ -113,7 +113,7 @@ def test_compact_reclaims_overwritten_values_on_each_listed_replica(group, tmp_p
 
 @pytest.mark.parametrize("way_out", ["drop", "push"])
 def test_a_group_that_filled_its_disks_recovers(way_out, small_disk, tmp_path):
-    kept, large = tree(tmp_path / "kept", 20), tree(tmp_path / "large", 90)
+    kept, large = tree(tmp_path / "kept", 20), tree(tmp_path / "large", 110)
     with group_on(small_disk, tmp_path, 128) as group:
         group.leader()
         run("push", kept, "--keyspace", "kept", server=group)
