@@ -177,9 +177,13 @@ public final class StateCopy: @unchecked Sendable {  // one thread at a time use
   private func writeIfFull() throws(StorageError) { if batch.byteCount >= Self.batchBytes { try write() } }
 
   private func write() throws(StorageError) {
-    try engine.write(batch, .stateCopyBatch)
+    try engine.writeForRepair(batch)
     batch = engine.makeBatch()
   }
+}
+
+extension StateEngine {
+  func writeForRepair(_ batch: any EngineBatch) throws(StorageError) { try write(batch, .stateCopyBatch) }
 }
 
 extension StateStore {

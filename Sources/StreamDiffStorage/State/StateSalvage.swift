@@ -22,7 +22,7 @@ package final class StateSalvage: @unchecked Sendable {  // one thread at a time
     let batch = engine.makeBatch()
     let unread = MerkleTree.unread.leaf(covering: [UInt8]().span).encode()
     for keyspace in view.keyspaces { batch.put(StoreKey.prefix(.leaves, keyspace.id), unread) }
-    try engine.write(batch, .stateCopyBatch)
+    try engine.writeForRepair(batch)
     // Flushed tables are not compressed.
     try engine.startCompaction()
   }
@@ -32,7 +32,7 @@ package final class StateSalvage: @unchecked Sendable {  // one thread at a time
   /// - Throws: errors of the new state only.
   package func step() throws(StorageError) -> Int? {
     guard let (keyspace, start) = remaining.popLast() else {
-      try engine.flush(.stateFlush)
+      _ = try StateStore.open(on: engine).flush()
       return nil
     }
     let entries = iterator(.entries, keyspace, from: start)
@@ -57,7 +57,7 @@ package final class StateSalvage: @unchecked Sendable {  // one thread at a time
     } else if batch.byteCount >= Self.stepBytes {
       remaining.append((keyspace, next))
     }
-    try engine.write(batch, .stateCopyBatch)
+    try engine.writeForRepair(batch)
     return count
   }
 
