@@ -63,8 +63,9 @@ extension ChunkEncoding {
   ///
   /// Below 256 bytes the chunk header takes what the codec saves. Below 32 KiB a nearby peer has the message before
   /// another thread has compressed it.
-  /// - Parameter rtt: includes queueing, so a nearby link that is full counts as slow.
-  package func paysOff(forMessageOf bytes: Int, rtt: Duration) -> Bool {
-    codec != .none && bytes >= (rtt < .milliseconds(5) ? 32 << 10 : 256)
+  /// - Parameter rtt: the smoothed round trip. Up to 40 ms of it may be a delayed TCP acknowledgement; more is a queue.
+  package func paysOff(forMessageOf bytes: Int, minRTT: Duration, rtt: Duration) -> Bool {
+    let isFast = minRTT < .milliseconds(5) && rtt < .milliseconds(50)
+    return codec != .none && bytes >= (isFast ? 32 << 10 : 256)
   }
 }

@@ -41,7 +41,9 @@ package final class AdaptiveSender: Sendable {
 
   /// Whether a message of this size should be sent in chunks, to be compressed or paced.
   package func wantsChunks(forMessageOf bytes: Int) -> Bool {
-    adaptation.decision.settings.encoding.paysOff(forMessageOf: bytes, rtt: meter.report?.rtt ?? .zero)
+    let report = meter.report
+    let encoding = adaptation.decision.settings.encoding
+    return encoding.paysOff(forMessageOf: bytes, minRTT: report?.minRTT ?? .zero, rtt: report?.rtt ?? .zero)
       || tuning.settings.rateMax != nil
   }
 

@@ -44,9 +44,11 @@ struct MessageChunkTests {
 
   @Test("small messages are compressed on slow links only")
   func smallMessages() {
-    #expect(!Self.zstd.paysOff(forMessageOf: 1000, rtt: .milliseconds(1)))
-    #expect(Self.zstd.paysOff(forMessageOf: 1000, rtt: .milliseconds(40)))
-    #expect(Self.zstd.paysOff(forMessageOf: 1 << 20, rtt: .milliseconds(1)))
-    #expect(!ChunkEncoding.plain.paysOff(forMessageOf: 1 << 20, rtt: .milliseconds(40)))
+    #expect(!Self.zstd.paysOff(forMessageOf: 1000, minRTT: .milliseconds(1), rtt: .milliseconds(40)))
+    #expect(Self.zstd.paysOff(forMessageOf: 1000, minRTT: .milliseconds(20), rtt: .milliseconds(20)))
+    #expect(Self.zstd.paysOff(forMessageOf: 1 << 20, minRTT: .milliseconds(1), rtt: .milliseconds(40)))
+    #expect(Self.zstd.paysOff(forMessageOf: 1000, minRTT: .milliseconds(1), rtt: .milliseconds(200)))
+    #expect(
+      !ChunkEncoding.plain.paysOff(forMessageOf: 1 << 20, minRTT: .milliseconds(20), rtt: .milliseconds(20)))
   }
 }
