@@ -1,0 +1,119 @@
+/// The keyspaces of a snapshot or an export, with their roots.
+public struct SnapshotManifest: Hashable, Sendable {
+  public enum Kind: UInt8, Sendable {
+    /// Stays until an operator deletes it.
+    case manual = 1
+    /// Taken and released by the snapshot policy.
+    case automatic = 2
+    case export = 3
+    /// An export that a hook has filtered. Pushing it deletes nothing.
+    case partialExport = 4
+  }
+
+  public struct Keyspace: Hashable, Sendable {
+    public let name: KeyspaceName
+    public let kind: KeyspaceKind
+    public let root: Digest
+    public let entries: Int
+    /// The total size of keys and values.
+    public let bytes: Int
+
+    package init(name: KeyspaceName, kind: KeyspaceKind, position: KeyspacePosition) {
+      self.name = name
+      self.kind = kind
+      root = position.root
+      entries = position.entries
+      bytes = position.bytes
+    }
+
+    package var position: KeyspacePosition { KeyspacePosition(root: root, entries: entries, bytes: bytes) }
+  }
+
+  /// The last log entry that it includes.
+  public let index: LogIndex
+  public package(set) var kind: Kind
+  /// Seconds since 1970, by the clock of the replica that took it.
+  public let created: UInt64
+  /// Sorted by name.
+  public package(set) var keyspaces: [Keyspace]
+
+  package init(index: LogIndex, kind: Kind, created: UInt64, keyspaces: [Keyspace]) {
+    self.index = index
+    self.kind = kind
+    self.created = created
+    self.keyspaces = keyspaces
+  }
+
+  public var entries: Int { keyspaces.reduce(0) { $0 &+ $1.entries } }
+  public var bytes: Int { keyspaces.reduce(0) { $0 &+ $1.bytes } }
+
+  public subscript(name: KeyspaceName) -> Keyspace? { keyspaces.first { $0.name == name } }
+}
+
+/// Integers are little-endian:
+///
+///     version u8 = 1 | kind u8 | index u64 | created u64 | number of keyspaces u32
+///     each keyspace: name length u8 | name | kind u8 | root, 32 bytes | entries u64 | bytes u64
+extension SnapshotManifest {
+  private static let version: UInt8 = 1
+
+  package func encode() -> [UInt8] {
+    var output = [Self.version, kind.rawValue]
+    output.append(littleEndian: index.rawValue)
+    output.append(littleEndian: created)
+    output.append(littleEndian: UInt32(keyspaces.count))
+    for keyspace in keyspaces {
+      output.append(UInt8(keyspace.name.description.utf8.count))
+      output += keyspace.name.description.utf8
+      output.append(keyspace.kind.rawValue)
+      keyspace.root.append(to: &output)
+      output.append(littleEndian: UInt64(keyspace.entries))
+      output.append(littleEndian: UInt64(keyspace.bytes))
+    }
+    return output
+  }
+
+  package init?(reading reader: inout LittleEndianReader) {
+    guard reader.u8() == Self.version, let kind = reader.u8().flatMap({ Kind(rawValue: $0) }),
+      let index = reader.u64(), index <= LogIndex.maximum.rawValue / 2, let created = reader.u64(),
+      let count = reader.u32()
+    else { return nil }
+    self.init(index: LogIndex(index), kind: kind, created: created, keyspaces: [])
+    for _ in 0..<count {
+      guard let length = reader.u8(), length > 0, let text = reader.take(Int(length)),
+        let name = KeyspaceName(String(decoding: text, as: UTF8.self)),
+        keyspaces.last.map({ $0.name < name }) ?? true,
+        let kind = reader.u8().flatMap({ KeyspaceKind(rawValue: $0) }), let root = reader.digest(),
+        let entries = reader.u64().flatMap({ Int(exactly: $0) }),
+        let bytes = reader.u64().flatMap({ Int(exactly: $0) })
+      else { return nil }
+      let position = KeyspacePosition(root: root, entries: entries, bytes: bytes)
+      keyspaces.append(Keyspace(name: name, kind: kind, position: position))
+    }
+  }
+}
+
+/// A snapshot that a replica keeps.
+public struct SnapshotInfo: Hashable, Sendable {
+  public package(set) var manifest: SnapshotManifest
+  /// The size of its table files that the live state no longer uses. Other snapshots may share them.
+  public package(set) var pinnedBytes: UInt64 = 0
+  /// Damage that the replica has found in it.
+  public package(set) var damage: String?
+
+  package init(_ manifest: SnapshotManifest) { self.manifest = manifest }
+}
+
+/// A replica's snapshots as `status` reports them.
+public struct SnapshotStatus: Hashable, Sendable {
+  public package(set) var count = 0
+  /// Zero without a snapshot.
+  public package(set) var newest = LogIndex.zero
+  public package(set) var leases = 0
+  /// One of closed, open, half-open and locked.
+  public package(set) var breaker = ""
+  /// Why the replica is not taking an automatic snapshot now.
+  public package(set) var waiting = ""
+
+  package init() {}
+}
