@@ -16,7 +16,7 @@ struct CommittedEntry: Sendable {
     switch command {
     case .seal: completion != nil
     case .mark: true
-    default: false
+    default: SnapshotMark(command) != nil
     }
   }
 }

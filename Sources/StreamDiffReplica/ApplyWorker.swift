@@ -22,6 +22,8 @@ final class ApplyWorker {
   /// The end of the log when it was opened.
   private let replayEnd: LogIndex
   private var hasReplayed = false
+  /// Called with the state at exactly the mark.
+  var onSnapshotMark: ((SnapshotMark) -> Void)?
 
   init(
     store: StateStore, queue: ApplyQueue, node: NodeInbox, trees: TreeWorker, roots: RootNews,
@@ -99,6 +101,7 @@ final class ApplyWorker {
       throw Obstacle(applicable: 0, doing: "the state cannot be written", cause: error)
     }
     count(outcomes)
+    if let mark = SnapshotMark(last.command) { onSnapshotMark?(mark) }
     status.reached(applied)
     if transaction.operations > 0 { roots.changed() }
     // A batch ends with a mark.

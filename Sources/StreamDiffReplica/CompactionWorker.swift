@@ -158,7 +158,9 @@ final class CompactionWorker {
       node.flushed(through: covered)
       let before = files.tableBytes
       let reclaimed = garbage.reduce(UInt64(0)) { $0 + min($1.garbage, $1.stored) }
-      if let shortage = shortage(of: min(files.nextCompactionBytes, before - min(before, reclaimed))) {
+      if let shortage = shortage(
+        of: min(files.nextCompactionBytes + files.retainedBytes, before - min(before, reclaimed)))
+      {
         return shortage
       }
       try files.compact(keyspaces)
@@ -181,6 +183,6 @@ final class CompactionWorker {
     return ReplicaError(
       .readOnly,
       "too little disk space to compact: it needs \(disk.readable(needed)), and \(disk.readable(spare)) is free beyond "
-        + "the log's reserve; add disk space or delete more")
+        + "the log's reserve; add disk space, or delete more data or snapshots")
   }
 }

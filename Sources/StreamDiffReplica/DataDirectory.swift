@@ -11,6 +11,7 @@ public import StreamDiffStorage
 ///     identity, members, incomplete   see DirectoryIdentity
 ///     wal/     the log, see WriteAheadLog
 ///     state/   the state, see StateStore; state-N/ after copies of other members' states have taken its place N times
+///     snapshots/   see SnapshotDirectory; earlier releases ignore it
 ///     tunables.conf   optional, written by the operator, even before the first start
 public struct DataDirectory: Sendable {
   /// The format of a new directory, and of a group of one that was never formed. Earlier releases read it.
@@ -33,7 +34,7 @@ public struct DataDirectory: Sendable {
   public var logPath: String { path + "/wal" }
   /// Where the state with a number is (`StateRecord.number`).
   public func statePath(_ number: UInt64) -> String { Self.statePath(number, in: path) }
-  static func statePath(_ number: UInt64, in directory: String) -> String {
+  package static func statePath(_ number: UInt64, in directory: String) -> String {
     directory + "/" + (number == 0 ? "state" : "state-\(number)")
   }
 
@@ -173,6 +174,10 @@ public struct DataDirectory: Sendable {
     guard let bytes = try fileSystem.readFile(file, limit: 4096) else {
       let others = try fileSystem.list(path).filter { !preparations.contains($0) }.sorted()
       guard let first = others.first else { return nil }
+      guard !others.contains(restoreMarker) else {
+        throw StorageError(
+          .foreign, path: path, "a restore into this directory has not finished: run it again")
+      }
       guard !others.contains("wal"), !others.contains("state"), !others.contains(identityName) else {
         throw StorageError(.damaged, path: file, "this file is missing: put it back")
       }
@@ -193,6 +198,41 @@ public struct DataDirectory: Sendable {
     }
     guard version >= 1 else { throw StorageError(.damaged, path: file, "data format \(version)") }
     return version
+  }
+}
+
+/// A restore first writes a marker, and renames it to `format` when everything else is durable.
+extension DataDirectory {
+  package static let restoreMarker = "restore-incomplete"
+
+  /// - Throws: `.foreign` unless the directory is new, or holds a restore that was interrupted.
+  package static func lockForRestore(_ path: String, _ fileSystem: any FileSystem) throws(StorageError)
+    -> any FileLock
+  {
+    func requireUnused() throws(StorageError) {
+      let names = Set(try fileSystem.list(path)).subtracting(preparations).subtracting([
+        restoreMarker + ".new"
+      ])
+      guard names.isEmpty || names.contains(restoreMarker) && !names.contains("format") else {
+        throw StorageError(
+          .foreign, path: path, "is not empty, and a restore overwrites nothing: choose a new directory")
+      }
+    }
+    try fileSystem.createDirectory(path)
+    try requireUnused()
+    let lock = try fileSystem.lock(path + "/LOCK")
+    try requireUnused()
+    return lock
+  }
+
+  package static func beginRestore(in path: String, _ fileSystem: any FileSystem) throws(StorageError) {
+    // The first format in which a single server's log may name another state than the first.
+    try fileSystem.replaceFile(path + "/" + restoreMarker, with: Array("\(formatPrefix)\(dropFormat)\n".utf8))
+  }
+
+  package static func finishRestore(in path: String, _ fileSystem: any FileSystem) throws(StorageError) {
+    try fileSystem.replaceFile(path + "/" + modeName, with: mode(isGroups: false))
+    try fileSystem.renameDurably(path + "/" + restoreMarker, to: path + "/format")
   }
 }
 

@@ -1,6 +1,6 @@
 import Logging
 import StreamDiffCore
-import StreamDiffStorage
+package import StreamDiffStorage
 import Synchronization
 
 /// Samples the disk's free space on the replica's threads. `refusal` is cheap to read from any thread.
@@ -10,6 +10,7 @@ final class DiskSpaceMonitor: Sendable {
     var refusal: ReplicaError?
     var accepted = SpaceDemand.newData
     var available = UInt64.max
+    var needed: UInt64 = 0
     var compactionBytes: UInt64 = 0
   }
 
@@ -58,6 +59,13 @@ final class DiskSpaceMonitor: Sendable {
       hasRoom: accepted >= .replication)
   }
 
+  /// Reads the disk's size and its free space above the floor. The size is 0 if it is unknown.
+  func headroom() -> DiskSpace {
+    var space = (try? fileSystem.space(at: directory)) ?? DiskSpace(total: 0, available: 0)
+    space.available -= min(space.available, state.withLock { $0.needed })
+    return space
+  }
+
   /// Keeps this much space free for a compaction, from the next sample on.
   func reserve(forCompaction bytes: UInt64) { state.withLock { $0.compactionBytes = bytes } }
 
@@ -73,12 +81,15 @@ final class DiskSpaceMonitor: Sendable {
     let (change, reason): (Bool, String) = state.withLock { state in
       let change = state.floor.take(reading)
       state.available = space.available
+      state.needed = state.floor.needed(reading)
       state.accepted = state.floor.acceptedDemand(
         reading, reserve: segmentBytes + buffer, compaction: compaction)
       let remedy = state.accepted >= .deletion ? "; add disk space, delete keys or drop a keyspace" : ""
+      // Once it is read-only, the replica waits for an eighth more.
+      let wanted = space.available < state.needed ? state.needed : state.needed + state.needed / 8
       let reason =
         "read-only: only \(readable(space.available)) free of \(readable(space.total)) in \(directory); needs "
-        + readable(state.floor.needed(reading)) + remedy
+        + readable(wanted) + remedy
       state.refusal = state.floor.isReadOnly ? ReplicaError(.readOnly, reason) : nil
       isReadOnly.store(state.floor.isReadOnly, ordering: .releasing)
       return (change, reason)
@@ -98,6 +109,8 @@ final class DiskSpaceMonitor: Sendable {
 }
 
 extension SteppedReplica {
+  package func diskHeadroom() -> DiskSpace { disk.headroom() }
+
   /// Reads the free space now, for a repair. Like replication, it may continue just below the floor: it may bring deletions.
   /// - Throws: why nothing that takes space may be written.
   package func checkSpace() throws(ReplicaError) {

@@ -161,6 +161,7 @@ package final class SteppedReplica: @unchecked Sendable {  // each part is used 
       members: links.map { MemberFeed($0, reader: lagReader, cheapLogBytes: limits.cheapLogBytes) },
       directory: DirectoryNotes(path: directory.path, fileSystem: configuration.fileSystem),
       holds: logHolds, now: now)
+    apply.onSnapshotMark = { configuration.onSnapshotMark?($0, store, status.withdrawal ?? disk.refusal) }
     for damage in store.damagedLeaves { status.noteDamage(damage) }
     if log.state.needsCopy {
       inbox.withdraw(

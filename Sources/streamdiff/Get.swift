@@ -20,32 +20,76 @@ struct Get: AsyncParsableCommand {
   @OptionGroup var server: ServerOptions
   @OptionGroup var keyspace: KeyspaceOptions
   @OptionGroup var reading: ConsistencyOptions
+  @OptionGroup var snapshot: SnapshotReadOptions
   @Argument(help: "A key, or a path in a directory keyspace.") var key: String
+
+  @Flag(help: "Fetch a Merkle proof of the value and check it; --json prints it.") var proof = false
+  @Option(
+    help: ArgumentHelp(
+      "The root that the proof must lead to; implies --proof. Exits with 3 otherwise.", valueName: "hex"))
+  var root: String?
+
+  func validate() throws {
+    if let root, Digest(hex: root) == nil {
+      throw ValidationError("--root \(root): a root has 64 hexadecimal digits")
+    }
+  }
 
   func run() async throws {
     do {
       let key = try keyBytes(key)
-      let client = try await server.connect(reading.consistency)
-      let entry = try await client.get(key, in: keyspace.name)
-      var printer = Printer(isJSON: server.json)
-      var isFound = entry.value != nil
-      if entry.kind == .directory {
-        isFound = try await DirectoryListing.read(key, in: keyspace.name, from: client) { printer.add($0) }
-      } else if let value = entry.value {
-        printer.add(value)
-      }
-      await client.close()
-      guard isFound else {
-        if server.json { Output.print(JSON.object([("found", .bool(false))]).text) }
-        Output.complain(
-          entry.kind == nil
-            ? "there is no keyspace \(keyspace.name)" : "\(self.key) is not in \(keyspace.name)")
-        throw Exit.failed
-      }
-      printer.finish(index: entry.index)
+      try await snapshot.withClient(server, reading.consistency) { try await read(key, from: $0) }
     } catch {
       throw Exit.because(of: error)
     }
+  }
+
+  private func read(_ key: [UInt8], from client: StreamDiffClient) async throws {
+    let entry = try await client.get(key, in: keyspace.name)
+    var printer = Printer(isJSON: server.json)
+    var isFound = entry.value != nil
+    if proof || root != nil {
+      if try await printProven(key, isPath: entry.kind == .directory, from: client) { return }
+      isFound = false
+    } else if entry.kind == .directory {
+      isFound = try await DirectoryListing.read(key, in: keyspace.name, from: client) { printer.add($0) }
+    } else if let value = entry.value {
+      printer.add(value)
+    }
+    guard isFound else {
+      if server.json { Output.print(JSON.object([("found", .bool(false))]).text) }
+      Output.complain(
+        entry.kind == nil
+          ? "there is no keyspace \(keyspace.name)" : "\(self.key) is not in \(keyspace.name)")
+      throw Exit.failed
+    }
+    printer.finish(index: entry.index)
+  }
+
+  /// The proof of a file covers its record, which lists the digests of its pieces.
+  /// - Returns: whether the key exists.
+  private func printProven(_ key: [UInt8], isPath: Bool, from client: StreamDiffClient) async throws -> Bool {
+    if isPath, key.last == UInt8(ascii: "/") {
+      throw ClientFailure(.failed, "\(self.key) names a directory, not a file")
+    }
+    let trusted = root.flatMap { Digest(hex: $0) }
+    guard
+      let proven = try await client.prove(
+        isPath ? DirectoryKey.record(key) : key, in: keyspace.name, root: trusted)
+    else { return false }
+    var printer = Printer(isJSON: server.json)
+    if isPath {
+      try await DirectoryListing.read(record: proven.value, of: key, in: keyspace.name, from: client) {
+        printer.add($0)
+      }
+    } else {
+      printer.add(proven.value)
+    }
+    printer.finish(index: proven.index, proof: proven.json)
+    if trusted == nil, !server.json {
+      Output.complain("the proof leads to root \(proven.root); --root checks it against yours")
+    }
+    return true
   }
 
   /// Prints a value piece by piece, or collects it for one JSON object.
@@ -57,9 +101,10 @@ struct Get: AsyncParsableCommand {
       if isJSON { bytes += more } else { Output.write(more) }
     }
 
-    func finish(index: LogIndex) {
+    func finish(index: LogIndex, proof: JSON? = nil) {
       guard isJSON else { return }
-      let value = JSONText.member("value", bytes)
+      var value = JSONText.member("value", bytes)
+      if let proof { value += ",\"proof\":\(proof.text)".utf8 }
       Output.write(Array("{\"found\":true,\"index\":\(index.rawValue),".utf8) + value + Array("}\n".utf8))
     }
   }

@@ -38,6 +38,7 @@ struct Pull: AsyncParsableCommand {
 
   struct Flags: ParsableArguments {
     @OptionGroup var keyspace: KeyspaceOptions
+    @OptionGroup var snapshot: SnapshotReadOptions
     @Flag(help: "Keep what only DEST has.") var noDelete = false
     @Flag(help: "Allow deletion of more than half of DEST.") var deleteAnyway = false
     @Flag(help: "Only list what would be written and deleted.") var dryRun = false
@@ -66,8 +67,12 @@ struct Pull: AsyncParsableCommand {
       var options = PullOptions(exclude: flags.exclude, isDryRun: flags.dryRun)
       options.deletions = flags.noDelete ? .none : flags.deleteAnyway ? .allowed : .guarded
       options.requestedSettings = tunables.given
-      let result = try await server.client().closing {
-        try await $0.pull(flags.keyspace.name, to: dest, options: options, observer: server.observer)
+      let pull = { @Sendable [options] (client: StreamDiffClient) in
+        try await client.pull(flags.keyspace.name, to: dest, options: options, observer: server.observer)
+      }
+      let result = try await server.client().closing { client in
+        guard let index = flags.snapshot.at else { return try await pull(client) }
+        return try await client.withSnapshot(at: LogIndex(index)) { try await pull($0) }
       }
       report(result)
       if let refusal = result.refusal { throw refusal }

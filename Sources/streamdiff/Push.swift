@@ -35,10 +35,14 @@ struct Push: AsyncParsableCommand {
   @OptionGroup(title: "Push") var flags: Flags
   @OptionGroup(title: "Connection") var server: ServerOptions
   @OptionGroup(title: "Adaptation") var tunables: TunableOptions
-  @Argument(help: "A directory, a file of NDJSON, or - for standard input.") var source: String
+  @Argument(help: "A directory, a file of NDJSON, an export file, or - for standard input.") var source:
+    String
 
   struct Flags: ParsableArguments {
     @OptionGroup var keyspace: KeyspaceOptions
+    @Option(
+      help: ArgumentHelp("The keyspace to take from an export file. Default: --keyspace.", valueName: "name"))
+    var fromKeyspace: String?
     @Flag(help: "Keep what only the keyspace has.") var noDelete = false
     @Flag(help: "Allow deletion of more than half of the keyspace.") var deleteAnyway = false
     @Flag(help: "Overwrite what others write meanwhile without comparing it first.") var force = false
@@ -60,6 +64,9 @@ struct Push: AsyncParsableCommand {
   }
 
   func validate() throws {
+    if let name = flags.fromKeyspace, KeyspaceName(name) == nil {
+      throw ValidationError("'\(name)' is not a keyspace name")
+    }
     guard !(flags.noDelete && flags.deleteAnyway) else {
       throw ValidationError("--no-delete and --delete-anyway contradict each other")
     }
@@ -93,6 +100,7 @@ struct Push: AsyncParsableCommand {
     var options = PushOptions(exclude: flags.exclude, isDryRun: flags.dryRun)
     options.deletions = flags.noDelete ? .none : flags.deleteAnyway ? .allowed : .guarded
     options.overwrites = flags.force
+    options.exportedKeyspace = flags.fromKeyspace.flatMap { KeyspaceName($0) }
     options.wait = flags.wait.duration
     options.settings = try tunables.settings()
     options.trace = trace

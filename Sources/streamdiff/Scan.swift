@@ -20,17 +20,20 @@ struct Scan: AsyncParsableCommand {
   @OptionGroup var server: ServerOptions
   @OptionGroup var keyspace: KeyspaceOptions
   @OptionGroup var reading: ConsistencyOptions
+  @OptionGroup var snapshot: SnapshotReadOptions
   @Argument(help: "Only keys that begin with this.") var prefix = ""
 
   func run() async throws {
     do {
       let prefix = try keyBytes(prefix)
-      let client = try await server.connect(reading.consistency)
-      let kind = try await client.get(prefix.isEmpty ? [0] : prefix, in: keyspace.name).kind
-      var lines = Lines(isJSON: server.json, isDirectory: kind == .directory)
-      try await client.scan(prefix: prefix, keysOnly: kind == .directory, in: keyspace.name) { lines.add($0) }
-      lines.finish()
-      await client.close()
+      try await snapshot.withClient(server, reading.consistency) { client in
+        let kind = try await client.get(prefix.isEmpty ? [0] : prefix, in: keyspace.name).kind
+        var lines = Lines(isJSON: server.json, isDirectory: kind == .directory)
+        try await client.scan(prefix: prefix, keysOnly: kind == .directory, in: keyspace.name) {
+          lines.add($0)
+        }
+        lines.finish()
+      }
     } catch {
       throw Exit.because(of: error)
     }

@@ -35,6 +35,9 @@ struct Serve: AsyncParsableCommand {
   @OptionGroup(title: "TLS") var security: TLSOptions
   @OptionGroup(title: "Adaptation (pulls; limits also apply to pushes)") var tunables: TunableOptions
 
+  @OptionGroup(title: "Automatic snapshots") var snapshots: SnapshotPolicyOptions
+  @OptionGroup(title: "Hooks") var hooks: HookOptions
+
   struct Flags: ParsableArguments {
     @Option(help: ArgumentHelp("Directory of the log and the state; created if missing.", valueName: "dir"))
     var dataDir: String
@@ -229,12 +232,13 @@ struct Serve: AsyncParsableCommand {
       server.replica = replica
       server.tls = try security.serverFiles(roles: flags.roles)
       server.isInsecure = flags.insecure
-      server.tunables = tunables.given + logKeep
+      server.tunables = tunables.given + logKeep + snapshots.given
       server.traceDirectory = flags.trace
       var configuration = ServiceGroupConfiguration(
-        services: [ServerService(configuration: server, logger: logger)],
+        services: [ServerService(configuration: server, hooks: hooks, logger: logger)],
         gracefulShutdownSignals: [.sigterm, .sigint], logger: logger)
-      configuration.maximumGracefulShutdownDuration = .seconds(60)
+      configuration.maximumGracefulShutdownDuration =
+        .seconds(60) + (hooks.hookStop == nil ? .zero : hooks.hookTimeout.duration)
       try await ServiceGroup(configuration: configuration).run()
     } catch {
       throw Exit.because(of: error)
@@ -245,6 +249,7 @@ struct Serve: AsyncParsableCommand {
 /// Runs a server from start to graceful shutdown.
 private struct ServerService: Service {
   let configuration: ServerConfiguration
+  let hooks: HookOptions
   let logger: Logger
 
   func run() async throws {
@@ -253,7 +258,9 @@ private struct ServerService: Service {
     let hangups = await UnixSignalsSequence(trapping: .sighup)
     let server: StreamDiffServer
     do {
-      server = try await StreamDiffServer.start(configuration, logger: logger)
+      server = try await start()
+    } catch is CancellationError {
+      return
     } catch let error as IOError {
       let reason = String(cString: strerror(error.errnoCode))
       throw ClientFailure(.failed, "cannot listen on \(address): \(reason)")
@@ -264,7 +271,7 @@ private struct ServerService: Service {
       let failure = ClientFailure(error)
       throw failure.kind == .verification ? damaged(failure.detail) : failure
     }
-    Output.print("ready listen=\(server.address)")
+
     let (failures, input) = AsyncStream<any Error>.makeStream(bufferingPolicy: .bufferingOldest(1))
     server.whenFailed { input.yield($0) }
     let keeper = Task { await Allocator.freeIdle() }
@@ -289,6 +296,23 @@ private struct ServerService: Service {
     }
     guard let failure = failure.map({ ClientFailure($0) }) else { return }
     throw failure.kind == .verification ? damaged(failure.detail) : failure
+  }
+
+  /// Prints `ready` after the start hook. A group member prints it before, since its hook waits for the other members.
+  private func start() async throws -> StreamDiffServer {
+    let listening = AsyncCondition<ServerAddress?>(nil)
+    @Sendable func announce(_ address: ServerAddress) {
+      if listening.withLock({ $0 == nil }) { Output.print("ready listen=\(address)") }
+      listening.update { $0 = address }
+    }
+    var hooked = configuration
+    hooked.hooks = hooks.hooks(directory: configuration.replica.directory, address: listening)
+    hooked.hooks.onWaiting = announce
+    let server = try await cancelWhenGracefulShutdown { [hooked] in
+      try await StreamDiffServer.start(hooked, logger: logger)
+    }
+    announce(server.address)
+    return server
   }
 
   /// A restart would not help: the exit code tells a supervisor, the message tells people what to do.

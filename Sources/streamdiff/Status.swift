@@ -74,6 +74,7 @@ struct Status: AsyncParsableCommand {
       ("version", .string(status.version)),
       ("read_only", status.readOnly.map { .string($0) } ?? .null),
       ("alarm", status.alarm.map { .string($0) } ?? .null),
+      ("snapshots", status.snapshots?.json ?? .null),
     ])
   }
 
@@ -128,7 +129,7 @@ struct Status: AsyncParsableCommand {
       "version  \(status.version)",
     ]
     if let readOnly = status.readOnly { lines.append(readOnly) }
-    if let alarm = status.alarm { lines.append(alarm) }
+    if let alarm = status.alarm { lines.append("alarm    \(alarm)") }
     for keyspace in status.keyspaces {
       if let damage = keyspace.damage {
         lines.append(
@@ -149,6 +150,7 @@ struct Status: AsyncParsableCommand {
       }
       lines.append("member \(member.nodeID)   \(parts.joined(separator: ", "))")
     }
+    if let snapshots = status.snapshots { lines.append(snapshots.line) }
     if let sending = sending(status) { lines.append(sending) }
     for session in status.sessions {
       lines.append(

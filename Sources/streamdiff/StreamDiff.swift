@@ -25,7 +25,7 @@ enum Program {
 }
 
 struct StreamDiff: AsyncParsableCommand {
-  static let version = "0.1.0"
+  static let version = "0.2.0-dev"
 
   static let configuration = CommandConfiguration(
     commandName: "streamdiff",
@@ -41,6 +41,7 @@ struct StreamDiff: AsyncParsableCommand {
     version: version,
     subcommands: [
       Serve.self, Push.self, Pull.self, Verify.self, Get.self, Put.self, Delete.self, Scan.self, Status.self,
-      Drop.self, Compact.self, Tune.self, Member.self, TransferLeader.self, Check.self, Certs.self,
+      Snapshot.self, Drop.self, Compact.self, Tune.self, Member.self, TransferLeader.self, Check.self,
+      Certs.self,
     ])
 }

@@ -30,12 +30,14 @@ struct Verify: AsyncParsableCommand {
 
   @OptionGroup var server: ServerOptions
   @OptionGroup var keyspace: KeyspaceOptions
-  @Argument(help: "A directory, or a file of NDJSON.") var path: String?
+  @OptionGroup var snapshot: SnapshotReadOptions
+  @Argument(help: "A directory, a file of NDJSON, or an export file.") var path: String?
   @Flag(help: "Compare the replicas of the group with each other.") var group = false
   @Flag(help: "Have each server read everything that it holds, and check it against its digests.") var deep =
     false
 
   func validate() throws {
+    guard snapshot.at == nil || path != nil else { throw ValidationError("--at needs PATH") }
     guard [path != nil, group, deep].count(where: \.self) == 1 else {
       throw ValidationError("give either PATH, --group or --deep")
     }
@@ -65,7 +67,7 @@ struct Verify: AsyncParsableCommand {
 
   private func compare(_ path: String) async throws {
     do {
-      let result = try await server.withClient { client in
+      let result = try await snapshot.withClient(server) { client in
         try await client.verify(path, against: keyspace.name, observer: server.observer) { found in
           if !server.json {
             Output.write(found.flatMap { "\($0.kind.rawValue)  \(printable($0.key))\n".utf8 })

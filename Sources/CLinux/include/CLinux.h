@@ -91,3 +91,6 @@ static inline int streamdiff_set_congestion(int fd, const char *name) {
 static inline int streamdiff_set_notsent_lowat(int fd, int bytes) {
   return setsockopt(fd, 6, 25, &bytes, sizeof bytes);
 }
+
+// Has posix_spawn close all descriptors from `first` on. glibc declares this only under _GNU_SOURCE.
+int streamdiff_spawn_close_from(void *file_actions, int first) __asm__("posix_spawn_file_actions_addclosefrom_np");

@@ -8,5 +8,6 @@
 #include "streamdiff/v1/group.pb-c.h"
 #include "streamdiff/v1/keyvalue.pb-c.h"
 #include "streamdiff/v1/peer.pb-c.h"
+#include "streamdiff/v1/snapshot.pb-c.h"
 #include "streamdiff/v1/streamdiff.pb-c.h"
 #include "streamdiff/v1/tuning.pb-c.h"

@@ -63,6 +63,7 @@ public struct AdaptationSettings: Hashable, Sendable {
   public var congestion = CongestionChoice.auto
   /// Bytes of log that a server keeps for members that lack entries.
   public var logKeep: UInt64 = 1 << 30
+  package var snapshots = SnapshotSettings()
 
   public init() {}
 

@@ -1,5 +1,5 @@
 /// Names of what an operator can set: as flags (after two dashes), as arguments of `tune`, and in the configuration
-/// file. All but `logKeep` are about sessions.
+/// file. `ofSessions` lists those that apply to a session.
 public enum Tunable: String, Hashable, Sendable, CaseIterable {
   case policy
   case chunkMin = "chunk-min"
@@ -19,9 +19,16 @@ public enum Tunable: String, Hashable, Sendable, CaseIterable {
   case congestion
   case delta
   case logKeep = "log-keep"
+  case snapshotProfile = "snapshot-profile"
+  case snapshotEntries = "snapshot-entries"
+  case snapshotUnflushed = "snapshot-unflushed"
+  case snapshotGap = "snapshot-gap"
+  case snapshotInterval = "snapshot-interval"
+  case snapshotKeep = "snapshot-keep"
+  case snapshotBudget = "snapshot-budget"
 
   /// Those that say how a session adapts.
-  public static let ofSessions = allCases.filter { $0 != .logKeep }
+  public static let ofSessions = allCases.filter { $0 != .logKeep && !$0.rawValue.hasPrefix("snapshot-") }
 
   /// The values that it takes, for messages and help.
   public var values: String {
@@ -39,6 +46,12 @@ public enum Tunable: String, Hashable, Sendable, CaseIterable {
     case .lossThreshold: "0% to 100%, as 0.5%"
     case .inflightMax: "64KiB to 1GiB"
     case .logKeep: "bytes, as 1GiB"
+    case .snapshotProfile: Self.choices(SnapshotSettings.Profile.self)
+    case .snapshotEntries, .snapshotGap: "auto, or 1 to 1000000000"
+    case .snapshotUnflushed: "1MiB to 512MiB"
+    case .snapshotInterval: "1s to 31d"
+    case .snapshotKeep: "1 to 1000"
+    case .snapshotBudget: "auto, or a size such as 10GiB"
     case .rateMax: "none, or bytes per second from 1KiB on, as 12MB or 100Mbit"
     }
   }
@@ -68,7 +81,8 @@ public enum Tunable: String, Hashable, Sendable, CaseIterable {
     switch self {
     case .chunkMin, .chunkMax, .levelMin, .levelMax, .inflightMax, .rateMax: true
     case .policy, .chunk, .codec, .level, .window, .growth, .backoff, .rttThreshold, .lossThreshold,
-      .congestion, .delta, .logKeep:
+      .congestion, .delta, .logKeep, .snapshotProfile, .snapshotEntries, .snapshotUnflushed, .snapshotGap,
+      .snapshotInterval, .snapshotKeep, .snapshotBudget:
       false
     }
   }
@@ -129,6 +143,10 @@ extension AdaptationSettings {
       let factor = try unwrap(Double(text))
       return try unwrap(range.contains(factor) ? factor : nil)
     }
+    func count(_ range: ClosedRange<UInt64>) throws(TunableError) -> UInt64 {
+      let count = try unwrap(UInt64(text))
+      return try unwrap(range.contains(count) ? count : nil)
+    }
     func level() throws(TunableError) -> Int32 {
       let level = try unwrap(Int32(text))
       return try unwrap(-7...19 ~= level && level != 0 ? level : nil)
@@ -153,6 +171,13 @@ extension AdaptationSettings {
       lossThreshold = try unwrap(0...1 ~= loss ? loss : nil)
     case .inflightMax: inflightMax = try bytes(64 << 10...1 << 30)
     case .logKeep: logKeep = try unwrap(ByteSize(text)).bytes
+    case .snapshotProfile: snapshots.profile = try unwrap(SnapshotSettings.Profile(rawValue: text))
+    case .snapshotEntries: snapshots.entries = text == "auto" ? nil : try count(1...1_000_000_000)
+    case .snapshotGap: snapshots.gap = text == "auto" ? nil : try count(1...1_000_000_000)
+    case .snapshotUnflushed: snapshots.unflushed = UInt64(try bytes(1 << 20...512 << 20))
+    case .snapshotInterval: snapshots.interval = try time(.seconds(1) ... .seconds(31 * 86_400))
+    case .snapshotKeep: snapshots.keep = Int(try count(1...1000))
+    case .snapshotBudget: snapshots.budget = text == "auto" ? nil : UInt64(try bytes(0...Int.max))
     case .rateMax:
       if let clear = ByteRate.clearSpellings(of: text) {
         throw TunableError(
@@ -188,6 +213,13 @@ extension AdaptationSettings {
     case .lossThreshold: "\(Percentage(lossThreshold))"
     case .inflightMax: "\(ByteSize(UInt64(inflightMax)))"
     case .logKeep: "\(ByteSize(logKeep))"
+    case .snapshotProfile: snapshots.profile.rawValue
+    case .snapshotEntries: snapshots.entries.map { "\($0)" } ?? "auto"
+    case .snapshotGap: snapshots.gap.map { "\($0)" } ?? "auto"
+    case .snapshotUnflushed: "\(ByteSize(snapshots.unflushed))"
+    case .snapshotInterval: "\(TimeSpan(snapshots.interval))"
+    case .snapshotKeep: "\(snapshots.keep)"
+    case .snapshotBudget: snapshots.budget.map { "\(ByteSize($0))" } ?? "auto"
     case .rateMax: rateMax.map { "\($0)" } ?? "none"
     }
   }

@@ -141,8 +141,12 @@ public struct TuningTable: Sendable {
 
   /// Checks that nothing is set for `peer` that is no matter of sessions.
   private func checkScope(of peer: TuningPeer?) throws(TunableError) {
-    guard peer != nil, ownValues(of: peer)[.logKeep] != nil else { return }
-    throw TunableError(.logKeep, "log-keep is about the whole server, not about a peer")
+    guard peer != nil else { return }
+    let values = ownValues(of: peer)
+    guard
+      let tunable = Tunable.allCases.first(where: { values[$0] != nil && !Tunable.ofSessions.contains($0) })
+    else { return }
+    throw TunableError(tunable, "\(tunable.rawValue) is about the whole server, not about a peer")
   }
 
   /// Checks the settings for `changed`; after a change for all, also those of each peer.

@@ -71,6 +71,7 @@ extension Command {
   /// The demand of the command when it is proposed.
   package var spaceDemand: SpaceDemand {
     switch self {
+    case .operations where SnapshotMark(self) != nil: .upkeep
     case .operations(let batch): batch.operations.contains { $0.kind == .put } ? .newData : .deletion
     case .createKeyspace: .newData
     case .dropKeyspace, .featureLevel, .openSession: .deletion

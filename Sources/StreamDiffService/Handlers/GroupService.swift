@@ -18,6 +18,7 @@ public struct GroupService: Sendable {
   let governor: SendGovernor
   let tuning: ServerTuning
   let tls: TLSCredentials?
+  let snapshots: SnapshotKeeper
   let version: String
   /// Address and counters of the server; `nil` until its port is bound.
   let server: @Sendable () -> (address: String, counters: RPCCounters.Snapshot)?
@@ -124,6 +125,7 @@ public struct GroupService: Sendable {
     response.commit = raft.commit
     response.applied = view?.index ?? replica.applied
     response.version = version
+    response.snapshots = snapshots.status
     response.readOnly = (replica.withdrawal ?? replica.readOnly)?.detail ?? ""
     response.alarm = replica.alarm ?? (replica.isStalled ? "the disk of the log does not respond" : "")
     response.keyspaces = view.map { keyspaces($0, roots: roots) } ?? []
@@ -140,6 +142,7 @@ public struct GroupService: Sendable {
       ] + (replica.sinceScrub.map { [("last_scrub_seconds_ago", UInt64($0.seconds))] } ?? []) + sending
       + Self.counters(server?.counters))
       .map { StatusResponse.Counter($0.name, $0.value) }
+    response.counters += snapshots.counters.map { StatusResponse.Counter($0.name, $0.value) }
     if let tls { response.add(tls) }
     response.restrict(to: call.caller)
     call.respond(response.encode())

@@ -16,6 +16,7 @@ public struct KeyValueService: Sendable {
   let governor: SendGovernor
   /// `nil`: followers always redirect.
   var forwarding: LeaderForwarding?
+  var snapshots: SnapshotKeeper?
 
   public init(replica: Replica, pool: ReadPool, counters: ServiceCounters, governor: SendGovernor) {
     (self.replica, self.pool, self.counters, self.governor) = (replica, pool, counters, governor)
@@ -37,6 +38,9 @@ public struct KeyValueService: Sendable {
   @Sendable private func get(_ call: UnaryCall) {
     do throws(WireError) {
       let request = try GetRequest(decoding: call.request)
+      if SnapshotRead.isRequested(by: call.metadata) {
+        return call.respondLater { try await readSnapshot(request, call) }
+      }
       if request.isLocal { return read(request, call) }
       if let redirect = replica.redirect { return fail(call, "Get", redirect) }
       replica.whenCurrent { stale in
@@ -44,6 +48,20 @@ public struct KeyValueService: Sendable {
       }
     } catch {
       call.fail(GRPCStatus(error))
+    }
+  }
+
+  private func readSnapshot(_ request: GetRequest, _ call: UnaryCall) async throws -> GetResponse {
+    let name = try Self.keyspace(request.keyspace)
+    try Self.check(key: request.key)
+    guard let read = try await snapshots?.read(call.metadata, by: call.peer, on: replica) else {
+      throw GRPCStatus(.unimplemented, "this service keeps no snapshots")
+    }
+    counters.get.add(1)
+    return try await read.run { view in
+      let keyspace = view.keyspace(named: name)
+      let value = try await pool.run { try keyspace.flatMap { try view.get(request.key, in: $0) } }
+      return GetResponse(value: value, index: view.index, kind: keyspace?.kind)
     }
   }
 
@@ -90,6 +108,7 @@ public struct KeyValueService: Sendable {
 
   private func whenLeading(_ call: UnaryCall, _ method: String, _ body: @escaping @Sendable () throws -> Void)
   {
+    if SnapshotRead.isRequested(by: call.metadata) { return call.fail(SnapshotRead.writeRefusal) }
     if let redirect = replica.redirect { return fail(call, method, redirect) }
     replica.whenLeading { error in
       do {
@@ -235,6 +254,11 @@ extension KeyValueService {
       let status = GRPCStatus(
         .deadlineExceeded, "no page could leave for \(SessionLimits.scanPage): scan again after the last key")
       try await timeout.run(limit: SessionLimits.scanPage, timeout: status, on: stream) {
+        if let read = try await snapshots?.read(stream.metadata, by: stream.peer, on: replica) {
+          return try await read.run(progress: timeout) {
+            try await sendPages(of: $0, keyspace, request, to: stream, timeout)
+          }
+        }
         if !request.isLocal {
           do {
             if let redirect = replica.redirect { throw redirect }

@@ -33,6 +33,22 @@ enum MethodRoles {
     },
     "/streamdiff.v1.Tuning/Set": .operatorAction(describe(tuning:)),
 
+    "/streamdiff.v1.Snapshots/List": anyRole,
+    "/streamdiff.v1.Snapshots/Acquire": anyRole,
+    "/streamdiff.v1.Snapshots/Renew": anyRole,
+    "/streamdiff.v1.Snapshots/Release": anyRole,
+    "/streamdiff.v1.Snapshots/Prove": keyed(.reader) { try GetRequest(decoding: $0).keyspace },
+    "/streamdiff.v1.Snapshots/Leases": .needs(Permission(.operator)),
+    "/streamdiff.v1.Snapshots/Create": .operatorAction { _ in "snapshot create" },
+    "/streamdiff.v1.Snapshots/Reset": .operatorAction { _ in "snapshot reset" },
+    "/streamdiff.v1.Snapshots/Export": .operatorAction { _ in "snapshot export" },
+    "/streamdiff.v1.Snapshots/Revoke": .operatorAction {
+      "snapshot revoke \(try SnapshotRequest(decoding: $0).lease)"
+    },
+    "/streamdiff.v1.Snapshots/Delete": .operatorAction {
+      "snapshot delete \(try SnapshotRequest(decoding: $0).index.rawValue)"
+    },
+
     "/streamdiff.v1.Peer/Exchange": .needs(Permission(.node)),
     "/streamdiff.v1.Peer/Copy": .needs(Permission(.node)),
   ]

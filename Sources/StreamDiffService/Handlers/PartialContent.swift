@@ -120,10 +120,9 @@ extension SyncService {
 
   /// Runs the session of a client that only compares.
   func compare(
-    _ hello: Hello, _ content: PartialContent<ReplicaContent>, _ transport: ServerSyncTransport,
+    _ hello: Hello, _ content: some SyncContent, of kind: KeyspaceKind?, _ transport: ServerSyncTransport,
     _ meter: SyncMeter, _ tuning: SessionTuning
   ) async throws {
-    let kind = replica.store.keyspace(named: hello.keyspace)?.kind
     var options = SyncOptions(keyspace: hello.keyspace, kind: kind ?? hello.kind, session: .random())
     (options.meter, options.tuning) = (meter, tuning)
     _ = try await SyncSession.runReceiver(

@@ -17,6 +17,7 @@ struct SyncService: Sendable {
   let tuning: ServerTuning
   let traces: TraceDirectory?
   let governor: SendGovernor
+  let snapshots: SnapshotKeeper
 
   var router: RPCRouter { RPCRouter(["/\(Self.name)/Sync": .stream(sync)]) }
 
@@ -25,8 +26,9 @@ struct SyncService: Sendable {
       let heartbeat = StreamHeartbeat.begin(on: stream)
       defer { heartbeat.cancel() }
       let opening = try await stream.endingWithServer { try await Self.hello(stream) }
+      let snapshot = try await snapshots.read(stream.metadata, by: stream.peer, on: replica)
       // Every whole member has the state as it was at a mark.
-      if opening.mark == .zero { try await replica.waitForLeader() }
+      if opening.mark == .zero, snapshot == nil { try await replica.waitForLeader() }
       if opening.awaitsTurn { return try await awaitTurn(opening) }
       let meter = SyncMeter()
       let timeout = IdleTimeout()
@@ -41,6 +43,11 @@ struct SyncService: Sendable {
       let status = GRPCStatus(.deadlineExceeded, "no message for \(SessionLimits.idle)")
       try await withTaskExecutorPreference(opening.mark == .zero ? nil : background) {
         try await timeout.run(limit: SessionLimits.idle, timeout: status, on: stream) {
+          if let snapshot {
+            return try await snapshot.run(treeOf: opening.keyspace, progress: timeout) { view in
+              try await serve(snapshot: view, opening, transport, meter, tuning, peer: stream.peer)
+            }
+          }
           switch opening.role {
           case .sender: try await receive(opening, transport, meter, tuning)
           case .receiver: try await send(opening, transport, meter, tuning, traces?.begin(peer: stream.peer))
@@ -70,7 +77,8 @@ struct SyncService: Sendable {
     _ hello: Hello, _ transport: ServerSyncTransport, _ meter: SyncMeter, _ tuning: SessionTuning
   ) async throws {
     if let content = try await contentWithoutExcluded(hello) {
-      return try await compare(hello, content, transport, meter, tuning)
+      let kind = replica.store.keyspace(named: hello.keyspace)?.kind
+      return try await compare(hello, content, of: kind, transport, meter, tuning)
     }
     let kind = replica.store.keyspace(named: hello.keyspace)?.kind ?? hello.kind ?? .plain
     var options = SyncOptions(keyspace: hello.keyspace, kind: kind, session: hello.session ?? .random())
@@ -125,13 +133,30 @@ struct SyncService: Sendable {
     }
   }
 
+  /// Runs a pull from a snapshot, or a comparison with it.
+  private func serve(
+    snapshot view: StateView, _ hello: Hello, _ transport: ServerSyncTransport, _ meter: SyncMeter,
+    _ tuning: SessionTuning, peer: String
+  ) async throws {
+    if hello.role == .receiver {
+      return try await send(hello, transport, meter, tuning, traces?.begin(peer: peer), from: view)
+    }
+    guard hello.isCompareOnly else { throw SnapshotRead.writeRefusal }
+    let content = try ReplicaContent(view, keyspace: hello.keyspace)
+    if let part = try await contentWithoutExcluded(hello, of: content) {
+      try await compare(hello, part, of: content.keyspace?.kind, transport, meter, tuning)
+    } else {
+      try await compare(hello, content, of: content.keyspace?.kind, transport, meter, tuning)
+    }
+  }
+
   /// Runs a pull.
   private func send(
     _ hello: Hello, _ transport: ServerSyncTransport, _ meter: SyncMeter, _ tuning: SessionTuning,
-    _ trace: TraceFile?
+    _ trace: TraceFile?, from snapshot: StateView? = nil
   ) async throws {
     let view =
-      if hello.mark > .zero { try replica.marked(hello.mark).view } else {
+      if let snapshot { snapshot } else if hello.mark > .zero { try replica.marked(hello.mark).view } else {
         try await replica.refreshedView(of: hello.keyspace)
       }
     let pool = hello.mark > .zero ? background : pool

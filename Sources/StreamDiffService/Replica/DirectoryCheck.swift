@@ -51,6 +51,9 @@ private struct DirectoryReading {
       findings.add(Finding(error))
     }
     try read(directory)
+    do { try SnapshotDirectory(in: directory.path).inspect(findings: findings, meter: meter) } catch {
+      findings.add(Finding(error))
+    }
     withExtendedLifetime(directory) {}
   }
 

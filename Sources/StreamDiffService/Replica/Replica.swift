@@ -220,6 +220,9 @@ public final class Replica: Sendable {
     parts.compact(completion: completion)
   }
 
+  /// The disk's size, and its free space above the floor. Blocks.
+  func diskHeadroom() -> DiskSpace { parts.diskHeadroom() }
+
   // MARK: Scrubs
 
   /// Reads nothing by itself while `isBusy` returns true.

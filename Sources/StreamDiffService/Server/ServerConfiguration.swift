@@ -20,6 +20,7 @@ public struct ServerConfiguration: Sendable {
   public var tunables: [Setting] = []
   /// Directory for traces of the sessions in which the server sends; `nil`: none.
   public var traceDirectory: String?
+  public var hooks = ServerHooks()
   /// The version that `status` reports.
   public var version: String
 

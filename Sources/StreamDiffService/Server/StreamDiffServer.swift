@@ -19,6 +19,9 @@ public final class StreamDiffServer: Sendable {
   /// For copies between members.
   private let background: ReadPool
   private let tuning: ServerTuning
+  private let snapshots: SnapshotKeeper
+  /// Runs `onSnapshotSave`; `nil` until the start has succeeded, and after the stop.
+  private let hookTask = Mutex<Task<Void, Never>?>(nil)
   private let traces: TraceDirectory?
   private let tls: TLSCredentials?
   private let logger: Logger
@@ -36,10 +39,11 @@ public final class StreamDiffServer: Sendable {
 
   private init(
     _ configuration: ServerConfiguration, tuning: ServerTuning, traces: TraceDirectory?,
-    membership: Membership?, dialer: Dialer, logger: Logger
+    snapshots: SnapshotKeeper, membership: Membership?, dialer: Dialer, logger: Logger
   ) {
     (self.configuration, self.tuning, self.traces) = (configuration, tuning, traces)
     self.logger = logger
+    self.snapshots = snapshots
     health = HealthMonitor(timers: configuration.replica.timers, logger: logger)
     tls = dialer.tls
     forwarding = LeaderForwarding(dialer: dialer)
@@ -79,16 +83,21 @@ public final class StreamDiffServer: Sendable {
     let traces = try configuration.traceDirectory.map { path throws(ClientFailure) in
       try TraceDirectory(path, logger: logger)
     }
+    let snapshots = SnapshotKeeper(directory: configuration.replica.directory, logger: logger)
     let (tuning, replica, membership) = try await NIOThreadPool.singleton.runIfActive {
       // First, so that a mistake in the file is found before anything is opened.
       let tuning = try ServerTuning(
         flags: configuration.tunables, directory: configuration.replica.directory,
         fileSystem: configuration.replica.fileSystem, logger: logger)
-      let (replica, membership) = try Membership.open(configuration.replica, dialer: dialer, logger: logger)
+      var settings = configuration.replica
+      settings.onSnapshotMark = { snapshots.reached($0, $1, obstacle: $2) }
+      let (replica, membership) = try Membership.open(settings, dialer: dialer, logger: logger)
+      snapshots.load()
       return (tuning, replica, membership)
     }
     let server = StreamDiffServer(
-      configuration, tuning: tuning, traces: traces, membership: membership, dialer: dialer, logger: logger)
+      configuration, tuning: tuning, traces: traces, snapshots: snapshots, membership: membership,
+      dialer: dialer, logger: logger)
     do {
       let bound = try await RPCServer.bind(
         host: configuration.host, port: configuration.port, router: server.router(for: replica),
@@ -99,6 +108,7 @@ public final class StreamDiffServer: Sendable {
       server.health.stop()
       server.pool.stop()
       server.background.stop()
+      snapshots.stop()
       try? await NIOThreadPool.singleton.runIfActive { try replica?.stop() }
       throw error
     }
@@ -106,7 +116,36 @@ public final class StreamDiffServer: Sendable {
     if let replica { server.configure(replica) }
     server.whenFailed { [weak server] _ in server?.health.stop() }
     server.supervisor.start(replica, at: server.address) { server.serve($0) }
+    server.startSnapshots()
+    try await server.startHooks()
     return server
+  }
+
+  private func startSnapshots() {
+    snapshots.start { [supervisor, tuning, governor] in
+      supervisor.replica.map {
+        AutomaticSnapshots.Context(
+          replica: $0, settings: tuning.table.settings(for: nil).snapshots,
+          areCommitsLate: governor.areCommitsLate)
+      }
+    }
+  }
+
+  private func startHooks() async throws {
+    let hooks = configuration.hooks
+    do { try await hooks.started(self) } catch {
+      // In a new task, because this one may be cancelled.
+      _ = await Task { try await stop() }.result
+      throw error
+    }
+    let task = Task { [snapshots, logger] in
+      for await manifest in snapshots.saved.stream where !Task.isCancelled {
+        do { _ = try await hooks.saving(manifest) } catch {
+          logger.warning("snapshot \(manifest.index.rawValue): \(error)")
+        }
+      }
+    }
+    hookTask.withLock { $0 = task }
   }
 
   /// Serves the calls of a newly opened replica, or only those of peers while none is open.
@@ -134,6 +173,9 @@ public final class StreamDiffServer: Sendable {
   /// - Throws: why the replica failed, now or before.
   public func stop(grace: Duration = .seconds(30)) async throws {
     health.stop()
+    let hookTask = hookTask.withLock { $0.take() }
+    hookTask?.cancel()
+    await hookTask?.value
     await supervisor.leaveGroup()
     let replica = replica
     await listening.withLock { $0 }?.drain(grace: grace)
@@ -144,6 +186,7 @@ public final class StreamDiffServer: Sendable {
         try await NIOThreadPool.singleton.runIfActive {
           pool.stop()
           background.stop()
+          self.snapshots.stop()
           try replica?.stop()
         })
     } catch {
@@ -151,6 +194,7 @@ public final class StreamDiffServer: Sendable {
     }
     await traces?.close()
     try stopped.get()
+    if hookTask != nil { try await configuration.hooks.stopped() }
   }
 
   /// - Parameter replica: `nil` while its group forms.
@@ -178,7 +222,7 @@ public final class StreamDiffServer: Sendable {
     let group = GroupService(
       replica: replica, pool: pool, counters: counters, sessions: registry,
       replication: supervisor.membership?.network.replication, governor: governor,
-      tuning: tuning, tls: tls, version: configuration.version
+      tuning: tuning, tls: tls, snapshots: snapshots, version: configuration.version
     ) { [weak self] in
       self?.listening.withLock { $0 }.map {
         ("\(ServerAddress(host: $0.host, port: $0.port))", $0.counters())
@@ -186,6 +230,7 @@ public final class StreamDiffServer: Sendable {
     }
     var keyValue = KeyValueService(replica: replica, pool: pool, counters: counters, governor: governor)
     keyValue.forwarding = forwarding
+    keyValue.snapshots = snapshots
     var router = keyValue.router
     router.merge(group.router)
     router.merge(ScrubService(replica: replica, pool: pool).router)
@@ -197,7 +242,13 @@ public final class StreamDiffServer: Sendable {
     router.merge(
       SyncService(
         replica: replica, pool: pool, background: background, counters: counters, registry: registry,
-        tuning: tuning, traces: traces, governor: governor
+        tuning: tuning, traces: traces, governor: governor, snapshots: snapshots
+      ).router)
+    router.merge(SnapshotService(replica: replica, keeper: snapshots).router)
+    router.merge(
+      ExportService(
+        replica: replica, keeper: snapshots, pool: pool, background: background,
+        filter: configuration.hooks.saving
       ).router)
     router.merge(TuningService(tuning: tuning, pool: pool).router)
     router = router.guarded { replica.refusal(ofCallWith: $0) }

@@ -185,6 +185,11 @@ extension FileSystem {
     try copyPermissions(of: path, to: temporary)
     try bytes.withBytes { (buffer) throws(StorageError) in try file.write(buffer, at: 0, .replacedFileWrite) }
     try file.sync(.replacedFile)
+    try renameDurably(temporary, to: path)
+  }
+
+  /// Renames within one directory, and syncs that directory.
+  package func renameDurably(_ temporary: String, to path: String) throws(StorageError) {
     try rename(temporary, to: path, .replacedFileRename)
     let directory = path.utf8.lastIndex(of: UInt8(ascii: "/")).map { String(path[..<$0]) } ?? "."
     try syncDirectory(directory.isEmpty ? "/" : directory, .replacedFileDirectory)

@@ -16,6 +16,8 @@ package final class Database: StateEngine, @unchecked Sendable {
     package var cacheBytes: Int
     /// LZ4 in the files, as the measurements at `setCompression` suggest.
     package var compresses = true
+    /// Whether it is opened for the readers of a snapshot, with few descriptors.
+    var isSnapshot = false
 
     package init(writeBufferBytes: Int, cacheBytes: Int, compresses: Bool = true) {
       self.writeBufferBytes = writeBufferBytes
@@ -27,6 +29,8 @@ package final class Database: StateEngine, @unchecked Sendable {
   package let path: String
   let handle: OpaquePointer
   let sizes: TableSizes
+  let configuration: Configuration
+  let gate = FlushGate()
   private let options: OpaquePointer
   private let writeOptions: OpaquePointer
   private let readOptions: OpaquePointer
@@ -57,6 +61,7 @@ package final class Database: StateEngine, @unchecked Sendable {
     opening path: String, _ configuration: Configuration, _ opening: Opening = .creating
   ) throws(StorageError) {
     self.path = path
+    self.configuration = configuration
     if !opening.isReadOnly { try Self.checkRoom(at: path) }
     // A new database has no directory yet.
     let parent = String(path[..<(path.lastIndex(of: "/") ?? path.startIndex)])
@@ -136,6 +141,12 @@ package final class Database: StateEngine, @unchecked Sendable {
     rocksdb_options_set_bytes_per_sync(options, 1 << 20)
     rocksdb_options_set_max_open_files(
       options, CInt(DescriptorBudget.tableFiles(limit: Int(getdtablesize()))))
+    if configuration.isSnapshot {
+      rocksdb_options_set_max_open_files(options, 20)  // RocksDB's minimum, of which 10 are tables
+      rocksdb_options_set_table_cache_numshardbits(options, 0)
+      rocksdb_options_set_max_file_opening_threads(options, 1)
+      rocksdb_options_set_skip_stats_update_on_db_open(options, 1)
+    }
     setCompression(of: options, compresses: configuration.compresses)
     // Each put that expects an absent key looks it up: the filter avoids a search of the write buffer.
     rocksdb_options_set_memtable_prefix_bloom_size_ratio(options, 0.02)
@@ -207,13 +218,29 @@ package final class Database: StateEngine, @unchecked Sendable {
 
   package func write(_ batch: any EngineBatch, _ point: ChangePoint) throws(StorageError) {
     guard let batch = batch as? WriteBatch else { preconditionFailure("a batch of another engine") }
+    // A full write buffer would flush by itself.
+    if gate.isClosed,
+      property("cur-size-active-mem-table") > min(UInt64(configuration.writeBufferBytes), sizes.file) / 2
+    {
+      gate.waitUntilOpen()
+    }
     try named(point.rawValue) { rocksdb_write(handle, writeOptions, batch.handle, $0) }
   }
 
   package func flush(_ point: SyncPoint) throws(StorageError) {
+    gate.beginFlush()
+    defer { gate.endFlush() }
     let options: OpaquePointer = rocksdb_flushoptions_create()
     defer { rocksdb_flushoptions_destroy(options) }
     try named(point.rawValue) { rocksdb_flush(handle, options, $0) }
+  }
+
+  /// Starts a flush without waiting for it. Later writes go to a new buffer.
+  func switchBuffer() throws(StorageError) {
+    let options = rocksdb_flushoptions_create()
+    defer { rocksdb_flushoptions_destroy(options) }
+    rocksdb_flushoptions_set_wait(options, 0)
+    try check { rocksdb_flush(handle, options, $0) }
   }
 
   package func startCompaction() throws(StorageError) { try setCompaction(isOn: true) }
@@ -253,15 +280,15 @@ package final class Database: StateEngine, @unchecked Sendable {
     }
   }
 
-  /// Makes a database with the same files in `directory`, by hard links, after a flush. It is there completely or not at all.
+  /// Makes a database with the same files in `directory`, by hard links. It is there completely or not at all.
   /// - Throws: `.damaged` if a call has met a bad file, which the clone would share.
-  func clone(to directory: String) throws(StorageError) {
+  func clone(to directory: String, flushes: Bool = true) throws(StorageError) {
     guard !hasMetDamage.load(ordering: .relaxed) else {
       throw StorageError(.damaged, path: path, "a database with a damaged file cannot be cloned")
     }
     let checkpoint = try check { rocksdb_checkpoint_object_create(handle, $0) }.unwrapped(path)
     defer { rocksdb_checkpoint_object_destroy(checkpoint) }
-    try check { rocksdb_checkpoint_create(checkpoint, directory, 0, $0) }
+    try check { rocksdb_checkpoint_create(checkpoint, directory, flushes ? 0 : .max, $0) }
   }
 
   /// The table files that belong to the database.

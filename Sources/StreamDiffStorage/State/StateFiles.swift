@@ -14,9 +14,22 @@ package struct StateFiles {
     self.database = database
   }
 
+  package var path: String { database.path }
+
+  /// Whether a flush or a compaction is running.
+  package var isBusy: Bool {
+    database.property("num-immutable-mem-table") + database.property("num-running-compactions") > 0
+  }
+
   // MARK: Sizes
 
   package var tableBytes: UInt64 { database.property("live-sst-files-size") }
+  /// Bytes of live tables that a manual snapshot shares, so that rewriting them frees nothing.
+  package var retainedBytes: UInt64 {
+    get { store.retainedBytes.load(ordering: .relaxed) }
+    nonmutating set { store.retainedBytes.store(newValue, ordering: .relaxed) }
+  }
+
   /// Bytes in memory that the next flush writes.
   package var bufferedBytes: UInt64 { database.property("cur-size-all-mem-tables") }
 
@@ -125,10 +138,13 @@ package struct StateFiles {
     rocksdb_compactoptions_set_exclusive_manual_compaction(options, 0)
     rocksdb_compactoptions_set_bottommost_level_compaction(options, Self.forceOptimized)
     let errors = database.property("background-errors")
+    defer { store.compactions.add(1) }
     if let keyspaces {
       let runs = runs(of: keyspaces)
       for area in StoreKey.Area.allCases {
         for run in runs {
+          // A compaction begins with a flush.
+          database.gate.waitUntilOpen()
           withBounds(of: run, in: area) {
             rocksdb_compact_range_opt(
               database.handle, options, $0.characters, $0.count, $1.characters, $1.count)
@@ -136,6 +152,7 @@ package struct StateFiles {
         }
       }
     } else {
+      database.gate.waitUntilOpen()
       rocksdb_compact_range_opt(database.handle, options, nil, 0, nil, 0)
     }
     // The C API returns no status. Every failure but a lack of space also stops writes.

@@ -62,6 +62,10 @@ public final class StateStore: Sendable {
   let trees: Mutex<KeyspaceTrees>
   /// Bytes that were deleted and not yet compacted, by keyspace id.
   let garbage = Mutex<[UInt32: UInt64]>([:])
+  /// Finished calls of `StateFiles.compact`.
+  package let compactions = Count()
+  /// See `StateFiles.retainedBytes`.
+  let retainedBytes = Atomic<UInt64>(0)
 
   init(
     _ engine: any StateEngine, _ state: Published, _ trees: KeyspaceTrees, damagedTable: StorageError?,
@@ -171,9 +175,12 @@ public final class StateStore: Sendable {
     } catch {
       throw stopped(by: error)
     }
-    published.withLock { $0.needsCopies = true }
+    renewCopies()
     return state.applied
   }
+
+  /// Has the next commit write copies of all system records, since it starts a new table file.
+  func renewCopies() { published.withLock { $0.needsCopies = true } }
 
   /// Flushes, unless a write or flush has failed, and releases the engine in any case. The engine closes with the last
   /// view. Later calls throw `.closed`.

@@ -174,7 +174,8 @@ extension StateStore {
       }
     }
     let sessions = try reads.sessionTable()
-    if batch.byteCount > engine.makeBatch().byteCount { try engine.write(batch, .stateFormat) }
+    let isWritable = (engine as? Database)?.configuration.isSnapshot != true
+    if isWritable, batch.byteCount > engine.makeBatch().byteCount { try engine.write(batch, .stateFormat) }
     return StateStore(
       engine,
       Published(
@@ -206,7 +207,7 @@ extension StateStore {
         + "that wrote it")
   }
 
-  private static func readApplied(_ reads: any EngineReads) throws(StorageError) -> (LogIndex, Term) {
+  static func readApplied(_ reads: any EngineReads) throws(StorageError) -> (LogIndex, Term) {
     guard let value = try reads.systemRecord(StoreKey.applied) else { return (.zero, .zero) }
     guard case .applied(let index, let term)? = value.withBytes({ SystemRecord(key: StoreKey.applied, $0) })
     else {

@@ -18,6 +18,15 @@ public enum DirectoryListing {
       }
       return false
     }
+    try await read(record: value, of: name, in: keyspace, from: client, emit)
+    return true
+  }
+
+  /// Emits the content that a record lists. Each piece is checked against the record.
+  package static func read(
+    record value: [UInt8], of name: [UInt8], in keyspace: KeyspaceName, from client: StreamDiffClient,
+    _ emit: ([UInt8]) throws -> Void
+  ) async throws {
     switch try DirectoryRecord(decoding: value, path: name).content {
     case .directory: preconditionFailure("a directory's path ends in a slash")
     case .link(let target): try emit(target)
@@ -39,7 +48,6 @@ public enum DirectoryListing {
         }
       }
     }
-    return true
   }
 
   private static func fetch(

@@ -39,6 +39,8 @@ final class FailoverConnection: Sendable {
     var server: ServerAddress
     /// The latest redirect that was followed.
     var redirect: Redirect?
+    /// The snapshot that all calls read, and the metadata that says so.
+    var pin: (snapshot: SnapshotManifest, metadata: Metadata)?
     /// Socket bytes of earlier connections.
     var sent: UInt64 = 0
     var received: UInt64 = 0
@@ -61,6 +63,7 @@ final class FailoverConnection: Sendable {
 
   private let servers: [ServerAddress]
   private let race: ConnectionRace
+  let dialer: Dialer
   private let isPatient: Bool
   private let notify: @Sendable (ClientNotice) -> Void
   private let state: Mutex<State>
@@ -77,6 +80,7 @@ final class FailoverConnection: Sendable {
   ) throws(ClientFailure) {
     (self.servers, self.isPatient, self.notify) = (servers, isPatient, notify)
     race = ConnectionRace { try await Self.dial($0, with: dialer, hasAlternative: servers != [$0]) }
+    self.dialer = dialer
     state = Mutex(State(server: servers[0]))
     for server in servers { try dialer.check(server) }
   }
@@ -84,6 +88,21 @@ final class FailoverConnection: Sendable {
   /// Socket bytes of all connections so far.
   var bytesSent: UInt64 { state.withLock { $0.sent + ($0.rpc?.bytesSent ?? 0) } }
   var bytesReceived: UInt64 { state.withLock { $0.received + ($0.rpc?.bytesReceived ?? 0) } }
+
+  /// Another connection to the same servers.
+  func sibling() throws(ClientFailure) -> FailoverConnection {
+    try FailoverConnection(servers, dialer: dialer, isPatient: isPatient, notify: notify)
+  }
+
+  var snapshot: SnapshotManifest? { state.withLock { $0.pin?.snapshot } }
+
+  /// Makes all later calls read a snapshot. Only the server that granted the lease accepts them.
+  func pin(_ snapshot: SnapshotManifest, _ metadata: Metadata) {
+    state.withLock { state in
+      state.pin = (snapshot, metadata)
+      state.rpc?.attach(metadata)
+    }
+  }
 
   func close() async {
     race.abandon()
@@ -155,14 +174,17 @@ final class FailoverConnection: Sendable {
   /// Returns the connection in use, or a new one to `server` if that one `failed` and another server is wanted.
   private func connect(to server: ServerAddress, after failed: RPCClient?) async throws -> Attempt {
     if let open = state.withLock({ $0.open(to: server, after: failed) }) { return open }
-    let winner = try await race.run(server, or: servers.filter { $0 != server })
+    // A lease is valid on one server, and another may run a release that would ignore the snapshot.
+    let lessor = state.withLock { $0.pin == nil ? nil : $0.server }
+    let winner = try await race.run(
+      lessor ?? server, or: lessor == nil ? servers.filter { $0 != server } : [])
     return state.withLock { state in
       // Another call may have connected meanwhile.
       if let open = state.open(to: server, after: failed) { return open }
       state.leave()
       // An address that the caller did not name is used only for the group that named it.
       let redirect = servers.contains(winner.server) ? nil : state.redirect
-      winner.rpc.attach(redirect?.metadata ?? Metadata(fields: [Redirect.request]))
+      winner.rpc.attach(state.pin?.metadata ?? redirect?.metadata ?? Metadata(fields: [Redirect.request]))
       state.rpc = winner.rpc
       state.server = winner.server
       return Attempt(winner.rpc, winner.server)

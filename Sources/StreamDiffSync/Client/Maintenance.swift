@@ -89,7 +89,7 @@ extension StreamDiffClient {
     }
   }
 
-  private static func failure(_ error: any Error, of command: String) -> ClientFailure {
+  static func failure(_ error: any Error, of command: String) -> ClientFailure {
     guard (error as? RPCError)?.status.code == .unimplemented else { return ClientFailure(error) }
     return ClientFailure(
       .refused, "the server runs a release without \(command): upgrade all members of its group")

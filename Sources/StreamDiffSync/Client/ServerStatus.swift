@@ -56,6 +56,8 @@ public struct ServerStatus: Sendable {
   public let readOnly: String?
   /// What the operator has to decide, since the group cannot; `nil` if there is nothing.
   public let alarm: String?
+  /// `nil` from a release without snapshots.
+  public let snapshots: SnapshotStatus?
   public let keyspaces: [Keyspace]
   public let members: [Member]
   public let sessions: [Session]
@@ -70,6 +72,7 @@ public struct ServerStatus: Sendable {
     applied = response.applied.rawValue
     isSyncing = response.isSyncing
     version = response.version
+    snapshots = response.snapshots
     readOnly = response.readOnly.isEmpty ? nil : response.readOnly
     alarm = response.alarm.isEmpty ? nil : response.alarm
     keyspaces = response.keyspaces.map {

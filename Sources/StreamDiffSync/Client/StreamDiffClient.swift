@@ -16,7 +16,7 @@ public final class StreamDiffClient: Sendable {
   private let pool: ReadPool
   let writes = WriteSessions()
   /// Whether `get` and `scan` read the state of the replica that is asked, which may lag behind its leader.
-  private let readsLocally: Bool
+  let readsLocally: Bool
 
   /// Makes a client that has not connected yet.
   package init(
@@ -30,6 +30,13 @@ public final class StreamDiffClient: Sendable {
     pool = ReadPool(threads: 2, queued: 64)
     tls = dialer.tls
     self.readsLocally = readsLocally
+  }
+
+  init(over connection: FailoverConnection) {
+    self.connection = connection
+    tls = connection.dialer.tls
+    pool = ReadPool(threads: 2, queued: 64)
+    readsLocally = false
   }
 
   /// Connects to the first server that can be reached.
@@ -111,6 +118,7 @@ public final class StreamDiffClient: Sendable {
   public func get(_ key: [UInt8], in keyspace: KeyspaceName = .default) async throws(ClientFailure) -> Entry {
     let request = GetRequest(keyspace: keyspace.description, key: key, isLocal: readsLocally)
     let response: GetResponse = try await call("KeyValue/Get", request)
+    try checkSnapshot(of: response.index)
     return Entry(value: response.value, kind: response.kind, index: response.index)
   }
 
@@ -148,6 +156,7 @@ public final class StreamDiffClient: Sendable {
         while let bytes = next {
           pages.add(1)  // odd: `visit` is reading it
           let response = try ScanResponse(decoding: bytes)
+          try checkSnapshot(of: response.index)
           let entries = response.entries.map { (key: $0.key, value: $0.value) }
           try visit(Page(entries: entries, kind: response.kind, index: response.index))
           pages.add(1)
@@ -208,6 +217,10 @@ public final class StreamDiffClient: Sendable {
   /// Asks the leader, who knows every keyspace.
   /// - Throws: `.failed` where there is no such keyspace.
   public func kind(of keyspace: KeyspaceName) async throws(ClientFailure) -> KeyspaceKind {
+    if let snapshot = connection.snapshot {
+      if let kind = try await get([0], in: keyspace).kind { return kind }
+      throw ClientFailure(.failed, "there is no keyspace \(keyspace) in snapshot \(snapshot.index.rawValue)")
+    }
     let response: StatusResponse = try await call(
       "Group/Status", StatusRequest(skipRoots: true, fromLeader: true))
     let keyspaces = ServerStatus(response).keyspaces

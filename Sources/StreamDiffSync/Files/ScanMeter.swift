@@ -12,6 +12,6 @@ public final class ScanMeter: Sendable {
     (done.load(ordering: .relaxed), total.load(ordering: .relaxed))
   }
 
-  func expect(_ bytes: UInt64) { total.wrappingAdd(bytes, ordering: .relaxed) }
+  package func expect(_ bytes: UInt64) { total.wrappingAdd(bytes, ordering: .relaxed) }
   func advance(_ bytes: UInt64) { done.wrappingAdd(bytes, ordering: .relaxed) }
 }

@@ -1,17 +1,39 @@
 import Glibc
 import StreamDiffCore
 
-/// Local content to push or verify: a directory, or a file of NDJSON.
+/// Local content to push or verify: a directory, a file of NDJSON, or a keyspace of an export file.
 enum LocalSource {
   case directory(DirectorySource)
   case entries(NDJSONSource)
+  case export(ExportSource)
+
+  static func scan(
+    _ reader: ExportReader, keyspace: KeyspaceName, excluding exclusions: Exclusions,
+    observer: any TransferObserver
+  ) async throws -> LocalSource {
+    if reader.manifest[keyspace]?.kind == .directory { try exclusions.checkForDirectory() }
+    let meter = ScanMeter()
+    let source = try await observer.show(.scan(meter)) {
+      try await FileThreads.run { () throws in
+        try ExportSource(reader, keyspace: keyspace, excluding: exclusions, meter: meter)
+      }
+    }
+    return .export(source)
+  }
 
   /// Reads all content that is not excluded.
   ///
   /// - Parameter isComplete: throws for the first entry that cannot be read. Otherwise `unread` lists such entries.
   static func scan(
-    _ path: String, excluding exclusions: Exclusions = .none, isComplete: Bool, observer: any TransferObserver
+    _ path: String, keyspace: KeyspaceName, excluding exclusions: Exclusions = .none, isComplete: Bool,
+    observer: any TransferObserver
   ) async throws -> LocalSource {
+    let export = try await FileThreads.run { () throws -> ExportReader? in
+      path != StandardStream.name && ExportReader.recognizes(path) ? try ExportReader(path: path) : nil
+    }
+    if let export {
+      return try await scan(export, keyspace: keyspace, excluding: exclusions, observer: observer)
+    }
     let meter = ScanMeter()
     return try await observer.show(.scan(meter)) {
       guard try kind(of: path) == .directory else {
@@ -43,12 +65,14 @@ enum LocalSource {
     switch self {
     case .directory: .directory
     case .entries: .plain
+    case .export(let source): source.kind
     }
   }
 
   var tree: MerkleTree {
     switch self {
     case .directory(let source): source.tree
+    case .export(let source): source.tree
     case .entries(let source): source.tree
     }
   }
@@ -69,6 +93,7 @@ enum LocalSource {
     switch self {
     case .directory(let source): source.files
     case .entries(let source): source.tree.count
+    case .export(let source): source.countedEntries
     }
   }
 
@@ -76,7 +101,7 @@ enum LocalSource {
   var bytes: UInt64 {
     switch self {
     case .directory(let source): source.fileBytes
-    case .entries(let source): UInt64(source.tree.bytes)
+    case .entries, .export: UInt64(tree.bytes)
     }
   }
 
@@ -98,6 +123,7 @@ enum LocalSource {
     switch self {
     case .directory(let source): try await client.push(source, options: options)
     case .entries(let source): try await client.push(source, options: options)
+    case .export(let source): try await client.push(source, options: options)
     }
   }
 }

@@ -12,6 +12,8 @@ public struct PushOptions: Sendable {
   public var overwrites = false
   /// How long to wait for another push that writes the same directory keyspace.
   public var wait = Duration.seconds(600)
+  /// The keyspace to take from an export file or a snapshot; `nil` for the one with the destination's name.
+  public var exportedKeyspace: KeyspaceName?
   package var settings = AdaptationSettings()
   package var trace: AdaptationTrace?
 
@@ -56,15 +58,20 @@ struct PushTransfer {
   let keyspace: KeyspaceName
   let options: PushOptions
   let observer: any TransferObserver
+  /// An open export that takes the place of `source`.
+  var export: ExportReader?
 
   func run(_ client: StreamDiffClient) async throws -> PushResult {
     let start = TransferStart(client)
     let exclusions = try options.exclusions(for: source)
     var queue = WriterQueue(patience: options.wait, client: client, observer: observer)
     while true {
-      let local = try await LocalSource.scan(
-        source, excluding: exclusions, isComplete: false, observer: observer)
-      let session = session(local.kind, exclusions)
+      let local = try await scan(excluding: exclusions)
+      var session = session(local.kind, exclusions)
+      if case .export(let export) = local, export.isPartial {
+        observer.warn("\(source) is a partial export, so nothing is deleted")
+        session.deletions = .none
+      }
       try await client.open()
       do {
         var attempt = PushAttempt(
@@ -76,6 +83,18 @@ struct PushTransfer {
         try await queue.wait(after: failure, for: session)
       }
     }
+  }
+
+  private func scan(excluding exclusions: Exclusions) async throws -> LocalSource {
+    let name = options.exportedKeyspace ?? keyspace
+    if let export {
+      return try await LocalSource.scan(export, keyspace: name, excluding: exclusions, observer: observer)
+    }
+    guard options.exportedKeyspace == nil || ExportReader.recognizes(source) else {
+      throw ClientFailure(.refused, "--from-keyspace needs an export file, which \(source) is not")
+    }
+    return try await LocalSource.scan(
+      source, keyspace: name, excluding: exclusions, isComplete: false, observer: observer)
   }
 
   private func session(_ kind: KeyspaceKind, _ exclusions: Exclusions) -> SyncOptions {

@@ -38,7 +38,7 @@ struct Verification {
 
   func run(_ client: StreamDiffClient) async throws -> VerifyResult {
     _ = try await client.kind(of: keyspace)
-    let local = try await LocalSource.scan(path, isComplete: true, observer: observer)
+    let local = try await LocalSource.scan(path, keyspace: keyspace, isComplete: true, observer: observer)
     let found = Differences(local, onFound: onFound)
     var options = SyncOptions(keyspace: keyspace, kind: local.kind, session: .random())
     options.isCompareOnly = true

@@ -66,6 +66,7 @@ public struct StatusResponse: WireMessage {
   /// Why writes are refused while reads continue; empty while writes are accepted.
   public var readOnly = ""
   public var alarm = ""
+  public var snapshots: SnapshotStatus?
 
   public init() {}
 
@@ -139,6 +140,7 @@ extension StatusResponse {
       status.version = try ProtoCoding.string(message.version, "version")
       status.readOnly = try ProtoCoding.string(message.read_only, "read_only")
       status.alarm = try ProtoCoding.string(message.alarm, "alarm")
+      if let snapshots = message.snapshots { status.snapshots = try SnapshotStatus(snapshots.pointee) }
       for index in 0..<message.n_keyspaces {
         status.keyspaces.append(try KeyspaceStatus(message.keyspaces[index]!.pointee))
       }
@@ -170,6 +172,7 @@ extension StatusResponse {
       message.version = arena.string(version)
       message.read_only = arena.string(readOnly)
       message.alarm = arena.string(alarm)
+      message.snapshots = snapshots?.message(in: &arena)
       message.n_keyspaces = keyspaces.count
       message.keyspaces = arena.messages(keyspaces, streamdiff__v1__keyspace_status__init) {
         $1.fill(&$0, &$2)

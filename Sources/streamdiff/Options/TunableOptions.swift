@@ -102,7 +102,7 @@ struct TunableOptions: ParsableArguments {
   var delta: String?
 
   /// Help text with the range and the default of a tunable.
-  private static func help(_ tunable: Tunable, _ valueName: String, _ text: String) -> ArgumentHelp {
+  static func help(_ tunable: Tunable, _ valueName: String, _ text: String) -> ArgumentHelp {
     let usual = AdaptationSettings().text(of: tunable)
     return ArgumentHelp("\(text). It takes \(tunable.values). (default: \(usual))", valueName: valueName)
   }

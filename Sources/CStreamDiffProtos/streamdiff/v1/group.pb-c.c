@@ -772,6 +772,51 @@ void   streamdiff__v1__status_response__free_unpacked
   assert(message->base.descriptor == &streamdiff__v1__status_response__descriptor);
   protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
 }
+void   streamdiff__v1__snapshot_status__init
+                     (Streamdiff__V1__SnapshotStatus         *message)
+{
+  static const Streamdiff__V1__SnapshotStatus init_value = STREAMDIFF__V1__SNAPSHOT_STATUS__INIT;
+  *message = init_value;
+}
+size_t streamdiff__v1__snapshot_status__get_packed_size
+                     (const Streamdiff__V1__SnapshotStatus *message)
+{
+  assert(message->base.descriptor == &streamdiff__v1__snapshot_status__descriptor);
+  return protobuf_c_message_get_packed_size ((const ProtobufCMessage*)(message));
+}
+size_t streamdiff__v1__snapshot_status__pack
+                     (const Streamdiff__V1__SnapshotStatus *message,
+                      uint8_t       *out)
+{
+  assert(message->base.descriptor == &streamdiff__v1__snapshot_status__descriptor);
+  return protobuf_c_message_pack ((const ProtobufCMessage*)message, out);
+}
+size_t streamdiff__v1__snapshot_status__pack_to_buffer
+                     (const Streamdiff__V1__SnapshotStatus *message,
+                      ProtobufCBuffer *buffer)
+{
+  assert(message->base.descriptor == &streamdiff__v1__snapshot_status__descriptor);
+  return protobuf_c_message_pack_to_buffer ((const ProtobufCMessage*)message, buffer);
+}
+Streamdiff__V1__SnapshotStatus *
+       streamdiff__v1__snapshot_status__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data)
+{
+  return (Streamdiff__V1__SnapshotStatus *)
+     protobuf_c_message_unpack (&streamdiff__v1__snapshot_status__descriptor,
+                                allocator, len, data);
+}
+void   streamdiff__v1__snapshot_status__free_unpacked
+                     (Streamdiff__V1__SnapshotStatus *message,
+                      ProtobufCAllocator *allocator)
+{
+  if(!message)
+    return;
+  assert(message->base.descriptor == &streamdiff__v1__snapshot_status__descriptor);
+  protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
+}
 void   streamdiff__v1__keyspace_status__init
                      (Streamdiff__V1__KeyspaceStatus         *message)
 {
@@ -1811,7 +1856,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__status_request__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__status_request__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__status_response__field_descriptors[14] =
+static const ProtobufCFieldDescriptor streamdiff__v1__status_response__field_descriptors[15] =
 {
   {
     "node_id",
@@ -1981,6 +2026,18 @@ static const ProtobufCFieldDescriptor streamdiff__v1__status_response__field_des
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "snapshots",
+    15,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_MESSAGE,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__StatusResponse, snapshots),
+    &streamdiff__v1__snapshot_status__descriptor,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__status_response__field_indices_by_name[] = {
   13,   /* field[13] = alarm */
@@ -1994,6 +2051,7 @@ static const unsigned streamdiff__v1__status_response__field_indices_by_name[] =
   12,   /* field[12] = read_only */
   1,   /* field[1] = role */
   9,   /* field[9] = sessions */
+  14,   /* field[14] = snapshots */
   6,   /* field[6] = syncing */
   3,   /* field[3] = term */
   11,   /* field[11] = version */
@@ -2001,7 +2059,7 @@ static const unsigned streamdiff__v1__status_response__field_indices_by_name[] =
 static const ProtobufCIntRange streamdiff__v1__status_response__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 14 }
+  { 0, 15 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__status_response__descriptor =
 {
@@ -2011,11 +2069,101 @@ const ProtobufCMessageDescriptor streamdiff__v1__status_response__descriptor =
   "Streamdiff__V1__StatusResponse",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__StatusResponse),
-  14,
+  15,
   streamdiff__v1__status_response__field_descriptors,
   streamdiff__v1__status_response__field_indices_by_name,
   1,  streamdiff__v1__status_response__number_ranges,
   (ProtobufCMessageInit) streamdiff__v1__status_response__init,
+  NULL,NULL,NULL    /* reserved[123] */
+};
+static const ProtobufCFieldDescriptor streamdiff__v1__snapshot_status__field_descriptors[5] =
+{
+  {
+    "count",
+    1,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__SnapshotStatus, count),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "newest",
+    2,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__SnapshotStatus, newest),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "leases",
+    3,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__SnapshotStatus, leases),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "breaker",
+    4,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_STRING,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__SnapshotStatus, breaker),
+    NULL,
+    &protobuf_c_empty_string,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "waiting",
+    5,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_STRING,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__SnapshotStatus, waiting),
+    NULL,
+    &protobuf_c_empty_string,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+};
+static const unsigned streamdiff__v1__snapshot_status__field_indices_by_name[] = {
+  3,   /* field[3] = breaker */
+  0,   /* field[0] = count */
+  2,   /* field[2] = leases */
+  1,   /* field[1] = newest */
+  4,   /* field[4] = waiting */
+};
+static const ProtobufCIntRange streamdiff__v1__snapshot_status__number_ranges[1 + 1] =
+{
+  { 1, 0 },
+  { 0, 5 }
+};
+const ProtobufCMessageDescriptor streamdiff__v1__snapshot_status__descriptor =
+{
+  PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.SnapshotStatus",
+  "SnapshotStatus",
+  "Streamdiff__V1__SnapshotStatus",
+  "streamdiff.v1",
+  sizeof(Streamdiff__V1__SnapshotStatus),
+  5,
+  streamdiff__v1__snapshot_status__field_descriptors,
+  streamdiff__v1__snapshot_status__field_indices_by_name,
+  1,  streamdiff__v1__snapshot_status__number_ranges,
+  (ProtobufCMessageInit) streamdiff__v1__snapshot_status__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
 static const ProtobufCFieldDescriptor streamdiff__v1__keyspace_status__field_descriptors[7] =

@@ -33,6 +33,7 @@ typedef struct Streamdiff__V1__TransferLeadershipRequest Streamdiff__V1__Transfe
 typedef struct Streamdiff__V1__TransferLeadershipResponse Streamdiff__V1__TransferLeadershipResponse;
 typedef struct Streamdiff__V1__StatusRequest Streamdiff__V1__StatusRequest;
 typedef struct Streamdiff__V1__StatusResponse Streamdiff__V1__StatusResponse;
+typedef struct Streamdiff__V1__SnapshotStatus Streamdiff__V1__SnapshotStatus;
 typedef struct Streamdiff__V1__KeyspaceStatus Streamdiff__V1__KeyspaceStatus;
 typedef struct Streamdiff__V1__MemberStatus Streamdiff__V1__MemberStatus;
 typedef struct Streamdiff__V1__SessionStatus Streamdiff__V1__SessionStatus;
@@ -349,10 +350,34 @@ struct  Streamdiff__V1__StatusResponse
    * what the operator has to decide, since the group cannot; else empty
    */
   char *alarm;
+  Streamdiff__V1__SnapshotStatus *snapshots;
 };
 #define STREAMDIFF__V1__STATUS_RESPONSE__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__status_response__descriptor) \
-    , 0, (char *)protobuf_c_empty_string, 0, 0, 0, 0, 0, 0,NULL, 0,NULL, 0,NULL, 0,NULL, (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string }
+    , 0, (char *)protobuf_c_empty_string, 0, 0, 0, 0, 0, 0,NULL, 0,NULL, 0,NULL, 0,NULL, (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, NULL }
+
+
+struct  Streamdiff__V1__SnapshotStatus
+{
+  ProtobufCMessage base;
+  uint64_t count;
+  /*
+   * its index; 0 without a snapshot
+   */
+  uint64_t newest;
+  uint64_t leases;
+  /*
+   * closed, open, half-open or locked
+   */
+  char *breaker;
+  /*
+   * why the replica is not taking an automatic snapshot now
+   */
+  char *waiting;
+};
+#define STREAMDIFF__V1__SNAPSHOT_STATUS__INIT \
+ { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__snapshot_status__descriptor) \
+    , 0, 0, 0, (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string }
 
 
 struct  Streamdiff__V1__KeyspaceStatus
@@ -786,6 +811,25 @@ Streamdiff__V1__StatusResponse *
 void   streamdiff__v1__status_response__free_unpacked
                      (Streamdiff__V1__StatusResponse *message,
                       ProtobufCAllocator *allocator);
+/* Streamdiff__V1__SnapshotStatus methods */
+void   streamdiff__v1__snapshot_status__init
+                     (Streamdiff__V1__SnapshotStatus         *message);
+size_t streamdiff__v1__snapshot_status__get_packed_size
+                     (const Streamdiff__V1__SnapshotStatus   *message);
+size_t streamdiff__v1__snapshot_status__pack
+                     (const Streamdiff__V1__SnapshotStatus   *message,
+                      uint8_t             *out);
+size_t streamdiff__v1__snapshot_status__pack_to_buffer
+                     (const Streamdiff__V1__SnapshotStatus   *message,
+                      ProtobufCBuffer     *buffer);
+Streamdiff__V1__SnapshotStatus *
+       streamdiff__v1__snapshot_status__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data);
+void   streamdiff__v1__snapshot_status__free_unpacked
+                     (Streamdiff__V1__SnapshotStatus *message,
+                      ProtobufCAllocator *allocator);
 /* Streamdiff__V1__KeyspaceStatus methods */
 void   streamdiff__v1__keyspace_status__init
                      (Streamdiff__V1__KeyspaceStatus         *message);
@@ -915,6 +959,9 @@ typedef void (*Streamdiff__V1__StatusRequest_Closure)
 typedef void (*Streamdiff__V1__StatusResponse_Closure)
                  (const Streamdiff__V1__StatusResponse *message,
                   void *closure_data);
+typedef void (*Streamdiff__V1__SnapshotStatus_Closure)
+                 (const Streamdiff__V1__SnapshotStatus *message,
+                  void *closure_data);
 typedef void (*Streamdiff__V1__KeyspaceStatus_Closure)
                  (const Streamdiff__V1__KeyspaceStatus *message,
                   void *closure_data);
@@ -1025,6 +1072,7 @@ extern const ProtobufCMessageDescriptor streamdiff__v1__transfer_leadership_requ
 extern const ProtobufCMessageDescriptor streamdiff__v1__transfer_leadership_response__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__status_request__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__status_response__descriptor;
+extern const ProtobufCMessageDescriptor streamdiff__v1__snapshot_status__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__keyspace_status__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__member_status__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__session_status__descriptor;

@@ -1,0 +1,137 @@
+import Glibc
+import NIOCore
+import StreamDiffCore
+import StreamDiffReplica
+import StreamDiffStorage
+import StreamDiffTransport
+import StreamDiffWire
+
+/// `streamdiff.v1.Snapshots/Export` and `Prove`, which read a snapshot or the present state.
+///
+/// An export of the present state needs only a view, so it also works on a full disk and while the breaker is open.
+struct ExportService: Sendable {
+  /// Each holds about 8 MiB.
+  private static let maximumExports = 4
+
+  let replica: Replica
+  let keeper: SnapshotKeeper
+  let pool: ReadPool
+  let background: ReadPool
+  let filter: @Sendable (SnapshotManifest) async throws -> ExportFilter?
+  private let exports = AsyncCondition(0)
+
+  var router: RPCRouter {
+    RPCRouter([
+      "/\(SnapshotService.name)/Export": .stream(export),
+      "/\(SnapshotService.name)/Prove": .largeUnary { call in call.respondLater { try await prove(call) } },
+    ])
+  }
+
+  @Sendable private func export(_ stream: ServerStream) async throws {
+    let running = exports.withLock { count in
+      count += 1
+      return count
+    }
+    defer { exports.withLock { $0 -= 1 } }
+    guard running <= Self.maximumExports else {
+      throw GRPCStatus(.resourceExhausted, "\(Self.maximumExports) exports are running: try again later")
+    }
+    let timeout = IdleTimeout()
+    let status = GRPCStatus(.deadlineExceeded, "the export made no progress for \(SessionLimits.idle)")
+    do {
+      try await timeout.run(limit: SessionLimits.idle, timeout: status, on: stream) {
+        guard let bytes = try await stream.next() else {
+          throw GRPCStatus(.invalidArgument, "the stream ended without a request")
+        }
+        let request = try ExportRequest(decoding: bytes)
+        if let read = try await keeper.read(stream.metadata, by: stream.peer, on: replica) {
+          return try await read.run(progress: timeout) {
+            try await send($0, read.manifest, request, stream, timeout)
+          }
+        }
+        let view = try await presentView(of: nil, isLocal: request.isLocal)
+        for keyspace in view.keyspaces {
+          if let refusal = replica.refusal(of: keyspace.name) { throw refusal }
+        }
+        let manifest = SnapshotManifest(
+          index: view.index, kind: .export, created: UInt64(clamping: time(nil)),
+          keyspaces: try await pool.run { try view.manifestKeyspaces() })
+        try await send(view, manifest, request, stream, timeout)
+      }
+    } catch {
+      replica.noteDamage(error)
+      throw RPCError(mapping: error)
+    }
+  }
+
+  private func send(
+    _ view: StateView, _ all: SnapshotManifest, _ request: ExportRequest, _ stream: ServerStream,
+    _ timeout: IdleTimeout
+  ) async throws {
+    var manifest = all
+    manifest.kind = .export
+    var chosen: ExportFilter?
+    if request.rollback.isEmpty {
+      chosen = try await filter(manifest)
+    } else {
+      let name = try KeyValueService.keyspace(request.rollback)
+      guard let keyspace = all[name] else {
+        throw GRPCStatus(.notFound, "there is no keyspace \(name) at index \(all.index.rawValue)")
+      }
+      manifest.keyspaces = [keyspace]
+    }
+    try await withTaskExecutorPreference(background) {
+      try await ExportWriter(view: view, manifest: manifest, filter: chosen, pool: background).write {
+        response in
+        // A view of the live state would keep the replica from reopening, after a repair or the first `member add`.
+        guard all.kind != .export || StateFiles(of: replica.store) != nil else {
+          throw GRPCStatus(.unavailable, "the replica is reopening its state: try again")
+        }
+        try await stream.send(response.encode())
+        timeout.touch()
+      }
+    }
+  }
+
+  private func prove(_ call: UnaryCall) async throws -> ProveResponse {
+    let request = try GetRequest(decoding: call.request)
+    let name = try KeyValueService.keyspace(request.keyspace)
+    try KeyValueService.check(key: request.key)
+    let prove: @Sendable (StateView) async throws -> ProveResponse = { view in
+      try await pool.run { try Self.prove(request.key, in: name, view) }
+    }
+    if let read = try await keeper.read(call.metadata, by: call.peer, on: replica) {
+      return try await read.run(treeOf: name, prove)
+    }
+    do { return try await prove(presentView(of: name, isLocal: request.isLocal)) } catch {
+      replica.noteDamage(error)
+      throw error
+    }
+  }
+
+  private static func prove(_ key: [UInt8], in name: KeyspaceName, _ view: StateView) throws -> ProveResponse
+  {
+    var response = ProveResponse()
+    response.index = view.index
+    guard let keyspace = view.keyspace(named: name) else { return response }
+    let tree = try view.tree(of: keyspace)
+    response.root = tree.root
+    response.value = try view.get(key, in: keyspace)
+    guard response.value != nil else { return response }
+    response.proof = try MerkleProof(of: key, in: tree) { range in
+      try view.digests(in: keyspace, ranges: [(lower: range.lower, upper: range.upper)]).map(\.digest)
+    }
+    return response
+  }
+
+  private func presentView(of keyspace: KeyspaceName?, isLocal: Bool) async throws -> StateView {
+    guard isLocal else {
+      if let redirect = replica.redirect { throw redirect }
+      return try await replica.refreshedView(of: keyspace)
+    }
+    if let reason = replica.withdrawal { throw reason }
+    return try await withCheckedThrowingContinuation { continuation in
+      replica.refreshedView(of: keyspace) { continuation.resume(with: $0) }
+    }
+  }
+}

@@ -1,0 +1,71 @@
+public import StreamDiffCore
+import StreamDiffReplica
+
+/// Functions that a server calls at points in its life. One that exceeds `timeout` is cancelled and counts as failed.
+public struct ServerHooks: Sendable {
+  /// Runs once the replica knows its leader and has applied what is committed. The server already answers calls.
+  /// `StreamDiffServer.start` waits for it; after an error it stops the server and throws.
+  public var onStart: (@Sendable (StreamDiffServer) async throws -> Void)?
+  /// Runs once all accepted writes are durable and the data directory is closed. `StreamDiffServer.stop` throws its error.
+  public var onStop: (@Sendable () async throws -> Void)?
+  /// Runs before each export, and after each snapshot that this replica takes; the manifest's `kind` tells which.
+  ///
+  /// For an export, a filter makes it partial and an error aborts it. For a snapshot, the filter is ignored and an error is logged.
+  public var onSnapshotSave: (@Sendable (SnapshotManifest) async throws -> ExportFilter?)?
+  public var timeout = Duration.seconds(30)
+
+  /// Called when a group member starts to wait for its group before `onStart`.
+  package var onWaiting: (@Sendable (ServerAddress) -> Void)?
+
+  public init() {}
+
+  func started(_ server: StreamDiffServer) async throws {
+    guard let onStart else { return }
+    if server.replica == nil || server.replica?.members != nil { onWaiting?(server.address) }
+    let failure = AsyncCondition<(any Error)?>(nil)
+    server.whenFailed { error in failure.withLock { $0 = error } }
+    while server.replica?.isStable != true {
+      if let error = failure.withLock({ $0 }) { throw error }
+      try await Task.sleep(for: .milliseconds(20))
+    }
+    try await run("start") { try await onStart(server) }
+  }
+
+  func stopped() async throws { if let onStop { try await run("stop", onStop) } }
+
+  func saving(_ manifest: SnapshotManifest) async throws -> ExportFilter? {
+    guard let onSnapshotSave else { return nil }
+    return try await run("snapshot") { try await onSnapshotSave(manifest) }
+  }
+
+  /// The tasks are unstructured, so that a hook that ignores cancellation cannot hold up the server.
+  private func run<Value: Sendable>(_ name: String, _ hook: @escaping @Sendable () async throws -> Value)
+    async throws -> Value
+  {
+    let outcome = AsyncCondition<Result<Value, ClientFailure>?>(nil)
+    @Sendable func finish(_ result: Result<Value, ClientFailure>) {
+      outcome.update { if $0 == nil { $0 = result } }
+    }
+    let work = Task {
+      do { finish(.success(try await hook())) } catch {
+        finish(.failure(ClientFailure(.failed, "the \(name) hook failed: \(error)")))
+      }
+    }
+    defer { work.cancel() }
+    let timer = Task {
+      try await Task.sleep(for: timeout)
+      finish(.failure(ClientFailure(.failed, "the \(name) hook timed out after \(TimeSpan(timeout))")))
+    }
+    defer { timer.cancel() }
+    let result: Result<Value, ClientFailure> = try await outcome.waitUnlessCancelled { $0 }
+    return try result.get()
+  }
+}
+
+extension Replica {
+  fileprivate var isStable: Bool {
+    let raft = raft
+    guard raft.leader != .none, withdrawal == nil else { return false }
+    return raft.leader == raft.id ? refusalToLead == nil : raft.commit > .zero && applied >= raft.commit
+  }
+}

@@ -1,0 +1,138 @@
+import StreamDiffCore
+import StreamDiffReplica
+import StreamDiffStorage
+
+/// Measures a replica for `SnapshotTrigger` and `SnapshotRetention`. Its calls block.
+struct AutomaticSnapshots {
+  struct Context {
+    let replica: Replica
+    let settings: SnapshotSettings
+    let areCommitsLate: Bool
+  }
+
+  /// Time between two listings of the state's files, while disk space is plentiful.
+  private static let surveyPeriod = Duration.seconds(2)
+
+  private let catalog: SnapshotCatalog
+  private var trigger: SnapshotTrigger
+  /// The applied index and the counter of logged bytes at the last snapshot.
+  private var last = (index: LogIndex.zero, loggedBytes: UInt64(0))
+  private var nextSurvey = Duration.zero
+  /// The table files of each snapshot, by inode.
+  private var tables: [LogIndex: [UInt64: UInt64]] = [:]
+  /// The size of each keyspace at an index.
+  private var measured: (index: LogIndex, bytes: [KeyspaceName: Int]) = (.zero, [:])
+  /// The count of compactions at that time.
+  private var compactions: UInt64?
+
+  init(_ catalog: SnapshotCatalog) {
+    self.catalog = catalog
+    trigger = SnapshotTrigger(now: catalog.now)
+  }
+
+  /// - Returns: what `status` says about the next snapshot.
+  mutating func proposeIfDue(_ context: Context) -> String {
+    let replica = context.replica
+    let logged = replica.counters.loggedBytes.value
+    let applied = replica.applied
+    if let newest = catalog.snapshots.map(\.manifest.index).last(where: { $0 <= applied }),
+      newest > last.index
+    {
+      last = (newest, logged)
+      trigger = SnapshotTrigger(now: catalog.now)
+    }
+    // A repair resets the counter.
+    last.loggedBytes = min(last.loggedBytes, logged)
+    guard replica.refusalToLead == nil, let files = StateFiles(of: replica.store) else {
+      return "the leader decides when the next one is due"
+    }
+    guard replica.readOnly == nil else { return "the replica takes no writes" }
+    guard retention(context).allowsAnother else { return SnapshotRetention.Reason.diskSpace.rawValue }
+    var reading = SnapshotTrigger.Reading()
+    reading.entries = applied - min(applied, last.index)
+    reading.loggedBytes = logged - last.loggedBytes
+    reading.appliedGap = max(replica.raft.commit, applied) - applied
+    reading.stateBytes = files.tableBytes + files.bufferedBytes
+    reading.isUnderLoad = context.areCommitsLate || files.isBusy
+    var random = SystemRandomNumberGenerator()
+    if case .wait(let reason) = trigger.decide(reading, context.settings, now: catalog.now, using: &random) {
+      return reason
+    }
+    do { try replica.submit(SnapshotMark.automatic.command) { _ in } } catch { return error.detail }
+    return "a snapshot is being taken"
+  }
+
+  /// The snapshots to release now. It also updates the pinned bytes of all snapshots.
+  mutating func releases(_ context: Context) -> [(index: LogIndex, reason: SnapshotRetention.Reason)] {
+    let manifests = catalog.snapshots.map(\.manifest)
+    guard !manifests.isEmpty || !tables.isEmpty else { return [] }
+    let retention = retention(context)
+    let hasChanged = manifests.count != tables.count || manifests.contains { tables[$0.index] == nil }
+    guard hasChanged || !retention.allowsAnother || catalog.now >= nextSurvey else { return [] }
+    nextSurvey = catalog.now + Self.surveyPeriod
+    var candidates = survey(manifests, context.replica)
+    var releases: [(index: LogIndex, reason: SnapshotRetention.Reason)] = []
+    // After a release for disk space, the next call measures the disk again.
+    while releases.last?.reason != .diskSpace, let release = retention.next(of: candidates) {
+      releases.append(release)
+      candidates.removeAll { $0.index == release.index }
+      // A snapshot that is released at once must not make the next one due.
+      if release.index > last.index { last = (release.index, context.replica.counters.loggedBytes.value) }
+    }
+    return releases
+  }
+
+  private func retention(_ context: Context) -> SnapshotRetention {
+    let disk = context.replica.diskHeadroom()
+    return SnapshotRetention(context.settings, diskBytes: disk.total, headroom: disk.available)
+  }
+
+  private mutating func survey(_ manifests: [SnapshotManifest], _ replica: Replica) -> [SnapshotRetention
+    .Candidate]
+  {
+    guard let files = StateFiles(of: replica.store), let live = try? SnapshotDirectory.tables(in: files.path)
+    else { return [] }
+    let known = tables
+    tables = [:]
+    var manual: Set<UInt64> = []
+    for manifest in manifests {
+      let index = manifest.index
+      let own = known[index] ?? (try? SnapshotDirectory.tables(in: catalog.directory.path(of: index))) ?? [:]
+      tables[index] = own
+      catalog.setPinned(own.filter { live[$0.key] == nil }.values.reduce(0, +), of: index)
+      if manifest.kind == .manual { manual.formUnion(own.keys) }
+    }
+    files.retainedBytes = live.filter { manual.contains($0.key) }.values.reduce(0, +)
+    let automatic = manifests.filter { $0.kind == .automatic }
+    if !automatic.isEmpty { measureKeyspaces(of: replica) }
+    let leased = Set(catalog.leases.map(\.index))
+    return automatic.map { manifest in
+      let pinned = tables[manifest.index, default: [:]].filter {
+        live[$0.key] == nil && !manual.contains($0.key)
+      }
+      var candidate = SnapshotRetention.Candidate(index: manifest.index, pinned: pinned)
+      if manifest.index <= measured.index {
+        candidate.deletedBytes = SnapshotRetention.deletedBytes(
+          in: manifest, fileBytes: tables[manifest.index]?.values.reduce(0, +) ?? 0, live: measured.bytes)
+      }
+      candidate.isLeased = leased.contains(manifest.index)
+      return candidate
+    }
+  }
+
+  /// Refreshing the trees has a cost, so it happens only after a start and after a compaction of deleted entries.
+  private mutating func measureKeyspaces(of replica: Replica) {
+    // The state of a replica under repair says nothing about what the group has deleted.
+    guard replica.withdrawal == nil else {
+      compactions = nil
+      return
+    }
+    let count = replica.store.compactions.value
+    guard count != compactions else { return }
+    compactions = count
+    guard let view = try? replica.store.refreshedView(), let keyspaces = try? view.manifestKeyspaces() else {
+      return
+    }
+    measured = (view.index, Dictionary(uniqueKeysWithValues: keyspaces.map { ($0.name, $0.bytes) }))
+  }
+}

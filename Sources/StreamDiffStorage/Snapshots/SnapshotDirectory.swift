@@ -1,0 +1,130 @@
+import CLinux
+import Glibc
+package import StreamDiffCore
+
+/// The folder `snapshots` of a data directory.
+///
+///     INDEX/            a RocksDB checkpoint, whose tables are hard links
+///     INDEX/SNAPSHOT    `SnapshotManifest.encode` | its CRC32C u32 LE
+///     INDEX.partial*/   being created or deleted; removed at the next start
+///
+/// A rename publishes a snapshot, and another withdraws it. One thread at a time changes the folder.
+package struct SnapshotDirectory: Sendable {
+  private static let manifestName = "/SNAPSHOT"
+  private static let partialSuffix = ".partial"
+
+  private let root: String
+  private let files = PosixFileSystem()
+
+  package init(in dataDirectory: String) { root = dataDirectory + "/snapshots" }
+
+  package func path(of index: LogIndex) -> String { "\(root)/\(index.rawValue)" }
+
+  /// The published snapshots, the oldest first.
+  package func indexes() throws(StorageError) -> [LogIndex] {
+    try files.names(in: root).compactMap { UInt64($0) }.map { LogIndex($0) }.filter { $0 <= .maximum }
+      .sorted()
+  }
+
+  package func manifest(of index: LogIndex) throws(StorageError) -> SnapshotManifest {
+    let file = path(of: index) + Self.manifestName
+    let bytes = try files.readFile(file, limit: 256 << 20) ?? []
+    var reader = LittleEndianReader(bytes)
+    guard let manifest = SnapshotManifest(reading: &reader), manifest.index == index,
+      reader.u32() == CRC32C(Array(bytes.dropLast(4))).rawValue, reader.remaining == 0
+    else { throw StorageError(.damaged, path: file, "the manifest is missing or damaged") }
+    return manifest
+  }
+
+  /// Publishes a snapshot, or leaves nothing behind.
+  package func create(from checkpoint: Checkpoint, kind: SnapshotManifest.Kind) throws(StorageError)
+    -> SnapshotManifest
+  {
+    let published = path(of: checkpoint.index)
+    let partial = published + Self.partialSuffix
+    if try indexes().contains(checkpoint.index) {
+      // The log is being replayed.
+      let manifest = try manifest(of: checkpoint.index)
+      guard try manifest.keyspaces == checkpoint.keyspaces() else {
+        throw StorageError(.foreign, path: published, "a snapshot with other content has this index")
+      }
+      return manifest
+    }
+    do throws(StorageError) {
+      if try indexes().isEmpty { try files.createDirectory(root) }
+      try checkpoint.link(into: partial)
+      let manifest = SnapshotManifest(
+        index: checkpoint.index, kind: kind, created: UInt64(clamping: time(nil)),
+        keyspaces: try checkpoint.keyspaces())
+      let bytes = manifest.encode()
+      try files.replaceFile(
+        partial + Self.manifestName, with: bytes + [UInt8](littleEndian: CRC32C(bytes).rawValue))
+      try files.renameDurably(partial, to: published)
+      return manifest
+    } catch {
+      try? remove(checkpoint.index)
+      try? removePartial()
+      throw error
+    }
+  }
+
+  /// A snapshot that does not exist is no error.
+  package func remove(_ index: LogIndex) throws(StorageError) {
+    do throws(StorageError) {
+      try files.renameDurably(path(of: index), to: path(of: index) + Self.partialSuffix)
+    } catch  where error.code == .notFound || error.code == .noSpace {
+      // On a full disk even a rename can fail. Without its manifest a snapshot is never served.
+      unlink(path(of: index) + Self.manifestName)
+      try StateStore.remove(path(of: index))
+    }
+    try removePartial()
+  }
+
+  package func removePartial() throws(StorageError) {
+    for name in try files.names(in: root) where name.drop(while: \.isNumber).hasPrefix(Self.partialSuffix) {
+      try StateStore.remove(root + "/" + name)
+    }
+  }
+
+  /// Opens a snapshot for reading. Its files close with the view.
+  package func view(of index: LogIndex) throws(StorageError) -> StateView {
+    let view = try StateStore.open(on: Database(snapshot: path(of: index))).view()
+    guard view.index == index else {
+      throw StorageError(
+        .damaged, path: path(of: index), "the files hold the state at entry \(view.index.rawValue)")
+    }
+    return view
+  }
+
+  /// The sizes of the table files in a snapshot or a state, by inode.
+  package static func tables(in directory: String) throws(StorageError) -> [UInt64: UInt64] {
+    var sizes: [UInt64: UInt64] = [:]
+    for name in try PosixFileSystem().list(directory) where name.hasSuffix(".sst") {
+      var status = stat()
+      if stat(directory + "/" + name, &status) == 0 { sizes[UInt64(status.st_ino)] = UInt64(status.st_size) }
+    }
+    return sizes
+  }
+
+  /// Reads every snapshot. Damage in an automatic one is only a note, since the replica replaces it by itself.
+  package func inspect(findings: Findings, meter: InspectionMeter) throws(StorageError) {
+    for index in try indexes() {
+      let own = Findings()
+      var severity = Finding.Kind.damage
+      do throws(StorageError) {
+        let manifest = try manifest(of: index)
+        if manifest.kind == .automatic { severity = .note }
+        let state = try StateInspection.run(path(of: index), findings: own, meter: meter)
+        guard let state, state.applied == index, state.keyspaces.count == manifest.keyspaces.count,
+          state.keyspaces.allSatisfy({ manifest[$0.record.name]?.position == $0.position })
+        else { throw StorageError(.damaged, path: path(of: index), "the content differs from the manifest") }
+      } catch {
+        own.add(error)
+      }
+      guard var first = own.damages.first else { continue }
+      first.kind = severity
+      first.detail += "; `streamdiff snapshot delete \(index.rawValue) --local` removes this snapshot"
+      findings.add(first)
+    }
+  }
+}

@@ -1,0 +1,103 @@
+package import StreamDiffCore
+
+/// The layout of an export file. Each part starts at a multiple of 4096 bytes, and a checksum covers every byte. Integers
+/// are little-endian.
+///
+///     header   magic | version u32 = 1 | zeros | CRC32C u32
+///     block*   frame length u32 | plain length u32 | zstd frame | zeros | CRC32C u32
+///     index    `SnapshotManifest.encode` | for each keyspace: number of blocks u32
+///              | for each block: its length u32 | key length u16 | its first key | zeros | CRC32C u32
+///     footer   magic | offset of the index u64 | zeros | CRC32C u32
+///
+/// A frame holds consecutive entries of one keyspace: key length u16 | value length u32 | key | value. Blocks follow each
+/// other in the order of the index.
+package enum ExportFormat {
+  static let magic: [UInt8] = [0x89] + "SDSNAP\n".utf8
+  static let version: UInt32 = 1
+  static let pageBytes = 4096
+  static let checksumBytes = 4
+  static let blockHeadBytes = 8
+  static let entryHeadBytes = 6
+  /// A block ends with the entry that reaches this plain size.
+  static let blockBytes = 256 << 10
+  static let maximumBlockBytes = blockBytes + entryHeadBytes + Limits.keyBytes + Limits.valueBytes
+
+  package static var header: [UInt8] { part(magic + [UInt8](littleEndian: version)) }
+
+  package static func block(_ plain: [UInt8]) throws -> [UInt8] {
+    let frame = try BlockCodec.compress(plain)
+    var bytes: [UInt8] = []
+    bytes.reserveCapacity(frame.count + 2 * pageBytes)
+    bytes.append(littleEndian: UInt32(frame.count))
+    bytes.append(littleEndian: UInt32(plain.count))
+    bytes += frame
+    return part(bytes)
+  }
+
+  /// The index and the footer.
+  package static func tail(index: [UInt8], at offset: Int) -> [UInt8] {
+    part(index) + part(magic + [UInt8](littleEndian: UInt64(offset)))
+  }
+
+  private static func part(_ content: consuming [UInt8]) -> [UInt8] {
+    var bytes = consume content
+    bytes += [UInt8](repeating: 0, count: -(bytes.count + checksumBytes) & (pageBytes - 1))
+    bytes.append(littleEndian: CRC32C(bytes).rawValue)
+    return bytes
+  }
+}
+
+/// Collects the entries of one block in a single buffer.
+package struct ExportBlock: Sendable {
+  package private(set) var plain: [UInt8] = []
+  package private(set) var firstKey: [UInt8] = []
+
+  package init() { plain.reserveCapacity(ExportFormat.blockBytes + ExportFormat.blockBytes / 4) }
+
+  package var isFull: Bool { plain.count >= ExportFormat.blockBytes }
+
+  package mutating func append(key: UnsafeRawBufferPointer, value: UnsafeRawBufferPointer) {
+    if plain.isEmpty { firstKey = Array(key) }
+    plain.append(littleEndian: UInt16(key.count))
+    plain.append(littleEndian: UInt32(value.count))
+    plain.append(contentsOf: key)
+    plain.append(contentsOf: value)
+  }
+}
+
+/// Builds the index of an export while its blocks are written.
+package struct ExportIndex: Sendable {
+  private var keyspaces: [KeyspaceName: (blocks: UInt32, list: [UInt8])] = [:]
+  /// Where the last block ends.
+  package private(set) var end = ExportFormat.pageBytes
+
+  package init() {}
+
+  package mutating func add(blockOf bytes: Int, firstKey: [UInt8], in keyspace: KeyspaceName) {
+    var entry = keyspaces.removeValue(forKey: keyspace) ?? (blocks: 0, list: [])
+    entry.blocks += 1
+    entry.list.append(littleEndian: UInt32(bytes))
+    entry.list.append(littleEndian: UInt16(firstKey.count))
+    entry.list += firstKey
+    keyspaces[keyspace] = entry
+    end += bytes
+  }
+
+  package func encode(with manifest: SnapshotManifest) -> [UInt8] {
+    var bytes = manifest.encode()
+    for keyspace in manifest.keyspaces {
+      bytes.append(littleEndian: keyspaces[keyspace.name]?.blocks ?? 0)
+      bytes += keyspaces[keyspace.name]?.list ?? []
+    }
+    return bytes
+  }
+}
+
+/// An export file that is damaged or truncated, or a file that is not an export.
+package struct ExportDamage: Error, CustomStringConvertible {
+  let path: String
+  let offset: Int
+  let detail: String
+
+  package var description: String { "\(path) is not a valid export: at offset \(offset), \(detail)" }
+}

@@ -1,0 +1,178 @@
+import CLinux
+import Glibc
+package import StreamDiffCore
+
+/// Reads an export file (`ExportFormat`). Each part is checked against its checksum before it is parsed. Calls block.
+package struct ExportReader: Sendable {
+  struct Block: Sendable {
+    let range: Range<Int>
+    let firstKey: [UInt8]
+  }
+
+  /// A decompressed block, whose keys are known to ascend.
+  struct Entries: Sendable {
+    let plain: [UInt8]
+    var ranges: [(key: Range<Int>, value: Range<Int>)] = []
+  }
+
+  package typealias Visitor = (_ key: Span<UInt8>, _ value: Span<UInt8>, _ digest: Digest) throws -> Void
+
+  package let manifest: SnapshotManifest
+  let path: String
+  private(set) var blocks: [KeyspaceName: [Block]] = [:]
+  private let bytes: any ExportBytes
+
+  package var fileBytes: Int { bytes.count }
+
+  /// Whether a file looks like an export, even a damaged one.
+  static func recognizes(_ path: String) -> Bool {
+    var status = stat()
+    guard stat(path, &status) == 0, status.st_mode & S_IFMT == S_IFREG, let file = try? MappedFile(path),
+      file.count >= ExportFormat.magic.count
+    else { return false }
+    return [0, max(0, file.count - ExportFormat.pageBytes)].contains { offset in
+      (try? file.lend(offset..<offset + ExportFormat.magic.count) { Array($0) }) == ExportFormat.magic
+    }
+  }
+
+  package init(path: String) throws { try self.init(MappedFile(path), path: path) }
+
+  package init(_ bytes: any ExportBytes, path: String) throws {
+    let index = try Self.findIndex(in: bytes, path)
+    let malformed = ExportDamage(path: path, offset: index.lowerBound, detail: "the index is malformed")
+    var reader = try Self.part(index, of: bytes, path) { LittleEndianReader(Array($0)) }
+    guard let manifest = SnapshotManifest(reading: &reader) else { throw malformed }
+    self.manifest = manifest
+    self.bytes = bytes
+    self.path = path
+    var offset = ExportFormat.pageBytes
+    for keyspace in manifest.keyspaces {
+      guard let count = reader.u32() else { throw malformed }
+      for _ in 0..<count {
+        guard let length = reader.u32().map({ Int($0) }), length > 0,
+          length.isMultiple(of: ExportFormat.pageBytes),
+          length <= index.lowerBound - offset, let keyBytes = reader.u16(),
+          let key = reader.take(Int(keyBytes))
+        else { throw malformed }
+        blocks[keyspace.name, default: []].append(
+          Block(range: offset..<offset + length, firstKey: Array(key)))
+        offset += length
+      }
+    }
+    guard offset == index.lowerBound else { throw malformed }
+  }
+
+  /// Checks the header and the footer.
+  private static func findIndex(in bytes: any ExportBytes, _ path: String) throws -> Range<Int> {
+    let page = ExportFormat.pageBytes
+    let magic = ExportFormat.magic
+    guard bytes.count >= page, try bytes.lend(0..<page, to: { $0.starts(with: magic) }) else {
+      throw ExportDamage(path: path, offset: 0, detail: "the header is missing")
+    }
+    let version = try part(0..<page, of: bytes, path) { UInt32(littleEndian: $0.bytes, at: magic.count) } ?? 0
+    guard version == ExportFormat.version else {
+      throw FileError(
+        .refused, path: path, "export format \(version) is unknown: use the release that wrote it")
+    }
+    let footer = bytes.count - page..<bytes.count
+    guard bytes.count >= 3 * page, try bytes.lend(footer, to: { $0.starts(with: magic) }),
+      let start = try part(footer, of: bytes, path, { Int(littleEndian: $0.bytes, at: magic.count) }),
+      start >= page, start <= footer.lowerBound - page
+    else {
+      throw ExportDamage(
+        path: path, offset: bytes.count, detail: "the footer is missing: the file may be truncated")
+    }
+    return start..<footer.lowerBound
+  }
+
+  private static func part<Value>(
+    _ range: Range<Int>, of bytes: any ExportBytes, _ path: String,
+    _ body: (UnsafeRawBufferPointer) throws -> Value
+  ) throws -> Value {
+    try bytes.lend(range) { part in
+      let content = UnsafeRawBufferPointer(rebasing: part.dropLast(ExportFormat.checksumBytes))
+      guard UInt32(littleEndian: part.bytes, at: content.count) == CRC32C(content.bytes).rawValue else {
+        throw ExportDamage(
+          path: path, offset: range.lowerBound, detail: "the checksum of \(range.count) bytes is wrong")
+      }
+      return try body(content)
+    }
+  }
+
+  func verifyChecksums() throws {
+    for block in blocks.values.joined() { try Self.part(block.range, of: bytes, path) { _ in } }
+  }
+
+  /// Reads all entries of a keyspace in key order, and then checks their root against the manifest.
+  @discardableResult
+  package func read(
+    _ keyspace: SnapshotManifest.Keyspace, meter: ScanMeter = ScanMeter(), _ visit: Visitor
+  ) throws -> MerkleTree {
+    var builder = MerkleTreeBuilder()
+    var hash = SHA256()
+    var lastKey: [UInt8] = []
+    for block in blocks[keyspace.name] ?? [] {
+      guard KeyOrder.precedes(lastKey, block.firstKey) else { throw malformed(block) }
+      let entries = try entries(of: block)
+      let plain = entries.plain
+      let span = plain.span
+      for range in entries.ranges {
+        let key = span.extracting(range.key)
+        let value = span.extracting(range.value)
+        let digest = EntryDigest.of(key: key.bytes, value: value.bytes, using: &hash)
+        builder.append(key: key, digest: digest, valueBytes: value.count)
+        try visit(key, value, digest)
+      }
+      lastKey = entries.ranges.last.map { Array(plain[$0.key]) } ?? lastKey
+      meter.advance(UInt64(plain.count - entries.ranges.count * ExportFormat.entryHeadBytes))
+    }
+    let tree = builder.finish()
+    guard KeyspacePosition(root: tree.root, entries: tree.count, bytes: tree.bytes) == keyspace.position
+    else {
+      throw ExportDamage(
+        path: path, offset: blocks[keyspace.name]?.first?.range.lowerBound ?? 0,
+        detail: "the entries of keyspace \(keyspace.name) do not match its root")
+    }
+    return tree
+  }
+
+  func entries(of block: Block) throws -> Entries {
+    let plain = try Self.part(block.range, of: bytes, path) { part -> [UInt8] in
+      let rest = part.dropFirst(ExportFormat.blockHeadBytes)
+      guard let frameBytes = UInt32(littleEndian: part.bytes, at: 0), Int(frameBytes) <= rest.count,
+        let plainBytes = UInt32(littleEndian: part.bytes, at: 4),
+        1...ExportFormat.maximumBlockBytes ~= Int(plainBytes),
+        let plain = try? BlockCodec.decompress(
+          UnsafeRawBufferPointer(rebasing: rest.prefix(Int(frameBytes))), plainBytes: Int(plainBytes))
+      else { throw malformed(block) }
+      return plain
+    }
+    var entries = Entries(plain: plain)
+    try plain.withUnsafeBytes { (plain: UnsafeRawBufferPointer) throws in
+      var previous: UnsafeRawBufferPointer?
+      var offset = 0
+      while offset < plain.count {
+        guard let keyBytes = UInt16(littleEndian: plain.bytes, at: offset),
+          1...Limits.keyBytes ~= Int(keyBytes),
+          let valueBytes = UInt32(littleEndian: plain.bytes, at: offset + 2),
+          Int(valueBytes) <= Limits.valueBytes
+        else { throw malformed(block) }
+        let keyStart = offset + ExportFormat.entryHeadBytes
+        let valueStart = keyStart + Int(keyBytes)
+        offset = valueStart + Int(valueBytes)
+        guard offset <= plain.count else { throw malformed(block) }
+        let key = UnsafeRawBufferPointer(rebasing: plain[keyStart..<valueStart])
+        guard previous.map({ KeyOrder.precedes($0, key) }) ?? key.elementsEqual(block.firstKey) else {
+          throw malformed(block)
+        }
+        previous = key
+        entries.ranges.append((keyStart..<valueStart, valueStart..<offset))
+      }
+    }
+    return entries
+  }
+
+  private func malformed(_ block: Block) -> ExportDamage {
+    ExportDamage(path: path, offset: block.range.lowerBound, detail: "a block is malformed")
+  }
+}

@@ -1,0 +1,109 @@
+import StreamDiffCore
+import Synchronization
+
+/// One keyspace of an export file, as the source of a push.
+final class ExportSource: SyncSource {
+  /// A session reads records and values at different places at once.
+  private static let cachedBlocks = 8
+
+  let kind: KeyspaceKind
+  let tree: MerkleTree
+  let countedEntries: Int
+  private let reader: ExportReader
+  private let blocks: [ExportReader.Block]
+  private let exclusions: Exclusions
+  private let cache = Mutex<[(number: Int, entries: ExportReader.Entries)]>([])
+
+  var index: LogIndex { .zero }
+  var isPartial: Bool { reader.manifest.kind == .partialExport }
+
+  /// Verifies the keyspace, so that a damaged file changes nothing on the server. Blocks.
+  init(
+    _ reader: ExportReader, keyspace name: KeyspaceName, excluding exclusions: Exclusions, meter: ScanMeter
+  ) throws {
+    guard let keyspace = reader.manifest[name] else {
+      let names = reader.manifest.keyspaces.prefix(20).map(\.name.description).joined(separator: ", ")
+      throw FileError(.incomplete, path: reader.path, "the export has no keyspace \(name); it has: \(names)")
+    }
+    meter.expect(UInt64(keyspace.bytes))
+    var included = MerkleTreeBuilder()
+    var counted = 0
+    let complete = try reader.read(keyspace, meter: meter) { span, value, digest in
+      let key = span.withUnsafeBufferPointer { Array($0) }
+      guard !Self.excludes(key, keyspace.kind, exclusions) else { return }
+      if !exclusions.isEmpty { included.append(key: key, digest: digest, valueBytes: value.count) }
+      if keyspace.kind == .plain || DirectoryKey.isRecord(key) && !DirectoryKey.isDirectory(key.dropLast()) {
+        counted += 1
+      }
+    }
+    let reduced = included.finish()
+    tree = exclusions.isEmpty ? complete : reduced
+    kind = keyspace.kind
+    countedEntries = counted
+    blocks = reader.blocks[name] ?? []
+    self.reader = reader
+    self.exclusions = exclusions
+  }
+
+  func sorter(_ options: SyncOptions) -> any OperationSorter {
+    if kind == .directory { DirectorySorter(self, options) } else { EntrySorter(options) }
+  }
+
+  func readRecords(from lower: [UInt8], to upper: [UInt8]?, limit: Int, into records: inout [DigestRecord])
+    throws
+  {
+    var hash = SHA256()
+    let start = records.count
+    try scan(from: lower) { key, value in
+      guard records.count - start < limit, upper.map({ KeyOrder.precedes(key, $0) }) ?? true else {
+        return false
+      }
+      guard !Self.excludes(key, kind, exclusions) else { return true }
+      let digest = EntryDigest.of(key: key, value: value, using: &hash)
+      records.append(DigestRecord(key: key, digest: digest, valueBytes: value.count))
+      return true
+    }
+  }
+
+  func readValues(of keys: [[UInt8]], _ visit: (_ index: Int, _ value: RawSpan) throws -> Void) throws {
+    var values = [[UInt8]?](repeating: nil, count: keys.count)
+    // In key order, each block is decompressed once.
+    for index in keys.indices.sorted(by: { KeyOrder.precedes(keys[$0], keys[$1]) }) {
+      try scan(from: keys[index]) { key, value in
+        if key == keys[index] { values[index] = value }
+        return false
+      }
+    }
+    for (index, value) in values.enumerated() {
+      guard let value else {
+        throw SyncLocalError(.sourceChanged, "\(reader.path) lacks \(printable(keys[index]))")
+      }
+      try visit(index, value.span.bytes)
+    }
+  }
+
+  private static func excludes(_ key: [UInt8], _ kind: KeyspaceKind, _ exclusions: Exclusions) -> Bool {
+    !exclusions.isEmpty && exclusions.contains(kind == .directory ? DirectoryKey.path(of: key) : key[...])
+  }
+
+  private func scan(from lower: [UInt8], while visit: (_ key: [UInt8], _ value: [UInt8]) -> Bool) throws {
+    let first = max(0, blocks.partitioningIndex { KeyOrder.precedes(lower, $0.firstKey) } - 1)
+    for number in first..<blocks.count {
+      let entries = try entries(ofBlock: number)
+      let start = entries.ranges.partitioningIndex { !entries.plain[$0.key].lexicographicallyPrecedes(lower) }
+      for range in entries.ranges[start...] {
+        guard visit(Array(entries.plain[range.key]), Array(entries.plain[range.value])) else { return }
+      }
+    }
+  }
+
+  private func entries(ofBlock number: Int) throws -> ExportReader.Entries {
+    if let cached = cache.withLock({ $0.last { $0.number == number } }) { return cached.entries }
+    let entries = try reader.entries(of: blocks[number])
+    cache.withLock { cache in
+      cache.append((number, entries))
+      if cache.count > Self.cachedBlocks { cache.removeFirst() }
+    }
+    return entries
+  }
+}

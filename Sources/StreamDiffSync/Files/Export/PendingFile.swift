@@ -1,0 +1,56 @@
+import CLinux
+import Glibc
+
+/// A file that appears at its path complete and durable, or not at all. Only its owner can read it.
+///
+/// Where the file system supports O_TMPFILE it has no name while it is written, so even a killed process leaves nothing.
+final class PendingFile: Sendable {
+  /// O_TMPFILE, which Swift does not import.
+  private static let unnamed = 0o20_000_000 | O_DIRECTORY
+
+  let file: OpenFile
+  private let path: String
+  private let directory: String
+  private let temporary: String
+  private let isNamed: Bool
+
+  /// A link is kept and its target replaced.
+  init(replacing destination: String) throws(FileError) {
+    let resolved = realpath(destination, nil)
+    defer { free(resolved) }
+    let path = resolved.map { String(cString: $0) } ?? destination
+    var status = stat()
+    if path.isEmpty || stat(path, &status) == 0 && status.st_mode & S_IFMT != S_IFREG {
+      throw FileError(.refused, path: destination, "is not a regular file: name the file to write")
+    }
+    let directory = path.lastIndex(of: "/").map { String(path[...$0]) } ?? "./"
+    let temporary = directory + String(decoding: TemporaryName.make(.random(in: 0 ... .max)), as: UTF8.self)
+    // `publish` needs /proc to give the file a name.
+    var descriptor =
+      access("/proc/self/fd", F_OK) == 0 ? open(directory, Self.unnamed | O_RDWR | O_CLOEXEC, 0o600) : -1
+    isNamed = descriptor < 0
+    if isNamed { descriptor = open(temporary, O_CREAT | O_EXCL | O_RDWR | O_CLOEXEC, 0o600) }
+    guard descriptor >= 0 else { throw .system("create", path: destination) }
+    file = OpenFile(owning: descriptor)
+    self.path = path
+    self.directory = directory
+    self.temporary = temporary
+  }
+
+  deinit { abandon() }
+
+  func abandon() { unlink(temporary) }
+
+  func publish() throws(FileError) {
+    guard fsync(file.descriptor) == 0 else { throw .system("sync", path: path) }
+    guard
+      isNamed
+        || linkat(AT_FDCWD, "/proc/self/fd/\(file.descriptor)", AT_FDCWD, temporary, AT_SYMLINK_FOLLOW) == 0,
+      rename(temporary, path) == 0
+    else { throw .system("rename", path: path) }
+    let parent = open(directory, O_RDONLY | O_DIRECTORY | O_CLOEXEC)
+    guard parent >= 0 else { throw .system("open", path: directory) }
+    defer { close(parent) }
+    guard fsync(parent) == 0 else { throw .system("sync", path: directory) }
+  }
+}

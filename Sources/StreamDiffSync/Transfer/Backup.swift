@@ -1,0 +1,126 @@
+import Glibc
+public import StreamDiffCore
+import StreamDiffTransport
+import StreamDiffWire
+
+/// The content and size of an export file.
+public struct ExportSummary: Sendable {
+  public let manifest: SnapshotManifest
+  public let fileBytes: Int
+
+  package init(_ reader: ExportReader) {
+    manifest = reader.manifest
+    fileBytes = reader.fileBytes
+  }
+
+  /// Reads a whole export file, and checks its checksums and roots. It needs no server.
+  /// - Throws: `.verification` if the file is damaged or truncated.
+  public init(verifying path: String, meter: ScanMeter = ScanMeter()) async throws(ClientFailure) {
+    do {
+      self = try await FileThreads.run { () throws in
+        let reader = try ExportReader(path: path)
+        meter.expect(UInt64(clamping: reader.manifest.bytes))
+        for keyspace in reader.manifest.keyspaces { try reader.read(keyspace, meter: meter) { _, _, _ in } }
+        return ExportSummary(reader)
+      }
+    } catch {
+      throw ClientFailure(error)
+    }
+  }
+}
+
+extension StreamDiffClient {
+  /// Writes all keyspaces, as they are at one index, to a file on this machine. A failure leaves an existing file as it was.
+  @discardableResult
+  public func export(to path: String) async throws(ClientFailure) -> ExportSummary {
+    try await export(to: path, observer: WarningObserver { _ in })
+  }
+
+  /// Makes a keyspace equal to what it was in a snapshot, with the rules and guards of a push.
+  public func rollback(
+    _ keyspace: KeyspaceName, to index: LogIndex, options: PushOptions = PushOptions()
+  ) async throws(ClientFailure) -> PushResult {
+    try await rollback(keyspace, to: index, options: options, observer: WarningObserver { _ in })
+  }
+
+  package func export(to path: String, observer: any TransferObserver) async throws(ClientFailure)
+    -> ExportSummary
+  {
+    do {
+      let pending = try await FileThreads.run { () throws in try PendingFile(replacing: path) }
+      defer { pending.abandon() }
+      return try await observer.guarding {
+        pending.abandon()
+      } during: {
+        let reader = try await download(
+          ExportRequest(isLocal: readsLocally), into: pending.file, path, observer)
+        try await FileThreads.run { () throws in
+          try reader.verifyChecksums()
+          try pending.publish()
+        }
+        return ExportSummary(reader)
+      }
+    } catch {
+      throw Self.failure(error, of: "snapshots")
+    }
+  }
+
+  /// The keyspace passes through a temporary file, so any member can supply the snapshot and the leader may change.
+  package func rollback(
+    _ keyspace: KeyspaceName, to index: LogIndex, options: PushOptions, observer: any TransferObserver
+  ) async throws(ClientFailure) -> PushResult {
+    do {
+      let spill = try SpillFile()
+      var transfer = PushTransfer(source: "", keyspace: keyspace, options: options, observer: observer)
+      let request = ExportRequest(rollback: (options.exportedKeyspace ?? keyspace).description)
+      transfer.export = try await withSnapshot(at: index) {
+        try await $0.download(request, into: spill.file, spill.path, observer)
+      }
+      return try await transfer.run(self)
+    } catch {
+      throw ClientFailure(error)
+    }
+  }
+
+  /// A broken call starts again with an empty file, so that a file never mixes two versions.
+  private func download(
+    _ request: ExportRequest, into file: OpenFile, _ path: String, _ observer: any TransferObserver
+  ) async throws -> ExportReader {
+    try await connection.run { rpc in
+      try await FileThreads.run { () throws in
+        guard ftruncate(file.descriptor, 0) == 0 else { throw FileError.system("truncate", path: path) }
+      }
+      let meter = ScanMeter()
+      let stream = try await rpc.open(Self.path("Snapshots/Export"))
+      try await observer.show(.scan(meter)) {
+        try await Self.receive(request, from: stream, into: file, path, meter)
+      }
+    }
+    return try await FileThreads.run { () throws in try ExportReader(MappedFile(file, path: path), path: path)
+    }
+  }
+
+  private static func receive(
+    _ request: ExportRequest, from stream: ClientStream, into file: OpenFile, _ path: String,
+    _ meter: ScanMeter
+  ) async throws {
+    let messages = Count()
+    try await IdleTimeout.run(on: stream, progress: { messages.value }, isBusy: { FileThreads.isBusy }) {
+      // If the call has already ended, `next` throws the reason.
+      try? await stream.sendLast(request.encode())
+      var offset = 0
+      while let bytes = try await stream.next() {
+        let response = try ExportResponse(decoding: bytes)
+        messages.add(1)
+        meter.expect(response.bytesTotal &- meter.bytes.total)
+        meter.advance(response.bytesRead &- meter.bytes.done)
+        try await FileThreads.run { [offset] () throws in
+          try response.data.withUnsafeBytes { try file.write($0, at: UInt64(offset), path: path) }
+          // Starts the write-back, so that the final sync is short and does not stall other users of the disk.
+          _ = posix_fadvise(file.descriptor, offset, response.data.count, POSIX_FADV_DONTNEED)
+        }
+        offset += response.data.count
+      }
+    }
+  }
+}

@@ -1,0 +1,250 @@
+import CStreamDiffProtos
+package import NIOCore
+package import StreamDiffCore
+
+/// The request metadata of reads at a snapshot. snapshot.proto describes it, and the messages below.
+package enum SnapshotMetadata {
+  package static let index = "streamdiff-snapshot"
+  package static let lease = "streamdiff-lease"
+}
+
+package struct SnapshotRequest: WireMessage {
+  package var index: LogIndex
+  package var lease: String
+  package var isLocal: Bool
+
+  package init(index: LogIndex = .zero, lease: String = "", isLocal: Bool = false) {
+    self.index = index
+    self.lease = lease
+    self.isLocal = isLocal
+  }
+
+  package init(decoding bytes: ByteBuffer) throws(WireError) {
+    self = try ProtoCoding.decode(bytes, streamdiff__v1__snapshot_request__unpack) {
+      message throws(WireError) in
+      Self(
+        index: try ProtoCoding.index(message.index, "index"),
+        lease: try ProtoCoding.string(message.lease, "lease", limit: 64), isLocal: message.local != 0)
+    }
+  }
+
+  package func encode(into buffer: inout ByteBuffer) {
+    ProtoCoding.encode(
+      into: &buffer, Streamdiff__V1__SnapshotRequest(), streamdiff__v1__snapshot_request__init
+    ) {
+      $0.index = index.rawValue
+      $0.lease = $1.string(lease)
+      $0.local = isLocal ? 1 : 0
+    }
+  }
+}
+
+package struct SnapshotResponse: WireMessage {
+  package var snapshots: [SnapshotInfo]
+  package var leases: [SnapshotLease]
+
+  package init(snapshots: [SnapshotInfo] = [], leases: [SnapshotLease] = []) {
+    self.snapshots = snapshots
+    self.leases = leases
+  }
+
+  package init(decoding bytes: ByteBuffer) throws(WireError) {
+    self = try ProtoCoding.decode(bytes, streamdiff__v1__snapshot_response__unpack) {
+      message throws(WireError) in
+      var response = Self()
+      for position in 0..<message.n_snapshots {
+        response.snapshots.append(try SnapshotInfo(message: message.snapshots[position]!.pointee))
+      }
+      for position in 0..<message.n_leases {
+        let lease = message.leases[position]!.pointee
+        response.leases.append(
+          SnapshotLease(
+            id: try ProtoCoding.string(lease.id, "id", limit: 64),
+            index: try ProtoCoding.index(lease.index, "index"),
+            holder: try ProtoCoding.string(lease.holder, "holder"),
+            remaining: .milliseconds(lease.remaining_ms)))
+      }
+      return response
+    }
+  }
+
+  package func encode(into buffer: inout ByteBuffer) {
+    ProtoCoding.encode(
+      into: &buffer, Streamdiff__V1__SnapshotResponse(), streamdiff__v1__snapshot_response__init
+    ) {
+      $0.n_snapshots = snapshots.count
+      $0.snapshots = $1.messages(snapshots, streamdiff__v1__snapshot__init) { $1.fill(&$0, &$2) }
+      $0.n_leases = leases.count
+      $0.leases = $1.messages(leases, streamdiff__v1__lease__init) { message, lease, arena in
+        message.id = arena.string(lease.id)
+        message.index = lease.index.rawValue
+        message.holder = arena.string(lease.holder)
+        message.remaining_ms = UInt32((lease.remaining.seconds * 1000).rounded())
+      }
+    }
+  }
+}
+
+extension SnapshotInfo {
+  fileprivate init(message: Streamdiff__V1__Snapshot) throws(WireError) {
+    self.init(
+      SnapshotManifest(
+        index: try ProtoCoding.index(message.index, "index"),
+        kind: message.automatic != 0 ? .automatic : .manual,
+        created: message.created, keyspaces: []))
+    pinnedBytes = message.pinned_bytes
+    let text = try ProtoCoding.string(message.damage, "damage")
+    damage = text.isEmpty ? nil : text
+    for number in 0..<message.n_keyspaces {
+      let keyspace = message.keyspaces[number]!.pointee
+      guard let name = KeyspaceName(try ProtoCoding.string(keyspace.name, "name")),
+        let kind = KeyspaceKind(keyspace.kind), let root = try ProtoCoding.digest(keyspace.root, "root")
+      else { throw WireError(.malformed, "a snapshot's keyspace lacks a valid name, kind or root") }
+      let position = KeyspacePosition(
+        root: root, entries: try ProtoCoding.count(keyspace.entries, "entries"),
+        bytes: try ProtoCoding.count(keyspace.bytes, "bytes"))
+      manifest.keyspaces.append(SnapshotManifest.Keyspace(name: name, kind: kind, position: position))
+    }
+  }
+
+  fileprivate func fill(_ message: inout Streamdiff__V1__Snapshot, _ arena: inout MessageArena) {
+    message.index = manifest.index.rawValue
+    message.automatic = manifest.kind == .automatic ? 1 : 0
+    message.created = manifest.created
+    message.pinned_bytes = pinnedBytes
+    message.damage = arena.string(damage ?? "")
+    message.n_keyspaces = manifest.keyspaces.count
+    message.keyspaces = arena.messages(manifest.keyspaces, streamdiff__v1__snapshot_keyspace__init) {
+      $0.name = $2.string($1.name.description)
+      $0.kind = .init($1.kind)
+      $0.root = $2.bytes($1.root.bytes)
+      $0.entries = UInt64($1.entries)
+      $0.bytes = UInt64($1.bytes)
+    }
+  }
+}
+
+extension SnapshotStatus {
+  init(_ message: Streamdiff__V1__SnapshotStatus) throws(WireError) {
+    self.init()
+    count = try ProtoCoding.count(message.count, "count")
+    newest = LogIndex(message.newest)
+    leases = try ProtoCoding.count(message.leases, "leases")
+    breaker = try ProtoCoding.string(message.breaker, "breaker")
+    waiting = try ProtoCoding.string(message.waiting, "waiting")
+  }
+
+  func message(in arena: inout MessageArena) -> UnsafeMutablePointer<Streamdiff__V1__SnapshotStatus> {
+    arena.message(streamdiff__v1__snapshot_status__init) {
+      $0.count = UInt64(count)
+      $0.newest = newest.rawValue
+      $0.leases = UInt64(leases)
+      $0.breaker = $1.string(breaker)
+      $0.waiting = $1.string(waiting)
+    }
+  }
+}
+
+package struct ProveResponse: WireMessage {
+  package var value: [UInt8]?
+  package var index = LogIndex.zero
+  package var root = KeyspacePosition.empty.root
+  package var proof = MerkleProof(leaf: [], path: [])
+
+  package init() {}
+
+  package init(decoding bytes: ByteBuffer) throws(WireError) {
+    self = try ProtoCoding.decode(bytes, streamdiff__v1__prove_response__unpack) {
+      message throws(WireError) in
+      let malformed = WireError(.malformed, "a proof has a missing or incomplete digest")
+      var reader = LittleEndianReader([UInt8](message.leaf))
+      var leaf: [Digest] = []
+      while let digest = reader.digest() { leaf.append(digest) }
+      guard reader.remaining == 0, let root = try ProtoCoding.digest(message.root, "root") else {
+        throw malformed
+      }
+      var path: [MerkleProof.Step] = []
+      for position in 0..<message.n_path {
+        let step = message.path[position]!.pointee
+        guard let sibling = try ProtoCoding.digest(step.sibling, "sibling") else { throw malformed }
+        path.append(MerkleProof.Step(sibling: sibling, isLeft: step.left != 0))
+      }
+      var response = Self()
+      if message.found != 0 { response.value = [UInt8](message.value) }
+      response.index = LogIndex(message.index)
+      response.root = root
+      response.proof = MerkleProof(leaf: leaf, path: path)
+      return response
+    }
+  }
+
+  package func encode(into buffer: inout ByteBuffer) {
+    ProtoCoding.encode(into: &buffer, Streamdiff__V1__ProveResponse(), streamdiff__v1__prove_response__init) {
+      $0.found = value == nil ? 0 : 1
+      $0.value = $1.bytes(value ?? [])
+      $0.index = index.rawValue
+      $0.root = $1.bytes(root.bytes)
+      $0.leaf = $1.bytes(proof.leaf.flatMap(\.bytes))
+      $0.n_path = proof.path.count
+      $0.path = $1.messages(proof.path, streamdiff__v1__proof_step__init) {
+        $0.sibling = $2.bytes($1.sibling.bytes)
+        $0.left = $1.isLeft ? 1 : 0
+      }
+    }
+  }
+}
+
+package struct ExportRequest: WireMessage {
+  package var isLocal: Bool
+  package var rollback: String
+
+  package init(isLocal: Bool = false, rollback: String = "") {
+    self.isLocal = isLocal
+    self.rollback = rollback
+  }
+
+  package init(decoding bytes: ByteBuffer) throws(WireError) {
+    self = try ProtoCoding.decode(bytes, streamdiff__v1__export_request__unpack) {
+      message throws(WireError) in
+      Self(isLocal: message.local != 0, rollback: try ProtoCoding.string(message.rollback, "rollback"))
+    }
+  }
+
+  package func encode(into buffer: inout ByteBuffer) {
+    ProtoCoding.encode(into: &buffer, Streamdiff__V1__ExportRequest(), streamdiff__v1__export_request__init) {
+      $0.local = isLocal ? 1 : 0
+      $0.rollback = $1.string(rollback)
+    }
+  }
+}
+
+package struct ExportResponse: WireMessage {
+  package var data: [UInt8]
+  package var bytesRead: UInt64
+  package var bytesTotal: UInt64
+
+  package init(data: [UInt8], bytesRead: UInt64, bytesTotal: UInt64) {
+    self.data = data
+    self.bytesRead = bytesRead
+    self.bytesTotal = bytesTotal
+  }
+
+  package init(decoding bytes: ByteBuffer) throws(WireError) {
+    self = try ProtoCoding.decode(bytes, streamdiff__v1__export_response__unpack) { message in
+      Self(data: [UInt8](message.data), bytesRead: message.bytes_read, bytesTotal: message.bytes_total)
+    }
+  }
+
+  package func encode(into buffer: inout ByteBuffer) {
+    ProtoCoding.lend(data) { data in
+      ProtoCoding.encode(
+        into: &buffer, Streamdiff__V1__ExportResponse(), streamdiff__v1__export_response__init
+      ) {
+        message, _ in
+        message.data = data
+        message.bytes_read = bytesRead
+        message.bytes_total = bytesTotal
+      }
+    }
+  }
+}

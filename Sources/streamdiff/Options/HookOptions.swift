@@ -1,0 +1,53 @@
+import ArgumentParser
+import StreamDiffCore
+import StreamDiffService
+
+/// The shell commands that `serve` runs as its hooks.
+struct HookOptions: ParsableArguments {
+  @Option(
+    help: ArgumentHelp("Run once the replica is stable. A failure aborts the start.", valueName: "command"))
+  var hookStart: String?
+
+  @Option(help: ArgumentHelp("Run at shutdown, once all accepted writes are durable.", valueName: "command"))
+  var hookStop: String?
+
+  @Option(
+    help: ArgumentHelp("Run after each snapshot, with STREAMDIFF_SNAPSHOT_INDEX set.", valueName: "command"))
+  var hookSnapshot: String?
+
+  @Option(
+    parsing: .unconditional, help: ArgumentHelp("Time after which a hook is killed.", valueName: "time"))
+  var hookTimeout = TimeSpan(ServerHooks().timeout)
+
+  func validate() throws {
+    guard hookTimeout.duration > .zero, hookTimeout.duration <= .seconds(86_400) else {
+      throw ValidationError("--hook-timeout \(hookTimeout): choose 1ms to 24h")
+    }
+  }
+
+  /// - Parameter address: where the server listens, once that is known.
+  func hooks(directory: String, address: AsyncCondition<ServerAddress?>) -> ServerHooks {
+    @Sendable func run(
+      _ hook: String, _ command: String, at known: ServerAddress? = nil, _ values: [String] = []
+    ) async throws {
+      let server: ServerAddress = try await address.waitUnlessCancelled { known ?? $0 }
+      let all = ["HOOK=\(hook)", "DATA_DIR=\(directory)", "SERVER=\(server)"] + values
+      try await ShellCommand(command, variables: all.map { "STREAMDIFF_" + $0 }).wait()
+    }
+    var hooks = ServerHooks()
+    hooks.timeout = hookTimeout.duration
+    if let hookStart { hooks.onStart = { try await run("start", hookStart, at: $0.address) } }
+    if let hookStop { hooks.onStop = { try await run("stop", hookStop) } }
+    if let hookSnapshot {
+      hooks.onSnapshotSave = { manifest in
+        // The command may itself export the snapshot.
+        guard manifest.kind != .export else { return nil }
+        try await run(
+          "snapshot", hookSnapshot,
+          ["SNAPSHOT_INDEX=\(manifest.index.rawValue)", "SNAPSHOT_KIND=\(manifest.kind)"])
+        return nil
+      }
+    }
+    return hooks
+  }
+}

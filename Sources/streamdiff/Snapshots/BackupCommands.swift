@@ -1,0 +1,112 @@
+import ArgumentParser
+import StreamDiffCore
+import StreamDiffService
+
+extension Snapshot {
+  struct Export: SnapshotCommand {
+    static let configuration = Snapshot.command(
+      "Write all keyspaces to a file on this machine.",
+      "The file holds the state at one index, while writes continue. An export that fails leaves FILE as it was.",
+      example: "export backup.sdx")
+
+    @OptionGroup var server: ServerOptions
+    @OptionGroup var snapshot: SnapshotReadOptions
+    @OptionGroup var reading: ConsistencyOptions
+    @Argument(help: "The file to write.") var file: String
+
+    func validate() throws {
+      guard file != StandardStream.name else {
+        throw ValidationError("an export needs a file, not standard output")
+      }
+    }
+
+    func execute() async throws {
+      let summary = try await snapshot.withClient(server, reading.consistency) {
+        try await $0.export(to: file, observer: server.observer)
+      }
+      summary.print("exported \(file)", isJSON: server.json)
+    }
+  }
+
+  struct Verify: SnapshotCommand {
+    static let configuration = Snapshot.command(
+      "Check an export file, without a server.",
+      "Checks every checksum and recomputes every root. Exits with 3 on damage.",
+      example: "verify backup.sdx")
+
+    @Argument(help: "An export file.") var file: String
+    @Flag(help: "Print the result as one JSON object.") var json = false
+
+    func execute() async throws {
+      let meter = ScanMeter()
+      let summary = try await TerminalObserver(showsProgress: !json).show(.scan(meter)) {
+        try await ExportSummary(verifying: file, meter: meter)
+      }
+      summary.print("verified \(file)", isJSON: json)
+    }
+  }
+
+  struct Restore: SnapshotCommand {
+    static let configuration = Snapshot.command(
+      "Make a new data directory from an export file.",
+      "`serve` starts it as a new group of one, which `member add` can grow. To restore one keyspace into a running group, "
+        + "use `push FILE --keyspace K`.",
+      example: "restore backup.sdx --data-dir ./restored")
+
+    @Argument(help: "An export file.") var file: String
+    @Option(help: ArgumentHelp("A directory that is missing or empty.", valueName: "dir")) var dataDir: String
+    @Flag(help: "Print the result as one JSON object.") var json = false
+
+    func validate() throws { guard !dataDir.isEmpty else { throw ValidationError("--data-dir is empty") } }
+
+    func execute() async throws {
+      let meter = ScanMeter()
+      let summary = try await TerminalObserver(showsProgress: !json).show(.scan(meter)) {
+        try await DirectoryRestore.run(file, into: dataDir, meter: meter)
+      }
+      summary.print("restored \(dataDir) from \(file)", isJSON: json)
+    }
+  }
+
+  struct Rollback: SnapshotCommand {
+    static let configuration = Snapshot.command(
+      "Make a keyspace equal to what it was in a snapshot.",
+      "Only what differs is written, with the deletion guard of `push`. The keyspace passes through a compressed file in TMPDIR.",
+      example: "rollback 1042 --keyspace users --dry-run")
+
+    @OptionGroup var server: ServerOptions
+    @OptionGroup var keyspace: KeyspaceOptions
+    @Argument(help: "The snapshot's index.") var index: UInt64
+    @Flag(help: "Keep entries that were added since the snapshot.") var noDelete = false
+    @Flag(help: "Allow deletion of more than half of the keyspace.") var deleteAnyway = false
+    @Flag(help: "Only report what would be written and deleted.") var dryRun = false
+
+    func validate() throws {
+      guard !(noDelete && deleteAnyway) else {
+        throw ValidationError("--no-delete and --delete-anyway contradict each other")
+      }
+    }
+
+    func execute() async throws {
+      let options = PushOptions(
+        deletions: noDelete ? .none : deleteAnyway ? .allowed : .guarded, isDryRun: dryRun)
+      let outcome = await SignalHandler.ending {
+        try await server.withClient {
+          try await $0.rollback(
+            keyspace.name, to: LogIndex(index), options: options, observer: server.observer)
+        }
+      }
+      let result = try outcome.get()
+      let headline = "\(dryRun ? "would roll" : "rolled") \(keyspace.name) back to snapshot \(index)"
+      Output.print(server.json ? result.json.text : result.summary.text(headline))
+      if !server.json, result.deleted > 0 {
+        Output.print("\(dryRun ? "would delete" : "deleted") \(result.deleted)")
+      }
+      if let refusal = result.refusal { throw refusal }
+      guard result.isComplete else {
+        throw ClientFailure(
+          .failed, "other clients keep changing the keyspace, so it still differs from the snapshot")
+      }
+    }
+  }
+}

@@ -1,0 +1,153 @@
+import ArgumentParser
+import StreamDiffCore
+import StreamDiffService
+
+struct Snapshot: AsyncParsableCommand {
+  static let configuration = CommandConfiguration(
+    abstract: "Keep earlier versions, and back up and restore a group.",
+    discussion: """
+      A snapshot stays on the replicas' disks; `pull`, `get`, `scan` and `verify` read it with --at. An export is a \
+      backup in one file on this machine.
+
+      Examples:
+        streamdiff snapshot create
+        streamdiff snapshot export backup.sdx
+        streamdiff snapshot restore backup.sdx --data-dir ./restored
+
+      \(Exit.table)
+      """,
+    subcommands: [
+      Create.self, List.self, Delete.self, Export.self, Verify.self, Restore.self, Rollback.self, Leases.self,
+      Revoke.self, Reset.self,
+    ])
+
+  static func command(_ abstract: String, _ details: String, example: String) -> CommandConfiguration {
+    CommandConfiguration(
+      abstract: abstract,
+      discussion: "\(details)\n\nExample:\n  streamdiff snapshot \(example)\n\n\(Exit.table)")
+  }
+
+  struct Create: SnapshotCommand {
+    static let configuration = Snapshot.command(
+      "Take a snapshot on every member, at the same index.",
+      "Writes continue. The snapshot stays until it is deleted.",
+      example: "create --json")
+
+    @OptionGroup var server: ServerOptions
+
+    func execute() async throws {
+      let manifest = try await server.withClient { try await $0.createSnapshot() }
+      Output.print(
+        server.json
+          ? JSON.object(manifest.json).text : manifest.text("created snapshot \(manifest.index.rawValue)"))
+    }
+  }
+
+  struct List: SnapshotCommand {
+    static let configuration = Snapshot.command(
+      "List the snapshots of one replica.",
+      "PINNED is the disk space of files that the live state no longer uses. --json adds the roots.",
+      example: "list")
+
+    @OptionGroup var server: ServerOptions
+
+    func execute() async throws {
+      let snapshots = try await server.withClient { try await $0.snapshots() }
+      if server.json { return Output.print(JSON.object([("snapshots", .array(snapshots.map(\.json)))]).text) }
+      let table = TextTable.lines([SnapshotInfo.columns] + snapshots.map(\.row), right: [0, 3, 4, 5, 6])
+      Output.print(snapshots.isEmpty ? "no snapshots" : table.joined(separator: "\n"))
+    }
+  }
+
+  struct Delete: SnapshotCommand {
+    static let configuration = Snapshot.command(
+      "Delete a snapshot on every member.", "Its readers lose their leases.", example: "delete 1042")
+
+    @OptionGroup var server: ServerOptions
+    @Argument(help: "The snapshot's index.") var index: UInt64
+    @Flag(help: "Delete it only on the replica in --server. This needs no quorum.") var local = false
+
+    func validate() throws {
+      guard try !local || server.forEachServer().count == 1 else {
+        throw ValidationError("--local takes one --server")
+      }
+    }
+
+    func execute() async throws {
+      try await server.withClient { try await $0.deleteSnapshot(LogIndex(index), locally: local) }
+      Output.print(server.json ? JSON.object([("index", .number(index))]).text : "deleted snapshot \(index)")
+    }
+  }
+
+  struct Leases: SnapshotCommand {
+    static let configuration = Snapshot.command(
+      "List the leases of snapshot readers.", "Asks each replica in --server.", example: "leases")
+
+    @OptionGroup var server: ServerOptions
+
+    func execute() async throws {
+      let (leases, failure) = try await server.collect { try await $0.snapshotLeases() }
+      Output.print(SnapshotLease.listing(leases, isJSON: server.json))
+      if let failure { throw failure }
+    }
+  }
+
+  struct Revoke: SnapshotCommand {
+    static let configuration = Snapshot.command(
+      "End a lease, so that its reader fails.",
+      "Asks each replica in --server, and lists the leases that ended.",
+      example: "revoke 9f3c51d2a07be684")
+
+    @OptionGroup var server: ServerOptions
+    @Argument(help: "A lease's id, or a snapshot's index for all its leases.") var lease: String
+
+    func execute() async throws {
+      let index = LogIndex(UInt64(lease) ?? 0)
+      let (leases, failure) = try await server.collect { try await $0.revokeLeases(id: lease, on: index) }
+      if !leases.isEmpty { return Output.print(SnapshotLease.listing(leases, isJSON: server.json)) }
+      if let failure { throw failure }
+      throw ClientFailure(.failed, "no lease matches \(lease): see `streamdiff snapshot leases`")
+    }
+  }
+
+  struct Reset: SnapshotCommand {
+    static let configuration = Snapshot.command(
+      "Close the circuit breaker after failed snapshots.", "Resets each replica in --server.",
+      example: "reset")
+
+    @OptionGroup var server: ServerOptions
+
+    func execute() async throws {
+      let (_, failure) = try await server.collect { [try await $0.resetSnapshotBreaker()] }
+      if let failure { throw failure }
+      Output.print(server.json ? JSON.object([("breaker", "closed")]).text : "the snapshot breaker is closed")
+    }
+  }
+}
+
+/// A subcommand whose errors become a message and an exit code.
+protocol SnapshotCommand: AsyncParsableCommand {
+  func execute() async throws
+}
+
+extension SnapshotCommand {
+  func run() async throws {
+    do { try await execute() } catch { throw Exit.because(of: error) }
+  }
+}
+
+extension ServerOptions {
+  /// Calls each server, and reports those that fail.
+  fileprivate func collect<Item>(
+    _ body: (StreamDiffClient) async throws -> [Item]
+  ) async throws -> (items: [(server: String, item: Item)], failure: ExitCode?) {
+    var items: [(server: String, item: Item)] = []
+    var failure: ExitCode?
+    for (address, options) in try forEachServer() {
+      do { items += try await options.withClient(body).map { (server: address, item: $0) } } catch {
+        failure = Exit.because(of: error)
+      }
+    }
+    return (items, failure)
+  }
+}

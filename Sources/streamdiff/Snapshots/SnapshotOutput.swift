@@ -1,0 +1,110 @@
+import Glibc
+import StreamDiffCore
+import StreamDiffService
+
+extension SnapshotManifest {
+  var json: [(String, JSON)] {
+    let list: [JSON] = keyspaces.map {
+      .object([
+        ("name", .string($0.name.description)), ("kind", .string($0.kind.name)),
+        ("root", .string($0.root.description)),
+        ("entries", .number($0.entries)), ("bytes", .number($0.bytes)),
+      ])
+    }
+    return [("index", .number(index.rawValue)), ("created", .string(timestamp)), ("keyspaces", .array(list))]
+  }
+
+  func text(_ headline: String) -> String {
+    let lines = keyspaces.map {
+      "keyspace \($0.name)   \($0.kind.name), \($0.entries) entries, \(readable(bytes: $0.bytes)), root \($0.root)"
+    }
+    return ([headline] + lines).joined(separator: "\n")
+  }
+
+  /// RFC 3339, in UTC.
+  fileprivate var timestamp: String {
+    var seconds = time_t(clamping: created)
+    var parts = tm()
+    guard created > 0, gmtime_r(&seconds, &parts) != nil else { return "unknown" }
+    var text = [CChar](repeating: 0, count: 64)
+    let count = strftime(&text, 64, "%FT%TZ", &parts)
+    return String(decoding: text.prefix(count).map { UInt8(truncatingIfNeeded: $0) }, as: UTF8.self)
+  }
+}
+
+extension SnapshotInfo {
+  static let columns = ["INDEX", "KIND", "CREATED", "KEYSPACES", "ENTRIES", "SIZE", "PINNED"]
+
+  var row: [String] {
+    let cells: [String] = [
+      "\(manifest.index.rawValue)", "\(manifest.kind)", manifest.timestamp, "\(manifest.keyspaces.count)",
+      "\(manifest.entries)", readable(bytes: manifest.bytes), readable(bytes: pinnedBytes),
+    ]
+    return damage.map { cells + [printable($0.utf8)] } ?? cells
+  }
+
+  var json: JSON {
+    let own: [(String, JSON)] = [
+      ("kind", .string("\(manifest.kind)")), ("pinned_bytes", .number(pinnedBytes)),
+      ("damage", damage.map { .string($0) } ?? .null),
+    ]
+    return .object(manifest.json + own)
+  }
+}
+
+extension SnapshotLease {
+  static func listing(_ leases: [(server: String, item: SnapshotLease)], isJSON: Bool) -> String {
+    guard isJSON else {
+      let rows: [[String]] = leases.map { server, lease in
+        [lease.id, "\(lease.index.rawValue)", server, lease.holder, "\(Int(lease.remaining.seconds)) s"].map {
+          printable($0.utf8)
+        }
+      }
+      let table = TextTable.lines([["LEASE", "SNAPSHOT", "SERVER", "READER", "EXPIRES IN"]] + rows)
+      return leases.isEmpty ? "no leases" : table.joined(separator: "\n")
+    }
+    let list: [JSON] = leases.map { server, lease in
+      .object([
+        ("id", .string(lease.id)), ("index", .number(lease.index.rawValue)), ("server", .string(server)),
+        ("holder", .string(lease.holder)), ("remaining_seconds", .decimal(lease.remaining.seconds)),
+      ])
+    }
+    return JSON.object([("leases", .array(list))]).text
+  }
+}
+
+extension SnapshotStatus {
+  var line: String {
+    let kept = count == 0 ? "none kept" : "\(count) kept, newest \(newest.rawValue), \(leases) leased"
+    return "snapshots   \(kept); \(printable(waiting.utf8))"
+  }
+
+  var json: JSON {
+    .object([
+      ("count", .number(count)), ("newest", count == 0 ? .null : .number(newest.rawValue)),
+      ("leases", .number(leases)),
+      ("breaker", .string(breaker)), ("waiting", .string(waiting)),
+    ])
+  }
+}
+
+extension ExportSummary {
+  func print(_ action: String, isJSON: Bool) {
+    let isPartial = manifest.kind == .partialExport
+    if isPartial { Output.complain("this export is partial: the server's hook has filtered it") }
+    let own: [(String, JSON)] = [("partial", .bool(isPartial)), ("file_bytes", .number(fileBytes))]
+    let headline =
+      "\(action): index \(manifest.index.rawValue) of \(manifest.timestamp), \(readable(bytes: fileBytes))"
+    Output.print(isJSON ? JSON.object(manifest.json + own).text : manifest.text(headline))
+  }
+}
+
+extension ProvenEntry {
+  var json: JSON {
+    let path: [JSON] = proof.path.map {
+      .object([("sibling", .string("\($0.sibling)")), ("left", .bool($0.isLeft))])
+    }
+    let leaf: [JSON] = proof.leaf.map { .string("\($0)") }
+    return .object([("root", .string("\(root)")), ("leaf", .array(leaf)), ("path", .array(path))])
+  }
+}
