@@ -1,5 +1,7 @@
 """Fixtures shared by the integration tests."""
 
+import subprocess
+
 import pytest
 
 from replica_group import Group
@@ -19,6 +21,24 @@ def group(tmp_path):
     with Group(tmp_path) as running:
         running.leader()
         yield running
+
+
+@pytest.fixture
+def small_disk(tmp_path):
+    """Returns a function that mounts a tmpfs of so many MiB."""
+    mounted = []
+
+    def mount(mebibytes):
+        disk = tmp_path / f"disk-{len(mounted)}"
+        disk.mkdir()
+        if subprocess.run(["mount", "-t", "tmpfs", "-o", f"size={mebibytes}m", "streamdiff-test", disk]).returncode:
+            pytest.skip("needs the right to mount a tmpfs")
+        mounted.append(disk)
+        return disk
+
+    yield mount
+    for disk in mounted:
+        subprocess.run(["umount", "--lazy", disk], check=True)
 
 
 def pytest_collection_modifyitems(items):

@@ -183,7 +183,7 @@ def law():
             root = run_json("push", source, server=server)["root"]
             require(server.stop() == 0, "the server did not stop cleanly")
         with Server(data) as server:
-            table = max(data.rglob("*.sst"), key=lambda path: path.stat().st_size)
+            table = max(data.glob("state/*.sst"), key=lambda path: path.stat().st_size)
             lost, read = serving(work, server, content, table, numbers, options.flips)
             require(lost > 0, "no read met the damage: the test looked past it")
             require(server.stop() == 0, "it did not stop well")

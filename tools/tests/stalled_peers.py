@@ -253,7 +253,7 @@ def law():
         work = pathlib.Path(work)
         source = work / "source.ndjson"
         keyspace(source, options.entries, options.size)
-        with Server(work / "data") as server:
+        with Server(work / "data", "--snapshot-profile", "off") as server:
             run("push", source, server=server)
             server.stop()
         sizes = (options.clients, options.looks, options.latency)

@@ -6,7 +6,6 @@ import os
 import random
 import re
 import shutil
-import subprocess
 
 import pytest
 
@@ -16,24 +15,6 @@ from streamdiff_tools import Server, run, run_json, status, wait_until
 from versions import wait_for_success
 
 MIB = 1 << 20
-
-
-@pytest.fixture
-def small_disk(tmp_path):
-    """Returns a function that mounts a tmpfs of so many MiB."""
-    mounted = []
-
-    def mount(mebibytes):
-        disk = tmp_path / f"disk-{len(mounted)}"
-        disk.mkdir()
-        if subprocess.run(["mount", "-t", "tmpfs", "-o", f"size={mebibytes}m", "streamdiff-test", disk]).returncode:
-            pytest.skip("needs the right to mount a tmpfs")
-        mounted.append(disk)
-        return disk
-
-    yield mount
-    for disk in mounted:
-        subprocess.run(["umount", "--lazy", disk], check=True)
 
 
 def tree(path, mebibytes):

@@ -59,7 +59,7 @@ def law():
             "LD_PRELOAD": shim(work), "BREAK_CALL": "fdatasync", "BREAK_PATH": "/wal/log-", "BREAK_DELAY": 60,
             "BREAK_WHILE": slow,
         }  # fmt: skip
-        with Server(work / "data", "--rate-max", str(options.rate), environment=disk) as server:
+        with Server(work / "data", "--snapshot-profile", "off", "--rate-max", str(options.rate), environment=disk) as server:
             run("push", work / "source", server=server)
             pull = subprocess.Popen([BINARY, "pull", work / "pulled", "--server", server.address], stdout=subprocess.DEVNULL)
             try:

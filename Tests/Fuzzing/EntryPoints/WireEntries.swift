@@ -9,6 +9,7 @@ extension EntryPoints {
     messages("group-messages", MessageSamples.group), messages("tuning-messages", MessageSamples.tuning),
     messages("reflection-messages", MessageSamples.reflection),
     messages("peer-messages", MessageSamples.peers), messages("copy-messages", MessageSamples.copies),
+    messages("snapshot-messages", snapshotMessages),
     deframer, grpcHead, grpcAnswer,
   ]
 

@@ -1,0 +1,79 @@
+import StreamDiffCore
+import StreamDiffService
+import StreamDiffWire
+
+extension EntryPoints {
+  /// The export file. Two entries wrap their input in valid checksums, so that it reaches the parsers behind them.
+  static let exports = [
+    EntryPoint("export-file", maximumBytes: 20 << 10, cost: 2, seeds: { [(try? ExportSample.file()) ?? []] })
+    {
+      input, seen in try ExportSample.read(input, &seen)
+    },
+    EntryPoint("export-block", maximumBytes: 2048, cost: 2, seeds: { [ExportSample.block] }) {
+      input, seen in try ExportSample.read(ExportSample.file(block: input), &seen)
+    },
+    EntryPoint("export-index", maximumBytes: 2048, cost: 2, seeds: { [ExportSample.index] }) {
+      input, seen in try ExportSample.read(ExportSample.file(index: input), &seen)
+    },
+  ]
+
+  static var snapshotMessages: [any WireMessage] {
+    let lease = SnapshotLease(id: "9f3c", index: LogIndex(7), holder: "127.0.0.1:1", remaining: .seconds(30))
+    var proven = ProveResponse()
+    proven.value = [1]
+    proven.proof = MerkleProof(
+      leaf: [proven.root], path: [MerkleProof.Step(sibling: proven.root, isLeft: true)])
+    return [
+      SnapshotRequest(index: lease.index, lease: lease.id), proven,
+      ExportRequest(isLocal: true, rollback: "users"),
+      SnapshotResponse(snapshots: [SnapshotInfo(ExportSample.manifest)], leases: [lease]),
+      ExportResponse(data: [1, 2], bytesRead: 3, bytesTotal: 4),
+    ]
+  }
+}
+
+/// An export of one block, in which each value equals its key.
+private enum ExportSample {
+  static let keys = ["a", "ab", "zebra"].map { Array($0.utf8) }
+
+  static var manifest: SnapshotManifest {
+    var hash = SHA256()
+    var builder = MerkleTreeBuilder()
+    for key in keys {
+      builder.append(
+        key: key, digest: EntryDigest.of(key: key, value: key, using: &hash), valueBytes: key.count)
+    }
+    let tree = builder.finish()
+    let position = KeyspacePosition(root: tree.root, entries: tree.count, bytes: tree.bytes)
+    return SnapshotManifest(
+      index: LogIndex(7), kind: .export, created: 1,
+      keyspaces: [.init(name: .default, kind: .plain, position: position)])
+  }
+
+  static let block: [UInt8] = {
+    var block = ExportBlock()
+    for key in keys { key.withUnsafeBytes { block.append(key: $0, value: $0) } }
+    return block.plain
+  }()
+
+  static let index: [UInt8] = {
+    var index = ExportIndex()
+    index.add(blockOf: 4096, firstKey: keys[0], in: .default)
+    return index.encode(with: manifest)
+  }()
+
+  static func file(block: [UInt8] = block, index: [UInt8] = index) throws -> [UInt8] {
+    let body = try ExportFormat.header + ExportFormat.block(block)
+    return body + ExportFormat.tail(index: index, at: body.count)
+  }
+
+  static func read(_ file: [UInt8], _ seen: inout Observation) throws {
+    let reader = try ExportReader(file, path: "export")
+    var values: [[UInt8]] = []
+    for keyspace in reader.manifest.keyspaces {
+      try reader.read(keyspace) { _, value, _ in values.append(value.withUnsafeBufferPointer { Array($0) }) }
+    }
+    seen.note("accepted")
+    try require(values == keys, "an export with other entries passed verification")
+  }
+}
