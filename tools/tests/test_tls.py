@@ -179,6 +179,11 @@ def test_broken_files_keep_the_working_ones_and_do_not_delay_a_lockout(secured, 
     assert "node.key holds no" in run("status", server=secured).stdout
 
     authority.roles.unlink()
+    wait_until(lambda: "line 1" not in run("status", server=secured).stdout, 30, "the missing file", pause=0.2)
+    assert "roles.conf" in run_json("status", server=secured)["alarm"]
+    assert "locked out" in refusal(secured.address, *bob.flags)
+
+    replace_file(authority.roles, b"")
     authority["node"].install(authority.node("short", valid_for="3d"))
     wait_until(lambda: "reload failed" not in run("status", server=secured).stdout, 30, "the reload", pause=0.2)
     assert "node.crt expires at" in run_json("status", server=secured)["alarm"]

@@ -50,7 +50,7 @@ package final class TLSCredentials: Sendable {
 
   private init(_ files: TLSFiles, purpose: Certificate.Purpose, logger: Logger) throws {
     let certificates = try TLSContexts.Source(reading: files)
-    let rules = try Self.readRoles(files, purpose)
+    let rules = try Self.readRoles(files, purpose, isRequired: false)
     let contexts = try TLSContexts(certificates, files: files, purpose: purpose)
     let roles = try RolesFile(rules, path: files.rolesPath)
     self.files = files
@@ -83,7 +83,8 @@ package final class TLSCredentials: Sendable {
       try TLSContexts($0, files: files, purpose: purpose)
     }
     let roles = sources.roles.update(onlyIfSettled: onlyIfSettled) {
-      try Self.readRoles(files, purpose)
+      // A file that disappears must not lift its lockouts.
+      try Self.readRoles(files, purpose, isRequired: self.roles.count > 0)
     } parse: {
       try RolesFile($0, path: files.rolesPath)
     }
@@ -105,9 +106,11 @@ package final class TLSCredentials: Sendable {
     report("reloaded the TLS files")
   }
 
-  private static func readRoles(_ files: TLSFiles, _ purpose: Certificate.Purpose) throws -> [UInt8] {
+  private static func readRoles(_ files: TLSFiles, _ purpose: Certificate.Purpose, isRequired: Bool) throws
+    -> [UInt8]
+  {
     guard purpose == .server else { return [] }
-    if let path = files.roles { return try CredentialFile.read(path) }
+    if isRequired || files.roles != nil { return try CredentialFile.read(files.rolesPath) }
     return try CredentialFile.readIfPresent(files.rolesPath) ?? []
   }
 
