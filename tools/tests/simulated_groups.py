@@ -19,7 +19,7 @@ from streamdiff_tools import BINARY, main, require
 
 SEEDS = 200
 # Each has shown a fault, of the replica or of the simulation itself.
-FOUND = [108, 152, 5002, 5092, 10051, 10054, 10605, 3000023, 3000936, 4000462, 4001911, 11000766]
+FOUND = [108, 152, 5002, 5092, 10051, 10054, 10605, 20138, 3000023, 3000936, 4000462, 4001911, 11000766]
 
 
 def groups(first, seeds):

@@ -25,9 +25,11 @@ extension VirtualGroup {
     }
   }
 
+  static let scratch = KeyspaceName("scratch")
+
   /// Writes to a second keyspace, or drops it. Clients never read it: the members' states must agree on it, also after repairs.
   private mutating func fillOrDrop(at process: VirtualProcess) throws {
-    guard let name = KeyspaceName("scratch") else { return }
+    guard let name = Self.scratch else { return }
     let store = process.replica.store
     let command: Command
     if let keyspace = store.keyspace(named: name), random.oneIn(2) {

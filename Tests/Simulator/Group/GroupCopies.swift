@@ -183,7 +183,8 @@ extension VirtualGroup {
     do throws(StorageError) {
       // The disk's faults do not concern the other program.
       let store = try StateStore.open(on: MemoryEngine("altered", opening: state))
-      guard let keyspace = store.keyspaces.first else { return }
+      // A drop of the scratch keyspace would remove the alteration without a repair.
+      guard let keyspace = store.keyspaces.first(where: { $0.name != Self.scratch }) else { return }
       // Two that were altered alike, one after the other, would be a majority.
       let (key, value) = (Array("altered".utf8), Array("value \(random.next())".utf8))
       if random.oneIn(2) {
