@@ -65,7 +65,8 @@ def random_offsets(path, count, numbers):
         return list(range(size))
     if path.name.startswith("MANIFEST"):
         return sorted({*range(max(0, size - 20), size), *(numbers.randrange(size) for _ in range(count))})
-    if path.suffix == ".sst":
+    # The kill may interrupt a compaction, which leaves an empty table file.
+    if path.suffix == ".sst" and size:
         tail = [size - 1 - numbers.randrange(min(size, 20_000)) for _ in range(count)]
         footer = numbers.sample(range(size - 53, size), min(53, count))
         return [numbers.randrange(size) for _ in range(count)] + tail + footer

@@ -58,6 +58,8 @@ class Deaf(Listener):
     def _serve(self, client):
         with client, socket.create_connection(self.target) as server:
             try:
+                # An empty SETTINGS frame: a client with other servers sends no request before it has one.
+                client.sendall(b"\0\0\0\4\0\0\0\0\0")
                 while data := client.recv(65536):
                     server.sendall(data)
             except OSError:

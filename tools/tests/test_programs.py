@@ -23,8 +23,9 @@ ARGUMENTS = {
 }
 ALONE = {"bulk_memory", "drain", "hostile_peers", "linklab", "proxies", "yields"}
 IDLE = {"lost_answers", "overlapping_pushes", "rate_max", "stalled_peers"}
+IDLE |= {"careful_push", "damaged_state", "group_faults", "scrub", "source_faults"}
 # These start first, so that one worker does not end up waiting for the other.
-LONGEST = ["flipped_state", "group_faults", "damaged_state", "catch_up", "check_damage", "members"]
+LONGEST = ["flipped_state", "catch_up", "check_damage", "members"]
 TIMEOUT = 540
 
 

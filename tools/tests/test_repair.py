@@ -24,10 +24,14 @@ def member(group, tmp_path):
         for number in range(ENTRIES):
             value = base64.b64encode(numbers.randbytes(VALUE_BYTES)).decode()
             print(json.dumps({"key": f"user/{number:05d}", "value_base64": value}), file=out)
-    run("push", source, server=group)
-    group.agreed()
     leader = group.leader()
     follower = next(replica for replica in group.replicas if replica is not leader)
+    # A restart advances RocksDB's file numbers. Faults injected by name then spare the first files of a new state.
+    group.agreed()
+    follower.stop()
+    group.rejoin(follower)
+    run("push", source, server=group)
+    group.agreed()
     follower.stop()
     return follower
 
