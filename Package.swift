@@ -41,7 +41,7 @@ let package = Package(
     system("CX509", "libcrypto", "libssl-dev"),
     system("CJemalloc", "jemalloc", "libjemalloc-dev"),
     .target(name: "CLinux"),
-    .target(name: "CRocksDBLogger", linkerSettings: [.linkedLibrary("rocksdb")]),
+    .target(name: "CRocksDBShims", linkerSettings: [.linkedLibrary("rocksdb")]),
     .target(name: "CStreamDiffProtos", dependencies: ["CProtobufC"]),
 
     .target(
@@ -60,7 +60,7 @@ let package = Package(
       swiftSettings: strict),
     .target(
       name: "StreamDiffStorage",
-      dependencies: ["StreamDiffCore", "CRocksDB", "CRocksDBLogger", "CLinux"],
+      dependencies: ["StreamDiffCore", "CRocksDB", "CRocksDBShims", "CLinux"],
       swiftSettings: strict),
     .target(
       name: "StreamDiffTransport",

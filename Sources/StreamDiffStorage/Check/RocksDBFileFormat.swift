@@ -1,3 +1,4 @@
+import CRocksDBShims
 import StreamDiffCore
 
 /// Checks the parts of RocksDB's files that RocksDB does not check itself: `CURRENT`, the end of a `MANIFEST`, which it
@@ -48,14 +49,20 @@ struct RocksDBFileFormat {
 
   /// Checks the footers of table files.
   /// - Parameter live: names of the table files that belong to the state.
-  func inspect(tables live: Set<String>) throws(StorageError) {
+  /// - Parameter opensEach: also opens each file. RocksDB blames the MANIFEST for some errors in a table's properties.
+  func inspect(tables live: Set<String>, opensEach: Bool = false) throws(StorageError) {
     for name in try fileSystem.list(directory).sorted() where name.hasSuffix(".sst") {
       let path = directory + "/" + name
       guard live.contains(name) else {
         findings.add(Finding(.note, path: path, "not a part of the state; the next start removes it"))
         continue
       }
-      do throws(StorageError) { try inspect(table: path) } catch { findings.add(error) }
+      do throws(StorageError) {
+        try inspect(table: path)
+        if opensEach, streamdiff_rocksdb_table_is_corrupt(path) != 0 {
+          throw StorageError(.damaged, path: path, "the table's metadata is corrupt")
+        }
+      } catch { findings.add(error) }
     }
   }
 

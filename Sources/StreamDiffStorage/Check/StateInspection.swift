@@ -54,7 +54,7 @@ public enum StateInspection {
       findings.addOnce(error.located)
       // It is unknown which tables belong to the state, so all are checked for the damaged one.
       let names = try files.fileSystem.list(directory)
-      try files.inspect(tables: Set(names))
+      try files.inspect(tables: Set(names), opensEach: error.path?.hasSuffix(".sst") != true)
       return nil
     }
     var summary = Summary()

@@ -1,5 +1,5 @@
 import CRocksDB
-import CRocksDBLogger
+import CRocksDBShims
 import Glibc
 import StreamDiffCore
 import Synchronization

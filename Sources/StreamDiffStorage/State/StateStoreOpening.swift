@@ -139,7 +139,7 @@ extension StateStore {
       }
     }
     guard error.path?.hasSuffix(".sst") != true else { return error }
-    try files.inspect(tables: Set(tables.map(\.name)))
+    try files.inspect(tables: Set(tables.map(\.name)), opensEach: true)
     guard let found = files.findings.damages.first else { throw error }
     return StorageError(.damaged, path: found.path, offset: found.offset, found.detail)
   }

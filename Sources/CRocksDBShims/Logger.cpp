@@ -1,4 +1,4 @@
-#include "CRocksDBLogger.h"
+#include "CRocksDBShims.h"
 
 #include <rocksdb/c.h>
 #include <rocksdb/env.h>
