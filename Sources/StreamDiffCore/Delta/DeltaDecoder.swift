@@ -34,6 +34,8 @@ package struct DeltaDecoder {
   /// Upper bound of an encoded operation's bytes beside the key and value in a group.
   private static let operationOverhead = 48 + Digest.byteCount
 
+  private static let readAheadRecords = 32
+
   private let base: any DeltaBase
   private let blocks: BlockTable
   private let digest: Digest
@@ -49,6 +51,8 @@ package struct DeltaDecoder {
   private var lastStoredKey: [UInt8] = []
   private var nextBlock = 0
   private var nextItem = 0
+  /// The records that follow `start` in the base.
+  private var readAhead: (start: [UInt8], records: [DigestRecord]) = ([], [])
 
   /// - Returns: the operations, and how many of their bytes came from the base.
   /// - Throws: `.dataLoss` after a hash collision or a change of the base; other codes for a malformed group.
@@ -101,7 +105,7 @@ package struct DeltaDecoder {
     case .compared: break
     }
     if action == .deleteShortKey {
-      let record = try record(entry.key)
+      let record = try deletedRecord(entry.key)
       entry.key = record.key
       entry.expectation = entry.expectation ?? .digest(record.digest)
     }
@@ -166,10 +170,32 @@ package struct DeltaDecoder {
 
   /// Finds the only entry with this short key.
   private func record(_ shortKey: [UInt8]) throws -> DigestRecord {
-    let missing = Digest.byteCount - ContentID.digestBytes
     var found: [DigestRecord] = []
-    try base.readRecords(
-      from: shortKey, to: shortKey + [UInt8](repeating: 0xff, count: missing + 1), limit: 2, into: &found)
+    try base.readRecords(from: shortKey, to: Self.upperBound(of: shortKey), limit: 2, into: &found)
+    return try Self.only(found, with: shortKey)
+  }
+
+  /// Like `record`, but reads ahead: deletions come in key order, and a seek costs as much as many records.
+  private mutating func deletedRecord(_ shortKey: [UInt8]) throws -> DigestRecord {
+    let upper = Self.upperBound(of: shortKey)
+    let isCovered = readAhead.records.last.map { !KeyOrder.precedes($0.key, upper) } ?? false
+    if !isCovered || KeyOrder.precedes(shortKey, readAhead.start) {
+      var records: [DigestRecord] = []
+      try base.readRecords(from: shortKey, to: nil, limit: Self.readAheadRecords, into: &records)
+      readAhead = (shortKey, records)
+    }
+    let found = readAhead.records.drop { KeyOrder.precedes($0.key, shortKey) }.prefix {
+      KeyOrder.precedes($0.key, upper)
+    }
+    return try Self.only(Array(found), with: shortKey)
+  }
+
+  private static func upperBound(of shortKey: [UInt8]) -> [UInt8] {
+    shortKey + [UInt8](repeating: 0xff, count: Digest.byteCount - ContentID.digestBytes + 1)
+  }
+
+  private static func only(_ found: [DigestRecord], with shortKey: [UInt8]) throws -> DigestRecord {
+    let missing = Digest.byteCount - ContentID.digestBytes
     guard found.count == 1, found[0].key.count == shortKey.count + missing else {
       throw SyncProtocolError.mismatch(
         "a piece of \(printable(ContentID.path(of: shortKey))) is missing or ambiguous")
