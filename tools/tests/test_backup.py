@@ -194,3 +194,17 @@ def test_push_renames_and_excludes(server, backup, tmp_path):
     (tmp_path / "site/folder/3").unlink()
     run("verify", tmp_path / "site", "--keyspace", "copy", server=server)
     run("verify", backup, "--keyspace", "site", server=server)
+
+
+def test_an_export_replaces_only_an_export(server, backup, tmp_path):
+    notes = tmp_path / "notes"
+    notes.write_text("keep this")
+    assert "is not an export" in run("snapshot", "export", notes, server=server, codes=(5,)).stderr
+    assert notes.read_text() == "keep this"
+    run("snapshot", "export", backup, server=server)
+
+
+@pytest.mark.parametrize("size", [0, 5])
+def test_the_stub_of_an_export_is_not_pushed_as_ndjson(server, backup, tmp_path, size):
+    (tmp_path / "cut.sdx").write_bytes(backup.read_bytes()[:size])
+    run("push", tmp_path / "cut.sdx", "--keyspace", "new", server=server, codes=(3,))

@@ -83,7 +83,8 @@ public enum GroupStart: Hashable, Sendable {
         code: .alone,
         description:
           "directory \(directory) has always been a group of one, and the others of --peers would hold "
-          + "nothing of it: start it without --peers, or all with empty directories, and push again"
+          + "nothing of it: start it without --peers, start the others with empty directories and --join, "
+          + "then run `streamdiff member add`"
       )
     }
     guard peers.count > 1 || !others.isEmpty else {

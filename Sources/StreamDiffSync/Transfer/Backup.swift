@@ -47,7 +47,10 @@ extension StreamDiffClient {
     -> ExportSummary
   {
     do {
-      let pending = try await FileThreads.run { () throws in try PendingFile(replacing: path) }
+      let pending = try await FileThreads.run { () throws in
+        try ExportReader.checkReplaceable(path)
+        return try PendingFile(replacing: path)
+      }
       defer { pending.abandon() }
       return try await observer.guarding {
         pending.abandon()
