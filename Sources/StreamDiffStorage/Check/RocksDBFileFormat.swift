@@ -117,7 +117,9 @@ extension RocksDBFileFormat {
       let length = Int(integer(offset + 4, 2))
       let end = offset + Self.headBytes + length
       guard end <= bytes.count else {
-        let hasWrongLength = isValid(offset, length: bytes.count - offset - Self.headBytes)
+        // Other records may follow one whose length is wrong, so every length that fits is tried.
+        let longest = min(bytes.count - offset, left) - Self.headBytes
+        let hasWrongLength = (0...longest).contains { isValid(offset, length: $0) }
         return hasWrongLength ? damage(path, offset, "the length of a record is wrong") : findings.add(torn)
       }
       guard end - offset <= left, isValid(offset, length: length) else {
