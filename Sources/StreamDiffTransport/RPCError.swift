@@ -51,6 +51,11 @@ public enum RPCError: Error, Sendable, CustomStringConvertible {
   /// Trailers beside UNAVAILABLE and RESOURCE_EXHAUSTED: the call had no effect here. Without them it may have had one.
   public static let notApplied = Metadata(fields: [HeaderField("streamdiff-applied", "no")])
 
+  /// Trailers of a call that ended at an invalid message prefix, which no checksum covers.
+  static let invalidPrefix = Metadata(fields: [HeaderField("streamdiff-prefix", "invalid")])
+
+  package var hasInvalidPrefix: Bool { trailers["streamdiff-prefix"] == "invalid" }
+
   /// The server vouches that the call had no effect.
   public var isNotApplied: Bool { trailers["streamdiff-applied"] == "no" }
 

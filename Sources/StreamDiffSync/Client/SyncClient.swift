@@ -90,7 +90,7 @@ public struct SyncClient: Sendable {
   private static func isDamage(_ error: any Error) -> Bool {
     switch error {
     case let error as SyncProtocolError: error.code == .dataLoss
-    case let error as RPCError: error.status.code == .dataLoss
+    case let error as RPCError: error.status.code == .dataLoss || error.hasInvalidPrefix
     default: false
     }
   }

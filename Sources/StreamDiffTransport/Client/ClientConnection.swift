@@ -184,7 +184,7 @@ final class ClientConnection: HTTP2Connection {
       while let message = try call.deframer.next() { arrived.append(message) }
     } catch {
       session.reset(stream, .cancel)
-      return end(call, .status(GRPCStatus(error), trailers: Metadata()))
+      return end(call, .status(GRPCStatus(error), trailers: RPCError.invalidPrefix))
     }
     if !arrived.isEmpty { call.pipe.deliver(arrived) }
     session.consumed(call.deframer.takeCredit(), on: stream)

@@ -115,7 +115,7 @@ extension ServerConnection {
         call.kind = .unary(unary)
       }
     } catch {
-      return end(call, GRPCStatus(error))
+      return end(call, GRPCStatus(error), RPCError.invalidPrefix)
     }
     if case .stream(let pipe, _) = call.kind, !arrived.isEmpty { pipe.deliver(arrived) }
     guard load.held <= limits.heldBytes else {
