@@ -88,7 +88,7 @@ def test_repairs_redirects_and_a_locked_out_member(tmp_path):
         wait_until(lambda: group.status(first)["role"] != "leader", 30, "node 1 not to lead", pause=0.05)
         run("put", "secret", "v", "--server", ",".join(each.address for each in others), *group.client_flags)
         run("get", "secret", "--consistency=local", *group.client_flags, server=first, codes=(1,))
-        authority.roles.unlink()
+        replace_file(authority.roles, b"")
         group.agreed()
 
 

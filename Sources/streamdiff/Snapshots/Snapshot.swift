@@ -87,6 +87,7 @@ struct Snapshot: AsyncParsableCommand {
 
     func execute() async throws {
       let (leases, failure) = try await server.collect { try await $0.snapshotLeases() }
+      if leases.isEmpty, let failure { throw failure }
       Output.print(SnapshotLease.listing(leases, isJSON: server.json))
       if let failure { throw failure }
     }
