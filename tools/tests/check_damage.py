@@ -103,7 +103,12 @@ def law():
     with scratch() as work:
         work = pathlib.Path(work)
         data = work / "data"
-        source, root = fill(work, data, numbers)
+        # An automatic compaction just before the kill leaves only one table file.
+        for _ in range(8):
+            shutil.rmtree(data, ignore_errors=True)
+            source, root = fill(work, data, numbers)
+            if len(list(data.rglob("*.sst"))) > 1:
+                break
         before = image(data)
         code, report = check(data)
         require(code == 0 and report["sound"], f"a killed directory is called damaged: {report['damages']}")
