@@ -105,7 +105,7 @@ def measure(work: pathlib.Path, megabytes: int, rounds: int) -> tuple[float, boo
         heap = added_heap(server, export)
         ours = median_seconds(rounds, export)
         creation = median_seconds(3 * rounds, lambda: run("snapshot", "create", server=server))
-        quiet, busy = put_p99(group, work, rounds)
+        quiet, busy = put_p99(group, work, 5 * rounds)
     theirs = etcd_seconds(work, megabytes, rounds)
     sizes = [(work / name).stat().st_size / 1e6 for name in ("backup", "etcd.db")]
     print(f"  create {creation * 1000:.0f} ms; export file {sizes[0]:.0f} MB, etcd's {sizes[1]:.0f} MB")
