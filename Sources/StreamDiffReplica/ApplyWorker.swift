@@ -208,7 +208,9 @@ final class UnappliedChanges: Sendable {
 
   func note(_ command: Command) {
     switch command {
-    case .noop, .seal, .openSession, .expireSessions, .leave, .members, .mark, .verdict, .featureLevel: return
+    case .noop, .seal, .openSession, .expireSessions, .leave, .members, .mark, .verdict, .featureLevel,
+      .control:
+      return
     case .dropKeyspace(let name, _):
       dropped.withLock { _ = $0.insert(name) }
       keys.withLock { $0[name] = [] }

@@ -5,8 +5,8 @@ public import StreamDiffStorage
 ///
 ///     LOCK     locked by the serving process; always empty
 ///     format   "streamdiff data N\n": the version of everything below. 2 is the first with a group's members, and 3 the first
-///              whose log may name another state than the first. 4 is the first with a feature level. The number rises when
-///              a directory first needs it, and never falls
+///              whose log may name another state than the first. 4 is the first with a feature level, and 5 with control records.
+///              The number rises when a directory first needs it, and never falls
 ///     mode     from format 4 on: "group\n" for a member of a group, else "alone\n". Before, only members had format 2 or 3
 ///     identity, members, incomplete   see DirectoryIdentity
 ///     wal/     the log, see WriteAheadLog
@@ -19,7 +19,8 @@ public struct DataDirectory: Sendable {
   private static let groupFormat = 2
   private static let copyFormat = 3
   private static let dropFormat = 4
-  private static let newestFormat = dropFormat
+  private static let controlFormat = 5
+  private static let newestFormat = controlFormat
   private static let modeName = "mode"
   private static let formatPrefix = "streamdiff data "
   public static let tunablesName = "tunables.conf"
@@ -149,6 +150,7 @@ public struct DataDirectory: Sendable {
     switch level {
     case .base: return
     case .drop: try raise(to: dropFormat, path, fileSystem)
+    case .control: try raise(to: controlFormat, path, fileSystem)
     }
   }
 

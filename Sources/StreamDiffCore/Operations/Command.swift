@@ -20,6 +20,7 @@ public enum Command: Hashable, Sendable {
   case featureLevel(FeatureLevel)
   /// Removes a keyspace and its entries if it has this id. A repeated command therefore spares a newer keyspace of that name.
   case dropKeyspace(KeyspaceName, id: UInt32)
+  case control(ControlUpdate)
 }
 
 /// Operations on one keyspace that are applied in order at one log index.
@@ -63,7 +64,7 @@ extension Command {
       leave.time = time
       return .leave(leave)
     case .noop, .createKeyspace, .operations, .expireSessions, .seal, .members, .mark, .verdict,
-      .featureLevel, .dropKeyspace:
+      .featureLevel, .dropKeyspace, .control:
       return self
     }
   }

@@ -17,6 +17,7 @@
 ///     11 changed members: as 8, for lists with a version above 0. Who cannot read it does not know that members change
 ///     12 feature level:   level u8
 ///     13 drop keyspace:   name | id u32
+///     14 control:         `ControlUpdate.encode`, to the end
 ///
 /// where name is length u8 | bytes, operations are encoded by `OperationEncoding`, and times are `LogTime` in
 /// milliseconds.
@@ -29,6 +30,7 @@ extension Command {
     case noop, createKeyspace, operations, seal, openSession, expireSessions, openToWrite, leave, members,
       mark,
       verdict, changedMembers, featureLevel, dropKeyspace
+    case control
   }
 
   /// The newest kind of command that this program can read. It can read all earlier ones.
@@ -41,6 +43,7 @@ extension Command {
   public static let kindOfChangedMembers = Kind.changedMembers.rawValue
 
   static let kindOfDrop = Kind.dropKeyspace.rawValue
+  static let kindOfControl = Kind.control.rawValue
 
   /// The level that a payload sets; `nil` for all other commands.
   package static func level(in payload: [UInt8]) -> FeatureLevel? {
@@ -126,6 +129,7 @@ extension Command {
       bytes = [Self.version, Kind.dropKeyspace.rawValue]
       Self.append(name, to: &bytes)
       bytes.append(littleEndian: id)
+    case .control(let update): bytes = [Self.version, Kind.control.rawValue] + update.encode()
     }
     return bytes
   }
@@ -188,6 +192,12 @@ extension Command {
       }
       self = .featureLevel(level)
     case .dropKeyspace: self = .dropKeyspace(try reader.name(bytes), id: try reader.integer(bytes))
+    case .control:
+      let rest = try reader.take(bytes.count - reader.position, of: bytes)
+      guard let update = ControlUpdate(decoding: payload[rest]) else {
+        throw CommandError(.malformed, "invalid control record")
+      }
+      self = .control(update)
     }
     guard reader.position == bytes.count else {
       throw CommandError(.malformed, "\(bytes.count - reader.position) bytes are left over")

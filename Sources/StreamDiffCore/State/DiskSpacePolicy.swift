@@ -74,7 +74,7 @@ extension Command {
     case .operations where SnapshotMark(self) != nil: .upkeep
     case .operations(let batch): batch.operations.contains { $0.kind == .put } ? .newData : .deletion
     case .createKeyspace: .newData
-    case .dropKeyspace, .featureLevel, .openSession: .deletion
+    case .dropKeyspace, .control, .featureLevel, .openSession: .deletion
     case .noop, .expireSessions, .leave, .seal, .members, .mark, .verdict: .upkeep
     }
   }

@@ -9,6 +9,8 @@ public enum FeatureLevel: UInt8, CaseIterable, Comparable, Sendable {
   case base = 0
   /// Keyspaces can be dropped.
   case drop = 1
+  /// The state has control records: mirrors, migrations and drained zones.
+  case control = 2
 
   public static func < (left: Self, right: Self) -> Bool { left.rawValue < right.rawValue }
 
@@ -17,6 +19,7 @@ public enum FeatureLevel: UInt8, CaseIterable, Comparable, Sendable {
     switch self {
     case .base: true
     case .drop: newestKind >= Command.kindOfDrop
+    case .control: newestKind >= Command.kindOfControl
     }
   }
 
@@ -35,6 +38,7 @@ extension Command {
   package var requiredLevel: FeatureLevel {
     switch self {
     case .dropKeyspace: .drop
+    case .control: .control
     case .noop, .createKeyspace, .operations, .openSession, .expireSessions, .leave, .seal, .members, .mark,
       .verdict, .featureLevel:
       .base

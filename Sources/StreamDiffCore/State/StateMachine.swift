@@ -48,6 +48,10 @@ public struct StateMachine: ~Copyable {
     case revoked
     /// The keyspace was dropped after the push began.
     case dropped(KeyspaceName)
+    /// A control record forbids the command. The text names the cause and the remedy.
+    case control(String)
+    /// A control record changed after the command was prepared.
+    case controlChanged
 
     public var description: String {
       switch self {
@@ -65,6 +69,8 @@ public struct StateMachine: ~Copyable {
         "\(Limits.sessionRecords) sessions are known, which is the limit; they expire with time"
       case .busy(let name, let writer): "keyspace \(name) is being written by \(writer)"
       case .dropped(let name): "keyspace \(name) was dropped during this push; push again to create it anew"
+      case .control(let reason): reason
+      case .controlChanged: "another command changed the same setting: try again"
       case .revoked:
         "another push writes the keyspace, since this one was silent for \(KeyspaceWriter.timeout)"
       }
@@ -102,7 +108,11 @@ public struct StateMachine: ~Copyable {
       try transaction.removeKeyspace(record)
       try transaction.setWriter(nil, of: name)
       transaction.drops.add(record, at: index)
+      for kind in ControlKey.Kind.allCases {
+        transaction.setControl(nil, for: ControlKey(kind: kind, keyspace: name))
+      }
       return .none
+    case .control(let update): return update.apply(to: &transaction.controls)
     }
   }
 

@@ -45,6 +45,7 @@ public protocol StateTransaction {
   mutating func removeKeyspace(_ keyspace: KeyspaceRecord) throws(StoreError)
 
   var drops: DropHistory { get set }
+  var controls: ControlTable { get set }
   var featureLevel: FeatureLevel { get set }
 
   /// The entry digest of `key`; `nil` when it is absent.

@@ -112,7 +112,7 @@ public enum StateInspection {
       case .sessionTable(let read): table = read
       case .session(let record): sessions.insert(record.id)
       case .sessionUse(let session, _): uses.insert(session)
-      case .writer, .members, .featureLevel, .drops: break
+      case .writer, .members, .featureLevel, .drops, .controls: break
       case nil: damage("system record \(hex(key)) holds \(hex(value)), which is not a valid record")
       }
       iterator.next()

@@ -12,11 +12,13 @@ extension StateView {
   }
 
   /// SHA-256 of the record of all sessions, and of those of single sessions and writers, each as length u32 | key | length u32 |
-  /// value, in the order of their keys. Integers are little-endian. The feature level and the drops follow if the state has them.
+  /// value, in the order of their keys. Integers are little-endian. The feature level, the drops and the control records follow if the state has them.
   private func digestOfSessions() throws(StorageError) -> Digest {
     var hash = SHA256()
     hash.update(StoredSession.value(sessions))
-    for area in [StoreKey.sessions, StoreKey.writers, StoreKey.featureLevel, StoreKey.drops] {
+    for area in [
+      StoreKey.sessions, StoreKey.writers, StoreKey.featureLevel, StoreKey.drops, StoreKey.controls,
+    ] {
       let iterator = reads.iterator(below: StoreKey.end(of: area))
       area.withBytes { iterator.seek($0) }
       while iterator.isValid, iterator.key.starts(with: area) {

@@ -40,6 +40,7 @@ public final class StateStore: Sendable {
     var members: GroupMembers?
     var featureLevel: FeatureLevel
     var drops: DropHistory
+    var controls: ControlTable
     /// Whether the next batch writes all copies of system records: it may be the first that the next flush covers.
     var needsCopies = true
     /// The first failed write or flush. None is tried again until the state is reopened.
@@ -98,6 +99,7 @@ public final class StateStore: Sendable {
 
   public var featureLevel: FeatureLevel { published.withLock { $0.featureLevel } }
   package var drops: DropHistory { published.withLock { $0.drops } }
+  package var controls: ControlTable { published.withLock { $0.controls } }
 
   /// The session that writes a directory keyspace; `nil` if another may begin at `now`.
   public func writer(of name: KeyspaceName, now: LogTime) throws(StorageError) -> KeyspaceWriter? {
@@ -140,6 +142,7 @@ public final class StateStore: Sendable {
           state.members = transaction.members
           state.featureLevel = transaction.featureLevel
           state.drops = transaction.drops
+          state.controls = transaction.controls
           state.sessions = transaction.sessions.table
           // A flush that ended since then requests them again.
           if transaction.needsCopies { state.needsCopies = false }

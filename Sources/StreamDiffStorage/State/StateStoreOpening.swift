@@ -181,7 +181,8 @@ extension StateStore {
       Published(
         engine: engine, applied: applied, term: term, keyspaces: keyspaces, sessions: sessions,
         writers: try readWriters(reads), members: try readMembers(reads),
-        featureLevel: try readFeatureLevel(reads), drops: try readDrops(reads)),
+        featureLevel: try readFeatureLevel(reads), drops: try readDrops(reads),
+        controls: try readControls(reads)),
       KeyspaceTrees(trees, voidLeaves: voidLeaves), damagedTable: damagedTable, damagedLeaves: damagedLeaves,
       replaced: replaced)
   }
@@ -270,6 +271,13 @@ extension StateStore {
       throw StorageError(.damaged, path: reads.path, "the record of dropped keyspaces")
     }
     return drops
+  }
+
+  private static func readControls(_ reads: any EngineReads) throws(StorageError) -> ControlTable {
+    guard let table = ControlTable(decoding: try optionalRecord(StoreKey.controls, reads) ?? []) else {
+      throw StorageError(.damaged, path: reads.path, "the control records")
+    }
+    return table
   }
 
   private static func readMembers(_ reads: any EngineReads) throws(StorageError) -> GroupMembers? {

@@ -18,6 +18,7 @@ public final class StateStoreTransaction: StateTransaction {
   private(set) var members: GroupMembers?
   public var featureLevel: FeatureLevel { didSet { hasNewLevel = true } }
   public var drops: DropHistory { didSet { hasNewDrops = true } }
+  public var controls: ControlTable { didSet { hasNewControls = true } }
   private(set) var removedKeyspaces: [UInt32] = []
   /// The disk space that a compaction can reclaim after the commit, by keyspace id.
   private(set) var deletedBytes: [UInt32: UInt64] = [:]
@@ -30,6 +31,7 @@ public final class StateStoreTransaction: StateTransaction {
   private var hasNewMembers = false
   private var hasNewLevel = false
   private var hasNewDrops = false
+  private var hasNewControls = false
   private(set) var overlay = TransactionOverlay()
   private var entryKey = StoreKeyBuffer(.entries, 0)
   private var digestKey = StoreKeyBuffer(.digests, 0)
@@ -45,6 +47,7 @@ public final class StateStoreTransaction: StateTransaction {
     members = state.members
     featureLevel = state.featureLevel
     drops = state.drops
+    controls = state.controls
     sessions = SessionOverlay(state.sessions)
   }
 
@@ -238,6 +241,10 @@ public final class StateStoreTransaction: StateTransaction {
       putWithCopy(StoreKey.featureLevel, [featureLevel.rawValue])
     }
     if drops.highestID > 0, needsCopies || hasNewDrops { putWithCopy(StoreKey.drops, drops.encode()) }
+    // An empty table is stored too, so that its presence does not depend on when a replica flushed.
+    if hasNewControls || (featureLevel >= .control && (needsCopies || hasNewLevel)) {
+      putWithCopy(StoreKey.controls, controls.encode())
+    }
   }
 
   private func putWithCopy(_ key: [UInt8], _ value: [UInt8]) {

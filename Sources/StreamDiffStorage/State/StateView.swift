@@ -9,6 +9,7 @@ public final class StateView: Sendable {
   let reads: any EngineReads
   /// `nil` in a group of one that was never formed.
   public let members: GroupMembers?
+  package let controls: ControlTable
   let sessions: SessionTable
   private let records: [KeyspaceName: KeyspaceRecord]
   private let trees: Mutex<[UInt32: MerkleTree]>
@@ -17,6 +18,7 @@ public final class StateView: Sendable {
     self.reads = reads
     (index, term) = (state.applied, state.term)
     (records, members, sessions) = (state.keyspaces, state.members, state.sessions)
+    controls = state.controls
     self.trees = Mutex(trees)
   }
 

@@ -3,7 +3,7 @@ import StreamDiffCore
 /// The layout of the state in its one column family. The first byte of a key selects the area:
 ///
 /// ```text
-/// 0 | 0 to 3, 0 | 6 to 9                copies of the records with the same second byte in area 4 (SystemCopies)
+/// 0 | 0 to 3, 0 | 6 to 10               copies of the records with the same second byte in area 4 (SystemCopies)
 /// 1 | keyspace id u32 BE | key          an entry: first 8 bytes of its entry digest | its value
 /// 2 | keyspace id u32 BE | key          its digest record: entry digest, 32 bytes | value length u32 LE
 /// 3 | keyspace id u32 BE | lower bound  a Merkle leaf (MerkleTree.LeafRecord); if the first one is a zero byte,
@@ -21,6 +21,7 @@ import StreamDiffCore
 ///                                       never formed
 /// 4 | 8                                 the group's feature level u8; none at level 0
 /// 4 | 9                                 dropped keyspaces (DropHistory.encode); none before the first drop
+/// 4 | 10                                control records (ControlTable.encode); none below feature level 2
 /// ```
 ///
 /// A batch changes all of them together, so that the state is consistent after a crash.
@@ -48,6 +49,7 @@ enum StoreKey {
   static let members: [UInt8] = [systemArea, 7]
   static let featureLevel: [UInt8] = [systemArea, 8]
   static let drops: [UInt8] = [systemArea, 9]
+  static let controls: [UInt8] = [systemArea, 10]
 
   static let voidLeaves: [UInt8] = [0]
 
@@ -180,6 +182,7 @@ enum SystemRecord {
   case members(GroupMembers)
   case featureLevel(FeatureLevel)
   case drops(DropHistory)
+  case controls(ControlTable)
 
   /// - Returns: `nil` for an unknown key or an invalid value.
   init?(key: [UInt8], _ value: UnsafeRawBufferPointer) {
@@ -225,6 +228,9 @@ enum SystemRecord {
     } else if key == StoreKey.drops {
       guard let drops = DropHistory(decoding: Array(value)) else { return nil }
       self = .drops(drops)
+    } else if key == StoreKey.controls {
+      guard let table = ControlTable(decoding: Array(value)) else { return nil }
+      self = .controls(table)
     } else {
       return nil
     }

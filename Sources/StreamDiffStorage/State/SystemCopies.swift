@@ -10,7 +10,7 @@ enum SystemCopies {
   /// Keys of the single records that have copies, and prefixes of the named ones.
   static let originals = [
     StoreKey.format, StoreKey.applied, StoreKey.sessionTable, StoreKey.keyspaces, StoreKey.writers,
-    StoreKey.members, StoreKey.featureLevel, StoreKey.drops,
+    StoreKey.members, StoreKey.featureLevel, StoreKey.drops, StoreKey.controls,
   ]
 
   /// Key of a record's copy. Named records have one copy together.

@@ -74,6 +74,10 @@ struct CommandTests {
         ]
       ),
       (.mark, [2, 9]),
+      (
+        .control(ControlUpdate(key: ControlKey(kind: .zones), expected: nil, value: [7])),
+        [2, 14, 3, 0, 0, 0, 0, 0, 1, 0, 0, 0, 7]
+      ),
       (.featureLevel(.drop), [2, 12, 1]),
       (.dropKeyspace(Self.name, id: 258), [2, 13] + Self.nameBytes + [2, 1, 0, 0]),
       (Self.verdict, [2, 10] + word(3, 1) + word(2, 0) + Array(repeating: 0xab, count: 32)),
@@ -133,7 +137,8 @@ struct CommandTests {
   @Test(
     "payloads of a newer version are distinguished from damage",
     arguments: [
-      ([3, 0], .unknown), ([1, 4], .unknown), ([2, 14], .unknown), ([2, 12, 2], .unknown),
+      ([3, 0], .unknown), ([1, 4], .unknown), ([2, Command.newestKind + 1], .unknown),
+      ([2, 12, 3], .unknown),
       ([1, 1, 1, 0x61, 3], .unknown),
       ([1, 3, 0], .malformed), ([2, 8], .malformed), ([1, 8], .unknown),
       ([1, 3, 1, 0x2f], .malformed),

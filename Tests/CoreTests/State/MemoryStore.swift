@@ -51,6 +51,7 @@ struct MemoryStore: StateTransaction, RemembersSessions {
 
   var sessions = MemorySessions()
   var drops = DropHistory()
+  var controls = ControlTable()
   var featureLevel = FeatureLevel.base
 
   mutating func tree(of name: KeyspaceName) -> MerkleTree {

@@ -105,6 +105,7 @@ struct Content: RemembersSessions {
   func createKeyspace(_: KeyspaceName, kind: KeyspaceKind) throws(Never) -> KeyspaceRecord { Self.record }
 
   var drops = DropHistory()
+  var controls = ControlTable()
   var featureLevel = FeatureLevel.base
   func removeKeyspace(_: KeyspaceRecord) throws(Never) { preconditionFailure("a sync drops no keyspace") }
 

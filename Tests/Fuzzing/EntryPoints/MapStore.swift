@@ -77,6 +77,7 @@ struct MapStore: StateTransaction {
   }
 
   var drops = DropHistory()
+  var controls = ControlTable()
   var featureLevel = FeatureLevel.base
 
   mutating func removeKeyspace(_ keyspace: KeyspaceRecord) throws(Never) {

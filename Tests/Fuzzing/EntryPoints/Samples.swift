@@ -56,6 +56,7 @@ enum Samples {
           GroupMember(node: NodeID($0), directory: DirectoryID(high: 3, low: $0), address: "host-\($0):7400")
         })),
     .featureLevel(.drop), .dropKeyspace(photos, id: 2),
+    .control(ControlUpdate(key: ControlKey(kind: .mirror, keyspace: photos), expected: [1], value: [2, 3])),
   ]
 
   static let commands = commandValues.map { $0.encode() }

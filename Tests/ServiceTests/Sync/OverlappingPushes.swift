@@ -282,6 +282,7 @@ struct PushStore: StateTransaction {
     self.writer = writer
   }
   var drops = DropHistory()
+  var controls = ControlTable()
   var featureLevel = FeatureLevel.base
   func removeKeyspace(_: KeyspaceRecord) throws(Never) { preconditionFailure("a push drops no keyspace") }
   func setMembers(_ members: GroupMembers) throws(Never) {}
