@@ -36,6 +36,8 @@ public struct OperationBatch: Hashable, Sendable {
   /// The time of the proposal. Only sessions use it.
   public var time = LogTime.zero
   public var operations: EncodedOperations
+  /// Set in the last batch of a mirror's round, which stores it atomically with the operations.
+  package var mirrorPosition: MirrorPosition?
 
   public init(
     keyspace: KeyspaceName, kind: KeyspaceKind, session: SessionID? = nil,

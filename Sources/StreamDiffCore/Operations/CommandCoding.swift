@@ -18,6 +18,7 @@
 ///     12 feature level:   level u8
 ///     13 drop keyspace:   name | id u32
 ///     14 control:         `ControlUpdate.encode`, to the end
+///     15 mirror round:    `MirrorPosition.encode` | fields of 2
 ///
 /// where name is length u8 | bytes, operations are encoded by `OperationEncoding`, and times are `LogTime` in
 /// milliseconds.
@@ -31,6 +32,7 @@ extension Command {
       mark,
       verdict, changedMembers, featureLevel, dropKeyspace
     case control
+    case mirrorRound
   }
 
   /// The newest kind of command that this program can read. It can read all earlier ones.
@@ -78,7 +80,8 @@ extension Command {
     case .operations(let batch):
       bytes.reserveCapacity(Self.overheadBytes + batch.operations.bytes.count)
       bytes.append(Self.version)
-      bytes.append(Kind.operations.rawValue)
+      bytes.append((batch.mirrorPosition == nil ? Kind.operations : .mirrorRound).rawValue)
+      if let position = batch.mirrorPosition { bytes += position.encode() }
       Self.append(batch.keyspace, to: &bytes)
       bytes.append(batch.kind.rawValue)
       bytes.append(batch.session == nil ? 0 : 1)
@@ -150,6 +153,12 @@ extension Command {
     case .noop: self = .noop
     case .createKeyspace: self = .createKeyspace(try reader.name(bytes), try reader.keyspaceKind(bytes))
     case .operations: self = .operations(try reader.batch(bytes, version: version))
+    case .mirrorRound:
+      let range = try reader.take(MirrorPosition.byteCount, of: bytes)
+      var batch = try reader.batch(bytes, version: version)
+      batch.mirrorPosition = MirrorPosition(decoding: payload[range])
+      guard batch.mirrorPosition != nil else { throw CommandError(.malformed, "invalid mirror position") }
+      self = .operations(batch)
     case .seal: self = .seal(try reader.name(bytes))
     case .openSession: self = .openSession(try reader.opening(bytes))
     case .openToWrite:

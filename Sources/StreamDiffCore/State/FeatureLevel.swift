@@ -37,6 +37,7 @@ extension Command {
   /// The level that a group must commit before its leader proposes this command.
   package var requiredLevel: FeatureLevel {
     switch self {
+    case .operations(let batch) where batch.mirrorPosition != nil: .control
     case .dropKeyspace: .drop
     case .control: .control
     case .noop, .createKeyspace, .operations, .openSession, .expireSessions, .leave, .seal, .members, .mark,

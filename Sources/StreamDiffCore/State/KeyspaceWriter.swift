@@ -65,6 +65,7 @@ extension StateMachine {
     _ request: WriterRequest, as id: SessionID, _ table: SessionTable, at index: LogIndex,
     _ transaction: inout T
   ) throws(T.StoreError) -> Refusal? {
+    if let refusal = transaction.mirrorRefusal(toChange: request.keyspace) { return refusal }
     if let writer = try transaction.writer(of: request.keyspace), writer.session != id {
       let record = try transaction.session(writer.session)
       guard !table.isWriting(writer, record: record) else {

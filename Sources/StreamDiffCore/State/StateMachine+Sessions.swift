@@ -32,6 +32,7 @@ extension StateMachine {
         record.advance(by: count, conflicts: found, at: index)
       }
     }
+    transaction.advanceMirror(by: batch)
     record.use(SessionUse(index: index, time: table.clock))
     if known == nil { table.records += 1 }
     try transaction.put(record)

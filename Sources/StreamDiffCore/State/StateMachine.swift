@@ -105,6 +105,7 @@ public struct StateMachine: ~Copyable {
       return .none
     case .dropKeyspace(let name, let id):
       guard let record = try transaction.keyspace(named: name), record.id == id else { return .none }
+      if let refusal = transaction.mirrorRefusal(toChange: name) { return .refused(refusal) }
       try transaction.removeKeyspace(record)
       try transaction.setWriter(nil, of: name)
       transaction.drops.add(record, at: index)
@@ -112,6 +113,7 @@ public struct StateMachine: ~Copyable {
         transaction.setControl(nil, for: ControlKey(kind: kind, keyspace: name))
       }
       return .none
+    case .control(let update) where update.key.kind == .mirror: return try changeMirror(update, &transaction)
     case .control(let update): return update.apply(to: &transaction.controls)
     }
   }
@@ -132,6 +134,9 @@ public struct StateMachine: ~Copyable {
   mutating func apply<T: StateTransaction>(
     _ batch: OperationBatch, skipping skipped: Int, to transaction: inout T
   ) throws(T.StoreError) -> Decision {
+    if let refusal = transaction.mirrorRefusal(toChange: batch.keyspace, by: batch.session) {
+      return .refused(refusal)
+    }
     let known = try transaction.keyspace(named: batch.keyspace)
     if known == nil, !batch.operations.dropFirst(skipped).contains(where: { $0.kind == .put }) {
       return .decided(conflicts: Self.deletedFromNothing(batch, skipping: skipped))

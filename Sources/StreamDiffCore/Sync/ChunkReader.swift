@@ -2,6 +2,8 @@
 public struct OperationRun: Hashable, Sendable {
   public var firstOrdinal: Ordinal
   public var operations: EncodedOperations
+  /// Set for a sink: whether the seal follows. A patch whose last chunk is empty has no such run.
+  package var endsPatch = false
 
   public init(firstOrdinal: Ordinal, operations: EncodedOperations) {
     self.firstOrdinal = firstOrdinal

@@ -27,6 +27,8 @@ public struct SyncSender: Sendable {
     public var writer = ""
     /// Patterns of what the receiver leaves out of its content.
     public var exclude: [String] = []
+    /// Operations in key order that replace the first comparison. The seal still checks the roots.
+    package var knownChanges: [PlannedOperation]?
 
     public init(keyspace: KeyspaceName, kind: KeyspaceKind?, session: SessionID, tree: MerkleTree) {
       precondition(tree.isClean, "a tree with changes that are not in its root")
@@ -129,7 +131,12 @@ public struct SyncSender: Sendable {
       let index = max(hello.index, configuration.index)
       return [.finish(.equal(SyncPosition(index: index, content: configuration.tree.position)))]
     }
-    return startRound(peerEntries: hello.entries, salt: hello.salt)
+    guard let changes = configuration.knownChanges else {
+      return startRound(peerEntries: hello.entries, salt: hello.salt)
+    }
+    phase = .sealing
+    round = 1
+    return advance(changes.isEmpty ? [.seal] : [.plan(changes), .seal])
   }
 
   private mutating func startRound(peerEntries: UInt64, salt: UInt64) -> [SyncAction] {

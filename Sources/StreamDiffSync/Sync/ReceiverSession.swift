@@ -152,7 +152,11 @@ final class ReceiverSession<Sink: SyncSink, Transport: SyncTransport>: Sendable 
     let parts = try decoder.decode(chunk, takesDeltas: state.withLock { $0.deltas != nil })
     let decoded = decoder.now
     // One group at a time: the sink limits rebuilt bytes, however few bytes they took on the wire.
-    for part in parts { try await apply(try await operations(of: part)) }
+    for (number, part) in parts.enumerated() {
+      var run = try await operations(of: part)
+      run.endsPatch = chunk.isLast && number == parts.count - 1
+      try await apply(run)
+    }
     let now = decoder.now
     meter.plainBytes.add(bytes)
     meter.payloadBytes.add(chunk.payload.count)

@@ -159,7 +159,7 @@ extension PlannedOperation {
 
 extension EncodedOperations {
   /// Encodes a batch with the values that `source` reads. Blocks.
-  init(
+  package init(
     reading batch: [PlannedOperation], from source: some SyncSource, overwrites: Bool
   ) throws {
     var bytes: [UInt8] = []

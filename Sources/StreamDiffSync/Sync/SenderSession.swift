@@ -55,7 +55,8 @@ final class SenderSession<Source: SyncSource, Transport: SyncTransport>: Sendabl
     configuration.resumes = options.resumeState.hasBegun
     configuration.acknowledged = options.resumeState.acknowledged
     configuration.writer = options.writer
-    adaptation = SenderAdaptation(options)
+    configuration.knownChanges = options.knownChanges
+    adaptation = options.sharedAdaptation ?? SenderAdaptation(options)
     state = AsyncCondition(State(machine: SyncSender(configuration)))
     (control, controlInput) = AsyncStream.makeStream()
     (work, workInput) = AsyncStream.makeStream()
@@ -241,6 +242,7 @@ final class SenderSession<Source: SyncSource, Transport: SyncTransport>: Sendabl
   // MARK: Chunks out
 
   private func adapt() async throws {
+    guard options.sharedAdaptation == nil else { return }
     try await adaptation.run(transport.link) { report in
       state.update { state in
         guard let report else { return }
@@ -361,7 +363,7 @@ final class SenderSession<Source: SyncSource, Transport: SyncTransport>: Sendabl
     controlInput.finish()
     workInput.finish()
     batches.finish()
-    adaptation.flow.leave()
+    if options.sharedAdaptation == nil { adaptation.flow.leave() }
     state.update { $0.isOver = true }
   }
 }

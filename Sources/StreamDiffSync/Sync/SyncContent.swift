@@ -18,7 +18,7 @@ public protocol SyncContent: Sendable {
 extension SyncContent {
   /// Reads a page of records over the ranges that a machine requests.
   /// - Returns: the records, and whether all ranges are exhausted.
-  func read(_ request: RecordRequest) throws -> (records: [DigestRecord], isEnd: Bool) {
+  package func read(_ request: RecordRequest) throws -> (records: [DigestRecord], isEnd: Bool) {
     var records: [DigestRecord] = []
     var keyBytes = 0
     for range in request.ranges {

@@ -69,6 +69,10 @@ public struct SyncOptions: Sendable {
   public var refusals: CongestionRefusals?
   /// Called with every input and decision of the controller.
   public var trace: AdaptationTrace?
+  /// Operations in key order that replace the first comparison.
+  package var knownChanges: [PlannedOperation]?
+  /// A controller that outlives the session (`SessionSeries`).
+  var sharedAdaptation: SenderAdaptation?
 
   // MARK: Client
 

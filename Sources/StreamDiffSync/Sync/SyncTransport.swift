@@ -85,7 +85,7 @@ public struct ClientSyncTransport: SyncTransport {
 
 extension SyncMessage {
   /// Decodes a session's message. One that cannot be read was damaged: a peer that follows the contract writes none.
-  fileprivate init(arriving bytes: ByteBuffer) throws(SyncProtocolError) {
+  package init(arriving bytes: ByteBuffer) throws(SyncProtocolError) {
     do throws(WireError) {
       try self.init(decoding: bytes)
     } catch {

@@ -34,7 +34,7 @@ extension SyncOutcome {
     return isFull ? .full : .merkle
   }
 
-  var position: SyncPosition {
+  package var position: SyncPosition {
     switch self {
     case .equal(let position), .compared(let position, _): position
     case .sealed(let position, _, _), .differs(let position, _, _): position

@@ -1,0 +1,70 @@
+/// The ids by which mirrors recognize a group.
+package struct MirrorIdentity: Hashable, Sendable {
+  /// The group's id. A single server has none, and uses the id of its data directory.
+  package var group: GroupID
+  /// The ids of the members' directories, so that a single server is still recognized after `member add`.
+  package var aliases: [GroupID]
+
+  package init(group: GroupID, aliases: [GroupID] = []) {
+    self.group = group
+    self.aliases = aliases
+  }
+
+  package init(_ directory: DirectoryID) {
+    self.init(group: GroupID(high: directory.high, low: directory.low))
+  }
+
+  package init(_ members: GroupMembers) {
+    self.init(group: members.group, aliases: members.members.map { MirrorIdentity($0.directory).group })
+  }
+
+  func matches(_ id: GroupID) -> Bool { id == group || aliases.contains(id) }
+}
+
+/// A mirror's source keyspace at one index, as the source describes it to the target.
+package struct MirrorOrigin: Hashable, Sendable {
+  /// The most mirrors in a row.
+  package static let longestChain = 16
+
+  package var identity: MirrorIdentity
+  /// The groups that the source mirrors in turn, nearest first.
+  package var upstream: [GroupID] = []
+  package var keyspaceID: UInt32
+  package var kind: KeyspaceKind
+  package var index: LogIndex
+  /// The keyspace's archive control record.
+  package var archive: [UInt8]?
+  /// Whether the round compares Merkle trees instead of sending known changes.
+  package var compares = false
+
+  package init(_ identity: MirrorIdentity, keyspaceID: UInt32, kind: KeyspaceKind, index: LogIndex) {
+    self.identity = identity
+    self.keyspaceID = keyspaceID
+    self.kind = kind
+    self.index = index
+  }
+
+  /// Why a target must not copy from this source; `nil` if it may.
+  /// - Parameter record: the target's record, if it is attached.
+  package func refusal(by target: MirrorIdentity, record: MirrorRecord?) -> String? {
+    if target.matches(identity.group) { return "source and target are the same group, which would be a loop" }
+    if upstream.contains(where: target.matches) {
+      return
+        "the source is a mirror of the target, which would be a loop: run `mirror --detach` on the source first"
+    }
+    if upstream.count >= Self.longestChain { return "a chain has at most \(Self.longestChain) mirrors" }
+    guard let record else { return nil }
+    let remedy = "to overwrite the target from this source, run `mirror --detach` first"
+    if !identity.matches(record.source) {
+      return
+        "the source has another identity: the target mirrors group \(record.source), not \(identity.group); \(remedy)"
+    }
+    if keyspaceID != record.keyspaceID {
+      return "the source keyspace was dropped and created again; \(remedy)"
+    }
+    guard index < record.position.index else { return nil }
+    return
+      "the source is at index \(index.rawValue), lower than the mirrored index \(record.position.index.rawValue), "
+      + "as after a restore; \(remedy)"
+  }
+}
