@@ -12,7 +12,7 @@ struct LeadershipHandover {
   mutating func begin(
     _ request: Node.TransferRequest, _ raft: inout RaftCore, _ status: ReplicaStatus, _ now: Duration
   ) {
-    guard raft.transfer(to: request.target, now: now) else {
+    guard raft.transfer(to: request.target, roundTrip: request.roundTrip, now: now) else {
       let reason =
         raft.status.role == .leader
         ? ReplicaError(.unavailable, "leadership cannot go to node \(request.target.rawValue) now")

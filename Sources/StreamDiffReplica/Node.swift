@@ -13,6 +13,7 @@ final class Node {
     var messages: [(message: Message, sender: NodeID)] = []
     var proposals: [Proposal] = []
     var reads: [ReadCompletion] = []
+    var followerReads: [ReadCompletion] = []
     var transfer: TransferRequest?
     /// Members whose connections took bytes of entries.
     var delivered: [NodeID] = []
@@ -51,6 +52,7 @@ final class Node {
   /// Asks for another leader. `completion` runs once, and must not block.
   struct TransferRequest: Sendable {
     var target: NodeID
+    var roundTrip: Duration
     var completion: @Sendable (ReplicaError?) -> Void
   }
 
@@ -58,6 +60,7 @@ final class Node {
   private var raft: RaftCore
   private var feed: StateFeed
   private var reads = WaitingReads()
+  private var followerReads: FollowerReads
   private var transfer = LeadershipHandover()
   private var maintenance: LogMaintenance
   private let clock: GroupClock
@@ -75,12 +78,14 @@ final class Node {
 
   init(
     log: NodeLog, raft: RaftCore, feed: StateFeed, clock: GroupClock, disk: DiskSpaceMonitor,
-    status: ReplicaStatus, members: MemberFeed?, directory: DirectoryNotes, holds: LogHolds, now: Duration
+    status: ReplicaStatus, members: MemberFeed?, directory: DirectoryNotes, holds: LogHolds,
+    followerReads: FollowerReads, now: Duration
   ) {
     maintenance = LogMaintenance(of: log.disk, holds: holds, disk: disk, status: status, now: now)
     (self.log, self.raft, self.feed, self.clock) = (log, raft, feed, clock)
     (self.disk, self.status, self.members) = (disk, status, members)
     self.directory = directory
+    self.followerReads = followerReads
   }
 
   /// Whether the next step takes proposals. They wait while the state is behind, which bounds memory, and while leadership is
@@ -88,7 +93,9 @@ final class Node {
   var takesProposals: Bool { feed.keepsUp && !raft.holdsWrites }
 
   /// Whether progress of the state gives the node something to do.
-  var awaitsProgress: Bool { !feed.keepsUp || termStart != nil && !clock.isRunning || reads.awaitState }
+  var awaitsProgress: Bool {
+    !feed.keepsUp || termStart != nil && !clock.isRunning || reads.awaitState || followerReads.awaitState
+  }
 
   /// - Parameter now: time since some fixed instant.
   /// - Returns: when the next step is due, whether or not anything happens until then.
@@ -119,6 +126,9 @@ final class Node {
       try maintenance.trim(flushed: events.flushed, raft, members)
       propose(&events.proposals, now)
       ask(&events.reads)
+      followerReads.ask(
+        &events.followerReads, raft.status, applied: status.applied, links: members?.links, now: now)
+      followerReads.advance(&raft, applied: status.applied, now: now)
       if let request = events.transfer.take() { transfer.begin(request, &raft, status, now) }
       let hasWritten = try settle(now)
       maintenance.prepareSpares(afterWrite: hasWritten, now: now)
@@ -127,7 +137,7 @@ final class Node {
       return nil
     }
     if events.isLast { end() }
-    return [maintenance.spareTime, raft.deadline].compactMap(\.self).min()
+    return [maintenance.spareTime, raft.deadline, followerReads.deadline].compactMap(\.self).min()
   }
 
   /// The state has come further: there is room for more entries, and a new leader may have everything that was committed
@@ -173,6 +183,7 @@ final class Node {
         hasRefusedEntries = append.limit(to: accepted)
         message = .append(append)
       }
+      if case .readIndexAnswer(let answer) = message { followerReads.receive(answer) }
       raft.receive(message, from: sender, log: log.disk, now: now)
     }
     if let (entry, leader) = raft.lostCommit {
@@ -235,6 +246,7 @@ final class Node {
       for answer in ready.reads {
         reads.receive(answer, applied: status.applied, refusal: status.noLeader)
       }
+      if ready.transfer == .leadershipLost { status.noteTransfer(ready.transferTimes) }
       if let result = ready.transfer { transfer.end(result) }
       if ready.needsPersist {
         hasWritten = true
@@ -344,6 +356,7 @@ final class Node {
 
   private func leave(_ reason: ReplicaError) {
     reads.refuse(reason)
+    followerReads.refuse(reason)
     transfer.cancel(reason)
     members?.links.speak(for: nil)
     feed.close()
@@ -357,8 +370,9 @@ final class Node {
 
   /// Answers reads and a transfer.
   private static func refuse(_ events: inout Events, _ reason: ReplicaError) {
-    for read in events.reads { read(reason) }
+    for read in events.reads + events.followerReads { read(reason) }
     events.reads = []
+    events.followerReads = []
     events.transfer.take()?.completion(reason)
   }
 }

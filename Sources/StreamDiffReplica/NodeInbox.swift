@@ -102,6 +102,14 @@ final class NodeInbox: Sendable {
     if let closed { read(closed) }
   }
 
+  func append(followerRead read: @escaping ReadCompletion) {
+    let closed = mailbox.add { content in
+      if content.closed == nil { content.events.followerReads.append(read) }
+      return content.closed
+    }
+    if let closed { read(closed) }
+  }
+
   /// This replica answers no client any more, and needs a copy of another one.
   func withdraw(_ condition: StateRecord.Condition, _ reason: ReplicaError) {
     mailbox.add { content in
@@ -152,7 +160,7 @@ final class NodeInbox: Sendable {
       let takes = proposals && !content.events.proposals.isEmpty
       let hasCalls =
         !content.events.messages.isEmpty || !content.events.reads.isEmpty || !content.events.entries.isEmpty
-        || !content.events.estimations.isEmpty
+        || !content.events.estimations.isEmpty || !content.events.followerReads.isEmpty
         || content.events.transfer != nil || content.events.withdrawal != nil || content.events.isJudgedWhole
       let isLast = content.closed != nil && (takes || content.events.proposals.isEmpty)
       guard

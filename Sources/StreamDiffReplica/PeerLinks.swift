@@ -18,6 +18,9 @@ public protocol PeerLinks: Sendable {
   /// Addresses that replace the stored ones, if the group has moved.
   var addressOverride: AddressOverride? { get }
 
+  /// The measured latency to a member; zero if it is unknown.
+  func roundTrip(to member: NodeID) -> Duration
+
   /// Members without a connection.
   var missing: [NodeID] { get }
 
@@ -29,6 +32,8 @@ public protocol PeerLinks: Sendable {
 }
 
 extension PeerLinks {
+  public func roundTrip(to member: NodeID) -> Duration { .zero }
+
   public func newestKind(of member: NodeID) -> UInt8 { newestKind }
 
   public var addressOverride: AddressOverride? { nil }

@@ -16,6 +16,8 @@ public struct ReplicaConfiguration: Sendable {
   public var advertisedAddress: String?
   /// Whether `peers` and `advertisedAddress` replace the addresses that the group has stored (`AddressOverride`).
   public var readdresses = false
+  /// This member's zone. In a group that names zones, leadership leaves a degraded member.
+  public var zone: ZoneName?
   public var timers = RaftTimers()
   /// Seeds election timeouts: a different one for each start of each replica.
   public var seed: UInt64 = 0

@@ -22,6 +22,7 @@ package final class ReplicaStatus: Sendable {
     var alarm: String?
     var damageAlarm: String?
     var lastScrub: Duration?
+    var lastTransfer: TransferTimes?
     /// Messages about damage that were logged, each once.
     var logged: Set<String> = []
   }
@@ -237,6 +238,17 @@ package final class ReplicaStatus: Sendable {
       metadata: ["log bytes": "\(log)", "estimated difference": "\(difference)"])
   }
 
+  /// The phases of the last leadership transfer away from this replica.
+  package var lastTransfer: TransferTimes? { content.withLock { $0.lastTransfer } }
+
+  /// - Parameter times: `nil` if an election interrupted the transfer.
+  func noteTransfer(_ times: TransferTimes?) {
+    content.withLock { $0.lastTransfer = times }
+    guard let times else { return }
+    counters.transfers.add(1)
+    logger.notice("transferred leadership: \(times)")
+  }
+
   /// What an operator has to decide; `nil` if there is nothing.
   package var alarm: String? {
     let alarms = content.withLock { [$0.alarm, $0.damageAlarm].compactMap(\.self) }
@@ -338,6 +350,8 @@ public final class ReplicaCounters: Sendable {
   /// Bytes of keys and values that were read only to check them, and passes over the whole state.
   public let scrubbedBytes = Count()
   public let scrubs = Count()
+  /// Completed leadership transfers away from this replica.
+  package let transfers = Count()
 
   public init() {}
 
@@ -348,7 +362,7 @@ public final class ReplicaCounters: Sendable {
       ("log_syncs", syncs.value), ("log_bytes", loggedBytes.value), ("log_truncations", truncations.value),
       ("entries_applied", appliedEntries.value), ("operations_applied", appliedOperations.value),
       ("operations_conflicting", conflicts.value), ("operations_skipped", skippedOperations.value),
-      ("copies_advised", advisedCopies.value),
+      ("copies_advised", advisedCopies.value), ("leadership_transfers", transfers.value),
       ("sessions_opened", openedSessions.value), ("sessions_forgotten", forgottenSessions.value),
       ("sessions_refused_expired", expiredRefusals.value),
       ("sessions_refused_superseded", supersededRefusals.value),

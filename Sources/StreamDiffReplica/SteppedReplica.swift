@@ -160,7 +160,8 @@ package final class SteppedReplica: @unchecked Sendable {  // each part is used 
       feed: StateFeed(applying, applied: applied, limits: limits), clock: clock, disk: disk, status: status,
       members: links.map { MemberFeed($0, reader: lagReader, cheapLogBytes: limits.cheapLogBytes) },
       directory: DirectoryNotes(path: directory.path, fileSystem: configuration.fileSystem),
-      holds: logHolds, now: now)
+      holds: logHolds, followerReads: FollowerReads(timers: configuration.timers, seed: configuration.seed),
+      now: now)
     apply.onSnapshotMark = { configuration.onSnapshotMark?($0, store, status.withdrawal ?? disk.refusal) }
     for damage in store.damagedLeaves { status.noteDamage(damage) }
     if log.state.needsCopy {
@@ -208,7 +209,7 @@ package final class SteppedReplica: @unchecked Sendable {  // each part is used 
     inbox.close(reason)
     guard let events = inbox.take(proposals: true, awaitsProgress: false) else { return }
     for proposal in events.proposals { proposal.completion(.failure(reason)) }
-    for read in events.reads { read(reason) }
+    for read in events.reads + events.followerReads { read(reason) }
     events.transfer?.completion(reason)
   }
 
@@ -306,11 +307,19 @@ package final class SteppedReplica: @unchecked Sendable {  // each part is used 
     inbox.append(completion)
   }
 
+  /// Does the same on a follower, which asks its leader for a read index.
+  package func confirmFollowerRead(_ completion: @escaping ReadCompletion) {
+    if let reason = status.withdrawal { return completion(reason) }
+    inbox.append(followerRead: completion)
+  }
+
   /// Hands leadership to another member. `completion` gets why it stayed here.
   package func transferLeadership(
     to target: NodeID, completion: @escaping @Sendable (ReplicaError?) -> Void
   ) {
-    inbox.append(Node.TransferRequest(target: target, completion: completion))
+    inbox.append(
+      Node.TransferRequest(
+        target: target, roundTrip: links?.roundTrip(to: target) ?? .zero, completion: completion))
   }
 
   /// The directory's own id.

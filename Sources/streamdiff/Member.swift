@@ -4,7 +4,7 @@ import StreamDiffService
 
 struct Member: AsyncParsableCommand {
   static let configuration = CommandConfiguration(
-    abstract: "List, add, promote and remove the members of a group.",
+    abstract: "List, add, promote, remove and drain the members of a group.",
     discussion: """
       A new member first receives the group's data and does not vote. It is promoted once it keeps up. A server that was \
       always alone becomes a group when the first member is added.
@@ -16,7 +16,8 @@ struct Member: AsyncParsableCommand {
 
       \(Exit.table)
       """,
-    subcommands: [List.self, Add.self, Promote.self, Remove.self], defaultSubcommand: List.self)
+    subcommands: [List.self, Add.self, Promote.self, Remove.self, Drain.self, Undrain.self],
+    defaultSubcommand: List.self)
 
   struct List: AsyncParsableCommand {
     static let configuration = CommandConfiguration(abstract: "Show the members, as their leader sees them.")
@@ -154,16 +155,17 @@ struct Member: AsyncParsableCommand {
     }
   }
 
-  private static func show(_ client: StreamDiffClient, json: Bool) async throws {
+  static func show(_ client: StreamDiffClient, json: Bool) async throws {
     let members = try await client.members()
     if json { return Output.print(JSON.object([("members", .array(members.map(Status.json)))]).text) }
     let rows = members.map { member in
       [
         "\(member.nodeID)", member.address, member.role, member.state,
-        member.knownLag.map { "\($0)" } ?? "unknown",
+        member.knownLag.map { "\($0)" } ?? "unknown", member.weight.zoneText, member.weight.text,
       ]
     }
-    let lines = TextTable.lines([["node", "address", "role", "state", "lag"]] + rows, right: [0, 4])
+    let lines = TextTable.lines(
+      [["node", "address", "role", "state", "lag", "zone", "weight"]] + rows, right: [0, 4, 6])
     Output.print(lines.joined(separator: "\n"))
   }
 }

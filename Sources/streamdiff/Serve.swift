@@ -36,6 +36,7 @@ struct Serve: AsyncParsableCommand {
   @OptionGroup(title: "Adaptation (pulls; limits also apply to pushes)") var tunables: TunableOptions
 
   @OptionGroup(title: "Automatic snapshots") var snapshots: SnapshotPolicyOptions
+  @OptionGroup(title: "Zones") var zones: ZoneOptions
   @OptionGroup(title: "Hooks") var hooks: HookOptions
 
   struct Flags: ParsableArguments {
@@ -218,6 +219,7 @@ struct Serve: AsyncParsableCommand {
       replica.nodeID = flags.nodeID.map { NodeID($0) }
       replica.peers = try Self.peers(flags.peers)
       replica.joins = flags.join
+      replica.zone = zones.zone
       replica.lostGroup = flags.forceNewGroup.flatMap { GroupID($0) }
       replica.advertisedAddress = flags.advertise
       replica.readdresses = flags.readdress
@@ -232,7 +234,7 @@ struct Serve: AsyncParsableCommand {
       server.replica = replica
       server.tls = try security.serverFiles(roles: flags.roles)
       server.isInsecure = flags.insecure
-      server.tunables = tunables.given + logKeep + snapshots.given
+      server.tunables = tunables.given + logKeep + snapshots.given + zones.given
       server.traceDirectory = flags.trace
       var configuration = ServiceGroupConfiguration(
         services: [ServerService(configuration: server, hooks: hooks, logger: logger)],

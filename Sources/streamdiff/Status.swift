@@ -72,6 +72,7 @@ struct Status: AsyncParsableCommand {
       ("members", .array(status.members.map(json))), ("sessions", .array(status.sessions.map(json))),
       ("counters", .object(status.counters.map { ($0.name, .number($0.value)) })),
       ("version", .string(status.version)),
+      ("last_transfer", status.lastTransfer?.json ?? .null),
       ("read_only", status.readOnly.map { .string($0) } ?? .null),
       ("alarm", status.alarm.map { .string($0) } ?? .null),
       ("snapshots", status.snapshots?.json ?? .null),
@@ -90,14 +91,15 @@ struct Status: AsyncParsableCommand {
   static func json(_ member: ServerStatus.Member) -> JSON {
     // Only the leader knows the others.
     let isKnown = !member.state.isEmpty
-    return .object([
+    let fields: [(String, JSON)] = [
       ("node_id", .number(member.nodeID)), ("address", .string(member.address)),
       ("role", .string(member.role)),
       ("match", isKnown ? .number(member.match) : .null),
       ("lag", member.knownLag.map { .number($0) } ?? .null),
       ("state", isKnown ? .string(member.state) : .null),
       ("contact_ms", isKnown ? .number(UInt64(member.contact.seconds * 1000)) : .null),
-    ])
+    ]
+    return .object(fields + member.weight.jsonFields)
   }
 
   private static func json(_ session: ServerStatus.Session) -> JSON {
@@ -148,8 +150,12 @@ struct Status: AsyncParsableCommand {
       if status.role == "leader" {
         parts += ["match \(member.match)", "lag \(member.knownLag?.description ?? "unknown")"]
       }
+      if member.weight.zone != nil {
+        parts += ["zone \(member.weight.zoneText)", "weight \(member.weight.text)"]
+      }
       lines.append("member \(member.nodeID)   \(parts.joined(separator: ", "))")
     }
+    if let times = status.lastTransfer { lines.append("last transfer   \(times)") }
     if let snapshots = status.snapshots { lines.append(snapshots.line) }
     if let sending = sending(status) { lines.append(sending) }
     for session in status.sessions {

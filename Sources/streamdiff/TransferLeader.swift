@@ -25,9 +25,13 @@ struct TransferLeader: AsyncParsableCommand {
   func run() async throws {
     do {
       let client = try await server.connect()
-      try await client.transferLeadership(to: NodeID(node))
+      let times = try await client.timeTransfer(to: NodeID(node))
       await client.close()
-      if server.json { Output.print(JSON.object([("leader", .number(node))]).text) }
+      if server.json {
+        Output.print(JSON.object([("leader", .number(node)), ("times", times?.json ?? .null)]).text)
+      } else if let times {
+        Output.print("transferred to node \(node): \(times)")
+      }
     } catch {
       throw Exit.because(of: error, json: server.json)
     }

@@ -118,7 +118,7 @@ def test_dead_member_is_not_shown_as_current_and_needs_a_quorum_to_be_removed(gr
 
     eventually(lambda: entry()["state"] == "silent", "the leader to notice")
     assert entry()["lag"] != 0
-    assert run("member", "list", server=group).stdout.splitlines()[dead.number].split()[-1] != "0"
+    assert run("member", "list", server=group).stdout.splitlines()[dead.number].split()[4] != "0"
 
     leader = group.leader()
     (third,) = (each for each in others(group, leader) if each is not dead)

@@ -34,6 +34,7 @@ ALLOWED = {
     "Group/TransferLeadership": OPERATORS,
     "Group/Verify": OPERATORS,
     "Group/ChangeMembers": OPERATORS,
+    "Zones/Drain": OPERATORS,
     "Group/Scrub": OPERATORS,
     "Group/Compact": OPERATORS,
     "Group/DropKeyspace": OPERATORS,

@@ -66,6 +66,7 @@ struct streamdiff_tcp_info {
   uint64_t delivery_rate, busy_time, rwnd_limited, sndbuf_limited;
   uint32_t delivered, delivered_ce;
   uint64_t bytes_sent, bytes_retrans;
+  uint32_t dsack_dups, reord_seen;
 };
 
 // TCP_INFO of a socket: tcp(7). 0, or -1 where it is no TCP socket or the kernel tells less than this (before 4.19).

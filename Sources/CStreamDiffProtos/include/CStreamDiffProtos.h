@@ -11,3 +11,4 @@
 #include "streamdiff/v1/snapshot.pb-c.h"
 #include "streamdiff/v1/streamdiff.pb-c.h"
 #include "streamdiff/v1/tuning.pb-c.h"
+#include "streamdiff/v1/zones.pb-c.h"

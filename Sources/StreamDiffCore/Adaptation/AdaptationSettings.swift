@@ -64,6 +64,7 @@ public struct AdaptationSettings: Hashable, Sendable {
   /// Bytes of log that a server keeps for members that lack entries.
   public var logKeep: UInt64 = 1 << 30
   package var snapshots = SnapshotSettings()
+  package var degraded = WeightThresholds()
 
   public init() {}
 

@@ -26,9 +26,13 @@ public enum Tunable: String, Hashable, Sendable, CaseIterable {
   case snapshotInterval = "snapshot-interval"
   case snapshotKeep = "snapshot-keep"
   case snapshotBudget = "snapshot-budget"
+  case degradedLatency = "degraded-latency"
+  case degradedLoss = "degraded-loss"
 
   /// Those that say how a session adapts.
-  public static let ofSessions = allCases.filter { $0 != .logKeep && !$0.rawValue.hasPrefix("snapshot-") }
+  public static let ofSessions = allCases.filter {
+    ![.logKeep, .degradedLatency, .degradedLoss].contains($0) && !$0.rawValue.hasPrefix("snapshot-")
+  }
 
   /// The values that it takes, for messages and help.
   public var values: String {
@@ -42,8 +46,8 @@ public enum Tunable: String, Hashable, Sendable, CaseIterable {
     case .window: "1s to 8s"
     case .growth: "1.1 to 4"
     case .backoff: "0.5 to 0.9"
-    case .rttThreshold: "1ms to 60s"
-    case .lossThreshold: "0% to 100%, as 0.5%"
+    case .rttThreshold, .degradedLatency: "1ms to 60s"
+    case .lossThreshold, .degradedLoss: "0% to 100%, as 0.5%"
     case .inflightMax: "64KiB to 1GiB"
     case .logKeep: "bytes, as 1GiB"
     case .snapshotProfile: Self.choices(SnapshotSettings.Profile.self)
@@ -82,7 +86,7 @@ public enum Tunable: String, Hashable, Sendable, CaseIterable {
     case .chunkMin, .chunkMax, .levelMin, .levelMax, .inflightMax, .rateMax: true
     case .policy, .chunk, .codec, .level, .window, .growth, .backoff, .rttThreshold, .lossThreshold,
       .congestion, .delta, .logKeep, .snapshotProfile, .snapshotEntries, .snapshotUnflushed, .snapshotGap,
-      .snapshotInterval, .snapshotKeep, .snapshotBudget:
+      .snapshotInterval, .snapshotKeep, .snapshotBudget, .degradedLatency, .degradedLoss:
       false
     }
   }
@@ -169,6 +173,10 @@ extension AdaptationSettings {
     case .lossThreshold:
       let loss = try unwrap(Percentage(text)).share
       lossThreshold = try unwrap(0...1 ~= loss ? loss : nil)
+    case .degradedLatency: degraded.latency = try time(.milliseconds(1) ... .seconds(60))
+    case .degradedLoss:
+      let loss = try unwrap(Percentage(text)).share
+      degraded.loss = try unwrap(0...1 ~= loss ? loss : nil)
     case .inflightMax: inflightMax = try bytes(64 << 10...1 << 30)
     case .logKeep: logKeep = try unwrap(ByteSize(text)).bytes
     case .snapshotProfile: snapshots.profile = try unwrap(SnapshotSettings.Profile(rawValue: text))
@@ -211,6 +219,8 @@ extension AdaptationSettings {
     case .backoff: "\(backoff)"
     case .rttThreshold: "\(TimeSpan(rttThreshold))"
     case .lossThreshold: "\(Percentage(lossThreshold))"
+    case .degradedLatency: "\(TimeSpan(degraded.latency))"
+    case .degradedLoss: "\(Percentage(degraded.loss))"
     case .inflightMax: "\(ByteSize(UInt64(inflightMax)))"
     case .logKeep: "\(ByteSize(logKeep))"
     case .snapshotProfile: snapshots.profile.rawValue

@@ -59,6 +59,9 @@ public struct PeerHello: Hashable, Sendable {
   public var callee = NodeID.none
   /// Whether this replica accepts appends in compressed chunks.
   public var readsChunks = false
+  /// Whether this replica answers probes and requests for a read index.
+  package var supportsRouting = false
+  package var zone: ZoneName?
 
   public init(
     node: NodeID, directory: DirectoryID, process: UInt64, group: GroupMembers?, peers: [PeerAddress],

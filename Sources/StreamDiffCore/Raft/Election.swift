@@ -120,6 +120,7 @@ extension RaftCore {
 
   mutating func becomeFollower(in newTerm: Term, now: Duration) {
     if newTerm > term {
+      if let transfer = leadership?.transfer { ready.transferTimes = transfer.times(endingAt: now) }
       (term, vote, leader, leaderContact) = (newTerm, .none, .none, nil)
       hardStateIsNew = true
       // The next leader may remove entries that an answer to an earlier one still promises.

@@ -4,7 +4,9 @@ struct Leadership: Sendable {
   let first: LogIndex
   /// The other members, in ascending order.
   var peers: [PeerProgress]
-  var reads = ReadQueue()
+  var reads = ReadQueue<ReadAnswer>()
+  /// Answers to followers that asked for a read index.
+  var followerReads = ReadQueue<Envelope>()
   var transfer: LeadershipTransfer?
   /// The last heartbeat sent.
   var round: UInt64 = 0
@@ -23,6 +25,12 @@ struct Leadership: Sendable {
   mutating func follow(_ others: [NodeID], lastEntry: EntryID, now: Duration) {
     peers = others.map { id in peers.first { $0.id == id } ?? PeerProgress(id, lastEntry: lastEntry, now: now)
     }
+  }
+
+  /// Lets a round of heartbeats confirm all reads that wait.
+  mutating func begin(round: UInt64) {
+    reads.begin(round: round)
+    followerReads.begin(round: round)
   }
 
   func position(of peer: NodeID) -> Int? { peers.firstIndex { $0.id == peer } }

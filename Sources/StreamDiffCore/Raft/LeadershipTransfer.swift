@@ -24,14 +24,17 @@ struct LeadershipTransfer: Sendable {
 
   let target: NodeID
   private var step: Step
+  private var stepStart: Duration
+  private var times = TransferTimes()
   private(set) var deadline: Duration
 
   /// Added to each limit. Every step takes a round trip, and distant members have a longer election timeout.
   private let allowance: Duration
 
-  init(to target: NodeID, last: LogIndex, timers: RaftTimers, now: Duration) {
+  init(to target: NodeID, last: LogIndex, timers: RaftTimers, roundTrip: Duration, now: Duration) {
     self.target = target
-    allowance = max(.zero, timers.election - RaftTimers().election)
+    allowance = max(min(roundTrip * 2, timers.longestElection), timers.election - RaftTimers().election)
+    stepStart = now
     step = .catchingUp(goal: last)
     deadline = now + Self.catchUpLimit + allowance
   }
@@ -43,10 +46,22 @@ struct LeadershipTransfer: Sendable {
   mutating func advance(match: LogIndex, last: LogIndex, now: Duration) -> Bool {
     if case .catchingUp(let goal) = step, match >= goal {
       (step, deadline) = (.frozen, now + Self.freezeLimit + allowance)
+      times.freeze = now - stepStart
+      stepStart = now
     }
     guard step == .frozen, match == last else { return false }
     (step, deadline) = (.handingOver, now + Self.electionLimit + allowance)
+    times.align = now - stepStart
+    stepStart = now
     return true
+  }
+
+  /// - Returns: `nil` if the target was not asked to take over yet.
+  func times(endingAt now: Duration) -> TransferTimes? {
+    guard step == .handingOver else { return nil }
+    var times = times
+    times.switchover = now - stepStart
+    return times
   }
 
   /// - Returns: why the transfer has to end; `nil` while it has time.

@@ -13,6 +13,9 @@ public enum Message: Hashable, Sendable {
   case appendAnswer(AppendAnswer)
   /// The leader of this term asks the receiver to begin an election at once (Ongaro §3.10).
   case timeoutNow(Term)
+  /// A follower asks its leader which entry a linearizable read has to wait for (Ongaro §6.4).
+  case readIndex(ReadID)
+  case readIndexAnswer(ReadIndexAnswer)
 
   /// Whether the message belongs on the connection for bulk data.
   public var isBulk: Bool {

@@ -17,15 +17,15 @@ public struct ReadAnswer: Hashable, Sendable {
 ///
 /// A read may only use a heartbeat that left after the read came. All that wait when a round of heartbeats begins share
 /// it; later ones wait for the next.
-struct ReadQueue: Sendable {
+struct ReadQueue<Read: Sendable>: Sendable {
   /// Reads without a round yet.
-  private var waiting: [ReadAnswer] = []
-  private var asked: [(round: UInt64, read: ReadAnswer)] = []
+  private var waiting: [Read] = []
+  private var asked: [(round: UInt64, read: Read)] = []
 
   /// Whether a round should begin for those that wait: only one at a time, so that reads gather behind it.
   var needsRound: Bool { !waiting.isEmpty && asked.isEmpty }
 
-  mutating func add(_ read: ReadAnswer) { waiting.append(read) }
+  mutating func add(_ read: Read) { waiting.append(read) }
 
   mutating func begin(round: UInt64) {
     guard !waiting.isEmpty else { return }
@@ -34,20 +34,20 @@ struct ReadQueue: Sendable {
   }
 
   /// - Returns: the reads that a majority's answers to `round` confirm.
-  mutating func confirm(round: UInt64) -> [ReadAnswer] {
+  mutating func confirm(round: UInt64) -> [Read] {
     guard let first = asked.first, first.round <= round else { return [] }
     let count = asked.firstIndex { $0.round > round } ?? asked.count
     defer { asked.removeFirst(count) }
     return asked.prefix(count).map(\.read)
   }
 
-  mutating func confirmAll() -> [ReadAnswer] {
+  mutating func confirmAll() -> [Read] {
     defer { (asked, waiting) = ([], []) }
     return asked.map(\.read) + waiting
   }
 
   /// All reads, without an index.
-  consuming func abandon() -> [ReadAnswer] {
+  consuming func abandon() -> [ReadAnswer] where Read == ReadAnswer {
     (asked.map(\.read) + waiting).map { ReadAnswer(id: $0.id, index: nil) }
   }
 }

@@ -23,6 +23,8 @@ public struct Ready: Hashable, Sendable {
   public var leadership: LeadershipChange?
   public var reads: [ReadAnswer] = []
   public var transfer: TransferResult?
+  /// Accompanies the result of a transfer that went through all its phases.
+  package var transferTimes: TransferTimes?
 
   public init() {}
 

@@ -14,6 +14,8 @@ extension RaftCore {
     case .heartbeatAnswer(let answer): receive(answer, from: sender, now: now)
     case .append(let append): receive(append, from: sender, log: log, now: now)
     case .appendAnswer(let answer): receive(answer, from: sender, log: log, now: now)
+    case .readIndex(let id): receiveReadIndex(id, from: sender)
+    case .readIndexAnswer: break  // for the caller, which keeps the waiting reads
     case .timeoutNow(let term):
       guard term == self.term, sender == leader, members.isVoter(id) else { return }
       beginElection(isTransfer: true, now: now)
@@ -113,6 +115,7 @@ extension RaftCore {
     leadership?.peers[position].confirm(round: answer.round)
     let confirmed = leadership?.majority(of: members, own: .max, \.confirmedRound) ?? 0
     ready.reads += leadership?.reads.confirm(round: confirmed) ?? []
+    ready.messages += leadership?.followerReads.confirm(round: confirmed) ?? []
   }
 
   private mutating func receive(_ answer: AppendAnswer, from sender: NodeID, log: some RaftLog, now: Duration)
@@ -166,7 +169,7 @@ extension RaftCore {
         PendingAppend(to: peer.id, term: term, previous: peer.previous, maximumBytes: bytes, commit: commit))
     }
     self.leadership = leadership
-    if leadership.reads.needsRound { sendHeartbeats() }
+    if leadership.reads.needsRound || leadership.followerReads.needsRound { sendHeartbeats() }
   }
 
   /// Call it just before sending what `append` asked for.
@@ -232,7 +235,7 @@ extension RaftCore {
     guard var leadership else { return }
     self.leadership = nil
     leadership.round += 1
-    leadership.reads.begin(round: leadership.round)
+    leadership.begin(round: leadership.round)
     heardSharedLog = max(heardSharedLog, leadership.peers.map(\.match).min() ?? .zero)
     for peer in leadership.peers {
       let heartbeat = Heartbeat(
@@ -268,13 +271,14 @@ extension RaftCore {
   }
 
   /// Hands leadership to `target`, which the result in a later `Ready` confirms.
+  /// - Parameter roundTrip: the latency to the target, which extends the time limits.
   /// - Returns: `false` when this replica is not the leader, a transfer is under way, or `target` is not another voter.
-  public mutating func transfer(to target: NodeID, now: Duration) -> Bool {
+  public mutating func transfer(to target: NodeID, roundTrip: Duration = .zero, now: Duration) -> Bool {
     guard let leadership, leadership.transfer == nil, target != id, members.isVoter(target) else {
       return false
     }
     self.leadership?.transfer = LeadershipTransfer(
-      to: target, last: tail.last.index, timers: timers, now: now)
+      to: target, last: tail.last.index, timers: timers, roundTrip: roundTrip, now: now)
     advanceTransfer(now: now)
     return true
   }

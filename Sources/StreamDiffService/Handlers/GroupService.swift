@@ -19,6 +19,8 @@ public struct GroupService: Sendable {
   let tuning: ServerTuning
   let tls: TLSCredentials?
   let snapshots: SnapshotKeeper
+  /// `nil` for a single server.
+  let followerReads: FollowerReadGate?
   let version: String
   /// Address and counters of the server; `nil` until its port is bound.
   let server: @Sendable () -> (address: String, counters: RPCCounters.Snapshot)?
@@ -45,8 +47,14 @@ public struct GroupService: Sendable {
         throw GRPCStatus(.failedPrecondition, "node \(target.rawValue) does not vote: promote it first")
       }
       try checkCondition(of: target)
+      if let weight = routes[target], weight.isDrained, let zone = weight.zone {
+        throw GRPCStatus(
+          .failedPrecondition, "node \(target.rawValue) is in the drained zone \(zone): undrain it first")
+      }
       replica.transferLeadership(to: target) { refusal in
-        guard let refusal else { return call.respond(ByteBuffer()) }
+        guard let refusal else {
+          return call.respond(TransferLeadershipResponse(times: replica.lastTransfer).encode())
+        }
         let failure = RPCError(mapping: refusal)
         call.fail(failure.status, trailers: failure.trailers)
       }
@@ -84,9 +92,28 @@ public struct GroupService: Sendable {
     }
   }
 
+  private var routes: RoutingTable {
+    let alone = MemberWeight(zone: replica.configuration.zone, value: 1)
+    return followerReads?.zones.table(of: replica)
+      ?? RoutingTable([RoutingTable.Entry(node: replica.raft.id, votes: true, weight: alone)])
+  }
+
   @Sendable private func status(_ call: UnaryCall) {
-    do {
+    do throws(WireError) {
       let request = try StatusRequest(decoding: call.request)
+      guard request.isForReader, request.fromLeader, let followerReads else { return status(request, call) }
+      followerReads.admit(nil) { isAdmitted in
+        var request = request
+        request.fromLeader = !isAdmitted
+        status(request, call)
+      }
+    } catch {
+      call.fail(GRPCStatus(error))
+    }
+  }
+
+  private func status(_ request: StatusRequest, _ call: UnaryCall) {
+    do {
       if request.fromLeader, replica.hasOtherVoters, let reason = replica.failure ?? replica.halt {
         throw ReplicaError(.unavailable, reason.detail)
       }
@@ -100,7 +127,9 @@ public struct GroupService: Sendable {
         guard request.skipRoots || stale != nil else {
           return replica.refreshedView(of: nil) { respond(to: call, try? $0.get(), roots: true) }
         }
-        let isTaken = pool.submit { respond(to: call, try? replica.view(), roots: false) }
+        let isTaken = pool.submit {
+          respond(to: call, try? replica.view(), roots: false, isBrief: request.isForReader)
+        }
         if !isTaken {
           call.fail(GRPCStatus(.resourceExhausted, "too many reads wait: try again later"))
         }
@@ -111,7 +140,7 @@ public struct GroupService: Sendable {
     }
   }
 
-  private func respond(to call: UnaryCall, _ view: StateView?, roots: Bool) {
+  private func respond(to call: UnaryCall, _ view: StateView?, roots: Bool, isBrief: Bool = false) {
     counters.status.add(1)
     let raft = replica.raft
     let server = server()
@@ -125,6 +154,8 @@ public struct GroupService: Sendable {
     response.commit = raft.commit
     response.applied = view?.index ?? replica.applied
     response.version = version
+    response.group = replica.members.map { "\($0.group)" } ?? ""
+    response.lastTransfer = replica.lastTransfer
     response.snapshots = snapshots.status
     response.readOnly = (replica.withdrawal ?? replica.readOnly)?.detail ?? ""
     response.alarm = replica.alarm ?? (replica.isStalled ? "the disk of the log does not respond" : "")
@@ -144,6 +175,10 @@ public struct GroupService: Sendable {
       .map { StatusResponse.Counter($0.name, $0.value) }
     response.counters += snapshots.counters.map { StatusResponse.Counter($0.name, $0.value) }
     if let tls { response.add(tls) }
+    if isBrief {
+      response.sessions = []
+      response.counters = []
+    }
     response.restrict(to: call.caller)
     call.respond(response.encode())
   }
@@ -154,9 +189,11 @@ public struct GroupService: Sendable {
       replica.members?.members.map { (node: $0.node, address: $0.address, role: $0.role.name) } ?? [
         (node: raft.id, address: address, role: GroupMember.Role.voter.name)
       ]
+    let routes = routes
     return group.map { each in
       var member = StatusResponse.MemberStatus()
       (member.nodeID, member.address, member.role) = (each.node, each.address, each.role)
+      member.weight = routes[each.node] ?? MemberWeight()
       if each.node == raft.id {
         let condition = replica.withdrawal == nil ? "\(raft.role)" : PeerStatus.Condition.needsCopy.rawValue
         (member.match, member.state) = (raft.commit, condition)

@@ -16,6 +16,8 @@ public struct KeyValueService: Sendable {
   let governor: SendGovernor
   /// `nil`: followers always redirect.
   var forwarding: LeaderForwarding?
+  /// `nil`: only the leader serves linearizable reads.
+  var followerReads: FollowerReadGate?
   var snapshots: SnapshotKeeper?
 
   public init(replica: Replica, pool: ReadPool, counters: ServiceCounters, governor: SendGovernor) {
@@ -42,7 +44,12 @@ public struct KeyValueService: Sendable {
         return call.respondLater { try await readSnapshot(request, call) }
       }
       if request.isLocal { return read(request, call) }
-      if let redirect = replica.redirect { return fail(call, "Get", redirect) }
+      if let redirect = replica.redirect {
+        guard let followerReads else { return fail(call, "Get", redirect) }
+        return followerReads.admit(KeyspaceName(request.keyspace)) { isAdmitted in
+          if isAdmitted { read(request, call) } else { fail(call, "Get", replica.redirect ?? redirect) }
+        }
+      }
       replica.whenCurrent { stale in
         if let stale { fail(call, "Get", stale) } else { read(request, call) }
       }
@@ -76,7 +83,8 @@ public struct KeyValueService: Sendable {
           guard respond(to: call, read, keyspace) else { preconditionFailure("a blocking read would block") }
         } catch {
           replica.noteDamage(error)
-          call.fail(GRPCStatus(mapping: error))
+          // The leader may be able to read what a follower cannot.
+          fail(call, "Get", request.isLocal ? error : replica.redirect ?? error)
         }
       }
       guard isTaken else {
@@ -259,7 +267,7 @@ extension KeyValueService {
             try await sendPages(of: $0, keyspace, request, to: stream, timeout)
           }
         }
-        if !request.isLocal {
+        if !request.isLocal, await followerReads?.admits(keyspace) != true {
           do {
             if let redirect = replica.redirect { throw redirect }
             try await replica.waitUntilCurrent()

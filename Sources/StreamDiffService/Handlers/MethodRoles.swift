@@ -31,6 +31,10 @@ enum MethodRoles {
       let request = try DropKeyspaceRequest(decoding: $0)
       return "drop \(try KeyValueService.keyspace(request.keyspace))\(request.isDryRun ? " --dry-run" : "")"
     },
+    "/streamdiff.v1.Zones/Drain": .operatorAction {
+      let request = try DrainRequest(decoding: $0)
+      return "member \(request.isUndrain ? "undrain" : "drain") --zone \(request.zone)"
+    },
     "/streamdiff.v1.Tuning/Set": .operatorAction(describe(tuning:)),
 
     "/streamdiff.v1.Snapshots/List": anyRole,

@@ -18,6 +18,8 @@ struct SyncService: Sendable {
   let traces: TraceDirectory?
   let governor: SendGovernor
   let snapshots: SnapshotKeeper
+  /// `nil` for a single server.
+  let followerReads: FollowerReadGate?
 
   var router: RPCRouter { RPCRouter(["/\(Self.name)/Sync": .stream(sync)]) }
 
@@ -27,8 +29,9 @@ struct SyncService: Sendable {
       defer { heartbeat.cancel() }
       let opening = try await stream.endingWithServer { try await Self.hello(stream) }
       let snapshot = try await snapshots.read(stream.metadata, by: stream.peer, on: replica)
+      let followerView = snapshot == nil ? await followerReads?.view(for: opening) : nil
       // Every whole member has the state as it was at a mark.
-      if opening.mark == .zero, snapshot == nil { try await replica.waitForLeader() }
+      if opening.mark == .zero, snapshot == nil, followerView == nil { try await replica.waitForLeader() }
       if opening.awaitsTurn { return try await awaitTurn(opening) }
       let meter = SyncMeter()
       let timeout = IdleTimeout()
@@ -47,6 +50,10 @@ struct SyncService: Sendable {
             return try await snapshot.run(treeOf: opening.keyspace, progress: timeout) { view in
               try await serve(snapshot: view, opening, transport, meter, tuning, peer: stream.peer)
             }
+          }
+          if let followerView {
+            return try await serve(
+              snapshot: followerView, opening, transport, meter, tuning, peer: stream.peer)
           }
           switch opening.role {
           case .sender: try await receive(opening, transport, meter, tuning)
@@ -133,7 +140,7 @@ struct SyncService: Sendable {
     }
   }
 
-  /// Runs a pull from a snapshot, or a comparison with it.
+  /// Runs a pull from a snapshot or a follower's view, or a comparison with it.
   private func serve(
     snapshot view: StateView, _ hello: Hello, _ transport: ServerSyncTransport, _ meter: SyncMeter,
     _ tuning: SessionTuning, peer: String

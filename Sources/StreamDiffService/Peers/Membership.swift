@@ -9,6 +9,7 @@ import StreamDiffStorage
 struct Membership: Sendable {
   let peers: GroupPeers
   let network: PeerNetwork
+  let zones: ZoneMonitor
   private let configuration: ReplicaConfiguration
   private let logger: Logger
   /// The instant from which the replica and its connections count time.
@@ -21,9 +22,13 @@ struct Membership: Sendable {
     _ hello: PeerHello, _ configuration: ReplicaConfiguration,
     start: ContinuousClock.Instant, dialer: Dialer, logger: Logger
   ) {
+    var hello = hello
+    hello.supportsRouting = true
+    hello.zone = configuration.zone
     peers = GroupPeers(hello, logger: logger)
     network = PeerNetwork(node: hello.node, handlers: peers.handlers, start: start, dialer: dialer)
     addresses = MemberAddresses(peers: peers, network: network, configuration: configuration, logger: logger)
+    zones = ZoneMonitor(zone: configuration.zone, peers: peers, network: network, logger: logger)
     self.configuration = configuration
     self.start = start
     self.logger = logger
@@ -97,6 +102,7 @@ struct Membership: Sendable {
     peers.logWaiting()
     addresses.warnOfMismatches(with: current, port: listener.port)
     addresses.start()
+    zones.start()
   }
 
   /// Waits until the group has formed, writes its members down, and opens the replica.
@@ -190,6 +196,7 @@ struct Membership: Sendable {
 
   /// Ends all connections.
   func leave() async {
+    await zones.stop()
     await addresses.stop()
     await network.stop()
     peers.serve(nil)

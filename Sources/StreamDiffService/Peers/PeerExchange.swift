@@ -2,6 +2,7 @@ import NIOCore
 import StreamDiffCore
 import StreamDiffTransport
 import StreamDiffWire
+import Synchronization
 
 // One connection, from the hello to its end. Both sides say hello, and each may refuse the other: both are told.
 
@@ -112,7 +113,7 @@ extension PeerNetwork {
       if element.entries != nil { handlers.delivered(hello.node) }
       return true
     }
-    let link = PeerLink(hello, lane, queue, isMember: isMember, now: now)
+    let link = PeerLink(hello, lane, queue, on: stream.link, isMember: isMember, now: now)
     try open(link)
     do {
       // Whoever joined a group, or heard of new members, since they greeted each other has ended all links before this one.
@@ -211,6 +212,9 @@ extension PeerNetwork {
         handlers.refused(refusal, sender)
         throw refusal
       case .promise(let promise): if link.isMember { handlers.promised(promise, sender) }
+      case .probe(let number): link.queue.add(PeerQueue.Element(message: .probeEcho(number)))
+      case .probeEcho(let number): link.probes.withLock { $0.meter.echoed(number, now: now) }
+      case .weight(let report): link.probes.withLock { $0.report = (report, now) }
       case .root(let root): if link.isMember { handlers.found(root, sender) }
       case .raft(let message):
         if case .heartbeat(let heartbeat) = message { answer(heartbeat, from: sender) }
@@ -245,8 +249,8 @@ extension Message {
   /// Whether it counts only from members.
   fileprivate var isAnswer: Bool {
     switch self {
-    case .preVoteAnswer, .voteAnswer, .heartbeatAnswer, .appendAnswer: true
-    case .preVote, .vote, .heartbeat, .append, .timeoutNow: false
+    case .preVoteAnswer, .voteAnswer, .heartbeatAnswer, .appendAnswer, .readIndexAnswer: true
+    case .preVote, .vote, .heartbeat, .append, .timeoutNow, .readIndex: false
     }
   }
 }

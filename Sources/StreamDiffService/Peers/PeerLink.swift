@@ -18,12 +18,18 @@ final class PeerLink: Sendable {
   let isMember: Bool
   let since: Duration
   let queue: PeerQueue
+  let connection: ConnectionLink
+  let probes = Mutex(PeerProbes())
   private let heard: Mutex<Duration>
   private let isOver = AsyncCondition(false)
 
-  init(_ hello: PeerHello, _ lane: PeerLane, _ queue: PeerQueue, isMember: Bool, now: Duration) {
+  init(
+    _ hello: PeerHello, _ lane: PeerLane, _ queue: PeerQueue, on connection: ConnectionLink, isMember: Bool,
+    now: Duration
+  ) {
     (self.hello, key, self.isMember) = (hello, Key(node: hello.node, lane: lane), isMember)
     self.queue = queue
+    self.connection = connection
     since = now
     heard = Mutex(now)
   }

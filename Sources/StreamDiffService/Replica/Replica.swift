@@ -170,6 +170,9 @@ public final class Replica: Sendable {
     }
   }
 
+  /// A follower's `whenCurrent`; see `FollowerReadGate`.
+  func confirmFollowerRead(_ body: @escaping ReadCompletion) { parts.confirmFollowerRead(body) }
+
   // MARK: Other members
 
   /// Takes a message from another member.
@@ -283,6 +286,8 @@ public final class Replica: Sendable {
   ) {
     parts.transferLeadership(to: target, completion: completion)
   }
+
+  var lastTransfer: TransferTimes? { status.lastTransfer }
 
   /// Keeps at most so many bytes of log for members that lack entries, from now on.
   public func keepLog(bytes: UInt64) { parts.keepLog(bytes: bytes) }

@@ -13,6 +13,9 @@ public final class ServiceCounters: Sendable {
   /// Copies of the group's state that took the place of this replica's, and their socket bytes both ways.
   public let copies = Count()
   public let copyBytes = Count()
+  /// Linearizable reads that this member served as a follower, and those that it left to the leader.
+  let followerReads = Count()
+  let declinedFollowerReads = Count()
 
   public init() {}
 
@@ -23,6 +26,7 @@ public final class ServiceCounters: Sendable {
       ("requests_ok_scan", scan.value), ("requests_ok_status", status.value),
       ("requests_ok_push", push.value), ("requests_ok_pull", pull.value),
       ("copies_taken", copies.value), ("copy_bytes", copyBytes.value),
+      ("follower_reads", followerReads.value), ("follower_reads_declined", declinedFollowerReads.value),
     ]
   }
 }

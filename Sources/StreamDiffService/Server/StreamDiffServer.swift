@@ -156,9 +156,11 @@ public final class StreamDiffServer: Sendable {
 
   private func configure(_ replica: Replica) {
     let replication = supervisor.membership?.network.replication
+    let zones = supervisor.membership?.zones
     tuning.follow { [weak replica, unowned tuning] settings in
       replica?.keepLog(bytes: settings.logKeep)
       replication?.follow(tuning.table)
+      zones?.use(settings.degraded)
     }
     replica.pauseScrub { [governor] in governor.areCommitsLate }
   }
@@ -219,10 +221,13 @@ public final class StreamDiffServer: Sendable {
   private func services(on replica: Replica) -> RPCRouter {
     let counters = supervisor.counters
     let registry = SyncRegistry()
+    let zones = supervisor.membership?.zones
+    let followerReads = zones.map { FollowerReadGate(replica: replica, zones: $0, counters: counters) }
     let group = GroupService(
       replica: replica, pool: pool, counters: counters, sessions: registry,
       replication: supervisor.membership?.network.replication, governor: governor,
-      tuning: tuning, tls: tls, snapshots: snapshots, version: configuration.version
+      tuning: tuning, tls: tls, snapshots: snapshots, followerReads: followerReads,
+      version: configuration.version
     ) { [weak self] in
       self?.listening.withLock { $0 }.map {
         ("\(ServerAddress(host: $0.host, port: $0.port))", $0.counters())
@@ -230,9 +235,11 @@ public final class StreamDiffServer: Sendable {
     }
     var keyValue = KeyValueService(replica: replica, pool: pool, counters: counters, governor: governor)
     keyValue.forwarding = forwarding
+    keyValue.followerReads = followerReads
     keyValue.snapshots = snapshots
     var router = keyValue.router
     router.merge(group.router)
+    router.merge(ZoneService(replica: replica, zones: zones).router)
     router.merge(ScrubService(replica: replica, pool: pool).router)
     router.merge(
       MemberService { [weak self] in
@@ -242,7 +249,7 @@ public final class StreamDiffServer: Sendable {
     router.merge(
       SyncService(
         replica: replica, pool: pool, background: background, counters: counters, registry: registry,
-        tuning: tuning, traces: traces, governor: governor, snapshots: snapshots
+        tuning: tuning, traces: traces, governor: governor, snapshots: snapshots, followerReads: followerReads
       ).router)
     router.merge(SnapshotService(replica: replica, keeper: snapshots).router)
     router.merge(

@@ -61,7 +61,7 @@ final class FailoverConnection: Sendable {
     }
   }
 
-  private let servers: [ServerAddress]
+  let servers: [ServerAddress]
   private let race: ConnectionRace
   let dialer: Dialer
   private let isPatient: Bool
@@ -101,6 +101,17 @@ final class FailoverConnection: Sendable {
     state.withLock { state in
       state.pin = (snapshot, metadata)
       state.rpc?.attach(metadata)
+    }
+  }
+
+  /// Makes the next operation try another member first, unless the dialer's policy forbids its address.
+  func move(to target: Redirect) {
+    guard (try? dialer.check(target.leader)) != nil else { return }
+    state.withLock { state in
+      guard state.server != target.leader else { return }
+      state.leave()
+      state.server = target.leader
+      state.redirect = target
     }
   }
 

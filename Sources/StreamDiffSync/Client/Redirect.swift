@@ -12,6 +12,11 @@ package struct Redirect: Hashable, Sendable {
   /// `nil` from a release that does not name its group.
   package let group: String?
 
+  init(leader: ServerAddress, group: String) {
+    self.leader = leader
+    self.group = group
+  }
+
   /// - Returns: `nil` for any other error.
   package init?(_ error: RPCError) {
     guard case .status(let status, let trailers) = error, status.code == .failedPrecondition,

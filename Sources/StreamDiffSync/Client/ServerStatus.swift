@@ -27,6 +27,7 @@ public struct ServerStatus: Sendable {
     public let contact: Duration
     /// voter, learner, or joining; empty from earlier releases.
     public let role: String
+    public let weight: MemberWeight
   }
 
   public struct Session: Sendable {
@@ -58,6 +59,8 @@ public struct ServerStatus: Sendable {
   public let alarm: String?
   /// `nil` from a release without snapshots.
   public let snapshots: SnapshotStatus?
+  /// The last leadership transfer away from this member.
+  public let lastTransfer: TransferTimes?
   public let keyspaces: [Keyspace]
   public let members: [Member]
   public let sessions: [Session]
@@ -72,6 +75,7 @@ public struct ServerStatus: Sendable {
     applied = response.applied.rawValue
     isSyncing = response.isSyncing
     version = response.version
+    lastTransfer = response.lastTransfer
     snapshots = response.snapshots
     readOnly = response.readOnly.isEmpty ? nil : response.readOnly
     alarm = response.alarm.isEmpty ? nil : response.alarm
@@ -83,7 +87,7 @@ public struct ServerStatus: Sendable {
     members = response.members.map {
       Member(
         nodeID: $0.nodeID.rawValue, address: $0.address, match: $0.match.rawValue, lag: $0.lag,
-        state: $0.state, contact: $0.contact, role: $0.role)
+        state: $0.state, contact: $0.contact, role: $0.role, weight: $0.weight)
     }
     sessions = response.sessions.map {
       Session(

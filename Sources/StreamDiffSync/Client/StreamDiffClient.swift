@@ -12,6 +12,7 @@ public final class StreamDiffClient: Sendable {
   static let rootsTimeout = Duration.seconds(120)
 
   let connection: FailoverConnection
+  private let reads: ReadRouter
   package let tls: TLSCredentials?
   private let pool: ReadPool
   let writes = WriteSessions()
@@ -21,12 +22,15 @@ public final class StreamDiffClient: Sendable {
   /// Makes a client that has not connected yet.
   package init(
     _ servers: [ServerAddress], dialer: Dialer, isPatient: Bool = true, readsLocally: Bool,
+    zone: ZoneName? = nil,
     notify: @escaping @Sendable (ClientNotice) -> Void
   ) throws(ClientFailure) {
     guard !servers.isEmpty else {
       throw ClientFailure(.refused, "the list of servers is empty: name at least one")
     }
     connection = try FailoverConnection(servers, dialer: dialer, isPatient: isPatient, notify: notify)
+    reads =
+      zone == nil || readsLocally ? ReadRouter(connection) : ReadRouter(try connection.sibling(), zone: zone)
     pool = ReadPool(threads: 2, queued: 64)
     tls = dialer.tls
     self.readsLocally = readsLocally
@@ -34,6 +38,7 @@ public final class StreamDiffClient: Sendable {
 
   init(over connection: FailoverConnection) {
     self.connection = connection
+    reads = ReadRouter(connection)
     tls = connection.dialer.tls
     pool = ReadPool(threads: 2, queued: 64)
     readsLocally = false
@@ -47,15 +52,16 @@ public final class StreamDiffClient: Sendable {
   ///   - isInsecure: whether cleartext connections to other machines are allowed.
   ///   - isPatient: whether an operation is tried again after every server has failed once.
   ///   - readsLocally: whether `get` and `scan` read the state of the replica that is asked, which may lag behind its leader.
+  ///   - zone: the client's zone. Linearizable reads and pulls prefer healthy members in it.
   ///   - notify: called before waits, and with what a person should know.
   public static func connect(
     _ servers: [ServerAddress], tls: TLSFiles? = nil, isInsecure: Bool = false, isPatient: Bool = true,
-    readsLocally: Bool = false,
+    readsLocally: Bool = false, zone: ZoneName? = nil,
     notify: @escaping @Sendable (ClientNotice) -> Void = { _ in }
   ) async throws(ClientFailure) -> StreamDiffClient {
     try await StreamDiffClient(
       servers, dialer: Dialer(allowsCleartext: isInsecure, files: tls), isPatient: isPatient,
-      readsLocally: readsLocally,
+      readsLocally: readsLocally, zone: zone,
       notify: notify
     ).opened()
   }
@@ -70,7 +76,7 @@ public final class StreamDiffClient: Sendable {
 
   /// Connects unless a connection is open, trying each server once.
   func open() async throws(ClientFailure) {
-    do { try await connection.run(isPatient: false) { _ in } } catch { throw ClientFailure(error) }
+    do { try await reads.connection.run(isPatient: false) { _ in } } catch { throw ClientFailure(error) }
   }
 
   /// Connects a new client, and closes it if that fails.
@@ -95,12 +101,16 @@ public final class StreamDiffClient: Sendable {
     }
   }
 
+  private var connections: [FailoverConnection] {
+    reads.connection === connection ? [connection] : [connection, reads.connection]
+  }
+
   /// Socket bytes of all connections so far.
-  public var bytesSent: UInt64 { connection.bytesSent }
-  public var bytesReceived: UInt64 { connection.bytesReceived }
+  public var bytesSent: UInt64 { connections.reduce(0) { $0 + $1.bytesSent } }
+  public var bytesReceived: UInt64 { connections.reduce(0) { $0 + $1.bytesReceived } }
 
   public func close() async {
-    await connection.close()
+    for connection in connections { await connection.close() }
     await FileThreads.run { self.pool.stop() }
   }
 
@@ -117,7 +127,7 @@ public final class StreamDiffClient: Sendable {
 
   public func get(_ key: [UInt8], in keyspace: KeyspaceName = .default) async throws(ClientFailure) -> Entry {
     let request = GetRequest(keyspace: keyspace.description, key: key, isLocal: readsLocally)
-    let response: GetResponse = try await call("KeyValue/Get", request)
+    let response: GetResponse = try await call("KeyValue/Get", request, over: reads.routed())
     try checkSnapshot(of: response.index)
     return Entry(value: response.value, kind: response.kind, index: response.index)
   }
@@ -141,7 +151,7 @@ public final class StreamDiffClient: Sendable {
     let pages = Count()
     do {
       // Before the first page another server can take over.
-      let (stream, first) = try await connection.run { rpc in
+      let (stream, first) = try await reads.routed().run { rpc in
         let stream = try await rpc.open(Self.path("KeyValue/Scan"))
         let first = try await IdleTimeout.run(on: stream) {
           try await stream.sendLast(request)
@@ -175,7 +185,9 @@ public final class StreamDiffClient: Sendable {
   public func push(
     _ source: some SyncSource, options: SyncOptions
   ) async throws(ClientFailure) -> SyncReport {
-    try await session(options) { client in try await client.push(source, options: options) }
+    try await session(options, isRead: options.isCompareOnly) { client in
+      try await client.push(source, options: options)
+    }
   }
 
   /// Asks for the turn of a push that found another writer (`ClientFailure.Reason.busy`).
@@ -186,15 +198,16 @@ public final class StreamDiffClient: Sendable {
 
   /// Makes `sink` equal to the server's keyspace. A session that breaks goes on over another connection.
   public func pull(into sink: some SyncSink, options: SyncOptions) async throws(ClientFailure) -> SyncReport {
-    try await session(options) { client in try await client.pull(into: sink, options: options) }
+    try await session(options, isRead: true) { client in try await client.pull(into: sink, options: options) }
   }
 
   private func session<Value>(
-    _ options: SyncOptions, _ run: (SyncClient) async throws -> Value
+    _ options: SyncOptions, isRead: Bool = false, _ run: (SyncClient) async throws -> Value
   ) async throws(ClientFailure) -> Value {
     // Memory that was needed only for a moment, such as the context of a compression level, is given back.
     let keeper = Task { await CodecPool.node.freeIdlePeriodically() }
     defer { keeper.cancel() }
+    let connection = isRead ? await reads.routed() : connection
     do {
       return try await connection.run(
         progress: { options.resumeState.progress },
@@ -214,15 +227,17 @@ public final class StreamDiffClient: Sendable {
     return ServerStatus(response)
   }
 
-  /// Asks the leader, who knows every keyspace.
+  /// Asks a member that is up to date. Its response also decides which member serves the following reads.
   /// - Throws: `.failed` where there is no such keyspace.
   public func kind(of keyspace: KeyspaceName) async throws(ClientFailure) -> KeyspaceKind {
     if let snapshot = connection.snapshot {
       if let kind = try await get([0], in: keyspace).kind { return kind }
       throw ClientFailure(.failed, "there is no keyspace \(keyspace) in snapshot \(snapshot.index.rawValue)")
     }
-    let response: StatusResponse = try await call(
-      "Group/Status", StatusRequest(skipRoots: true, fromLeader: true))
+    var request = StatusRequest(skipRoots: true, fromLeader: true)
+    request.isForReader = true
+    let response: StatusResponse = try await call("Group/Status", request, over: reads.connection)
+    if !readsLocally { reads.follow(response) }
     let keyspaces = ServerStatus(response).keyspaces
     guard let kind = keyspaces.first(where: { $0.name == keyspace.description })?.kind else {
       // The status omits keyspaces that the caller may not read. A read tells the two cases apart.
@@ -265,24 +280,25 @@ public final class StreamDiffClient: Sendable {
 
   /// Has the leader hand over to another replica, and returns when it has.
   public func transferLeadership(to node: NodeID) async throws(ClientFailure) {
-    _ = try await unary("Group/TransferLeadership", TransferLeadershipRequest(to: node), isUserInput: true)
+    _ = try await timeTransfer(to: node)
   }
 
   /// - Parameter isUserInput: whether an argument that the server does not accept is the user's, and no mistake of this
   ///   program.
   func call<Response: WireMessage>(
     _ method: String, _ request: some WireMessage, timeout: Duration = readTimeout,
-    isUserInput: Bool = false
+    isUserInput: Bool = false, over route: FailoverConnection? = nil
   ) async throws(ClientFailure) -> Response {
-    let bytes = try await unary(method, request, timeout: timeout, isUserInput: isUserInput)
+    let bytes = try await unary(method, request, timeout: timeout, isUserInput: isUserInput, over: route)
     do { return try Response(decoding: bytes) } catch { throw ClientFailure(error) }
   }
 
   private func unary(
-    _ method: String, _ request: some WireMessage, timeout: Duration = readTimeout, isUserInput: Bool
+    _ method: String, _ request: some WireMessage, timeout: Duration = readTimeout, isUserInput: Bool,
+    over route: FailoverConnection? = nil
   ) async throws(ClientFailure) -> ByteBuffer {
     do {
-      return try await connection.run { rpc in
+      return try await (route ?? connection).run { rpc in
         try await rpc.unary(Self.path(method), request.encode(), timeout: timeout)
       }
     } catch let error as RPCError where isUserInput && error.status.code == .invalidArgument {

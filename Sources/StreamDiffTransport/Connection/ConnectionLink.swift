@@ -30,6 +30,16 @@ public final class ConnectionLink: Sendable {
     }
   }
 
+  /// The kernel's counts of sent and lost segments; `nil` if it has none.
+  package func segments() async -> LinkMeter.Segments? {
+    await onConnection { connection in
+      var info = streamdiff_tcp_info()
+      guard connection.withSocket({ streamdiff_tcp_info($0, &info) }) == 0 else { return nil }
+      // A retransmission that the peer reports as a duplicate (RFC 2883) was not caused by a loss.
+      return LinkMeter.Segments(sent: info.data_segs_out, lost: info.total_retrans &- info.dsack_dups)
+    }
+  }
+
   /// The reason why a congestion control is not in use.
   public enum Refusal: CustomStringConvertible {
     case connectionIsOver

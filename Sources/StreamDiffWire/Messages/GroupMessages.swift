@@ -7,6 +7,8 @@ public struct StatusRequest: WireMessage {
   public var skipRoots: Bool
   /// Only the leader answers.
   public var fromLeader: Bool
+  /// Omits sessions and counters, and lets an up-to-date follower answer despite `fromLeader`.
+  package var isForReader = false
 
   public init(skipRoots: Bool = false, fromLeader: Bool = false) {
     (self.skipRoots, self.fromLeader) = (skipRoots, fromLeader)
@@ -14,7 +16,9 @@ public struct StatusRequest: WireMessage {
 
   public init(decoding bytes: ByteBuffer) throws(WireError) {
     self = try ProtoCoding.decode(bytes, streamdiff__v1__status_request__unpack) { message in
-      Self(skipRoots: message.skip_roots != 0, fromLeader: message.from_leader != 0)
+      var request = Self(skipRoots: message.skip_roots != 0, fromLeader: message.from_leader != 0)
+      request.isForReader = message.for_reader != 0
+      return request
     }
   }
 
@@ -22,11 +26,12 @@ public struct StatusRequest: WireMessage {
     ProtoCoding.encode(into: &buffer, Streamdiff__V1__StatusRequest(), streamdiff__v1__status_request__init) {
       message, _ in
       (message.skip_roots, message.from_leader) = (skipRoots ? 1 : 0, fromLeader ? 1 : 0)
+      message.for_reader = isForReader ? 1 : 0
     }
   }
 }
 
-/// Asks a leader to hand over to another voter. The response has no content.
+/// Asks a leader to hand over to another voter.
 public struct TransferLeadershipRequest: WireMessage {
   public var target: NodeID
 
@@ -67,6 +72,9 @@ public struct StatusResponse: WireMessage {
   public var readOnly = ""
   public var alarm = ""
   public var snapshots: SnapshotStatus?
+  /// The group's id; empty for a single server.
+  package var group = ""
+  package var lastTransfer: TransferTimes?
 
   public init() {}
 
@@ -97,6 +105,7 @@ public struct StatusResponse: WireMessage {
     public var contact = Duration.zero
     /// One of voter, learner and joining.
     public var role = ""
+    package var weight = MemberWeight()
     public init() {}
   }
 
@@ -141,6 +150,8 @@ extension StatusResponse {
       status.readOnly = try ProtoCoding.string(message.read_only, "read_only")
       status.alarm = try ProtoCoding.string(message.alarm, "alarm")
       if let snapshots = message.snapshots { status.snapshots = try SnapshotStatus(snapshots.pointee) }
+      status.group = try ProtoCoding.string(message.group, "group")
+      status.lastTransfer = message.last_transfer.map { TransferTimes($0.pointee) }
       for index in 0..<message.n_keyspaces {
         status.keyspaces.append(try KeyspaceStatus(message.keyspaces[index]!.pointee))
       }
@@ -173,6 +184,8 @@ extension StatusResponse {
       message.read_only = arena.string(readOnly)
       message.alarm = arena.string(alarm)
       message.snapshots = snapshots?.message(in: &arena)
+      message.group = arena.string(group)
+      message.last_transfer = lastTransfer?.message(in: &arena)
       message.n_keyspaces = keyspaces.count
       message.keyspaces = arena.messages(keyspaces, streamdiff__v1__keyspace_status__init) {
         $1.fill(&$0, &$2)
@@ -218,6 +231,7 @@ extension StatusResponse.MemberStatus {
     address = try ProtoCoding.string(message.address, "address")
     match = LogIndex(message.match)
     lag = message.lag
+    weight = try MemberWeight(message.weight)
     state = try ProtoCoding.string(message.state, "state")
     contact = .milliseconds(Int64(clamping: message.contact_ms))
     role = try ProtoCoding.string(message.role, "role")
@@ -228,6 +242,7 @@ extension StatusResponse.MemberStatus {
     message.address = arena.string(address)
     message.match = match.rawValue
     message.lag = lag
+    message.weight = weight.message(in: &arena)
     message.state = arena.string(state)
     message.contact_ms = UInt64(max(0, contact / .milliseconds(1)))
     message.role = arena.string(role)

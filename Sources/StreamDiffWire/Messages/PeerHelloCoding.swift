@@ -31,6 +31,8 @@ extension PeerHello {
     newestKind = UInt8(clamping: message.newest_kind)
     callee = NodeID(message.callee)
     readsChunks = message.reads_chunks != 0
+    supportsRouting = message.supports_routing != 0
+    zone = ZoneName(try ProtoCoding.string(message.zone, "zone"))
     address = try ProtoCoding.string(message.address, "address", limit: addressBytes)
     guard message.n_heard <= GroupMembers.maximumCount else {
       throw WireError(.tooLarge, "\(message.n_heard) promises; the limit is \(GroupMembers.maximumCount)")
@@ -64,6 +66,8 @@ extension PeerHello {
     message.newest_kind = UInt32(newestKind)
     message.callee = callee.rawValue
     message.reads_chunks = readsChunks ? 1 : 0
+    message.supports_routing = supportsRouting ? 1 : 0
+    message.zone = arena.string(zone?.description ?? "")
     message.address = arena.string(address)
     message.n_heard = heard.count
     message.heard = arena.messages(heard, streamdiff__v1__heard_promise__init) { message, heard, arena in

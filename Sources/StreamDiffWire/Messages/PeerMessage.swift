@@ -23,6 +23,10 @@ public enum PeerMessage: WireMessage {
   case raft(Message)
   /// A part of another message, cut by a `MessageChunkWriter`.
   case chunk(Chunk)
+  /// A number that the receiver echoes at once, to measure the round trip.
+  case probe(UInt64)
+  case probeEcho(UInt64)
+  case weight(WeightReport)
 
   /// - Throws: `.unsupported` for what a newer version may say.
   public init(decoding bytes: ByteBuffer) throws(WireError) {
@@ -59,6 +63,10 @@ public enum PeerMessage: WireMessage {
           throw WireError(.malformed, "the \(message.chunk.len) bytes of field chunk are not a valid chunk")
         }
         return .chunk(chunk)
+      case STREAMDIFF__V1__PEER_MESSAGE__MESSAGE_PROBE: return .probe(message.probe)
+      case STREAMDIFF__V1__PEER_MESSAGE__MESSAGE_PROBE_ECHO: return .probeEcho(message.probe_echo)
+      case STREAMDIFF__V1__PEER_MESSAGE__MESSAGE_WEIGHT:
+        return .weight(try WeightReport(message.weight.pointee))
       default: return .raft(try Message(message))
       }
     }
@@ -88,6 +96,15 @@ public enum PeerMessage: WireMessage {
       case .chunk(let chunk):
         message.message_case = STREAMDIFF__V1__PEER_MESSAGE__MESSAGE_CHUNK
         message.chunk = arena.bytes(Array(buffer: SyncMessage.chunk(chunk).encode()))
+      case .probe(let number):
+        message.message_case = STREAMDIFF__V1__PEER_MESSAGE__MESSAGE_PROBE
+        message.probe = number
+      case .probeEcho(let number):
+        message.message_case = STREAMDIFF__V1__PEER_MESSAGE__MESSAGE_PROBE_ECHO
+        message.probe_echo = number
+      case .weight(let report):
+        message.message_case = STREAMDIFF__V1__PEER_MESSAGE__MESSAGE_WEIGHT
+        message.weight = arena.message(streamdiff__v1__weight_report__init) { report.fill(&$0, &$1) }
       case .raft(let raft): raft.fill(&message, &arena)
       }
     }

@@ -37,6 +37,12 @@ extension Message {
       self = .appendAnswer(try AppendAnswer(message.append_answer.pointee))
     case STREAMDIFF__V1__PEER_MESSAGE__MESSAGE_TIMEOUT_NOW:
       self = .timeoutNow(try ProtoCoding.term(message.timeout_now, "timeout_now"))
+    case STREAMDIFF__V1__PEER_MESSAGE__MESSAGE_READ_INDEX: self = .readIndex(ReadID(message.read_index))
+    case STREAMDIFF__V1__PEER_MESSAGE__MESSAGE_READ_INDEX_ANSWER:
+      let answer = message.read_index_answer.pointee
+      let entry = EntryID(
+        try ProtoCoding.index(answer.index, "index"), term: try ProtoCoding.term(answer.term, "term"))
+      self = .readIndexAnswer(ReadIndexAnswer(id: ReadID(answer.id), entry: answer.index == 0 ? nil : entry))
     default: throw WireError(.unsupported, "no message of this version")
     }
   }
@@ -84,6 +90,16 @@ extension Message {
     case .timeoutNow(let term):
       message.message_case = STREAMDIFF__V1__PEER_MESSAGE__MESSAGE_TIMEOUT_NOW
       message.timeout_now = term.rawValue
+    case .readIndex(let id):
+      message.message_case = STREAMDIFF__V1__PEER_MESSAGE__MESSAGE_READ_INDEX
+      message.read_index = id.rawValue
+    case .readIndexAnswer(let answer):
+      message.message_case = STREAMDIFF__V1__PEER_MESSAGE__MESSAGE_READ_INDEX_ANSWER
+      message.read_index_answer = arena.message(streamdiff__v1__read_index_answer__init) { message, _ in
+        message.id = answer.id.rawValue
+        message.index = answer.entry?.index.rawValue ?? 0
+        message.term = answer.entry?.term.rawValue ?? 0
+      }
     }
   }
 }

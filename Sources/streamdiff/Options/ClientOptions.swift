@@ -17,6 +17,12 @@ struct ServerOptions: ParsableArguments {
       valueName: "host:port[,host:port…]"))
   var server: String?
 
+  @Option(
+    help: ArgumentHelp(
+      "The zone whose healthy members reads and pulls prefer (also STREAMDIFF_ZONE), or the zone to drain or undrain.",
+      valueName: "name"), transform: ZoneName.parse)
+  var zone: ZoneName?
+
   @Flag(name: .long, help: "Allow unencrypted connections to other machines.")
   var insecure = false
 
@@ -25,7 +31,20 @@ struct ServerOptions: ParsableArguments {
 
   @OptionGroup(title: "TLS") var security: TLSOptions
 
-  func validate() throws { _ = try addresses() }
+  func validate() throws {
+    _ = try addresses()
+    _ = try ownZone()
+  }
+
+  private func ownZone() throws(ValidationError) -> ZoneName? {
+    guard zone == nil, let text = getenv("STREAMDIFF_ZONE").map({ String(cString: $0) }), !text.isEmpty else {
+      return zone
+    }
+    guard let zone = ZoneName(text) else {
+      throw ValidationError("STREAMDIFF_ZONE: a zone's name is \(ZoneName.rule)")
+    }
+    return zone
+  }
 
   /// Connects to the first server that can be reached. A person at a terminal is told why a command waits.
   /// - Throws: `.refused` for an address beyond this machine without TLS or `--insecure`.
@@ -39,16 +58,19 @@ struct ServerOptions: ParsableArguments {
   func client(_ consistency: Consistency = .linearizable) throws(ClientFailure) -> StreamDiffClient {
     let addresses: [ServerAddress]
     let files: TLSFiles?
+    let zone: ZoneName?
     do {
       addresses = try self.addresses()
       files = try security.files()
+      zone = try ownZone()
     } catch {
       throw ClientFailure(.failed, "\(error)")
     }
     let isTold = !json && Output.isTerminal
     let last = Mutex("")
     return try StreamDiffClient(
-      addresses, dialer: Dialer(allowsCleartext: insecure, files: files), readsLocally: consistency == .local
+      addresses, dialer: Dialer(allowsCleartext: insecure, files: files), readsLocally: consistency == .local,
+      zone: zone
     ) { notice in
       switch notice {
       case .retrying(let failure):
@@ -96,7 +118,7 @@ struct ServerOptions: ParsableArguments {
 
 /// What a read has to see.
 enum Consistency: String, ExpressibleByArgument, CaseIterable {
-  /// Everything that was acknowledged before it began. The leader reads.
+  /// Everything that was acknowledged before it began.
   case linearizable
   /// What the replica that is asked has, which may be older.
   case local
@@ -106,7 +128,7 @@ enum Consistency: String, ExpressibleByArgument, CaseIterable {
 struct ConsistencyOptions: ParsableArguments {
   @Option(
     help: """
-      linearizable: the leader reads, and sees all that was acknowledged. local: the replica that is asked reads, and may \
+      linearizable: the read sees all that was acknowledged. local: the replica that is asked reads, and may \
       be behind.
       """)
   var consistency = Consistency.linearizable

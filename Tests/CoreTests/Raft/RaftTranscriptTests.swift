@@ -203,6 +203,8 @@ private struct ToldGroup {
         "term is \(answer.term.rawValue), lacks \(previous.rawValue), may share the log to \(candidate.text)"
       }
     case .timeoutNow: "take over now"
+    case .readIndex: "read index?"
+    case .readIndexAnswer: "read index"
     }
   }
 }

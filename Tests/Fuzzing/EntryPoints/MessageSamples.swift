@@ -101,7 +101,9 @@ enum MessageSamples {
           entries: [LogEntry(index: LogIndex(301), term: Term(5), payload: [2, 0])])),
       .appendAnswer(AppendAnswer(term: Term(5), .accepted(through: LogIndex(301)))),
       .appendAnswer(AppendAnswer(term: Term(5), .refused(previous: LogIndex(301), candidate: entry))),
-      .timeoutNow(Term(5)),
+      .timeoutNow(Term(5)), .readIndex(ReadID(.max)),
+      .readIndexAnswer(ReadIndexAnswer(id: ReadID(7), entry: nil)),
+      .readIndexAnswer(ReadIndexAnswer(id: ReadID(7), entry: EntryID(LogIndex(9), term: Term(5)))),
     ]
     let root = RootReport(GroupRoot(entry: entry, digest: digest), isUnjudged: true)
     return [.hello(hello, .bulk), .refusal(PeerRefusal(.foreign, "no")), .promise(hello.held), .root(root)]

@@ -14,6 +14,11 @@ extension VirtualGroup {
     }
     if random.oneIn(40) { openSessions(1, at: process) }
     if random.oneIn(15) { try fillOrDrop(at: process) }
+    // Clients stay with the leader for their writes, so some reads go to any member.
+    if random.oneIn(5), let other = members[random.below(members.count)].process {
+      let key = clients.key(using: &random)
+      return follow(clients.read(key, by: client, from: other, now: simulation.now), other)
+    }
     follow(try clients.call(by: client, to: process, now: simulation.now, using: &random), process)
   }
 
@@ -61,7 +66,9 @@ extension VirtualGroup {
   }
 
   mutating func readLate(_ key: Int, of old: Int) {
-    guard let process = members[old].process else { return }
+    // A follower that still trusts the old leader must not answer either.
+    let loyal = members.compactMap(\.process).filter { $0.replica.status.raft.leader == members[old].id }
+    guard let process = loyal.randomElement(using: &random) ?? members[old].process else { return }
     follow(clients.read(key, by: tempter, from: process, now: simulation.now), process)
   }
 
@@ -69,6 +76,7 @@ extension VirtualGroup {
     for answer in clients.answers.take() {
       guard let outcome = clients.receive(answer, replicas: members.count) else { continue }
       if let entry = outcome.entry { try checkSyncs(of: entry.index, entry.payload) }
+      if outcome.isFollowerRead { count(.followerRead) }
       if outcome.failure?.code == .readOnly { count(.noRoom) }
       guard outcome.client != tempter else {
         if outcome.entry != nil, let old = oldLeader {

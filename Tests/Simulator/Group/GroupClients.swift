@@ -37,6 +37,7 @@ struct GroupClients {
     var failure: ReplicaError?
     /// The entry of a write that was acknowledged.
     var entry: (index: LogIndex, payload: [UInt8])?
+    var isFollowerRead = false
   }
 
   private struct Open {
@@ -45,6 +46,7 @@ struct GroupClients {
     var call: KeyHistory.Call
     /// What a write puts into the log.
     var payload: [UInt8] = []
+    var isFollowerRead = false
   }
 
   /// Keys that are in use at a time. When one has many calls, another takes its place.
@@ -122,9 +124,16 @@ struct GroupClients {
     let call = KeyHistory.Call(nil, isRead: true, begin: now, end: nil)
     let number = begin(Open(client: client, key: key, call: call))
     let (answers, clock, store) = (answers, process.clock, process.replica.store)
-    process.replica.confirmRead { refusal in
+    let isFollower = process.replica.status.raft.role == .follower
+    open[number]?.isFollowerRead = isFollower
+    let completion: ReadCompletion = { refusal in
       let result = refusal.map { .failure($0) } ?? Self.value(of: key, in: store)
       answers.add(Answer(call: number, instant: max(now, clock.now), result: result))
+    }
+    if isFollower {
+      process.replica.confirmFollowerRead(completion)
+    } else {
+      process.replica.confirmRead(completion)
     }
     return number
   }
@@ -154,6 +163,7 @@ struct GroupClients {
     case .success(.read(let value)):
       done.call.value = value
       reads += 1
+      outcome.isFollowerRead = done.isFollowerRead
       record(done)
     case .success(.wrote(let index)):
       outcome.entry = (index, done.payload)

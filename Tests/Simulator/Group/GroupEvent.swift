@@ -23,6 +23,7 @@ package enum GroupEvent: String, CaseIterable, Sendable {
 
   // What follows from it.
   case election = "an election"
+  case followerRead = "a read served by a follower"
   case candidates = "two candidates in one term"
   case leaders = "two leaders at once"
   case repeatedHeartbeat = "a heartbeat answered for a busy replica"

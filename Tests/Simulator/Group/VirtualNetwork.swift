@@ -142,8 +142,8 @@ extension VirtualGroup {
 extension Message {
   fileprivate var isAnswer: Bool {
     switch self {
-    case .preVoteAnswer, .voteAnswer, .heartbeatAnswer, .appendAnswer: true
-    case .preVote, .vote, .heartbeat, .append, .timeoutNow: false
+    case .preVoteAnswer, .voteAnswer, .heartbeatAnswer, .appendAnswer, .readIndexAnswer: true
+    case .preVote, .vote, .heartbeat, .append, .timeoutNow, .readIndex: false
     }
   }
 }

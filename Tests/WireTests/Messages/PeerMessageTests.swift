@@ -52,7 +52,9 @@ enum PeerSamples {
     .appendAnswer(AppendAnswer(term: Term(5), .accepted(through: .zero))),
     .appendAnswer(AppendAnswer(term: Term(5), .accepted(through: LogIndex(301)))),
     .appendAnswer(AppendAnswer(term: Term(5), .refused(previous: LogIndex(301), candidate: entry))),
-    .timeoutNow(Term(5)),
+    .timeoutNow(Term(5)), .readIndex(ReadID(.max)),
+    .readIndexAnswer(ReadIndexAnswer(id: ReadID(7), entry: nil)),
+    .readIndexAnswer(ReadIndexAnswer(id: ReadID(7), entry: EntryID(LogIndex(9), term: Term(5)))),
   ]
 
   private static let root = GroupRoot(entry: entry, digest: Samples.digest)

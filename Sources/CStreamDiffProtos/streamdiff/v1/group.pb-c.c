@@ -1787,9 +1787,29 @@ const ProtobufCMessageDescriptor streamdiff__v1__transfer_leadership_request__de
   (ProtobufCMessageInit) streamdiff__v1__transfer_leadership_request__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-#define streamdiff__v1__transfer_leadership_response__field_descriptors NULL
-#define streamdiff__v1__transfer_leadership_response__field_indices_by_name NULL
-#define streamdiff__v1__transfer_leadership_response__number_ranges NULL
+static const ProtobufCFieldDescriptor streamdiff__v1__transfer_leadership_response__field_descriptors[1] =
+{
+  {
+    "times",
+    65,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_MESSAGE,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__TransferLeadershipResponse, times),
+    &streamdiff__v1__transfer_times__descriptor,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+};
+static const unsigned streamdiff__v1__transfer_leadership_response__field_indices_by_name[] = {
+  0,   /* field[0] = times */
+};
+static const ProtobufCIntRange streamdiff__v1__transfer_leadership_response__number_ranges[1 + 1] =
+{
+  { 65, 0 },
+  { 0, 1 }
+};
 const ProtobufCMessageDescriptor streamdiff__v1__transfer_leadership_response__descriptor =
 {
   PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
@@ -1798,14 +1818,14 @@ const ProtobufCMessageDescriptor streamdiff__v1__transfer_leadership_response__d
   "Streamdiff__V1__TransferLeadershipResponse",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__TransferLeadershipResponse),
-  0,
+  1,
   streamdiff__v1__transfer_leadership_response__field_descriptors,
   streamdiff__v1__transfer_leadership_response__field_indices_by_name,
-  0,  streamdiff__v1__transfer_leadership_response__number_ranges,
+  1,  streamdiff__v1__transfer_leadership_response__number_ranges,
   (ProtobufCMessageInit) streamdiff__v1__transfer_leadership_response__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__status_request__field_descriptors[2] =
+static const ProtobufCFieldDescriptor streamdiff__v1__status_request__field_descriptors[3] =
 {
   {
     "skip_roots",
@@ -1831,15 +1851,29 @@ static const ProtobufCFieldDescriptor streamdiff__v1__status_request__field_desc
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "for_reader",
+    65,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__StatusRequest, for_reader),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__status_request__field_indices_by_name[] = {
+  2,   /* field[2] = for_reader */
   1,   /* field[1] = from_leader */
   0,   /* field[0] = skip_roots */
 };
-static const ProtobufCIntRange streamdiff__v1__status_request__number_ranges[1 + 1] =
+static const ProtobufCIntRange streamdiff__v1__status_request__number_ranges[2 + 1] =
 {
   { 1, 0 },
-  { 0, 2 }
+  { 65, 2 },
+  { 0, 3 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__status_request__descriptor =
 {
@@ -1849,14 +1883,14 @@ const ProtobufCMessageDescriptor streamdiff__v1__status_request__descriptor =
   "Streamdiff__V1__StatusRequest",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__StatusRequest),
-  2,
+  3,
   streamdiff__v1__status_request__field_descriptors,
   streamdiff__v1__status_request__field_indices_by_name,
-  1,  streamdiff__v1__status_request__number_ranges,
+  2,  streamdiff__v1__status_request__number_ranges,
   (ProtobufCMessageInit) streamdiff__v1__status_request__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__status_response__field_descriptors[15] =
+static const ProtobufCFieldDescriptor streamdiff__v1__status_response__field_descriptors[17] =
 {
   {
     "node_id",
@@ -2038,13 +2072,39 @@ static const ProtobufCFieldDescriptor streamdiff__v1__status_response__field_des
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "group",
+    65,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_STRING,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__StatusResponse, group),
+    NULL,
+    &protobuf_c_empty_string,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "last_transfer",
+    66,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_MESSAGE,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__StatusResponse, last_transfer),
+    &streamdiff__v1__transfer_times__descriptor,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__status_response__field_indices_by_name[] = {
   13,   /* field[13] = alarm */
   5,   /* field[5] = applied */
   4,   /* field[4] = commit */
   10,   /* field[10] = counters */
+  15,   /* field[15] = group */
   7,   /* field[7] = keyspaces */
+  16,   /* field[16] = last_transfer */
   2,   /* field[2] = leader */
   8,   /* field[8] = members */
   0,   /* field[0] = node_id */
@@ -2056,10 +2116,11 @@ static const unsigned streamdiff__v1__status_response__field_indices_by_name[] =
   3,   /* field[3] = term */
   11,   /* field[11] = version */
 };
-static const ProtobufCIntRange streamdiff__v1__status_response__number_ranges[1 + 1] =
+static const ProtobufCIntRange streamdiff__v1__status_response__number_ranges[2 + 1] =
 {
   { 1, 0 },
-  { 0, 15 }
+  { 65, 15 },
+  { 0, 17 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__status_response__descriptor =
 {
@@ -2069,10 +2130,10 @@ const ProtobufCMessageDescriptor streamdiff__v1__status_response__descriptor =
   "Streamdiff__V1__StatusResponse",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__StatusResponse),
-  15,
+  17,
   streamdiff__v1__status_response__field_descriptors,
   streamdiff__v1__status_response__field_indices_by_name,
-  1,  streamdiff__v1__status_response__number_ranges,
+  2,  streamdiff__v1__status_response__number_ranges,
   (ProtobufCMessageInit) streamdiff__v1__status_response__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
@@ -2282,7 +2343,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__keyspace_status__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__keyspace_status__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__member_status__field_descriptors[7] =
+static const ProtobufCFieldDescriptor streamdiff__v1__member_status__field_descriptors[8] =
 {
   {
     "node_id",
@@ -2368,6 +2429,18 @@ static const ProtobufCFieldDescriptor streamdiff__v1__member_status__field_descr
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "weight",
+    65,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_MESSAGE,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MemberStatus, weight),
+    &streamdiff__v1__member_weight__descriptor,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__member_status__field_indices_by_name[] = {
   1,   /* field[1] = address */
@@ -2377,11 +2450,13 @@ static const unsigned streamdiff__v1__member_status__field_indices_by_name[] = {
   0,   /* field[0] = node_id */
   6,   /* field[6] = role */
   4,   /* field[4] = state */
+  7,   /* field[7] = weight */
 };
-static const ProtobufCIntRange streamdiff__v1__member_status__number_ranges[1 + 1] =
+static const ProtobufCIntRange streamdiff__v1__member_status__number_ranges[2 + 1] =
 {
   { 1, 0 },
-  { 0, 7 }
+  { 65, 7 },
+  { 0, 8 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__member_status__descriptor =
 {
@@ -2391,10 +2466,10 @@ const ProtobufCMessageDescriptor streamdiff__v1__member_status__descriptor =
   "Streamdiff__V1__MemberStatus",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__MemberStatus),
-  7,
+  8,
   streamdiff__v1__member_status__field_descriptors,
   streamdiff__v1__member_status__field_indices_by_name,
-  1,  streamdiff__v1__member_status__number_ranges,
+  2,  streamdiff__v1__member_status__number_ranges,
   (ProtobufCMessageInit) streamdiff__v1__member_status__init,
   NULL,NULL,NULL    /* reserved[123] */
 };

@@ -637,6 +637,51 @@ void   streamdiff__v1__heartbeat_answer__free_unpacked
   assert(message->base.descriptor == &streamdiff__v1__heartbeat_answer__descriptor);
   protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
 }
+void   streamdiff__v1__read_index_answer__init
+                     (Streamdiff__V1__ReadIndexAnswer         *message)
+{
+  static const Streamdiff__V1__ReadIndexAnswer init_value = STREAMDIFF__V1__READ_INDEX_ANSWER__INIT;
+  *message = init_value;
+}
+size_t streamdiff__v1__read_index_answer__get_packed_size
+                     (const Streamdiff__V1__ReadIndexAnswer *message)
+{
+  assert(message->base.descriptor == &streamdiff__v1__read_index_answer__descriptor);
+  return protobuf_c_message_get_packed_size ((const ProtobufCMessage*)(message));
+}
+size_t streamdiff__v1__read_index_answer__pack
+                     (const Streamdiff__V1__ReadIndexAnswer *message,
+                      uint8_t       *out)
+{
+  assert(message->base.descriptor == &streamdiff__v1__read_index_answer__descriptor);
+  return protobuf_c_message_pack ((const ProtobufCMessage*)message, out);
+}
+size_t streamdiff__v1__read_index_answer__pack_to_buffer
+                     (const Streamdiff__V1__ReadIndexAnswer *message,
+                      ProtobufCBuffer *buffer)
+{
+  assert(message->base.descriptor == &streamdiff__v1__read_index_answer__descriptor);
+  return protobuf_c_message_pack_to_buffer ((const ProtobufCMessage*)message, buffer);
+}
+Streamdiff__V1__ReadIndexAnswer *
+       streamdiff__v1__read_index_answer__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data)
+{
+  return (Streamdiff__V1__ReadIndexAnswer *)
+     protobuf_c_message_unpack (&streamdiff__v1__read_index_answer__descriptor,
+                                allocator, len, data);
+}
+void   streamdiff__v1__read_index_answer__free_unpacked
+                     (Streamdiff__V1__ReadIndexAnswer *message,
+                      ProtobufCAllocator *allocator)
+{
+  if(!message)
+    return;
+  assert(message->base.descriptor == &streamdiff__v1__read_index_answer__descriptor);
+  protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
+}
 void   streamdiff__v1__append__init
                      (Streamdiff__V1__Append         *message)
 {
@@ -817,7 +862,7 @@ void   streamdiff__v1__append_refusal__free_unpacked
   assert(message->base.descriptor == &streamdiff__v1__append_refusal__descriptor);
   protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
 }
-static const ProtobufCFieldDescriptor streamdiff__v1__peer_message__field_descriptors[15] =
+static const ProtobufCFieldDescriptor streamdiff__v1__peer_message__field_descriptors[20] =
 {
   {
     "hello",
@@ -999,6 +1044,66 @@ static const ProtobufCFieldDescriptor streamdiff__v1__peer_message__field_descri
     0 | PROTOBUF_C_FIELD_FLAG_ONEOF,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "read_index",
+    65,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_FIXED64,
+    offsetof(Streamdiff__V1__PeerMessage, message_case),
+    offsetof(Streamdiff__V1__PeerMessage, read_index),
+    NULL,
+    NULL,
+    0 | PROTOBUF_C_FIELD_FLAG_ONEOF,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "read_index_answer",
+    66,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_MESSAGE,
+    offsetof(Streamdiff__V1__PeerMessage, message_case),
+    offsetof(Streamdiff__V1__PeerMessage, read_index_answer),
+    &streamdiff__v1__read_index_answer__descriptor,
+    NULL,
+    0 | PROTOBUF_C_FIELD_FLAG_ONEOF,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "probe",
+    67,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    offsetof(Streamdiff__V1__PeerMessage, message_case),
+    offsetof(Streamdiff__V1__PeerMessage, probe),
+    NULL,
+    NULL,
+    0 | PROTOBUF_C_FIELD_FLAG_ONEOF,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "probe_echo",
+    68,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    offsetof(Streamdiff__V1__PeerMessage, message_case),
+    offsetof(Streamdiff__V1__PeerMessage, probe_echo),
+    NULL,
+    NULL,
+    0 | PROTOBUF_C_FIELD_FLAG_ONEOF,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "weight",
+    69,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_MESSAGE,
+    offsetof(Streamdiff__V1__PeerMessage, message_case),
+    offsetof(Streamdiff__V1__PeerMessage, weight),
+    &streamdiff__v1__weight_report__descriptor,
+    NULL,
+    0 | PROTOBUF_C_FIELD_FLAG_ONEOF,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__peer_message__field_indices_by_name[] = {
   9,   /* field[9] = append */
@@ -1010,19 +1115,25 @@ static const unsigned streamdiff__v1__peer_message__field_indices_by_name[] = {
   0,   /* field[0] = hello */
   3,   /* field[3] = pre_vote */
   4,   /* field[4] = pre_vote_answer */
+  17,   /* field[17] = probe */
+  18,   /* field[18] = probe_echo */
   2,   /* field[2] = promise */
+  15,   /* field[15] = read_index */
+  16,   /* field[16] = read_index_answer */
   1,   /* field[1] = refusal */
   12,   /* field[12] = root */
   11,   /* field[11] = timeout_now */
   5,   /* field[5] = vote */
   6,   /* field[6] = vote_answer */
+  19,   /* field[19] = weight */
 };
-static const ProtobufCIntRange streamdiff__v1__peer_message__number_ranges[3 + 1] =
+static const ProtobufCIntRange streamdiff__v1__peer_message__number_ranges[4 + 1] =
 {
   { 1, 0 },
   { 15, 13 },
   { 20, 14 },
-  { 0, 15 }
+  { 65, 15 },
+  { 0, 20 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__peer_message__descriptor =
 {
@@ -1032,14 +1143,14 @@ const ProtobufCMessageDescriptor streamdiff__v1__peer_message__descriptor =
   "Streamdiff__V1__PeerMessage",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__PeerMessage),
-  15,
+  20,
   streamdiff__v1__peer_message__field_descriptors,
   streamdiff__v1__peer_message__field_indices_by_name,
-  3,  streamdiff__v1__peer_message__number_ranges,
+  4,  streamdiff__v1__peer_message__number_ranges,
   (ProtobufCMessageInit) streamdiff__v1__peer_message__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__peer_hello__field_descriptors[12] =
+static const ProtobufCFieldDescriptor streamdiff__v1__peer_hello__field_descriptors[14] =
 {
   {
     "lane",
@@ -1185,6 +1296,30 @@ static const ProtobufCFieldDescriptor streamdiff__v1__peer_hello__field_descript
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "supports_routing",
+    65,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PeerHello, supports_routing),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "zone",
+    66,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_STRING,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PeerHello, zone),
+    NULL,
+    &protobuf_c_empty_string,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__peer_hello__field_indices_by_name[] = {
   9,   /* field[9] = address */
@@ -1199,12 +1334,15 @@ static const unsigned streamdiff__v1__peer_hello__field_indices_by_name[] = {
   5,   /* field[5] = peers */
   3,   /* field[3] = process */
   11,   /* field[11] = reads_chunks */
+  12,   /* field[12] = supports_routing */
+  13,   /* field[13] = zone */
 };
-static const ProtobufCIntRange streamdiff__v1__peer_hello__number_ranges[2 + 1] =
+static const ProtobufCIntRange streamdiff__v1__peer_hello__number_ranges[3 + 1] =
 {
   { 1, 0 },
   { 20, 11 },
-  { 0, 12 }
+  { 65, 12 },
+  { 0, 14 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__peer_hello__descriptor =
 {
@@ -1214,10 +1352,10 @@ const ProtobufCMessageDescriptor streamdiff__v1__peer_hello__descriptor =
   "Streamdiff__V1__PeerHello",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__PeerHello),
-  12,
+  14,
   streamdiff__v1__peer_hello__field_descriptors,
   streamdiff__v1__peer_hello__field_indices_by_name,
-  2,  streamdiff__v1__peer_hello__number_ranges,
+  3,  streamdiff__v1__peer_hello__number_ranges,
   (ProtobufCMessageInit) streamdiff__v1__peer_hello__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
@@ -2021,6 +2159,70 @@ const ProtobufCMessageDescriptor streamdiff__v1__heartbeat_answer__descriptor =
   streamdiff__v1__heartbeat_answer__field_indices_by_name,
   1,  streamdiff__v1__heartbeat_answer__number_ranges,
   (ProtobufCMessageInit) streamdiff__v1__heartbeat_answer__init,
+  NULL,NULL,NULL    /* reserved[123] */
+};
+static const ProtobufCFieldDescriptor streamdiff__v1__read_index_answer__field_descriptors[3] =
+{
+  {
+    "id",
+    1,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_FIXED64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__ReadIndexAnswer, id),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "index",
+    2,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__ReadIndexAnswer, index),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "term",
+    3,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__ReadIndexAnswer, term),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+};
+static const unsigned streamdiff__v1__read_index_answer__field_indices_by_name[] = {
+  0,   /* field[0] = id */
+  1,   /* field[1] = index */
+  2,   /* field[2] = term */
+};
+static const ProtobufCIntRange streamdiff__v1__read_index_answer__number_ranges[1 + 1] =
+{
+  { 1, 0 },
+  { 0, 3 }
+};
+const ProtobufCMessageDescriptor streamdiff__v1__read_index_answer__descriptor =
+{
+  PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.ReadIndexAnswer",
+  "ReadIndexAnswer",
+  "Streamdiff__V1__ReadIndexAnswer",
+  "streamdiff.v1",
+  sizeof(Streamdiff__V1__ReadIndexAnswer),
+  3,
+  streamdiff__v1__read_index_answer__field_descriptors,
+  streamdiff__v1__read_index_answer__field_indices_by_name,
+  1,  streamdiff__v1__read_index_answer__number_ranges,
+  (ProtobufCMessageInit) streamdiff__v1__read_index_answer__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
 static const ProtobufCFieldDescriptor streamdiff__v1__append__field_descriptors[4] =

@@ -162,6 +162,8 @@ extension Message {
     case .append(let append): append.term
     case .appendAnswer(let answer): answer.term
     case .timeoutNow(let term): term
+    case .readIndex: .zero
+    case .readIndexAnswer(let answer): answer.entry?.term ?? .zero
     }
   }
 }

@@ -15,6 +15,7 @@ PROTOBUF_C__BEGIN_DECLS
 #endif
 
 #include "streamdiff/v1/common.pb-c.h"
+#include "streamdiff/v1/zones.pb-c.h"
 
 typedef struct Streamdiff__V1__DropKeyspaceRequest Streamdiff__V1__DropKeyspaceRequest;
 typedef struct Streamdiff__V1__DropKeyspaceResponse Streamdiff__V1__DropKeyspaceResponse;
@@ -294,10 +295,14 @@ struct  Streamdiff__V1__TransferLeadershipRequest
 struct  Streamdiff__V1__TransferLeadershipResponse
 {
   ProtobufCMessage base;
+  /*
+   * absent if the target was the leader already
+   */
+  Streamdiff__V1__TransferTimes *times;
 };
 #define STREAMDIFF__V1__TRANSFER_LEADERSHIP_RESPONSE__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__transfer_leadership_response__descriptor) \
-     }
+    , NULL }
 
 
 struct  Streamdiff__V1__StatusRequest
@@ -311,10 +316,15 @@ struct  Streamdiff__V1__StatusRequest
    * only the leader answers, which alone knows how the others are
    */
   protobuf_c_boolean from_leader;
+  /*
+   * For a client that chooses a member to read from. Sessions and counters are omitted, and a follower may answer despite
+   * from_leader once it has every acknowledged write.
+   */
+  protobuf_c_boolean for_reader;
 };
 #define STREAMDIFF__V1__STATUS_REQUEST__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__status_request__descriptor) \
-    , 0, 0 }
+    , 0, 0, 0 }
 
 
 struct  Streamdiff__V1__StatusResponse
@@ -351,10 +361,18 @@ struct  Streamdiff__V1__StatusResponse
    */
   char *alarm;
   Streamdiff__V1__SnapshotStatus *snapshots;
+  /*
+   * the group's id; empty for a single server
+   */
+  char *group;
+  /*
+   * the last leadership transfer away from this member
+   */
+  Streamdiff__V1__TransferTimes *last_transfer;
 };
 #define STREAMDIFF__V1__STATUS_RESPONSE__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__status_response__descriptor) \
-    , 0, (char *)protobuf_c_empty_string, 0, 0, 0, 0, 0, 0,NULL, 0,NULL, 0,NULL, 0,NULL, (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, NULL }
+    , 0, (char *)protobuf_c_empty_string, 0, 0, 0, 0, 0, 0,NULL, 0,NULL, 0,NULL, 0,NULL, (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, NULL, (char *)protobuf_c_empty_string, NULL }
 
 
 struct  Streamdiff__V1__SnapshotStatus
@@ -427,10 +445,11 @@ struct  Streamdiff__V1__MemberStatus
    * voter, learner, joining (a voter when the change under way ends)
    */
   char *role;
+  Streamdiff__V1__MemberWeight *weight;
 };
 #define STREAMDIFF__V1__MEMBER_STATUS__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__member_status__descriptor) \
-    , 0, (char *)protobuf_c_empty_string, 0, 0, (char *)protobuf_c_empty_string, 0, (char *)protobuf_c_empty_string }
+    , 0, (char *)protobuf_c_empty_string, 0, 0, (char *)protobuf_c_empty_string, 0, (char *)protobuf_c_empty_string, NULL }
 
 
 struct  Streamdiff__V1__SessionStatus

@@ -1,0 +1,51 @@
+public import StreamDiffCore
+import StreamDiffTransport
+import StreamDiffWire
+import Synchronization
+
+/// What is measured on, and reported over, the control connection to one peer.
+struct PeerProbes: Sendable {
+  var meter = LinkMeter()
+  var report: (content: WeightReport, received: Duration)?
+
+  /// The link's quality, with the loss of its worse direction.
+  var quality: LinkQuality? {
+    meter.quality.map { LinkQuality(latency: $0.latency, loss: max($0.loss, report?.content.linkLoss ?? 0)) }
+  }
+}
+
+extension PeerLink {
+  func sendProbe(now: Duration) {
+    guard hello.supportsRouting, let number = probes.withLock({ $0.meter.probe(now: now) }) else { return }
+    queue.add(PeerQueue.Element(message: .probe(number)))
+  }
+
+  func send(_ weight: MemberWeight, sinceTransfer: Duration?) {
+    guard hello.supportsRouting else { return }
+    let loss = probes.withLock { $0.meter.quality?.loss ?? 0 }
+    let report = WeightReport(weight: weight, linkLoss: loss, sinceTransfer: sinceTransfer)
+    queue.add(PeerQueue.Element(message: .weight(report)))
+  }
+
+  func endPeriod(now: Duration) async {
+    let segments = await connection.segments()
+    // An earlier release does not echo probes.
+    let roundTrip = hello.supportsRouting ? nil : await connection.sample(measuring: false).kernel?.rtt
+    probes.withLock { probes in
+      if let roundTrip { probes.meter.add(roundTrip: roundTrip) }
+      probes.meter.endPeriod(segments: segments, now: now)
+    }
+  }
+}
+
+extension PeerNetwork {
+  var controlLinks: [PeerLink] { state.withLock { $0.links.values.filter { $0.key.lane == .control } } }
+
+  func controlLink(to member: NodeID) -> PeerLink? {
+    state.withLock { $0.links[PeerLink.Key(node: member, lane: .control)] }
+  }
+
+  public func roundTrip(to member: NodeID) -> Duration {
+    controlLink(to: member)?.probes.withLock { $0.quality?.latency } ?? .zero
+  }
+}

@@ -1,0 +1,68 @@
+import NIOCore
+import StreamDiffCore
+import StreamDiffTransport
+import StreamDiffWire
+import Synchronization
+
+/// Chooses the member that serves a client's linearizable reads, from the weights in a member's status.
+///
+/// The choice only affects speed: a member that should not serve a read redirects it to the leader.
+final class ReadRouter: Sendable {
+  /// How often a client with a zone checks its choice.
+  private static let refreshInterval = Duration.seconds(5)
+  private static let lookupTimeout = Duration.seconds(2)
+
+  /// With a zone this is a second connection, so that writes stay connected to the leader.
+  let connection: FailoverConnection
+  private let zone: ZoneName?
+  private let lastLookup = Mutex<ContinuousClock.Instant?>(nil)
+  private let chosen = Mutex<NodeID?>(nil)
+
+  init(_ connection: FailoverConnection, zone: ZoneName? = nil) {
+    self.connection = connection
+    self.zone = zone
+  }
+
+  /// The connection for the next read. A client with a zone first looks up the weights if they are old.
+  func routed() async -> FailoverConnection {
+    guard zone != nil, beginLookup() else { return connection }
+    var request = StatusRequest(skipRoots: true)
+    request.isForReader = true
+    // If this fails, the read itself reports why.
+    let bytes = try? await connection.run(isPatient: false) { rpc in
+      try await rpc.unary(
+        StreamDiffClient.path("Group/Status"), request.encode(), timeout: Self.lookupTimeout)
+    }
+    if let bytes, let status = try? StatusResponse(decoding: bytes) { follow(status) }
+    return connection
+  }
+
+  /// Points the connection at a member in the client's zone, or at one of the servers that the caller listed.
+  func follow(_ status: StatusResponse) {
+    lastLookup.withLock { $0 = .now }
+    // A single server and an earlier release name no group.
+    guard GroupID(status.group) != nil else { return }
+    var addresses: [NodeID: ServerAddress] = [:]
+    for member in status.members { addresses[member.nodeID] = ServerAddress(member.address) }
+    let table = RoutingTable(
+      status.members.map {
+        RoutingTable.Entry(node: $0.nodeID, votes: $0.role != "learner", weight: $0.weight)
+      })
+    let listed = Set(addresses.filter { connection.servers.contains($0.value) }.keys)
+    let reader = chosen.withLock { chosen in
+      var random = SystemRandomNumberGenerator()
+      chosen = table.reader(in: zone, orAmong: listed, keeping: chosen, using: &random)
+      return chosen
+    }
+    guard let reader, reader != status.nodeID, let address = addresses[reader] else { return }
+    connection.move(to: Redirect(leader: address, group: status.group))
+  }
+
+  private func beginLookup() -> Bool {
+    lastLookup.withLock { last in
+      if let last, last.duration(to: .now) < Self.refreshInterval { return false }
+      last = .now
+      return true
+    }
+  }
+}
