@@ -96,10 +96,18 @@ let package = Package(
       ],
       swiftSettings: strict),
     .target(
+      name: "StreamDiffStores",
+      dependencies: [
+        "StreamDiffCore", "StreamDiffWire", "StreamDiffTransport", "StreamDiffSync", "CHiredis",
+        .product(name: "NIOCore", package: "swift-nio"),
+        .product(name: "DequeModule", package: "swift-collections"),
+      ],
+      swiftSettings: strict),
+    .target(
       name: "StreamDiffService",
       dependencies: [
         "StreamDiffCore", "StreamDiffWire", "StreamDiffStorage", "StreamDiffTransport", "StreamDiffReplica",
-        "StreamDiffSync", "CLinux", "CJemalloc",
+        "StreamDiffSync", "StreamDiffStores", "CLinux", "CJemalloc",
         .product(name: "NIOCore", package: "swift-nio"),
         .product(name: "NIOPosix", package: "swift-nio"),
         .product(name: "Logging", package: "swift-log"),
@@ -109,7 +117,7 @@ let package = Package(
     .executableTarget(
       name: "streamdiff",
       dependencies: [
-        "StreamDiffCore", "StreamDiffTransport", "StreamDiffReplica", "StreamDiffService",
+        "StreamDiffCore", "StreamDiffTransport", "StreamDiffReplica", "StreamDiffService", "StreamDiffStores",
         .product(name: "ArgumentParser", package: "swift-argument-parser"),
         .product(name: "Logging", package: "swift-log"),
         .product(name: "NIOCore", package: "swift-nio"),

@@ -4,7 +4,7 @@ import StreamDiffService
 
 struct Pull: AsyncParsableCommand {
   static let configuration = CommandConfiguration(
-    abstract: "Make a directory or a file of NDJSON equal to a keyspace, deletions included.",
+    abstract: "Make a directory, a file of NDJSON, etcd or Redis equal to a keyspace, deletions included.",
     discussion: """
       Only what differs is fetched. Each file has either its old or its new content, whatever happens; after \
       an interruption, run the same command again: it continues partial files. A DEST that does not exist is \
@@ -27,6 +27,7 @@ struct Pull: AsyncParsableCommand {
         streamdiff pull ./copy --keyspace site --exclude '*.log' --exclude /cache/
         streamdiff pull users.ndjson --keyspace users
         streamdiff pull - --keyspace users | grep berlin
+        streamdiff pull redis://127.0.0.1:6379 --prefix user: --keyspace users
 
       \(Exit.table)
       """)
@@ -34,7 +35,10 @@ struct Pull: AsyncParsableCommand {
   @OptionGroup(title: "Pull") var flags: Flags
   @OptionGroup(title: "Connection") var server: ServerOptions
   @OptionGroup(title: "Adaptation (requested from the server)") var tunables: TunableOptions
-  @Argument(help: "A directory, a file of NDJSON, or - for standard output.") var dest: String
+  @OptionGroup(title: "etcd and Redis") var store: StoreOptions
+  @Argument(
+    help: "A directory, a file of NDJSON, etcd://HOST:PORT, redis://HOST:PORT, or - for standard output.")
+  var dest: String
 
   struct Flags: ParsableArguments {
     @OptionGroup var keyspace: KeyspaceOptions
@@ -50,6 +54,7 @@ struct Pull: AsyncParsableCommand {
   }
 
   func validate() throws {
+    try store.validate(for: dest)
     guard flags.trace == nil else {
       throw ValidationError(
         "--trace: in a pull the server decides; use its `serve --trace DIR`")
@@ -67,8 +72,14 @@ struct Pull: AsyncParsableCommand {
       var options = PullOptions(exclude: flags.exclude, isDryRun: flags.dryRun)
       options.deletions = flags.noDelete ? .none : flags.deleteAnyway ? .allowed : .guarded
       options.requestedSettings = tunables.given
+      let external = try store.destination(dest, server)
       let pull = { @Sendable [options] (client: StreamDiffClient) in
-        try await client.pull(flags.keyspace.name, to: dest, options: options, observer: server.observer)
+        if let external {
+          return try await client.pull(
+            flags.keyspace.name, external: external, options: options, observer: server.observer)
+        }
+        return try await client.pull(
+          flags.keyspace.name, to: dest, options: options, observer: server.observer)
       }
       let result = try await server.client().closing { client in
         guard let index = flags.snapshot.at else { return try await pull(client) }

@@ -4,7 +4,7 @@ import StreamDiffService
 
 struct Push: AsyncParsableCommand {
   static let configuration = CommandConfiguration(
-    abstract: "Make a keyspace equal to a directory or a file of NDJSON, deletions included.",
+    abstract: "Make a keyspace equal to a directory, a file of NDJSON, etcd or Redis, deletions included.",
     discussion: """
       SOURCE is a directory, or a file of lines {"key":…,"value":…} (key_base64, value_base64 for binary; the \
       last line of a key wins). Only what differs is sent. SOURCE wins over what others write meanwhile: such entries are \
@@ -26,6 +26,7 @@ struct Push: AsyncParsableCommand {
         streamdiff push ./site
         streamdiff push users.ndjson --keyspace users
         zcat users.ndjson.gz | streamdiff push - --keyspace users
+        streamdiff push etcd://127.0.0.1:2379 --prefix /app/ --keyspace app
         streamdiff push ./site --dry-run
         streamdiff push ./site --exclude '*.log' --exclude /cache/
 
@@ -35,8 +36,11 @@ struct Push: AsyncParsableCommand {
   @OptionGroup(title: "Push") var flags: Flags
   @OptionGroup(title: "Connection") var server: ServerOptions
   @OptionGroup(title: "Adaptation") var tunables: TunableOptions
-  @Argument(help: "A directory, a file of NDJSON, an export file, or - for standard input.") var source:
-    String
+  @OptionGroup(title: "etcd and Redis") var store: StoreOptions
+  @Argument(
+    help:
+      "A directory, a file of NDJSON, an export file, etcd://HOST:PORT, redis://HOST:PORT, or - for standard input."
+  ) var source: String
 
   struct Flags: ParsableArguments {
     @OptionGroup var keyspace: KeyspaceOptions
@@ -64,6 +68,7 @@ struct Push: AsyncParsableCommand {
   }
 
   func validate() throws {
+    try store.validate(for: source)
     if let name = flags.fromKeyspace, KeyspaceName(name) == nil {
       throw ValidationError("'\(name)' is not a keyspace name")
     }
@@ -91,6 +96,7 @@ struct Push: AsyncParsableCommand {
       report(result)
       if let refusal = result.refusal { throw refusal }
       if !result.isComplete { throw Exit.failed }
+      if result.unsupported.count > 0 { throw Exit.partial }
     } catch {
       throw Exit.because(of: error)
     }
@@ -104,13 +110,19 @@ struct Push: AsyncParsableCommand {
     options.wait = flags.wait.duration
     options.settings = try tunables.settings()
     options.trace = trace
+    let external = try store.source(source, server)
     return try await server.client().closing {
-      try await $0.push(source, to: flags.keyspace.name, options: options, observer: server.observer)
+      if let external {
+        return try await $0.push(
+          external: external, to: flags.keyspace.name, options: options, observer: server.observer)
+      }
+      return try await $0.push(source, to: flags.keyspace.name, options: options, observer: server.observer)
     }
   }
 
   private func report(_ result: PushResult) {
     complain(of: result.unread)
+    result.unsupported.complain()
     if server.json { return Output.print(result.json.text) }
     let what = flags.dryRun ? "would push" : "pushed"
     Output.print(result.summary.text("\(what) \(source) to \(flags.keyspace.name)"))

@@ -5,7 +5,7 @@ import StreamDiffService
 struct Verify: AsyncParsableCommand {
   static let configuration = CommandConfiguration(
     abstract:
-      "Compare a directory or a file of NDJSON with a keyspace, or replicas with each other or their own digests.",
+      "Compare a directory, a file of NDJSON, etcd or Redis with a keyspace, or replicas with each other or their own digests.",
     discussion: """
       Reads every byte of PATH and writes nothing on either side. Each line names one difference: `differs`, \
       `missing` (only the keyspace has it) or `extra` (only PATH has it). Pieces that an interrupted push left in the keyspace \
@@ -22,6 +22,7 @@ struct Verify: AsyncParsableCommand {
       Examples:
         streamdiff verify ./site
         streamdiff verify users.ndjson --keyspace users --json
+        streamdiff verify etcd://127.0.0.1:2379 --prefix /app/ --keyspace app
         streamdiff verify --group
         streamdiff verify --deep --server 10.0.0.1:7400,10.0.0.2:7400,10.0.0.3:7400
 
@@ -31,12 +32,15 @@ struct Verify: AsyncParsableCommand {
   @OptionGroup var server: ServerOptions
   @OptionGroup var keyspace: KeyspaceOptions
   @OptionGroup var snapshot: SnapshotReadOptions
-  @Argument(help: "A directory, a file of NDJSON, or an export file.") var path: String?
+  @OptionGroup(title: "etcd and Redis") var store: StoreOptions
+  @Argument(help: "A directory, a file of NDJSON, an export file, etcd://HOST:PORT or redis://HOST:PORT.")
+  var path: String?
   @Flag(help: "Compare the replicas of the group with each other.") var group = false
   @Flag(help: "Have each server read everything that it holds, and check it against its digests.") var deep =
     false
 
   func validate() throws {
+    try store.validate(for: path)
     guard snapshot.at == nil || path != nil else { throw ValidationError("--at needs PATH") }
     guard [path != nil, group, deep].count(where: \.self) == 1 else {
       throw ValidationError("give either PATH, --group or --deep")
@@ -67,13 +71,20 @@ struct Verify: AsyncParsableCommand {
 
   private func compare(_ path: String) async throws {
     do {
-      let result = try await snapshot.withClient(server) { client in
-        try await client.verify(path, against: keyspace.name, observer: server.observer) { found in
-          if !server.json {
-            Output.write(found.flatMap { "\($0.kind.rawValue)  \(printable($0.key))\n".utf8 })
-          }
+      let external = try store.source(path, server)
+      let list = { @Sendable (found: [VerifyResult.Difference]) in
+        if !server.json {
+          Output.write(found.flatMap { "\($0.kind.rawValue)  \(printable($0.key))\n".utf8 })
         }
       }
+      let result = try await snapshot.withClient(server) { client in
+        if let external {
+          return try await client.verify(
+            external: external, against: keyspace.name, observer: server.observer, onFound: list)
+        }
+        return try await client.verify(path, against: keyspace.name, observer: server.observer, onFound: list)
+      }
+      result.unsupported.complain()
       if server.json {
         let keys = result.differences.map {
           JSON.object(JSON.key($0.key) + [("how", .string($0.kind.rawValue))])
@@ -83,6 +94,8 @@ struct Verify: AsyncParsableCommand {
             ("equal", .bool(result.isEqual)), ("differences", .number(result.differenceCount)),
             ("keys", .array(keys)), ("root", .string(result.root.description)),
             ("local_root", .string(result.localRoot.description)),
+            ("entries_skipped", .number(result.unsupported.count)),
+            ("skipped", .array(result.unsupported.json)),
           ]).text)
       } else if result.isEqual {
         Output.print("equal: \(result.entries) entries, root \(result.root)")
@@ -91,6 +104,7 @@ struct Verify: AsyncParsableCommand {
           result.differenceCount == 1 ? "1 entry differs" : "\(result.differenceCount) entries differ")
       }
       if !result.isEqual { throw Exit.verification }
+      if result.unsupported.count > 0 { throw Exit.partial }
     } catch {
       throw Exit.because(of: error)
     }

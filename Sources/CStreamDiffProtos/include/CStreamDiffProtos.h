@@ -2,6 +2,7 @@
 #pragma once
 
 #include "file_descriptors.h"
+#include "foreign/etcd.pb-c.h"
 #include "grpc/health/v1/health.pb-c.h"
 #include "grpc/reflection/v1/reflection.pb-c.h"
 #include "streamdiff/v1/common.pb-c.h"

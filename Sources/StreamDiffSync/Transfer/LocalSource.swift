@@ -1,11 +1,12 @@
 import Glibc
 import StreamDiffCore
 
-/// Local content to push or verify: a directory, a file of NDJSON, or a keyspace of an export file.
+/// Local content to push or verify: a directory, a file of NDJSON, a keyspace of an export file, or another database.
 enum LocalSource {
   case directory(DirectorySource)
   case entries(NDJSONSource)
   case export(ExportSource)
+  case external(ExternalContent)
 
   static func scan(
     _ reader: ExportReader, keyspace: KeyspaceName, excluding exclusions: Exclusions,
@@ -64,7 +65,7 @@ enum LocalSource {
   var kind: KeyspaceKind {
     switch self {
     case .directory: .directory
-    case .entries: .plain
+    case .entries, .external: .plain
     case .export(let source): source.kind
     }
   }
@@ -74,6 +75,7 @@ enum LocalSource {
     case .directory(let source): source.tree
     case .export(let source): source.tree
     case .entries(let source): source.tree
+    case .external(let source): source.tree
     }
   }
 
@@ -93,6 +95,7 @@ enum LocalSource {
     switch self {
     case .directory(let source): source.files
     case .entries(let source): source.tree.count
+    case .external(let source): source.tree.count
     case .export(let source): source.countedEntries
     }
   }
@@ -101,7 +104,7 @@ enum LocalSource {
   var bytes: UInt64 {
     switch self {
     case .directory(let source): source.fileBytes
-    case .entries, .export: UInt64(tree.bytes)
+    case .entries, .export, .external: UInt64(tree.bytes)
     }
   }
 
@@ -123,6 +126,7 @@ enum LocalSource {
     switch self {
     case .directory(let source): try await client.push(source, options: options)
     case .entries(let source): try await client.push(source, options: options)
+    case .external(let source): try await client.push(source, options: options)
     case .export(let source): try await client.push(source, options: options)
     }
   }

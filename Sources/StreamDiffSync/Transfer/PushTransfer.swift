@@ -47,6 +47,7 @@ public struct PushResult: Sendable {
   public internal(set) var unread: [UnreadEntry] = []
   /// Why the push would stop before its first deletion; only in a dry run.
   public internal(set) var refusal: ClientFailure?
+  package internal(set) var unsupported = UnsupportedKeys()
 
   /// Whether the whole source arrived. If not, `unread`, `differing` or `refusal` gives the reason.
   public var isComplete: Bool { !stillDiffers && unread.isEmpty && refusal == nil }
@@ -60,6 +61,8 @@ struct PushTransfer {
   let observer: any TransferObserver
   /// An open export that takes the place of `source`.
   var export: ExportReader?
+  /// Another database that takes the place of `source`.
+  var external: (any ExternalSource)?
 
   func run(_ client: StreamDiffClient) async throws -> PushResult {
     let start = TransferStart(client)
@@ -77,6 +80,7 @@ struct PushTransfer {
         var attempt = PushAttempt(
           local: local, observer: observer, options: session, isDryRun: options.isDryRun)
         var result = try await attempt.run(client)
+        if case .external(let content) = local { result.unsupported = UnsupportedKeys(content.skipped) }
         start.finish(&result.summary)
         return result
       } catch let failure as ClientFailure where failure.reason == .busy {
@@ -86,6 +90,10 @@ struct PushTransfer {
   }
 
   private func scan(excluding exclusions: Exclusions) async throws -> LocalSource {
+    if let external, options.exportedKeyspace == nil {
+      return .external(
+        try await ExternalContent(reading: external, excluding: exclusions, observer: observer))
+    }
     let name = options.exportedKeyspace ?? keyspace
     if let export {
       return try await LocalSource.scan(export, keyspace: name, excluding: exclusions, observer: observer)

@@ -27,6 +27,7 @@ public struct VerifyResult: Sendable {
   public let entries: Int
   public let root: Digest
   public let localRoot: Digest
+  package internal(set) var unsupported = UnsupportedKeys()
 }
 
 /// Reads every byte of a path and compares it with a keyspace. It writes nothing on either side.

@@ -11,6 +11,7 @@ public final class RPCClient: Sendable {
   private let connection: NIOLoopBound<ClientConnection>
   private let limits: RPCLimits
   private let authority: String
+  private let scheme: String
   /// `nil` for cleartext.
   private let handshake: EventLoopFuture<TLSConnector.Outcome>?
   private let bytes: ByteCounters
@@ -18,7 +19,7 @@ public final class RPCClient: Sendable {
 
   private init(
     channel: any Channel, queue: EventLoopQueue, connection: NIOLoopBound<ClientConnection>,
-    limits: RPCLimits, authority: String, handshake: EventLoopFuture<TLSConnector.Outcome>?,
+    limits: RPCLimits, authority: String, scheme: String, handshake: EventLoopFuture<TLSConnector.Outcome>?,
     bytes: ByteCounters
   ) {
     self.channel = channel
@@ -26,6 +27,7 @@ public final class RPCClient: Sendable {
     self.connection = connection
     self.limits = limits
     self.authority = authority
+    self.scheme = scheme
     self.handshake = handshake
     self.bytes = bytes
   }
@@ -79,9 +81,11 @@ public final class RPCClient: Sendable {
   }
 
   /// Opens the socket, and starts the handshake if there is one.
-  private static func begin(
+  /// - Parameter prepare: adds the first handlers, for a server whose TLS is not that of a StreamDiff group.
+  static func begin(
     host: String, port: Int, tls: TLSCredentials?, limits: RPCLimits, connectTimeout: Duration,
-    group: any EventLoopGroup
+    group: any EventLoopGroup, scheme: String = "http",
+    prepare: (@Sendable (any Channel) throws -> Void)? = nil
   ) async throws(RPCError) -> RPCClient {
     let bytes = ByteCounters()
     let queue = EventLoopQueue(for: group.next())
@@ -97,6 +101,7 @@ public final class RPCClient: Sendable {
         .channelOption(.recvAllocator, value: AdaptiveRecvByteBufferAllocator.forConnections)
       let (channel, connection, handshake) = try await bootstrap.connect(host: host, port: port) { channel in
         channel.eventLoop.makeCompletedFuture {
+          try prepare?(channel)
           let connection = try ClientConnection(limits: limits, queue: queue, bytes: bytes)
           let connector = try tls.map {
             try TLSConnector(
@@ -109,7 +114,7 @@ public final class RPCClient: Sendable {
       }
       return RPCClient(
         channel: channel, queue: queue, connection: connection, limits: limits,
-        authority: authority, handshake: handshake, bytes: bytes)
+        authority: authority, scheme: tls == nil ? scheme : "https", handshake: handshake, bytes: bytes)
     } catch {
       throw .unreachable("\(authority): \(Self.reason(error))")
     }
@@ -122,7 +127,7 @@ public final class RPCClient: Sendable {
   }
 
   /// Prefers the system's message, which a person can act on.
-  private static func reason(_ error: any Error) -> String {
+  static func reason(_ error: any Error) -> String {
     guard let failure = error as? NIOConnectionError else { return "\(error)" }
     let causes = failure.connectionErrors.map { single in
       (single.error as? IOError).map { String(cString: strerror($0.errnoCode)) } ?? "\(single.error)"
@@ -165,7 +170,7 @@ public final class RPCClient: Sendable {
     let common = commonMetadata.withLock { $0 }
     let metadata = metadata.isEmpty ? common : Metadata(fields: metadata.fields + common.fields)
     let head = GRPCRequestHead(
-      path: path, authority: authority, scheme: handshake == nil ? "http" : "https", timeout: timeout,
+      path: path, authority: authority, scheme: scheme, timeout: timeout,
       metadata: metadata)
     let deadline = timeout.map { NIODeadline.now() + TimeAmount($0) }
     queue.post { [connection] in connection.value.start(pipe, head, deadline) }

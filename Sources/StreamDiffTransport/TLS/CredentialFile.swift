@@ -2,11 +2,11 @@ import Glibc
 import StreamDiffCore
 
 /// Reads and creates the small files of TLS. All functions block.
-enum CredentialFile {
+package enum CredentialFile {
   /// Several times the size of a bundle of all public CAs.
   static let maximumBytes = 1 << 20
 
-  static func read(_ path: String) throws(TLSError) -> [UInt8] {
+  package static func read(_ path: String) throws(TLSError) -> [UInt8] {
     guard let bytes = try readIfPresent(path) else { throw failure("read", path, ENOENT) }
     return bytes
   }

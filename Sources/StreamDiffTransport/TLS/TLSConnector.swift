@@ -68,7 +68,7 @@ final class TLSConnector: ChannelInboundHandler {
 
   deinit { promise?.succeed(.broken("the TLS handshake did not start")) }
 
-  private static func verify(
+  static func verify(
     _ presented: [NIOSSLCertificate], host: String, by authorities: TrustedAuthorities
   ) throws(TLSError) -> [Certificate] {
     let chain = presented.compactMap { (try? $0.toDERBytes()).flatMap { Certificate(der: $0) } }

@@ -25,7 +25,10 @@ final class TLSContexts: Sendable {
   /// Serves both directions. It requires and verifies the peer's certificate; `TLSConnector` checks host names.
   let context: NIOSSLContext
 
-  init(_ source: Source, files: TLSFiles, purpose: Certificate.Purpose) throws(TLSError) {
+  init(
+    _ source: Source, files: TLSFiles, purpose: Certificate.Purpose,
+    adjust: (inout TLSConfiguration) -> Void = { _ in }
+  ) throws(TLSError) {
     let authorities = try TrustedAuthorities(pem: source.ca, path: files.ca)
     var chain: [Certificate] = []
     var key: PrivateKey?
@@ -43,7 +46,9 @@ final class TLSContexts: Sendable {
       throw TLSError("TLS needs both a certificate and its key (--tls-cert and --tls-key)")
     }
     do {
-      context = try NIOSSLContext(configuration: Self.configuration(chain, key, authorities))
+      var configuration = try Self.configuration(chain, key, authorities)
+      adjust(&configuration)
+      context = try NIOSSLContext(configuration: configuration)
     } catch {
       throw TLSError(
         "\(files.certificate ?? files.ca) cannot be used for TLS (use ECDSA, RSA or Ed25519): \(error)")

@@ -13,7 +13,7 @@ enum Exit {
 
   /// For `--help`.
   static let table = """
-    Exit codes: 0 done, 1 failed, 2 done except for the entries listed (pull), 3 verification failed, 4 unreachable or \
+    Exit codes: 0 done, 1 failed, 2 done except for the entries listed, 3 verification failed, 4 unreachable or \
     outcome unknown, 5 refused (permissions, limits), 64 wrong usage; 130 after SIGINT, 143 after SIGTERM, \
     141 when standard output is closed.
     """

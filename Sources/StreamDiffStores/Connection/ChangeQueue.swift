@@ -1,0 +1,111 @@
+import DequeModule
+import StreamDiffCore
+
+/// The changed keys that a feed has not read yet, oldest first.
+package final class ChangeQueue: Sendable {
+  /// The approximate memory of a queued key beyond its bytes.
+  private static let overheadBytes = 96
+
+  private struct Change {
+    let key: [UInt8]
+    let time: ContinuousClock.Instant
+  }
+
+  private struct State {
+    var changes: Deque<Change> = []
+    var keys: Set<[UInt8]> = []
+    var bytes = 0
+    var revision: Int64 = 0
+    var failure: StoreError?
+
+    /// - Returns: whether the key is new.
+    mutating func insert(_ key: [UInt8]) -> Bool {
+      guard keys.insert(key).inserted else { return false }
+      bytes += key.count + ChangeQueue.overheadBytes
+      return true
+    }
+  }
+
+  private let state = AsyncCondition(State())
+  private let maximumBytes: Int
+
+  /// - Parameter maximumBytes: a queue that needs more memory fails with a gap.
+  package init(maximumBytes: Int = 128 << 20) { self.maximumBytes = maximumBytes }
+
+  package var count: Int { state.withLock { $0.changes.count } }
+  var lag: Duration { state.withLock { $0.changes.first?.time.duration(to: .now) ?? .zero } }
+
+  /// - Parameter revision: the store's revision up to which all changes have now been added.
+  package func add(_ keys: [[UInt8]], through revision: Int64 = 0) {
+    let now = ContinuousClock.now
+    state.update { state in
+      guard state.failure == nil else { return }
+      for key in keys where state.insert(key) { state.changes.append(Change(key: key, time: now)) }
+      state.revision = max(state.revision, revision)
+      if state.bytes > maximumBytes {
+        state = State(failure: StoreError(.gap, "keys change in the store faster than they can be copied"))
+      }
+    }
+  }
+
+  func fail(_ error: StoreError) { state.update { $0 = State(failure: $0.failure ?? error) } }
+
+  func check() throws { if let failure = state.withLock({ $0.failure }) { throw failure } }
+
+  /// Removes keys before they are read, so that a change during the read queues its key again.
+  /// - Parameter read: returns the records of the first keys. The others stay at the front, as all do after an error.
+  package func take(
+    atMost limit: Int, read: ([[UInt8]]) async throws -> [StoreRecord]
+  ) async throws -> [StoreRecord] {
+    let taken = state.withLock { state in
+      let taken = Array(state.changes.prefix(limit))
+      state.changes.removeFirst(taken.count)
+      for change in taken {
+        state.keys.remove(change.key)
+        state.bytes -= change.key.count + Self.overheadBytes
+      }
+      return taken
+    }
+    var records: [StoreRecord] = []
+    defer { putBack(taken.dropFirst(records.count)) }
+    if !taken.isEmpty { records = try await read(taken.map(\.key)) }
+    try check()
+    return records
+  }
+
+  func wait(atMost timeout: Duration) async { _ = await wait(timeout) { !$0.changes.isEmpty } }
+
+  func wait(for revision: Int64, atMost timeout: Duration) async throws {
+    let hasArrived = await wait(timeout) { $0.revision >= revision }
+    try check()
+    guard hasArrived else {
+      throw StoreError(.unavailable, "the store's change feed did not catch up in time")
+    }
+  }
+
+  private func putBack(_ changes: ArraySlice<Change>) {
+    guard !changes.isEmpty else { return }
+    state.update { state in
+      guard state.failure == nil else { return }
+      let repeated = Set(changes.map(\.key).filter { !state.insert($0) })
+      if !repeated.isEmpty { state.changes.removeAll { repeated.contains($0.key) } }
+      state.changes.prepend(contentsOf: changes)
+    }
+  }
+
+  /// - Returns: `false` after the timeout or a cancellation.
+  private func wait(_ timeout: Duration, until condition: @escaping @Sendable (State) -> Bool) async -> Bool {
+    if state.withLock({ condition($0) }) { return true }
+    return await withTaskGroup(of: Bool.self) { [state] group in
+      group.addTask {
+        (try? await state.waitUnlessCancelled { $0.failure != nil || condition($0) ? true : nil }) ?? false
+      }
+      group.addTask {
+        try? await Task.sleep(for: timeout)
+        return false
+      }
+      defer { group.cancelAll() }
+      return await group.next() ?? false
+    }
+  }
+}

@@ -1,0 +1,85 @@
+import StreamDiffCore
+import StreamDiffTransport
+import StreamDiffWire
+
+/// A watch on the prefix and on the migration's own keys. It never resumes, so a compaction cannot hide a deletion.
+final class EtcdFeed: StoreFeed {
+  private let store: EtcdStore
+  private let queue: ChangeQueue
+  private let reader: Task<Void, Never>
+
+  init(_ store: EtcdStore) async throws {
+    let keys = try store.session.keys()
+    let client = store.session.client
+    let connection = try await client.connect()
+    let queue = ChangeQueue()
+    self.store = store
+    self.queue = queue
+    reader = Task {
+      do {
+        try await Self.watch(store, keys, over: connection, into: queue)
+      } catch {
+        queue.fail(
+          error as? StoreError
+            ?? StoreError(.gap, "the watch on \(store.address) ended: \(printable("\(error)".utf8))"))
+      }
+    }
+    try await queue.wait(for: 1, atMost: client.dialer.timeout)
+    try await store.session.checkGuard()
+  }
+
+  deinit { reader.cancel() }
+
+  var pending: Int { queue.count }
+  var lag: Duration { queue.lag }
+
+  func wait(atMost timeout: Duration) async { await queue.wait(atMost: timeout) }
+
+  func take(atMost limit: Int) async throws -> [StoreRecord] {
+    try await queue.take(atMost: limit) { try await store.readSome($0) }
+  }
+
+  /// Writes a key and waits for its event. etcd's progress notifications will not do, because they overtake events.
+  func barrier() async throws -> Int {
+    let session = store.session
+    try queue.check()
+    let revision = try await session.run(EtcdTransaction([.put(session.keys().barrier, value: [])])).revision
+    try await queue.wait(for: revision, atMost: session.client.dialer.timeout)
+    return queue.count
+  }
+
+  func close() async {
+    queue.fail(.closed)
+    reader.cancel()
+    await reader.value
+  }
+
+  private static func watch(
+    _ store: EtcdStore, _ keys: EtcdMigrationKeys, over connection: EtcdConnection, into queue: ChangeQueue
+  ) async throws {
+    let scope = store.scope
+    let stream = try await connection.rpc.open("/etcdserverpb.Watch/Watch")
+    defer { withExtendedLifetime(connection) { stream.cancel() } }
+    try await stream.send(
+      EtcdRange(from: scope.prefix, to: scope.end == nil ? nil : keys.all.end).encodeWatch())
+    let guardKey = keys.guardKey
+    while let message = try await stream.next() {
+      switch try EtcdWatchResponse(decoding: message) {
+      case .events(let entries):
+        if entries.contains(where: { $0.created == 0 && $0.key == guardKey }) {
+          throw StoreError.wiped(store.address)
+        }
+        // Revision 1 is the empty store; here it stands for the confirmation of the watch.
+        queue.add(entries.map(\.key).filter(scope.contains), through: entries.last?.modified ?? 1)
+      case .canceled(let reason) where reason.contains("permission denied"):
+        throw store.session.client.dialer.denial(
+          "cannot watch from \(printable(scope.prefix)) through \(printable(keys.all.prefix))")
+      case .canceled(let reason):
+        throw StoreError(
+          .gap,
+          "\(store.address) cancelled the watch: \(reason.isEmpty ? "compacted" : printable(reason.utf8))")
+      }
+    }
+    throw StoreError(.gap, "\(store.address) ended the watch")
+  }
+}

@@ -1,0 +1,199 @@
+import NIOCore
+import StreamDiffCore
+import StreamDiffWire
+
+/// The driver for etcd 3.4 and later.
+struct EtcdStore: ExternalStore {
+  /// By default etcd takes 128 steps or conditions and 1.5 MiB in a transaction. One condition is the guard's.
+  private static let transactionKeys = 127
+  private static let transactionBytes = 1 << 20
+  /// etcd counts all remaining keys for each page, so small pages make a scan quadratic.
+  private static let pageKeys = 20_000
+  private static let writeAttempts = 16
+
+  let session: EtcdSession
+  let scope: StoreScope
+
+  init(_ dialer: StoreDialer, scope: StoreScope) {
+    session = EtcdSession(dialer)
+    self.scope = scope
+  }
+
+  var address: StoreAddress { session.address }
+  var identity: StoreIdentity? { session.identity }
+
+  func close() async { session.client.close() }
+
+  // MARK: Reading
+
+  func scan(from cursor: StoreCursor) async throws -> StorePage {
+    let (entries, next) = try await page(of: scope, from: cursor)
+    return StorePage(
+      records: entries.filter { scope.contains($0.key) }.map { StoreRecord($0.key, $0) }, next: next)
+  }
+
+  func read(_ keys: [[UInt8]]) async throws -> [StoreRecord] {
+    zip(keys, try await entries(keys)).map { StoreRecord($0, $1) }
+  }
+
+  /// Reads the first keys, until their values fill a page.
+  func readSome(_ keys: [[UInt8]]) async throws -> [StoreRecord] {
+    zip(keys, try await entries(keys, stoppingAt: StorePage.targetBytes)).map { StoreRecord($0, $1) }
+  }
+
+  /// etcd limits a page only by its number of keys, so each limit follows from the size of the page before.
+  private func page(of keys: StoreScope, from cursor: StoreCursor) async throws -> ([EtcdEntry], StoreCursor?)
+  {
+    var range = EtcdRange(from: cursor.position.isEmpty ? keys.prefix : cursor.position, to: keys.end)
+    range.limit = cursor.limit
+    range.revision = cursor.revision ?? 0
+    var next = cursor
+    let response: EtcdResponse
+    do { response = try await session.read(range) } catch is EtcdClient.TooLarge where cursor.limit > 1 {
+      next.limit = max(1, min(cursor.limit / 8, StoreCursor.start.limit))
+      return ([], next)
+    }
+    guard response.hasMore, let last = response.entries.last else {
+      try await session.checkGuard()
+      return (response.entries, nil)
+    }
+    let bytes = response.entries.reduce(1) { $0 + $1.key.count + $1.value.count }
+    next.limit = max(1, min(Self.pageKeys, cursor.limit * 4, cursor.limit * StorePage.targetBytes / bytes))
+    next.position = last.key + [0]
+    if cursor.revision == 0 { next.revision = response.revision }
+    return (response.entries, next)
+  }
+
+  private func entries(_ keys: [[UInt8]], stoppingAt limit: Int = .max) async throws -> [EtcdEntry?] {
+    var entries: [EtcdEntry?] = []
+    var bytes = 0
+    var width = Self.transactionKeys
+    while entries.count < keys.count, bytes < limit {
+      let batch = keys.dropFirst(entries.count).prefix(width)
+      do {
+        var found = try await session.run(EtcdTransaction(batch.map { .read(EtcdRange(key: $0)) })).entries[
+          ...]
+        bytes += found.reduce(0) { $0 + $1.value.count }
+        for key in batch { entries.append(found.first?.key == key ? found.popFirst() : nil) }
+      } catch is EtcdClient.TooLarge where width > 1 {
+        width = max(1, width / 16)
+      }
+    }
+    return entries
+  }
+
+  // MARK: Writing
+
+  func write(_ operation: Operation, receipt: StoreReceipt?) async throws -> StoreOutcome {
+    try scope.check([operation])
+    guard let receipt else { return try await commit([operation])[0] }
+    let key = try session.keys().key(of: receipt)
+    do {
+      return try await commit([operation], along: [.put(key, value: receipt.key)])[0]
+    } catch let error as StoreError where error.code == .full {
+      // etcd can apply the transaction that exceeds its quota and still report the error.
+      guard let found = try? await entries([key]) else { throw StoreError(.unknownOutcome, error.detail) }
+      guard found[0] != nil else { throw error }
+      return .applied
+    }
+  }
+
+  func write(_ operations: [Operation]) async throws -> [StoreOutcome] {
+    try scope.check(operations)
+    let batches = operations.batches(count: Self.transactionKeys, bytes: Self.transactionBytes) {
+      if case .put(let value) = $0.change { 2 * $0.key.count + value.count } else { 2 * $0.key.count }
+    }
+    return try await batches.concurrentMap(width: 4) { try await commit($0) }.flatMap { $0 }
+  }
+
+  /// Reads the keys, decides each operation, and writes the accepted ones if their keys have not changed meanwhile.
+  private func commit(_ operations: [Operation], along extra: [EtcdTransaction.Step] = []) async throws
+    -> [StoreOutcome]
+  {
+    for attempt in 0..<Self.writeAttempts {
+      let assumesAbsent = attempt == 0 && operations.allSatisfy { $0.expectation == .absent }
+      let present: [EtcdEntry?] =
+        assumesAbsent ? operations.map { _ in nil } : try await entries(operations.map(\.key))
+      var transaction = EtcdTransaction(extra)
+      var outcomes: [StoreOutcome] = []
+      for (operation, entry) in zip(operations, present) {
+        let key = operation.key
+        outcomes.append(StoreRecord(key, entry).refusal(of: operation.expectation) ?? .applied)
+        guard outcomes.last == .applied else { continue }
+        transaction.conditions.append(
+          operation.expectation == .any ? .hasNoLease(key) : .modified(key, at: entry?.modified ?? 0))
+        switch operation.change {
+        case .put(let value): transaction.steps.append(.put(key, value: value))
+        case .delete: transaction.steps.append(.delete(EtcdRange(key: key)))
+        }
+      }
+      if transaction.conditions.isEmpty { return outcomes }
+      if try await session.run(transaction).succeeded { return outcomes }
+    }
+    throw StoreError(.unavailable, "other clients of \(address) keep rewriting the same keys")
+  }
+
+  // MARK: Migration
+
+  func preflight() async throws -> StoreDescription {
+    var range = EtcdRange(from: scope.prefix, to: scope.end)
+    range.limit = 1
+    let count = try await session.read(range).count
+    let version = try? await session.client.call("Maintenance/Status", ByteBuffer(), isWrite: false) {
+      try EtcdResponse.text($0)
+    }
+    return StoreDescription(
+      product: version.map { "etcd \(printable($0.utf8))" } ?? "etcd", estimatedKeys: count,
+      warnings: [
+        "the migration adds to etcd's history, which counts against its quota: enable auto-compaction"
+      ],
+      revocation: "etcdctl role grant-permission ROLE --prefix=true read '\(printable(scope.prefix))'")
+  }
+
+  func fence(_ claim: StoreClaim, expecting identity: StoreIdentity?) async throws -> StoreIdentity {
+    let keys = EtcdMigrationKeys(claim, behind: scope)
+    do {
+      return try await session.fence(keys, expecting: identity)
+    } catch let error as StoreError where error.code == .denied {
+      throw StoreError(.denied, "\(error); a migration also writes keys under \(printable(keys.all.prefix))")
+    }
+  }
+
+  func receipts() async throws -> [StoreReceipt] {
+    let keys = try session.keys().receipts
+    var receipts: [StoreReceipt] = []
+    var cursor: StoreCursor? = .start
+    while let start = cursor {
+      let (entries, next) = try await page(of: keys, from: start)
+      receipts += try entries.map {
+        try StoreReceipt(name: $0.key.dropFirst(keys.prefix.count), key: $0.value)
+      }
+      cursor = next
+    }
+    return receipts.sorted { $0.ordinal < $1.ordinal }
+  }
+
+  func remove(_ receipts: [StoreReceipt]) async throws {
+    let keys = try session.keys()
+    for batch in receipts.batches(count: Self.transactionKeys) {
+      try await session.run(EtcdTransaction(batch.map { .delete(EtcdRange(key: keys.key(of: $0))) }))
+    }
+  }
+
+  func openFeed() async throws -> any StoreFeed { try await EtcdFeed(self) }
+
+  /// etcd acknowledges a write only when a quorum has it, so there is nothing to wait for.
+  func prepareSwitch(within timeout: Duration) async throws { try await session.checkGuard() }
+
+  func cleanUp() async throws {
+    let own = try session.keys().all
+    try await session.run(EtcdTransaction([.delete(EtcdRange(from: own.prefix, to: own.end))]))
+  }
+}
+
+extension StoreRecord {
+  fileprivate init(_ key: [UInt8], _ entry: EtcdEntry?) {
+    self.init(
+      key: key, content: entry.map { $0.hasLease ? .unsupported(.lease) : .value($0.value) } ?? .absent)
+  }
+}

@@ -1,0 +1,195 @@
+package import StreamDiffCore
+
+/// What a store holds under a key.
+package enum StoreContent: Hashable, Sendable {
+  case absent
+  case value([UInt8])
+  /// A keyspace cannot represent the entry. No write replaces or deletes it.
+  case unsupported(UnsupportedReason)
+}
+
+package enum UnsupportedReason: String, Hashable, Sendable, CustomStringConvertible {
+  case lease, ttl, type, size
+
+  package var description: String {
+    switch self {
+    case .lease: "has a lease"
+    case .ttl: "has a TTL"
+    case .type: "is not a string"
+    case .size: "is outside the size limits (keys 1 byte to 8 KiB, values up to 1 MiB)"
+    }
+  }
+}
+
+package struct StoreRecord: Hashable, Sendable {
+  package let key: [UInt8]
+  package let content: StoreContent
+
+  package init(key: [UInt8], content: StoreContent) {
+    self.key = key
+    if case .value(let value) = content,
+      value.count > Limits.valueBytes || !(1...Limits.keyBytes).contains(key.count)
+    {
+      self.content = .unsupported(.size)
+    } else {
+      self.content = content
+    }
+  }
+
+  package var value: [UInt8]? { if case .value(let value) = content { value } else { nil } }
+
+  /// The outcome of an operation that must not replace this record; `nil` if it may.
+  func refusal(of expectation: Expectation) -> StoreOutcome? {
+    if case .unsupported(let reason) = content { return .unsupported(reason) }
+    if expectation == .any { return nil }
+    var hash = SHA256()
+    let digest = value.map { EntryDigest.of(key: key, value: $0, using: &hash) }
+    return expectation == (digest.map(Expectation.digest) ?? .absent) ? nil : .conflict(current: digest)
+  }
+}
+
+/// The position of a scan.
+package struct StoreCursor: Sendable {
+  /// Each page shows the store as it is when the page is read.
+  package static let start = StoreCursor()
+  /// All pages show the revision of the first, if the store has revisions.
+  package static let snapshot = StoreCursor(revision: 0)
+
+  /// etcd: the first key of the next page. Redis: the cursor of SCAN.
+  var position: [UInt8] = []
+  var revision: Int64?
+  /// etcd: the number of keys to ask for.
+  var limit = 64
+  /// Redis: the slot map at the start, the number of primaries that are done, and keys that are listed but not read.
+  var slots: SlotMap?
+  var shard = 0
+  var listed: [[UInt8]] = []
+  /// Redis: the connection that `position` came from. It means nothing to a restarted server.
+  var connection: RedisConnection?
+}
+
+package struct StorePage: Sendable {
+  /// The size of values at which a bulk read stops.
+  static let targetBytes = 4 << 20
+
+  /// No record is `.absent`.
+  package let records: [StoreRecord]
+  /// `nil` after the last page.
+  package let next: StoreCursor?
+}
+
+package enum StoreOutcome: Hashable, Sendable {
+  case applied
+  /// The expectation did not hold. Nothing was written, not even the receipt.
+  case conflict(current: Digest?)
+  /// The key holds an entry that must stay. Nothing was written.
+  case unsupported(UnsupportedReason)
+}
+
+/// Proof in the store that a client's operation was applied.
+package struct StoreReceipt: Hashable, Sendable {
+  package let session: SessionID
+  package let ordinal: Ordinal
+  /// The operation's key, which decides where a Redis Cluster keeps the receipt.
+  package let key: [UInt8]
+
+  package init(session: SessionID, ordinal: Ordinal, key: [UInt8]) {
+    self.session = session
+    self.ordinal = ordinal
+    self.key = key
+  }
+
+  /// The receipt's name in a store, `SESSION.ORDINAL`. The value under that name is `key`.
+  var name: [UInt8] { Array("\(session).\(ordinal.rawValue)".utf8) }
+
+  init(name: some Collection<UInt8>, key: [UInt8]) throws(StoreError) {
+    let parts = String(decoding: name, as: UTF8.self).split(separator: ".")
+    guard parts.count == 2, let session = SessionID(parts[0]), let ordinal = UInt64(parts[1]),
+      ordinal <= Ordinal.maximum.rawValue
+    else { throw StoreError(.unsuitable, "the store holds a damaged receipt, \(printable(name)); delete it") }
+    self.init(session: session, ordinal: Ordinal(ordinal), key: key)
+  }
+}
+
+/// The right of one coordinator to write a store.
+package struct StoreClaim: Hashable, Sendable {
+  /// Identifies the group and the migration, in letters, digits and "-".
+  package let migration: String
+  package let epoch: UInt64
+
+  package init(migration: String, epoch: UInt64) {
+    self.migration = migration
+    self.epoch = epoch
+  }
+
+  /// The epoch in 20 digits, so that it compares as text.
+  var guardValue: [UInt8] { Array((String(repeating: "0", count: 20) + String(epoch)).utf8.suffix(20)) }
+
+  /// - Parameter value: the guard key's value; `nil` if it is absent.
+  func check(guardValue value: [UInt8]?, of store: StoreAddress) throws(StoreError) {
+    guard let value else { throw .wiped(store) }
+    guard value != guardValue else { return }
+    if guardValue.lexicographicallyPrecedes(value) {
+      throw StoreError(.fenced, "a later epoch than \(epoch) has taken over \(store)")
+    }
+    throw StoreError(.replaced, "\(store) has gone back to an earlier state")
+  }
+}
+
+/// Tells a store from one that was wiped, restored or replaced. It is printable, and contains no secret.
+package struct StoreIdentity: Hashable, Sendable {
+  package let text: String
+
+  package init(_ text: String) { self.text = text }
+}
+
+package struct StoreDescription: Sendable {
+  /// For example "etcd 3.4.23".
+  package let product: String
+  /// An upper bound for the keys in scope, to show progress.
+  package let estimatedKeys: Int
+  /// Guarantees that end while this store owns the data, and settings to check.
+  package let warnings: [String]
+  /// The command that takes an application's write rights away.
+  package let revocation: String
+}
+
+package struct StoreError: Error, Hashable, Sendable, CustomStringConvertible {
+  package enum Code: Sendable {
+    /// The request had no effect and can be repeated. Of a batch, a part may have been applied.
+    case unavailable
+    /// A write may have been applied, or may still be. Fence with a new epoch before the next one.
+    case unknownOutcome
+    /// A later epoch has fenced the store.
+    case fenced
+    /// The store lost the guard key, went back in revision or has another identity.
+    case replaced
+    /// The feed or the scan missed changes.
+    case gap
+    /// The password, a certificate or the user's rights were not accepted.
+    case denied
+    /// The store is out of memory or quota.
+    case full
+    /// The address, the credentials file, the request or the store's configuration cannot work.
+    case unsuitable
+  }
+
+  package let code: Code
+  /// Never contains a password.
+  package let detail: String
+
+  package init(_ code: Code, _ detail: String) {
+    self.code = code
+    self.detail = detail
+  }
+
+  package var description: String { detail }
+
+  static let closed = StoreError(.unavailable, "the connection to the store was closed")
+  static let cancelled = StoreError(.unavailable, "interrupted")
+  static let unfenced = StoreError(.unsuitable, "the store has not been fenced")
+
+  static func wiped(_ store: StoreAddress) -> StoreError {
+    StoreError(.replaced, "\(store) has lost the migration's guard key: it was wiped or replaced")
+  }
+}

@@ -1,0 +1,93 @@
+import StreamDiffCore
+
+/// Reads keys with commands of the ACL category `@read` alone.
+struct RedisReader: Sendable {
+  /// Up to this many values are read without asking for their sizes first.
+  private static let unmeasuredKeys = 8
+  private static let scanCount = "2000"
+
+  let session: RedisSession
+  let scope: StoreScope
+
+  func scan(from cursor: StoreCursor) async throws -> StorePage {
+    var next = cursor
+    let map = if let map = cursor.slots { map } else { try await session.router.stableMap() }
+    next.slots = map
+    if next.listed.isEmpty { try await list(&next, map) }
+    let read = try await readSome(next.listed)
+    next.listed.removeFirst(read.count)
+    let records = read.filter { $0.content != .absent }
+    guard next.listed.isEmpty, next.shard == map.primaries.count else {
+      return StorePage(records: records, next: next)
+    }
+    // A key that moves to a primary that was already scanned is missed.
+    guard try await session.router.stableMap() == map else {
+      throw StoreError(.gap, "slots of \(session.address) moved while it was being read")
+    }
+    try await session.checkGuard()
+    return StorePage(records: records, next: nil)
+  }
+
+  /// Reads the first keys, until their values fill a page.
+  func readSome(_ keys: [[UInt8]]) async throws -> [StoreRecord] {
+    guard keys.count > Self.unmeasuredKeys else { return try await read(keys) }
+    var bytes = 0
+    let fitting = try await session.read(keys.map { RedisCommand("STRLEN", arguments: [$0]) }).prefix {
+      size in
+      bytes += min(max(size.integer ?? 0, 0), Limits.valueBytes)
+      return bytes <= StorePage.targetBytes
+    }
+    return try await read(Array(keys.prefix(fitting.count)))
+  }
+
+  /// GETRANGE fetches one byte more than a value may have, where GET could fetch 512 MiB.
+  func read(_ keys: [[UInt8]]) async throws -> [StoreRecord] {
+    let bounds = [0, Limits.valueBytes].map { Array(String($0).utf8) }
+    var records = try await read(keys) { RedisCommand("GETRANGE", arguments: [$0] + bounds) }
+    // GETRANGE also returns an empty string for a key that is created just after it.
+    let empty = records.indices.filter { records[$0].content == .value([]) }
+    let confirmed = try await read(empty.map { keys[$0] }) { RedisCommand("GET", arguments: [$0]) }
+    for (index, record) in zip(empty, confirmed) { records[index] = record }
+    if records.contains(where: { $0.content == .absent }) { try await session.checkGuard() }
+    return records
+  }
+
+  private func read(_ keys: [[UInt8]], with command: ([UInt8]) -> RedisCommand) async throws -> [StoreRecord]
+  {
+    guard !keys.isEmpty else { return [] }
+    let replies = try await session.read(
+      keys.flatMap { [command($0), RedisCommand("PTTL", arguments: [$0])] })
+    return keys.enumerated().map { index, key in
+      // PTTL is -2 for an absent key, and -1 for one that does not expire.
+      let content: StoreContent =
+        switch (replies[2 * index], replies[2 * index + 1]) {
+        case (.null, _), (_, .integer(-2)): .absent
+        case (.string(let value), .integer(-1)): .value(value)
+        case (.string, _): .unsupported(.ttl)
+        default: .unsupported(.type)
+        }
+      return StoreRecord(key: key, content: content)
+    }
+  }
+
+  private func list(_ cursor: inout StoreCursor, _ map: SlotMap) async throws {
+    let connection = try await session.router.connection(to: map.primaries[cursor.shard])
+    try session.checkRunID(of: connection)
+    guard cursor.connection == nil || cursor.connection === connection else {
+      throw StoreError(.gap, "the connection to \(session.address) broke while it was being read")
+    }
+    let position = cursor.connection == nil ? "0" : String(decoding: cursor.position, as: UTF8.self)
+    let pattern = scope.prefix.flatMap { [UInt8(ascii: "\\"), $0] } + [UInt8(ascii: "*")]
+    let command = RedisCommand("SCAN", position, "COUNT", Self.scanCount, "MATCH", arguments: [pattern])
+    let reply = try await connection.call(command).elements
+    guard reply.count == 2, let next = reply[0].bytes, case .array(let keys) = reply[1] else {
+      throw StoreError(.unsuitable, "\(session.address) sent a malformed reply to SCAN")
+    }
+    let isDone = reply[0].text == "0"
+    var seen: Set<[UInt8]> = []
+    cursor.listed = keys.compactMap(\.bytes).filter { scope.contains($0) && seen.insert($0).inserted }
+    cursor.position = next
+    cursor.connection = isDone ? nil : connection
+    if isDone { cursor.shard += 1 }
+  }
+}

@@ -1,0 +1,61 @@
+import StreamDiffCore
+
+/// The entries of an `ExternalSource` as they were read.
+struct ExternalContent: SyncSource {
+  let entries: SortedEntries
+  let skipped: SkippedEntries
+  private let source: any ExternalSource
+  private let exclusions: Exclusions
+
+  init(
+    reading source: any ExternalSource, excluding exclusions: Exclusions, observer: any TransferObserver
+  ) async throws {
+    let collector = EntryCollector(excluding: exclusions)
+    entries = try await observer.show(.scan(collector.meter)) {
+      try await source.read(into: collector)
+      return try await collector.entries()
+    }
+    skipped = collector.skipped
+    self.source = source
+    self.exclusions = exclusions
+  }
+
+  /// Whether a transfer may change the key, on either side.
+  func covers(_ key: [UInt8]) -> Bool {
+    source.covers(key) && !skipped.contains(key) && !exclusions.contains(key)
+  }
+
+  var index: LogIndex { .zero }
+  var tree: MerkleTree { entries.tree }
+
+  func readRecords(
+    from lower: [UInt8], to upper: [UInt8]?, limit: Int, into records: inout [DigestRecord]
+  ) throws {
+    try entries.readRecords(from: lower, to: upper, limit: limit, into: &records)
+  }
+
+  func readValues(of keys: [[UInt8]], _ visit: (_ index: Int, _ value: RawSpan) throws -> Void) throws {
+    try entries.readValues(of: keys, visit)
+  }
+
+  func sorter(_ options: SyncOptions) -> any OperationSorter {
+    CoveredKeySorter(content: self, covered: EntrySorter(options))
+  }
+}
+
+/// Drops operations on other keys before the deletion guard counts them, so that its "half" is half of the prefix.
+private struct CoveredKeySorter: OperationSorter {
+  let content: ExternalContent
+  var covered: EntrySorter
+
+  var deletions: DeletionGuard.Round { covered.deletions }
+
+  mutating func sort(_ operations: [PlannedOperation]) -> SortedOperations {
+    let selected = operations.filter { content.covers($0.key) }
+    var sorted = covered.sort(selected)
+    sorted.skipped += operations.count - selected.count
+    return sorted
+  }
+
+  func finish() -> SortedOperations { covered.finish() }
+}

@@ -1,0 +1,150 @@
+import StreamDiffCore
+
+/// Pulls into another database. It fetches all differences into a temporary file first, so the deletion guard decides
+/// before the first write. Each write is conditional on the value that was read, and deletions come last.
+struct ExternalPull {
+  let keyspace: KeyspaceName
+  let destination: any ExternalDestination
+  let options: PullOptions
+  let observer: any TransferObserver
+
+  func run(_ client: StreamDiffClient) async throws -> PullResult {
+    let exclusions: Exclusions
+    do { exclusions = try Exclusions(sent: options.exclude) } catch {
+      throw ClientFailure(.refused, "--exclude: \(error)")
+    }
+    let before = try await ExternalContent(reading: destination, excluding: exclusions, observer: observer)
+    let after = try await fetch(over: before.entries, excluding: exclusions, from: client)
+    let plan = try await FileThreads.run { [options] () throws in
+      try ExternalPullPlan(from: before, to: after, options: options)
+    }
+    let mode: TransferSummary.Mode = plan.changed == 0 ? .equal : before.tree.count == 0 ? .full : .merkle
+    let summary = TransferSummary(
+      mode: mode, entriesTotal: plan.tree.count, entriesChanged: plan.changed, conflicts: 0,
+      bytesLogical: UInt64(plan.tree.bytes), root: plan.tree.root)
+    var result = PullResult(summary: summary, deleted: plan.deleted)
+    var skipped = before.skipped
+    let refusal = refusal(deleting: plan.deleted, of: before.tree.count)
+    if options.isDryRun {
+      result.isDryRun = true
+      result.changes = plan.listed
+      result.refusal = refusal
+    } else {
+      if let refusal { throw refusal }
+      let changes = EntryChanges(from: before, to: after)
+      let refusedPuts = plan.written == 0 ? 0 : try await write(changes, deletions: false, skipped: &skipped)
+      let kept = plan.deleted == 0 ? 0 : try await write(changes, deletions: true, skipped: &skipped)
+      result.summary.conflicts = refusedPuts + kept
+      result.summary.entriesChanged -= refusedPuts + kept
+      result.deleted -= kept
+    }
+    result.skipped = skipped.listed
+    result.skippedCount = skipped.count
+    return result
+  }
+
+  private func refusal(deleting count: Int, of total: Int) -> ClientFailure? {
+    guard options.deletions == .guarded else { return nil }
+    do { try DeletionGuard.check(count, of: total, "entries", "nothing has been changed") } catch {
+      return ClientFailure(error)
+    }
+    return nil
+  }
+
+  private func fetch(
+    over entries: SortedEntries, excluding exclusions: Exclusions, from client: StreamDiffClient
+  ) async throws -> SortedEntries {
+    let sink = CollectingSink(collector: EntryCollector(startingWith: entries))
+    var session = SyncOptions(keyspace: keyspace, kind: .plain, session: .random())
+    session.tuning = SessionTuning(requested: options.requestedSettings)
+    let patterns = exclusions.texts + Exclusions.patterns(outside: destination.prefix)
+    session.exclusionsThere = (try? Exclusions(sent: patterns)) ?? exclusions
+    let report = try await observer.show(.receiving(session.meter)) {
+      try await client.pull(into: sink, options: session)
+    }
+    if case .differs = report.outcome {
+      throw ClientFailure(.verification, "the fetched entries differ from \(keyspace) after three rounds")
+    }
+    return try await sink.collector.entries()
+  }
+
+  /// Writes either the puts or the deletions.
+  /// - Returns: how many the destination refused.
+  private func write(_ changes: EntryChanges, deletions: Bool, skipped: inout SkippedEntries) async throws
+    -> Int
+  {
+    var remaining = changes
+    var refused = 0
+    while true {
+      let (batch, rest) = try await FileThreads.run { [remaining] () throws in
+        var rest = remaining
+        let batch = try rest.nextBatch(deletions: deletions)
+        return (batch, rest)
+      }
+      guard !batch.isEmpty else { return refused }
+      remaining = rest
+      for case (let operation, let reason?) in zip(batch, try await destination.write(batch)) {
+        skipped.add(operation.key, reason)
+        refused += 1
+      }
+    }
+  }
+}
+
+private struct ExternalPullPlan: Sendable {
+  var written = 0
+  var deleted = 0
+  /// Only in a dry run.
+  var listed: [PullResult.Change] = []
+  /// The covered entries of the destination after the pull.
+  let tree: MerkleTree
+
+  var changed: Int { written + deleted }
+
+  init(from before: ExternalContent, to after: SortedEntries, options: PullOptions) throws {
+    var changes = EntryChanges(from: before, to: after)
+    var builder = MerkleTreeBuilder()
+    while let pair = try changes.next() {
+      let result = pair.new ?? (options.deletions == .none ? pair.old : nil)
+      if let result { builder.append(key: result.key, digest: result.digest, valueBytes: result.valueBytes) }
+      guard result?.digest != pair.old?.digest else { continue }
+      if result == nil { deleted += 1 } else { written += 1 }
+      if options.isDryRun { listed.append(PullResult.Change(path: pair.key, isDeletion: result == nil)) }
+    }
+    tree = builder.finish()
+  }
+}
+
+private struct CollectingSink: SyncSink {
+  let collector: EntryCollector
+
+  func content() async throws -> any SyncContent { try await collector.entries() }
+  func seal() async throws -> any SyncContent { try await collector.entries() }
+
+  func apply(
+    _ run: OperationRun, done: @escaping @Sendable (Result<AppliedRun, any Error>) -> Void
+  ) async throws {
+    let bytes = run.operations.bytes
+    try await collector.add(
+      run.operations.map {
+        Operation(
+          key: Array(bytes[$0.key]), change: $0.kind == .put ? .put(value: Array(bytes[$0.value])) : .delete)
+      })
+    done(.success(AppliedRun()))
+  }
+}
+
+extension Exclusions {
+  /// Patterns that match no key with the prefix, and most other keys: those that leave it within its first 32 ASCII
+  /// characters. They only save traffic; the client still checks every key.
+  package static func patterns(outside prefix: [UInt8]) -> [String] {
+    var patterns: [String] = []
+    var stem = "/"
+    for byte in prefix.prefix(32).prefix(while: { (0x20..<0x7f).contains($0) }) {
+      let escaped = "\\\(Unicode.Scalar(byte))"
+      patterns += byte == UInt8(ascii: "/") ? ["\(stem)?**"] : ["\(stem)[!\(escaped)]**", "\(stem)\\/**"]
+      stem += escaped
+    }
+    return patterns
+  }
+}

@@ -1,0 +1,86 @@
+package import StreamDiffCore
+import Synchronization
+
+/// Plain entries in another database, to push or verify.
+package protocol ExternalSource: Sendable {
+  /// For messages. It contains no secret.
+  var name: String { get }
+
+  /// Whether the transfer is about this key. Other keys stay as they are on both sides.
+  func covers(_ key: [UInt8]) -> Bool
+
+  /// Hands every covered entry to the collector, in any order.
+  func read(into collector: EntryCollector) async throws
+}
+
+/// Another database that a pull can write.
+package protocol ExternalDestination: ExternalSource {
+  /// All covered keys start with it.
+  var prefix: [UInt8] { get }
+
+  /// Applies operations on distinct keys.
+  /// - Returns: for each operation the reason why it was refused, or `nil` if it was applied.
+  func write(_ operations: [Operation]) async throws -> [String?]
+}
+
+/// Sorts entries into temporary files. The last operation on a key wins.
+package final class EntryCollector: Sendable {
+  private struct State {
+    var sorter = RunSorter(SortBounds())
+    var sequence: UInt64 = 0
+    var settled: SortedEntries?
+    var skipped = SkippedEntries()
+  }
+
+  private let state: Mutex<State>
+  private let exclusions: Exclusions
+  let meter = ScanMeter()
+
+  init(startingWith entries: SortedEntries? = nil, excluding exclusions: Exclusions = .none) {
+    state = Mutex(State(settled: entries))
+    self.exclusions = exclusions
+  }
+
+  /// - Parameter operations: keys and values must be within `Limits`.
+  package func add(_ operations: [Operation]) async throws {
+    try await FileThreads.run { () throws in
+      try self.state.withLock { state in
+        for operation in operations { try self.add(operation, to: &state) }
+      }
+    }
+  }
+
+  /// Lists a key that cannot be carried over, and protects it on both sides.
+  package func skip(_ key: [UInt8], _ reason: String) {
+    if !exclusions.contains(key) { state.withLock { $0.skipped.add(key, reason) } }
+  }
+
+  var skipped: SkippedEntries { state.withLock { $0.skipped } }
+
+  /// The result of all operations so far.
+  func entries() async throws -> SortedEntries {
+    try await FileThreads.run { () throws in
+      try self.state.withLock { state in
+        try state.sorter.spill()
+        if let settled = state.settled, state.sorter.runs.isEmpty { return settled }
+        let runs = (state.settled.map { [$0.asRun] } ?? []) + state.sorter.runs
+        let merged = try SortedEntries(merging: runs, excluding: self.exclusions)
+        state.settled = merged
+        state.sorter = RunSorter(SortBounds())
+        return merged
+      }
+    }
+  }
+
+  private func add(_ operation: Operation, to state: inout State) throws {
+    state.sequence += 1
+    state.sorter.add(sequence: state.sequence) { arena throws(Never) -> (keyBytes: Int, valueBytes: Int?)? in
+      arena += operation.key
+      guard case .put(let value) = operation.change else { return (operation.key.count, nil) }
+      arena += value
+      meter.advance(UInt64(operation.key.count + value.count))
+      return (operation.key.count, value.count)
+    }
+    if state.sorter.isFull { try state.sorter.spill() }
+  }
+}
