@@ -186,7 +186,9 @@ let package = Package(
     .executableTarget(
       name: "simulate",
       dependencies: [
-        "Simulator", "StreamDiffCore", "CJemalloc",
+        "Simulator", "StreamDiffCore", "StreamDiffWire", "StreamDiffStorage", "StreamDiffReplica",
+        "StreamDiffService",
+        "CJemalloc", .product(name: "NIOCore", package: "swift-nio"),
         .product(name: "ArgumentParser", package: "swift-argument-parser"),
       ],
       path: "Tests/SimulationDriver", swiftSettings: strict),

@@ -12,9 +12,10 @@ struct MemoryTable: Sendable {
     fileprivate var record: Int
   }
 
-  private static let longestChunk = 64
+  /// Grows with the square root of a large table, since a change may copy both a chunk and the list of chunks.
+  private var longestChunk: Int { max(64, chunks.count / 8) }
 
-  /// Consecutive records. No chunk is empty, and none is longer than `longestChunk`: a change copies one of them, and
+  /// Consecutive records. No chunk is empty, and none grows beyond `longestChunk`: a change copies one of them, and
   /// the list of chunks if a copy of the table shares it.
   private var chunks: [[Record]] = []
 
@@ -78,8 +79,8 @@ struct MemoryTable: Sendable {
       return
     }
     chunks[chunk].insert((key, value), at: record)
-    guard chunks[chunk].count > Self.longestChunk else { return }
-    let second = Array(chunks[chunk][(Self.longestChunk / 2)...])
+    guard chunks[chunk].count > longestChunk else { return }
+    let second = Array(chunks[chunk][(longestChunk / 2)...])
     chunks[chunk].removeLast(second.count)
     chunks.insert(second, at: chunk + 1)
   }
@@ -93,8 +94,7 @@ struct MemoryTable: Sendable {
     // Joined with the next one while both are short, so that a shrinking table does not keep all its chunks.
     if chunks[chunk].isEmpty {
       chunks.remove(at: chunk)
-    } else if chunk + 1 < chunks.count, chunks[chunk].count + chunks[chunk + 1].count <= Self.longestChunk / 2
-    {
+    } else if chunk + 1 < chunks.count, chunks[chunk].count + chunks[chunk + 1].count <= longestChunk / 2 {
       chunks[chunk] += chunks.remove(at: chunk + 1)
     }
   }

@@ -270,12 +270,12 @@ let package = Package(
     .map { .package(path: "CHECKOUTS/" + $0) },
   targets: [
     system("CZstd", "libzstd"), system("CRocksDB", "rocksdb"), system("CISAL", "libisal"), system("CCrypto", "libcrypto"),
-    system("CJemalloc", "jemalloc"),
-    .target(name: "CLinux"),
+    system("CJemalloc", "jemalloc"), system("CSnappy", "snappy"),
+    .target(name: "CLinux"), .target(name: "CRocksDBShims"),
     .target(
-      name: "StreamDiffCore", dependencies: ["CISAL", "CCrypto", "CZstd", product("DequeModule", "swift-collections")],
+      name: "StreamDiffCore", dependencies: ["CISAL", "CCrypto", "CZstd", "CSnappy", product("DequeModule", "swift-collections")],
       swiftSettings: settings),
-    .target(name: "StreamDiffStorage", dependencies: ["StreamDiffCore", "CRocksDB", "CLinux"], swiftSettings: settings),
+    .target(name: "StreamDiffStorage", dependencies: ["StreamDiffCore", "CRocksDB", "CRocksDBShims", "CLinux"], swiftSettings: settings),
     .target(
       name: "StreamDiffReplica",
       dependencies: ["StreamDiffStorage", product("Logging", "swift-log"), product("DequeModule", "swift-collections")],
@@ -285,10 +285,10 @@ let package = Package(
       path: "Tests/Simulator", swiftSettings: settings),
     .executableTarget(
       name: "simulate", dependencies: ["Simulator", "CJemalloc", product("ArgumentParser", "swift-argument-parser")],
-      path: "Tests/SimulationDriver", swiftSettings: settings),
+      path: "Tests/SimulationDriver", exclude: ["Fleet"], swiftSettings: settings),
   ])
 """.replace("CHECKOUTS", str(ROOT / ".build/checkouts"))
-    copied = [f"Sources/{name}" for name in ("CZstd", "CRocksDB", "CISAL", "CCrypto", "CJemalloc", "CLinux")]
+    copied = [f"Sources/{name}" for name in ("CZstd", "CSnappy", "CRocksDB", "CRocksDBShims", "CISAL", "CCrypto", "CJemalloc", "CLinux")]
     copied += [CORE, "Sources/StreamDiffStorage", REPLICA, "Tests/Simulator", "Tests/SimulationDriver"]
     build_options = ["--product", "simulate"]
 
