@@ -113,13 +113,26 @@ final class CompactionWorker {
     let latest = Plan(CompactionPolicy(isBelowFloor: isBelowFloor).select(from: files.garbage), files)
     guard let earlier = plan, !latest.garbage.isEmpty else {
       plan = latest.garbage.isEmpty ? nil : latest
+      if plan == nil { checkBlobs(files, isBelowFloor: isBelowFloor, now) }
       return
     }
     releaseMarks(now)
     // Under constant reads some view is always older than the latest plan, but not older than the earlier one.
     guard let due = [latest, earlier].first(where: { !files.hasView(before: $0.sequence) }) else { return }
     lastStart = now
-    let failure = compact(due.garbage.map(\.keyspace), files, reclaiming: due.garbage)
+    report(compact(due.garbage.map(\.keyspace), files, reclaiming: due.garbage))
+  }
+
+  /// The engine's own compactions turn overwritten values into garbage of blob files.
+  private func checkBlobs(_ files: StateFiles, isBelowFloor: Bool, _ now: Duration) {
+    guard files.blobGarbage >= CompactionPolicy(isBelowFloor: isBelowFloor).minimumGarbage,
+      let first = files.blobSteps(isThorough: isBelowFloor, spareBytes: disk.spareBytes).first
+    else { return }
+    lastStart = now
+    report(shortage(toCollect: first, files) ?? compact([], files, reclaiming: []))
+  }
+
+  private func report(_ failure: ReplicaError?) {
     if let failure, !hasWarned, obstacle == nil { logger.warning("\(failure.detail)") }
     hasWarned = failure != nil
   }
@@ -156,17 +169,26 @@ final class CompactionWorker {
       let covered = try store.flush()
       status.counters.flushes.add(1)
       node.flushed(through: covered)
-      let before = files.tableBytes
+      let before = files.totalBytes
+      let tables = files.tableBytes
       let reclaimed = garbage.reduce(UInt64(0)) { $0 + min($1.garbage, $1.stored) }
       if let shortage = shortage(
-        of: min(files.nextCompactionBytes + files.retainedBytes, before - min(before, reclaimed)))
+        of: min(files.nextCompactionBytes + files.retainedBytes, tables - min(tables, reclaimed)))
       {
         return shortage
       }
       try files.compact(keyspaces)
       if let obstacle { return obstacle }
       files.forget(garbage)
-      logger.info("compacted the state from \(disk.readable(before)) to \(disk.readable(files.tableBytes))")
+      disk.sample()
+      for step in files.blobSteps(
+        isThorough: keyspaces == nil || disk.refusal != nil, spareBytes: disk.spareBytes)
+      {
+        if let shortage = shortage(toCollect: step, files) { return shortage }
+        try files.collect(step)
+        if let obstacle { return obstacle }
+      }
+      logger.info("compacted the state from \(disk.readable(before)) to \(disk.readable(files.totalBytes))")
       disk.reserve(forCompaction: files.compactionReserve)
       disk.sample()
       return nil
@@ -174,6 +196,10 @@ final class CompactionWorker {
       // If the state cannot be written any more, the flush worker halts the replica.
       return error.code == .noSpace ? ReplicaError(.readOnly, "\(error)") : ReplicaError(reading: error)
     }
+  }
+
+  private func shortage(toCollect step: [BlobFile], _ files: StateFiles) -> ReplicaError? {
+    shortage(of: step.reduce(files.nextCompactionBytes + files.retainedBytes) { $0 + $1.liveBytes })
   }
 
   private func shortage(of needed: UInt64) -> ReplicaError? {

@@ -201,7 +201,7 @@ def test_a_hanging_snapshot_blocks_no_write_and_a_kill_leaves_none_of_it(path, t
         assert run("get", "k", "--at", good, server=server).stdout == "old"
 
 
-@pytest.mark.parametrize("pattern", ["*.sst", "SNAPSHOT"])
+@pytest.mark.parametrize("pattern", ["*.blob", "SNAPSHOT"])
 def test_a_damaged_snapshot_is_reported_and_spares_the_live_state(pattern, server, tmp_path):
     run("push", write_tree(tmp_path / "site", 4, 50_000), server=server)
     index = create(server)
@@ -233,7 +233,7 @@ def test_tune_changes_the_policy_and_manual_snapshots_stay(server):
 
 def test_automatic_snapshots_do_not_keep_deleted_data(tmp_path):
     def table_bytes():
-        find = ["find", server.data_dir, "-name", "*.sst", "-printf", "%s "]
+        find = ["find", server.data_dir, "-regex", r".*\.\(sst\|blob\)", "-printf", "%s "]
         return sum(map(int, subprocess.run(find, capture_output=True).stdout.split()))
 
     with Server(tmp_path / "data", *EAGER, "--snapshot-keep", "100") as server:

@@ -87,7 +87,7 @@ struct MaintenanceService: Sendable {
         throw GRPCStatus(.invalidArgument, "the stream ended without a request")
       }
       _ = try CompactRequest(decoding: bytes)
-      let before = tableBytes + Int(StateFiles(of: replica.store)?.bufferedBytes ?? 0)
+      let before = stateBytes + Int(StateFiles(of: replica.store)?.bufferedBytes ?? 0)
       let result = AsyncCondition<Result<Void, ReplicaError>?>(nil)
       replica.compact { failure in result.update { $0 = failure.map { .failure($0) } ?? .success(()) } }
       try await withThrowingTaskGroup(of: Void.self) { group in
@@ -111,13 +111,13 @@ struct MaintenanceService: Sendable {
     }
   }
 
-  private var tableBytes: Int { Int(StateFiles(of: replica.store)?.tableBytes ?? 0) }
+  private var stateBytes: Int { Int(StateFiles(of: replica.store)?.totalBytes ?? 0) }
 
   private func report(before: Int) -> CompactResponse {
     var response = CompactResponse()
     response.nodeID = replica.raft.id
     response.bytesBefore = before
-    response.bytesNow = tableBytes
+    response.bytesNow = stateBytes
     return response
   }
 }

@@ -52,7 +52,7 @@ struct AutomaticSnapshots {
     reading.entries = applied - min(applied, last.index)
     reading.loggedBytes = logged - last.loggedBytes
     reading.appliedGap = max(replica.raft.commit, applied) - applied
-    reading.stateBytes = files.tableBytes + files.bufferedBytes
+    reading.stateBytes = files.totalBytes + files.bufferedBytes
     reading.isUnderLoad = context.areCommitsLate || files.isBusy
     var random = SystemRandomNumberGenerator()
     if case .wait(let reason) = trigger.decide(reading, context.settings, now: catalog.now, using: &random) {

@@ -12,7 +12,7 @@ struct RocksDBFileFormat {
   /// `CURRENT` right after the first MANIFEST, and logs and tables later. The replica's log then has everything.
   func hasNoDatabase() throws(StorageError) -> Bool {
     let names = try fileSystem.names(in: directory)
-    return !names.contains { $0 == "CURRENT" || $0.hasSuffix(".sst") || $0.hasSuffix(".log") }
+    return !names.contains { $0 == "CURRENT" || [".sst", ".blob", ".log"].contains(where: $0.hasSuffix) }
   }
 
   /// The current MANIFEST. Without it, RocksDB's other files cannot be used.

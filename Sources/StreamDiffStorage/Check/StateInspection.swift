@@ -16,7 +16,7 @@ public enum StateInspection {
     /// Whether all system records could be read.
     public var isSystemComplete = true
     public var keyspaces: [Keyspace] = []
-    /// Number of table files.
+    /// Number of table and blob files.
     public var files = 0
     /// Bytes in these files.
     public var fileBytes: UInt64 = 0
@@ -61,6 +61,10 @@ public enum StateInspection {
     let live = database.liveFiles
     (summary.files, summary.fileBytes) = (live.count, live.reduce(0) { $0 + $1.bytes })
     try files.inspect(tables: Set(live.map(\.name)))
+    let blobs = database.blobFiles
+    summary.files += blobs.count
+    summary.fileBytes += blobs.reduce(0) { $0 + $1.bytes }
+    files.inspect(blobs: blobs)
     try run(on: database, &summary, findings: findings, meter: meter, visitor: visitor)
     return summary
   }

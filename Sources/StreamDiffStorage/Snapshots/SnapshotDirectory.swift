@@ -96,10 +96,11 @@ package struct SnapshotDirectory: Sendable {
     return view
   }
 
-  /// The sizes of the table files in a snapshot or a state, by inode.
+  /// The sizes of the table and blob files in a snapshot or a state, by inode.
   package static func tables(in directory: String) throws(StorageError) -> [UInt64: UInt64] {
     var sizes: [UInt64: UInt64] = [:]
-    for name in try PosixFileSystem().list(directory) where name.hasSuffix(".sst") {
+    for name in try PosixFileSystem().list(directory) where name.hasSuffix(".sst") || name.hasSuffix(".blob")
+    {
       var status = stat()
       if stat(directory + "/" + name, &status) == 0 { sizes[UInt64(status.st_ino)] = UInt64(status.st_size) }
     }

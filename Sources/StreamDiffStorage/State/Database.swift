@@ -178,6 +178,7 @@ package final class Database: StateEngine, @unchecked Sendable {
       table, CInt(rocksdb_block_based_table_data_block_index_type_binary_search_and_hash))
     rocksdb_block_based_options_set_data_block_hash_ratio(table, 0.75)
     rocksdb_options_set_block_based_table_factory(options, table)
+    enableBlobFiles(in: options, sizes: sizes, cache: cache, compresses: configuration.compresses)
     rocksdb_cache_destroy(cache)  // the table options keep it
     rocksdb_block_based_options_destroy(table)
     return options
@@ -187,8 +188,8 @@ package final class Database: StateEngine, @unchecked Sendable {
     rocksdb_options_set_write_buffer_size(options, writeBufferBytes)
     // One is filled while the other is flushed.
     rocksdb_options_set_max_write_buffer_number(options, 2)
-    // Blocks large enough for malloc to map them, so that a flushed buffer leaves no holes in the heap.
-    rocksdb_options_set_arena_block_size(options, writeBufferBytes / 8)
+    // Below 8 MiB, jemalloc reuses the blocks of a flushed buffer, which saves a page fault for every 4 KiB written.
+    rocksdb_options_set_arena_block_size(options, writeBufferBytes / 16)
     rocksdb_options_set_target_file_size_base(options, sizes.file)
     rocksdb_options_set_max_bytes_for_level_base(options, sizes.baseLevel)
     rocksdb_options_set_max_compaction_bytes(options, min(sizes.compaction, 25 * sizes.file))
@@ -314,6 +315,10 @@ package final class Database: StateEngine, @unchecked Sendable {
     } catch  where error.code == .damaged {
       hasMetDamage.store(true, ordering: .relaxed)
       guard error.path == path else { throw error }
+      guard !error.isBlobDamage else {
+        throw StorageError(
+          .damaged, path: path, error.detail + "; `streamdiff check` names the damaged blob file")
+      }
       let files = RocksDBFileFormat(directory: path, fileSystem: PosixFileSystem(), findings: Findings())
       try files.inspect(tables: Set(liveFiles.map(\.name)))
       guard let found = files.findings.damages.first else { throw error }
@@ -356,7 +361,9 @@ extension StorageError {
   /// Derives the code from RocksDB's message, the text of `rocksdb::Status::ToString`.
   init(rocksDB message: String, path: String) {
     let code: Code
-    if message.hasPrefix("Corruption") || Self.isUnreadable(message) {
+    if message.hasPrefix("Corruption") || Self.isUnreadable(message)
+      || message.contains(".blob: No such file")
+    {
       code = .damaged
     } else if message.hasPrefix("Result incomplete") {
       code = .notCached

@@ -1,8 +1,9 @@
 import CRocksDB
+import CRocksDBShims
 package import StreamDiffCore
 import Synchronization
 
-/// Measures and compacts the table files of a state. Like a view, it keeps the engine open.
+/// Measures and compacts the table and blob files of a state. Like a view, it keeps the engine open.
 package struct StateFiles {
   private let store: StateStore
   private let database: Database
@@ -24,7 +25,15 @@ package struct StateFiles {
   // MARK: Sizes
 
   package var tableBytes: UInt64 { database.property("live-sst-files-size") }
-  /// Bytes of live tables that a manual snapshot shares, so that rewriting them frees nothing.
+  package var totalBytes: UInt64 { tableBytes + database.property("live-blob-file-size") }
+  package var blobGarbage: UInt64 { database.property("live-blob-file-garbage-size") }
+  /// Bytes of blob files to which tables refer, which includes deleted values until those tables are compacted.
+  private var referencedBlobBytes: UInt64 {
+    let total = database.property("live-blob-file-size")
+    return total - min(total, blobGarbage)
+  }
+
+  /// Bytes of live files that a manual snapshot shares, so that rewriting them frees nothing.
   package var retainedBytes: UInt64 {
     get { store.retainedBytes.load(ordering: .relaxed) }
     nonmutating set { store.retainedBytes.store(newValue, ordering: .relaxed) }
@@ -39,7 +48,7 @@ package struct StateFiles {
   }
 
   /// The disk space that one compaction needs while compactions keep up with writes.
-  package var compactionReserve: UInt64 { min(tableBytes, database.sizes.compaction) }
+  package var compactionReserve: UInt64 { min(totalBytes, database.sizes.compaction) }
 
   /// The disk space that the next compaction may need. Flushed files span all keys, so they are merged with the entire base level.
   package var nextCompactionBytes: UInt64 {
@@ -50,7 +59,7 @@ package struct StateFiles {
     for index in 0..<rocksdb_livefiles_count(files) where rocksdb_livefiles_level(files, index) <= baseLevel {
       bytes += UInt64(rocksdb_livefiles_size(files, index))
     }
-    return max(bytes, compactionReserve)
+    return max(bytes, min(tableBytes, database.sizes.compaction))
   }
 
   private func storedBytes(of keyspace: UInt32, in areas: [StoreKey.Area] = StoreKey.Area.allCases) -> UInt64
@@ -79,7 +88,8 @@ package struct StateFiles {
 
   // MARK: Garbage
 
-  /// The keyspaces with deleted entries, by ascending id. All that is stored of a dropped keyspace is garbage.
+  /// The keyspaces with deleted entries, by ascending id. All that is stored of a dropped keyspace is garbage. Its
+  /// share of the blob files is unknown, so all of them count.
   package var garbage: [CompactionPolicy.Candidate] {
     let deleted = store.garbage.withLock { $0 }
     guard !deleted.isEmpty else { return [] }
@@ -87,7 +97,8 @@ package struct StateFiles {
     return deleted.sorted { $0.key < $1.key }.map { id, bytes in
       let stored = storedBytes(of: id)
       return CompactionPolicy.Candidate(
-        keyspace: id, garbage: live.contains(id) ? bytes : max(bytes, stored), stored: stored)
+        keyspace: id, garbage: live.contains(id) ? bytes : max(bytes, stored + referencedBlobBytes),
+        stored: stored)
     }
   }
 
@@ -96,14 +107,34 @@ package struct StateFiles {
   /// - Parameter view: keyspaces whose trees are not up to date in it are skipped.
   package func findGarbage(in view: StateView) {
     let live = Dictionary(uniqueKeysWithValues: view.keyspaces.map { ($0.id, $0) })
-    for id in 0...live.keys.reduce(store.drops.highestID, max) {
+    let ids = 0...live.keys.reduce(store.drops.highestID, max)
+    let blobShare = unexplainedBlobBytes(in: view) / UInt64(ids.count)
+    for id in ids {
       let tree = live[id].map { view.presentTree(of: $0) } ?? MerkleTree()
-      // A generous allowance for indexes, filters and the framing of records.
-      let expected = UInt64(tree.bytes + tree.bytes / 8 + 32 * tree.count)
       let stored = storedBytes(of: id, in: [.entries])
-      guard tree.isClean, stored > expected else { continue }
-      store.garbage.withLock { $0[id] = max($0[id] ?? 0, stored - expected) }
+      let garbage = stored - min(stored, Self.expectedBytes(of: tree)) + blobShare
+      guard tree.isClean, garbage > 0 else { continue }
+      store.garbage.withLock { $0[id] = max($0[id] ?? 0, garbage) }
     }
+  }
+
+  /// Includes a generous allowance for indexes, filters and the framing of records.
+  private static func expectedBytes(of tree: MerkleTree) -> UInt64 {
+    UInt64(tree.bytes + tree.bytes / 8 + 32 * tree.count)
+  }
+
+  /// Bytes of blob files beyond the size of all keyspaces. They may belong to any keyspace.
+  private func unexplainedBlobBytes(in view: StateView) -> UInt64 {
+    view.keyspaces.reduce(referencedBlobBytes) {
+      $0 - min($0, Self.expectedBytes(of: view.presentTree(of: $1)))
+    }
+  }
+
+  /// The blob files that are worth rewriting, in steps for `collect`.
+  /// - Parameter spareBytes: the disk space that a step may use.
+  package func blobSteps(isThorough: Bool, spareBytes: UInt64) -> [[BlobFile]] {
+    BlobPolicy(isThorough: isThorough, stepBytes: min(spareBytes, database.sizes.compaction) / 2)
+      .steps(for: database.blobFiles, tableBytes: tableBytes)
   }
 
   /// Stops counting garbage that was compacted. Later deletions stay counted.
@@ -133,10 +164,25 @@ package struct StateFiles {
   /// Rewrites files without their deleted and overwritten records, and blocks until that is done or cancelled.
   /// - Parameter keyspaces: ascending ids; `nil` for the whole state.
   package func compact(_ keyspaces: [UInt32]?) throws(StorageError) {
+    try compact(keyspaces, blobFraction: nil)
+  }
+
+  /// Moves the live values of these blob files, and of all older ones, to new files. Blocks like `compact`.
+  package func collect(_ step: [BlobFile]) throws(StorageError) {
+    let files = database.blobFiles
+    guard let last = step.last, let index = files.lastIndex(where: { $0.number <= last.number }) else {
+      return
+    }
+    // RocksDB rounds the number of files down.
+    try compact(nil, blobFraction: min(1, (Double(index + 1) + 0.01) / Double(files.count)))
+  }
+
+  private func compact(_ keyspaces: [UInt32]?, blobFraction: Double?) throws(StorageError) {
     let options = rocksdb_compactoptions_create()
     defer { rocksdb_compactoptions_destroy(options) }
     rocksdb_compactoptions_set_exclusive_manual_compaction(options, 0)
     rocksdb_compactoptions_set_bottommost_level_compaction(options, Self.forceOptimized)
+    if let blobFraction { streamdiff_rocksdb_collect_blobs(options, blobFraction) }
     let errors = database.property("background-errors")
     defer { store.compactions.add(1) }
     if let keyspaces {

@@ -108,6 +108,7 @@ extension StateStore {
       database = try Database(opening: directory, configuration, .readOnlySalvaging)
       damagedTable = try findDamage(error, on: database.liveFiles, files)
     }
+    for blob in database.blobFiles { try files.require(blob.name, bytes: blob.bytes) }
     var applied = LogIndex.zero
     do throws(StorageError) {
       _ = try readFormat(of: database)
@@ -126,18 +127,7 @@ extension StateStore {
   private static func findDamage(
     _ error: StorageError, on tables: [(name: String, bytes: UInt64)], _ files: RocksDBFileFormat
   ) throws(StorageError) -> StorageError {
-    let names = Set(try files.fileSystem.list(files.directory))
-    for table in tables {
-      let path = files.directory + "/" + table.name
-      guard names.contains(table.name) else {
-        throw StorageError(.damaged, path: path, "this file is missing: put it back")
-      }
-      let size = try files.fileSystem.open(path, .read).size()
-      guard size == table.bytes else {
-        throw StorageError(
-          .damaged, path: path, "this file has \(size) bytes and should have \(table.bytes): put it back")
-      }
-    }
+    for table in tables { try files.require(table.name, bytes: table.bytes) }
     guard error.path?.hasSuffix(".sst") != true else { return error }
     try files.inspect(tables: Set(tables.map(\.name)), opensEach: true)
     guard let found = files.findings.damages.first else { throw error }
@@ -252,7 +242,10 @@ extension StateStore {
     do throws(StorageError) {
       return try reads.value(of: key)
     } catch  where error.code == .damaged {
-      return try? reads.value(of: SystemCopies.key(of: key))
+      let copy = try? reads.value(of: SystemCopies.key(of: key))
+      // A read reaches a blob file only if the record exists.
+      guard copy != nil || !error.isBlobDamage else { throw error }
+      return copy
     }
   }
 

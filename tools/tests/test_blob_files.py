@@ -1,0 +1,102 @@
+"""Large values are stored in blob files, which check, scrub, repair and compaction cover."""
+
+import json
+import random
+
+import pytest
+
+from memory import MIB, text
+from streamdiff_tools import run, run_json, wait_until
+from versions import repair
+
+
+def tree(path, files=4, size=300_000):
+    path.mkdir()
+    for number in range(files):
+        (path / str(number)).write_bytes(random.Random(f"{path.name}{number}").randbytes(size))
+    return path
+
+
+def blob_of(server):
+    return max(server.data_dir.glob("state/*.blob"), key=lambda path: path.stat().st_size)
+
+
+def flip(path, offset):
+    content = bytearray(path.read_bytes())
+    content[offset] ^= 1
+    path.write_bytes(content)
+
+
+FAULTS = {
+    "value": lambda path: flip(path, 500_000),
+    "header": lambda path: flip(path, 0),
+    "cut": lambda path: path.write_bytes(path.read_bytes()[:-1000]),
+    "missing": lambda path: path.unlink(),
+}
+
+
+def test_check_names_the_file_of_any_flipped_bit(server, tmp_path):
+    run("push", tree(tmp_path / "source"), server=server)
+    server.stop()
+    blob = blob_of(server)
+    for offset in [*range(0, 70, 3), -32, -20, -1, *random.Random(1).sample(range(MIB), 5)]:
+        flip(blob, offset)
+        damages = run_json("check", "--data-dir", server.data_dir, codes=(3,))["damages"]
+        assert str(blob) in [damage["path"] for damage in damages], offset
+        flip(blob, offset)
+    run("check", "--data-dir", server.data_dir)
+
+
+@pytest.mark.parametrize("fault", ["cut", "missing"])
+def test_an_incomplete_state_is_refused_until_the_file_is_back(fault, server, tmp_path):
+    run("push", tree(tmp_path / "source"), server=server)
+    server.stop()
+    blob = blob_of(server)
+    content = blob.read_bytes()
+    FAULTS[fault](blob)
+    assert blob.name in run("check", "--data-dir", server.data_dir, codes=(3,)).stdout
+    refusal = run("serve", "--data-dir", server.data_dir, "--listen", "127.0.0.1:0", codes=(3,), timeout=30)
+    assert blob.name in refusal.stderr
+    blob.write_bytes(content)
+    server.start()
+    run("verify", "--deep", server=server)
+
+
+@pytest.mark.parametrize("fault", ["value", "header", "missing"])
+def test_a_group_repairs_a_blob_file(fault, group, tmp_path):
+    run("push", tree(tmp_path / "source"), server=group)
+    leader = group.leader()
+    member = next(replica for replica in group.replicas if replica is not leader)
+    repair(group, member, lambda replica: FAULTS[fault](blob_of(replica)))
+    if fault == "value":
+        assert group.status(member)["counters"]["copy_bytes"] < 200_000
+    member.stop()
+    run("check", "--data-dir", member.data_dir)
+
+
+def test_compaction_leaves_blob_files_alone_and_they_are_compressed(server):
+    run("put", "key", "-", stdin=text(1, MIB), text=False, server=server)
+    run("compact", server=server)
+    blob = blob_of(server)
+    assert blob.stat().st_size < 0.7 * MIB
+    run("put", "other", "value", server=server)
+    run("compact", server=server)
+    assert blob_of(server) == blob
+
+
+def test_overwritten_values_are_collected_without_a_deletion(server, tmp_path):
+    numbers = random.Random(1)
+    values = {}
+    source = tmp_path / "source.ndjson"
+    # Each restart flushes a file. One value in each stays live, so that RocksDB cannot simply remove the file.
+    for turn in range(5):
+        values |= {f"key{number}": numbers.randbytes(250_000).hex() for number in range(turn, 12)}
+        source.write_text("".join(json.dumps({"key": key, "value": value}) + "\n" for key, value in values.items()))
+        run("push", source, server=server)
+        server.stop()
+        if turn == 0:
+            first = blob_of(server)
+        server.start()
+    wait_until(lambda: not first.exists(), 60, "the collection", pause=0.1)
+    run("verify", source, server=server)
+    run("verify", "--deep", server=server)
