@@ -1,2 +1,4 @@
 #pragma once
-#include <openssl/evp.h>
+// Selects the API level that has SHA256_Init; see SHA256.swift.
+#define OPENSSL_API_COMPAT 10101
+#include <openssl/sha.h>

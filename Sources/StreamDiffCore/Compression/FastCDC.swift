@@ -50,6 +50,19 @@ public enum FastCDC {
   ) -> Int? {
     var hash = state
     var offset = range.lowerBound
+    // Unrolled, because the loop itself costs as much as the hash.
+    while offset &+ 4 <= range.upperBound {
+      let first = unsafe hash &* 2 &+ gear[Int(bytes[offset])]
+      let second = unsafe first &* 2 &+ gear[Int(bytes[offset &+ 1])]
+      let third = unsafe second &* 2 &+ gear[Int(bytes[offset &+ 2])]
+      let fourth = unsafe third &* 2 &+ gear[Int(bytes[offset &+ 3])]
+      if first < limit { return offset + 1 }
+      if second < limit { return offset + 2 }
+      if third < limit { return offset + 3 }
+      if fourth < limit { return offset + 4 }
+      hash = fourth
+      offset &+= 4
+    }
     while offset < range.upperBound {
       hash = unsafe hash << 1 &+ gear[Int(bytes[offset])]
       offset += 1

@@ -143,6 +143,9 @@ public struct StateMachine: ~Copyable {
     }
     let keyspace = try keyspace(batch.keyspace, batch.kind, &transaction)
     guard keyspace.kind == batch.kind else { return .refused(.wrongKind(batch.keyspace, is: keyspace.kind)) }
+    if let keys = batch.operations.insertedKeys {
+      transaction.expectAbsence(from: keys.first, through: keys.last, in: keyspace)
+    }
     let bytes = batch.operations.bytes.span
     var ordinal = batch.firstOrdinal + UInt64(skipped)
     var conflicts: [Ordinal] = []

@@ -51,6 +51,9 @@ public protocol StateTransaction {
   /// The entry digest of `key`; `nil` when it is absent.
   mutating func digest(of key: Span<UInt8>, in keyspace: KeyspaceRecord) throws(StoreError) -> Digest?
 
+  /// A hint that `digest(of:in:)` will be asked for many absent keys from `first` through `last`. It changes no result.
+  mutating func expectAbsence(from first: [UInt8], through last: [UInt8], in keyspace: KeyspaceRecord)
+
   /// `digest` is the entry digest of `key` and `value`.
   mutating func put(
     key: Span<UInt8>, value: Span<UInt8>, digest: Digest, in keyspace: KeyspaceRecord
@@ -76,4 +79,9 @@ public protocol StateTransaction {
   mutating func setWriter(_ writer: KeyspaceWriter?, of keyspace: KeyspaceName) throws(StoreError)
 
   mutating func setMembers(_ members: GroupMembers) throws(StoreError)
+}
+
+extension StateTransaction {
+  public mutating func expectAbsence(from first: [UInt8], through last: [UInt8], in keyspace: KeyspaceRecord)
+  {}
 }

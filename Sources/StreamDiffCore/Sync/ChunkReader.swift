@@ -26,6 +26,8 @@ package enum PatchPart: Sendable {
 public struct ChunkReader: ~Copyable {
   /// The largest size of one run, so that a command around it stays within its limit.
   public static let runBytes = Limits.commandBytes - Command.overheadBytes
+  /// The most operations in one run. Applying them takes about 10 ms, during which other writes wait.
+  package static let runOperations = 1536
 
   private var decompressor: ChunkDecompressor
   /// Plain bytes from the start of an operation that is incomplete.
@@ -48,7 +50,7 @@ public struct ChunkReader: ~Copyable {
   /// Bytes of an operation whose rest has not arrived.
   public var pendingBytes: Int { pending.count }
 
-  /// - Returns: the operations that this chunk completes, as runs of at most `runBytes`; usually one run.
+  /// - Returns: the operations that this chunk completes, as runs of at most `runBytes` and `runOperations`.
   /// - Throws: `SyncProtocolError`; the reader is unusable afterwards.
   public mutating func receive(_ chunk: borrowing Chunk) throws(SyncProtocolError) -> [OperationRun] {
     try receive(chunk, takesDeltas: false).compactMap { if case .run(let run) = $0 { run } else { nil } }
@@ -173,7 +175,7 @@ public struct ChunkReader: ~Copyable {
           continue
         }
         guard let operation = try OperationLayout(parsing: plain, at: end) else { break }
-        if operation.end - start > runBytes {
+        if operation.end - start > runBytes || count == runOperations {
           parts.append((start..<end, count, false))
           (start, count) = (end, 0)
         }

@@ -159,9 +159,12 @@ public final class ReplicaSink: SyncSink {
       else { return nil }
       var runs: [Run] = []
       var bytes = 0
-      while let next = state.waiting.first, runs.isEmpty || bytes + next.bytes <= Self.commandBytes {
-        runs.append(next)
+      var count = 0
+      while let next = state.waiting.first {
         bytes += next.bytes
+        count += next.operations.count
+        guard runs.isEmpty || bytes <= Self.commandBytes && count <= ChunkReader.runOperations else { break }
+        runs.append(next)
         state.waiting.removeFirst()
       }
       state.commandsInFlight += 1

@@ -33,6 +33,7 @@ public final class StateStoreTransaction: StateTransaction {
   private var hasNewDrops = false
   private var hasNewControls = false
   private(set) var overlay = TransactionOverlay()
+  private var committed = CommittedDigests()
   private var entryKey = StoreKeyBuffer(.entries, 0)
   private var digestKey = StoreKeyBuffer(.digests, 0)
   /// Number of puts and deletions.
@@ -98,18 +99,13 @@ public final class StateStoreTransaction: StateTransaction {
       switch overlay.find(key, in: keyspace.id) {
       case .present(let record): return record
       case .deleted: return nil
-      case nil: break
-      }
-      digestKey.set(.digests, keyspace.id)
-      return try digestKey.with(key) { (stored) throws(StorageError) in
-        try reads.get(stored) { (value) throws(StorageError) in
-          guard let record = StoredDigest(value) else {
-            throw StorageError(.damaged, path: reads.path, "digest record of \(value.count) bytes")
-          }
-          return record
-        }
+      case nil: return try committed.record(of: key, in: keyspace.id, reads)
       }
     }
+  }
+
+  public func expectAbsence(from first: [UInt8], through last: [UInt8], in keyspace: KeyspaceRecord) {
+    committed.findGap(from: first, through: last, in: keyspace.id, reads)
   }
 
   public func put(

@@ -16,6 +16,15 @@ public enum JSONText {
   package static func append(string bytes: some Collection<UInt8>, to text: inout [UInt8]) -> Bool {
     guard isUTF8(bytes) else { return false }
     text.append(UInt8(ascii: "\""))
+    defer { text.append(UInt8(ascii: "\"")) }
+    guard
+      bytes.contains(where: {
+        $0 < 0x20 || $0 == 0x7f || $0 == UInt8(ascii: "\"") || $0 == UInt8(ascii: "\\")
+      })
+    else {
+      text.append(contentsOf: bytes)
+      return true
+    }
     for byte in bytes {
       switch byte {
       case UInt8(ascii: "\""), UInt8(ascii: "\\"): text += [UInt8(ascii: "\\"), byte]
@@ -26,7 +35,6 @@ public enum JSONText {
       default: text.append(byte)
       }
     }
-    text.append(UInt8(ascii: "\""))
     return true
   }
 
@@ -72,7 +80,9 @@ public enum JSONText {
 
   private static func appendMember(_ name: String, _ bytes: some Collection<UInt8>, to text: inout [UInt8]) {
     let start = text.count
-    text += "\"\(name)\":".utf8
+    text.append(UInt8(ascii: "\""))
+    text += name.utf8
+    text += "\":".utf8
     if append(string: bytes, to: &text) { return }
     text.removeSubrange(start...)
     text += "\"\(name)_base64\":\"".utf8

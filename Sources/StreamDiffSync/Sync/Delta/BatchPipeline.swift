@@ -47,7 +47,8 @@ struct BatchPipeline<Source: SyncSource> {
   mutating func send(_ operations: [PlannedOperation], dequeues: Bool = false) async throws {
     let adaptation = context.adaptation
     // Key order is faster to store, so it stays where neither a codec nor a delta would gain.
-    let gains = adaptation.decision.settings.encoding != .plain || planner != nil
+    let gains =
+      adaptation.decision.settings.encoding != .plain || planner != nil && adaptation.deltaEffort > .renames
     guard options.kind == .directory, gains || !order.withLock({ $0.isEmpty }) else {
       return try await makeBatches(operations, dequeues: dequeues)
     }
