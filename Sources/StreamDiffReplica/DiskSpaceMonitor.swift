@@ -10,6 +10,7 @@ final class DiskSpaceMonitor: Sendable {
     var refusal: ReplicaError?
     var accepted = SpaceDemand.newData
     var available = UInt64.max
+    var total: UInt64 = 0
     var needed: UInt64 = 0
     var compactionBytes: UInt64 = 0
   }
@@ -43,6 +44,13 @@ final class DiskSpaceMonitor: Sendable {
   /// The greatest demand that the disk accepts now.
   var accepted: SpaceDemand {
     isReadOnly.load(ordering: .acquiring) ? state.withLock { $0.accepted } : .newData
+  }
+
+  /// The last sample; `nil` if the file system reports no size.
+  var usage: DiskUsage? {
+    state.withLock {
+      $0.total > 0 ? DiskUsage(total: $0.total, available: $0.available, floor: $0.needed) : nil
+    }
   }
 
   var availableBytes: UInt64 { state.withLock { $0.available } }
@@ -81,6 +89,7 @@ final class DiskSpaceMonitor: Sendable {
     let (change, reason): (Bool, String) = state.withLock { state in
       let change = state.floor.take(reading)
       state.available = space.available
+      state.total = space.total
       state.needed = state.floor.needed(reading)
       state.accepted = state.floor.acceptedDemand(
         reading, reserve: segmentBytes + buffer, compaction: compaction)
@@ -108,7 +117,15 @@ final class DiskSpaceMonitor: Sendable {
   }
 }
 
+/// A disk's size and free space, and the free space below which new data is refused, in bytes.
+package struct DiskUsage: Sendable {
+  package let total: UInt64
+  package let available: UInt64
+  package let floor: UInt64
+}
+
 extension SteppedReplica {
+  package var diskUsage: DiskUsage? { disk.usage }
   package func diskHeadroom() -> DiskSpace { disk.headroom() }
 
   /// Reads the free space now, for a repair. Like replication, it may continue just below the floor: it may bring deletions.

@@ -39,6 +39,8 @@ public struct ReplicaConfiguration: Sendable {
   }
   /// Free bytes below which no write is accepted; see `DiskSpacePolicy`.
   public var diskFloor: UInt64?
+  /// Counters that outlive the replica; `nil` for new ones.
+  package var counters: ReplicaCounters?
   /// Called on the apply thread at each snapshot mark, with the reason if this replica cannot take a snapshot.
   package var onSnapshotMark: (@Sendable (SnapshotMark, StateStore, ReplicaError?) -> Void)?
 

@@ -30,7 +30,7 @@ package final class ReplicaStatus: Sendable {
   /// How many different messages about damage are logged. Every damaged read is counted.
   private static let loggedDamages = 1000
 
-  package let counters = ReplicaCounters()
+  package let counters: ReplicaCounters
   /// The group's members, as far as they are committed; `nil` for a group of one that was never formed.
   package var members: GroupMembers? { content.withLock { $0.group } }
   /// `members` with the addresses in use, which differ from the stored ones while the group moves.
@@ -52,8 +52,9 @@ package final class ReplicaStatus: Sendable {
 
   init(
     raft: RaftCore.Status, lastTerm: Term, members: GroupMembers?, links: (any PeerLinks)?, applied: LogIndex,
-    keptLogBytes: UInt64, state: StateRecord, logger: Logger
+    keptLogBytes: UInt64, state: StateRecord, counters: ReplicaCounters, logger: Logger
   ) {
+    self.counters = counters
     self.state = AsyncCondition(state)
     (self.links, self.logger, wasNew) = (links, logger, lastTerm == .zero)
     let voting = members.map { Members($0) } ?? Members(voters: [raft.id])
@@ -146,6 +147,7 @@ package final class ReplicaStatus: Sendable {
 
   func update(_ raft: RaftCore.Status, peers: [PeerStatus], voting: Members) {
     content.withLock { ($0.raft, $0.peers, $0.voting) = (raft, peers, voting) }
+    if raft.leader != .none { counters.sawLeader(in: raft.term) }
   }
 
   func follow(_ group: GroupMembers) { content.withLock { $0.group = group } }
@@ -314,7 +316,7 @@ package final class ReplicaStatus: Sendable {
   }
 }
 
-/// What a replica has done since it started.
+/// What a replica has done. A server passes the same counters to the replica that it opens after a repair.
 public final class ReplicaCounters: Sendable {
   public let proposals = Count()
   public let refusedProposals = Count()
@@ -350,10 +352,22 @@ public final class ReplicaCounters: Sendable {
   /// Bytes of keys and values that were read only to check them, and passes over the whole state.
   public let scrubbedBytes = Count()
   public let scrubs = Count()
+  private let leaderChanges = Count()
+  private let lastLeaderTerm = Count()
+  /// `nil` if the replica is not timed.
+  package let latencies: ReplicaLatencies?
   /// Completed leadership transfers away from this replica.
   package let transfers = Count()
 
-  public init() {}
+  public init() { latencies = nil }
+  package init(latencies: ReplicaLatencies?) { self.latencies = latencies }
+
+  /// Only the log thread calls this.
+  fileprivate func sawLeader(in term: Term) {
+    guard term.rawValue > lastLeaderTerm.value else { return }
+    lastLeaderTerm.raise(to: term.rawValue)
+    leaderChanges.add(1)
+  }
 
   /// All counters by the names that `Group.Status` reports.
   public var snapshot: [(name: String, value: UInt64)] {
@@ -362,7 +376,8 @@ public final class ReplicaCounters: Sendable {
       ("log_syncs", syncs.value), ("log_bytes", loggedBytes.value), ("log_truncations", truncations.value),
       ("entries_applied", appliedEntries.value), ("operations_applied", appliedOperations.value),
       ("operations_conflicting", conflicts.value), ("operations_skipped", skippedOperations.value),
-      ("copies_advised", advisedCopies.value), ("leadership_transfers", transfers.value),
+      ("copies_advised", advisedCopies.value), ("leader_changes", leaderChanges.value),
+      ("leadership_transfers", transfers.value),
       ("sessions_opened", openedSessions.value), ("sessions_forgotten", forgottenSessions.value),
       ("sessions_refused_expired", expiredRefusals.value),
       ("sessions_refused_superseded", supersededRefusals.value),

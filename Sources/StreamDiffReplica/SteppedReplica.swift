@@ -105,7 +105,8 @@ package final class SteppedReplica: @unchecked Sendable {  // each part is used 
       now: now)
     let status = ReplicaStatus(
       raft: raft.status, lastTerm: log.lastTerm, members: members, links: links, applied: applied,
-      keptLogBytes: limits.keptLogBytes, state: log.state, logger: logger)
+      keptLogBytes: limits.keptLogBytes, state: log.state,
+      counters: configuration.counters ?? ReplicaCounters(), logger: logger)
     let (clock, unapplied) = (GroupClock(status: status), UnappliedChanges())
     let disk = DiskSpaceMonitor(
       directory.path, floor: configuration.diskFloor, limits: limits, fileSystem: configuration.fileSystem,

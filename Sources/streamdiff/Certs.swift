@@ -1,5 +1,6 @@
 import ArgumentParser
 import StreamDiffCore
+import StreamDiffService
 import StreamDiffTransport
 
 struct Certs: ParsableCommand {

@@ -22,7 +22,10 @@ struct Compact: AsyncParsableCommand {
     var exit: ExitCode?
     for (address, options) in try server.forEachServer() {
       do {
-        let report = try await options.withClient { try await $0.compact() }
+        let report = try await options.withClient { client in
+          try await client.checkResponds()
+          return try await client.compact()
+        }
         results.append(
           .object([
             ("address", .string(address)), ("node_id", .number(report.nodeID)),

@@ -45,7 +45,8 @@ struct DeepVerification {
     let meter = ReadingMeter()
     do {
       let reading = try await options.withClient { client in
-        try await ProgressBar.show(.reading(meter), isOn: !isJSON) {
+        try await client.checkResponds()
+        return try await ProgressBar.show(.reading(meter), isOn: !isJSON) {
           try await client.readState { meter.update($0) }
         }
       }

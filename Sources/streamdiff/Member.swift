@@ -157,7 +157,7 @@ struct Member: AsyncParsableCommand {
 
   static func show(_ client: StreamDiffClient, json: Bool) async throws {
     let members = try await client.members()
-    if json { return Output.print(JSON.object([("members", .array(members.map(Status.json)))]).text) }
+    if json { return Output.print(JSON.object([("members", .array(members.map(\.json)))]).text) }
     let rows = members.map { member in
       [
         "\(member.nodeID)", member.address, member.role, member.state,

@@ -32,6 +32,7 @@ struct Serve: AsyncParsableCommand {
       """)
 
   @OptionGroup(title: "Server") var flags: Flags
+  @OptionGroup(title: "Monitoring") var monitoring: MonitoringOptions
   @OptionGroup(title: "TLS") var security: TLSOptions
   @OptionGroup(title: "Adaptation (pulls; limits also apply to pushes)") var tunables: TunableOptions
 
@@ -208,8 +209,7 @@ struct Serve: AsyncParsableCommand {
   }
 
   func run() async throws {
-    LoggingSystem.bootstrap { StreamLogHandler.standardError(label: $0) }
-    let logger = Logger(label: "streamdiff")
+    let logger = monitoring.startLogging()
     tunables.warnWithoutEffect()
     do {
       guard let address = ServerAddress(flags.listen) else {
@@ -233,6 +233,7 @@ struct Serve: AsyncParsableCommand {
         directory: replica.directory, host: address.host, port: address.port, version: StreamDiff.version)
       server.replica = replica
       server.tls = try security.serverFiles(roles: flags.roles)
+      server.http = monitoring.http
       server.isInsecure = flags.insecure
       server.tunables = tunables.given + logKeep + snapshots.given + zones.given
       server.traceDirectory = flags.trace
@@ -303,11 +304,13 @@ private struct ServerService: Service {
   /// Prints `ready` after the start hook. A group member prints it before, since its hook waits for the other members.
   private func start() async throws -> StreamDiffServer {
     let listening = AsyncCondition<ServerAddress?>(nil)
+    let http = AsyncCondition("")
     @Sendable func announce(_ address: ServerAddress) {
-      if listening.withLock({ $0 == nil }) { Output.print("ready listen=\(address)") }
+      if listening.withLock({ $0 == nil }) { Output.print("ready listen=\(address)\(http.withLock { $0 })") }
       listening.update { $0 = address }
     }
     var hooked = configuration
+    hooked.onHTTPBound = { address in http.update { $0 = " http=\(address)" } }
     hooked.hooks = hooks.hooks(directory: configuration.replica.directory, address: listening)
     hooked.hooks.onWaiting = announce
     let server = try await cancelWhenGracefulShutdown { [hooked] in

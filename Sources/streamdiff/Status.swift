@@ -56,71 +56,11 @@ struct Status: AsyncParsableCommand {
   private func lines(of client: StreamDiffClient) async throws -> [String] {
     let status = try await client.status(roots: !sessions)
     switch (sessions, server.json) {
-    case (true, true): return [JSON.object([("sessions", .array(status.sessions.map(Self.json)))]).text]
+    case (true, true): return [JSON.object([("sessions", .array(status.sessions.map(\.json)))]).text]
     case (true, false): return SessionListing.lines(status.sessions)
-    case (false, true): return [Self.json(status).text]
+    case (false, true): return [status.json.text]
     case (false, false): return Self.lines(status)
     }
-  }
-
-  private static func json(_ status: ServerStatus) -> JSON {
-    .object([
-      ("node_id", .number(status.nodeID)), ("role", .string(status.role)),
-      ("leader", .number(status.leader)), ("term", .number(status.term)), ("commit", .number(status.commit)),
-      ("applied", .number(status.applied)),
-      ("syncing", .bool(status.isSyncing)), ("keyspaces", .array(status.keyspaces.map(json))),
-      ("members", .array(status.members.map(json))), ("sessions", .array(status.sessions.map(json))),
-      ("counters", .object(status.counters.map { ($0.name, .number($0.value)) })),
-      ("version", .string(status.version)),
-      ("last_transfer", status.lastTransfer?.json ?? .null),
-      ("read_only", status.readOnly.map { .string($0) } ?? .null),
-      ("alarm", status.alarm.map { .string($0) } ?? .null),
-      ("snapshots", status.snapshots?.json ?? .null),
-    ])
-  }
-
-  private static func json(_ keyspace: ServerStatus.Keyspace) -> JSON {
-    .object([
-      ("name", .string(keyspace.name)), ("root", keyspace.root.map { .string($0.description) } ?? .null),
-      ("entries", .number(keyspace.entries)), ("bytes", .number(keyspace.bytes)),
-      ("kind", keyspace.kind.map { .string($0.name) } ?? .null), ("index", .number(keyspace.index)),
-      ("damage", keyspace.damage.map { .string($0) } ?? .null),
-    ])
-  }
-
-  static func json(_ member: ServerStatus.Member) -> JSON {
-    // Only the leader knows the others.
-    let isKnown = !member.state.isEmpty
-    let fields: [(String, JSON)] = [
-      ("node_id", .number(member.nodeID)), ("address", .string(member.address)),
-      ("role", .string(member.role)),
-      ("match", isKnown ? .number(member.match) : .null),
-      ("lag", member.knownLag.map { .number($0) } ?? .null),
-      ("state", isKnown ? .string(member.state) : .null),
-      ("contact_ms", isKnown ? .number(UInt64(member.contact.seconds * 1000)) : .null),
-    ]
-    return .object(fields + member.weight.jsonFields)
-  }
-
-  private static func json(_ session: ServerStatus.Session) -> JSON {
-    .object(
-      [
-        ("peer", .string(session.peer)), ("keyspace", .string(session.keyspace)),
-        ("sending", .bool(session.isSending)), ("bytes_sent", .number(session.bytesSent)),
-        ("bytes_received", .number(session.bytesReceived)), ("in_flight", .number(session.inFlight)),
-        ("number", .number(session.number)),
-      ] + (session.report.map(members) ?? []))
-  }
-
-  private static func members(_ report: AdaptationReport) -> [(String, JSON)] {
-    [
-      ("rtt_ms", .decimal(report.rtt.seconds * 1000)), ("min_rtt_ms", .decimal(report.minRTT.seconds * 1000)),
-      ("loss", .decimal(report.loss)), ("wire_rate", .number(report.wireRate)),
-      ("plain_rate", .number(report.plainRate)), ("chunk", .number(Int(report.chunk))),
-      ("codec", .string("\(report.encoding.codec)")), ("level", .number(Int(report.encoding.level))),
-      ("in_flight_max", .number(report.bytesInFlight)), ("policy", .string(report.policy)),
-      ("congestion", .string(report.congestion)), ("reason", .string(report.reason)),
-    ]
   }
 
   private static func lines(_ status: ServerStatus) -> [String] {
@@ -146,6 +86,7 @@ struct Status: AsyncParsableCommand {
       var parts = [member.address, member.state.isEmpty ? "known to the leader alone" : member.state]
       if member.role == "learner" { parts.insert("learner", at: 1) }
       if member.state == "silent" { parts[parts.count - 1] += " for \(Int(member.contact.seconds)) s" }
+      if member.isUnreachable, member.state != "silent" { parts.append("unreachable") }
       // Only the leader knows how long the log is.
       if status.role == "leader" {
         parts += ["match \(member.match)", "lag \(member.knownLag?.description ?? "unknown")"]
@@ -162,6 +103,13 @@ struct Status: AsyncParsableCommand {
       lines.append(
         "session \(session.peer)   \(session.isSending ? "sends" : "receives") \(session.keyspace), "
           + "\(readable(bytes: session.bytesSent)) sent, \(readable(bytes: session.bytesReceived)) received")
+    }
+    for table in status.tables where table.name != StatusTable.alarms {
+      lines += table.rows.map { printable("\(table.name)  \($0.line)".utf8) }
+    }
+    let health = status.health
+    if health.level != .unknown {
+      lines.append("health   \(health.level.rawValue): \(printable(health.summary.utf8))")
     }
     return lines
   }
@@ -184,9 +132,31 @@ struct Status: AsyncParsableCommand {
   }
 }
 
-extension ServerStatus.Member {
-  /// `nil` where 0 would suggest that a member keeps up although it does not answer, or only the leader can tell.
-  var knownLag: UInt64? { state.isEmpty || state == "silent" && lag == 0 ? nil : lag }
+extension StatusRow {
+  /// The first value, then the other known fields with their names.
+  fileprivate var line: String {
+    let rest = fields.dropFirst().filter { $0.value != .unknown }.map { "\($0.label) \($0.text)" }
+    return "\(fields.first?.text ?? "")   \(rest.joined(separator: ", "))"
+  }
+}
+
+extension StatusRow.Field {
+  fileprivate var label: String {
+    let words = name.split(separator: "_")
+    return words.dropLast(name.hasSuffix("_bytes") || name.hasSuffix("_seconds") ? 1 : 0).joined(
+      separator: " ")
+  }
+
+  fileprivate var text: String {
+    let unit = name.hasSuffix("_seconds") ? " s" : ""
+    return switch value {
+    case .text(let text): text
+    case .integer(let integer): name.hasSuffix("_bytes") ? readable(bytes: integer) : "\(integer)\(unit)"
+    case .number(let number): fixed(number, digits: 1) + unit
+    case .flag(let flag): flag ? "yes" : "no"
+    case .unknown: "unknown"
+    }
+  }
 }
 
 extension KeyspaceKind {

@@ -1,7 +1,9 @@
 """tools/bench unary: KeyValue/Put and Get through h2load, beside nghttpd and grpc C++ in the same run.
 
 h2load cannot see trailers, so an answer counts only where its 2xx count, the rise of the server's own
-counter of OK answers and, for puts, the rise of the applied index are equal.
+counter of OK answers and, for puts, the rise of the applied operations are equal.
+
+It also compares a server with metrics and 1 % trace sampling against one without; --monitoring runs only that.
 """
 
 import argparse
@@ -12,6 +14,7 @@ import subprocess
 import sys
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
+import monitoring_cost
 from peers import cpp_peer
 from streamdiff_tools import Server, free_port, main, require, scratch, status, wait_until
 
@@ -39,6 +42,16 @@ def counter(server, method):
     return status(server)["counters"][f"requests_ok_{method.lower()}"]
 
 
+def checked_rate(server, method, body, requests):
+    before, counted = status(server)["counters"]["operations_applied"], counter(server, method)
+    rate, succeeded = h2load(f"http://{server.address}/streamdiff.v1.KeyValue/{method}", body, requests)
+    rise, answered = status(server)["counters"]["operations_applied"] - before, counter(server, method) - counted
+    require(succeeded == requests, f"{method}: {succeeded} of {requests} were 2xx")
+    require(answered == succeeded, f"{method}: {answered} counted OK, {succeeded} 2xx")
+    require(method == "Get" or rise == succeeded, f"applied operations rose by {rise}, {succeeded} 2xx")
+    return rate
+
+
 class Peer:
     def __init__(self, command, address=None):
         self.process = subprocess.Popen(command, stdout=subprocess.PIPE, text=True)
@@ -55,6 +68,8 @@ def bench():
     parser = argparse.ArgumentParser(prog="tools/bench unary")
     parser.add_argument("--requests", type=int, default=100_000)
     parser.add_argument("--runs", type=int, default=3)
+    parser.add_argument("--monitoring", action="store_true", help="measure only the cost of metrics and traces")
+    parser.add_argument("--pairs", type=int, default=10, help="pairs of runs for that cost")
     options = parser.parse_args()
     key, value = b"user/000000001", b"v" * 100
     with scratch() as work:
@@ -62,6 +77,11 @@ def bench():
         put, get = work / "put", work / "get"
         put.write_bytes(framed(field(2, key) + field(3, value)))
         get.write_bytes(framed(field(2, key)))
+        bodies = {"Put": put, "Get": get}
+        monitoring_cost.compare(
+            work, lambda server, method: checked_rate(server, method, bodies[method], options.requests), options.pairs)
+        if options.monitoring:
+            return
         site = work / "site"
         site.mkdir()
         (site / "value").write_bytes(value)
@@ -75,12 +95,7 @@ def bench():
                 for _ in range(options.runs):
                     for method, body in (("Put", put), ("Get", get)):
                         path = f"/streamdiff.v1.KeyValue/{method}"
-                        before, counted = status(server)["applied"], counter(server, method)
-                        rate, succeeded = h2load(f"http://{server.address}{path}", body, options.requests)
-                        rise, answered = status(server)["applied"] - before, counter(server, method) - counted
-                        require(succeeded == options.requests, f"{method}: {succeeded} of {options.requests} were 2xx")
-                        require(answered == succeeded, f"{method}: {answered} counted OK, {succeeded} 2xx")
-                        require(method == "Get" or rise == succeeded, f"applied index rose by {rise}, {succeeded} 2xx")
+                        rate = checked_rate(server, method, body, options.requests)
                         rates.setdefault(("streamdiff", method), []).append(rate)
                         rates.setdefault(("grpc C++ (map)", method), []).append(
                             h2load(f"http://{grpc.address}{path}", body, options.requests)[0])

@@ -57,6 +57,19 @@ public struct RootAgreement: Sendable {
     standing = own == verdict ? .whole(own.entry) : .differs(from: verdict)
   }
 
+  /// How a member's root compares with the majority's.
+  package enum Comparison: String, Sendable { case agrees, differs, disputed }
+
+  /// The latest comparison that has a result. Members whose root at that entry is unknown here are missing.
+  package var lastComparison: (index: LogIndex, members: [NodeID: Comparison]) {
+    if isOpen, tally() == .disputed {
+      return (mark.index, reports.compactMapValues { $0.root.entry == mark ? .disputed : nil })
+    }
+    guard let verdict else { return (.zero, [:]) }
+    let compared = reports.filter { $0.value.root.entry == verdict.entry }
+    return (verdict.entry.index, compared.mapValues { $0.root == verdict ? .agrees : .differs })
+  }
+
   /// Whether every voter at the last mark has reported, except for `unable` ones.
   public func isComplete(unable: [NodeID]) -> Bool {
     members.allVoters.allSatisfy { voter in

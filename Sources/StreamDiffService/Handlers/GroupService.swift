@@ -15,15 +15,14 @@ public struct GroupService: Sendable {
   let sessions: SyncRegistry
   /// `nil` for a single server.
   let replication: ReplicationSessions?
-  let governor: SendGovernor
-  let tuning: ServerTuning
-  let tls: TLSCredentials?
   let snapshots: SnapshotKeeper
   /// `nil` for a single server.
   let followerReads: FollowerReadGate?
   let version: String
-  /// Address and counters of the server; `nil` until its port is bound.
-  let server: @Sendable () -> (address: String, counters: RPCCounters.Snapshot)?
+  let sources: StatusSources
+  let lagClock: LagClock
+  /// The address that the server listens on.
+  let address: @Sendable () -> String
 
   public var router: RPCRouter {
     var router = RPCRouter([
@@ -82,7 +81,7 @@ public struct GroupService: Sendable {
       do {
         _ = try VerifyRequest(decoding: call.request)
         let comparison = GroupVerification(replica: replica) {
-          members(replica.raft, address: server()?.address ?? "")
+          members(replica.raft, address: address())
         }
         call.respond(try await comparison.run().encode())
       } catch {
@@ -142,8 +141,21 @@ public struct GroupService: Sendable {
 
   private func respond(to call: UnaryCall, _ view: StateView?, roots: Bool, isBrief: Bool = false) {
     counters.status.add(1)
+    var status = status(with: view.map { keyspaces($0, roots: roots) } ?? [])
+    if let view { status.applied = view.index }
+    if isBrief {
+      status.sessions = []
+      status.keyspaces.removeAll { !call.caller.rights.maySee($0.name) }
+    } else {
+      status =
+        StatusSnapshot(status, sources.report(on: replica), of: replica, for: call.caller.rights).response
+    }
+    call.respond(status.encode())
+  }
+
+  /// The status without counters and tables. Does not block.
+  func status(with keyspaces: [StatusResponse.KeyspaceStatus]) -> StatusResponse {
     let raft = replica.raft
-    let server = server()
     var response = StatusResponse()
     response.nodeID = raft.id
     let isLearner = replica.members?[raft.id]?.votes == false
@@ -152,35 +164,23 @@ public struct GroupService: Sendable {
     response.leader = raft.leader
     response.term = raft.term
     response.commit = raft.commit
-    response.applied = view?.index ?? replica.applied
+    response.applied = replica.applied
     response.version = version
     response.group = replica.members.map { "\($0.group)" } ?? ""
     response.lastTransfer = replica.lastTransfer
     response.snapshots = snapshots.status
     response.readOnly = (replica.withdrawal ?? replica.readOnly)?.detail ?? ""
     response.alarm = replica.alarm ?? (replica.isStalled ? "the disk of the log does not respond" : "")
-    response.keyspaces = view.map { keyspaces($0, roots: roots) } ?? []
-    response.members = members(raft, address: server?.address ?? "")
+    response.keyspaces = keyspaces
+    response.members = members(raft, address: address())
     response.sessions = sessions.statuses
     if raft.role == .leader, let replication { response.sessions += replication.statuses }
-    response.counters =
-      (counters.snapshot + replica.counters.snapshot
-      + [
-        ("sessions_remembered", UInt64(replica.store.sessions.records)),
-        ("heap_bytes_in_use", UInt64(Allocator.bytesInUse)),
-        ("codec_bytes_in_use", UInt64(CodecPool.node.use.bytes)),
-        ("codec_bytes_kept", UInt64(CodecPool.node.keptBytes)),
-      ] + (replica.sinceScrub.map { [("last_scrub_seconds_ago", UInt64($0.seconds))] } ?? []) + sending
-      + Self.counters(server?.counters))
-      .map { StatusResponse.Counter($0.name, $0.value) }
-    response.counters += snapshots.counters.map { StatusResponse.Counter($0.name, $0.value) }
-    if let tls { response.add(tls) }
-    if isBrief {
-      response.sessions = []
-      response.counters = []
+    let comparison = replica.agreement.withLock { $0 }.lastComparison
+    response.comparedIndex = comparison.index
+    for (index, member) in response.members.enumerated() {
+      response.members[index].agreement = comparison.members[member.nodeID]?.rawValue ?? ""
     }
-    response.restrict(to: call.caller)
-    call.respond(response.encode())
+    return response
   }
 
   private func members(_ raft: RaftCore.Status, address: String) -> [StatusResponse.MemberStatus] {
@@ -190,10 +190,13 @@ public struct GroupService: Sendable {
         (node: raft.id, address: address, role: GroupMember.Role.voter.name)
       ]
     let routes = routes
+    let disconnected = replica.disconnectedMembers
+    let timeout = replica.configuration.timers.election * 2
     return group.map { each in
       var member = StatusResponse.MemberStatus()
       (member.nodeID, member.address, member.role) = (each.node, each.address, each.role)
       member.weight = routes[each.node] ?? MemberWeight()
+      member.isUnreachable = disconnected.contains(each.node)
       if each.node == raft.id {
         let condition = replica.withdrawal == nil ? "\(raft.role)" : PeerStatus.Condition.needsCopy.rawValue
         (member.match, member.state) = (raft.commit, condition)
@@ -203,24 +206,14 @@ public struct GroupService: Sendable {
         // Since the start if it never answered.
         member.contact = now - (peer.lastContact ?? .zero)
         member.state = peer.condition(now: now).rawValue
+        member.lagTime = lagClock.lag(behind: peer.match, now: now)
+        if member.contact > timeout { member.isUnreachable = true }
       }
       return member
     }
   }
 
-  /// Counters of all sending sessions together. Rates are bytes per second; 0 is none.
-  private var sending: [(name: String, value: UInt64)] {
-    [
-      ("send_rate", UInt64(governor.sentRate)),
-      ("send_rate_max", tuning.table.settings(for: nil).rateMax?.bytesPerSecond ?? 0),
-      ("send_rate_governed", UInt64(governor.rate ?? 0)),
-      ("send_slowdowns", governor.slowdowns),
-      ("send_sessions", UInt64(governor.sessions)),
-      ("send_sessions_waiting", UInt64(governor.waiting)),
-    ]
-  }
-
-  private func keyspaces(_ view: StateView, roots: Bool) -> [StatusResponse.KeyspaceStatus] {
+  func keyspaces(_ view: StateView, roots: Bool) -> [StatusResponse.KeyspaceStatus] {
     view.keyspaces.map { keyspace in
       var status = StatusResponse.KeyspaceStatus()
       var position: KeyspacePosition?
@@ -238,17 +231,6 @@ public struct GroupService: Sendable {
       status.index = view.index
       return status
     }
-  }
-
-  private static func counters(_ rpc: RPCCounters.Snapshot?) -> [(name: String, value: UInt64)] {
-    guard let rpc else { return [] }
-    return [
-      ("requests", rpc.callsTotal), ("requests_ok", rpc.callsOK),
-      ("connections_open", UInt64(rpc.connectionsOpen)), ("connections_total", rpc.connectionsTotal),
-      ("connections_refused", rpc.connectionsRefused), ("connections_evicted", rpc.connectionsEvicted),
-      ("calls_cut", rpc.callsCut),
-      ("socket_bytes_received", rpc.bytesReceived), ("socket_bytes_sent", rpc.bytesSent),
-    ]
   }
 }
 

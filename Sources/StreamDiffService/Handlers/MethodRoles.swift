@@ -96,21 +96,3 @@ enum MethodRoles {
     return "tune \(words.joined(separator: " "))"
   }
 }
-
-extension StatusResponse {
-  /// Removes the keyspaces and sessions that `caller` may not read.
-  mutating func restrict(to caller: Caller) {
-    func isHidden(_ name: String) -> Bool {
-      !caller.rights.allows(
-        Permission(.reader, in: KeyspaceName(name).map { .keyspace($0) } ?? .allKeyspaces))
-    }
-    keyspaces.removeAll { isHidden($0.name) }
-    sessions.removeAll { isHidden($0.keyspace) }
-  }
-
-  /// Adds the warnings and counters of a server's TLS files.
-  mutating func add(_ tls: TLSCredentials) {
-    alarm = ((alarm.isEmpty ? [] : [alarm]) + tls.warnings).joined(separator: "; ")
-    counters += tls.counters.map { Counter($0.name, $0.value) }
-  }
-}

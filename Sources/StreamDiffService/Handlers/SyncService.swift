@@ -39,6 +39,9 @@ struct SyncService: Sendable {
         peer: stream.peer, keyspace: opening.keyspace, isSending: opening.role == .receiver, meter: meter,
         timeout: timeout)
       defer { registry.remove(number) }
+      let totals = opening.role == .receiver ? counters.sent : counters.received
+      totals.begin(meter)
+      defer { totals.end(meter) }
       let tuning = tuning.begin(number, peer: stream.peer, isSending: opening.role == .receiver)
       defer { self.tuning.end(number) }
       if let session = opening.session, !opening.isCompareOnly { registry.begin(session, number) }

@@ -36,6 +36,7 @@ public final class PeerNetwork: PeerLinks {
   let dialer: Dialer
   let state = AsyncCondition(State())
   let replication = ReplicationSessions()
+  let dialFailures = Count()
   let speech = Mutex(Speech())
   private let newAddresses = Mutex<AddressOverride?>(nil)
   private let start: ContinuousClock.Instant
@@ -126,7 +127,10 @@ public final class PeerNetwork: PeerLinks {
       do { try await untilMissing(key, for: patience + wait * Double.random(in: 0.5...1)) } catch { return }
       patience = node > peer.node ? .zero : Self.patience
       let began = now
-      do { try await connect(to: peer, lane) } catch { note(error, for: key) }
+      do { try await connect(to: peer, lane) } catch {
+        dialFailures.add(1)
+        note(error, for: key)
+      }
       // After a connection that lasted, the next one is made soon.
       let lasted = now - began > Self.retryWaits.upperBound
       wait = lasted ? Self.retryWaits.lowerBound : wait * 2

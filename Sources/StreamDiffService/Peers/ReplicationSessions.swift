@@ -20,17 +20,22 @@ final class ReplicationSessions: Sendable {
   }
 
   private let state = Mutex(State())
+  let totals = TransferTotals(kind: "replication")
 
   func begin(to address: String, on stream: any PeerStream) -> AppendSender {
     state.withLock { state in
       let sender = AppendSender(to: address, on: stream, settings: state.settings(for: address))
+      totals.begin(sender.meter)
       state.lastNumber += 1
       state.senders.append((state.lastNumber, sender))
       return sender
     }
   }
 
-  func end(_ sender: AppendSender) { state.withLock { $0.senders.removeAll { $0.sender === sender } } }
+  func end(_ sender: AppendSender) {
+    totals.end(sender.meter)
+    state.withLock { $0.senders.removeAll { $0.sender === sender } }
+  }
 
   /// Applies the server's tunables to present and future senders.
   func follow(_ table: TuningTable) {

@@ -79,11 +79,13 @@ public final class Replica: Sendable {
     _ part: ReplicaPart, of parts: SteppedReplica, from start: ContinuousClock.Instant, _ bell: Doorbell,
     watchdog: AsyncCondition<NodeWatchdog>?, hasWorked: () -> Void
   ) {
+    var timer = StepTimer(part, parts.status.counters)
     while true {
       let now = start.duration(to: .now)
       watchdog?.withLock { $0.stepStart = now }
       let step = parts.step(part, now: now)
       watchdog?.withLock { $0.stepStart = nil }
+      timer?.stepEnded(since: start + now)
       switch step {
       case .again: hasWorked()
       case .idle(let deadline): bell.wait(for: deadline.map { max(.zero, $0 - now) })
@@ -225,6 +227,7 @@ public final class Replica: Sendable {
 
   /// The disk's size, and its free space above the floor. Blocks.
   func diskHeadroom() -> DiskSpace { parts.diskHeadroom() }
+  var diskUsage: DiskUsage? { parts.diskUsage }
 
   // MARK: Scrubs
 
@@ -301,7 +304,9 @@ public final class Replica: Sendable {
   /// it throws. Commands of one caller are applied in the order of the calls.
   public func submit(_ command: Command, completion: @escaping ProposalCompletion) throws(ReplicaError) {
     if let stallRefusal { throw stallRefusal }
-    try parts.submit(command, now: start.duration(to: .now), completion: completion)
+    let now = ContinuousClock.now
+    let completion = counters.latencies?.timing(completion, since: now) ?? completion
+    try parts.submit(command, now: start.duration(to: now), completion: completion)
   }
 
   /// Queues a command as `submit` does, but waits for a leader, and while too many are queued.

@@ -13,6 +13,8 @@ public final class ServiceCounters: Sendable {
   /// Copies of the group's state that took the place of this replica's, and their socket bytes both ways.
   public let copies = Count()
   public let copyBytes = Count()
+  let received = TransferTotals(kind: "push")
+  let sent = TransferTotals(kind: "pull")
   /// Linearizable reads that this member served as a follower, and those that it left to the leader.
   let followerReads = Count()
   let declinedFollowerReads = Count()

@@ -4,8 +4,9 @@ import StreamDiffTransport
 
 extension RPCLimits {
   /// Raises the soft limit of open files to the hard limit, and lowers the connection limits to what storage leaves over.
+  /// - Parameter reserved: descriptors for another listener.
   /// - Throws: `.refused` if too few descriptors would remain.
-  func fittingDescriptorLimit() throws(ClientFailure) -> RPCLimits {
+  func fittingDescriptorLimit(reserving reserved: Int) throws(ClientFailure) -> RPCLimits {
     let resource = __rlimit_resource_t(RLIMIT_NOFILE.rawValue)
     var system = rlimit()
     if getrlimit(resource, &system) == 0, system.rlim_cur < system.rlim_max {
@@ -13,7 +14,7 @@ extension RPCLimits {
       _ = setrlimit(resource, &system)
     }
     let limit = Int(getdtablesize())
-    let inUse = Self.openDescriptors()
+    let inUse = Self.openDescriptors() + reserved
     guard let budget = DescriptorBudget(limit: limit, inUse: inUse) else {
       throw ClientFailure(
         .refused,

@@ -39,6 +39,12 @@ final class HealthMonitor: Sendable {
 
   var router: RPCRouter { health.router { self.refresh() } }
 
+  /// What the named services report now.
+  var isReady: Bool {
+    refresh()
+    return state.withLock { $0.isReady && !$0.isStopped }
+  }
+
   /// Reports on this replica from now on.
   /// - Parameter services: the names of the services that run on it.
   func follow(_ replica: Replica?, services: [String]) {

@@ -7,6 +7,10 @@ public struct ServerConfiguration: Sendable {
   public var host: String
   /// 0 picks a free one.
   public var port: Int
+  /// Where to serve the status page, metrics and probes; `nil` for nowhere. Port 0 picks a free one.
+  public var http: ServerAddress?
+  /// Called with the address that `http` was bound to, before the start hook.
+  package var onHTTPBound: (@Sendable (ServerAddress) -> Void)?
   /// The certificate, key, CAs and roles for clients and peers; `nil` for cleartext.
   public var tls: TLSFiles?
   /// Allows unencrypted connections from other machines.
@@ -29,8 +33,13 @@ public struct ServerConfiguration: Sendable {
     (self.host, self.port, self.version) = (host, port, version)
   }
 
+  var httpAccess: HTTPAccess? {
+    http.map { HTTPAccess(listener: $0, hasTLS: tls != nil, isInsecure: isInsecure) }
+  }
+
   /// - Throws: `.refused` if other machines could connect without encryption, unless `isInsecure` is set.
   func checkListener() throws(ClientFailure) {
+    try httpAccess?.check()
     let address = ServerAddress(host: host, port: port)
     guard !address.isLoopback, !isInsecure, tls?.mode != .required else { return }
     throw ClientFailure(

@@ -27,6 +27,8 @@ public final class StreamDiffServer: Sendable {
   private let logger: Logger
   /// `nil` until the port is bound.
   private let listening = Mutex<RPCServer?>(nil)
+  private let monitoring: ServerMonitoring
+  var statusSources: StatusSources { monitoring.sources }
   /// Shares the sending rate among sessions.
   public let governor = SendGovernor()
 
@@ -36,14 +38,18 @@ public final class StreamDiffServer: Sendable {
   public var replica: Replica? { supervisor.replica }
   /// The address that the server listens on.
   public var address: ServerAddress { ServerAddress(host: host, port: port) }
+  /// The address of the status page and the metrics; `nil` without `ServerConfiguration.http`.
+  public var httpAddress: ServerAddress? { monitoring.address }
 
   private init(
     _ configuration: ServerConfiguration, tuning: ServerTuning, traces: TraceDirectory?,
-    snapshots: SnapshotKeeper, membership: Membership?, dialer: Dialer, logger: Logger
+    snapshots: SnapshotKeeper, monitoring: ServerMonitoring, membership: Membership?, dialer: Dialer,
+    logger: Logger
   ) {
     (self.configuration, self.tuning, self.traces) = (configuration, tuning, traces)
     self.logger = logger
     self.snapshots = snapshots
+    self.monitoring = monitoring
     health = HealthMonitor(timers: configuration.replica.timers, logger: logger)
     tls = dialer.tls
     forwarding = LeaderForwarding(dialer: dialer)
@@ -70,7 +76,8 @@ public final class StreamDiffServer: Sendable {
     group: any EventLoopGroup = MultiThreadedEventLoopGroup.singleton
   ) async throws -> StreamDiffServer {
     try configuration.checkListener()
-    let limits = try configuration.limits.fittingDescriptorLimit()
+    let monitoring = ServerMonitoring(configuration)
+    let limits = try configuration.limits.fittingDescriptorLimit(reserving: monitoring.descriptors)
     if limits.connections < configuration.limits.connections {
       logger.notice(
         "the limit of open files allows \(limits.connections) connections; raise `ulimit -n` for more")
@@ -90,21 +97,27 @@ public final class StreamDiffServer: Sendable {
         flags: configuration.tunables, directory: configuration.replica.directory,
         fileSystem: configuration.replica.fileSystem, logger: logger)
       var settings = configuration.replica
+      settings.counters = monitoring.counters
       settings.onSnapshotMark = { snapshots.reached($0, $1, obstacle: $2) }
       let (replica, membership) = try Membership.open(settings, dialer: dialer, logger: logger)
       snapshots.load()
       return (tuning, replica, membership)
     }
     let server = StreamDiffServer(
-      configuration, tuning: tuning, traces: traces, snapshots: snapshots, membership: membership,
+      configuration, tuning: tuning, traces: traces, snapshots: snapshots, monitoring: monitoring,
+      membership: membership,
       dialer: dialer, logger: logger)
+    server.reportStatus()
     do {
       let bound = try await RPCServer.bind(
         host: configuration.host, port: configuration.port, router: server.router(for: replica),
         access: tls.map { AccessControl(credentials: $0, rules: MethodRoles.table) },
         limits: limits, logger: logger, group: group)
       server.listening.withLock { $0 = bound }
+      try await monitoring.listen(beside: bound, server.health, server.supervisor, dialer, logger: logger)
     } catch {
+      await server.listening.withLock { $0 }?.drain(grace: .zero)
+      await monitoring.stop()
       server.health.stop()
       server.pool.stop()
       server.background.stop()
@@ -119,6 +132,17 @@ public final class StreamDiffServer: Sendable {
     server.startSnapshots()
     try await server.startHooks()
     return server
+  }
+
+  private func reportStatus() {
+    let metrics = ServerMetrics(
+      service: supervisor.counters, replica: monitoring.counters, snapshots: snapshots, governor: governor,
+      tuning: tuning, tls: tls, version: configuration.version)
+    statusSources.add { [weak self, health, supervisor] report, _ in
+      metrics.report(
+        to: &report, rpc: self?.listening.withLock { $0 }, network: supervisor.membership?.network)
+      report.add(.gauge("ready", "1 while /readyz succeeds."), health.isReady)
+    }
   }
 
   private func startSnapshots() {
@@ -181,6 +205,7 @@ public final class StreamDiffServer: Sendable {
     await supervisor.leaveGroup()
     let replica = replica
     await listening.withLock { $0 }?.drain(grace: grace)
+    await monitoring.stop()
     let (pool, background) = (pool, background)
     let stopped: Result<Void, any Error>
     do {
@@ -210,6 +235,7 @@ public final class StreamDiffServer: Sendable {
     if let replica, membership != nil { router.merge(CopyService(replica: replica, pool: pool).router) }
     if replica == nil {
       health.follow(nil, services: [])
+      monitoring.follow(nil)
       router.merge(health.router)
       router.otherwise = {
         GRPCStatus(.unavailable, membership?.peers.waiting ?? "this replica opens: try again")
@@ -225,14 +251,11 @@ public final class StreamDiffServer: Sendable {
     let followerReads = zones.map { FollowerReadGate(replica: replica, zones: $0, counters: counters) }
     let group = GroupService(
       replica: replica, pool: pool, counters: counters, sessions: registry,
-      replication: supervisor.membership?.network.replication, governor: governor,
-      tuning: tuning, tls: tls, snapshots: snapshots, followerReads: followerReads,
-      version: configuration.version
-    ) { [weak self] in
-      self?.listening.withLock { $0 }.map {
-        ("\(ServerAddress(host: $0.host, port: $0.port))", $0.counters())
-      }
-    }
+      replication: supervisor.membership?.network.replication, snapshots: snapshots,
+      followerReads: followerReads,
+      version: configuration.version, sources: statusSources, lagClock: LagClock(replica)
+    ) { [weak self] in self?.address.description ?? "" }
+    monitoring.follow(group)
     var keyValue = KeyValueService(replica: replica, pool: pool, counters: counters, governor: governor)
     keyValue.forwarding = forwarding
     keyValue.followerReads = followerReads

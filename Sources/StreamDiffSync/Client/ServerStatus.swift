@@ -1,5 +1,5 @@
 public import StreamDiffCore
-import StreamDiffWire
+package import StreamDiffWire
 
 /// The state of a replica, for operators: `streamdiff status` prints it.
 public struct ServerStatus: Sendable {
@@ -28,6 +28,17 @@ public struct ServerStatus: Sendable {
     /// voter, learner, or joining; empty from earlier releases.
     public let role: String
     public let weight: MemberWeight
+    /// The age of the oldest entry that the member lacks.
+    public let lagTime: Duration
+    /// Whether the server that answered has lost contact with the member.
+    public let isUnreachable: Bool
+    /// Its root at `comparedIndex`: agrees, differs, or disputed if there is no majority; `nil` if unknown.
+    public let agreement: String?
+
+    /// `nil` where 0 would suggest that a member keeps up although it does not answer, or only the leader can tell.
+    package var knownLag: UInt64? {
+      state.isEmpty || (isUnreachable || state == "silent") && lag == 0 ? nil : lag
+    }
   }
 
   public struct Session: Sendable {
@@ -65,8 +76,29 @@ public struct ServerStatus: Sendable {
   public let members: [Member]
   public let sessions: [Session]
   public let counters: [(name: String, value: UInt64)]
+  /// The log entry at which the members last compared their roots; 0 if none is known.
+  public let comparedIndex: UInt64
+  package let tables: [StatusTable]
 
-  init(_ response: StatusResponse) {
+  /// The server's condition in one sentence.
+  package var health: (level: HealthLevel, summary: String) {
+    guard let alarms = tables.first(where: { $0.name == StatusTable.alarms })?.rows else {
+      return (.unknown, "the server's release does not report its health")
+    }
+    if let worst = alarms.first {
+      let problem =
+        (worst.text("problem") ?? "") + (alarms.count > 1 ? " (and \(alarms.count - 1) more)" : "")
+      let isServing = worst.health != .critical && role == "leader" && readOnly == nil
+      return (worst.health, isServing ? "node \(nodeID) leads, but \(problem)" : problem)
+    }
+    if members.count == 1 { return (.ok, "this server is healthy and accepts writes") }
+    if role == "leader" { return (.ok, "all \(members.count) members are healthy") }
+    return (.ok, "node \(nodeID) is healthy and follows node \(leader)")
+  }
+
+  package init(_ response: StatusResponse) {
+    comparedIndex = response.comparedIndex.rawValue
+    tables = response.tables
     nodeID = response.nodeID.rawValue
     role = response.role
     leader = response.leader.rawValue
@@ -87,7 +119,8 @@ public struct ServerStatus: Sendable {
     members = response.members.map {
       Member(
         nodeID: $0.nodeID.rawValue, address: $0.address, match: $0.match.rawValue, lag: $0.lag,
-        state: $0.state, contact: $0.contact, role: $0.role, weight: $0.weight)
+        state: $0.state, contact: $0.contact, role: $0.role, weight: $0.weight, lagTime: $0.lagTime,
+        isUnreachable: $0.isUnreachable, agreement: $0.agreement.isEmpty ? nil : $0.agreement)
     }
     sessions = response.sessions.map {
       Session(

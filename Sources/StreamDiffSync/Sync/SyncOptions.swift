@@ -100,6 +100,9 @@ public final class SyncMeter: Sendable {
   public let reusedBytes = Count()
   public let appliedOperations = Count()
   public let conflicts = Count()
+  /// Times that the sender's report showed another chunk size, and another codec or level.
+  package let chunkChanges = Count()
+  package let encodingChanges = Count()
   /// Messages received.
   let messages = Count()
   private let currentRound = Atomic<Int>(1)
@@ -125,7 +128,11 @@ public final class SyncMeter: Sendable {
 
   /// How the sender sends; `nil` before it has said so.
   public var report: AdaptationReport? { currentReport.withLock { $0 } }
-  func update(report: AdaptationReport) { currentReport.withLock { $0 = report } }
+  func update(report: AdaptationReport) {
+    guard let last = currentReport.withLock({ exchange(&$0, with: report) }) else { return }
+    if last.chunk != report.chunk { chunkChanges.add(1) }
+    if last.encoding != report.encoding { encodingChanges.add(1) }
+  }
 }
 
 /// The result of a session, with what one connection of it carried.

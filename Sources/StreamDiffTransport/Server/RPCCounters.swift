@@ -32,6 +32,7 @@ public final class RPCCounters: Sendable {
   private let evicted = Atomic<UInt64>(0)
   private let cut = Atomic<UInt64>(0)
   let bytes = ByteCounters()
+  let latencies = CallLatencies()
 
   init() {}
 

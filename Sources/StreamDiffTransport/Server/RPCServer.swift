@@ -76,6 +76,7 @@ public final class RPCServer: Sendable {
   public func serve(_ router: RPCRouter) { shared.replace(router) }
 
   public func counters() -> RPCCounters.Snapshot { shared.counters.snapshot() }
+  package var latencies: CallLatencies { shared.counters.latencies }
 
   /// Stops accepting, tells every client to go elsewhere (GOAWAY) and lets open calls run to their end; after `grace`
   /// the remaining ones end with UNAVAILABLE. Returns when everything is closed.

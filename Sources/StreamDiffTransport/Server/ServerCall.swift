@@ -21,6 +21,7 @@ final class ServerCall {
   let stream: StreamID
   let head: GRPCRequestHead
   var admission: AccessControl.Admission
+  let start: NIODeadline
   let deadline: NIODeadline?
   var kind: Kind
   var deframer: MessageDeframer
@@ -51,6 +52,7 @@ final class ServerCall {
     self.admission = admission
     self.deadline = deadline
     self.kind = kind
+    start = now
     deframer = MessageDeframer(limit: messageBytes)
     stallDetector = StallDetector(now: now)
   }

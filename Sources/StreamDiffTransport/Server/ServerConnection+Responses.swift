@@ -134,6 +134,7 @@ extension ServerConnection {
   /// Releases everything that is held for a call whose status is decided.
   private func decided(_ call: ServerCall) {
     call.hasStatus = true
+    callTimer.ended(call, in: shared.counters.latencies)
     sendBudget.release(call.stream)
     if call.isOpenLargeCall { openLargeCalls -= 1 }
     hold(call, partial: -call.partialBytes, waiting: -call.waitingBytes)

@@ -32,6 +32,7 @@ final class ServerConnection: HTTP2Connection {
   /// Responses to unary calls that have not left.
   var unsentResponses = 0
   var sendBudget = SendBudget()
+  var callTimer = CallTimer()
   /// Streams whose tasks wait until less is unsent.
   var pausedStreams: Set<StreamID> = []
 

@@ -13,7 +13,7 @@ final class TLSAcceptor: ChannelDuplexHandler {
   private enum Phase { case undecided, passing, refused, lingering }
 
   /// The content type of a ClientHello's record (RFC 8446 §5.1).
-  private static let handshakeRecord: UInt8 = 22
+  static let handshakeRecord: UInt8 = 22
   /// A fatal `unexpected_message` alert, by which a cleartext client recognizes TLS.
   private static let alert = ByteBuffer(bytes: [21, 3, 3, 0, 2, 2, 10])
   private static let linger = TimeAmount.seconds(1)

@@ -24,6 +24,8 @@ final class TLSContexts: Sendable {
   let authorities: TrustedAuthorities
   /// Serves both directions. It requires and verifies the peer's certificate; `TLSConnector` checks host names.
   let context: NIOSSLContext
+  /// For a server's HTTP/1.1 port. It verifies a client's certificate, but admits probes that have none.
+  let httpContext: NIOSSLContext?
 
   init(
     _ source: Source, files: TLSFiles, purpose: Certificate.Purpose,
@@ -49,6 +51,9 @@ final class TLSContexts: Sendable {
       var configuration = try Self.configuration(chain, key, authorities)
       adjust(&configuration)
       context = try NIOSSLContext(configuration: configuration)
+      configuration.applicationProtocols = ["http/1.1"]
+      configuration.certificateVerification = .optionalVerification
+      httpContext = purpose == .server ? try NIOSSLContext(configuration: configuration) : nil
     } catch {
       throw TLSError(
         "\(files.certificate ?? files.ca) cannot be used for TLS (use ECDSA, RSA or Ed25519): \(error)")

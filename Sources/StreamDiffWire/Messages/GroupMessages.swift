@@ -72,6 +72,9 @@ public struct StatusResponse: WireMessage {
   public var readOnly = ""
   public var alarm = ""
   public var snapshots: SnapshotStatus?
+  package var tables: [StatusTable] = []
+  /// The entry at which the members last compared their roots.
+  package var comparedIndex = LogIndex.zero
   /// The group's id; empty for a single server.
   package var group = ""
   package var lastTransfer: TransferTimes?
@@ -106,6 +109,11 @@ public struct StatusResponse: WireMessage {
     /// One of voter, learner and joining.
     public var role = ""
     package var weight = MemberWeight()
+    /// The age of the oldest entry that the member lacks.
+    package var lagTime = Duration.zero
+    package var isUnreachable = false
+    /// One of agrees, differs and disputed; empty if the member's root is unknown.
+    package var agreement = ""
     public init() {}
   }
 
@@ -152,6 +160,10 @@ extension StatusResponse {
       if let snapshots = message.snapshots { status.snapshots = try SnapshotStatus(snapshots.pointee) }
       status.group = try ProtoCoding.string(message.group, "group")
       status.lastTransfer = message.last_transfer.map { TransferTimes($0.pointee) }
+      status.comparedIndex = LogIndex(message.compared_index)
+      for index in 0..<message.n_tables {
+        status.tables.append(try StatusTable(message.tables[index]!.pointee))
+      }
       for index in 0..<message.n_keyspaces {
         status.keyspaces.append(try KeyspaceStatus(message.keyspaces[index]!.pointee))
       }
@@ -186,6 +198,9 @@ extension StatusResponse {
       message.snapshots = snapshots?.message(in: &arena)
       message.group = arena.string(group)
       message.last_transfer = lastTransfer?.message(in: &arena)
+      message.compared_index = comparedIndex.rawValue
+      message.n_tables = tables.count
+      message.tables = arena.messages(tables, streamdiff__v1__status_table__init) { $1.fill(&$0, &$2) }
       message.n_keyspaces = keyspaces.count
       message.keyspaces = arena.messages(keyspaces, streamdiff__v1__keyspace_status__init) {
         $1.fill(&$0, &$2)
@@ -234,6 +249,9 @@ extension StatusResponse.MemberStatus {
     weight = try MemberWeight(message.weight)
     state = try ProtoCoding.string(message.state, "state")
     contact = .milliseconds(Int64(clamping: message.contact_ms))
+    lagTime = .milliseconds(Int64(clamping: message.lag_ms))
+    isUnreachable = message.unreachable != 0
+    agreement = try ProtoCoding.string(message.agreement, "agreement")
     role = try ProtoCoding.string(message.role, "role")
   }
 
@@ -242,6 +260,9 @@ extension StatusResponse.MemberStatus {
     message.address = arena.string(address)
     message.match = match.rawValue
     message.lag = lag
+    message.lag_ms = UInt64(clamping: lagTime.attoseconds / Duration.milliseconds(1).attoseconds)
+    message.unreachable = isUnreachable ? 1 : 0
+    message.agreement = arena.string(agreement)
     message.weight = weight.message(in: &arena)
     message.state = arena.string(state)
     message.contact_ms = UInt64(max(0, contact / .milliseconds(1)))

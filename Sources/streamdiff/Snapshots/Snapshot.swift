@@ -145,7 +145,12 @@ extension ServerOptions {
     var items: [(server: String, item: Item)] = []
     var failure: ExitCode?
     for (address, options) in try forEachServer() {
-      do { items += try await options.withClient(body).map { (server: address, item: $0) } } catch {
+      do {
+        items += try await options.withClient { client in
+          try await client.checkResponds()
+          return try await body(client).map { (server: address, item: $0) }
+        }
+      } catch {
         failure = Exit.because(of: error)
       }
     }

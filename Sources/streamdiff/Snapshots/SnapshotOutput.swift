@@ -78,14 +78,6 @@ extension SnapshotStatus {
     let kept = count == 0 ? "none kept" : "\(count) kept, newest \(newest.rawValue), \(leases) leased"
     return "snapshots   \(kept); \(printable(waiting.utf8))"
   }
-
-  var json: JSON {
-    .object([
-      ("count", .number(count)), ("newest", count == 0 ? .null : .number(newest.rawValue)),
-      ("leases", .number(leases)),
-      ("breaker", .string(breaker)), ("waiting", .string(waiting)),
-    ])
-  }
 }
 
 extension ExportSummary {

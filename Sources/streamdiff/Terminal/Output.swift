@@ -1,14 +1,21 @@
 import Glibc
 import StreamDiffCore
 import StreamDiffService
+import Synchronization
 
 /// Unbuffered standard output and standard error: what was printed is written, however the command ends.
 enum Output {
+  /// Set by `serve --log json`, whose standard error must contain nothing else.
+  static let complainsInJSON = Atomic(false)
+
   static func print(_ text: String) { write(Array((text + "\n").utf8)) }
 
   static func write(_ bytes: [UInt8]) { write(bytes, to: STDOUT_FILENO) }
 
-  static func complain(_ text: String) { write(Array("streamdiff: \(text)\n".utf8), to: STDERR_FILENO) }
+  static func complain(_ text: String) {
+    guard complainsInJSON.load(ordering: .relaxed) else { return note("streamdiff: \(text)\n") }
+    JSONLogHandler(label: "streamdiff").write(text, level: "error")
+  }
 
   /// Warns that setuid and setgid bits are not transferred.
   static func note(_ text: String) { write(Array(text.utf8), to: STDERR_FILENO) }
@@ -43,56 +50,6 @@ extension Output {
     complain("writing to standard output: \(String(cString: strerror(code)))")
     exit(1)
   }
-}
-
-/// A JSON value, for `--json`.
-enum JSON: ExpressibleByStringLiteral, ExpressibleByIntegerLiteral {
-  case string(String)
-  case number(Int)
-  case decimal(Double)
-  case bool(Bool)
-  case null
-  case array([JSON])
-  case object([(String, JSON)])
-
-  init(stringLiteral text: String) { self = .string(text) }
-  init(integerLiteral number: Int) { self = .number(number) }
-  /// A key or path: text if it is UTF-8, otherwise escaped text and a second member with the bytes in base64.
-  static func key(_ bytes: [UInt8], named name: String = "key") -> [(String, JSON)] {
-    if let text = String(validating: bytes, as: UTF8.self) { return [(name, .string(text))] }
-    return [(name, .string(printable(bytes))), ("\(name)_base64", .string(Base64.encode(bytes)))]
-  }
-
-  /// An entry that a push or a pull left as it was, and why.
-  static func skipped(_ path: [UInt8], _ reason: String) -> JSON {
-    .object(key(path, named: "path") + [("reason", .string(reason))])
-  }
-
-  static func number(_ number: UInt64) -> JSON { .number(Int(clamping: number)) }
-
-  var text: String {
-    switch self {
-    case .string(let text): JSONText.string(text)
-    case .number(let number): "\(number)"
-    case .decimal(let number): number.isFinite ? fixed(number, digits: 6) : "null"
-    case .bool(let isTrue): isTrue ? "true" : "false"
-    case .null: "null"
-    case .array(let items): "[\(items.map(\.text).joined(separator: ","))]"
-    case .object(let members):
-      "{\(members.map { "\(JSONText.string($0)):\($1.text)" }.joined(separator: ","))}"
-    }
-  }
-}
-
-/// Formats a number with `digits` digits after the decimal point.
-func fixed(_ number: Double, digits: Int) -> String {
-  var scale: Double = 1
-  for _ in 0..<digits { scale *= 10 }
-  let scaled = Int((abs(number) * scale).rounded())
-  let fraction = String(scaled % Int(scale))
-  let sign = number < 0 && scaled > 0 ? "-" : ""
-  guard digits > 0 else { return "\(sign)\(scaled)" }
-  return "\(sign)\(scaled / Int(scale)).\(String(repeating: "0", count: digits - fraction.count))\(fraction)"
 }
 
 /// Formats bytes in units of 1024, as tunables take them: "64MiB", "12.3MiB".

@@ -772,6 +772,141 @@ void   streamdiff__v1__status_response__free_unpacked
   assert(message->base.descriptor == &streamdiff__v1__status_response__descriptor);
   protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
 }
+void   streamdiff__v1__status_table__init
+                     (Streamdiff__V1__StatusTable         *message)
+{
+  static const Streamdiff__V1__StatusTable init_value = STREAMDIFF__V1__STATUS_TABLE__INIT;
+  *message = init_value;
+}
+size_t streamdiff__v1__status_table__get_packed_size
+                     (const Streamdiff__V1__StatusTable *message)
+{
+  assert(message->base.descriptor == &streamdiff__v1__status_table__descriptor);
+  return protobuf_c_message_get_packed_size ((const ProtobufCMessage*)(message));
+}
+size_t streamdiff__v1__status_table__pack
+                     (const Streamdiff__V1__StatusTable *message,
+                      uint8_t       *out)
+{
+  assert(message->base.descriptor == &streamdiff__v1__status_table__descriptor);
+  return protobuf_c_message_pack ((const ProtobufCMessage*)message, out);
+}
+size_t streamdiff__v1__status_table__pack_to_buffer
+                     (const Streamdiff__V1__StatusTable *message,
+                      ProtobufCBuffer *buffer)
+{
+  assert(message->base.descriptor == &streamdiff__v1__status_table__descriptor);
+  return protobuf_c_message_pack_to_buffer ((const ProtobufCMessage*)message, buffer);
+}
+Streamdiff__V1__StatusTable *
+       streamdiff__v1__status_table__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data)
+{
+  return (Streamdiff__V1__StatusTable *)
+     protobuf_c_message_unpack (&streamdiff__v1__status_table__descriptor,
+                                allocator, len, data);
+}
+void   streamdiff__v1__status_table__free_unpacked
+                     (Streamdiff__V1__StatusTable *message,
+                      ProtobufCAllocator *allocator)
+{
+  if(!message)
+    return;
+  assert(message->base.descriptor == &streamdiff__v1__status_table__descriptor);
+  protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
+}
+void   streamdiff__v1__status_row__init
+                     (Streamdiff__V1__StatusRow         *message)
+{
+  static const Streamdiff__V1__StatusRow init_value = STREAMDIFF__V1__STATUS_ROW__INIT;
+  *message = init_value;
+}
+size_t streamdiff__v1__status_row__get_packed_size
+                     (const Streamdiff__V1__StatusRow *message)
+{
+  assert(message->base.descriptor == &streamdiff__v1__status_row__descriptor);
+  return protobuf_c_message_get_packed_size ((const ProtobufCMessage*)(message));
+}
+size_t streamdiff__v1__status_row__pack
+                     (const Streamdiff__V1__StatusRow *message,
+                      uint8_t       *out)
+{
+  assert(message->base.descriptor == &streamdiff__v1__status_row__descriptor);
+  return protobuf_c_message_pack ((const ProtobufCMessage*)message, out);
+}
+size_t streamdiff__v1__status_row__pack_to_buffer
+                     (const Streamdiff__V1__StatusRow *message,
+                      ProtobufCBuffer *buffer)
+{
+  assert(message->base.descriptor == &streamdiff__v1__status_row__descriptor);
+  return protobuf_c_message_pack_to_buffer ((const ProtobufCMessage*)message, buffer);
+}
+Streamdiff__V1__StatusRow *
+       streamdiff__v1__status_row__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data)
+{
+  return (Streamdiff__V1__StatusRow *)
+     protobuf_c_message_unpack (&streamdiff__v1__status_row__descriptor,
+                                allocator, len, data);
+}
+void   streamdiff__v1__status_row__free_unpacked
+                     (Streamdiff__V1__StatusRow *message,
+                      ProtobufCAllocator *allocator)
+{
+  if(!message)
+    return;
+  assert(message->base.descriptor == &streamdiff__v1__status_row__descriptor);
+  protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
+}
+void   streamdiff__v1__status_field__init
+                     (Streamdiff__V1__StatusField         *message)
+{
+  static const Streamdiff__V1__StatusField init_value = STREAMDIFF__V1__STATUS_FIELD__INIT;
+  *message = init_value;
+}
+size_t streamdiff__v1__status_field__get_packed_size
+                     (const Streamdiff__V1__StatusField *message)
+{
+  assert(message->base.descriptor == &streamdiff__v1__status_field__descriptor);
+  return protobuf_c_message_get_packed_size ((const ProtobufCMessage*)(message));
+}
+size_t streamdiff__v1__status_field__pack
+                     (const Streamdiff__V1__StatusField *message,
+                      uint8_t       *out)
+{
+  assert(message->base.descriptor == &streamdiff__v1__status_field__descriptor);
+  return protobuf_c_message_pack ((const ProtobufCMessage*)message, out);
+}
+size_t streamdiff__v1__status_field__pack_to_buffer
+                     (const Streamdiff__V1__StatusField *message,
+                      ProtobufCBuffer *buffer)
+{
+  assert(message->base.descriptor == &streamdiff__v1__status_field__descriptor);
+  return protobuf_c_message_pack_to_buffer ((const ProtobufCMessage*)message, buffer);
+}
+Streamdiff__V1__StatusField *
+       streamdiff__v1__status_field__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data)
+{
+  return (Streamdiff__V1__StatusField *)
+     protobuf_c_message_unpack (&streamdiff__v1__status_field__descriptor,
+                                allocator, len, data);
+}
+void   streamdiff__v1__status_field__free_unpacked
+                     (Streamdiff__V1__StatusField *message,
+                      ProtobufCAllocator *allocator)
+{
+  if(!message)
+    return;
+  assert(message->base.descriptor == &streamdiff__v1__status_field__descriptor);
+  protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
+}
 void   streamdiff__v1__snapshot_status__init
                      (Streamdiff__V1__SnapshotStatus         *message)
 {
@@ -1890,7 +2025,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__status_request__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__status_request__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__status_response__field_descriptors[17] =
+static const ProtobufCFieldDescriptor streamdiff__v1__status_response__field_descriptors[19] =
 {
   {
     "node_id",
@@ -2073,6 +2208,30 @@ static const ProtobufCFieldDescriptor streamdiff__v1__status_response__field_des
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
   {
+    "tables",
+    30,
+    PROTOBUF_C_LABEL_REPEATED,
+    PROTOBUF_C_TYPE_MESSAGE,
+    offsetof(Streamdiff__V1__StatusResponse, n_tables),
+    offsetof(Streamdiff__V1__StatusResponse, tables),
+    &streamdiff__v1__status_table__descriptor,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "compared_index",
+    31,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__StatusResponse, compared_index),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
     "group",
     65,
     PROTOBUF_C_LABEL_NONE,
@@ -2101,10 +2260,11 @@ static const unsigned streamdiff__v1__status_response__field_indices_by_name[] =
   13,   /* field[13] = alarm */
   5,   /* field[5] = applied */
   4,   /* field[4] = commit */
+  16,   /* field[16] = compared_index */
   10,   /* field[10] = counters */
-  15,   /* field[15] = group */
+  17,   /* field[17] = group */
   7,   /* field[7] = keyspaces */
-  16,   /* field[16] = last_transfer */
+  18,   /* field[18] = last_transfer */
   2,   /* field[2] = leader */
   8,   /* field[8] = members */
   0,   /* field[0] = node_id */
@@ -2113,14 +2273,16 @@ static const unsigned streamdiff__v1__status_response__field_indices_by_name[] =
   9,   /* field[9] = sessions */
   14,   /* field[14] = snapshots */
   6,   /* field[6] = syncing */
+  15,   /* field[15] = tables */
   3,   /* field[3] = term */
   11,   /* field[11] = version */
 };
-static const ProtobufCIntRange streamdiff__v1__status_response__number_ranges[2 + 1] =
+static const ProtobufCIntRange streamdiff__v1__status_response__number_ranges[3 + 1] =
 {
   { 1, 0 },
-  { 65, 15 },
-  { 0, 17 }
+  { 30, 15 },
+  { 65, 17 },
+  { 0, 19 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__status_response__descriptor =
 {
@@ -2130,11 +2292,203 @@ const ProtobufCMessageDescriptor streamdiff__v1__status_response__descriptor =
   "Streamdiff__V1__StatusResponse",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__StatusResponse),
-  17,
+  19,
   streamdiff__v1__status_response__field_descriptors,
   streamdiff__v1__status_response__field_indices_by_name,
-  2,  streamdiff__v1__status_response__number_ranges,
+  3,  streamdiff__v1__status_response__number_ranges,
   (ProtobufCMessageInit) streamdiff__v1__status_response__init,
+  NULL,NULL,NULL    /* reserved[123] */
+};
+static const ProtobufCFieldDescriptor streamdiff__v1__status_table__field_descriptors[2] =
+{
+  {
+    "name",
+    1,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_STRING,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__StatusTable, name),
+    NULL,
+    &protobuf_c_empty_string,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "rows",
+    2,
+    PROTOBUF_C_LABEL_REPEATED,
+    PROTOBUF_C_TYPE_MESSAGE,
+    offsetof(Streamdiff__V1__StatusTable, n_rows),
+    offsetof(Streamdiff__V1__StatusTable, rows),
+    &streamdiff__v1__status_row__descriptor,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+};
+static const unsigned streamdiff__v1__status_table__field_indices_by_name[] = {
+  0,   /* field[0] = name */
+  1,   /* field[1] = rows */
+};
+static const ProtobufCIntRange streamdiff__v1__status_table__number_ranges[1 + 1] =
+{
+  { 1, 0 },
+  { 0, 2 }
+};
+const ProtobufCMessageDescriptor streamdiff__v1__status_table__descriptor =
+{
+  PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.StatusTable",
+  "StatusTable",
+  "Streamdiff__V1__StatusTable",
+  "streamdiff.v1",
+  sizeof(Streamdiff__V1__StatusTable),
+  2,
+  streamdiff__v1__status_table__field_descriptors,
+  streamdiff__v1__status_table__field_indices_by_name,
+  1,  streamdiff__v1__status_table__number_ranges,
+  (ProtobufCMessageInit) streamdiff__v1__status_table__init,
+  NULL,NULL,NULL    /* reserved[123] */
+};
+static const ProtobufCFieldDescriptor streamdiff__v1__status_row__field_descriptors[2] =
+{
+  {
+    "health",
+    1,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_STRING,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__StatusRow, health),
+    NULL,
+    &protobuf_c_empty_string,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "fields",
+    2,
+    PROTOBUF_C_LABEL_REPEATED,
+    PROTOBUF_C_TYPE_MESSAGE,
+    offsetof(Streamdiff__V1__StatusRow, n_fields),
+    offsetof(Streamdiff__V1__StatusRow, fields),
+    &streamdiff__v1__status_field__descriptor,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+};
+static const unsigned streamdiff__v1__status_row__field_indices_by_name[] = {
+  1,   /* field[1] = fields */
+  0,   /* field[0] = health */
+};
+static const ProtobufCIntRange streamdiff__v1__status_row__number_ranges[1 + 1] =
+{
+  { 1, 0 },
+  { 0, 2 }
+};
+const ProtobufCMessageDescriptor streamdiff__v1__status_row__descriptor =
+{
+  PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.StatusRow",
+  "StatusRow",
+  "Streamdiff__V1__StatusRow",
+  "streamdiff.v1",
+  sizeof(Streamdiff__V1__StatusRow),
+  2,
+  streamdiff__v1__status_row__field_descriptors,
+  streamdiff__v1__status_row__field_indices_by_name,
+  1,  streamdiff__v1__status_row__number_ranges,
+  (ProtobufCMessageInit) streamdiff__v1__status_row__init,
+  NULL,NULL,NULL    /* reserved[123] */
+};
+static const ProtobufCFieldDescriptor streamdiff__v1__status_field__field_descriptors[5] =
+{
+  {
+    "name",
+    1,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_STRING,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__StatusField, name),
+    NULL,
+    &protobuf_c_empty_string,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "text",
+    2,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_STRING,
+    offsetof(Streamdiff__V1__StatusField, value_case),
+    offsetof(Streamdiff__V1__StatusField, text),
+    NULL,
+    &protobuf_c_empty_string,
+    0 | PROTOBUF_C_FIELD_FLAG_ONEOF,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "integer",
+    3,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    offsetof(Streamdiff__V1__StatusField, value_case),
+    offsetof(Streamdiff__V1__StatusField, integer),
+    NULL,
+    NULL,
+    0 | PROTOBUF_C_FIELD_FLAG_ONEOF,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "number",
+    4,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_DOUBLE,
+    offsetof(Streamdiff__V1__StatusField, value_case),
+    offsetof(Streamdiff__V1__StatusField, number),
+    NULL,
+    NULL,
+    0 | PROTOBUF_C_FIELD_FLAG_ONEOF,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "flag",
+    5,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    offsetof(Streamdiff__V1__StatusField, value_case),
+    offsetof(Streamdiff__V1__StatusField, flag),
+    NULL,
+    NULL,
+    0 | PROTOBUF_C_FIELD_FLAG_ONEOF,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+};
+static const unsigned streamdiff__v1__status_field__field_indices_by_name[] = {
+  4,   /* field[4] = flag */
+  2,   /* field[2] = integer */
+  0,   /* field[0] = name */
+  3,   /* field[3] = number */
+  1,   /* field[1] = text */
+};
+static const ProtobufCIntRange streamdiff__v1__status_field__number_ranges[1 + 1] =
+{
+  { 1, 0 },
+  { 0, 5 }
+};
+const ProtobufCMessageDescriptor streamdiff__v1__status_field__descriptor =
+{
+  PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.StatusField",
+  "StatusField",
+  "Streamdiff__V1__StatusField",
+  "streamdiff.v1",
+  sizeof(Streamdiff__V1__StatusField),
+  5,
+  streamdiff__v1__status_field__field_descriptors,
+  streamdiff__v1__status_field__field_indices_by_name,
+  1,  streamdiff__v1__status_field__number_ranges,
+  (ProtobufCMessageInit) streamdiff__v1__status_field__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
 static const ProtobufCFieldDescriptor streamdiff__v1__snapshot_status__field_descriptors[5] =
@@ -2343,7 +2697,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__keyspace_status__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__keyspace_status__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__member_status__field_descriptors[8] =
+static const ProtobufCFieldDescriptor streamdiff__v1__member_status__field_descriptors[11] =
 {
   {
     "node_id",
@@ -2430,6 +2784,42 @@ static const ProtobufCFieldDescriptor streamdiff__v1__member_status__field_descr
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
   {
+    "lag_ms",
+    30,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MemberStatus, lag_ms),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "unreachable",
+    31,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MemberStatus, unreachable),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "agreement",
+    32,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_STRING,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MemberStatus, agreement),
+    NULL,
+    &protobuf_c_empty_string,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
     "weight",
     65,
     PROTOBUF_C_LABEL_NONE,
@@ -2444,19 +2834,23 @@ static const ProtobufCFieldDescriptor streamdiff__v1__member_status__field_descr
 };
 static const unsigned streamdiff__v1__member_status__field_indices_by_name[] = {
   1,   /* field[1] = address */
+  9,   /* field[9] = agreement */
   5,   /* field[5] = contact_ms */
   3,   /* field[3] = lag */
+  7,   /* field[7] = lag_ms */
   2,   /* field[2] = match */
   0,   /* field[0] = node_id */
   6,   /* field[6] = role */
   4,   /* field[4] = state */
-  7,   /* field[7] = weight */
+  8,   /* field[8] = unreachable */
+  10,   /* field[10] = weight */
 };
-static const ProtobufCIntRange streamdiff__v1__member_status__number_ranges[2 + 1] =
+static const ProtobufCIntRange streamdiff__v1__member_status__number_ranges[3 + 1] =
 {
   { 1, 0 },
-  { 65, 7 },
-  { 0, 8 }
+  { 30, 7 },
+  { 65, 10 },
+  { 0, 11 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__member_status__descriptor =
 {
@@ -2466,10 +2860,10 @@ const ProtobufCMessageDescriptor streamdiff__v1__member_status__descriptor =
   "Streamdiff__V1__MemberStatus",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__MemberStatus),
-  8,
+  11,
   streamdiff__v1__member_status__field_descriptors,
   streamdiff__v1__member_status__field_indices_by_name,
-  2,  streamdiff__v1__member_status__number_ranges,
+  3,  streamdiff__v1__member_status__number_ranges,
   (ProtobufCMessageInit) streamdiff__v1__member_status__init,
   NULL,NULL,NULL    /* reserved[123] */
 };

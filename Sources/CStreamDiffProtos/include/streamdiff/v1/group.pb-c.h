@@ -34,6 +34,9 @@ typedef struct Streamdiff__V1__TransferLeadershipRequest Streamdiff__V1__Transfe
 typedef struct Streamdiff__V1__TransferLeadershipResponse Streamdiff__V1__TransferLeadershipResponse;
 typedef struct Streamdiff__V1__StatusRequest Streamdiff__V1__StatusRequest;
 typedef struct Streamdiff__V1__StatusResponse Streamdiff__V1__StatusResponse;
+typedef struct Streamdiff__V1__StatusTable Streamdiff__V1__StatusTable;
+typedef struct Streamdiff__V1__StatusRow Streamdiff__V1__StatusRow;
+typedef struct Streamdiff__V1__StatusField Streamdiff__V1__StatusField;
 typedef struct Streamdiff__V1__SnapshotStatus Streamdiff__V1__SnapshotStatus;
 typedef struct Streamdiff__V1__KeyspaceStatus Streamdiff__V1__KeyspaceStatus;
 typedef struct Streamdiff__V1__MemberStatus Streamdiff__V1__MemberStatus;
@@ -361,6 +364,12 @@ struct  Streamdiff__V1__StatusResponse
    */
   char *alarm;
   Streamdiff__V1__SnapshotStatus *snapshots;
+  size_t n_tables;
+  Streamdiff__V1__StatusTable **tables;
+  /*
+   * the entry to which MemberStatus.agreement refers; 0: none
+   */
+  uint64_t compared_index;
   /*
    * the group's id; empty for a single server
    */
@@ -372,7 +381,63 @@ struct  Streamdiff__V1__StatusResponse
 };
 #define STREAMDIFF__V1__STATUS_RESPONSE__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__status_response__descriptor) \
-    , 0, (char *)protobuf_c_empty_string, 0, 0, 0, 0, 0, 0,NULL, 0,NULL, 0,NULL, 0,NULL, (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, NULL, (char *)protobuf_c_empty_string, NULL }
+    , 0, (char *)protobuf_c_empty_string, 0, 0, 0, 0, 0, 0,NULL, 0,NULL, 0,NULL, 0,NULL, (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, NULL, 0,NULL, 0, (char *)protobuf_c_empty_string, NULL }
+
+
+/*
+ * A list that clients can display without knowing the feature behind it. The rows of "alarms" have a problem and a remedy.
+ */
+struct  Streamdiff__V1__StatusTable
+{
+  ProtobufCMessage base;
+  char *name;
+  size_t n_rows;
+  Streamdiff__V1__StatusRow **rows;
+};
+#define STREAMDIFF__V1__STATUS_TABLE__INIT \
+ { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__status_table__descriptor) \
+    , (char *)protobuf_c_empty_string, 0,NULL }
+
+
+struct  Streamdiff__V1__StatusRow
+{
+  ProtobufCMessage base;
+  /*
+   * ok, unknown, warning or critical
+   */
+  char *health;
+  size_t n_fields;
+  Streamdiff__V1__StatusField **fields;
+};
+#define STREAMDIFF__V1__STATUS_ROW__INIT \
+ { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__status_row__descriptor) \
+    , (char *)protobuf_c_empty_string, 0,NULL }
+
+
+typedef enum {
+  STREAMDIFF__V1__STATUS_FIELD__VALUE__NOT_SET = 0,
+  STREAMDIFF__V1__STATUS_FIELD__VALUE_TEXT = 2,
+  STREAMDIFF__V1__STATUS_FIELD__VALUE_INTEGER = 3,
+  STREAMDIFF__V1__STATUS_FIELD__VALUE_NUMBER = 4,
+  STREAMDIFF__V1__STATUS_FIELD__VALUE_FLAG = 5
+    PROTOBUF_C__FORCE_ENUM_TO_BE_INT_SIZE(STREAMDIFF__V1__STATUS_FIELD__VALUE__CASE)
+} Streamdiff__V1__StatusField__ValueCase;
+
+struct  Streamdiff__V1__StatusField
+{
+  ProtobufCMessage base;
+  char *name;
+  Streamdiff__V1__StatusField__ValueCase value_case;
+  union {
+    char *text;
+    uint64_t integer;
+    double number;
+    protobuf_c_boolean flag;
+  };
+};
+#define STREAMDIFF__V1__STATUS_FIELD__INIT \
+ { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__status_field__descriptor) \
+    , (char *)protobuf_c_empty_string, STREAMDIFF__V1__STATUS_FIELD__VALUE__NOT_SET, {0} }
 
 
 struct  Streamdiff__V1__SnapshotStatus
@@ -445,11 +510,23 @@ struct  Streamdiff__V1__MemberStatus
    * voter, learner, joining (a voter when the change under way ends)
    */
   char *role;
+  /*
+   * age of the oldest entry that it lacks
+   */
+  uint64_t lag_ms;
+  /*
+   * the replica that answers has no connection to it, or leads and has missed its answers
+   */
+  protobuf_c_boolean unreachable;
+  /*
+   * its root against the majority's: agrees, differs, or disputed without a majority; empty: unknown
+   */
+  char *agreement;
   Streamdiff__V1__MemberWeight *weight;
 };
 #define STREAMDIFF__V1__MEMBER_STATUS__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__member_status__descriptor) \
-    , 0, (char *)protobuf_c_empty_string, 0, 0, (char *)protobuf_c_empty_string, 0, (char *)protobuf_c_empty_string, NULL }
+    , 0, (char *)protobuf_c_empty_string, 0, 0, (char *)protobuf_c_empty_string, 0, (char *)protobuf_c_empty_string, 0, 0, (char *)protobuf_c_empty_string, NULL }
 
 
 struct  Streamdiff__V1__SessionStatus
@@ -830,6 +907,63 @@ Streamdiff__V1__StatusResponse *
 void   streamdiff__v1__status_response__free_unpacked
                      (Streamdiff__V1__StatusResponse *message,
                       ProtobufCAllocator *allocator);
+/* Streamdiff__V1__StatusTable methods */
+void   streamdiff__v1__status_table__init
+                     (Streamdiff__V1__StatusTable         *message);
+size_t streamdiff__v1__status_table__get_packed_size
+                     (const Streamdiff__V1__StatusTable   *message);
+size_t streamdiff__v1__status_table__pack
+                     (const Streamdiff__V1__StatusTable   *message,
+                      uint8_t             *out);
+size_t streamdiff__v1__status_table__pack_to_buffer
+                     (const Streamdiff__V1__StatusTable   *message,
+                      ProtobufCBuffer     *buffer);
+Streamdiff__V1__StatusTable *
+       streamdiff__v1__status_table__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data);
+void   streamdiff__v1__status_table__free_unpacked
+                     (Streamdiff__V1__StatusTable *message,
+                      ProtobufCAllocator *allocator);
+/* Streamdiff__V1__StatusRow methods */
+void   streamdiff__v1__status_row__init
+                     (Streamdiff__V1__StatusRow         *message);
+size_t streamdiff__v1__status_row__get_packed_size
+                     (const Streamdiff__V1__StatusRow   *message);
+size_t streamdiff__v1__status_row__pack
+                     (const Streamdiff__V1__StatusRow   *message,
+                      uint8_t             *out);
+size_t streamdiff__v1__status_row__pack_to_buffer
+                     (const Streamdiff__V1__StatusRow   *message,
+                      ProtobufCBuffer     *buffer);
+Streamdiff__V1__StatusRow *
+       streamdiff__v1__status_row__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data);
+void   streamdiff__v1__status_row__free_unpacked
+                     (Streamdiff__V1__StatusRow *message,
+                      ProtobufCAllocator *allocator);
+/* Streamdiff__V1__StatusField methods */
+void   streamdiff__v1__status_field__init
+                     (Streamdiff__V1__StatusField         *message);
+size_t streamdiff__v1__status_field__get_packed_size
+                     (const Streamdiff__V1__StatusField   *message);
+size_t streamdiff__v1__status_field__pack
+                     (const Streamdiff__V1__StatusField   *message,
+                      uint8_t             *out);
+size_t streamdiff__v1__status_field__pack_to_buffer
+                     (const Streamdiff__V1__StatusField   *message,
+                      ProtobufCBuffer     *buffer);
+Streamdiff__V1__StatusField *
+       streamdiff__v1__status_field__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data);
+void   streamdiff__v1__status_field__free_unpacked
+                     (Streamdiff__V1__StatusField *message,
+                      ProtobufCAllocator *allocator);
 /* Streamdiff__V1__SnapshotStatus methods */
 void   streamdiff__v1__snapshot_status__init
                      (Streamdiff__V1__SnapshotStatus         *message);
@@ -978,6 +1112,15 @@ typedef void (*Streamdiff__V1__StatusRequest_Closure)
 typedef void (*Streamdiff__V1__StatusResponse_Closure)
                  (const Streamdiff__V1__StatusResponse *message,
                   void *closure_data);
+typedef void (*Streamdiff__V1__StatusTable_Closure)
+                 (const Streamdiff__V1__StatusTable *message,
+                  void *closure_data);
+typedef void (*Streamdiff__V1__StatusRow_Closure)
+                 (const Streamdiff__V1__StatusRow *message,
+                  void *closure_data);
+typedef void (*Streamdiff__V1__StatusField_Closure)
+                 (const Streamdiff__V1__StatusField *message,
+                  void *closure_data);
 typedef void (*Streamdiff__V1__SnapshotStatus_Closure)
                  (const Streamdiff__V1__SnapshotStatus *message,
                   void *closure_data);
@@ -1091,6 +1234,9 @@ extern const ProtobufCMessageDescriptor streamdiff__v1__transfer_leadership_requ
 extern const ProtobufCMessageDescriptor streamdiff__v1__transfer_leadership_response__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__status_request__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__status_response__descriptor;
+extern const ProtobufCMessageDescriptor streamdiff__v1__status_table__descriptor;
+extern const ProtobufCMessageDescriptor streamdiff__v1__status_row__descriptor;
+extern const ProtobufCMessageDescriptor streamdiff__v1__status_field__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__snapshot_status__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__keyspace_status__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__member_status__descriptor;

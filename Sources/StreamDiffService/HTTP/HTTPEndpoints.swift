@@ -1,0 +1,55 @@
+import StreamDiffCore
+import StreamDiffSync
+import StreamDiffTransport
+import StreamDiffWire
+
+/// The paths of `serve --http`. None of them needs a quorum or waits for the disk.
+struct HTTPEndpoints: Sendable {
+  let access: HTTPAccess
+  let sources: StatusSources
+  let version: String
+  /// What gRPC health reports for the named services.
+  let isReady: @Sendable () -> Bool
+  /// `nil` while no replica is open.
+  let current: @Sendable () -> KeyspaceCache?
+  /// Why no replica is open.
+  let waiting: @Sendable () -> String?
+
+  func respond(to request: HTTPRequest) async -> HTTPResponse {
+    let rights = access.rights(of: request)
+    let isReader = rights.allows(Permission(.reader, in: .anyKeyspace))
+    switch request.path {
+    case "/livez", "/healthz": return HTTPResponse(200, "ok\n")
+    case "/readyz": return isReady() ? HTTPResponse(200, "ok\n") : HTTPResponse(503, "not ready\n")
+    case "/metrics" where rights.allows(Permission(.reader)):
+      return HTTPResponse(
+        200, PrometheusText(await snapshot(for: rights).report).text, type: PrometheusText.contentType)
+    case "/api/status" where isReader:
+      return HTTPResponse(
+        200, ServerStatus(await snapshot(for: rights).response).json.text + "\n", type: "application/json")
+    case "/" where isReader: return StatusPage.response
+    case "/", "/api/status", "/metrics": return access.refusal(of: request)
+    default: return HTTPResponse(404, "not found: try /, /api/status, /metrics, /livez or /readyz\n")
+    }
+  }
+
+  private func snapshot(for rights: Rights) async -> StatusSnapshot {
+    let keyspaces = await current()?.keyspaces()
+    // The replica may have closed during the wait.
+    if let group = current()?.group {
+      let report = sources.report(on: group.replica)
+      return StatusSnapshot(group.status(with: keyspaces ?? []), report, of: group.replica, for: rights)
+    }
+    var status = StatusResponse()
+    status.role = "starting"
+    status.version = version
+    var report = sources.report(on: nil)
+    report.add(ReplicaMetrics.hasLeader, false)
+    report.alarm(
+      .critical, waiting() ?? "the replica is not open",
+      remedy:
+        "If this lasts, start all members in `--peers`, or add a joining server with `streamdiff member add`."
+    )
+    return StatusSnapshot(status, report, of: nil, for: rights)
+  }
+}

@@ -1,0 +1,54 @@
+import StreamDiffCore
+import StreamDiffStorage
+import StreamDiffWire
+
+/// The sizes and roots of a replica's keyspaces, for scrapes and the page.
+///
+/// They need up-to-date Merkle trees. The cache limits the time spent on that however often clients poll, and answers
+/// with older values while the disk hangs.
+final class KeyspaceCache: Sendable {
+  private struct State {
+    var keyspaces: [StatusResponse.KeyspaceStatus]?
+    var isRefreshing = false
+    var nextRefresh = ContinuousClock.now
+  }
+
+  private static let timeout = Duration.milliseconds(500)
+  /// A refresh that takes longer is followed by a pause of `pauseFactor` times the excess.
+  private static let cheapRefresh = Duration.milliseconds(5)
+  private static let pauseFactor = 50
+  private static let longestPause = Duration.seconds(30)
+
+  let group: GroupService
+  private let state = AsyncCondition(State())
+
+  init(_ group: GroupService) { self.group = group }
+
+  /// - Returns: `nil` until the first refresh has succeeded.
+  func keyspaces() async -> [StatusResponse.KeyspaceStatus]? {
+    refreshIfDue()
+    await withTaskGroup(of: Void.self) { [state] tasks in
+      tasks.addTask { _ = try? await state.waitUnlessCancelled { $0.isRefreshing ? nil : true } }
+      tasks.addTask { try? await Task.sleep(for: Self.timeout) }
+      await tasks.next()
+      tasks.cancelAll()
+    }
+    return state.withLock { $0.keyspaces }
+  }
+
+  private func refreshIfDue() {
+    let start = ContinuousClock.now
+    guard state.withLock({ start >= $0.nextRefresh && !exchange(&$0.isRefreshing, with: true) }) else {
+      return
+    }
+    group.replica.refreshedView(of: nil) { [group, state] view in
+      let keyspaces = (try? view.get()).map { group.keyspaces($0, roots: true) }
+      let pause = min((start.duration(to: .now) - Self.cheapRefresh) * Self.pauseFactor, Self.longestPause)
+      state.update { state in
+        state.keyspaces = keyspaces
+        state.isRefreshing = false
+        state.nextRefresh = .now + pause
+      }
+    }
+  }
+}

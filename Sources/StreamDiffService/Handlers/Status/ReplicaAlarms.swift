@@ -1,0 +1,79 @@
+import StreamDiffCore
+import StreamDiffReplica
+import StreamDiffWire
+
+/// Finds what is wrong with a replica and its group, and says what to do about it.
+struct ReplicaAlarms {
+  /// A smaller lag is normal during bulk writes.
+  private static let toleratedLag = Duration.seconds(10)
+
+  let replica: Replica
+  let status: StatusResponse
+
+  func report(to report: inout StatusReport) {
+    addOwn(to: &report)
+    if status.leader == .none {
+      report.alarm(
+        .critical, "node \(status.nodeID.rawValue) has no leader and cannot accept writes",
+        remedy: "If this outlasts an election, start or reconnect a majority of the voters.")
+    }
+    for member in status.members where member.nodeID != status.nodeID { add(member, to: &report) }
+    for keyspace in status.keyspaces where !keyspace.damage.isEmpty {
+      report.alarm(
+        .critical, "keyspace \(keyspace.name) cannot be compared: \(keyspace.damage)",
+        remedy: "List the damage with `streamdiff verify --deep`.", keyspace: keyspace.name)
+    }
+    if let snapshots = status.snapshots, snapshots.breaker != "closed" {
+      report.alarm(
+        .warning, "snapshots are failing: \(snapshots.waiting)",
+        remedy: "Remove the cause, then run `streamdiff snapshot reset`.")
+    }
+  }
+
+  private func addOwn(to report: inout StatusReport) {
+    if replica.isStalled {
+      report.alarm(
+        .critical, "the disk of the log does not respond", remedy: "Check the device and the kernel log.")
+    }
+    if let alarm = replica.alarm {
+      report.alarm(
+        .critical, alarm,
+        remedy: replica.withdrawal == nil
+          ? "Compare the members with `streamdiff verify --group`, and list damage with `streamdiff verify --deep`."
+          : "Remove the cause. The member keeps trying to repair itself.")
+    }
+    if replica.withdrawal != nil {
+      report.alarm(
+        .warning, "node \(status.nodeID.rawValue) is repairing its state and serves no clients",
+        remedy: "Keep the other members running until the repair ends.")
+    } else if let reason = replica.failure ?? replica.halt {
+      report.alarm(
+        .critical, reason.detail, remedy: "Stop the server and run `streamdiff check` on its data directory.")
+    } else if let reason = replica.readOnly {
+      report.alarm(
+        .critical, reason.detail, remedy: "Add disk space, or delete data and run `streamdiff compact`.")
+    }
+  }
+
+  private func add(_ member: StatusResponse.MemberStatus, to report: inout StatusReport) {
+    let number = member.nodeID.rawValue
+    let condition = PeerStatus.Condition(rawValue: member.state)
+    if member.isUnreachable {
+      report.alarm(
+        .warning, "node \(number) at \(member.address) is unreachable",
+        remedy:
+          "Start it or check the network. If it is lost for good, run `streamdiff member remove \(number)`.")
+    } else if condition == .full {
+      report.alarm(
+        .warning, "node \(number) is out of disk space", remedy: "Add disk space on \(member.address).")
+    } else if condition == .needsCopy {
+      report.alarm(
+        .warning, "node \(number) is repairing its state",
+        remedy: "If this lasts, run `streamdiff status --server \(member.address)` for the reason.")
+    } else if member.lagTime > Self.toleratedLag {
+      report.alarm(
+        .warning, "node \(number) is \(Int(member.lagTime.seconds)) s behind the leader",
+        remedy: "Check its disk, and its link with `streamdiff status --sessions`.")
+    }
+  }
+}

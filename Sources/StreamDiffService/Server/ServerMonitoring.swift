@@ -1,0 +1,66 @@
+import Glibc
+import Logging
+import NIOCore
+import StreamDiffReplica
+import StreamDiffSync
+import StreamDiffTransport
+import Synchronization
+
+/// A server's status sources, the counters that outlive its replicas, and its HTTP port.
+final class ServerMonitoring: Sendable {
+  let sources = StatusSources()
+  let counters: ReplicaCounters
+  private let configuration: ServerConfiguration
+  private let current = Mutex<KeyspaceCache?>(nil)
+  private let listening = Mutex<HTTPServer?>(nil)
+
+  init(_ configuration: ServerConfiguration) {
+    self.configuration = configuration
+    // Only /metrics shows histograms.
+    counters = ReplicaCounters(latencies: configuration.http == nil ? nil : ReplicaLatencies())
+  }
+
+  var address: ServerAddress? {
+    listening.withLock { $0 }.map { ServerAddress(host: $0.host, port: $0.port) }
+  }
+
+  /// The most descriptors that the HTTP port uses.
+  var descriptors: Int { configuration.http == nil ? 0 : HTTPServer.connectionLimit + 1 }
+
+  /// - Parameter group: the service of the open replica; `nil` while none is open.
+  func follow(_ group: GroupService?) { current.withLock { $0 = group.map(KeyspaceCache.init) } }
+
+  /// Opens the HTTP port, if one is configured.
+  func listen(
+    beside rpc: RPCServer, _ health: HealthMonitor, _ supervisor: ReplicaSupervisor, _ dialer: Dialer,
+    logger: Logger
+  ) async throws(ClientFailure) {
+    guard let wanted = configuration.http, let access = configuration.httpAccess else { return }
+    rpc.latencies.enable()
+    let endpoints = HTTPEndpoints(
+      access: access, sources: sources, version: configuration.version, isReady: { health.isReady },
+      current: { self.current.withLock { $0 } }, waiting: { supervisor.membership?.peers.waiting })
+    let server: HTTPServer
+    do {
+      server = try await HTTPServer(
+        host: wanted.host, port: wanted.port, tls: dialer.tls, group: dialer.loops
+      ) {
+        await endpoints.respond(to: $0)
+      }
+    } catch {
+      let reason = (error as? IOError).map { String(cString: strerror($0.errnoCode)) } ?? "\(error)"
+      throw ClientFailure(.failed, "cannot listen on --http \(wanted): \(reason)")
+    }
+    listening.withLock { $0 = server }
+    let bound = ServerAddress(host: server.host, port: server.port)
+    logger.info("serving the status page and metrics at \(dialer.tls == nil ? "http" : "https")://\(bound)/")
+    configuration.onHTTPBound?(bound)
+  }
+
+  /// Call this before the replica closes.
+  func stop() async {
+    await listening.withLock { $0.take() }?.close()
+    follow(nil)
+    sources.removeAll()
+  }
+}

@@ -1,0 +1,138 @@
+# Prometheus rules for StreamDiff. Scrape each group as one job whose name contains "streamdiff".
+groups:
+  - name: streamdiff-recording
+    rules:
+      # Seconds.
+      - record: consensus_commit_latency_99
+        expr: histogram_quantile(0.99, rate(streamdiff_commit_duration_seconds_bucket[5m]))
+      # Failed or broken connections to other members, per second.
+      - record: peer_discovery_fail_rate
+        expr: rate(streamdiff_peer_connection_failures_total[5m])
+
+  - name: streamdiff-alerts
+    rules:
+      - alert: StreamDiffDown
+        expr: up{job=~".*streamdiff.*"} == 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "Prometheus cannot scrape {{ $labels.instance }}."
+          description: Check that the server runs with --http, and read its log.
+      - alert: StreamDiffNoLeader
+        expr: streamdiff_has_leader == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has no leader."
+          description: Start or reconnect a majority of the voters.
+      - alert: StreamDiffFrequentElections
+        expr: increase(streamdiff_leader_changes_total[15m]) >= 4
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} saw four or more elections in 15 minutes."
+          description: Check disk and network latency, or raise --election.
+      - alert: StreamDiffMemberUnreachable
+        expr: max by (job, member) (streamdiff_member_up == 0)
+        for: 3m
+        labels: {severity: warning}
+        annotations:
+          summary: "Node {{ $labels.member }} is unreachable for at least one member."
+          description: Start it or check the network. Remove it if it is lost for good.
+      - alert: StreamDiffMemberLagging
+        expr: streamdiff_member_lag_seconds > 30 and streamdiff_member_up == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Node {{ $labels.member }} is more than 30 s behind its leader."
+          description: Check its disk, and its link with streamdiff status --sessions.
+      - alert: StreamDiffSlowCommits
+        expr: consensus_commit_latency_99 > 0.5
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "1 % of the commits on {{ $labels.instance }} take more than 500 ms."
+          description: Compare with the log sync time and the round-trip times of the members.
+      - alert: StreamDiffSlowDisk
+        expr: histogram_quantile(0.99, rate(streamdiff_log_sync_duration_seconds_bucket[5m])) > 0.5
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "1 % of the log syncs on {{ $labels.instance }} take more than 500 ms."
+          description: Move other load off the disk, or use a faster one.
+      - alert: StreamDiffFailingCalls
+        expr: |
+          sum without (code) (rate(streamdiff_rpc_calls_total{code=~"UNKNOWN|INTERNAL|DATA_LOSS|DEADLINE_EXCEEDED|RESOURCE_EXHAUSTED"}[5m]))
+          / sum without (code) (rate(streamdiff_rpc_calls_total[5m])) > 0.01
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "More than 1 % of the calls to {{ $labels.instance }} fail."
+          description: Look at the status codes on the dashboard, and read the server's log.
+      - alert: StreamDiffDiskFilling
+        expr: predict_linear(streamdiff_disk_free_bytes[1h], 4 * 3600) < streamdiff_disk_floor_bytes
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} will refuse new data within four hours."
+          description: Add disk space, or delete data and run streamdiff compact.
+      - alert: StreamDiffReadOnly
+        expr: streamdiff_read_only == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} refuses writes."
+          description: streamdiff status gives the reason, usually disk space.
+      - alert: StreamDiffRootsDiffer
+        expr: streamdiff_roots_differ == 1
+        for: 15m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} reports members with different states."
+          description: Run streamdiff verify --group.
+      - alert: StreamDiffCorruptData
+        expr: increase(streamdiff_reads_damaged_total[1h]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has read corrupt data."
+          description: Check the disk, and run streamdiff verify --deep.
+      - alert: StreamDiffLongRepair
+        expr: streamdiff_repairing == 1
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has been repairing its state for 30 minutes."
+          description: streamdiff status shows an alarm if the repair makes no progress.
+      - alert: StreamDiffSnapshotsFailing
+        expr: streamdiff_snapshot_breaker_state{state="closed"} == 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has stopped taking snapshots."
+          description: Remove the cause that streamdiff status names, then run streamdiff snapshot reset.
+      - alert: StreamDiffCertificateExpiring
+        expr: streamdiff_tls_certificate_seconds_left < 30 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: "The certificate of {{ $labels.instance }} expires within 30 days."
+          description: Replace the file. The server reloads it by itself.
+      - alert: StreamDiffCAExpiring
+        expr: streamdiff_tls_ca_seconds_left < 180 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: "A CA that {{ $labels.instance }} trusts expires within 180 days."
+          description: Add a new CA to the CA file, then reissue the certificates.
+      - alert: StreamDiffMixedVersions
+        expr: count by (job) (count by (job, version) (streamdiff_build_info)) > 1
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "The members of {{ $labels.job }} run different releases."
+          description: Finish the upgrade.
+      - alert: StreamDiffCriticalAlarm
+        expr: streamdiff_alarms{level="critical"} > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} needs an operator."
+          description: Its status page names the problem and the remedy.

@@ -1,0 +1,199 @@
+# promtool test rules rules_test.yml
+# Each alert's input is healthy for an hour, when the alert must be silent, and then turns bad.
+rule_files: [rules.yml]
+group_eval_order: [streamdiff-recording, streamdiff-alerts]
+tests:
+  - interval: 1m
+    input_series:
+      - {series: streamdiff_peer_connection_failures_total, values: 0+120x10}
+    promql_expr_test:
+      - {expr: peer_discovery_fail_rate, eval_time: 10m, exp_samples: [{labels: peer_discovery_fail_rate, value: 2}]}
+
+  - interval: 1m
+    input_series:
+      - {series: 'up{instance="a",job="streamdiff"}', values: 1x60 0x90}
+    alert_rule_test:
+      - {alertname: StreamDiffDown, eval_time: 1h, exp_alerts: []}
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="StreamDiffDown",alertstate="firing"})
+        eval_time: 150m
+        exp_samples: [{labels: "{}", value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'streamdiff_has_leader{instance="a",job="streamdiff"}', values: 1x60 0x90}
+    alert_rule_test:
+      - {alertname: StreamDiffNoLeader, eval_time: 1h, exp_alerts: []}
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="StreamDiffNoLeader",alertstate="firing"})
+        eval_time: 150m
+        exp_samples: [{labels: "{}", value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'streamdiff_leader_changes_total{instance="a",job="streamdiff"}', values: 1x60 2+1x90}
+    alert_rule_test:
+      - {alertname: StreamDiffFrequentElections, eval_time: 1h, exp_alerts: []}
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="StreamDiffFrequentElections",alertstate="firing"})
+        eval_time: 150m
+        exp_samples: [{labels: "{}", value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'streamdiff_member_up{instance="a",job="streamdiff",member="3"}', values: 1x60 0x90}
+    alert_rule_test:
+      - {alertname: StreamDiffMemberUnreachable, eval_time: 1h, exp_alerts: []}
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="StreamDiffMemberUnreachable",alertstate="firing"})
+        eval_time: 150m
+        exp_samples: [{labels: "{}", value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'streamdiff_member_lag_seconds{instance="a",job="streamdiff",member="3"}', values: 2x60 45x90}
+      - {series: 'streamdiff_member_up{instance="a",job="streamdiff",member="3"}', values: 1x151}
+    alert_rule_test:
+      - {alertname: StreamDiffMemberLagging, eval_time: 1h, exp_alerts: []}
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="StreamDiffMemberLagging",alertstate="firing"})
+        eval_time: 150m
+        exp_samples: [{labels: "{}", value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'streamdiff_commit_duration_seconds_bucket{instance="a",job="streamdiff",le="0.4096"}', values: 0+60x60 3600x90}
+      - {series: 'streamdiff_commit_duration_seconds_bucket{instance="a",job="streamdiff",le="0.8192"}', values: 0+60x151}
+      - {series: 'streamdiff_commit_duration_seconds_bucket{instance="a",job="streamdiff",le="+Inf"}', values: 0+60x151}
+    alert_rule_test:
+      - {alertname: StreamDiffSlowCommits, eval_time: 1h, exp_alerts: []}
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="StreamDiffSlowCommits",alertstate="firing"})
+        eval_time: 150m
+        exp_samples: [{labels: "{}", value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'streamdiff_log_sync_duration_seconds_bucket{instance="a",job="streamdiff",le="0.4096"}', values: 0+60x60 3600x90}
+      - {series: 'streamdiff_log_sync_duration_seconds_bucket{instance="a",job="streamdiff",le="0.8192"}', values: 0+60x151}
+      - {series: 'streamdiff_log_sync_duration_seconds_bucket{instance="a",job="streamdiff",le="+Inf"}', values: 0+60x151}
+    alert_rule_test:
+      - {alertname: StreamDiffSlowDisk, eval_time: 1h, exp_alerts: []}
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="StreamDiffSlowDisk",alertstate="firing"})
+        eval_time: 150m
+        exp_samples: [{labels: "{}", value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'streamdiff_rpc_calls_total{instance="a",job="streamdiff",code="OK"}', values: 0+100x151}
+      - {series: 'streamdiff_rpc_calls_total{instance="a",job="streamdiff",code="NOT_FOUND"}', values: 0+50x151}
+      - {series: 'streamdiff_rpc_calls_total{instance="a",job="streamdiff",code="INTERNAL"}', values: 0x60 5+5x90}
+    alert_rule_test:
+      - {alertname: StreamDiffFailingCalls, eval_time: 1h, exp_alerts: []}
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="StreamDiffFailingCalls",alertstate="firing"})
+        eval_time: 150m
+        exp_samples: [{labels: "{}", value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'streamdiff_disk_free_bytes{instance="a",job="streamdiff"}', values: 1000x60 1000-5x90}
+      - {series: 'streamdiff_disk_floor_bytes{instance="a",job="streamdiff"}', values: 100x151}
+    alert_rule_test:
+      - {alertname: StreamDiffDiskFilling, eval_time: 1h, exp_alerts: []}
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="StreamDiffDiskFilling",alertstate="firing"})
+        eval_time: 150m
+        exp_samples: [{labels: "{}", value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'streamdiff_read_only{instance="a",job="streamdiff"}', values: 0x60 1x90}
+    alert_rule_test:
+      - {alertname: StreamDiffReadOnly, eval_time: 1h, exp_alerts: []}
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="StreamDiffReadOnly",alertstate="firing"})
+        eval_time: 150m
+        exp_samples: [{labels: "{}", value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'streamdiff_roots_differ{instance="a",job="streamdiff"}', values: 0x60 1x90}
+    alert_rule_test:
+      - {alertname: StreamDiffRootsDiffer, eval_time: 1h, exp_alerts: []}
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="StreamDiffRootsDiffer",alertstate="firing"})
+        eval_time: 150m
+        exp_samples: [{labels: "{}", value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'streamdiff_reads_damaged_total{instance="a",job="streamdiff"}', values: 0x120 1x30}
+    alert_rule_test:
+      - {alertname: StreamDiffCorruptData, eval_time: 1h, exp_alerts: []}
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="StreamDiffCorruptData",alertstate="firing"})
+        eval_time: 150m
+        exp_samples: [{labels: "{}", value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'streamdiff_repairing{instance="a",job="streamdiff"}', values: 0x60 1x90}
+    alert_rule_test:
+      - {alertname: StreamDiffLongRepair, eval_time: 1h, exp_alerts: []}
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="StreamDiffLongRepair",alertstate="firing"})
+        eval_time: 150m
+        exp_samples: [{labels: "{}", value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'streamdiff_snapshot_breaker_state{instance="a",job="streamdiff",state="closed"}', values: 1x60 0x90}
+    alert_rule_test:
+      - {alertname: StreamDiffSnapshotsFailing, eval_time: 1h, exp_alerts: []}
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="StreamDiffSnapshotsFailing",alertstate="firing"})
+        eval_time: 150m
+        exp_samples: [{labels: "{}", value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'streamdiff_tls_certificate_seconds_left{instance="a",job="streamdiff"}', values: 2598000-60x151}
+    alert_rule_test:
+      - {alertname: StreamDiffCertificateExpiring, eval_time: 1h, exp_alerts: []}
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="StreamDiffCertificateExpiring",alertstate="firing"})
+        eval_time: 150m
+        exp_samples: [{labels: "{}", value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'streamdiff_tls_ca_seconds_left{instance="a",job="streamdiff"}', values: 15558000-60x151}
+    alert_rule_test:
+      - {alertname: StreamDiffCAExpiring, eval_time: 1h, exp_alerts: []}
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="StreamDiffCAExpiring",alertstate="firing"})
+        eval_time: 150m
+        exp_samples: [{labels: "{}", value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'streamdiff_build_info{instance="a",job="streamdiff",version="1"}', values: 1x151}
+      - {series: 'streamdiff_build_info{instance="b",job="streamdiff",version="2"}', values: _x61 1x90}
+    alert_rule_test:
+      - {alertname: StreamDiffMixedVersions, eval_time: 1h, exp_alerts: []}
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="StreamDiffMixedVersions",alertstate="firing"})
+        eval_time: 150m
+        exp_samples: [{labels: "{}", value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'streamdiff_alarms{instance="a",job="streamdiff",level="critical"}', values: 0x60 1x90}
+    alert_rule_test:
+      - {alertname: StreamDiffCriticalAlarm, eval_time: 1h, exp_alerts: []}
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="StreamDiffCriticalAlarm",alertstate="firing"})
+        eval_time: 150m
+        exp_samples: [{labels: "{}", value: 1}]

@@ -1,0 +1,168 @@
+"""/metrics and tools/monitoring, checked by promtool and a real Prometheus."""
+
+import contextlib
+import http.client
+import json
+import random
+import re
+import subprocess
+import urllib.parse
+
+import pytest
+
+from monitoring import HTTP_FLAGS, fetch, http_address, metrics, page_status
+from replica_group import Group
+from streamdiff_tools import ROOT, Server, free_port, ndjson, run, status, wait_until
+from test_health import connect, eventually, others
+from test_repair import flip, largest_table
+
+MONITORING = ROOT / "tools/monitoring"
+
+
+@pytest.fixture
+def group(tmp_path):
+    with Group(tmp_path, arguments=HTTP_FLAGS) as running:
+        run("put", "k", "v", server=running)
+        running.agreed()
+        yield running
+
+
+def promtool(*arguments, stdin=None):
+    done = subprocess.run(["promtool", *arguments], input=stdin, capture_output=True, text=True, cwd=MONITORING)
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+def assert_lint_free(text):
+    promtool("check", "metrics", stdin=text)
+    assert re.findall(r"# TYPE (\w+) untyped", text) == [], "describe these in NamedCounters.swift"
+
+
+def test_rule_tests_fire_every_alert():
+    promtool("check", "config", "prometheus.yml")
+    promtool("test", "rules", "rules_test.yml")
+    alerts = re.findall(r"alert: (\w+)", (MONITORING / "rules.yml").read_text())
+    fired = re.findall(r'alertname="(\w+)",alertstate="firing"', (MONITORING / "rules_test.yml").read_text())
+    assert set(alerts) == set(fired)
+
+
+def test_metrics_count_what_clients_did(tmp_path):
+    ndjson(tmp_path / "source.ndjson", 500)
+    with Server(tmp_path / "data", *HTTP_FLAGS) as server, connect(server) as channel:
+        for number in range(120):
+            channel.unary_unary("/streamdiff.v1.KeyValue/Put")(b"\x0a\x03%03d\x12\x01k" % number)
+            channel.unary_unary(f"/no.Such/Method{number}").future(b"").exception()
+        run("push", tmp_path / "source.ndjson", server=server)
+        run("snapshot", "create", server=server)
+        counters = status(server)["counters"]
+        eventually(lambda: metrics(server).get('keyspace_entries{keyspace="default"}') == 500, "the keyspaces")
+        found = metrics(server)
+        assert_lint_free(fetch(server, "/metrics").text)
+    assert [name for name in counters if name not in found and f"{name}_total" not in found] == []
+    assert found["operations_applied_total"] == counters["operations_applied"] == 620
+    assert found['rpc_duration_seconds_count{method="streamdiff.v1.KeyValue/Put"}'] == 120
+    assert found['rpc_calls_total{code="UNIMPLEMENTED"}'] == 120
+    for stage in ("commit", "log_sync", "apply"):
+        assert found[f"{stage}_duration_seconds_count"] >= 120 and found[f"{stage}_duration_seconds_sum"] > 0
+    assert found['transfer_plain_bytes_total{kind="push"}'] > 500 * 80
+    assert found["snapshots_kept"] == 1 and found["snapshot_age_seconds"] < 600
+    # Clients cannot create label values without limit.
+    assert not any("no.Such" in name for name in found)
+    assert sum(name.startswith("keyspace_entries") for name in found) == 101
+    assert found['keyspace_entries{keyspace="(other)"}'] == 21
+
+
+def test_dead_member_has_unknown_and_then_growing_lag(group):
+    dead = others(group, group.leader())[0]
+    dead.kill()
+
+    def member():
+        return page_status(group.leader())["members"][dead.number - 1]
+
+    eventually(lambda: member()["unreachable"], "the lost connection")
+    assert member()["lag"] != 0
+    run("put", "k", "w", server=group)
+    lag = f'member_lag_seconds{{member="{dead.number}"}}'
+    eventually(lambda: metrics(group.leader()).get(lag, 0) > 0.5, "the lag")
+    eventually(lambda: metrics(group.leader())["peer_connection_failures_total"], "a failed connection")
+    dead.start()
+    eventually(lambda: metrics(group.leader()).get(lag) == 0 and not member()["unreachable"], "the member")
+
+
+def test_counters_survive_a_repair(group, tmp_path):
+    (tmp_path / "tree").mkdir()
+    (tmp_path / "tree/file").write_bytes(random.Random(1).randbytes(1 << 20))
+    run("push", tmp_path / "tree", "--keyspace", "tree", server=group)
+    group.agreed()
+    member = others(group, group.leader())[0]
+    member.stop()
+    flip(largest_table(member), 500_000)
+    group.rejoin(member)
+    run("put", "k", "w", server=group)
+    seen = metrics(member)
+    run("verify", "--deep", server=member, codes=None)
+
+    def is_repaired():
+        now = metrics(member)
+        assert [name for name in seen if re.search(r"_(total|count)\b", name) and now[name] < seen[name]] == []
+        seen.update(now)
+        return now["copies_taken_total"] and now["ready"]
+
+    wait_until(is_repaired, 90, "the repair", pause=0.05)
+    # Only the replica that was replaced can have counted this.
+    assert seen["reads_damaged_total"] > 0
+
+
+@contextlib.contextmanager
+def prometheus(work, group):
+    """Runs the shipped configuration against the group. Yields a function that says whether a query has data."""
+    targets = json.dumps([http_address(replica) for replica in group.replicas])
+    text = (MONITORING / "prometheus.yml").read_text().replace("15s", "1s")
+    text = re.sub(r"targets: .*", f"targets: {targets}", text).replace("rules.yml", str(MONITORING / "rules.yml"))
+    (work / "prometheus.yml").write_text(text)
+    address = f"127.0.0.1:{free_port()}"
+
+    def has_data(query):
+        with contextlib.closing(http.client.HTTPConnection(address, timeout=30)) as connection:
+            try:
+                connection.request("GET", "/api/v1/query?" + urllib.parse.urlencode({"query": query}))
+            except ConnectionRefusedError:
+                return False
+            response = connection.getresponse()
+            assert response.status in (200, 503), response.read()
+            series = json.load(response)["data"]["result"] if response.status == 200 else []
+        return any(each["value"][1] != "NaN" for each in series)
+
+    flags = ["--config.file=prometheus.yml", "--storage.tsdb.path=tsdb", f"--web.listen-address={address}"]
+    with subprocess.Popen(["prometheus", "--log.level=warn", *flags], cwd=work) as process:
+        try:
+            yield has_data
+        finally:
+            process.kill()
+
+
+@pytest.mark.idle
+def test_every_dashboard_query_returns_data(group, tmp_path):
+    panels = json.loads((MONITORING / "dashboard.json").read_text())["panels"]
+    assert len({panel["id"] for panel in panels}) == len(panels)
+    assert all(panel["gridPos"]["x"] + panel["gridPos"]["w"] <= 24 for panel in panels)
+    queries = ["sum(up) == 3", "consensus_commit_latency_99", "peer_discovery_fail_rate"]
+    queries += [target["expr"] for panel in panels for target in panel["targets"]]
+    with prometheus(tmp_path, group) as has_data:
+        for query in queries:
+
+            def is_answered(query=query):
+                if has_data(query.replace("$job", "streamdiff").replace("$__rate_interval", "1m")):
+                    return True
+                run("put", "k", "v", server=group)
+
+            wait_until(is_answered, 60, query, pause=0.5)
+    for replica in group.replicas:
+        assert_lint_free(fetch(replica, "/metrics").text)
+
+
+def test_rules_name_only_declared_metrics():
+    """Some metrics exist only with TLS or with a feature in use, so this reads their declarations."""
+    sources = "".join(path.read_text() for path in (ROOT / "Sources").rglob("*.swift"))
+    suffixes = {"counter": "_total", "gauge": "", "histogram": "_bucket"}
+    declared = {name + suffixes[kind] for kind, name in re.findall(r'\.(counter|gauge|histogram)\(\s*"(\w+)"', sources)}
+    assert set(re.findall(r"streamdiff_(\w+)", (MONITORING / "rules.yml").read_text())) - declared == set()
