@@ -1,0 +1,35 @@
+import StreamDiffStores
+
+extension EntryPoints {
+  /// The file of `--store-credentials`, and the store addresses in it.
+  static let storeCredentials = EntryPoint(
+    "store-credentials", shape: .lines,
+    dictionary: ["[", "]", "etcds://", "redis://", ",", ":", "/0", "@", "=", "\"", "#", "cert", "key"].map {
+      Array($0.utf8)
+    },
+    seeds: {
+      [
+        "user = a\npassword = \" b \"\n", "[etcd://a,[::1]:1]\nca = ca\ncert = /c\nkey = k\n",
+        "# comment\n[rediss://a/0]\ninsecure = true\n",
+      ].map { Array($0.utf8) }
+    }
+  ) { input, seen in
+    let lines = input.split(separator: UInt8(ascii: "\n"), omittingEmptySubsequences: false)
+    let credentials: StoreCredentials
+    do throws(StoreError) {
+      credentials = try StoreCredentials(parsing: input, path: "file")
+    } catch {
+      try require(error.detail.utf8.allSatisfy { $0 >= 0x20 }, "the message has a control character")
+      return seen.note(String(error.detail.suffix(16)))
+    }
+    seen.note(count: lines.count)
+    let windows = try? StoreCredentials(parsing: Array(lines.joined(separator: "\r\n".utf8)), path: "file")
+    try require(windows?.fallback == credentials.fallback, "CRLF changes the settings")
+    for line in lines {
+      guard let address = try? StoreAddress(String(decoding: line.dropFirst().dropLast(), as: UTF8.self))
+      else { continue }
+      try require((try? StoreAddress(address.description)) == address, "\(address) is not read back")
+      try require(windows?.login(for: address) == credentials.login(for: address), "CRLF changes a section")
+    }
+  }
+}
