@@ -211,6 +211,9 @@ final class UnappliedChanges: Sendable {
     case .noop, .seal, .openSession, .expireSessions, .leave, .members, .mark, .verdict, .featureLevel,
       .control:
       return
+    case .migration(let step):
+      // The owner may have changed, so no value of the keyspace is known.
+      return note(.dropKeyspace(step.keyspace, id: 0))
     case .dropKeyspace(let name, _):
       dropped.withLock { _ = $0.insert(name) }
       keys.withLock { $0[name] = [] }

@@ -141,6 +141,11 @@ struct Serve: AsyncParsableCommand {
 
     @Option(
       help: ArgumentHelp(
+        "Passwords and certificates for the etcd and Redis servers of migrations.", valueName: "file"))
+    var storeCredentials: String?
+
+    @Option(
+      help: ArgumentHelp(
         """
         Roles of TLS callers by name, in lines such as `writer photos = alice` or `deny = bob`. Default: roles.conf \
         next to the CA file, if it exists.
@@ -234,6 +239,7 @@ struct Serve: AsyncParsableCommand {
       server.replica = replica
       server.tls = try security.serverFiles(roles: flags.roles)
       server.http = monitoring.http
+      server.storeCredentials = flags.storeCredentials
       server.isInsecure = flags.insecure
       server.tunables = tunables.given + logKeep + snapshots.given + zones.given
       server.traceDirectory = flags.trace

@@ -42,7 +42,7 @@ struct ModelState: Equatable {
       }
       create(name, kind)
       return .plain(.none)
-    case .seal, .members, .mark, .verdict, .featureLevel, .control: return .plain(.none)
+    case .seal, .members, .mark, .verdict, .featureLevel, .control, .migration: return .plain(.none)
     case .dropKeyspace(let name, let id):
       if keyspaces[name]?.id == id {
         keyspaces[name] = nil

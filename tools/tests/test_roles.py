@@ -49,6 +49,11 @@ ALLOWED = {
     "Snapshots/Leases": OPERATORS,
     "Snapshots/Revoke": OPERATORS,
     "Snapshots/Export": OPERATORS,
+    "Migration/Start": OPERATORS,
+    "Migration/Status": OPERATORS,
+    "Migration/Cutover": OPERATORS,
+    "Migration/Rollback": OPERATORS,
+    "Migration/Finish": OPERATORS,
     "Peer/Exchange": {"node"},
     "Peer/Copy": {"node"},
 }

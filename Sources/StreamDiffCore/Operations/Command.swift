@@ -21,6 +21,7 @@ public enum Command: Hashable, Sendable {
   /// Removes a keyspace and its entries if it has this id. A repeated command therefore spares a newer keyspace of that name.
   case dropKeyspace(KeyspaceName, id: UInt32)
   case control(ControlUpdate)
+  case migration(MigrationCommand)
 }
 
 /// Operations on one keyspace that are applied in order at one log index.
@@ -65,6 +66,9 @@ extension Command {
     case .leave(var leave):
       leave.time = time
       return .leave(leave)
+    case .migration(var step):
+      step.time = time
+      return .migration(step)
     case .noop, .createKeyspace, .operations, .expireSessions, .seal, .members, .mark, .verdict,
       .featureLevel, .dropKeyspace, .control:
       return self

@@ -19,6 +19,7 @@
 ///     13 drop keyspace:   name | id u32
 ///     14 control:         `ControlUpdate.encode`, to the end
 ///     15 mirror round:    `MirrorPosition.encode` | fields of 2
+///     16 migration:       `MigrationCommand.encode`, to the end
 ///
 /// where name is length u8 | bytes, operations are encoded by `OperationEncoding`, and times are `LogTime` in
 /// milliseconds.
@@ -33,6 +34,7 @@ extension Command {
       verdict, changedMembers, featureLevel, dropKeyspace
     case control
     case mirrorRound
+    case migration
   }
 
   /// The newest kind of command that this program can read. It can read all earlier ones.
@@ -132,6 +134,7 @@ extension Command {
       bytes = [Self.version, Kind.dropKeyspace.rawValue]
       Self.append(name, to: &bytes)
       bytes.append(littleEndian: id)
+    case .migration(let step): bytes = [Self.version, Kind.migration.rawValue] + step.encode()
     case .control(let update): bytes = [Self.version, Kind.control.rawValue] + update.encode()
     }
     return bytes
@@ -201,6 +204,9 @@ extension Command {
       }
       self = .featureLevel(level)
     case .dropKeyspace: self = .dropKeyspace(try reader.name(bytes), id: try reader.integer(bytes))
+    case .migration:
+      self = .migration(
+        try MigrationCommand(decoding: payload[reader.take(bytes.count - reader.position, of: bytes)]))
     case .control:
       let rest = try reader.take(bytes.count - reader.position, of: bytes)
       guard let update = ControlUpdate(decoding: payload[rest]) else {

@@ -73,6 +73,7 @@ extension Command {
     switch self {
     case .operations where SnapshotMark(self) != nil: .upkeep
     case .operations(let batch): batch.operations.contains { $0.kind == .put } ? .newData : .deletion
+    case .migration(let step): step.batch.map { Command.operations($0).spaceDemand } ?? .upkeep
     case .createKeyspace: .newData
     case .dropKeyspace, .control, .featureLevel, .openSession: .deletion
     case .noop, .expireSessions, .leave, .seal, .members, .mark, .verdict: .upkeep

@@ -39,7 +39,7 @@ extension Command {
     switch self {
     case .operations(let batch) where batch.mirrorPosition != nil: .control
     case .dropKeyspace: .drop
-    case .control: .control
+    case .control, .migration: .control
     case .noop, .createKeyspace, .operations, .openSession, .expireSessions, .leave, .seal, .members, .mark,
       .verdict, .featureLevel:
       .base

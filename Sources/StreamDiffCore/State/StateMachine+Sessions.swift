@@ -90,7 +90,7 @@ extension SyncProtocolError {
   public init(_ refusal: StateMachine.Refusal) {
     let code: Code =
       switch refusal {
-      case .wrongKind, .dropped, .control, .controlChanged: .refused
+      case .wrongKind, .dropped, .control, .controlChanged, .migrating: .refused
       case .sessionUnknown, .sessionExpired: .sessionExpired
       case .superseded, .gap: .sessionSuperseded
       case .busy, .revoked: .busy

@@ -52,6 +52,8 @@ public struct StateMachine: ~Copyable {
     case control(String)
     /// A control record changed after the command was prepared.
     case controlChanged
+    /// A store owns the keyspace, or its owner is changing.
+    case migrating(KeyspaceName)
 
     public var description: String {
       switch self {
@@ -69,6 +71,8 @@ public struct StateMachine: ~Copyable {
         "\(Limits.sessionRecords) sessions are known, which is the limit; they expire with time"
       case .busy(let name, let writer): "keyspace \(name) is being written by \(writer)"
       case .dropped(let name): "keyspace \(name) was dropped during this push; push again to create it anew"
+      case .migrating(let name):
+        "keyspace \(name) belongs to another store, or its owner is changing: see `streamdiff migrate status`"
       case .control(let reason): reason
       case .controlChanged: "another command changed the same setting: try again"
       case .revoked:
@@ -106,6 +110,7 @@ public struct StateMachine: ~Copyable {
     case .dropKeyspace(let name, let id):
       guard let record = try transaction.keyspace(named: name), record.id == id else { return .none }
       if let refusal = transaction.mirrorRefusal(toChange: name) { return .refused(refusal) }
+      if let refusal = transaction.controls.migrationRefusal(toDrop: name) { return .refused(refusal) }
       try transaction.removeKeyspace(record)
       try transaction.setWriter(nil, of: name)
       transaction.drops.add(record, at: index)
@@ -113,6 +118,7 @@ public struct StateMachine: ~Copyable {
         transaction.setControl(nil, for: ControlKey(kind: kind, keyspace: name))
       }
       return .none
+    case .migration(let step): return try apply(migration: step, at: index, to: &transaction)
     case .control(let update) where update.key.kind == .mirror: return try changeMirror(update, &transaction)
     case .control(let update): return update.apply(to: &transaction.controls)
     }
@@ -137,6 +143,14 @@ public struct StateMachine: ~Copyable {
     if let refusal = transaction.mirrorRefusal(toChange: batch.keyspace, by: batch.session) {
       return .refused(refusal)
     }
+    if let refusal = transaction.controls.migrationRefusal(of: batch) { return .refused(refusal) }
+    return try write(batch, skipping: skipped, to: &transaction)
+  }
+
+  /// Applies a batch whose writer is allowed to change the keyspace.
+  mutating func write<T: StateTransaction>(
+    _ batch: OperationBatch, skipping skipped: Int, to transaction: inout T
+  ) throws(T.StoreError) -> Decision {
     let known = try transaction.keyspace(named: batch.keyspace)
     if known == nil, !batch.operations.dropFirst(skipped).contains(where: { $0.kind == .put }) {
       return .decided(conflicts: Self.deletedFromNothing(batch, skipping: skipped))

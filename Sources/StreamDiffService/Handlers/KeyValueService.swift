@@ -18,6 +18,7 @@ public struct KeyValueService: Sendable {
   var forwarding: LeaderForwarding?
   /// `nil`: only the leader serves linearizable reads.
   var followerReads: FollowerReadGate?
+  var migrations: MigrationRouter?
   var snapshots: SnapshotKeeper?
 
   public init(replica: Replica, pool: ReadPool, counters: ServiceCounters, governor: SendGovernor) {
@@ -43,7 +44,10 @@ public struct KeyValueService: Sendable {
       if SnapshotRead.isRequested(by: call.metadata) {
         return call.respondLater { try await readSnapshot(request, call) }
       }
-      if request.isLocal { return read(request, call) }
+      if request.isLocal {
+        if let moved = relocation(of: KeyspaceName(request.keyspace)) { return fail(call, "Get", moved) }
+        return read(request, call)
+      }
       if let redirect = replica.redirect {
         guard let followerReads else { return fail(call, "Get", redirect) }
         return followerReads.admit(KeyspaceName(request.keyspace)) { isAdmitted in
@@ -51,7 +55,7 @@ public struct KeyValueService: Sendable {
         }
       }
       replica.whenCurrent { stale in
-        if let stale { fail(call, "Get", stale) } else { read(request, call) }
+        if let stale { fail(call, "Get", stale) } else if !routeToStore(request, call) { read(request, call) }
       }
     } catch {
       call.fail(GRPCStatus(error))
@@ -161,12 +165,14 @@ public struct KeyValueService: Sendable {
       keyspace: name, kind: .plain, session: session, firstOrdinal: session == nil ? Ordinal(1) : ordinal,
       operations: try EncodedOperations([operation]))
     let method = operation.change == .delete ? "Delete" : "Put"
+    if try routeToOwner(operation, as: batch, after: nil, call, response: response) { return }
     let start = ContinuousClock.now
     try replica.submit(.operations(batch)) { result in
       do {
         let applied = try result.get()
         governor.committed(in: start.duration(to: .now))
-        call.respond(response(try Self.index(of: applied, ordinal)))
+        if try routeToOwner(operation, as: batch, after: applied.outcome, call, response: response) { return }
+        call.respond(response(try Self.index(of: (applied.index, applied.outcome), ordinal)))
       } catch {
         fail(call, method, error)
       }
@@ -174,7 +180,7 @@ public struct KeyValueService: Sendable {
   }
 
   /// Ends a call with `error`, or forwards it if the error only says that another member leads.
-  private func fail(_ call: UnaryCall, _ method: String, _ error: any Error) {
+  func fail(_ call: UnaryCall, _ method: String, _ error: any Error) {
     let failure = RPCError(mapping: error)
     if let forwarding, let target = LeaderForwarding.target(after: failure, call.metadata) {
       return forwarding.forward(call, "/\(Self.name)/\(method)", to: target)
@@ -184,7 +190,7 @@ public struct KeyValueService: Sendable {
 
   /// - Returns: the log index that applied the operation.
   /// - Throws: why it had no effect, or that this is no longer known.
-  private static func index(of applied: Applied, _ ordinal: Ordinal) throws -> LogIndex {
+  static func index(of applied: WriteResult, _ ordinal: Ordinal) throws -> LogIndex {
     func conflict(_ index: LogIndex) -> GRPCStatus {
       GRPCStatus(.aborted, "the key does not hold what was expected at entry \(index.rawValue)")
     }
@@ -232,7 +238,7 @@ public struct KeyValueService: Sendable {
 
 extension KeyValueService {
   /// Bytes of keys and values in one page, before the entry that exceeds it.
-  private static let pageBytes = 256 << 10
+  static let pageBytes = 256 << 10
   /// Entries of one page: small ones cost more than their bytes.
   private static let pageEntries = 8192
   /// Bytes of the largest page, encoded: an entry of the largest key and value, or so many small ones.
@@ -278,6 +284,8 @@ extension KeyValueService {
             return try await forwarding.forward(stream, request: bytes, to: target) { timeout.touch() }
           }
         }
+        guard let request = try await scanStore(request, of: keyspace, to: stream, onPage: timeout.touch)
+        else { return }
         let view = try await pool.run { try replica.view() }
         if let refusal = replica.refusal(of: keyspace) { throw refusal }
         try await sendPages(of: view, keyspace, request, to: stream, timeout)

@@ -48,6 +48,9 @@ struct MaintenanceService: Sendable {
       response.index = replica.store.appliedIndex
       return response
     }
+    if let refusal = replica.store.controls.migrationRefusal(toDrop: name) {
+      throw SyncProtocolError(refusal)
+    }
     if request.isDryRun { return try await measure(keyspace) }
     try await replica.require(.drop)
     // The state refuses their next operations anyway, but an idle push would keep its view, and with it the disk space.

@@ -53,6 +53,12 @@ enum MethodRoles {
       "snapshot delete \(try SnapshotRequest(decoding: $0).index.rawValue)"
     },
 
+    "/streamdiff.v1.Migration/Status": .needs(Permission(.operator)),
+    "/streamdiff.v1.Migration/Start": migration("start"),
+    "/streamdiff.v1.Migration/Cutover": migration("cutover"),
+    "/streamdiff.v1.Migration/Rollback": migration("rollback"),
+    "/streamdiff.v1.Migration/Finish": migration("finish"),
+
     "/streamdiff.v1.Peer/Exchange": .needs(Permission(.node)),
     "/streamdiff.v1.Peer/Copy": .needs(Permission(.node)),
   ]
@@ -63,6 +69,19 @@ enum MethodRoles {
     -> AccessRule
   {
     .inKeyspace(role) { try KeyValueService.keyspace(try name($0)) }
+  }
+
+  /// Leaves out the store's address, which has not been checked for a password yet.
+  private static func migration(_ command: String) -> AccessRule {
+    .operatorAction {
+      let request = try MigrationRequest(decoding: $0)
+      let flags = [
+        (request.isDryRun, " --dry-run"), (request.acceptsLoss, " --accept-loss"),
+        (request.isForced, " --force"),
+      ]
+      return "migrate \(command) --keyspace \(try KeyValueService.keyspace(request.keyspace))"
+        + flags.filter(\.0).map(\.1).joined()
+    }
   }
 
   private static func permissions(forSync message: ByteBuffer) throws -> [Permission]? {

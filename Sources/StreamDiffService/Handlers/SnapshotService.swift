@@ -50,7 +50,7 @@ struct SnapshotService: Sendable {
     return router
   }
 
-  private func create() async throws -> SnapshotResponse {
+  func create() async throws -> SnapshotResponse {
     try await replica.waitForLeader()
     // Measures the disk now, because a flush that runs out of space ends all writes.
     try await FileThreads.run { () throws in try replica.checkSpace() }

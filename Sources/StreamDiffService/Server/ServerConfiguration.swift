@@ -24,6 +24,8 @@ public struct ServerConfiguration: Sendable {
   public var tunables: [Setting] = []
   /// Directory for traces of the sessions in which the server sends; `nil`: none.
   public var traceDirectory: String?
+  /// The file with passwords and certificates for the stores of migrations.
+  public var storeCredentials: String?
   public var hooks = ServerHooks()
   /// The version that `status` reports.
   public var version: String

@@ -20,6 +20,7 @@ public final class StreamDiffServer: Sendable {
   private let background: ReadPool
   private let tuning: ServerTuning
   private let snapshots: SnapshotKeeper
+  private let migrations: ServerMigrations
   /// Runs `onSnapshotSave`; `nil` until the start has succeeded, and after the stop.
   private let hookTask = Mutex<Task<Void, Never>?>(nil)
   private let traces: TraceDirectory?
@@ -49,6 +50,7 @@ public final class StreamDiffServer: Sendable {
     (self.configuration, self.tuning, self.traces) = (configuration, tuning, traces)
     self.logger = logger
     self.snapshots = snapshots
+    migrations = ServerMigrations(configuration, logger: logger)
     self.monitoring = monitoring
     health = HealthMonitor(timers: configuration.replica.timers, logger: logger)
     tls = dialer.tls
@@ -93,6 +95,7 @@ public final class StreamDiffServer: Sendable {
     let snapshots = SnapshotKeeper(directory: configuration.replica.directory, logger: logger)
     let (tuning, replica, membership) = try await NIOThreadPool.singleton.runIfActive {
       // First, so that a mistake in the file is found before anything is opened.
+      try configuration.readStoreCredentials()
       let tuning = try ServerTuning(
         flags: configuration.tunables, directory: configuration.replica.directory,
         fileSystem: configuration.replica.fileSystem, logger: logger)
@@ -119,6 +122,7 @@ public final class StreamDiffServer: Sendable {
       await server.listening.withLock { $0 }?.drain(grace: .zero)
       await monitoring.stop()
       server.health.stop()
+      await server.migrations.stop()
       server.pool.stop()
       server.background.stop()
       snapshots.stop()
@@ -138,6 +142,7 @@ public final class StreamDiffServer: Sendable {
     let metrics = ServerMetrics(
       service: supervisor.counters, replica: monitoring.counters, snapshots: snapshots, governor: governor,
       tuning: tuning, tls: tls, version: configuration.version)
+    statusSources.add { [migrations] report, _ in migrations.report(to: &report) }
     statusSources.add { [weak self, health, supervisor] report, _ in
       metrics.report(
         to: &report, rpc: self?.listening.withLock { $0 }, network: supervisor.membership?.network)
@@ -175,7 +180,7 @@ public final class StreamDiffServer: Sendable {
   /// Serves the calls of a newly opened replica, or only those of peers while none is open.
   private func serve(_ replica: Replica?) {
     listening.withLock { $0 }?.serve(router(for: replica))
-    if let replica { configure(replica) }
+    if let replica { configure(replica) } else { migrations.replicaCloses() }
   }
 
   private func configure(_ replica: Replica) {
@@ -206,6 +211,7 @@ public final class StreamDiffServer: Sendable {
     let replica = replica
     await listening.withLock { $0 }?.drain(grace: grace)
     await monitoring.stop()
+    await migrations.stop()
     let (pool, background) = (pool, background)
     let stopped: Result<Void, any Error>
     do {
@@ -260,6 +266,8 @@ public final class StreamDiffServer: Sendable {
     keyValue.forwarding = forwarding
     keyValue.followerReads = followerReads
     keyValue.snapshots = snapshots
+    let migrationHost = migrations.host(for: replica, pool: pool, sessions: registry)
+    keyValue.migrations = MigrationRouter(migrationHost)
     var router = keyValue.router
     router.merge(group.router)
     router.merge(ZoneService(replica: replica, zones: zones).router)
@@ -274,7 +282,9 @@ public final class StreamDiffServer: Sendable {
         replica: replica, pool: pool, background: background, counters: counters, registry: registry,
         tuning: tuning, traces: traces, governor: governor, snapshots: snapshots, followerReads: followerReads
       ).router)
-    router.merge(SnapshotService(replica: replica, keeper: snapshots).router)
+    let snapshotService = SnapshotService(replica: replica, keeper: snapshots)
+    router.merge(snapshotService.router)
+    router.merge(MigrationService(host: migrationHost, snapshots: snapshotService).router)
     router.merge(
       ExportService(
         replica: replica, keeper: snapshots, pool: pool, background: background,

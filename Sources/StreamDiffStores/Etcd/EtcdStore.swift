@@ -26,8 +26,20 @@ struct EtcdStore: ExternalStore {
 
   // MARK: Reading
 
-  func scan(from cursor: StoreCursor) async throws -> StorePage {
-    let (entries, next) = try await page(of: scope, from: cursor)
+  func scan(from cursor: StoreCursor) async throws -> StorePage { try await scan(scope, from: cursor) }
+
+  func orderedScan(of prefix: [UInt8], from cursor: StoreCursor) async throws -> StorePage? {
+    let keys = prefix.starts(with: scope.prefix) ? StoreScope(prefix: prefix) : scope
+    var cursor = cursor
+    if KeyOrder.precedes(cursor.position, keys.prefix) { cursor.position = keys.prefix }
+    guard keys.prefix.starts(with: prefix), cursor.position.starts(with: keys.prefix) else {
+      return StorePage(records: [], next: nil)
+    }
+    return try await scan(keys, from: cursor)
+  }
+
+  private func scan(_ keys: StoreScope, from cursor: StoreCursor) async throws -> StorePage {
+    let (entries, next) = try await page(of: keys, from: cursor)
     return StorePage(
       records: entries.filter { scope.contains($0.key) }.map { StoreRecord($0.key, $0) }, next: next)
   }

@@ -20,6 +20,10 @@ package protocol ExternalStore: Sendable {
   /// Reads the next page of all keys. A key that exists throughout the scan appears at least once. Redis has no order.
   func scan(from cursor: StoreCursor) async throws -> StorePage
 
+  /// Reads the next page of the keys that also have `prefix`, in key order.
+  /// - Returns: `nil` if the store has no key order.
+  func orderedScan(of prefix: [UInt8], from cursor: StoreCursor) async throws -> StorePage?
+
   /// Reads the present content of each key, in the order given.
   func read(_ keys: [[UInt8]]) async throws -> [StoreRecord]
 

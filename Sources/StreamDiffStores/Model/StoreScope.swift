@@ -19,7 +19,7 @@ package struct StoreScope: Hashable, Sendable {
   }
 
   /// The first key after all keys with the prefix; `nil` if there is none.
-  var end: [UInt8]? {
+  package var end: [UInt8]? {
     prefix.lastIndex { $0 < 0xff }.map { Array(prefix[..<$0]) + [prefix[$0] + 1] }
   }
 

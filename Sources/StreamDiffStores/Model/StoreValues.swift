@@ -55,6 +55,11 @@ package struct StoreCursor: Sendable {
   /// All pages show the revision of the first, if the store has revisions.
   package static let snapshot = StoreCursor(revision: 0)
 
+  /// Like `snapshot`, for an ordered scan that begins behind `key`, or at the start if that is empty.
+  package static func snapshot(after key: [UInt8]) -> Self {
+    Self(position: key.isEmpty ? [] : key + [0], revision: 0)
+  }
+
   /// etcd: the first key of the next page. Redis: the cursor of SCAN.
   var position: [UInt8] = []
   var revision: Int64?

@@ -33,6 +33,8 @@ struct RedisStore: ExternalStore {
   var scope: StoreScope { reader.scope }
   var identity: StoreIdentity? { session.fence?.identity }
 
+  func orderedScan(of prefix: [UInt8], from cursor: StoreCursor) -> StorePage? { nil }
+
   func scan(from cursor: StoreCursor) async throws -> StorePage { try await reader.scan(from: cursor) }
   func read(_ keys: [[UInt8]]) async throws -> [StoreRecord] { try await reader.read(keys) }
   func close() async { session.router.close() }

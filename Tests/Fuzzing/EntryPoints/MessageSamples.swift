@@ -49,7 +49,8 @@ enum MessageSamples {
     scrub.damages = [.init(keyspace: "k", key: [5], detail: "d")]
     return [
       StatusRequest(skipRoots: true), status, StatusResponse(), VerifyRequest(), verification,
-      DropKeyspaceRequest(), DropKeyspaceResponse(), CompactResponse(), ScrubRequest(),
+      MigrationRequest(keyspace: "a"), MigrationStatus(of: .default), DropKeyspaceRequest(),
+      DropKeyspaceResponse(), CompactResponse(), ScrubRequest(),
       scrub,
     ] + changes
   }()

@@ -56,6 +56,14 @@ enum Samples {
           GroupMember(node: NodeID($0), directory: DirectoryID(high: 3, low: $0), address: "host-\($0):7400")
         })),
     .featureLevel(.drop), .dropKeyspace(photos, id: 2),
+    .migration(
+      MigrationCommand(
+        .start(
+          MigrationRecord(
+            id: MigrationID(high: 1, low: 2),
+            plan: MigrationPlan(store: "etcd://a:1", origin: .store, skipped: [[1]]),
+            home: MigrationHome(nil, inode: 3))),
+        in: .default, epoch: .zero)),
     .control(ControlUpdate(key: ControlKey(kind: .mirror, keyspace: photos), expected: [1], value: [2, 3])),
   ]
 

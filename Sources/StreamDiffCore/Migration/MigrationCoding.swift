@@ -1,0 +1,189 @@
+/// Integers are little-endian. A string is `length u32 | bytes`, a list `count u32 | elements`, and a side 0 for the
+/// group or 1 for the store:
+///
+///     version u8 = 1 | id 16 bytes | store string | origin side | prefix string | skipped list of strings | home
+///     | owner side | stage u8 | epoch u64 | generation u16 | freeze u64 (0: none) | suspension u8 (0: none)
+///     | finished u8 | accepts loss u8 | store identity string
+///
+///     home: group id string (empty: none) | locations list of u64
+extension MigrationRecord {
+  private static let version: UInt8 = 1
+
+  package func encode() -> [UInt8] {
+    var bytes = [Self.version] + id.bytes
+    bytes.append(string: plan.store.utf8)
+    bytes.append(flag: plan.origin == .store)
+    bytes.append(string: plan.prefix)
+    bytes.append(strings: plan.skipped)
+    bytes.append(home: home)
+    bytes.append(flag: owner == .store)
+    bytes.append(stage.rawValue)
+    bytes.append(littleEndian: epoch.rawValue)
+    bytes.append(littleEndian: generation)
+    bytes.append(littleEndian: freeze?.rawValue ?? 0)
+    bytes.append(suspension?.rawValue ?? 0)
+    bytes.append(flag: isFinished)
+    bytes.append(flag: acceptsLoss)
+    bytes.append(string: storeIdentity.utf8)
+    return bytes
+  }
+
+  package init?(decoding bytes: [UInt8]) {
+    var reader = LittleEndianReader(bytes)
+    guard reader.u8() == Self.version, let id: MigrationID = reader.id(), let store = reader.text(),
+      let origin = reader.side(), let prefix = reader.string(), let skipped = reader.list({ $0.string() }),
+      let home = reader.home(), let owner = reader.side(), let stage = reader.u8().flatMap(Stage.init),
+      let epoch = reader.index(), let generation = reader.u16(), let freeze = reader.index(),
+      let cause = reader.u8(), cause == 0 || Suspension(rawValue: cause) != nil,
+      let isFinished = reader.flag(), let acceptsLoss = reader.flag(), let identity = reader.text(),
+      reader.remaining == 0
+    else { return nil }
+    self.init(
+      id: id, plan: MigrationPlan(store: store, origin: origin, prefix: prefix, skipped: skipped), home: home)
+    self.owner = owner
+    self.stage = stage
+    self.epoch = epoch
+    self.generation = generation
+    self.freeze = freeze == .zero ? nil : freeze
+    self.isFinished = isFinished
+    self.acceptsLoss = acceptsLoss
+    suspension = Suspension(rawValue: cause)
+    storeIdentity = identity
+  }
+}
+
+/// `keyspace string | epoch u64 | time u64 | tag u8 | the action's values in order`, with the types of
+/// `MigrationRecord`. Records and operations are strings.
+extension MigrationCommand {
+  private enum Tag: UInt8 {
+    case start, claim, identify, relocate, advance, copy, settle, freeze, thaw, switchOwner, skip, suspend,
+      resume, finish
+  }
+
+  package func encode() -> [UInt8] {
+    var bytes: [UInt8] = []
+    bytes.append(string: keyspace.description.utf8)
+    bytes.append(littleEndian: epoch.rawValue)
+    bytes.append(littleEndian: time.milliseconds)
+    switch action {
+    case .start(let record):
+      bytes.append(Tag.start.rawValue)
+      bytes.append(string: record.encode())
+    case .claim: bytes.append(Tag.claim.rawValue)
+    case .identify(let identity):
+      bytes.append(Tag.identify.rawValue)
+      bytes.append(string: identity.utf8)
+    case .relocate(let home):
+      bytes.append(Tag.relocate.rawValue)
+      bytes.append(home: home)
+    case .advance(let stage): bytes += [Tag.advance.rawValue, stage.rawValue]
+    case .copy(let operations):
+      bytes.append(Tag.copy.rawValue)
+      bytes.append(string: operations.bytes)
+    case .settle(let session, let ordinal, let isConflict):
+      bytes += [Tag.settle.rawValue] + session.bytes
+      bytes.append(littleEndian: ordinal.rawValue)
+      bytes.append(flag: isConflict)
+    case .freeze: bytes.append(Tag.freeze.rawValue)
+    case .thaw(let freeze): bytes += [Tag.thaw.rawValue] + [UInt8](littleEndian: freeze.rawValue)
+    case .switchOwner(let freeze):
+      bytes += [Tag.switchOwner.rawValue] + [UInt8](littleEndian: freeze.rawValue)
+    case .skip(let prefixes):
+      bytes.append(Tag.skip.rawValue)
+      bytes.append(strings: prefixes)
+    case .suspend(let cause): bytes += [Tag.suspend.rawValue, cause.rawValue]
+    case .resume(let home, let acceptsLoss):
+      bytes.append(Tag.resume.rawValue)
+      bytes.append(home: home)
+      bytes.append(flag: acceptsLoss)
+    case .finish: bytes.append(Tag.finish.rawValue)
+    }
+    return bytes
+  }
+
+  init(decoding bytes: ArraySlice<UInt8>) throws(CommandError) {
+    var reader = LittleEndianReader(bytes)
+    guard let name = reader.text(), !name.isEmpty, let keyspace = KeyspaceName(name),
+      let epoch = reader.index(),
+      let milliseconds = reader.u64(), let tag = reader.u8().flatMap(Tag.init),
+      let action = Self.action(tag, from: &reader), reader.remaining == 0
+    else { throw CommandError(.malformed, "invalid migration step") }
+    self.init(action, in: keyspace, epoch: epoch)
+    time = LogTime(milliseconds: milliseconds)
+  }
+
+  private static func action(_ tag: Tag, from reader: inout LittleEndianReader) -> MigrationAction? {
+    switch tag {
+    case .start: return reader.string().flatMap { MigrationRecord(decoding: $0) }.map { .start($0) }
+    case .claim: return .claim
+    case .identify: return reader.text().map { .identify($0) }
+    case .relocate: return reader.home().map { .relocate($0) }
+    case .advance: return reader.u8().flatMap(MigrationRecord.Stage.init).map { .advance($0) }
+    case .copy: return reader.string().flatMap { try? EncodedOperations($0) }.map { .copy($0) }
+    case .settle:
+      guard let session: SessionID = reader.id(), let ordinal = reader.u64(),
+        1...Ordinal.maximum.rawValue ~= ordinal, let isConflict = reader.flag()
+      else { return nil }
+      return .settle(session, Ordinal(ordinal), isConflict: isConflict)
+    case .freeze: return .freeze
+    case .thaw: return reader.index().map { .thaw(freeze: $0) }
+    case .switchOwner: return reader.index().map { .switchOwner(freeze: $0) }
+    case .skip: return reader.list { $0.string() }.map { .skip($0) }
+    case .suspend: return reader.u8().flatMap(MigrationRecord.Suspension.init).map { .suspend($0) }
+    case .resume:
+      guard let home = reader.home(), let acceptsLoss = reader.flag() else { return nil }
+      return .resume(home, acceptsLoss: acceptsLoss)
+    case .finish: return .finish
+    }
+  }
+}
+
+extension [UInt8] {
+  fileprivate mutating func append(flag: Bool) { append(flag ? 1 : 0) }
+
+  fileprivate mutating func append(string: some Collection<UInt8>) {
+    append(littleEndian: UInt32(string.count))
+    append(contentsOf: string)
+  }
+
+  fileprivate mutating func append(strings: [[UInt8]]) {
+    append(littleEndian: UInt32(strings.count))
+    for string in strings { append(string: string) }
+  }
+
+  fileprivate mutating func append(home: MigrationHome) {
+    append(string: home.group?.bytes ?? [])
+    append(littleEndian: UInt32(home.locations.count))
+    for location in home.locations { append(littleEndian: location) }
+  }
+}
+
+extension LittleEndianReader {
+  fileprivate mutating func flag() -> Bool? { u8().flatMap { $0 <= 1 ? $0 == 1 : nil } }
+  fileprivate mutating func side() -> MigrationSide? { flag().map { $0 ? .store : .group } }
+  fileprivate mutating func index() -> LogIndex? { u64().map { LogIndex($0) } }
+  fileprivate mutating func text() -> String? { string().flatMap { String(validating: $0, as: UTF8.self) } }
+  fileprivate mutating func id<ID: RandomID>() -> ID? { take(ID.byteCount).flatMap { ID(bytes: Array($0)) } }
+
+  fileprivate mutating func string() -> [UInt8]? {
+    guard let length = u32() else { return nil }
+    return take(Int(length)).map(Array.init)
+  }
+
+  fileprivate mutating func list<Element>(_ next: (inout Self) -> Element?) -> [Element]? {
+    guard let count = u32() else { return nil }
+    var elements: [Element] = []
+    for _ in 0..<count {
+      guard let element = next(&self) else { return nil }
+      elements.append(element)
+    }
+    return elements
+  }
+
+  fileprivate mutating func home() -> MigrationHome? {
+    guard let group = string(), group.isEmpty || group.count == GroupID.byteCount,
+      let locations = list({ $0.u64() })
+    else { return nil }
+    return MigrationHome(group: GroupID(bytes: group), locations: locations)
+  }
+}

@@ -1,0 +1,152 @@
+import Logging
+import StreamDiffCore
+import StreamDiffStorage
+import StreamDiffStores
+import StreamDiffWire
+
+/// `migrate status`, `cutover`, `rollback` and `finish` on the leader.
+struct MigrationControl {
+  let host: MigrationHost
+  let keyspace: MigratingKeyspace
+  let request: MigrationRequest
+
+  private var progress: MigrationProgress? { host.coordinator(of: keyspace.name)?.progress }
+
+  func status() async throws -> MigrationStatus {
+    let record = try keyspace.existingRecord()
+    let strays = StrayKeyspace(of: keyspace)
+    var status = host.status(of: keyspace.name, record)
+    status.strays = try await host.environment.pool.run { try strays.list() }
+    if !status.strays.isEmpty {
+      status.notes.append("Keyspace \(strays.name) keeps the strays. Review them, then drop it.")
+    }
+    if record.phase == .suspended {
+      status.notes.append(
+        record.owner == .store
+          ? "Repeat `streamdiff migrate start` to follow the store again, or keep the group's copy with `streamdiff migrate rollback --accept-loss`."
+          : "Repeat `streamdiff migrate start` to copy the group's data to the store, or run `streamdiff migrate finish`."
+      )
+    }
+    return status
+  }
+
+  func cutover() async throws -> MigrationStatus {
+    try await changeOwner(to: runningRecord().plan.origin.other)
+  }
+
+  func rollback() async throws -> MigrationStatus {
+    let record = try runningRecord()
+    guard request.acceptsLoss, record.owner == .store, await isStoreLost(record) else {
+      return try await changeOwner(to: record.plan.origin)
+    }
+    let lag = progress?.state.withLock { $0.lastRound } ?? .zero
+    try await host.paused(keyspace.name) {
+      try await keyspace.commit(.suspend(.storeAbandoned), epoch: runningRecord().epoch)
+    }
+    let loss =
+      "Writes that had not been copied from the store are lost. "
+      + (record.stage == .copy
+        ? "The first copy was not complete."
+        : lag == .zero
+          ? "This leader does not know the last lag."
+          : "The last known lag was \(CutoverEvidence.text(lag)).")
+    keyspace.log(.warning, "the group took ownership. \(loss)")
+    var status = try await status()
+    status.notes.insert(loss, at: 0)
+    return status
+  }
+
+  private func isStoreLost(_ record: MigrationRecord) async -> Bool {
+    if record.suspension != nil { return true }
+    if (try? await progress?.catchUp()) == true { return false }
+    if progress?.problem != nil { return true }
+    // A new leader may only be busy with its first pass.
+    return (try? await host.environment.withStore(record.plan) { try await $0.preflight() }) == nil
+  }
+
+  private func changeOwner(to side: MigrationSide) async throws -> MigrationStatus {
+    let record = try runningRecord()
+    if record.owner != side, let progress {
+      progress.state.withLock { $0.limits = request.limits }
+      if progress.status(of: record).gates.allSatisfy(\.isOpen) { await progress.requestOwner(side) }
+    }
+    return try await status()
+  }
+
+  func finish() async throws -> MigrationStatus {
+    if keyspace.record == nil, keyspace.replica.store.keyspace(named: keyspace.name) != nil {
+      return MigrationStatus(of: keyspace.name)
+    }
+    let record = try keyspace.existingRecord()
+    guard !record.isFinished else { return try await status() }
+    if !request.isForced { try await checkFinish(record) }
+    var status = try await status()
+    status.phase = .finished
+    status.problem = nil
+    status.gates = []
+    status.notes = []
+    try await host.paused(keyspace.name) {
+      let epoch = try await keyspace.commit(.claim, epoch: runningRecord().epoch)
+      if try await !finishInStore(epoch: epoch) {
+        if keyspace.record?.isFinished == false { try await keyspace.commit(.finish, epoch: epoch) }
+        status.notes.append(
+          "The store may still have keys that contain '!streamdiff-migration/' and the id \(record.id).")
+      }
+    }
+    if record.owner == .store {
+      status.notes.append("`streamdiff drop \(keyspace.name)` removes the group's copy.")
+    }
+    keyspace.log(.notice, "finished; the \(record.owner) owns the data")
+    return status
+  }
+
+  /// Fences, finishes, and only then removes the guard key, whose absence would suspend a running migration.
+  /// - Returns: whether all of that was done.
+  private func finishInStore(epoch: LogIndex) async throws -> Bool {
+    let record = try runningRecord()
+    // A clone must not touch the store.
+    guard record.usesStore, record.home.isContinued(by: host.environment.home) else { return false }
+    do {
+      return try await host.environment.withStore(record.plan) { store in
+        try await StoreLink(fencing: store, record, epoch: epoch, in: keyspace).commit(.finish)
+        return (try? await store.cleanUp()) != nil
+      }
+    } catch is StoreError where request.isForced {
+      return false
+    }
+  }
+
+  private func checkFinish(_ record: MigrationRecord) async throws {
+    func refusal(_ reason: String) -> GRPCStatus {
+      GRPCStatus(.failedPrecondition, "\(reason); --force finishes anyway")
+    }
+    if record.owner == .store {
+      if let cause = record.suspension { throw refusal("the store would keep ownership, although \(cause)") }
+      if let last = progress?.state.withLock({ $0.lastCall }),
+        keyspace.replica.now - last < request.limits.window
+      {
+        throw refusal(
+          "a client used the keyspace, or the leader changed, \(CutoverEvidence.text(keyspace.replica.now - last)) ago: move all "
+            + "clients to \(record.plan.store), and wait for the --window of \(TimeSpan(request.limits.window))"
+        )
+      }
+    } else if record.suspension == nil, record.stage != .copy, try await progress?.catchUp() != true {
+      throw refusal(
+        "the store cannot be checked for direct writes: \(progress?.problem ?? "the leader is still reading it")"
+      )
+    }
+    guard try await status().strays.isEmpty else {
+      throw refusal(
+        "keyspace \(StrayKeyspace(of: keyspace).name) holds direct writes to the store that were overwritten: review and drop it"
+      )
+    }
+  }
+
+  private func runningRecord() throws -> MigrationRecord {
+    let record = try keyspace.existingRecord()
+    guard !record.isFinished else {
+      throw GRPCStatus(.failedPrecondition, "the migration of keyspace \(keyspace.name) is finished")
+    }
+    return record
+  }
+}

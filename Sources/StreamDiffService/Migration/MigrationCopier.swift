@@ -1,0 +1,322 @@
+import Logging
+import StreamDiffCore
+import StreamDiffReplica
+import StreamDiffStorage
+import StreamDiffStores
+
+/// Keeps the copy equal to the owner. It is the copy's only writer, and has one batch in flight.
+///
+/// Each round reads the store's changes into the index, compares the index with the keyspace by their Merkle trees, and
+/// copies what differs. So the first copy, later changes and repairs take the same path, and nothing is queued for a
+/// side that is down. The copier runs on a thread that may block, and ends with the first error.
+final class MigrationCopier {
+  private static let period = Duration.milliseconds(20)
+  /// Barriers also show that the feed is alive. Each adds a revision to etcd, so an idle migration takes few.
+  private static let busyBarrierPeriod = Duration.seconds(1)
+  private static let idleBarrierPeriod = Duration.seconds(5)
+  private static let batchKeys = 1024
+
+  let keyspace: MigratingKeyspace
+  let link: StoreLink
+  let progress: MigrationProgress
+  private let index: StoreIndex
+  private let feed: any StoreFeed
+  private var deletionGuard = MassDeletionGuard()
+  /// The group as it was when the first pass began.
+  private var baseline: StateView?
+  /// The applied index at the last comparison; `nil` if the index has changed since.
+  private var compared: LogIndex?
+  private var lastBarrier = Duration.zero
+  private var hasDirectDeletions = false
+  /// Changes in the store that this coordinator did not make.
+  private(set) var directWrites = 0
+
+  private var now: Duration { keyspace.replica.now }
+  private var store: any ExternalStore { link.store }
+
+  init(
+    _ keyspace: MigratingKeyspace, _ link: StoreLink, _ progress: MigrationProgress, index: StoreIndex,
+    feed: any StoreFeed
+  ) {
+    self.keyspace = keyspace
+    self.link = link
+    self.progress = progress
+    self.index = index
+    self.feed = feed
+  }
+
+  func run() async throws -> Never {
+    // Checks the store's identity before anything is copied.
+    _ = try await feed.barrier()
+    progress.state.update { $0.status.problem = nil }
+    try await task(.copy) {
+      if !index.isComplete { baseline = try keyspace.replica.view() }
+      try await readAll { try await readFeed(feed.pending) }
+      baseline = nil
+      try await synchronize(toBarrier: true)
+    }
+    progress.state.update { state in
+      state.isFollowing = true
+      state.quietSince = now
+    }
+    while true {
+      try await advance()
+      try await synchronize(toBarrier: false)
+      if let side = progress.state.withLock({ $0.wantedOwner }) {
+        try await changeOwner(to: side)
+        progress.state.update { $0.wantedOwner = nil }
+      }
+      if feed.pending < Self.batchKeys { try await Task.sleep(for: Self.period) }
+    }
+  }
+
+  /// Runs `body` in a span, and records how long it took.
+  func task(_ task: MigrationMetrics.Activity, _ body: () async throws -> Void) async throws {
+    let start = now
+    try await body()
+    keyspace.environment.metrics.completed(task, in: now - start)
+  }
+
+  /// Moves through the phases that need no operator.
+  private func advance() async throws {
+    if try link.check().stage != .shadow || progress.state.withLock({ $0.needsVerification }) {
+      try await link.commit(.advance(.tail))
+      progress.state.withLock { $0.shadow = nil }
+      try await task(.verification) { try await readAll { try await synchronize(toBarrier: false) } }
+      progress.state.withLock { $0.needsVerification = false }
+      try await link.commit(.advance(.shadow))
+      keyspace.log(.notice, "the copy of \(index.count) keys is verified")
+    }
+    let isShadowing = try link.check().phase == .shadow
+    progress.state.update { $0.shadow = isShadowing ? $0.shadow ?? ShadowWindow(now: now) : nil }
+  }
+
+  // MARK: Reading the store
+
+  private func readAll(betweenPages: () async throws -> Void) async throws {
+    index.pass += 1
+    let expected = max(1, index.count, progress.state.withLock { $0.store?.estimatedKeys ?? 0 })
+    var scanned = 0
+    var next: StoreCursor? = .start
+    while let cursor = next {
+      progress.state.withLock { $0.status.progress = min(0.99, Double(scanned) / Double(expected)) }
+      let page = try await store.scan(from: cursor)
+      try await observe(page.records)
+      progress.count(.scanned, page.records.count)
+      scanned += page.records.count
+      next = page.next
+      try await betweenPages()
+    }
+    var start: [UInt8]? = index.pass > 1 ? [] : nil
+    while let key = start {
+      let missed = try index.scratch.keys(missedBy: index.pass, from: key, limit: Self.batchKeys)
+      try await readAgain(missed.keys.filter(store.scope.contains))
+      start = missed.next
+    }
+    index.isComplete = true
+    progress.state.withLock { $0.status.progress = 1 }
+  }
+
+  private func readAgain(_ keys: [[UInt8]]) async throws {
+    try await observe(keys.isEmpty ? [] : store.read(keys))
+  }
+
+  private func readFeed(_ count: Int) async throws {
+    var left = count
+    repeat {
+      // Also for an empty queue, to learn of a gap.
+      let records = try await feed.take(atMost: Self.batchKeys)
+      if records.isEmpty { return }
+      try await observe(records)
+      left -= records.count
+    } while left > 0
+  }
+
+  private func readToBarrier() async throws {
+    progress.ledger.withLock { $0.beginBarrier() }
+    try await readFeed(feed.barrier())
+    progress.ledger.withLock { $0.endBarrier() }
+    lastBarrier = now
+  }
+
+  /// Takes in records that were just read from the store.
+  private func observe(_ records: [StoreRecord]) async throws {
+    let owner = try link.check().owner
+    guard !records.isEmpty else { return }
+    let observations = try index.compare(records)
+    let changes = observations.filter { $0.old != $0.new }
+    let direct = changes.filter { !$0.isSupported || !isOurs($0) }
+    if !changes.isEmpty { compared = nil }
+    if !direct.isEmpty {
+      directWrites += direct.count
+      hasDirectDeletions = hasDirectDeletions || direct.contains { $0.new == nil }
+      progress.state.withLock { $0.quietSince = now }
+    }
+    // Saved first: a value can be overwritten as soon as the index has it.
+    if owner == .group { try await saveStrays(direct.filter(\.isSupported)) }
+    try index.adopt(observations)
+    progress.count(.skipped, changes.count { !$0.isSupported })
+    progress.state.withLock { $0.status.storeEntries = index.count }
+    guard owner == .store else { return }
+    // Direct deletions wait for the comparison, which sees how many there are.
+    let wanted = observations.filter { $0.digest != nil || ($0.new == nil && isOurs($0)) }
+    try await copyToGroup(
+      differing(wanted, from: keyspace.replica.view()).map { Operation($0.record.key, $0.record.value) })
+  }
+
+  private func isOurs(_ observation: StoreIndex.Observation) -> Bool {
+    progress.ledger.withLock { $0.contains(observation.write) }
+  }
+
+  private func differing(_ observations: [StoreIndex.Observation], from view: StateView) throws -> [StoreIndex
+    .Observation]
+  {
+    guard let record = view.keyspace(named: keyspace.name) else { throw MigrationSuperseded() }
+    var known = try view.digests(
+      in: record, ranges: observations.map { ($0.record.key, $0.record.key + [0]) })[...]
+    return observations.filter {
+      $0.digest != (known.first?.key == $0.record.key ? known.popFirst()?.digest : nil)
+    }
+  }
+
+  private func saveStrays(_ direct: [StoreIndex.Observation]) async throws {
+    let strays = try baseline.map { try differing(direct, from: $0) } ?? direct
+    guard !strays.isEmpty else { return }
+    progress.state.withLock { $0.shadow?.mismatched() }
+    try await StrayKeyspace(of: keyspace).save(
+      strays.map { ($0.new == nil ? .delete : baseline == nil ? .put : .uncertain, $0.record) })
+    progress.count(.stray, strays.count)
+  }
+
+  // MARK: Rounds
+
+  /// Runs one round. After one to a barrier, the published roots cover all that was acknowledged before the call.
+  func synchronize(toBarrier: Bool) async throws {
+    let start = now
+    let (ticket, isAwaited) = progress.state.withLock { state in
+      state.roundStart = state.roundStart ?? start
+      return (state.barriersWanted, state.barriersWanted > state.barriersPassed)
+    }
+    let period = progress.ledger.withLock { $0.isEmpty } ? Self.idleBarrierPeriod : Self.busyBarrierPeriod
+    if toBarrier || isAwaited || start - lastBarrier > period {
+      try await readToBarrier()
+    } else {
+      try await readFeed(feed.pending)
+    }
+    // The first deletions of a wipe must be judged together with the rest.
+    for _ in 0..<3 where exchange(&hasDirectDeletions, with: false) { try await readToBarrier() }
+    if compared != keyspace.replica.store.appliedIndex { try await copyDifferences() }
+    progress.state.update { state in
+      state.barriersPassed = ticket
+      state.lastRound = now - start
+      state.roundStart = nil
+    }
+  }
+
+  private func copyDifferences() async throws {
+    let record = try link.check()
+    var group = try await keyspace.content()
+    compared = group.index
+    if record.owner == .store, !record.acceptsLoss { try checkDeletions(from: group) }
+    var pages = try DifferencePages(group, index)
+    var outside: [[UInt8]] = []
+    var hasCopied = false
+    while let page = try pages.next() {
+      try index.leaveOut(page.filter { record.plan.skips($0.key) }.compactMap(\.group))
+      let wanted = page.filter { store.scope.contains($0.key) }
+      if wanted.count < page.count, outside.count < MigrationStatus.listLimit {
+        outside += page.map(\.key).filter { !store.scope.contains($0) && !record.plan.skips($0) }
+      }
+      guard !wanted.isEmpty else { continue }
+      hasCopied = true
+      if record.owner == .group {
+        try await copyToStore(wanted, of: group)
+        if record.stage == .copy {
+          progress.state.withLock {
+            $0.status.progress = min(1, Double(index.count) / Double(max(1, group.tree.count)))
+          }
+        }
+      } else {
+        try await copyToGroup(wanted.filter { $0.store == nil }.map { Operation($0.key, nil) })
+        try await readAgain(wanted.compactMap(\.store?.key))
+      }
+    }
+    if hasCopied, record.owner == .store { group = try await keyspace.content() }
+    try publish(group, outside: outside)
+  }
+
+  private func checkDeletions(from group: ReplicaContent) throws {
+    var pages = try DifferencePages(group, index)
+    var count = 0
+    while let page = try pages.next() {
+      count += page.count { $0.store == nil && store.scope.contains($0.key) }
+    }
+    guard count == 0 || deletionGuard.allows(deleting: count, leaving: index.count, now: now) else {
+      throw MigrationRecord.Suspension.massDeletion
+    }
+  }
+
+  private func publish(_ group: ReplicaContent, outside: [[UInt8]]) throws {
+    let tree = try index.scratch.refreshedTree()
+    let excluded = index.scratch.excludedCount
+    var skipped = outside.map { MigrationStatus.ListedKey($0, reason: "is outside the prefix, or reserved") }
+    if excluded > 0 { skipped += try index.listExclusions() }
+    let cacheBytes = index.scratch.cacheBytes
+    progress.state.withLock { state in
+      state.status.groupRoot = group.tree.root
+      state.status.storeRoot = tree.root
+      state.status.groupEntries = max(0, group.tree.count - index.leftOut)
+      state.status.skipped = Array(skipped.prefix(MigrationStatus.listLimit))
+      state.unsupportedKeys = excluded + outside.count
+      state.tree = tree
+      state.indexCacheBytes = cacheBytes
+    }
+  }
+
+  // MARK: Writing the copy
+
+  private func copyToGroup(_ operations: [Operation]) async throws {
+    do {
+      for part in try operations.logEntries() { try await link.commit(.copy(part)) }
+    } catch {
+      progress.count(.failed, operations.count)
+      throw error
+    }
+    count(copied: operations)
+  }
+
+  /// Each write expects what the index has, so that it cannot replace a direct write that is not saved yet.
+  private func copyToStore(_ differences: [DifferencePages.Difference], of group: ReplicaContent) async throws
+  {
+    var operations = differences.map {
+      Operation(key: $0.key, expectation: $0.store.map { .digest($0.digest) } ?? .absent, change: .delete)
+    }
+    let puts = differences.indices.filter { differences[$0].group != nil }
+    try group.readValues(of: puts.map { differences[$0].key }) { position, value in
+      operations[puts[position]].change = .put(value: value.withUnsafeBytes { Array($0) })
+    }
+    let outcomes: [StoreOutcome]
+    do { outcomes = try await progress.ledger.noting(operations) { try await store.write(operations) } } catch
+    {
+      progress.count(.failed, operations.count)
+      throw error
+    }
+    count(copied: zip(operations, outcomes).filter { $1 == .applied }.map(\.0))
+    try await readAgain(zip(operations, outcomes).filter { $1 != .applied }.map(\.0.key))
+    try await readToBarrier()
+    compared = nil
+  }
+
+  private func count(copied operations: [Operation]) {
+    let deleted = operations.count { $0.change == .delete }
+    progress.count(.deleted, deleted)
+    progress.count(.copied, operations.count - deleted)
+  }
+}
+
+extension Operation {
+  /// - Parameter value: `nil` deletes the key.
+  fileprivate init(_ key: [UInt8], _ value: [UInt8]?) {
+    self.init(key: key, change: value.map { .put(value: $0) } ?? .delete)
+  }
+}

@@ -1,0 +1,204 @@
+import NIOCore
+import StreamDiffCore
+import StreamDiffReplica
+import StreamDiffStorage
+import StreamDiffStores
+import StreamDiffTransport
+import StreamDiffWire
+import Synchronization
+
+/// Takes the leader's KeyValue calls for migrating keyspaces to the owner, and holds them while there is none.
+final class MigrationRouter: Sendable {
+  private struct State {
+    var calls = 0
+    var bytes = 0
+    var lastTicket = 0
+    /// The newest write of each session that has one in flight.
+    var sessions: [SessionID: (ticket: Int, task: Task<Void, Never>)] = [:]
+  }
+
+  /// Unary calls that are held or forwarded, and the bytes of their requests.
+  private static let maximumCalls = 4000
+  private static let maximumBytes = 64 << 20
+  private static let maximumHold = TimeAmount(CutoverLimits.maximumPause + .milliseconds(500))
+
+  private let host: MigrationHost
+  private let state = Mutex(State())
+
+  private var replica: Replica { host.environment.replica }
+
+  init(_ host: MigrationHost) { self.host = host }
+
+  func record(of name: KeyspaceName) -> MigrationRecord? { replica.store.controls.migration(of: name) }
+
+  /// Runs `body` in a task, after the earlier calls of its session.
+  /// - Throws: if too many calls are waiting.
+  func enqueue(_ call: UnaryCall, session: SessionID? = nil, _ body: @escaping @Sendable () async -> Void)
+    throws
+  {
+    let bytes = call.request.readableBytes
+    try state.withLock { state in
+      guard state.calls < Self.maximumCalls, state.bytes + bytes <= Self.maximumBytes else {
+        throw RPCError.status(
+          GRPCStatus(.resourceExhausted, "too many calls are waiting for a migration: try again later"),
+          trailers: RPCError.notApplied)
+      }
+      state.calls += 1
+      state.bytes += bytes
+      state.lastTicket += 1
+      let ticket = state.lastTicket
+      let previous = session.flatMap { state.sessions[$0]?.task }
+      let task = Task {
+        await previous?.value
+        await body()
+        self.state.withLock { state in
+          state.calls -= 1
+          state.bytes -= bytes
+          if let session, state.sessions[session]?.ticket == ticket { state.sessions[session] = nil }
+        }
+      }
+      if let session { state.sessions[session] = (ticket, task) }
+    }
+  }
+
+  // MARK: Calls
+
+  /// Checks a read that follows a ReadIndex, and offers it to the shadow reader.
+  /// - Returns: whether the group can answer it.
+  func admitRead(of key: [UInt8], in name: KeyspaceName) throws -> Bool {
+    guard let record = record(of: name) else { return true }
+    if !record.isFinished { try Self.check(key, record) }
+    if record.phase == .shadow { host.coordinator(of: name)?.shadow.offer(key) }
+    return record.readRoute == .group
+  }
+
+  /// Call it after a ReadIndex. If the owner changes during the read, the former one is by then a copy of the new one,
+  /// so the value was current at some moment of the call.
+  func get(_ key: [UInt8], in name: KeyspaceName, deadline: NIODeadline?) async throws -> [UInt8]? {
+    let content: StoreContent = try await route(name, deadline: deadline, isWrite: false) {
+      try await host[name].get(key).map { .value($0) } ?? .absent
+    } store: { link, _ in
+      try await link.read(key)
+    }
+    switch content {
+    case .absent: return nil
+    case .value(let value): return value
+    case .unsupported(let reason): throw GRPCStatus(unsupported: key, reason)
+    }
+  }
+
+  /// - Returns: a page of the owning store; `nil` if the group has all that a scan must see.
+  func page(of name: KeyspaceName, prefix: [UInt8], from cursor: StoreCursor, deadline: NIODeadline?)
+    async throws -> StorePage?
+  {
+    try await route(name, deadline: deadline, isWrite: false) { () -> StorePage?? in
+      .some(nil)
+    } store: { link, progress in
+      if let page = try await link.store.orderedScan(of: prefix, from: cursor) { return page }
+      return try await progress.catchUp() ? .some(nil) : nil
+    }
+  }
+
+  /// - Parameter batch: `operation` as the group would apply it.
+  func write(_ operation: Operation, as batch: OperationBatch, deadline: NIODeadline?) async throws
+    -> WriteResult
+  {
+    let receipt = batch.session.map {
+      StoreReceipt(session: $0, ordinal: batch.firstOrdinal, key: operation.key)
+    }
+    var doubt: WriteInDoubt?
+    do {
+      return try await route(batch.keyspace, deadline: deadline, isWrite: true) { () -> WriteResult? in
+        let applied = try await replica.propose(.operations(batch))
+        return applied.outcome == .refused(.migrating(batch.keyspace))
+          ? nil : (applied.index, applied.outcome)
+      } store: { link, progress in
+        if let record = record(of: batch.keyspace) { try Self.check(operation.key, record) }
+        do { return try await link.forward(operation, receipt: receipt, ledger: progress.ledger) } catch let
+          error as WriteInDoubt
+        {
+          doubt = error
+          if receipt == nil { throw error }
+          return nil
+        }
+      }
+    } catch {
+      throw doubt.map { GRPCStatus(.unavailable, "\($0.cause); whether the change was made is unknown") }
+        ?? error
+    }
+  }
+
+  // MARK: Routes
+
+  /// Tries the owner until `group` or `store` returns a value. `nil` waits for the next route.
+  private func route<Value>(
+    _ name: KeyspaceName, deadline: NIODeadline?, isWrite: Bool, group: () async throws -> Value?,
+    store: (StoreLink, MigrationProgress) async throws -> Value?
+  ) async throws -> Value {
+    let end = min(deadline ?? .distantFuture, .now() + Self.maximumHold)
+    let routes = host.environment.routes
+    var obstacle = "the leader is not ready"
+    var needsReadIndex = isWrite
+    while let version = routes.withLock({ $0 }), .now() < end {
+      if exchange(&needsReadIndex, with: true) { try await replica.waitUntilCurrent() }
+      let record = record(of: name)
+      if let refusal = record?.refusal(ofCallsTo: name) { throw refusal }
+      switch (isWrite ? record?.writeRoute : record?.readRoute) ?? .group {
+      case .group: if let value = try await group() { return value }
+      case .wait, .suspended, .moved: obstacle = "a cutover is running"
+      case .store:
+        guard let progress = host.coordinator(of: name)?.progress else { break }
+        progress.state.withLock { $0.lastCall = replica.now }
+        obstacle = progress.problem ?? "the leader is still reading the store"
+        do {
+          if let link = progress.link, let value = try await store(link, progress) { return value }
+        } catch let error as StoreError {
+          guard error.code != .full, error.code != .unsuitable else { throw RPCError(store: error) }
+          obstacle = error.detail
+        }
+      }
+      try await routes.waitUnlessCancelled { $0 == version ? nil : () }
+    }
+    throw RPCError.status(
+      GRPCStatus(.unavailable, "keyspace \(name) is being migrated: \(obstacle)"),
+      trailers: RPCError.notApplied)
+  }
+
+  private static func check(_ key: [UInt8], _ record: MigrationRecord) throws(GRPCStatus) {
+    guard record.plan.contains(key) else { throw GRPCStatus(.failedPrecondition, record.exclusion(of: key)) }
+  }
+}
+
+extension MigrationRecord {
+  /// The error for calls that have no route until an operator acts.
+  func refusal(ofCallsTo name: KeyspaceName) -> RPCError? {
+    switch readRoute {
+    case .group, .store, .wait: nil
+    case .moved:
+      .status(
+        GRPCStatus(.failedPrecondition, "keyspace \(name) has moved to \(plan.store)"),
+        trailers: Metadata(fields: RPCError.notApplied.fields + [HeaderField("streamdiff-moved", plan.store)])
+      )
+    case .suspended:
+      RPCError(
+        final: .unavailable, "the migration of keyspace \(name) is suspended: see `streamdiff migrate status`"
+      )
+    }
+  }
+}
+
+extension RPCError {
+  /// An error with which neither a retry nor another member helps.
+  fileprivate init(final code: GRPCStatusCode, _ message: String) {
+    self = .status(
+      GRPCStatus(code, message), trailers: Metadata(fields: Self.notApplied.fields + [Self.noRetry]))
+  }
+
+  init(store error: StoreError) {
+    switch error.code {
+    case .full: self.init(final: .resourceExhausted, error.detail)
+    case .denied, .unsuitable, .replaced, .fenced: self.init(final: .failedPrecondition, error.detail)
+    case .unavailable, .unknownOutcome, .gap: self.init(final: .unavailable, error.detail)
+    }
+  }
+}

@@ -1,0 +1,235 @@
+import Logging
+import StreamDiffCore
+import StreamDiffStorage
+import StreamDiffStores
+import StreamDiffSync
+import StreamDiffWire
+
+/// `migrate start`: begins a migration, adds skipped prefixes to it, or resumes it.
+struct MigrationStart {
+  /// Each takes a thread, about 30 descriptors and up to 100 MiB on the leader.
+  private static let maximumRunning = 4
+  /// Leaves room in the control record for the store's identity.
+  private static let maximumPlanBytes = 4 << 10
+
+  let host: MigrationHost
+  let keyspace: MigratingKeyspace
+  let request: MigrationRequest
+  /// Takes a manual snapshot.
+  let snapshot: @Sendable () async throws -> LogIndex
+
+  func run() async throws -> MigrationStatus {
+    let plan = try checkedPlan()
+    let record = keyspace.record
+    if let record, record.suspension == nil, plan == record.plan, !request.isDryRun {
+      return host.status(of: keyspace.name, record)
+    }
+    return try await host.environment.withStore(plan) { store in
+      let description = try await store.preflight()
+      var notes = description.warnings
+      if record == nil { try await checkNew(plan, store) }
+      if request.isDryRun {
+        let survey = try await StoreSurvey(of: store, keyspace)
+        var status = survey.status(for: plan, record)
+        status.notes = ["Dry run against \(description.product): \(survey). Nothing was changed."] + notes
+        return status
+      }
+      if let record { notes += try await change(record, to: plan, store) } else { try await begin(plan) }
+      // Missing write rights show at the first fence.
+      let deadline = ContinuousClock.now + .seconds(3)
+      while let progress = host.coordinator(of: keyspace.name)?.progress, progress.link == nil,
+        progress.problem == nil, .now < deadline
+      {
+        try await Task.sleep(for: .milliseconds(10))
+      }
+      var status = host.status(of: keyspace.name, try keyspace.existingRecord())
+      status.notes = notes + status.notes
+      return status
+    }
+  }
+
+  /// The requested plan, with the address in its usual spelling and the prefixes that are already skipped.
+  private func checkedPlan() throws -> MigrationPlan {
+    guard var plan = request.plan else { throw GRPCStatus(.invalidArgument, "a migration needs a plan") }
+    plan.store = try StoreAddress(plan.store).description
+    guard plan.skipped.allSatisfy({ $0.count > plan.prefix.count || !plan.prefix.starts(with: $0) }) else {
+      throw GRPCStatus(.invalidArgument, "--skip leaves out every key of the prefix")
+    }
+    if let record = keyspace.record {
+      guard !record.isFinished else {
+        throw refusal("has moved to \(record.plan.store): drop it before you migrate into it again")
+      }
+      guard plan.store == record.plan.store, plan.origin == record.plan.origin,
+        plan.prefix == record.plan.prefix
+      else {
+        throw refusal(
+          "is already migrating \(record.plan.origin == .store ? "from" : "to") \(record.plan.store) with the prefix "
+            + "'\(printable(record.plan.prefix))': repeat those options, or finish that migration")
+      }
+      plan.skipped = record.plan.skipped + plan.skipped.filter { !record.plan.skips($0) }
+    }
+    guard
+      plan.skipped.reduce(plan.store.utf8.count + plan.prefix.count, { $0 + 4 + $1.count })
+        <= Self.maximumPlanBytes
+    else {
+      throw GRPCStatus(
+        .invalidArgument, "the address and the prefixes take more than \(Self.maximumPlanBytes) bytes")
+    }
+    return plan
+  }
+
+  private func checkNew(_ plan: MigrationPlan, _ store: any ExternalStore) async throws {
+    let running = keyspace.replica.store.controls.migrations.filter { !$0.record.isFinished }
+    guard running.count < Self.maximumRunning else {
+      throw refusal("has to wait: a group runs at most \(Self.maximumRunning) migrations at once")
+    }
+    if let other = running.first(where: { $0.record.plan.overlaps(plan) }) {
+      throw refusal(
+        "would share keys of the store with the migration of \(other.keyspace): choose another --prefix")
+    }
+    let kind = keyspace.replica.store.keyspace(named: keyspace.name)?.kind
+    guard kind != .directory else { throw refusal("holds a directory, and only plain keyspaces can migrate") }
+    guard kind != nil || plan.origin == .store else {
+      throw GRPCStatus(.notFound, "there is no keyspace \(keyspace.name)")
+    }
+    if let refusal = try await refusalOfContent(plan) { throw refusal }
+    var next: StoreCursor? = plan.origin == .group ? .start : nil
+    while let cursor = next {
+      let page = try await store.scan(from: cursor)
+      if let key = page.records.first?.key {
+        throw GRPCStatus(
+          .failedPrecondition,
+          "\(plan.store) is not empty: it has the key \(printable(key.prefix(200))); delete the keys, or choose another --prefix"
+        )
+      }
+      next = page.next
+    }
+  }
+
+  /// Refuses keys of the group that the migration would delete or leave behind.
+  private func refusalOfContent(_ plan: MigrationPlan) async throws -> GRPCStatus? {
+    let key: [UInt8]? = try await host.environment.pool.run { [keyspace] in
+      let view = try keyspace.replica.view()
+      guard let record = view.keyspace(named: keyspace.name) else { return nil }
+      let allowed = plan.origin == .group ? [plan.prefix] + plan.skipped : []
+      var next: [UInt8]? = []
+      while let start = next,
+        let key = try view.digests(in: record, ranges: [(start, nil)], limit: 1).first?.key
+      {
+        guard let prefix = allowed.first(where: { key.starts(with: $0) }) else { return key }
+        next = StoreScope(prefix: prefix).end
+      }
+      return nil
+    }
+    guard let key else { return nil }
+    return plan.origin == .store
+      ? refusal("is not empty: choose another --keyspace, or drop it")
+      : refusal(
+        "has the key \(printable(key.prefix(200))) outside the prefix: shorten --prefix, or leave it behind with --skip"
+      )
+  }
+
+  private func begin(_ plan: MigrationPlan) async throws {
+    try await keyspace.replica.require(.control)
+    var random = SystemRandomNumberGenerator()
+    let record = MigrationRecord(id: MigrationID(using: &random), plan: plan, home: host.environment.home)
+    try await host.paused(keyspace.name) {
+      let epoch = try await keyspace.commit(.start(record), epoch: .zero)
+      // A client may have written between the first check and the start.
+      guard let refusal = try await refusalOfContent(plan) else { return }
+      try await keyspace.commit(.finish, epoch: keyspace.commit(.suspend(.storeAbandoned), epoch: epoch))
+      throw refusal
+    }
+    keyspace.log(
+      .notice, "started \(plan.origin == .store ? "from" : "to") \(plan.store) with id \(record.id)")
+  }
+
+  /// - Returns: notes for the operator.
+  private func change(_ record: MigrationRecord, to plan: MigrationPlan, _ store: any ExternalStore)
+    async throws -> [String]
+  {
+    var notes: [String] = []
+    if record.suspension != nil, record.owner == .store {
+      let survey = try await StoreSurvey(of: store, keyspace)
+      guard request.acceptsLoss || survey.onlyInGroup + survey.different == 0 else {
+        throw refusal(
+          "would lose data: \(survey). --accept-loss makes the group follow the store; "
+            + "`streamdiff migrate rollback --accept-loss` keeps the group's copy instead")
+      }
+      notes.append(
+        "Resumed: \(survey). Snapshot \(try await snapshot().rawValue) keeps the group's former copy.")
+    }
+    try await host.paused(keyspace.name) {
+      var epoch = try keyspace.existingRecord().epoch
+      if plan != record.plan { epoch = try await keyspace.commit(.skip(plan.skipped), epoch: epoch) }
+      guard record.suspension != nil else { return }
+      try await keyspace.commit(
+        .resume(host.environment.home, acceptsLoss: request.acceptsLoss), epoch: epoch)
+      keyspace.log(.notice, "resumed")
+    }
+    return notes
+  }
+
+  private func refusal(_ predicate: String) -> GRPCStatus {
+    GRPCStatus(.failedPrecondition, "keyspace \(keyspace.name) \(predicate)")
+  }
+}
+
+/// How a store differs from a keyspace, found without writing to either.
+private struct StoreSurvey: CustomStringConvertible {
+  private(set) var onlyInGroup = 0
+  private(set) var onlyInStore = 0
+  private(set) var different = 0
+  private var unsupported = 0
+  private var measured: MigrationStatus
+
+  init(of store: any ExternalStore, _ keyspace: MigratingKeyspace) async throws {
+    measured = MigrationStatus(of: keyspace.name)
+    var survey = self
+    try await ReadPool.onOwnThread { try await survey.read(store, keyspace) }
+    self = survey
+  }
+
+  private mutating func read(_ store: any ExternalStore, _ keyspace: MigratingKeyspace) async throws {
+    let index = try StoreIndex(in: keyspace.environment.scratchDirectory)
+    var next: StoreCursor? = .start
+    while let cursor = next {
+      let page = try await store.scan(from: cursor)
+      try index.adopt(index.compare(page.records))
+      next = page.next
+    }
+    let group = try await keyspace.content()
+    var pages = try DifferencePages(group, index)
+    while let page = try pages.next() {
+      for pair in page where store.scope.contains(pair.key) {
+        if pair.store == nil {
+          onlyInGroup += 1
+        } else if pair.group == nil {
+          onlyInStore += 1
+        } else {
+          different += 1
+        }
+      }
+    }
+    unsupported = index.scratch.excludedCount
+    measured.groupEntries = group.tree.count
+    measured.storeEntries = index.count
+    measured.groupRoot = group.tree.root
+    measured.storeRoot = try index.scratch.refreshedTree().root
+    measured.skipped = try index.listExclusions()
+    measured.records = [.scanned: index.count + unsupported, .skipped: unsupported]
+  }
+
+  func status(for plan: MigrationPlan, _ record: MigrationRecord?) -> MigrationStatus {
+    var status = measured
+    status.plan = plan
+    status.owner = record?.owner ?? plan.origin
+    status.phase = record?.phase ?? .copy
+    return status
+  }
+
+  var description: String {
+    "\(onlyInStore) keys are only in the store, \(onlyInGroup) only in the group, \(different) differ, "
+      + "and \(unsupported) cannot be carried over"
+  }
+}

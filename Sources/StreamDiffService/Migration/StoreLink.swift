@@ -1,0 +1,200 @@
+import StreamDiffCore
+import StreamDiffReplica
+import StreamDiffStorage
+import StreamDiffStores
+import StreamDiffWire
+
+/// A forwarded write that the store may have applied. The next epoch finds out, if the write has a session.
+struct WriteInDoubt: Error {
+  let cause: any Error
+}
+
+/// One epoch's access to the store. It exists only after older epochs are fenced and their receipts are in the log.
+final class StoreLink: Sendable {
+  private struct State: Sendable {
+    var writes: ForwardedWrites
+    /// Why the epoch has to end.
+    var failure: (any Error)?
+    /// Receipts whose outcome is in the session table.
+    var settled: [StoreReceipt] = []
+  }
+
+  /// Receipts that wait for their removal. The next epoch removes any beyond these.
+  private static let maximumSettled = 1 << 16
+
+  let store: any ExternalStore
+  let epoch: LogIndex
+  private let keyspace: MigratingKeyspace
+  private let state: AsyncCondition<State>
+
+  /// - Parameter epoch: the index of a claim that followed `record`.
+  init(
+    fencing store: any ExternalStore, _ record: MigrationRecord, epoch: LogIndex,
+    in keyspace: MigratingKeyspace
+  ) async throws {
+    let identity = try await store.fence(
+      StoreClaim(migration: "\(record.id)", epoch: record.fencingToken(for: epoch)),
+      expecting: record.storeIdentity.isEmpty ? nil : StoreIdentity(record.storeIdentity))
+    if identity.text != record.storeIdentity {
+      try await keyspace.commit(.identify(identity.text), epoch: epoch)
+    }
+    let receipts = try await store.receipts()
+    if record.owner == .store {
+      try await Self.settle(receipts, epoch: epoch, in: keyspace)
+    } else if !receipts.isEmpty {
+      // They may prove writes that `--accept-loss` gave up.
+      try await store.remove(receipts)
+    }
+    self.store = store
+    self.epoch = epoch
+    self.keyspace = keyspace
+    state = AsyncCondition(
+      State(writes: ForwardedWrites(epoch: epoch), settled: record.owner == .store ? receipts : []))
+  }
+
+  private static func settle(_ receipts: [StoreReceipt], epoch: LogIndex, in keyspace: MigratingKeyspace)
+    async throws
+  {
+    let latest = Dictionary(receipts.map { ($0.session, $0.ordinal) }, uniquingKeysWith: max)
+    try await withThrowingTaskGroup(of: LogIndex.self) { group in
+      for (count, (session, ordinal)) in latest.enumerated() {
+        if count >= 256 { _ = try await group.next() }
+        group.addTask {
+          try await keyspace.commit(.settle(session, ordinal, isConflict: false), epoch: epoch)
+        }
+      }
+      try await group.waitForAll()
+    }
+  }
+
+  // MARK: The epoch
+
+  /// - Returns: the present record.
+  /// - Throws: why this epoch is over.
+  @discardableResult
+  func check() throws -> MigrationRecord {
+    try Task.checkCancellation()
+    if let failure = state.withLock({ $0.failure }) { throw failure }
+    guard let record = keyspace.record, record.epoch == epoch else { throw MigrationSuperseded() }
+    return record
+  }
+
+  func end(because error: any Error) { state.update { $0.failure = $0.failure ?? error } }
+
+  /// Ends the epoch unless it is safe to go on after `error`.
+  func note(_ error: any Error) {
+    switch (error as? StoreError)?.code {
+    case .unknownOutcome, .fenced, .replaced, .denied: end(because: error)
+    case .unavailable, .gap, .full, .unsuitable: break
+    case nil: if error is MigrationRecord.Suspension { end(because: error) }
+    }
+  }
+
+  /// A step whose outcome is unknown ends the epoch, so that it cannot take effect after later ones.
+  @discardableResult
+  func commit(_ action: MigrationAction) async throws -> LogIndex {
+    do { return try await keyspace.commit(action, epoch: epoch) } catch let error as ReplicaError
+      where error.code != .readOnly
+    {
+      end(because: error)
+      throw error
+    }
+  }
+
+  /// Waits for the forwarded writes in flight, each of which has a timeout.
+  /// - Returns: whether all outcomes are known.
+  @discardableResult
+  func drain() async -> Bool { await state.wait { $0.writes.inFlight == 0 ? $0.writes.isDrained : nil } }
+
+  func removeReceiptsPeriodically() async {
+    while (try? await Task.sleep(for: .seconds(1))) != nil {
+      let receipts = state.withLock { exchange(&$0.settled, with: []) }
+      // A receipt that stays does no harm.
+      if !receipts.isEmpty { try? await store.remove(receipts) }
+    }
+  }
+
+  // MARK: Clients' calls
+
+  func read(_ key: [UInt8]) async throws -> StoreContent {
+    do { return try await store.read([key])[0].content } catch {
+      note(error)
+      throw error
+    }
+  }
+
+  /// Forwards a write. The caller allows one attempt per session at a time.
+  /// - Returns: `nil` if nothing was sent and the write needs another route.
+  /// - Throws: `WriteInDoubt`, or why the write had no effect.
+  func forward(_ operation: Operation, receipt: StoreReceipt?, ledger: SharedLedger) async throws
+    -> WriteResult?
+  {
+    guard state.withLock({ $0.failure == nil && $0.writes.begin(under: keyspace.record) }) else { return nil }
+    var isSettled = true
+    defer { state.update { $0.writes.end(isSettled: isSettled) } }
+    do {
+      if let receipt, let answer = try await recordedAnswer(to: receipt) { return answer }
+      let outcome = try await ledger.noting([operation]) { try await send(operation, receipt) }
+      if case .unsupported(let reason) = outcome { throw GRPCStatus(unsupported: operation.key, reason) }
+      let index = try await settle(receipt, isConflict: outcome != .applied)
+      return (
+        index, .applied(operations: 1, conflicts: outcome == .applied ? [] : [receipt?.ordinal ?? Ordinal(1)])
+      )
+    } catch let doubt as WriteInDoubt {
+      isSettled = false
+      end(because: doubt.cause)
+      throw doubt
+    }
+  }
+
+  private func recordedAnswer(to receipt: StoreReceipt) async throws -> WriteResult? {
+    let state = keyspace.replica.store
+    let session = try await keyspace.environment.pool.run { try state.session(receipt.session) }
+    return state.sessions.answer(to: receipt.ordinal, of: receipt.session, record: session).map {
+      (state.appliedIndex, $0)
+    }
+  }
+
+  private func send(_ operation: Operation, _ receipt: StoreReceipt?) async throws -> StoreOutcome {
+    do { return try await store.write(operation, receipt: receipt) } catch {
+      note(error)
+      switch (error as? StoreError)?.code {
+      case .unavailable, .fenced, .denied, .full, .unsuitable: throw error
+      case .unknownOutcome, .replaced, .gap, nil: throw WriteInDoubt(cause: error)
+      }
+    }
+  }
+
+  private func settle(_ receipt: StoreReceipt?, isConflict: Bool) async throws(WriteInDoubt) -> LogIndex {
+    guard let receipt else { return keyspace.replica.store.appliedIndex }
+    do {
+      let index = try await commit(.settle(receipt.session, receipt.ordinal, isConflict: isConflict))
+      state.withLock { if !isConflict, $0.settled.count < Self.maximumSettled { $0.settled.append(receipt) } }
+      return index
+    } catch {
+      throw WriteInDoubt(cause: error)
+    }
+  }
+}
+
+typealias WriteResult = (index: LogIndex, outcome: StateMachine.Outcome)
+typealias SharedLedger = AsyncCondition<WriteLedger>
+
+extension SharedLedger {
+  /// Records operations as ours while `write` sends them to the store.
+  func noting<Value>(_ operations: [Operation], _ write: () async throws -> Value) async rethrows -> Value {
+    var hash = SHA256()
+    let writes = operations.map { WriteLedger.Write($0, using: &hash) }
+    withLock { for write in writes { $0.begin(write) } }
+    defer { withLock { for write in writes { $0.end(write) } } }
+    return try await write()
+  }
+}
+
+extension GRPCStatus {
+  init(unsupported key: [UInt8], _ reason: UnsupportedReason) {
+    self.init(
+      .failedPrecondition,
+      "the key \(printable(key.prefix(200))) \(reason) in the store: use the store's own client for it")
+  }
+}
