@@ -59,8 +59,9 @@ struct MigrationControl {
   private func isStoreLost(_ record: MigrationRecord) async -> Bool {
     if record.suspension != nil { return true }
     if (try? await progress?.catchUp()) == true { return false }
-    if progress?.problem != nil { return true }
-    // A new leader may only be busy with its first pass.
+    // The copier may be about to suspend the migration, or only be busy with a full pass.
+    try? await Task.sleep(for: .seconds(1))
+    if keyspace.record?.suspension != nil { return true }
     return (try? await host.environment.withStore(record.plan) { try await $0.preflight() }) == nil
   }
 

@@ -48,7 +48,6 @@ final class MigrationCopier {
   func run() async throws -> Never {
     // Checks the store's identity before anything is copied.
     _ = try await feed.barrier()
-    progress.state.update { $0.status.problem = nil }
     try await task(.copy) {
       if !index.isComplete { baseline = try keyspace.replica.view() }
       try await readAll { try await readFeed(feed.pending) }
@@ -56,6 +55,7 @@ final class MigrationCopier {
       try await synchronize(toBarrier: true)
     }
     progress.state.update { state in
+      state.status.problem = nil
       state.isFollowing = true
       state.quietSince = now
     }

@@ -1,0 +1,116 @@
+"""Drives `streamdiff migrate`, and checks with a stock gRPC client that no write is lost or applied twice."""
+
+import contextlib
+import random
+import threading
+import time
+from collections.abc import Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any, Self
+
+import grpc
+
+from group_client import GroupClient
+from streamdiff_grpc import entry_digest
+from streamdiff_tools import Failure, Server, require, run_json, wait_until
+
+# Limits that a loaded machine meets. Correctness depends on none of them.
+ROLLBACK = ("rollback", "--window=0s", "--freeze=1s", "--align=3s", "--wait=90s")
+CUTOVER = ("cutover", *ROLLBACK[1:], "--matches=10", "--p99-difference=10s", "--memory-growth=100%")
+TRANSIENT = (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.DEADLINE_EXCEEDED, grpc.StatusCode.CANCELLED)
+
+
+def migrate(server: object, *arguments: str, code: int = 0) -> Any:
+    """Runs a subcommand and returns the status that it prints."""
+    return run_json("migrate", *arguments, server=server, codes=(code,))
+
+
+def status_when(server: object, condition: Callable[[Any], object]) -> Any:
+    deadline = time.monotonic() + 90
+    while not condition(status := migrate(server, "status")):
+        require(time.monotonic() < deadline, f"the migration is stuck: {status}")
+        time.sleep(0.05)
+    return status
+
+
+def closed_gates(status: Any) -> set[str]:
+    return {gate["name"] for gate in status["gates"] if not gate["open"]}
+
+
+def is_verified(status: Any) -> bool:
+    return bool(status["gates"]) and "copy" not in closed_gates(status)
+
+
+class Counters:
+    """Threads that each increment one key by compare-and-set, in a session, and read it back.
+
+    A lost write fails the next comparison, and so does a retry that is applied again instead of being recognized.
+    """
+
+    def __init__(self, replicas: Sequence[Server], modules: Any, prefix: bytes, count: int = 3) -> None:
+        self.replicas = replicas
+        self.modules = modules
+        self.counts = {prefix + b"counter-%d" % number: 0 for number in range(count)}
+        self.failed_calls: list[str] = []
+        self.stopping = threading.Event()
+        self.pool = ThreadPoolExecutor(count)
+        self.threads = [self.pool.submit(self._count, key) for key in self.counts]
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, failure: object, *_: object) -> None:
+        self.stopping.set()
+        self.pool.shutdown(wait=not failure)
+        if not failure:
+            self._raise_failures()
+
+    def entries(self) -> dict[bytes, bytes]:
+        return {key: b"%d" % count for key, count in self.counts.items()}
+
+    def advance(self) -> None:
+        """Waits until each thread has had a few more writes acknowledged."""
+        before = dict(self.counts)
+
+        def has_advanced() -> bool:
+            self._raise_failures()
+            return all(self.counts[key] >= count + 3 for key, count in before.items())
+
+        wait_until(has_advanced, 90, "acknowledged writes", pause=0.01)
+
+    def _raise_failures(self) -> None:
+        for thread in self.threads:
+            if thread.done():
+                thread.result()
+
+    def _count(self, key: bytes) -> None:
+        messages, service = self.modules
+        choices = random.Random(key)
+        session = choices.randbytes(16)
+        expected = b""
+        with contextlib.ExitStack() as channels:
+            stubs = [
+                service.KeyValueStub(channels.enter_context(grpc.insecure_channel(each.address, GroupClient.OPTIONS)))
+                for each in self.replicas
+            ]
+            while not self.stopping.wait(0.005):
+                ordinal = self.counts[key] + 1
+                value = b"%d" % ordinal
+                put = messages.PutRequest(key=key, value=value, expected=expected, session=session, ordinal=ordinal)
+                for _ in range(choices.choice((1, 1, 2))):
+                    self._call([stub.Put for stub in stubs], put, choices)
+                found = self._call([stub.Get for stub in stubs], messages.GetRequest(key=key), choices).value
+                require(found == value, f"{key!r} is {found!r} after {value!r} was acknowledged")
+                self.counts[key] = ordinal
+                expected = entry_digest(key, value)
+
+    def _call(self, methods: list[Any], request: object, choices: random.Random) -> Any:
+        deadline = time.monotonic() + 60
+        while True:
+            try:
+                return choices.choice(methods)(request, timeout=20)
+            except grpc.RpcError as error:
+                if error.code() not in TRANSIENT or time.monotonic() > deadline:
+                    raise Failure(f"{request}: {error.code()} {error.details()}") from error
+                self.failed_calls.append(error.details())
+                time.sleep(0.05)
