@@ -42,6 +42,6 @@ struct StreamDiff: AsyncParsableCommand {
     subcommands: [
       Serve.self, Push.self, Pull.self, Verify.self, Get.self, Put.self, Delete.self, Scan.self, Status.self,
       Snapshot.self, Drop.self, Compact.self, Tune.self, Member.self, TransferLeader.self, Check.self,
-      Certs.self,
+      Certs.self, Migrate.self,
     ])
 }

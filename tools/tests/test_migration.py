@@ -102,7 +102,9 @@ def test_calls_reach_the_owning_store(store, server, modules):
         stub = service.KeyValueStub(channel)
 
         def scan(**request):
-            return [(each.key, each.value) for page in stub.Scan(messages.ScanRequest(**request)) for each in page.entries]
+            return [
+                (each.key, each.value) for page in stub.Scan(messages.ScanRequest(**request)) for each in page.entries
+            ]
 
         stub.Delete(messages.DeleteRequest(key=b"app/0000"))
         assert store.get(b"app/0000") is None

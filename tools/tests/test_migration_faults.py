@@ -104,7 +104,9 @@ def test_the_link_is_cut_under_either_owner(store, server, modules):
         store.delete(b"app/2")
         if store.scheme == "etcd":
             store.compact()
-        assert "copy" in closed_gates(status_when(server, lambda status: status["problem"] and not status["store_root"]))
+        assert "copy" in closed_gates(
+            status_when(server, lambda status: status["problem"] and not status["store_root"])
+        )
         store.heal()
         migrate(server, *CUTOVER)
         counters.advance()
