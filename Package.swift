@@ -42,7 +42,7 @@ let package = Package(
     system("CX509", "libcrypto", "libssl-dev"),
     system("CJemalloc", "jemalloc", "libjemalloc-dev"),
     .target(name: "CLinux"),
-    .target(name: "CRocksDBShims", linkerSettings: [.linkedLibrary("rocksdb")]),
+    .target(name: "CRocksDBShims", linkerSettings: [.linkedLibrary("rocksdb"), .linkedLibrary("isal")]),
     .target(name: "CStreamDiffProtos", dependencies: ["CProtobufC"]),
 
     .target(

@@ -34,7 +34,12 @@ class Cost(NamedTuple):
 
 
 def written(server: Server) -> int:
-    return int(Path(f"/proc/{server.pid}/io").read_text().split("\nwrite_bytes:")[1].split()[0])
+    """Waits until the server is idle, and returns the bytes that it has written to disk."""
+    counters = Path(f"/proc/{server.pid}/io")
+    total = -1
+    while total < (total := int(counters.read_text().split("\nwrite_bytes:")[1].split()[0])):
+        time.sleep(1)
+    return total
 
 
 def transfer(server: Server, *command: object) -> Cost:
@@ -54,11 +59,9 @@ def push_files(source: Path) -> list[Cost]:
     """A first push, with what the server writes until it is idle, and an unchanged push."""
     with scratch() as work, Server(Path(work, "data")) as server:
         os.environ["XDG_CACHE_HOME"] = work
+        before = written(server)
         first = transfer(server, "push", source)
-        total = -1
-        while total < (total := written(server)):
-            time.sleep(1)
-        return [first._replace(written=total), transfer(server, "push", source)]
+        return [first._replace(written=written(server) - before), transfer(server, "push", source)]
 
 
 def rsync_files(source: Path) -> list[Cost]:

@@ -143,13 +143,14 @@ def test_rocksdb_does_not_depend_on_its_log_file(tmp_path):
         assert server.stop() == 0
 
 
-def test_the_manifest_is_bounded(small_disk):
+def test_the_manifest_is_bounded(small_disk, tmp_path):
     with Server(small_disk(64) / "data") as server:
         manifests = set()
         # The MANIFEST records each file's first and last key, and here files end at long keys.
-        for number in range(12):
-            value = random.Random(number).randbytes(600_000)
-            run("put", f"{number:02d}" + "k" * 8000, "-", stdin=value, text=False, server=server)
+        keys = (random.Random(number).randbytes(4000).hex() for number in range(200))
+        (tmp_path / "keys.ndjson").write_text("".join(f'{{"key":"{key}","value":""}}\n' for key in keys))
+        run("push", tmp_path / "keys.ndjson", server=server)
+        for _ in range(12):
             run("compact", server=server)
             manifests.add((server.data_dir / "state/CURRENT").read_text().strip())
         assert server.stop() == 0

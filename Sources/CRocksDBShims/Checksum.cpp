@@ -1,0 +1,20 @@
+#include <isa-l/crc.h>
+
+#include <algorithm>
+#include <cstddef>
+#include <cstdint>
+
+// Debian's RocksDB computes CRC32C without the processor's instruction, and it checksums every byte of a blob file.
+// The dynamic linker prefers this definition, which gives the same results. It is weak, so a static RocksDB keeps its own.
+namespace rocksdb {
+namespace crc32c {
+__attribute__((weak, visibility("default"))) uint32_t Extend(uint32_t crc, const char *data, size_t count) {
+  constexpr size_t step = 1 << 30;  // ISA-L takes an int
+  auto *bytes = reinterpret_cast<unsigned char *>(const_cast<char *>(data));
+  for (size_t offset = 0; offset < count; offset += step) {
+    crc = ~crc32_iscsi(bytes + offset, static_cast<int>(std::min(step, count - offset)), ~crc);
+  }
+  return crc;
+}
+}  // namespace crc32c
+}  // namespace rocksdb
