@@ -101,6 +101,7 @@ final class ApplyWorker {
       throw Obstacle(applicable: 0, doing: "the state cannot be written", cause: error)
     }
     count(outcomes)
+    status.traces?.applied(entries)
     if let mark = SnapshotMark(last.command) { onSnapshotMark?(mark) }
     status.reached(applied)
     if transaction.operations > 0 { roots.changed() }

@@ -85,6 +85,7 @@ final class Node {
     (self.log, self.raft, self.feed, self.clock) = (log, raft, feed, clock)
     (self.disk, self.status, self.members) = (disk, status, members)
     self.directory = directory
+    self.feed.traces = status.traces
     self.followerReads = followerReads
   }
 
@@ -257,6 +258,7 @@ final class Node {
         try log.write(ready, committed: feed.committed)
         members?.links.speak(for: nil)
         maintenance.wrote(ready)
+        status.traces?.persisted(ready.entries)
         raft.persisted(through: ready.number)
       }
       if let links = members?.links {

@@ -18,6 +18,8 @@ struct Proposal: Sendable {
   /// The encoded command, as the log stores it.
   let payload: [UInt8]
   let completion: ProposalCompletion
+  /// Ends at the commit; `nil` unless the proposal is part of a sampled trace.
+  var span: TraceSpan?
 
   var changesMembers: Bool { if case .members = command { true } else { false } }
 }

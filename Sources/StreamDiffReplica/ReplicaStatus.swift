@@ -40,6 +40,8 @@ package final class ReplicaStatus: Sendable {
   private let found: Promise
   private let links: (any PeerLinks)?
   private let logger: Logger
+  /// `nil` while tracing is off.
+  package let traces: EntryTraces?
   private let content: Mutex<State>
   private let hasFailed = Atomic<Bool>(false)
   private let hasHalted = Atomic<Bool>(false)
@@ -56,6 +58,7 @@ package final class ReplicaStatus: Sendable {
   ) {
     self.counters = counters
     self.state = AsyncCondition(state)
+    traces = Tracer.shared.map { EntryTraces(tracer: $0, node: raft.id) }
     (self.links, self.logger, wasNew) = (links, logger, lastTerm == .zero)
     let voting = members.map { Members($0) } ?? Members(voters: [raft.id])
     // In the present term the directory may have promised less than its log holds: the leader may replace the rest.

@@ -6,6 +6,7 @@ import StreamDiffStorage
 struct StateFeed {
   private let queue: ApplyQueue
   private let limits: ReplicaLimits
+  var traces: EntryTraces?
   /// The next entry for the state, and the last that is committed.
   private var next: LogIndex
   private(set) var committed: LogIndex
@@ -34,6 +35,7 @@ struct StateFeed {
   mutating func add(_ proposals: [Proposal], at first: EntryID) {
     if pending.isEmpty { firstPending = first }
     pending.append(contentsOf: proposals)
+    traces?.proposed(proposals, at: first)
   }
 
   /// Answers the proposals whose entries are not committed. They may be one day: then they are entries without a proposer.
@@ -102,6 +104,7 @@ struct StateFeed {
   private mutating func apply(_ entries: [CommittedEntry]) {
     next = next + UInt64(entries.count)
     unsettledBytes += entries.reduce(0) { $0 + $1.bytes }
+    traces?.committed(entries)
     queue.append(entries)
   }
 

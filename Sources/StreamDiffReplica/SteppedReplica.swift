@@ -230,7 +230,7 @@ package final class SteppedReplica: @unchecked Sendable {  // each part is used 
         throw ReplicaError(
           .tooLarge, "a command of \(payload.count) bytes; the limit is \(Limits.commandBytes)")
       }
-      try inbox.append(Proposal(command: command, payload: payload, completion: completion))
+      try inbox.append(Proposal(command: command, payload: payload, completion: completion).traced())
     } catch {
       status.counters.refusedProposals.add(1)
       throw error

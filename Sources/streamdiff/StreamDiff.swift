@@ -1,13 +1,17 @@
 import ArgumentParser
 import Glibc
 import StreamDiffService
+import StreamDiffTransport
 
 @main
 enum Program {
   static func main() async {
     Allocator.configure()
     refuseInvalidUTF8()
-    await StreamDiff.main()
+    var failure: (any Error)?
+    do { try await StreamDiff.runTraced() } catch { failure = error }
+    await Tracing.flush()
+    StreamDiff.exit(withError: failure)
   }
 
   /// Swift replaces invalid UTF-8 in arguments, so that two different keys could become the same.
@@ -25,7 +29,12 @@ enum Program {
 }
 
 struct StreamDiff: AsyncParsableCommand {
-  static let version = "0.2.0-dev"
+  private static let release = "0.2.0"
+  /// tools/package adds the commit when it links, so that a new commit recompiles nothing.
+  static let version =
+    dlsym(nil, "streamdiff_commit").map {
+      "\(release) (\(String(cString: $0.assumingMemoryBound(to: CChar.self))))"
+    } ?? release
 
   static let configuration = CommandConfiguration(
     commandName: "streamdiff",

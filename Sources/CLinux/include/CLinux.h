@@ -15,6 +15,15 @@ static inline int streamdiff_rename_new(int directory, const char *from, const c
   return renameat2(directory, from, directory, to, 1);
 }
 
+#include <time.h>
+
+// Nanoseconds since 1970. In some modules the Swift importer hides the members of `timespec`.
+static inline long long streamdiff_wall_nanoseconds(void) {
+  struct timespec now;
+  clock_gettime(CLOCK_REALTIME, &now);
+  return now.tv_sec * 1000000000LL + now.tv_nsec;
+}
+
 #include <sys/prctl.h>
 
 // Names the calling thread, in at most 15 bytes: prctl(2), which Swift cannot call because it is variadic.

@@ -5,6 +5,7 @@
 #include "foreign/etcd.pb-c.h"
 #include "grpc/health/v1/health.pb-c.h"
 #include "grpc/reflection/v1/reflection.pb-c.h"
+#include "otlp/trace.pb-c.h"
 #include "streamdiff/v1/common.pb-c.h"
 #include "streamdiff/v1/group.pb-c.h"
 #include "streamdiff/v1/keyvalue.pb-c.h"

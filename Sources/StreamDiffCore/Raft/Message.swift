@@ -110,6 +110,8 @@ public struct Append: Hashable, Sendable {
   /// The leader's commit index.
   public var commit: LogIndex
   public var entries: [LogEntry]
+  /// The traces of sampled entries. Raft ignores them.
+  package var traces: [EntryTrace] = []
 
   public init(term: Term, previous: EntryID, commit: LogIndex, entries: [LogEntry] = []) {
     (self.term, self.previous, self.commit, self.entries) = (term, previous, commit, entries)

@@ -111,6 +111,7 @@ final class GroupPeers: Sendable {
       delivered: { self.replica?.delivered(to: $0) }, changed: { self.follow($0) })
     handlers.memberKind = { node in self.state.withLock { $0.roster.newestKind(of: node) } }
     handlers.refusedByStranger = { self.log($0, by: $1) }
+    if Tracer.shared != nil { handlers.traces = { self.replica?.traces?.traces(of: $0) ?? [] } }
     return handlers
   }
 
@@ -122,6 +123,7 @@ final class GroupPeers: Sendable {
       }
       return state.replica
     }
+    if case .append(let append) = message { replica?.traces?.received(append) }
     replica?.receive(message, from: sender)
   }
 

@@ -25,6 +25,8 @@ public struct PeerHandlers: Sendable {
   public var changed: @Sendable (GroupMembers) -> Void
   /// The newest kind of log entry that one member can read.
   var memberKind: @Sendable (NodeID) -> UInt8 = { _ in Command.newestKind }
+  /// The traces to send with these entries.
+  var traces: @Sendable ([LogEntry]) -> [EntryTrace] = { _ in [] }
   /// Reports a refusal by a replica of another group, or by a clone. It must not stop this replica.
   var refusedByStranger: @Sendable (PeerRefusal, _ by: NodeID) -> Void = { _, _ in }
 

@@ -244,6 +244,7 @@ public final class PeerNetwork: PeerLinks {
       last = entries
       return entries
     }
+    append.traces = handlers.traces(append.entries)
     append.entries = []
     return PeerQueue.Element(message: .raft(.append(append)), entries: entries)
   }

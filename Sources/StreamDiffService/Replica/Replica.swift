@@ -29,6 +29,7 @@ public final class Replica: Sendable {
 
   public var store: StateStore { parts.store }
   private var status: ReplicaStatus { parts.status }
+  var traces: EntryTraces? { status.traces }
 
   /// Opens the directory, or creates one, and begins to replay what the log has beyond the state: `waitForLeader` returns
   /// when that is done. Blocks while files are read: call it on a thread that may block.

@@ -5,6 +5,7 @@
 @_exported import struct StreamDiffCore.LogIndex
 @_exported import struct StreamDiffTransport.TLSError
 @_exported import struct StreamDiffTransport.TLSFiles
+@_exported import enum StreamDiffTransport.Tracing
 @_exported import struct StreamDiffCore.MerkleProof
 @_exported import struct StreamDiffCore.CutoverLimits
 @_exported import struct StreamDiffCore.MigrationGate

@@ -1,6 +1,7 @@
 import Glibc
 public import NIOCore
 public import NIOPosix
+import StreamDiffCore
 public import StreamDiffWire
 import Synchronization
 
@@ -169,13 +170,14 @@ public final class RPCClient: Sendable {
     }
     let common = commonMetadata.withLock { $0 }
     let metadata = metadata.isEmpty ? common : Metadata(fields: metadata.fields + common.fields)
+    let span = TraceSpan.calling(path, at: authority)
     let head = GRPCRequestHead(
       path: path, authority: authority, scheme: scheme, timeout: timeout,
-      metadata: metadata)
+      metadata: span?.propagated(in: metadata) ?? metadata)
     let deadline = timeout.map { NIODeadline.now() + TimeAmount($0) }
     queue.post { [connection] in connection.value.start(pipe, head, deadline) }
     return ClientStream(
-      pipe: pipe, link: ConnectionLink(queue: queue) { [connection] in connection.value })
+      pipe: pipe, link: ConnectionLink(queue: queue) { [connection] in connection.value }, span: span)
   }
 
   /// Sends one message and receives one.
@@ -207,16 +209,28 @@ public final class RPCClient: Sendable {
 public final class ClientStream: Sendable {
   private let pipe: CallPipe
   public let link: ConnectionLink
+  private let span: TraceSpan?
 
-  init(pipe: CallPipe, link: ConnectionLink) { (self.pipe, self.link) = (pipe, link) }
+  init(pipe: CallPipe, link: ConnectionLink, span: TraceSpan?) {
+    self.pipe = pipe
+    self.link = link
+    self.span = span
+  }
 
-  deinit { pipe.end(.cancel) }
+  deinit { cancel() }
 
   /// The server's next message; `nil` once the call has ended with OK. Its flow-control credit returns
   /// when it is taken here. One task reads at a time.
   /// - Throws: how the call ended, if not with OK.
   public func next() async throws(RPCError) -> ByteBuffer? {
-    try await pipe.next()
+    do {
+      let message = try await pipe.next()
+      if message == nil { span?.end(.ok) }
+      return message
+    } catch {
+      span?.end(error.status.code)
+      throw error
+    }
   }
 
   /// Queues a message, and waits while over `RPCLimits.sendQueueBytes` are unsent.
@@ -239,7 +253,10 @@ public final class ClientStream: Sendable {
   public func halfClose() { pipe.end(.halfClose) }
 
   /// Ends the call at once, at both ends; `next` throws CANCELLED.
-  public func cancel() { pipe.end(.cancel) }
+  public func cancel() {
+    span?.end(.cancelled)
+    pipe.end(.cancel)
+  }
 
   /// Empty until the head of the response has come.
   public var initialMetadata: Metadata { pipe.head }

@@ -1,5 +1,6 @@
 import Logging
 public import NIOCore
+import StreamDiffCore
 import StreamDiffWire
 
 /// A call of a server connection, from its headers until its stream closes.
@@ -24,6 +25,7 @@ final class ServerCall {
   let start: NIODeadline
   let deadline: NIODeadline?
   var kind: Kind
+  var span: TraceSpan?
   var deframer: MessageDeframer
   fileprivate var stallDetector: StallDetector
   /// Complete messages that were received.

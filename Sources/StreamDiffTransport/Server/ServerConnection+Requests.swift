@@ -1,6 +1,7 @@
 import DequeModule
 import Logging
 import NIOCore
+import StreamDiffCore
 import StreamDiffWire
 
 /// Requests: how calls begin, and what they receive.
@@ -45,16 +46,20 @@ extension ServerConnection {
       submit(GRPCResponse.trailersOnly(status, RPCError.notApplied), on: stream, endStream: true)
       return
     }
+    let span = TraceSpan.serving(head, from: host)
     let kind: ServerCall.Kind =
       switch handler {
       case .unary(let body): .unary(ServerCall.UnaryState(body: body, isLarge: false))
       case .largeUnary(let body): .unary(ServerCall.UnaryState(body: body, isLarge: true))
-      case .stream(let body): start(body, on: nil, head, admission.caller, deadline, stream)
-      case .eventLoopStream(let body): start(body, on: queue, head, admission.caller, deadline, stream)
+      case .stream(let body):
+        TraceSpan.within(span) { start(body, on: nil, head, admission.caller, deadline, stream) }
+      case .eventLoopStream(let body):
+        TraceSpan.within(span) { start(body, on: queue, head, admission.caller, deadline, stream) }
       }
     calls[stream] = ServerCall(
       stream: stream, head: head, admission: admission, deadline: deadline, kind: kind,
       messageBytes: limits.messageBytes, now: now)
+    if let span { calls[stream]?.span = span }
     let check = now + limits.stallCheckInterval
     watchDeadline(deadline.map { min($0, check) } ?? check)
   }
@@ -190,10 +195,10 @@ extension ServerConnection {
     if unary.isLarge { openLargeCalls += 1 }
     call.kind = .unary(ServerCall.UnaryState(body: unary.body, isLarge: unary.isLarge, isBegun: true))
     consumed(MessagePrefix.size + request.readableBytes, by: call)
-    unary.body(
-      UnaryCall(
-        request: request, metadata: call.head.metadata, deadline: call.deadline, eventLoop: queue.loop,
-        stream: call.stream, connection: bound, queue: queue, peer: peer, caller: call.admission.caller))
+    let begun = UnaryCall(
+      request: request, metadata: call.head.metadata, deadline: call.deadline, eventLoop: queue.loop,
+      stream: call.stream, connection: bound, queue: queue, peer: peer, caller: call.admission.caller)
+    if let span = call.span { TraceSpan.within(span) { unary.body(begun) } } else { unary.body(begun) }
   }
 
   /// - Returns: whether any call has begun.

@@ -1,6 +1,7 @@
 import DequeModule
 import Logging
 import NIOCore
+import StreamDiffCore
 public import StreamDiffWire
 
 /// Responses: messages and statuses that go out, and who may make the next message.
@@ -19,6 +20,7 @@ extension ServerConnection {
     session.finish(
       stream, trailers: trailers.isEmpty ? Self.plainTrailers : GRPCResponse.trailers(.ok, trailers))
     decided(call)
+    call.span?.end(.ok)
     call.hasUnsentResponse = true
     unsentResponses += 1
     shared.counters.callEnded(.ok)
@@ -118,6 +120,7 @@ extension ServerConnection {
     guard !call.hasStatus else { return }
     decided(call)
     shared.counters.callEnded(status.code)
+    call.span?.end(status.code)
     guard case .stream(let pipe, let task) = call.kind else { return }
     if status.code == .ok {
       pipe.abort(RPCError(.cancelled, "the call has ended"))

@@ -79,7 +79,8 @@ extension Message {
       }
     case .append(let append):
       message.message_case = STREAMDIFF__V1__PEER_MESSAGE__MESSAGE_APPEND
-      message.append = arena.message(streamdiff__v1__append__init) { message, _ in
+      message.append = arena.message(streamdiff__v1__append__init) { message, arena in
+        message.set(append.traces, &arena)
         (message.term, message.commit) = (append.term.rawValue, append.commit.rawValue)
         message.previous_index = append.previous.index.rawValue
         message.previous_term = append.previous.term.rawValue
@@ -166,6 +167,7 @@ extension Append {
     self.init(
       term: try ProtoCoding.term(head.term, "term"), previous: previous,
       commit: try ProtoCoding.index(head.commit, "commit"), entries: entries)
+    traces = head.entryTraces
   }
 }
 

@@ -727,6 +727,51 @@ void   streamdiff__v1__append__free_unpacked
   assert(message->base.descriptor == &streamdiff__v1__append__descriptor);
   protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
 }
+void   streamdiff__v1__entry_trace__init
+                     (Streamdiff__V1__EntryTrace         *message)
+{
+  static const Streamdiff__V1__EntryTrace init_value = STREAMDIFF__V1__ENTRY_TRACE__INIT;
+  *message = init_value;
+}
+size_t streamdiff__v1__entry_trace__get_packed_size
+                     (const Streamdiff__V1__EntryTrace *message)
+{
+  assert(message->base.descriptor == &streamdiff__v1__entry_trace__descriptor);
+  return protobuf_c_message_get_packed_size ((const ProtobufCMessage*)(message));
+}
+size_t streamdiff__v1__entry_trace__pack
+                     (const Streamdiff__V1__EntryTrace *message,
+                      uint8_t       *out)
+{
+  assert(message->base.descriptor == &streamdiff__v1__entry_trace__descriptor);
+  return protobuf_c_message_pack ((const ProtobufCMessage*)message, out);
+}
+size_t streamdiff__v1__entry_trace__pack_to_buffer
+                     (const Streamdiff__V1__EntryTrace *message,
+                      ProtobufCBuffer *buffer)
+{
+  assert(message->base.descriptor == &streamdiff__v1__entry_trace__descriptor);
+  return protobuf_c_message_pack_to_buffer ((const ProtobufCMessage*)message, buffer);
+}
+Streamdiff__V1__EntryTrace *
+       streamdiff__v1__entry_trace__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data)
+{
+  return (Streamdiff__V1__EntryTrace *)
+     protobuf_c_message_unpack (&streamdiff__v1__entry_trace__descriptor,
+                                allocator, len, data);
+}
+void   streamdiff__v1__entry_trace__free_unpacked
+                     (Streamdiff__V1__EntryTrace *message,
+                      ProtobufCAllocator *allocator)
+{
+  if(!message)
+    return;
+  assert(message->base.descriptor == &streamdiff__v1__entry_trace__descriptor);
+  protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
+}
 void   streamdiff__v1__peer_entry__init
                      (Streamdiff__V1__PeerEntry         *message)
 {
@@ -2225,7 +2270,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__read_index_answer__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__read_index_answer__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__append__field_descriptors[4] =
+static const ProtobufCFieldDescriptor streamdiff__v1__append__field_descriptors[5] =
 {
   {
     "term",
@@ -2275,17 +2320,31 @@ static const ProtobufCFieldDescriptor streamdiff__v1__append__field_descriptors[
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "traces",
+    40,
+    PROTOBUF_C_LABEL_REPEATED,
+    PROTOBUF_C_TYPE_MESSAGE,
+    offsetof(Streamdiff__V1__Append, n_traces),
+    offsetof(Streamdiff__V1__Append, traces),
+    &streamdiff__v1__entry_trace__descriptor,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__append__field_indices_by_name[] = {
   3,   /* field[3] = commit */
   1,   /* field[1] = previous_index */
   2,   /* field[2] = previous_term */
   0,   /* field[0] = term */
+  4,   /* field[4] = traces */
 };
-static const ProtobufCIntRange streamdiff__v1__append__number_ranges[1 + 1] =
+static const ProtobufCIntRange streamdiff__v1__append__number_ranges[2 + 1] =
 {
   { 1, 0 },
-  { 0, 4 }
+  { 40, 4 },
+  { 0, 5 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__append__descriptor =
 {
@@ -2295,11 +2354,75 @@ const ProtobufCMessageDescriptor streamdiff__v1__append__descriptor =
   "Streamdiff__V1__Append",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__Append),
-  4,
+  5,
   streamdiff__v1__append__field_descriptors,
   streamdiff__v1__append__field_indices_by_name,
-  1,  streamdiff__v1__append__number_ranges,
+  2,  streamdiff__v1__append__number_ranges,
   (ProtobufCMessageInit) streamdiff__v1__append__init,
+  NULL,NULL,NULL    /* reserved[123] */
+};
+static const ProtobufCFieldDescriptor streamdiff__v1__entry_trace__field_descriptors[3] =
+{
+  {
+    "index",
+    1,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__EntryTrace, index),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "trace_id",
+    2,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BYTES,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__EntryTrace, trace_id),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "span_id",
+    3,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_FIXED64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__EntryTrace, span_id),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+};
+static const unsigned streamdiff__v1__entry_trace__field_indices_by_name[] = {
+  0,   /* field[0] = index */
+  2,   /* field[2] = span_id */
+  1,   /* field[1] = trace_id */
+};
+static const ProtobufCIntRange streamdiff__v1__entry_trace__number_ranges[1 + 1] =
+{
+  { 1, 0 },
+  { 0, 3 }
+};
+const ProtobufCMessageDescriptor streamdiff__v1__entry_trace__descriptor =
+{
+  PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.EntryTrace",
+  "EntryTrace",
+  "Streamdiff__V1__EntryTrace",
+  "streamdiff.v1",
+  sizeof(Streamdiff__V1__EntryTrace),
+  3,
+  streamdiff__v1__entry_trace__field_descriptors,
+  streamdiff__v1__entry_trace__field_indices_by_name,
+  1,  streamdiff__v1__entry_trace__number_ranges,
+  (ProtobufCMessageInit) streamdiff__v1__entry_trace__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
 static const ProtobufCFieldDescriptor streamdiff__v1__peer_entry__field_descriptors[2] =

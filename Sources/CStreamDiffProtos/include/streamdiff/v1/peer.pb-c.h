@@ -32,6 +32,7 @@ typedef struct Streamdiff__V1__Heartbeat Streamdiff__V1__Heartbeat;
 typedef struct Streamdiff__V1__HeartbeatAnswer Streamdiff__V1__HeartbeatAnswer;
 typedef struct Streamdiff__V1__ReadIndexAnswer Streamdiff__V1__ReadIndexAnswer;
 typedef struct Streamdiff__V1__Append Streamdiff__V1__Append;
+typedef struct Streamdiff__V1__EntryTrace Streamdiff__V1__EntryTrace;
 typedef struct Streamdiff__V1__PeerEntry Streamdiff__V1__PeerEntry;
 typedef struct Streamdiff__V1__AppendAnswer Streamdiff__V1__AppendAnswer;
 typedef struct Streamdiff__V1__AppendRefusal Streamdiff__V1__AppendRefusal;
@@ -465,10 +466,30 @@ struct  Streamdiff__V1__Append
    * the leader's
    */
   uint64_t commit;
+  size_t n_traces;
+  Streamdiff__V1__EntryTrace **traces;
 };
 #define STREAMDIFF__V1__APPEND__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__append__descriptor) \
-    , 0, 0, 0, 0 }
+    , 0, 0, 0, 0, 0,NULL }
+
+
+/*
+ * The OpenTelemetry span that proposed a sampled entry. It is not part of the entry, and is never stored.
+ */
+struct  Streamdiff__V1__EntryTrace
+{
+  ProtobufCMessage base;
+  uint64_t index;
+  /*
+   * 16 bytes
+   */
+  ProtobufCBinaryData trace_id;
+  uint64_t span_id;
+};
+#define STREAMDIFF__V1__ENTRY_TRACE__INIT \
+ { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__entry_trace__descriptor) \
+    , 0, {0,NULL}, 0 }
 
 
 /*
@@ -835,6 +856,25 @@ Streamdiff__V1__Append *
 void   streamdiff__v1__append__free_unpacked
                      (Streamdiff__V1__Append *message,
                       ProtobufCAllocator *allocator);
+/* Streamdiff__V1__EntryTrace methods */
+void   streamdiff__v1__entry_trace__init
+                     (Streamdiff__V1__EntryTrace         *message);
+size_t streamdiff__v1__entry_trace__get_packed_size
+                     (const Streamdiff__V1__EntryTrace   *message);
+size_t streamdiff__v1__entry_trace__pack
+                     (const Streamdiff__V1__EntryTrace   *message,
+                      uint8_t             *out);
+size_t streamdiff__v1__entry_trace__pack_to_buffer
+                     (const Streamdiff__V1__EntryTrace   *message,
+                      ProtobufCBuffer     *buffer);
+Streamdiff__V1__EntryTrace *
+       streamdiff__v1__entry_trace__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data);
+void   streamdiff__v1__entry_trace__free_unpacked
+                     (Streamdiff__V1__EntryTrace *message,
+                      ProtobufCAllocator *allocator);
 /* Streamdiff__V1__PeerEntry methods */
 void   streamdiff__v1__peer_entry__init
                      (Streamdiff__V1__PeerEntry         *message);
@@ -942,6 +982,9 @@ typedef void (*Streamdiff__V1__ReadIndexAnswer_Closure)
 typedef void (*Streamdiff__V1__Append_Closure)
                  (const Streamdiff__V1__Append *message,
                   void *closure_data);
+typedef void (*Streamdiff__V1__EntryTrace_Closure)
+                 (const Streamdiff__V1__EntryTrace *message,
+                  void *closure_data);
 typedef void (*Streamdiff__V1__PeerEntry_Closure)
                  (const Streamdiff__V1__PeerEntry *message,
                   void *closure_data);
@@ -1005,6 +1048,7 @@ extern const ProtobufCMessageDescriptor streamdiff__v1__heartbeat__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__heartbeat_answer__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__read_index_answer__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__append__descriptor;
+extern const ProtobufCMessageDescriptor streamdiff__v1__entry_trace__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__peer_entry__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__append_answer__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__append_refusal__descriptor;

@@ -1,0 +1,27 @@
+import ArgumentParser
+import Glibc
+import StreamDiffCore
+import StreamDiffTransport
+
+extension StreamDiff {
+  /// These run until they are stopped, so one span around them would never be exported.
+  private static let untraced: Set = ["serve", "watch", "mirror"]
+
+  /// Parses the command line and runs the command as one trace, or as part of the one in `TRACEPARENT`.
+  static func runTraced() async throws {
+    var parsed = try await asyncParseAsRoot()
+    guard var command = parsed as? any AsyncParsableCommand else { return try parsed.run() }
+    let name = CommandLine.arguments.dropFirst().first ?? ""
+    // `serve` starts the exporter itself, with its logger.
+    if name != "serve" { Tracing.start(service: "streamdiff-cli", version: version) { Output.complain($0) } }
+    if untraced.contains(name) { return try await command.run() }
+    try await Tracing.withSpan(
+      "streamdiff \(name)", traceparent: getenv("TRACEPARENT").map { String(cString: $0) }
+    ) {
+      do { try await command.run() } catch let code as ExitCode {
+        TraceSpan.current?.end(failure: code.isSuccess ? nil : "exit code \(code.rawValue)")
+        throw code
+      }
+    }
+  }
+}
