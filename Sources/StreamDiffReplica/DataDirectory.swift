@@ -80,6 +80,11 @@ public struct DataDirectory: Sendable {
     }
   }
 
+  /// Checks that this release can serve the directory, without locking or creating it.
+  package static func checkFormat(of path: String, _ fileSystem: any FileSystem) throws(StorageError) {
+    if try !fileSystem.names(in: path).isEmpty { _ = try format(of: withoutSlash(path), fileSystem) }
+  }
+
   private static func withoutSlash(_ path: String) -> String {
     var path = path
     while path.count > 1 && path.hasSuffix("/") { path.removeLast() }

@@ -1,7 +1,5 @@
 import ArgumentParser
-import Glibc
 import Logging
-import NIOCore
 import ServiceLifecycle
 import StreamDiffCore
 import StreamDiffReplica
@@ -14,7 +12,8 @@ struct Serve: AsyncParsableCommand {
     abstract: "Serve a data directory.",
     discussion: """
       Prints `ready listen=HOST:PORT` once it serves. SIGTERM and SIGINT stop it gracefully: open calls finish, \
-      and everything accepted is on disk. SIGHUP makes it read DIR/tunables.conf, the TLS files and the roles again.
+      and everything accepted is on disk. SIGHUP makes it read DIR/tunables.conf, the TLS files and the roles again. \
+      SIGUSR2 upgrades it to the binary that is now at its path, without closing its ports.
 
       Tunables apply where the server sends (pulls): the stricter limit of both sides holds, and a pull cannot \
       override other settings. For pushes the server asks the client to keep the limits given here and all settings \
@@ -159,6 +158,11 @@ struct Serve: AsyncParsableCommand {
         file each, streamdiff-trace-….ndjson, of at most 64 MiB. Above 1 GiB in total the oldest are removed.
         """, valueName: "dir"))
     var trace: String?
+
+    @Flag(
+      help:
+        "Check the flags, certificates, tunables and data format, and exit. Works beside a running server.")
+    var probe = false
   }
 
   func validate() throws {
@@ -243,8 +247,14 @@ struct Serve: AsyncParsableCommand {
       server.isInsecure = flags.insecure
       server.tunables = tunables.given + logKeep + snapshots.given + zones.given
       server.traceDirectory = flags.trace
+      if flags.probe {
+        try server.probe(logger: logger)
+        return Output.print(InPlaceUpgrade.probeAnswer + StreamDiff.version)
+      }
+      let upgrade = InPlaceUpgrade()
+      Tracing.start(service: "streamdiff", version: StreamDiff.version) { logger.warning("\($0)") }
       var configuration = ServiceGroupConfiguration(
-        services: [ServerService(configuration: server, hooks: hooks, logger: logger)],
+        services: [ServerService(configuration: server, hooks: hooks, upgrade: upgrade, logger: logger)],
         gracefulShutdownSignals: [.sigterm, .sigint], logger: logger)
       configuration.maximumGracefulShutdownDuration =
         .seconds(60) + (hooks.hookStop == nil ? .zero : hooks.hookTimeout.duration)
@@ -252,84 +262,5 @@ struct Serve: AsyncParsableCommand {
     } catch {
       throw Exit.because(of: error)
     }
-  }
-}
-
-/// Runs a server from start to graceful shutdown.
-private struct ServerService: Service {
-  let configuration: ServerConfiguration
-  let hooks: HookOptions
-  let logger: Logger
-
-  func run() async throws {
-    let address = ServerAddress(host: configuration.host, port: configuration.port)
-    // Installed before `ready` is printed: a SIGHUP must not end the process.
-    let hangups = await UnixSignalsSequence(trapping: .sighup)
-    let server: StreamDiffServer
-    do {
-      server = try await start()
-    } catch is CancellationError {
-      return
-    } catch let error as IOError {
-      let reason = String(cString: strerror(error.errnoCode))
-      throw ClientFailure(.failed, "cannot listen on \(address): \(reason)")
-    } catch let refusal as GroupStart.Refusal where refusal.code == .peers {
-      Output.complain(refusal.description)
-      throw ExitCode.validationFailure
-    } catch {
-      let failure = ClientFailure(error)
-      throw failure.kind == .verification ? damaged(failure.detail) : failure
-    }
-
-    let (failures, input) = AsyncStream<any Error>.makeStream(bufferingPolicy: .bufferingOldest(1))
-    server.whenFailed { input.yield($0) }
-    let keeper = Task { await Allocator.freeIdle() }
-    defer { keeper.cancel() }
-    let reloader = Task {
-      for await _ in hangups {
-        await server.reloadTLS()
-        await server.reloadTunables()
-      }
-    }
-    defer { reloader.cancel() }
-    // Ends at the shutdown signal, or when the replica fails.
-    var failure: (any Error)?
-    for await reason in failures.cancelOnGracefulShutdown() {
-      failure = reason
-      break
-    }
-    do {
-      try await server.stop()
-    } catch  where failure != nil {
-      // The replica's own failure is reported below.
-    }
-    guard let failure = failure.map({ ClientFailure($0) }) else { return }
-    throw failure.kind == .verification ? damaged(failure.detail) : failure
-  }
-
-  /// Prints `ready` after the start hook. A group member prints it before, since its hook waits for the other members.
-  private func start() async throws -> StreamDiffServer {
-    let listening = AsyncCondition<ServerAddress?>(nil)
-    let http = AsyncCondition("")
-    @Sendable func announce(_ address: ServerAddress) {
-      if listening.withLock({ $0 == nil }) { Output.print("ready listen=\(address)\(http.withLock { $0 })") }
-      listening.update { $0 = address }
-    }
-    var hooked = configuration
-    hooked.onHTTPBound = { address in http.update { $0 = " http=\(address)" } }
-    hooked.hooks = hooks.hooks(directory: configuration.replica.directory, address: listening)
-    hooked.hooks.onWaiting = announce
-    let server = try await cancelWhenGracefulShutdown { [hooked] in
-      try await StreamDiffServer.start(hooked, logger: logger)
-    }
-    announce(server.address)
-    return server
-  }
-
-  /// A restart would not help: the exit code tells a supervisor, the message tells people what to do.
-  private func damaged(_ detail: String) -> ClientFailure {
-    ClientFailure(
-      .verification,
-      "\(detail); `streamdiff check --data-dir \(configuration.replica.directory)` lists all damage")
   }
 }

@@ -10,6 +10,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "lib"))
 from altered_state import Alteration
 from replica_group import Group
 from streamdiff_tools import BINARY, Server, main, ndjson, require, run, scratch
+from upgrades import Load, Writer
 from versions import RELEASE, binary_of, mixed_group, repair, wait_for_success
 
 
@@ -84,6 +85,24 @@ def check_group(work: Path, majority: Path, minority: Path) -> None:
         run("verify", "--deep", server=group)
 
 
+def check_rolling_upgrade(work: Path, old: Path, new: Path) -> None:
+    """Upgrades one member at a time and goes back again. No call of an old or a new client may fail."""
+    with mixed_group(work, [old] * 3) as group:
+        group.leader()
+        writers = [Writer(group, "old", old), Writer(group, "new", new)]
+        with Load(*writers) as load:
+            for binary in (new, old):
+                for member in group.replicas:
+                    load.advance()
+                    require(member.stop() == 0, f"node {member.number} did not stop cleanly")
+                    member.binary = binary
+                    group.rejoin(member)
+                    wait_for_success(group, "verify", "--group")
+        for writer in writers:
+            writer.check()
+        group.agreed()
+
+
 def check_all() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     source = parser.add_mutually_exclusive_group()
@@ -97,6 +116,7 @@ def check_all() -> None:
         ("new client, old server", check_pair, (BINARY, old)),
         ("two old members, one new", check_group, (old, BINARY)),
         ("two new members, one old", check_group, (BINARY, old)),
+        ("rolling upgrade under load", check_rolling_upgrade, (old, BINARY)),
     ]:
         print(name, flush=True)
         with scratch() as work:

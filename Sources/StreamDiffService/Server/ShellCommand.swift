@@ -2,17 +2,25 @@ import CLinux
 import Glibc
 import Synchronization
 
-/// A command that /bin/sh runs in its own process group, with its output on standard error.
+/// A command that runs in its own process group.
 package final class ShellCommand: Sendable {
   /// `nil` once the process has been reaped, since its id may then be reused.
   private let process: Mutex<pid_t?>
 
-  package init(_ command: String, variables: [String]) throws(ClientFailure) {
+  /// Runs a command in /bin/sh, with its output on standard error.
+  package convenience init(_ command: String, variables: [String]) throws(ClientFailure) {
+    try self.init(
+      arguments: ["/usr/bin/env"] + variables + ["/bin/sh", "-c", command], output: STDERR_FILENO)
+  }
+
+  /// Runs the program at the path in the first argument, with both of its output streams on `output`.
+  package init(arguments words: [String], output: CInt) throws(ClientFailure) {
     var actions = posix_spawn_file_actions_t()
     posix_spawn_file_actions_init(&actions)
     defer { posix_spawn_file_actions_destroy(&actions) }
     posix_spawn_file_actions_addopen(&actions, STDIN_FILENO, "/dev/null", O_RDONLY, 0)
-    posix_spawn_file_actions_adddup2(&actions, STDERR_FILENO, STDOUT_FILENO)
+    posix_spawn_file_actions_adddup2(&actions, output, STDOUT_FILENO)
+    posix_spawn_file_actions_adddup2(&actions, output, STDERR_FILENO)
     streamdiff_spawn_close_from(&actions, STDERR_FILENO + 1)
 
     // The server ignores and blocks signals, which a child would inherit.
@@ -27,11 +35,10 @@ package final class ShellCommand: Sendable {
     posix_spawnattr_setflags(
       &attributes, Int16(POSIX_SPAWN_SETPGROUP | POSIX_SPAWN_SETSIGMASK | POSIX_SPAWN_SETSIGDEF))
 
-    let words: [String] = ["env"] + variables + ["/bin/sh", "-c", command]
     let arguments: [UnsafeMutablePointer<CChar>?] = words.map { strdup($0) } + [nil]
     defer { for argument in arguments { free(argument) } }
     var id: pid_t = 0
-    let code = posix_spawn(&id, "/usr/bin/env", &actions, &attributes, arguments, environ)
+    let code = posix_spawn(&id, words[0], &actions, &attributes, arguments, environ)
     guard code == 0 else {
       throw ClientFailure(.failed, "cannot start it: \(String(cString: strerror(code)))")
     }

@@ -147,6 +147,7 @@ public final class StreamDiffServer: Sendable {
       metrics.report(
         to: &report, rpc: self?.listening.withLock { $0 }, network: supervisor.membership?.network)
       report.add(.gauge("ready", "1 while /readyz succeeds."), health.isReady)
+      Tracer.shared?.report(to: &report)
     }
   }
 
@@ -203,13 +204,31 @@ public final class StreamDiffServer: Sendable {
   /// everything accepted to disk, and traces to their files. A leader hands its leadership over first.
   /// - Throws: why the replica failed, now or before.
   public func stop(grace: Duration = .seconds(30)) async throws {
+    try await stop { await $0.drain(grace: grace) }
+  }
+
+  /// Keeps serving until the running calls that an upgrade would break have ended, or for `UpgradeTreatment.wait`.
+  package func prepareForUpgrade() async {
+    await listening.withLock { $0 }?.waitForStreams(
+      matching: { UpgradeTreatment($0) == .finishFirst }, timeout: UpgradeTreatment.wait)
+  }
+
+  /// Stops as `stop` does, but interrupts the transfers that the next binary can continue.
+  package func stopForUpgrade() async throws {
+    ListeningSockets.shared.widenBacklogs()
+    try await stop {
+      await $0.handOver(interrupting: { UpgradeTreatment($0) == .interrupt }, grace: UpgradeTreatment.grace)
+    }
+  }
+
+  private func stop(draining drain: (RPCServer) async -> Void) async throws {
     health.stop()
     let hookTask = hookTask.withLock { $0.take() }
     hookTask?.cancel()
     await hookTask?.value
     await supervisor.leaveGroup()
     let replica = replica
-    await listening.withLock { $0 }?.drain(grace: grace)
+    if let server = listening.withLock({ $0 }) { await drain(server) }
     await monitoring.stop()
     await migrations.stop()
     let (pool, background) = (pool, background)

@@ -35,6 +35,7 @@ package final class HTTPServer: Sendable {
   package static let connectionLimit = 32
 
   private let channel: any Channel
+  private let group: any EventLoopGroup
   private let connections: HTTPConnections
   package let host: String
   package let port: Int
@@ -45,7 +46,7 @@ package final class HTTPServer: Sendable {
     host: String, port: Int, tls: TLSCredentials?, group: any EventLoopGroup, handler: @escaping Handler
   ) async throws {
     let connections = HTTPConnections()
-    let channel = try await ServerBootstrap(group: group)
+    let bootstrap = ServerBootstrap(group: group)
       .serverChannelOption(.backlog, value: 512)
       .serverChannelOption(.maxMessagesPerRead, value: 1)
       .serverChannelOption(.socketOption(.so_reuseaddr), value: 1)
@@ -60,8 +61,9 @@ package final class HTTPServer: Sendable {
           try HTTPExchange(among: connections, tls: tls, handler: handler).install(on: channel)
         }
       }
-      .bind(host: host, port: port).get()
+    let channel = try await ListeningSockets.shared.bind(bootstrap, name: "http", host: host, port: port)
     self.channel = channel
+    self.group = group
     self.connections = connections
     self.host = channel.localAddress?.ipAddress ?? host
     self.port = channel.localAddress?.port ?? port
@@ -70,6 +72,8 @@ package final class HTTPServer: Sendable {
   /// Stops accepting, and returns when the open connections have ended, within about a second.
   package func close() async {
     try? await channel.close()
+    // An accepted socket is counted only once its own loop has set it up.
+    for loop in group.makeIterator() { try? await loop.submit {}.get() }
     connections.isClosing.store(true, ordering: .relaxed)
     await connections.count.wait { $0 == 0 ? () : nil }
   }

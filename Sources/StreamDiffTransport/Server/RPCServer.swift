@@ -5,8 +5,8 @@ import StreamDiffWire
 
 /// A gRPC server on one listening port.
 public final class RPCServer: Sendable {
-  private let channel: any Channel
-  private let shared: ServerShared
+  let channel: any Channel
+  let shared: ServerShared
   /// The address that was bound, with the port that was found if 0 was requested.
   public let host: String
   public let port: Int
@@ -44,7 +44,7 @@ public final class RPCServer: Sendable {
   ) async throws -> RPCServer {
     let shared = ServerShared(
       router: router, access: access, limits: limits, logger: logger, group: group, onConnection: connection)
-    let channel = try await ServerBootstrap(group: group)
+    let bootstrap = ServerBootstrap(group: group)
       .serverChannelOption(.backlog, value: 512)
       .serverChannelOption(.socketOption(.so_reuseaddr), value: 1)
       .serverChannelInitializer { channel in
@@ -66,7 +66,7 @@ public final class RPCServer: Sendable {
           try channel.pipeline.syncOperations.addHandler(handler)
         }
       }
-      .bind(host: host, port: port).get()
+    let channel = try await ListeningSockets.shared.bind(bootstrap, name: "grpc", host: host, port: port)
     let address = channel.localAddress
     return RPCServer(
       channel: channel, shared: shared, host: address?.ipAddress ?? host, port: address?.port ?? port)

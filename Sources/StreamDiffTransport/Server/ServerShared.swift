@@ -50,6 +50,12 @@ final class ServerShared: Sendable {
 
   var router: RPCRouter { methods.withLock { $0 } }
 
+  var connections: [NIOLoopBound<ServerConnection>] {
+    state.withLock { $0.connections.values.map(\.connection) }
+  }
+
+  var loops: [any EventLoop] { queues.values.map(\.loop) }
+
   func replace(_ router: RPCRouter) { methods.withLock { $0 = router } }
 
   /// There is one queue for each loop: responses on all of its connections share a wake-up.

@@ -1,0 +1,66 @@
+import Glibc
+package import NIOCore
+package import NIOPosix
+import Synchronization
+
+/// The listening sockets of a process, by name. They stay open while it executes another binary, so that the kernel queues
+/// new connections instead of refusing them.
+package final class ListeningSockets: Sendable {
+  package static let shared = ListeningSockets()
+
+  /// A second descriptor for each socket, which outlives its channel; `nil` in a process that is never upgraded.
+  private let kept = Mutex<[String: CInt]?>(nil)
+
+  package var descriptors: [String: CInt] { kept.withLock { $0 ?? [:] } }
+
+  /// Keeps sockets open from now on, starting with those of the previous binary.
+  package func keep(inheriting inherited: [String: CInt]) {
+    let listening = inherited.filter { Self.isListening($0.value) }
+    for descriptor in listening.values { _ = fcntl(descriptor, F_SETFD, FD_CLOEXEC) }
+    kept.withLock { $0 = listening }
+  }
+
+  /// Lets the sockets close with their channels, so that a server that stops for good refuses connections.
+  package func release() {
+    for descriptor in kept.withLock({ $0.take() ?? [:] }).values { close(descriptor) }
+  }
+
+  /// Accepts on the inherited socket of this name, or binds a new one.
+  package nonisolated(nonsending) func bind(
+    _ bootstrap: ServerBootstrap, name: String, host: String, port: Int
+  )
+    async throws -> any Channel
+  {
+    if let inherited = descriptors[name] {
+      let channel = try await bootstrap.withBoundSocket(Self.duplicate(inherited)).get()
+      widenBacklogs()  // SwiftNIO has reset it to 128
+      return channel
+    }
+    let channel = try await bootstrap.bind(host: host, port: port).get()
+    guard kept.withLock({ $0 != nil }) else { return channel }
+    let copy = try await channel.eventLoop.submit {
+      try channel.pipeline.syncOperations.withUnsafeTransportIfAvailable(of: CInt.self) {
+        try Self.duplicate($0)
+      }
+    }.get()
+    kept.withLock { $0?[name] = copy }
+    return channel
+  }
+
+  /// Lets as many connections wait as `net.core.somaxconn` allows.
+  package func widenBacklogs() {
+    for descriptor in descriptors.values { listen(descriptor, .max) }
+  }
+
+  private static func duplicate(_ descriptor: CInt) throws -> CInt {
+    let copy = fcntl(descriptor, F_DUPFD_CLOEXEC, STDERR_FILENO + 1)
+    guard copy >= 0 else { throw IOError(errnoCode: errno, reason: "fcntl") }
+    return copy
+  }
+
+  private static func isListening(_ descriptor: CInt) -> Bool {
+    var accepts: CInt = 0
+    var size = socklen_t(MemoryLayout<CInt>.size)
+    return getsockopt(descriptor, SOL_SOCKET, SO_ACCEPTCONN, &accepts, &size) == 0 && accepts != 0
+  }
+}
