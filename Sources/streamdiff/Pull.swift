@@ -26,6 +26,8 @@ struct Pull: AsyncParsableCommand {
         streamdiff pull ./copy --keyspace site --dry-run
         streamdiff pull ./copy --keyspace site --exclude '*.log' --exclude /cache/
         streamdiff pull users.ndjson --keyspace users
+        streamdiff pull orders.ndjson --values --keyspace orders
+        streamdiff pull disk.img --file --keyspace disk
         streamdiff pull - --keyspace users | grep berlin
         streamdiff pull redis://127.0.0.1:6379 --prefix user: --keyspace users
 
@@ -43,6 +45,8 @@ struct Pull: AsyncParsableCommand {
   struct Flags: ParsableArguments {
     @OptionGroup var keyspace: KeyspaceOptions
     @OptionGroup var snapshot: SnapshotReadOptions
+    @OptionGroup var output: DestinationFormatOptions
+    @Flag(help: "Read every file of DEST, even if the scan cache shows it unchanged.") var checksum = false
     @Flag(help: "Keep what only DEST has.") var noDelete = false
     @Flag(help: "Allow deletion of more than half of DEST.") var deleteAnyway = false
     @Flag(help: "Only list what would be written and deleted.") var dryRun = false
@@ -71,6 +75,8 @@ struct Pull: AsyncParsableCommand {
     do {
       var options = PullOptions(exclude: flags.exclude, isDryRun: flags.dryRun)
       options.deletions = flags.noDelete ? .none : flags.deleteAnyway ? .allowed : .guarded
+      options.format = flags.output.format
+      options.cache.readsEverything = flags.checksum
       options.requestedSettings = tunables.given
       let external = try store.destination(dest, server)
       let pull = { @Sendable [options] (client: StreamDiffClient) in
@@ -96,10 +102,10 @@ struct Pull: AsyncParsableCommand {
   private func report(_ result: PullResult) {
     if server.json { return print(result.json.text) }
     for change in result.changes {
-      print("would \(change.isDeletion ? "delete" : "write")  \(printable(change.path))")
+      print("would \(change.isDeletion ? "delete" : "write")  \(PathText.listed(change.path))")
     }
     let what = flags.dryRun ? "would pull" : "pulled"
-    print(result.summary.text("\(what) \(flags.keyspace.name) to \(dest)"))
+    print(result.summary.text("\(what) \(flags.keyspace.name) to \(PathText.display(dest))"))
     if result.deleted > 0 { print("\(flags.dryRun ? "would delete" : "deleted") \(result.deleted)") }
     guard result.skippedCount > 0 else { return }
     Output.complain("skipped \(result.skippedCount), and pulled all others:")

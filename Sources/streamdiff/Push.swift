@@ -25,6 +25,9 @@ struct Push: AsyncParsableCommand {
       Examples:
         streamdiff push ./site
         streamdiff push users.ndjson --keyspace users
+        streamdiff push orders.ndjson --key id --keyspace orders
+        streamdiff push disk.img --file --keyspace disk
+        streamdiff push /srv/root --archive --keyspace root
         zcat users.ndjson.gz | streamdiff push - --keyspace users
         streamdiff push etcd://127.0.0.1:2379 --prefix /app/ --keyspace app
         streamdiff push ./site --dry-run
@@ -47,6 +50,8 @@ struct Push: AsyncParsableCommand {
     @Option(
       help: ArgumentHelp("The keyspace to take from an export file. Default: --keyspace.", valueName: "name"))
     var fromKeyspace: String?
+    @OptionGroup var input: SourceFormatOptions
+    @Flag(help: "Read every file, even if the scan cache shows it unchanged.") var checksum = false
     @Flag(help: "Keep what only the keyspace has.") var noDelete = false
     @Flag(help: "Allow deletion of more than half of the keyspace.") var deleteAnyway = false
     @Flag(help: "Overwrite what others write meanwhile without comparing it first.") var force = false
@@ -105,6 +110,8 @@ struct Push: AsyncParsableCommand {
   private func push(_ trace: AdaptationTrace?) async throws -> PushResult {
     var options = PushOptions(exclude: flags.exclude, isDryRun: flags.dryRun)
     options.deletions = flags.noDelete ? .none : flags.deleteAnyway ? .allowed : .guarded
+    options.format = flags.input.format
+    options.cache.readsEverything = flags.checksum
     options.overwrites = flags.force
     options.exportedKeyspace = flags.fromKeyspace.flatMap { KeyspaceName($0) }
     options.wait = flags.wait.duration
@@ -125,7 +132,7 @@ struct Push: AsyncParsableCommand {
     result.unsupported.complain()
     if server.json { return Output.print(result.json.text) }
     let what = flags.dryRun ? "would push" : "pushed"
-    Output.print(result.summary.text("\(what) \(source) to \(flags.keyspace.name)"))
+    Output.print(result.summary.text("\(what) \(PathText.display(source)) to \(flags.keyspace.name)"))
     if result.deleted > 0 { Output.print("\(flags.dryRun ? "would delete" : "deleted") \(result.deleted)") }
     guard result.stillDiffers else { return }
     Output.complain("others keep changing the same entries; after three rounds these still differ:")

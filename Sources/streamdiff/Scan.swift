@@ -57,7 +57,7 @@ struct Scan: AsyncParsableCommand {
         if isDirectory {
           guard let path = DirectoryListing.path(ofRecord: key) else { continue }
           begin(&text)
-          text += isJSON ? JSONText.object("path", path) : Array(printable(path).utf8)
+          text += isJSON ? JSONText.object("path", path) : Array(PathText.listed(path).utf8)
         } else {
           begin(&text)
           text += JSONText.entry(key: key, value: value)

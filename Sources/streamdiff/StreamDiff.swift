@@ -7,24 +7,10 @@ import StreamDiffTransport
 enum Program {
   static func main() async {
     Allocator.configure()
-    refuseInvalidUTF8()
     var failure: (any Error)?
     do { try await StreamDiff.runTraced() } catch { failure = error }
     await Tracing.flush()
     StreamDiff.exit(withError: failure)
-  }
-
-  /// Swift replaces invalid UTF-8 in arguments, so that two different keys could become the same.
-  private static func refuseInvalidUTF8() {
-    for index in 0..<Int(CommandLine.argc) {
-      guard let argument = CommandLine.unsafeArgv[index], String(validatingCString: argument) == nil else {
-        continue
-      }
-      Output.complain(
-        "argument \(index) is not valid UTF-8; other keys can be read and written as NDJSON (key_base64), other values "
-          + "through standard input")
-      exit(64)
-    }
   }
 }
 

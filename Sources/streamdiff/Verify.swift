@@ -32,6 +32,7 @@ struct Verify: AsyncParsableCommand {
   @OptionGroup var server: ServerOptions
   @OptionGroup var keyspace: KeyspaceOptions
   @OptionGroup var snapshot: SnapshotReadOptions
+  @OptionGroup var input: SourceFormatOptions
   @OptionGroup(title: "etcd and Redis") var store: StoreOptions
   @Argument(help: "A directory, a file of NDJSON, an export file, etcd://HOST:PORT or redis://HOST:PORT.")
   var path: String?
@@ -74,7 +75,7 @@ struct Verify: AsyncParsableCommand {
       let external = try store.source(path, server)
       let list = { @Sendable (found: [VerifyResult.Difference]) in
         if !server.json {
-          Output.write(found.flatMap { "\($0.kind.rawValue)  \(printable($0.key))\n".utf8 })
+          Output.write(found.flatMap { "\($0.kind.rawValue)  \(PathText.listed($0.key))\n".utf8 })
         }
       }
       let result = try await snapshot.withClient(server) { client in
@@ -82,7 +83,7 @@ struct Verify: AsyncParsableCommand {
           return try await client.verify(
             external: external, against: keyspace.name, observer: server.observer, onFound: list)
         }
-        return try await client.verify(path, against: keyspace.name, observer: server.observer, onFound: list)
+        return try await client.verify(path, against: keyspace.name, format: input.format, observer: server.observer, onFound: list)
       }
       result.unsupported.complain()
       if server.json {

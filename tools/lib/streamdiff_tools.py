@@ -21,6 +21,11 @@ ROOT = pathlib.Path(__file__).resolve().parents[2]
 BINARY = pathlib.Path(os.environ.get("STREAMDIFF_BIN", ROOT / ".build/release/streamdiff"))
 OLD, NEW = "1.43.100", "1.44.5"
 
+# Clients keep their scan caches here, not in the user's cache directory.
+if "STREAMDIFF_CACHE_DIR" not in os.environ:
+    _scans = tempfile.TemporaryDirectory(prefix="streamdiff-scans-", ignore_cleanup_errors=True)
+    os.environ["STREAMDIFF_CACHE_DIR"] = _scans.name
+
 
 class Failure(Exception):
     """A law did not hold; the message says which."""

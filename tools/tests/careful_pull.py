@@ -189,8 +189,9 @@ def same_names(server, work):
         }, work / "names", "directory")  # fmt: skip
         (source / "link").symlink_to("plain")
         run("push", source, "--keyspace", "names", server=server)
-        for _ in range(2):
+        for written in (3, 0):
             result = json.loads(run("pull", folder, "--keyspace", "names", "--json", server=server, codes=(2,)).stdout)
+            require(result["entries_changed"] == written, f"files are rewritten for their modes: {result}")
             reasons = {each["path"]: each["reason"] for each in result["skipped"]}
             require(set(reasons) == {"readme", "docs/", "docs/a", "docs/b", "a:b", "link"}, f"skipped {reasons}")
             require("README" in reasons["readme"] and "Docs" in reasons["docs/"], f"both names are not told: {reasons}")

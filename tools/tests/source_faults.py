@@ -258,8 +258,8 @@ def unreadable(server, work):
     (dest / "d").mkdir()
     for name in ("b", "extra", "d"):
         (dest / name).chmod(0)
-    # What lies in a directory that could not be read comes with the next pull: then it has the keyspace's mode.
-    for skipped in (["d/", "d/e", "extra"], ["extra"]):
+    # The first pull already fills the directory that its owner could not list.
+    for skipped in (["extra"], ["extra"]):
         done = subprocess.run(
             [str(BINARY), "pull", dest, "--keyspace", "unreadable", "--server", server.address, "--json"],
             capture_output=True, text=True, timeout=60, preexec_fn=drop_rights)

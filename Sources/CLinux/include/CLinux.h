@@ -24,6 +24,15 @@ static inline long long streamdiff_wall_nanoseconds(void) {
   return now.tv_sec * 1000000000LL + now.tv_nsec;
 }
 
+#include <sys/vfs.h>
+#include <sys/xattr.h>
+
+// The magic number of the file system of `fd`, or 0: statfs(2).
+static inline unsigned streamdiff_file_system_type(int fd) {
+  struct statfs status;
+  return fstatfs(fd, &status) == 0 ? (unsigned)status.f_type : 0;
+}
+
 #include <sys/prctl.h>
 
 // Names the calling thread, in at most 15 bytes: prctl(2), which Swift cannot call because it is variadic.

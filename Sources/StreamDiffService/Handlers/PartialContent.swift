@@ -123,6 +123,7 @@ extension SyncService {
     _ hello: Hello, _ content: some SyncContent, of kind: KeyspaceKind?, _ transport: ServerSyncTransport,
     _ meter: SyncMeter, _ tuning: SessionTuning
   ) async throws {
+    try await checkArchive(content, of: kind, hello, transport)
     var options = SyncOptions(keyspace: hello.keyspace, kind: kind ?? hello.kind, session: .random())
     (options.meter, options.tuning) = (meter, tuning)
     _ = try await SyncSession.runReceiver(

@@ -98,8 +98,9 @@ struct SyncService: Sendable {
       try await withThrowingTaskGroup(of: Void.self) { [options] group in
         defer { group.cancelAll() }
         group.addTask { try await sink.keepWriter(over: transport.link) }
+        let checked = CheckedSink(sink: sink) { try await checkArchive($0, of: kind, hello, transport) }
         _ = try await SyncSession.runReceiver(
-          sink: sink, over: transport, options: options, pool: pool, opening: .hello(hello))
+          sink: checked, over: transport, options: options, pool: pool, opening: .hello(hello))
       }
     } catch {
       if Self.isOver(error, transport) { await sink.leave() }
@@ -171,6 +172,7 @@ struct SyncService: Sendable {
       }
     let pool = hello.mark > .zero ? background : pool
     let source = try ReplicaContent(view, keyspace: hello.keyspace)
+    try await checkArchive(source, of: source.keyspace?.kind, hello, transport)
     var options = SyncOptions(keyspace: hello.keyspace, kind: source.keyspace?.kind, session: .random())
     options.deletions = .allowed  // the client has its own limit
     options.order = .byKey

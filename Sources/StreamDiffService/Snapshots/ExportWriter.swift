@@ -112,7 +112,10 @@ private final class KeyspaceScan: @unchecked Sendable {  // one call at a time
   private func includes(_ key: UnsafeRawBufferPointer, _ value: UnsafeRawBufferPointer) -> Bool {
     guard let filter else { return true }
     let copy = Array(key)
-    guard filter(record.name, record.kind == .directory ? DirectoryListing.path(of: copy) : copy) else {
+    // Without the record of its top directory, an archive would no longer be one.
+    let isTop = record.kind == .directory && copy == DirectoryKey.top
+    guard isTop || filter(record.name, record.kind == .directory ? DirectoryListing.path(of: copy) : copy)
+    else {
       return false
     }
     let digest = EntryDigest.of(key: key.bytes, value: value.bytes, using: &hash)

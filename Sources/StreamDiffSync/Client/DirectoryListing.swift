@@ -28,7 +28,7 @@ public enum DirectoryListing {
     _ emit: ([UInt8]) throws -> Void
   ) async throws {
     switch try DirectoryRecord(decoding: value, path: name).content {
-    case .directory: preconditionFailure("a directory's path ends in a slash")
+    case .directory: throw ClientFailure(.failed, "/ is a directory; `scan` lists what it holds")
     case .link(let target): try emit(target)
     case .file(let depth, _, let items):
       for item in items {
@@ -65,7 +65,7 @@ public enum DirectoryListing {
 
   /// The path whose record has this key, which `scan` lists; `nil` for other keys.
   public static func path(ofRecord key: [UInt8]) -> [UInt8]? {
-    DirectoryKey.isRecord(key) ? Array(key.dropLast()) : nil
+    DirectoryKey.isRecord(key) && key != DirectoryKey.top ? Array(key.dropLast()) : nil
   }
 
   /// The path that a key belongs to.

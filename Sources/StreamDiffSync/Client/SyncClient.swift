@@ -18,7 +18,8 @@ public struct SyncClient: Sendable {
   /// Makes the server's keyspace equal to `source`, or compares.
   /// - Throws: `RPCError`, `SyncProtocolError`, `SyncLocalError`, or what the source throws.
   public func push(_ source: some SyncSource, options: SyncOptions) async throws -> SyncReport {
-    try await retrying(options) { transport in
+    let claim = try await pool.run { try ArchiveClaim(sending: source, options) }
+    return try await retrying(options, claim) { transport in
       try await SyncSession.runSender(source: source, over: transport, options: options, pool: pool)
     }
   }
@@ -26,7 +27,7 @@ public struct SyncClient: Sendable {
   /// Makes `sink` equal to the server's keyspace.
   /// - Throws: `RPCError`, `SyncProtocolError`, `SyncLocalError`, or what the sink throws.
   public func pull(into sink: some SyncSink, options: SyncOptions) async throws -> SyncReport {
-    try await retrying(options) { transport in
+    try await retrying(options, .either) { transport in
       try await SyncSession.runReceiver(sink: sink, over: transport, options: options, pool: pool)
     }
   }
@@ -53,13 +54,13 @@ public struct SyncClient: Sendable {
   /// Runs a session again after damage on the way, and as a new one after the server has forgotten it: a comparison finds
   /// what is missing, whatever was applied before.
   private func retrying(
-    _ options: SyncOptions, _ run: (ClientSyncTransport) async throws -> SyncReport
+    _ options: SyncOptions, _ claim: ArchiveClaim, _ run: (ClientSyncTransport) async throws -> SyncReport
   ) async throws -> SyncReport {
     let state = options.resumeState
     var (failures, progress) = (0, state.progress)
     while true {
       do {
-        return try await attempt(options.meter, run)
+        return try await attempt(options.meter, claim, run)
       } catch {
         let isExpired = (error as? RPCError)?.sessionEnd == .expired
         guard isExpired || Self.isDamage(error) else { throw error }
@@ -72,15 +73,17 @@ public struct SyncClient: Sendable {
   }
 
   private func attempt(
-    _ meter: SyncMeter, _ run: (ClientSyncTransport) async throws -> SyncReport
+    _ meter: SyncMeter, _ claim: ArchiveClaim, _ run: (ClientSyncTransport) async throws -> SyncReport
   ) async throws -> SyncReport {
-    let stream = try await client.open(Self.path, metadata: StreamHeartbeat.metadata)
+    let stream = try await client.open(Self.path, metadata: claim.added(to: StreamHeartbeat.metadata))
+    var transport = ClientSyncTransport(stream, meter: meter)
+    transport.writesArchive = claim == .yes
     let heartbeat = StreamHeartbeat.begin(on: stream)
     defer { heartbeat.cancel() }
     do {
       return try await IdleTimeout.run(
         on: stream, progress: { meter.progress }, isBusy: { [pool] in pool.isBusy || FileThreads.isBusy }
-      ) { try await run(ClientSyncTransport(stream, meter: meter)) }
+      ) { [transport] in try await run(transport) }
     } catch {
       stream.cancel()
       throw error

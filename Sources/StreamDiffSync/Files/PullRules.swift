@@ -9,6 +9,18 @@ public struct PullRules: Sendable {
   /// Refuses to remove more than half of the entries.
   public var isGuarded = false
 
+  /// The destination is only compared, so nothing in it may change.
+  var isDryRun = false
+  var cache = ScanCache(directory: nil)
+  /// Whether the keyspace is an archive, and whether to restore owners, set-id bits, privileged attributes and devices.
+  var isArchive = false
+  var restoresPrivileged = false
+  /// The path in the keyspace of the one file that the destination is to be.
+  var singleFile: [UInt8]?
+  var lines = LineFormat.entries
+  /// Drops an incomplete last line of a file of NDJSON, which is otherwise an error.
+  var dropsCutLine = false
+
   public init() {}
 
   /// Checks a path that the server sent: a server that knows exclusions sends none that is excluded.
@@ -44,6 +56,11 @@ struct SkippedEntries {
   mutating func add(_ path: [UInt8], _ reason: String) {
     guard paths.insert(path).inserted, listed.count < SkippedEntry.maximumListed else { return }
     listed.append(SkippedEntry(path: path, reason: reason))
+  }
+
+  mutating func add(_ other: SkippedEntries) {
+    for entry in other.listed { add(entry.path, entry.reason) }
+    paths.formUnion(other.paths)
   }
 }
 
@@ -93,6 +110,11 @@ public struct ComparedContent: SyncSource {
   public func differsOnlyInSetIDBits(_ operation: PlannedOperation) -> Bool {
     (content as? DirectoryContent)?.setIDBits(operation) != nil
   }
+
+  /// The bytes of all files, or of all keys and values.
+  var bytes: UInt64 { (content as? DirectoryContent)?.fileBytes ?? UInt64(tree.bytes) }
+
+  func record(of path: [UInt8]) -> DirectoryRecord? { (content as? DirectoryContent)?.entry(path)?.record }
 
   /// The content of a destination that does not exist.
   public static var nothing: ComparedContent { ComparedContent(DirectoryContent([]), files: 0) }

@@ -8,7 +8,8 @@ public import StreamDiffCore
 ///
 /// A path is relative, its components are separated by "/", and a directory's path ends in "/", so that a key
 /// distinguishes a directory from a file. A directory sorts before what it holds, a record before its pages, and those
-/// before the pieces: a receiver knows what it builds before the first byte arrives.
+/// before the pieces: a receiver knows what it builds before the first byte arrives. Only an archive has a record for
+/// the top directory, whose path is empty.
 public struct DirectoryKey: Hashable {
   public enum Tail: Hashable {
     case record
@@ -16,6 +17,8 @@ public struct DirectoryKey: Hashable {
     case piece(Digest)
   }
 
+  /// The key of the top directory's record. It sorts first, and no pattern excludes it.
+  package static let top: [UInt8] = [0]
   static let pageTag: UInt8 = 1
   static let pieceTag: UInt8 = 2
   /// Leaves room in `Limits.keyBytes` for the keys of the path's pieces.
@@ -35,7 +38,7 @@ public struct DirectoryKey: Hashable {
     while end < key.count, key[end] != 0 { end += 1 }
     guard end < key.count else { throw FileError(.malformed, "a key without a record or piece mark") }
     let path = key.extracting(0..<end).withUnsafeBufferPointer { Array($0) }
-    try Self.check(path)
+    if key.count > Self.top.count { try Self.check(path) }
     self.path = path
     if end + 1 == key.count {
       tail = .record
@@ -89,8 +92,11 @@ public struct DirectoryKey: Hashable {
     }
   }
 
-  /// Whether the path ends in "/".
-  static func isDirectory(_ path: [UInt8]) -> Bool { path.last == UInt8(ascii: "/") }
+  /// Whether the path ends in "/", or is that of the top directory.
+  static func isDirectory(_ path: [UInt8]) -> Bool { path.isEmpty || path.last == UInt8(ascii: "/") }
+
+  /// The path for a list that users read, in which the top directory is "./".
+  static func listed(_ path: [UInt8]) -> [UInt8] { path.isEmpty ? Array("./".utf8) : path }
 
   /// The directory that holds `path`, with its "/"; empty at the top.
   static func directory(of path: [UInt8]) -> [UInt8] {
@@ -138,6 +144,11 @@ enum TemporaryName {
     let rest = name.dropFirst(prefix.count)
     let isHex = { (byte: UInt8) in (0x30...0x39).contains(byte) || (0x61...0x66).contains(byte) }
     return rest.prefix(digits).allSatisfy(isHex) && rest.dropFirst(digits).elementsEqual(suffix)
+  }
+
+  static func number(in name: [UInt8]) -> UInt64? {
+    guard matches(name) else { return nil }
+    return UInt64(String(decoding: name.dropFirst(prefix.count).prefix(digits), as: UTF8.self), radix: 16)
   }
 
   /// - Parameter number: unique among the partial files that exist at one time.

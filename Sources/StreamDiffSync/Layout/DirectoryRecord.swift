@@ -2,13 +2,13 @@ public import StreamDiffCore
 
 /// The value under a path's record key: whether the path is a file, a directory or a link, its mode and its content.
 ///
-///     format u8 = 1 | kind u8 (1 file, 2 directory, 3 link) | flags u8 = 0 | mode u16 (07777) | then by kind
+///     format u8 = 1 | kind u8 (1 file, 2 directory, 3 link) | flags u8 | mode u16 (07777) | [attributes] | then by kind
 ///     file:       depth u8 | size u64 | count u32 | count times (SHA-256, 32 bytes | length u32)
 ///     directory:  nothing
 ///     link:       target length u16 | target
 ///
 /// Integers are little-endian. At depth 0 the list names the file's pieces in order; at depth 1 it names pages, each a
-/// list of pieces (see PieceList). A link's mode is 0777. Flags are reserved for attributes beside the mode (times); a
+/// list of pieces (see PieceList). A link's mode is 0777. Flag 1 announces the `FileAttributes` of an archive; a
 /// record with an unknown flag is refused.
 public struct DirectoryRecord: Hashable, Sendable {
   /// A piece of the file, or a page of its list of pieces.
@@ -36,11 +36,12 @@ public struct DirectoryRecord: Hashable, Sendable {
   /// PATH_MAX: the system keeps no longer target.
   static let maximumTargetBytes = 4096
   static let linkMode: UInt16 = 0o777
-  /// The mode bits setuid and setgid. Owners are not transferred, so neither are these bits of a file.
+  /// The mode bits setuid and setgid. Only an archive has owners, and so these bits of a file.
   static let setIDBits: UInt16 = 0o6000
 
   public var mode: UInt16
   public var content: Content
+  var attributes: FileAttributes?
 
   public func encode() -> [UInt8] {
     var bytes: [UInt8] = []
@@ -62,15 +63,10 @@ public struct DirectoryRecord: Hashable, Sendable {
     return bytes
   }
 
-  /// Whether both are records of files that differ at most in the setuid and setgid bits.
-  func isEqualExceptSetIDBits(_ other: DirectoryRecord) -> Bool {
-    guard case .file = content else { return false }
-    return content == other.content && (mode ^ other.mode) & ~Self.setIDBits == 0
-  }
-
   private func appendHead(_ kind: UInt8, to bytes: inout [UInt8]) {
-    bytes += [1, kind, 0]
+    bytes += [1, kind, attributes == nil ? 0 : 1]
     bytes.append(littleEndian: mode)
+    attributes?.append(to: &bytes)
   }
 
   /// Decodes the value under the record key of `path`.
@@ -83,7 +79,7 @@ public struct DirectoryRecord: Hashable, Sendable {
     var reader = LittleEndianReader(bytes)
     guard let format = reader.u8(), let kind = reader.u8(), let flags = reader.u8(), let mode = reader.u16()
     else { throw malformed("\(bytes.count) bytes are too few") }
-    guard format == 1, flags == 0 else {
+    guard format == 1, flags <= 1 else {
       throw malformed("format \(format), flags \(flags) are unknown here; a newer version may read it")
     }
     guard mode <= 0o7777 else { throw malformed("mode \(mode)") }
@@ -91,6 +87,12 @@ public struct DirectoryRecord: Hashable, Sendable {
     guard (kind == 2) == DirectoryKey.isDirectory(path) else {
       throw malformed("kind \(kind) under this path")
     }
+    let attributes = flags == 1 ? FileAttributes(from: &reader) : nil
+    guard attributes != nil || flags == 0 && !path.isEmpty else { throw malformed("invalid attributes") }
+    if let first = attributes?.firstName, kind == 2 || !KeyOrder.precedes(first, path) {
+      throw malformed("an invalid hard link")
+    }
+    self.attributes = attributes
     switch kind {
     case 1:
       guard let depth = reader.u8(), let size = reader.u64(), let count = reader.u32(), depth <= 1,
@@ -116,9 +118,13 @@ public struct DirectoryRecord: Hashable, Sendable {
     default:
       throw malformed("kind \(kind)")
     }
+    if attributes?.special != nil, content != .file(depth: 0, size: 0, items: []) {
+      throw malformed("a special file with content")
+    }
   }
 
-  init(mode: UInt16, content: Content) {
+  init(mode: UInt16, content: Content, attributes: FileAttributes? = nil) {
+    self.attributes = attributes
     self.mode = mode
     self.content = content
   }

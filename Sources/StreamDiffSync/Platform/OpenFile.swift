@@ -59,25 +59,46 @@ package final class OpenFile: Sendable {
 }
 
 /// Identifies one version of a file: every write and every replacement makes another stamp.
-struct FileStamp: Equatable {
-  private let device: dev_t
-  private let inode: ino_t
+struct FileStamp: Hashable {
+  private let device: UInt64
+  private let inode: UInt64
   let size: UInt64
-  private let modified: (Int, Int)
-  private let changed: (Int, Int)
+  /// The number of the inode's names.
+  let links: UInt64
+  /// In nanoseconds, modulo 2^64.
+  private let modified: UInt64
+  private let changed: UInt64
 
   init(_ status: stat) {
-    device = status.st_dev
-    inode = status.st_ino
+    func nanoseconds(_ time: timespec) -> UInt64 {
+      UInt64(truncatingIfNeeded: time.tv_sec &* 1_000_000_000 &+ time.tv_nsec)
+    }
+    device = UInt64(status.st_dev)
+    inode = UInt64(status.st_ino)
     size = UInt64(status.st_size)
-    modified = (status.st_mtim.tv_sec, status.st_mtim.tv_nsec)
-    changed = (status.st_ctim.tv_sec, status.st_ctim.tv_nsec)
+    links = UInt64(status.st_nlink)
+    modified = nanoseconds(status.st_mtim)
+    changed = nanoseconds(status.st_ctim)
   }
 
-  static func == (lhs: FileStamp, rhs: FileStamp) -> Bool {
-    lhs.device == rhs.device && lhs.inode == rhs.inode && lhs.size == rhs.size
-      && lhs.modified == rhs.modified && lhs.changed == rhs.changed
+  init?(from reader: inout LittleEndianReader) {
+    guard let device = reader.u64(), let inode = reader.u64(), let size = reader.u64(),
+      let links = reader.u64(),
+      let modified = reader.u64(), let changed = reader.u64()
+    else { return nil }
+    self.device = device
+    self.inode = inode
+    self.size = size
+    self.links = links
+    self.modified = modified
+    self.changed = changed
   }
+
+  func append(to bytes: inout [UInt8]) {
+    for number in [device, inode, size, links, modified, changed] { bytes.append(littleEndian: number) }
+  }
+
+  func hash(into hasher: inout Hasher) { hasher.combine(inode) }
 }
 
 /// Pauses before the second, third and last attempt to read a file that changes: most writers are done soon.

@@ -55,6 +55,8 @@ package struct ServerSyncTransport: SyncTransport {
 
   package var link: ConnectionLink? { stream.link }
 
+  package var archiveClaim: ArchiveClaim? { ArchiveClaim(stream.metadata) }
+
   /// Whether the connection broke under the call: its client may come back.
   package var isLost: Bool { if case .lost? = stream.ending { true } else { false } }
 }
@@ -63,6 +65,8 @@ package struct ServerSyncTransport: SyncTransport {
 public struct ClientSyncTransport: SyncTransport {
   private let stream: ClientStream
   private let meter: SyncMeter
+  /// Refuses a server that would let older clients overwrite an archive.
+  var writesArchive = false
 
   /// - Parameter meter: counts messages received.
   public init(_ stream: ClientStream, meter: SyncMeter) { (self.stream, self.meter) = (stream, meter) }
@@ -71,6 +75,9 @@ public struct ClientSyncTransport: SyncTransport {
 
   public func receive() async throws -> SyncMessage? {
     guard let bytes = try await StreamHeartbeat.next(of: stream) else { return nil }
+    if writesArchive, ArchiveClaim(stream.initialMetadata) == nil {
+      throw SyncProtocolError(.refused, "the server is older and does not support archives: upgrade it")
+    }
     meter.messages.add(1)
     return try SyncMessage(arriving: bytes)
   }
@@ -123,7 +130,7 @@ package enum StreamHeartbeat {
   /// Sends heartbeats until cancelled, or until the call ends.
   package static func begin(on stream: ServerStream) -> Task<Void, any Error> {
     let isAccepted = isAccepted(by: stream.metadata)
-    if isAccepted { stream.sendInitialMetadata(metadata) }
+    if isAccepted { stream.sendInitialMetadata(ArchiveClaim.either.added(to: metadata)) }
     return Task { if isAccepted { try await repeating { try await stream.send(ByteBuffer()) } } }
   }
 

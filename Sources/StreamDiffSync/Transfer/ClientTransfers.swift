@@ -25,10 +25,12 @@ extension StreamDiffClient {
 
   /// Compares a directory or a file of NDJSON with a keyspace, and changes neither.
   public func verify(
-    _ path: String, against keyspace: KeyspaceName = .default,
+    _ path: String, against keyspace: KeyspaceName = .default, format: SourceFormat = .automatic,
     onWarning: @escaping @Sendable (String) -> Void = { _ in }
   ) async throws(ClientFailure) -> VerifyResult {
-    try await verify(Self.file(path), against: keyspace, observer: WarningObserver(onWarning: onWarning)) {
+    try await verify(
+      Self.file(path), against: keyspace, format: format, observer: WarningObserver(onWarning: onWarning)
+    ) {
       _ in
     }
   }
@@ -49,10 +51,12 @@ extension StreamDiffClient {
 
   /// - Parameter onFound: receives all differences as they are found, without a limit.
   package func verify(
-    _ path: String, against keyspace: KeyspaceName, observer: any TransferObserver,
+    _ path: String, against keyspace: KeyspaceName, format: SourceFormat = .automatic,
+    observer: any TransferObserver,
     onFound: @escaping @Sendable ([VerifyResult.Difference]) -> Void
   ) async throws(ClientFailure) -> VerifyResult {
-    let verification = Verification(path: path, keyspace: keyspace, observer: observer, onFound: onFound)
+    let verification = Verification(
+      path: path, keyspace: keyspace, format: format, observer: observer, onFound: onFound)
     do { return try await verification.run(self) } catch { throw ClientFailure(error) }
   }
 

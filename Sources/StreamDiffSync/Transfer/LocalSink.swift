@@ -12,7 +12,10 @@ enum LocalSink {
     let meter = ScanMeter()
     return try await observer.show(.scan(meter)) {
       switch kind {
-      case .plain: return .entries(try await NDJSONSink.open(path, rules: rules, meter: meter))
+      case .plain:
+        let sink = try await NDJSONSink.open(path, rules: rules, meter: meter)
+        if sink.isCut { observer.warn("the last line of \(path) is incomplete, and counts as missing") }
+        return .entries(sink)
       case .directory:
         let sink = try await DirectorySink.open(path, rules: rules, meter: meter)
         for name in sink.skipped {

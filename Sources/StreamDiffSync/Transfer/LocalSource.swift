@@ -24,23 +24,41 @@ enum LocalSource {
 
   /// Reads all content that is not excluded.
   ///
+  /// - Parameter fileName: the path in the keyspace of a single file; by default its own name.
   /// - Parameter isComplete: throws for the first entry that cannot be read. Otherwise `unread` lists such entries.
   static func scan(
-    _ path: String, keyspace: KeyspaceName, excluding exclusions: Exclusions = .none, isComplete: Bool,
-    observer: any TransferObserver
+    _ path: String, keyspace: KeyspaceName, as format: SourceFormat, fileName: [UInt8]? = nil,
+    excluding exclusions: Exclusions = .none,
+    cache: ScanCache = ScanCache(directory: nil), isComplete: Bool, observer: any TransferObserver
   ) async throws -> LocalSource {
     let export = try await FileThreads.run { () throws -> ExportReader? in
-      path != StandardStream.name && ExportReader.recognizes(path) ? try ExportReader(path: path) : nil
+      format == .automatic && path != StandardStream.name && ExportReader.recognizes(path)
+        ? try ExportReader(path: path) : nil
     }
     if let export {
       return try await scan(export, keyspace: keyspace, excluding: exclusions, observer: observer)
     }
     let meter = ScanMeter()
     return try await observer.show(.scan(meter)) {
-      guard try kind(of: path) == .directory else {
-        return .entries(try await NDJSONSource.scan(path, excluding: exclusions, meter: meter))
+      var file = EntryFile(path: path, exclusions: exclusions, meter: meter, bounds: SortBounds())
+      var location = TreeLocation(directory: path)
+      switch (format, try kind(of: path)) {
+      case (.automatic, .plain): return try await entries(of: file, observer)
+      case (.records(let key), .plain):
+        file.format = .records(field: Array(key.utf8))
+        return try await entries(of: file, observer)
+      case (.records, .directory):
+        throw ClientFailure(.refused, "--key needs NDJSON, but \(path) is a directory")
+      case (.archive, .plain):
+        throw ClientFailure(.refused, "--archive needs a directory, which \(path) is not")
+      case (.file, _): location = try TreeLocation(file: path, named: fileName ?? PathText.split(path).name)
+      case (.automatic, .directory), (.archive, .directory): break
       }
-      let source = try await DirectorySource.scan(path, excluding: exclusions, meter: meter)
+      let options = ScanOptions(exclusions: exclusions, isArchive: format == .archive, cache: cache)
+      let source = try await DirectorySource.scan(location, options, meter: meter)
+      if format == .file, source.files == 0 {
+        throw source.unread.first?.error ?? FileError(.changed, path: path, "is gone")
+      }
       if isComplete, let first = source.unread.first { throw first.error }
       for name in source.skipped { observer.warn("skipped: \(name) is not a file, directory or link") }
       observer.warn(ofRights: source.setIDFiles)
@@ -51,12 +69,25 @@ enum LocalSource {
     }
   }
 
+  private static func entries(of file: EntryFile, _ observer: any TransferObserver) async throws
+    -> LocalSource
+  {
+    let content = try await file.read()
+    let repeated = content.lines - content.entries.tree.count
+    if case .records(let field) = file.format, repeated > 0 {
+      observer.warn(
+        "\(printable(field)) is not unique: \(repeated) of \(content.lines) records are replaced by later ones with the same key"
+      )
+    }
+    return .entries(NDJSONSource(content))
+  }
+
   /// The kind of keyspace that a path corresponds to: a directory, or anything else (also standard input), which is read as NDJSON.
   /// - Throws: `ClientFailure` when the path does not exist.
   static func kind(of path: String) throws(ClientFailure) -> KeyspaceKind {
     if path == StandardStream.name { return .plain }
     var status = stat()
-    guard stat(path, &status) == 0 else {
+    guard stat(PathText.cString(path), &status) == 0 else {
       throw ClientFailure(.failed, "\(path): \(String(cString: strerror(errno)))")
     }
     return status.st_mode & S_IFMT == S_IFDIR ? .directory : .plain

@@ -9,6 +9,8 @@ struct PullPlan {
   private(set) var changes: [Change] = []
   /// Number of changes that add an entry to DEST.
   private var added = 0
+  /// Bytes of keys and values that only DEST has.
+  private var extraBytes = 0
   private var round: DeletionGuard.Round
   /// Path of the last deleted record: the pieces that follow it are deleted with it.
   private var deletedPath: [UInt8]?
@@ -75,6 +77,7 @@ struct PullPlan {
       let isCounted = kind == .plain || path.last != UInt8(ascii: "/")
       if isExtra {
         deletedPath = path
+        extraBytes += operation.bytes
         round.delete(operation.key, isFile: isCounted)
       }
       guard isCounted else { continue }
@@ -85,6 +88,27 @@ struct PullPlan {
 
   /// Removes the deletions from the plan, for `--no-delete`.
   mutating func keepOthers() { changes.removeAll(where: \.isDeletion) }
+
+  /// Finds the bytes of files, or of keys and values, that DEST would hold. For a directory it reads the records that differ,
+  /// and drops the changes that concern only attributes which the pull does not restore.
+  mutating func measure(_ rules: PullRules, in keyspace: KeyspaceName, from client: StreamDiffClient)
+    async throws -> UInt64
+  {
+    guard kind == .directory else {
+      return UInt64(position.content.bytes) + UInt64(rules.keepsOthers ? extraBytes : 0)
+    }
+    let before = before
+    var bytes = changes.reduce(before.bytes) { $0 - (before.record(of: $1.path)?.size ?? 0) }
+    var unchanged: Set<[UInt8]> = []
+    try await client.forEachRecord(of: changes.filter { !$0.isDeletion }.map(\.path), in: keyspace) {
+      path, record in
+      bytes &+= record.size
+      let old = before.record(of: path)?.restorable(withPrivileges: rules.restoresPrivileged)
+      if old == record.restorable(withPrivileges: rules.restoresPrivileged) { unchanged.insert(path) }
+    }
+    changes.removeAll { unchanged.contains($0.path) }
+    return bytes
+  }
 
   var deleted: Int { changes.count(where: \.isDeletion) }
 

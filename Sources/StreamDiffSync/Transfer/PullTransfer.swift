@@ -9,6 +9,8 @@ public struct PullOptions: Sendable {
   public var exclude: [String]
   /// Lists what would change, and changes nothing.
   public var isDryRun: Bool
+  public var format = DestinationFormat.automatic
+  public var cache = ScanCache.standard
   package var requestedSettings: [Setting] = []
 
   public init(deletions: SyncOptions.Deletions = .guarded, exclude: [String] = [], isDryRun: Bool = false) {
@@ -60,9 +62,10 @@ struct PullTransfer {
 
   private func pull(from client: StreamDiffClient) async throws -> PullResult {
     let kind = try await kind(from: client)
-    let rules = try rules()
+    var rules = try rules()
+    try await rules.prepare(options.format, for: keyspace, of: kind, client)
     if kind == .directory { try rules.exclusions.checkForDirectory() }
-    if options.isDryRun, isStream || access(dest, F_OK) != 0 {
+    if options.isDryRun, isStream || !PathText.exists(dest) {
       return try await preview(.nothing, kind, rules, client)
     }
     let sink = try await LocalSink.open(dest, kind, rules, observer: observer)
@@ -80,6 +83,9 @@ struct PullTransfer {
     }
     rules.keepsOthers = options.deletions == .none
     rules.isGuarded = options.deletions == .guarded
+    rules.isDryRun = options.isDryRun
+    rules.cache = options.cache
+    rules.dropsCutLine = true
     return rules
   }
 
@@ -87,12 +93,13 @@ struct PullTransfer {
   /// - Throws: `ClientFailure` if DEST is of another kind.
   private func kind(from client: StreamDiffClient) async throws -> KeyspaceKind {
     let kind = try await client.kind(of: keyspace)
-    guard isStream || access(dest, F_OK) == 0 else { return kind }
+    guard options.format != .file, isStream || PathText.exists(dest) else { return kind }
     guard try LocalSource.kind(of: dest) == kind else {
       let wanted = kind == .directory ? "a directory" : "a file of NDJSON"
       throw ClientFailure(
         .refused,
-        "\(keyspace) is a \(kind) keyspace: DEST must be \(wanted), which \(dest) is not")
+        "\(keyspace) is a \(kind) keyspace: DEST must be \(wanted), which \(dest) is not"
+          + (kind == .directory ? "; --file pulls a keyspace of one file" : ""))
     }
     return kind
   }
@@ -115,11 +122,11 @@ struct PullTransfer {
       do { try plan.check() } catch { refusal = ClientFailure(error) }
     }
     if rules.keepsOthers { plan.keepOthers() }
-    let content = plan.position.content
+    let bytes = try await plan.measure(rules, in: keyspace, from: client)
     let summary = TransferSummary(
       mode: plan.isEqual ? .equal : before.tree.count == 0 ? .full : .merkle, entriesTotal: plan.entries,
-      entriesChanged: plan.changes.count, conflicts: 0, bytesLogical: UInt64(content.bytes),
-      root: content.root)
+      entriesChanged: plan.changes.count, conflicts: 0, bytesLogical: bytes,
+      root: plan.position.content.root)
     return PullResult(
       summary: summary, deleted: plan.deleted, isDryRun: true, changes: plan.changes, refusal: refusal)
   }
@@ -144,12 +151,20 @@ struct PullTransfer {
         isRefused = true
         try plan.check()
         isRefused = false
-        if !plan.isEqual { mode = try await receive(into: sink, rules, wasEmpty, meter, client) }
+        if plan.isEqual {
+          try await sink.complete(dest, observer: observer)
+        } else {
+          mode = try await receive(into: sink, rules, wasEmpty, meter, client)
+        }
       } else {
         mode = try await receive(into: sink, rules, wasEmpty, meter, client)
       }
       let there = try await sink.summary
       observer.warn(ofRights: there.setIDFiles)
+      if rules.isArchive, !rules.restoresPrivileged, there.changed > 0 {
+        observer.warn(
+          "\(keyspace) is an archive: only --archive restores owners, set-id bits and privileged attributes")
+      }
       if there.withoutMode > 0 {
         observer.warn(
           "\(dest) is on a file system that does not store all modes: \(there.withoutMode) differ")

@@ -14,6 +14,8 @@ public struct PushOptions: Sendable {
   public var wait = Duration.seconds(600)
   /// The keyspace to take from an export file or a snapshot; `nil` for the one with the destination's name.
   public var exportedKeyspace: KeyspaceName?
+  public var format = SourceFormat.automatic
+  public var cache = ScanCache.standard
   package var settings = AdaptationSettings()
   package var trace: AdaptationTrace?
 
@@ -27,6 +29,9 @@ public struct PushOptions: Sendable {
   package func exclusions(for source: String) throws(ClientFailure) -> Exclusions {
     let exclusions: Exclusions
     do { exclusions = try Exclusions(exclude) } catch { throw ClientFailure(.refused, "--exclude: \(error)") }
+    if format == .file, !exclude.isEmpty {
+      throw ClientFailure(.refused, "--exclude has no meaning with --file")
+    }
     if (try? LocalSource.kind(of: source)) == .directory { try exclusions.checkForDirectory() }
     return exclusions
   }
@@ -68,8 +73,9 @@ struct PushTransfer {
     let start = TransferStart(client)
     let exclusions = try options.exclusions(for: source)
     var queue = WriterQueue(patience: options.wait, client: client, observer: observer)
+    var format = options.format
     while true {
-      let local = try await scan(excluding: exclusions)
+      let local = try await scan(as: format, excluding: exclusions)
       var session = session(local.kind, exclusions)
       if case .export(let export) = local, export.isPartial {
         observer.warn("\(source) is a partial export, so nothing is deleted")
@@ -85,11 +91,16 @@ struct PushTransfer {
         return result
       } catch let failure as ClientFailure where failure.reason == .busy {
         try await queue.wait(after: failure, for: session)
+      } catch let failure as ClientFailure where failure.kind == .refused && failure.reason == nil {
+        // The keyspace remembers --archive. Asking only after a refusal saves all other pushes a round trip.
+        guard format == .automatic, case .directory = local, (try? await client.isArchive(keyspace)) == true
+        else { throw failure }
+        format = .archive
       }
     }
   }
 
-  private func scan(excluding exclusions: Exclusions) async throws -> LocalSource {
+  private func scan(as format: SourceFormat, excluding exclusions: Exclusions) async throws -> LocalSource {
     if let external, options.exportedKeyspace == nil {
       return .external(
         try await ExternalContent(reading: external, excluding: exclusions, observer: observer))
@@ -102,7 +113,8 @@ struct PushTransfer {
       throw ClientFailure(.refused, "--from-keyspace needs an export file, which \(source) is not")
     }
     return try await LocalSource.scan(
-      source, keyspace: name, excluding: exclusions, isComplete: false, observer: observer)
+      source, keyspace: name, as: format, excluding: exclusions, cache: options.cache, isComplete: false,
+      observer: observer)
   }
 
   private func session(_ kind: KeyspaceKind, _ exclusions: Exclusions) -> SyncOptions {

@@ -34,12 +34,21 @@ public struct VerifyResult: Sendable {
 struct Verification {
   let path: String
   let keyspace: KeyspaceName
+  let format: SourceFormat
   let observer: any TransferObserver
   let onFound: @Sendable ([VerifyResult.Difference]) -> Void
 
   func run(_ client: StreamDiffClient) async throws -> VerifyResult {
-    _ = try await client.kind(of: keyspace)
-    let local = try await LocalSource.scan(path, keyspace: keyspace, isComplete: true, observer: observer)
+    let isDirectory = try await client.kind(of: keyspace) == .directory
+    var format = format
+    if isDirectory, format == .automatic, try LocalSource.kind(of: path) == .directory,
+      try await client.isArchive(keyspace)
+    {
+      format = .archive
+    }
+    let fileName = isDirectory && format == .file ? try await client.onlyFile(in: keyspace) : nil
+    let local = try await LocalSource.scan(
+      path, keyspace: keyspace, as: format, fileName: fileName, isComplete: true, observer: observer)
     let found = Differences(local, onFound: onFound)
     var options = SyncOptions(keyspace: keyspace, kind: local.kind, session: .random())
     options.isCompareOnly = true
@@ -97,13 +106,14 @@ private final class Differences: Sendable {
     state.withLock { state in
       var found: [Difference] = []
       for operation in operations {
-        let name = kind == .plain ? operation.key : DirectoryListing.path(of: operation.key)
+        let name =
+          kind == .plain ? operation.key : DirectoryKey.listed(DirectoryListing.path(of: operation.key))
         guard name != state.last || kind == .plain else { continue }
         if let rights = local.rights(operation) {
           state.rights[name] = rights
           continue
         }
-        let isWhole = kind == .plain || DirectoryListing.path(ofRecord: operation.key) != nil
+        let isWhole = kind == .plain || DirectoryKey.isRecord(operation.key)
         // The record is the same, and lists only what both sides have.
         if !isWhole, operation.change == .delete, case .digest(let digest) = operation.expectation,
           state.strays.count < Self.maximumStrays

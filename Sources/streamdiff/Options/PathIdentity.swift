@@ -1,4 +1,5 @@
 import Glibc
+import StreamDiffService
 
 /// Compares paths by the files they lead to (device and inode), not by their text.
 enum PathIdentity {
@@ -17,7 +18,8 @@ enum PathIdentity {
 
   private static func identity(_ path: String) -> Identity? {
     var status = stat()
-    return stat(path, &status) == 0 ? Identity(device: status.st_dev, inode: status.st_ino) : nil
+    return stat(PathText.cString(path), &status) == 0
+      ? Identity(device: status.st_dev, inode: status.st_ino) : nil
   }
 
   /// Walks up to the root, which is its own parent.

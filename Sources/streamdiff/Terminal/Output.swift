@@ -13,6 +13,7 @@ enum Output {
   static func write(_ bytes: [UInt8]) { write(bytes, to: STDOUT_FILENO) }
 
   static func complain(_ text: String) {
+    let text = PathText.display(text)
     guard complainsInJSON.load(ordering: .relaxed) else { return note("streamdiff: \(text)\n") }
     JSONLogHandler(label: "streamdiff").write(text, level: "error")
   }

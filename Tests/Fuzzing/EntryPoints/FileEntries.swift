@@ -3,7 +3,9 @@ import StreamDiffService
 
 extension EntryPoints {
   /// Parsers of entry files, and of the other side's directory keyspaces.
-  static let adapters = [ndjsonLine, directoryKey, directoryRecord, pieceList]
+  static let adapters = [
+    ndjsonLine, directoryKey, directoryRecord, pieceList, recordLine, scanCache, pathText,
+  ]
 
   // MARK: NDJSON
 
@@ -47,6 +49,7 @@ extension EntryPoints {
     case .page(let digest): try require(DirectoryKey.page(key.path, digest) == input, "a part key changes")
     case .piece(let digest): try require(DirectoryKey.piece(key.path, digest) == input, "a piece key changes")
     }
+    if input == DirectoryKey.top { return seen.note("top") }
     let names = key.path.split(separator: UInt8(ascii: "/"), omittingEmptySubsequences: false)
     try require(
       !key.path.isEmpty && key.path[0] != UInt8(ascii: "/") && !key.path.contains(0)
@@ -55,7 +58,9 @@ extension EntryPoints {
     seen.note(count: names.count)
   }
 
-  static let directoryRecord = EntryPoint("directory-record", seeds: { AdapterSamples.records }) {
+  static let directoryRecord = EntryPoint(
+    "directory-record", seeds: { AdapterSamples.records + LocalFileSamples.archiveRecords }
+  ) {
     input, seen in
     for path in [Array("a/b".utf8), Array("a/b/".utf8)] {
       guard let record = try? DirectoryRecord(decoding: input, path: path) else {

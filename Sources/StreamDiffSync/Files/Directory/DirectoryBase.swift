@@ -4,8 +4,7 @@ import StreamDiffCore
 struct DirectoryBase: SyncContent, DeltaBase {
   let content: DirectoryContent
   let root: OpenFile
-  /// The root's path, for messages.
-  let name: String
+  let location: TreeLocation
 
   var index: LogIndex { content.index }
   var tree: MerkleTree { content.tree }
@@ -18,7 +17,7 @@ struct DirectoryBase: SyncContent, DeltaBase {
 
   /// Checks pieces by their checksums only: what is built from them is verified by its SHA-256.
   func readValues(of keys: [[UInt8]], _ visit: (_ index: Int, _ value: RawSpan) throws -> Void) throws {
-    try content.readValues(of: keys, in: RootedDirectory(root: root, name: name), onChange: { _ in }, visit)
+    try content.readValues(of: keys, in: RootedDirectory(root: root, at: location), onChange: { _ in }, visit)
   }
 
   func expectations(of keys: [[UInt8]]) -> [Expectation] { keys.map { _ in .any } }

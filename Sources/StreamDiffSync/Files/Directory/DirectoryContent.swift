@@ -6,6 +6,12 @@ struct DirectoryEntry: Sendable {
   let path: [UInt8]
   var mode: UInt16
   var content: Content
+  /// Only in an archive.
+  var attributes: FileAttributes?
+  /// The version that a scan found; `nil` for an entry that a pull wrote.
+  var stamp: FileStamp?
+  /// Whether a later scan that finds the same stamp may assume the same content.
+  var isCacheable = false
 
   enum Content: Sendable {
     case file(FileContent)
@@ -13,8 +19,8 @@ struct DirectoryEntry: Sendable {
     case link(target: [UInt8])
   }
 
-  enum Kind: Sendable {
-    case file
+  enum Kind: UInt8, Sendable {
+    case file = 1
     case directory
     case link
   }
@@ -29,9 +35,10 @@ struct DirectoryEntry: Sendable {
 
   var record: DirectoryRecord {
     switch content {
-    case .file(let file): DirectoryRecord(mode: mode, content: file.listing)
-    case .directory: DirectoryRecord(mode: mode, content: .directory)
-    case .link(let target): DirectoryRecord(mode: mode, content: .link(target: target))
+    case .file(let file): DirectoryRecord(mode: mode, content: file.listing, attributes: attributes)
+    case .directory: DirectoryRecord(mode: mode, content: .directory, attributes: attributes)
+    case .link(let target):
+      DirectoryRecord(mode: mode, content: .link(target: target), attributes: attributes)
     }
   }
 
@@ -72,6 +79,17 @@ struct DirectoryEntry: Sendable {
   }
 }
 
+extension DirectoryEntry {
+  init(_ path: [UInt8], _ record: DirectoryRecord, content: Content) {
+    self.init(path: path, mode: record.mode, content: content, attributes: record.attributes)
+  }
+
+  init(_ found: FoundEntry, content: Content) {
+    self.init(
+      path: found.path, mode: found.mode, content: content, attributes: found.attributes, stamp: found.stamp)
+  }
+}
+
 extension DigestRecord {
   init(key: [UInt8], value: [UInt8], using hash: inout SHA256) {
     let digest = EntryDigest.of(key: key, value: value, using: &hash)
@@ -89,7 +107,7 @@ extension DigestRecord {
 
 /// The pieces of a file in order, and the pages of a long list of pieces.
 struct FileContent: Sendable {
-  struct Piece: Sendable {
+  struct Piece: Equatable, Sendable {
     /// SHA-256 of the bytes.
     let digest: Digest
     let offset: UInt64
@@ -236,6 +254,17 @@ struct DirectoryContent: SyncContent {
     tree = builder.finish()
   }
 
+  /// - Parameter stale: the tree of earlier entries, in which every key that differs now is touched.
+  init(_ entries: [DirectoryEntry], refreshing stale: MerkleTree) {
+    self.entries = entries
+    var reader = self
+    tree = stale
+    if (try? tree.refresh(reading: &reader)) == nil { self = DirectoryContent(entries) }
+  }
+
+  /// The size of all files together.
+  var fileBytes: UInt64 { entries.reduce(0) { $0 + ($1.file?.size ?? 0) } }
+
   /// The number of files and links, which is what a user counts.
   var files: Int { entries.count { !DirectoryKey.isDirectory($0.path) } }
 
@@ -253,7 +282,8 @@ struct DirectoryContent: SyncContent {
   /// - Returns: the bits that are set there; nil where the records differ in anything else.
   func setIDBits(_ operation: PlannedOperation) -> UInt16? {
     guard operation.change != .delete, case .digest(let digest) = operation.expectation,
-      DirectoryKey.isRecord(operation.key), let entry = entry(operation.key.dropLast()), entry.file != nil
+      DirectoryKey.isRecord(operation.key), let entry = entry(operation.key.dropLast()), entry.file != nil,
+      entry.attributes == nil
     else { return nil }
     var hash = SHA256()
     return ([0o2000, 0o4000, 0o6000] as [UInt16]).first { bits in
@@ -317,6 +347,28 @@ struct DirectoryContent: SyncContent {
   }
 }
 
+extension DirectoryContent: DigestReader {
+  func forEachRecord(
+    from lower: [UInt8], to upper: [UInt8]?,
+    _ body: (_ key: Span<UInt8>, _ digest: Digest, _ valueBytes: Int) -> Void
+  ) throws {
+    var next: [UInt8]? = lower
+    while let start = next {
+      var page: [DigestRecord] = []
+      try readRecords(from: start, to: upper, limit: SyncLimits.recordsPerRead, into: &page)
+      for record in page {
+        let key = record.key
+        body(key.span, record.digest, record.valueBytes)
+      }
+      next = page.count < SyncLimits.recordsPerRead ? nil : page.last.map { $0.key + [0] }
+    }
+  }
+
+  func disagreement(from lower: [UInt8]) -> any Error {
+    FileError(.malformed, "the cached tree does not match its entries")
+  }
+}
+
 /// The content that a directory will have once every operation so far is carried out: a scan, and the changes since.
 struct PendingContent {
   private(set) var content: DirectoryContent
@@ -340,7 +392,7 @@ struct PendingContent {
     for (path, entry) in changes where entry != nil && !DirectoryKey.isDirectory(path) {
       guard self[path + [UInt8(ascii: "/")]] == nil else { throw Self.conflict(path) }
     }
-    for (path, entry) in changes where entry != nil && DirectoryKey.isDirectory(path) {
+    for (path, entry) in changes where entry != nil && DirectoryKey.isDirectory(path) && !path.isEmpty {
       guard self[Array(path.dropLast())] == nil else { throw Self.conflict(path) }
     }
     let added = changes.values.compactMap { $0 }.sorted { KeyOrder.precedes($0.path, $1.path) }

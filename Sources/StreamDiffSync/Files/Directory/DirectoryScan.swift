@@ -8,11 +8,20 @@ public struct UnreadEntry: Sendable {
   public let error: FileError
 }
 
-/// Reads a directory tree: first all names, then every file, several at a time.
+struct ScanOptions: Sendable {
+  var exclusions = Exclusions.none
+  /// Also reads `FileAttributes`, set-id bits, special files and the top directory itself.
+  var isArchive = false
+  var cache = ScanCache(directory: nil)
+  /// Set for the destination of a pull.
+  var borrowedModes: BorrowedModes?
+}
+
+/// Reads a directory tree: first all names, then every file that the cache does not know, several at a time.
 struct DirectoryScan {
-  let content: DirectoryContent
+  var content: DirectoryContent
   /// What `content` lacks, though it is there. In key order.
-  let unread: [UnreadEntry]
+  var unread: [UnreadEntry]
   /// Sockets, pipes and devices, which are left out.
   let skipped: [[UInt8]]
   /// Paths of partial files, which are left out.
@@ -23,91 +32,130 @@ struct DirectoryScan {
   let directoriesWithExclusions: Set<[UInt8]>
 
   /// - Throws: a `FileError` where the directory itself cannot be read, or nothing can be.
-  static func run(
-    _ path: String, excluding exclusions: Exclusions = .none, meter: ScanMeter
-  ) async throws -> DirectoryScan {
-    let walk = try await FileThreads.run {
-      try DirectoryWalk(RootedDirectory(opening: path), exclusions: exclusions)
+  static func run(_ location: TreeLocation, _ options: ScanOptions, meter: ScanMeter) async throws
+    -> DirectoryScan
+  {
+    if options.isArchive { try Inode.checkAvailable() }
+    // A single file is often a database, and writes through a memory mapping may leave its times unchanged.
+    let cache = await FileThreads.run {
+      location.file == nil ? ScanCacheFile(of: location.path, options) : nil
     }
-    let files = try await ScannedFiles.read(walk.found, in: path, meter)
-    let content = await FileThreads.run { DirectoryContent(files.entries) }
+    async let loading = FileThreads.run { options.cache.readsEverything ? nil : cache?.load() }
+    let walk = try await FileThreads.run { try DirectoryWalk(RootedDirectory(opening: location), options) }
+    let earlier = await loading
+    let files = try await ScannedFiles.read(walk.found, in: location, earlier: earlier, meter)
     let unread = (walk.unread + files.unread).sorted { KeyOrder.precedes($0.path, $1.path) }
+    if let top = unread.first, top.path.isEmpty { throw top.error }
+    let content = await FileThreads.run {
+      let entries = options.isArchive ? files.entries.markingHardLinks() : files.entries
+      let (content, isChanged) = earlier?.content(of: entries) ?? (DirectoryContent(entries), true)
+      if isChanged { cache?.save(content) }
+      return content
+    }
     return DirectoryScan(
       content: content, unread: unread, skipped: walk.skipped, partialFiles: walk.partialFiles,
       setIDFiles: walk.setIDFiles, directoriesWithExclusions: walk.directoriesWithExclusions)
   }
 }
 
-/// The names, kinds, modes and sizes in a directory tree, before any file is read.
-///
-/// Links are not followed, and the root's own mode is not kept.
+/// The names and statuses in a directory tree, before any file is read. Links are not followed.
 private struct DirectoryWalk {
-  // See `DirectoryScan` for the other results.
+  /// In key order. See `DirectoryScan` for the other results.
   private(set) var found: [FoundEntry] = []
   private(set) var unread: [UnreadEntry] = []
   private(set) var skipped: [[UInt8]] = []
   private(set) var partialFiles: [[UInt8]] = []
   private(set) var setIDFiles: [[UInt8]] = []
   private(set) var directoriesWithExclusions: Set<[UInt8]> = []
-  private let exclusions: Exclusions
+  private let options: ScanOptions
 
-  /// Walks everything under `tree` that is not excluded, and sorts `found` by key.
-  init(_ tree: RootedDirectory, exclusions: Exclusions = .none) throws(FileError) {
-    self.exclusions = exclusions
-    var directories: [[UInt8]] = [[]]
-    while let directory = directories.popLast() {
-      let first = found.count
-      try list(directory, of: tree)
-      // The last one found is listed next: its parents are still open then.
-      for entry in found[first...] where DirectoryKey.isDirectory(entry.path) {
-        directories.append(entry.path)
+  /// Walks everything under `tree` that is not excluded.
+  init(_ tree: RootedDirectory, _ options: ScanOptions) throws(FileError) {
+    self.options = options
+    if let file = tree.singleFile {
+      partialFiles = ((try? tree.names(in: [])) ?? []).filter(file.ownsTemporary)
+      if let status = try? tree.status(of: file.name), let entry = entry(file.name, status) {
+        found = [entry]
+      }
+      return
+    }
+    if options.isArchive {
+      var top = FoundEntry([], try tree.status(of: []), isArchive: true)
+      if let mode = options.borrowedModes?.rootMode { top.mode = mode }
+      found.append(top)
+    }
+    // A depth-first walk over sorted directories yields key order.
+    var waiting = try list([], of: tree)
+    while let entry = waiting.popLast() {
+      found.append(entry)
+      guard entry.kind == .directory else { continue }
+      options.borrowedModes?.makeListable(entry.path, mode: entry.mode, in: tree)
+      do throws(FileError) { waiting += try list(entry.path, of: tree) } catch {
+        try leaveOut(entry.path, because: error)
       }
     }
-    found.sort { KeyOrder.precedes($0.path, $1.path) }
   }
 
-  private mutating func list(_ directory: [UInt8], of tree: RootedDirectory) throws(FileError) {
-    let names: [[UInt8]]
-    do throws(FileError) { names = try tree.names(in: directory) } catch {
-      return try leaveOut(directory, because: error)
-    }
+  /// - Returns: the entries of `directory`, in reverse key order.
+  private mutating func list(_ directory: [UInt8], of tree: RootedDirectory) throws(FileError) -> [FoundEntry]
+  {
+    let names = try tree.names(in: directory).sorted { KeyOrder.precedes($1, $0) }
+    guard let first = names.first else { return [] }
+    let parent = try tree.parent(of: directory + first).directory
+    var entries: [FoundEntry] = []
+    entries.reserveCapacity(names.count)
     for name in names {
       let path = directory + name
       if TemporaryName.matches(name) {
         partialFiles.append(path)
-      } else if exclusions.contains(path) {
+      } else if options.exclusions.contains(path) {
         noteExclusion(of: path)
       } else {
-        do throws(FileError) { try add(path, of: tree) } catch { try leaveOut(path, because: error) }
+        do throws(FileError) {
+          guard path.count < DirectoryKey.maximumPathBytes else {
+            throw FileError(
+              .tooLarge, path: tree.display(path), "a path of over \(DirectoryKey.maximumPathBytes) bytes")
+          }
+          if let entry = entry(path, try tree.status(of: path, named: name[...], in: parent)) {
+            entries.append(entry)
+          }
+        } catch {
+          try leaveOut(path, because: error)
+        }
       }
     }
+    // The slash after a directory's name can move it.
+    if entries.contains(where: { $0.kind == .directory }) {
+      entries.sort { KeyOrder.precedes($1.path, $0.path) }
+    }
+    return entries
   }
 
   private mutating func leaveOut(_ path: [UInt8], because error: FileError) throws(FileError) {
-    guard !path.isEmpty, error.concernsOneSource else { throw error }
+    guard error.concernsOneSource else { throw error }
     unread.append(UnreadEntry(path: path, error: error))
   }
 
-  private mutating func add(_ path: [UInt8], of tree: RootedDirectory) throws(FileError) {
-    guard path.count < DirectoryKey.maximumPathBytes else {
-      throw FileError(
-        .tooLarge, path: tree.display(path), "a path of over \(DirectoryKey.maximumPathBytes) bytes")
-    }
-    let status = try tree.status(of: path)
-    let mode = UInt16(status.st_mode & 0o7777)
+  /// - Returns: `nil` for an entry that is left out.
+  private mutating func entry(_ name: [UInt8], _ status: stat) -> FoundEntry? {
+    var path = name
     switch status.st_mode & S_IFMT {
     case S_IFREG:
-      if mode & DirectoryRecord.setIDBits != 0 { setIDFiles.append(path) }
-      found.append(FoundEntry(path: path, mode: mode, kind: .file, bytes: UInt64(status.st_size)))
+      if !options.isArchive, status.st_mode & mode_t(DirectoryRecord.setIDBits) != 0 {
+        setIDFiles.append(path)
+      }
     case S_IFDIR:
-      let path = path + [UInt8(ascii: "/")]
-      guard !exclusions.contains(path) else { return noteExclusion(of: path) }
-      found.append(FoundEntry(path: path, mode: mode, kind: .directory))
-    case S_IFLNK:
-      found.append(FoundEntry(path: path, mode: DirectoryRecord.linkMode, kind: .link))
+      path.append(UInt8(ascii: "/"))
+      guard options.exclusions.contains(path) else { break }
+      noteExclusion(of: path)
+      return nil
+    case S_IFLNK: break
     default:
+      if options.isArchive { break }
       skipped.append(path)
+      return nil
     }
+    return FoundEntry(path, status, isArchive: options.isArchive)
   }
 
   private mutating func noteExclusion(of path: [UInt8]) {

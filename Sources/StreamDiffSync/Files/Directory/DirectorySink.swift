@@ -7,9 +7,11 @@ import Synchronization
 /// An acknowledgement says that operations were accepted; `seal` makes all of them durable and visible. A pull that
 /// breaks off saves no state of the session: the next one compares again with the content of the directory.
 public final class DirectorySink: SyncSink {
-  private let path: String
-  /// Holds the lock on the directory.
-  private let root: OpenFile
+  static let busyReason = "another process keeps writing to it; --exclude leaves it out"
+
+  private let location: TreeLocation
+  private let lock: DestinationLock
+  private let borrowed: BorrowedModes?
   /// nil once the sink is closed.
   private let writer: Mutex<DirectoryWriter?>
   /// Partial files of an earlier pull that have nothing to reuse. They are removed before the first change, or by
@@ -25,20 +27,23 @@ public final class DirectorySink: SyncSink {
   public let before: ComparedContent
 
   private init(
-    path: String, root: OpenFile, scan: DirectoryScan, rules: PullRules, partialFiles: [PartialFile],
+    _ location: TreeLocation, _ lock: DestinationLock, _ borrowed: BorrowedModes?, scan: DirectoryScan,
+    rules: PullRules, partialFiles: [PartialFile],
     useless: [[UInt8]], seed: UInt64
   ) {
-    (self.path, self.root) = (path, root)
+    self.location = location
+    self.lock = lock
+    self.borrowed = borrowed
     self.useless = Mutex(useless)
     skipped = scan.skipped.map { printable($0) }
     unread = scan.unread
     before = ComparedContent(scan.content, files: scan.content.files)
-    let tree = RootedDirectory(root: root, name: path)
+    let tree = RootedDirectory(root: lock.root, at: location)
     writer = Mutex(DirectoryWriter(tree, scan, rules, partialFiles, seed: seed))
   }
 
   /// Creates the directory if there is none, locks it, scans it, and finds the partial files of an interrupted pull.
-  /// Changes nothing in an existing directory.
+  /// Changes nothing in an existing directory, except that its owner can list all of it until `close`.
   ///
   /// - Parameter random: makes the temporary names of two runs differ.
   /// - Throws: `FileError`; `.refused` while another pull writes to the directory.
@@ -46,45 +51,44 @@ public final class DirectorySink: SyncSink {
     _ path: String, rules: PullRules = PullRules(), meter: ScanMeter = ScanMeter(),
     random: UInt64 = .random(in: 0 ... .max)
   ) async throws -> DirectorySink {
-    let root = try await FileThreads.run { () throws(FileError) in try lock(path) }
-    let scan = try await DirectoryScan.run(path, excluding: rules.exclusions, meter: meter)
-    // Somebody writes to these now, and would lose it.
-    if let changing = scan.unread.first(where: { $0.error.code == .changed }) { throw changing.error }
-    let (partialFiles, useless) = try await FileThreads.run { () throws(FileError) in
-      let tree = RootedDirectory(root: root, name: path)
+    let (location, borrowed, lock) = try await FileThreads.run { () throws in
+      let location =
+        try rules.singleFile.map { try TreeLocation(file: path, named: $0) } ?? TreeLocation(directory: path)
+      // An archive sets the mode of the top directory, which may then be read-only.
+      let access = R_OK | X_OK | (rules.isArchive ? W_OK : 0)
+      let borrowed = rules.isDryRun || location.file != nil ? nil : BorrowedModes(root: path, access: access)
+      return (location, borrowed, try DestinationLock(location, isDryRun: rules.isDryRun))
+    }
+    let options = ScanOptions(
+      exclusions: rules.exclusions, isArchive: rules.isArchive, cache: rules.cache, borrowedModes: borrowed)
+    let found = try await DirectoryScan.run(location, options, meter: meter)
+    return try await FileThreads.run { () throws(FileError) in
+      let tree = RootedDirectory(root: lock.root, at: location)
+      var scan = found
+      // A file that vanished during the scan is simply absent.
+      scan.unread.removeAll { $0.error.code == .changed && (try? tree.status(of: $0.path)) == nil }
+      // The record of the top directory alone does not count as content.
+      if scan.content.entries.allSatisfy(\.path.isEmpty) { scan.content = DirectoryContent([]) }
       // A temporary file belongs to one journal entry at most, and the journal itself to none: or a file would be
       // removed that another entry needs.
-      var used = Set(PullJournal.names)
+      var used = Set(PullJournal(tree).names)
       let partialFiles = try PullJournal(tree).read().compactMap { PartialFile($0, in: tree) }.filter {
         used.insert($0.temporaryPath).inserted
       }
-      return (partialFiles, scan.partialFiles.filter { !used.contains($0) })
+      return DirectorySink(
+        location, lock, borrowed, scan: scan, rules: rules, partialFiles: partialFiles,
+        useless: scan.partialFiles.filter { !used.contains($0) }, seed: random)
     }
-    return DirectorySink(
-      path: path, root: root, scan: scan, rules: rules, partialFiles: partialFiles, useless: useless,
-      seed: random)
   }
 
   private func removeUseless() throws(FileError) {
-    let tree = RootedDirectory(root: root, name: path)
+    let tree = RootedDirectory(root: lock.root, at: location)
     for name in useless.withLock({ exchange(&$0, with: []) }) {
       let (parent, last) = try tree.parent(of: name)
       guard withCString(last, { unlinkat(parent.descriptor, $0, 0) }) == 0 || errno == ENOENT else {
         throw .system("remove", path: tree.display(name))
       }
     }
-  }
-
-  private static func lock(_ path: String) throws(FileError) -> OpenFile {
-    guard mkdir(path, 0o777) == 0 || errno == EEXIST else { throw .system("mkdir", path: path) }
-    let descriptor = Glibc.open(path, O_RDONLY | O_DIRECTORY | O_CLOEXEC)
-    guard descriptor >= 0 else { throw .system("open", path: path) }
-    let root = OpenFile(owning: descriptor)
-    guard flock(descriptor, LOCK_EX | LOCK_NB) == 0 else {
-      guard errno == EWOULDBLOCK else { throw .system("lock", path: path) }
-      throw FileError(.refused, path: path, "another pull writes to it; wait until it is over")
-    }
-    return root
   }
 
   /// Removes partial files and releases the lock.
@@ -97,8 +101,8 @@ public final class DirectorySink: SyncSink {
         writer?.keepsPartialFiles = keepingPartialFiles
         writer = nil
       }
-      // Closing the descriptor is not enough: another thread may still own it for a moment.
-      flock(self.root.descriptor, LOCK_UN)
+      self.borrowed?.restore()
+      self.lock.release()
     }
   }
 
@@ -129,11 +133,11 @@ public final class DirectorySink: SyncSink {
   }
 
   public func seal() async throws -> any SyncContent {
-    try await FileThreads.run { () throws in self.base(try self.withWriter { try $0.settle() }) }
+    try await FileThreads.run { () throws in self.base(try self.withWriter { try $0.settle(self.borrowed) }) }
   }
 
   private func base(_ content: DirectoryContent) -> DirectoryBase {
-    DirectoryBase(content: content, root: root, name: path)
+    DirectoryBase(content: content, root: lock.root, location: location)
   }
 
   public func summary() async throws -> PullSummary {
@@ -145,12 +149,13 @@ public final class DirectorySink: SyncSink {
         where !writer.changedFiles.contains(entry.path)
           && content.entry(entry.path + [UInt8(ascii: "/")]) == nil
         {
-          skipped.add(entry.path, entry.error.detail)
+          skipped.add(entry.path, entry.error.code == .changed ? Self.busyReason : entry.error.detail)
         }
+        skipped.add(writer.metadata.unrestored)
         return PullSummary(
           changed: writer.changedFiles.count, deleted: writer.deletedFiles.count, entries: content.files,
-          bytes: content.entries.reduce(UInt64(0)) { $0 + ($1.file?.size ?? 0) }, root: content.tree.root,
-          skipped: skipped, setIDFiles: writer.setIDFiles, withoutMode: writer.withoutMode.count)
+          bytes: content.fileBytes, root: content.tree.root,
+          skipped: skipped, setIDFiles: writer.setIDFiles, withoutMode: writer.metadata.withoutMode.count)
       }
     }
   }
@@ -164,7 +169,7 @@ public final class DirectorySink: SyncSink {
 
   private func withWriter<Value: Sendable>(_ body: (DirectoryWriter) throws -> Value) throws -> Value {
     try writer.withLock { writer in
-      guard let writer else { throw FileError(.io, path: path, "is closed") }
+      guard let writer else { throw FileError(.io, path: location.path, "is closed") }
       return try body(writer)
     }
   }

@@ -207,7 +207,7 @@ private struct TakenNames {
     let path = DirectoryKey.path(of: record.key)
     if newDirectory.map({ path.starts(with: $0) }) == true { return Released(record: record, replaces: true) }
     guard record.expectation == .absent else { return Released(record: record, replaces: false) }
-    guard path.last == UInt8(ascii: "/") else {
+    guard path.isEmpty || path.last == UInt8(ascii: "/") else {
       newFiles.append(Released(record: record, replaces: false))
       return nil
     }

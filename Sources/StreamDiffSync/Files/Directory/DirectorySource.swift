@@ -3,7 +3,7 @@ public import StreamDiffCore
 
 /// The source of a session that pushes a directory. Scans it once, and reads its files again when it sends them.
 public struct DirectorySource: SyncSource {
-  private let path: String
+  private let location: TreeLocation
   private var content: DirectoryContent
   /// Entries that are there and not in the content. Whoever deletes what the content lacks must not delete these.
   public private(set) var unread: [UnreadEntry]
@@ -23,10 +23,16 @@ public struct DirectorySource: SyncSource {
   public static func scan(
     _ path: String, excluding exclusions: Exclusions = .none, meter: ScanMeter = ScanMeter()
   ) async throws -> DirectorySource {
+    try await scan(TreeLocation(directory: path), ScanOptions(exclusions: exclusions), meter: meter)
+  }
+
+  static func scan(_ location: TreeLocation, _ options: ScanOptions, meter: ScanMeter) async throws
+    -> DirectorySource
+  {
     let changes = SourceChanges()
-    let scan = try await DirectoryScan.run(path, excluding: exclusions, meter: meter)
+    let scan = try await DirectoryScan.run(location, options, meter: meter)
     return DirectorySource(
-      path: path, content: scan.content, unread: scan.unread, changes: changes,
+      location: location, content: scan.content, unread: scan.unread, changes: changes,
       skipped: scan.skipped.map { printable($0) },
       setIDFiles: scan.setIDFiles.map { printable($0) },
       partialFiles: scan.partialFiles.count)
@@ -38,7 +44,7 @@ public struct DirectorySource: SyncSource {
   public var files: Int { content.files }
   public var countedEntries: Int { files }
   /// The size of all files together.
-  public var fileBytes: UInt64 { content.entries.reduce(0) { $0 + ($1.file?.size ?? 0) } }
+  public var fileBytes: UInt64 { content.fileBytes }
 
   /// Finds the setuid and setgid bits of a file in the keyspace where `operation` would change nothing else of it.
   ///
@@ -72,7 +78,7 @@ public struct DirectorySource: SyncSource {
   /// - Throws: `SyncLocalError` (`.sourceChanged`) that names the file when it has changed since the scan.
   public func readValues(of keys: [[UInt8]], _ visit: (_ index: Int, _ value: RawSpan) throws -> Void) throws
   {
-    try content.readValues(of: keys, in: RootedDirectory(opening: path), onChange: changes.note, visit)
+    try content.readValues(of: keys, in: RootedDirectory(opening: location), onChange: changes.note, visit)
   }
 
   /// Reads again what has changed since the scan. What changes all the time or is gone moves to `unread`, so that another session
@@ -82,13 +88,14 @@ public struct DirectorySource: SyncSource {
   public func renewed() async throws -> DirectorySource? {
     guard let next = changes.next() else { return nil }
     let look = try await FileThreads.run { () throws(FileError) in
-      try changes.look(at: content.entries, in: path)
+      try changes.look(at: content.entries, in: location)
     }
-    let files = try await ScannedFiles.read(look.changed, in: path)
+    let files = try await ScannedFiles.read(look.changed, in: location)
     var renewed = self
     renewed.unread += look.lost + files.unread
     renewed.content = await FileThreads.run {
-      DirectoryContent((look.unchanged + files.entries).sorted { KeyOrder.precedes($0.path, $1.path) })
+      DirectoryContent(
+        (look.unchanged + files.entries).sorted { KeyOrder.precedes($0.path, $1.path) }.markingHardLinks())
     }
     renewed.changes = next
     return renewed

@@ -20,7 +20,10 @@ final class DirectoryWriter {
 
   private let tree: RootedDirectory
   private let disk: WritableTree
+  let metadata: MetadataWriter
   private let rules: PullRules
+  /// Files that another process kept writing during the scan. It would lose its writes if they were replaced.
+  private let busy: Set<[UInt8]>
   /// Entries that this user may not read: neither `reported` nor `kept` has them.
   private let unread: Set<[UInt8]>
   /// Directories that hold something excluded are not removed.
@@ -52,8 +55,6 @@ final class DirectoryWriter {
 
   /// Files that are setuid or setgid in the keyspace; these bits are not set here.
   private(set) var setIDFiles: Set<[UInt8]> = []
-  /// Files and directories whose mode the file system does not keep.
-  private(set) var withoutMode: Set<[UInt8]> = []
   /// Files and links written or removed; directories are not counted.
   private(set) var changedFiles: Set<[UInt8]> = []
   /// Files and links removed; they are in `changedFiles` too.
@@ -69,9 +70,11 @@ final class DirectoryWriter {
     disk = WritableTree(tree)
     directoriesWithExclusions = scan.directoriesWithExclusions
     unread = Set(scan.unread.map(\.path))
+    busy = Set(scan.unread.filter { $0.error.code == .changed }.map(\.path))
     let content = scan.content
     if rules.isGuarded { limit = DeletionLimit(files: content.files, records: content.tree.count) }
     self.partialFiles = PartialFiles(disk, partialFiles, seed: seed)
+    metadata = MetadataWriter(disk, self.partialFiles, withPrivileges: rules.restoresPrivileged)
     reported = PendingContent(content)
   }
 
@@ -177,7 +180,7 @@ final class DirectoryWriter {
     try finishCurrent()
     guard let entry = reported[key.path] else { return }
     reported[key.path] = nil
-    guard !rules.keepsOthers, !directoriesWithExclusions.contains(key.path) else {
+    guard !key.path.isEmpty, !rules.keepsOthers, !directoriesWithExclusions.contains(key.path) else {
       kept[key.path] = entry
       return
     }
@@ -229,6 +232,8 @@ final class DirectoryWriter {
 
   /// - Returns: why the path cannot exist beside the other entries; nil where it can.
   private func contradiction(of path: [UInt8]) -> String? {
+    if path.isEmpty { return nil }
+    if busy.contains(path) { return DirectorySink.busyReason }
     let parent = DirectoryKey.directory(of: path)
     if !parent.isEmpty, reported[parent] == nil {
       return skipped.contains(parent)
@@ -236,7 +241,7 @@ final class DirectoryWriter {
     }
     guard DirectoryKey.isDirectory(path) else { return nil }
     let file = Array(path.dropLast())
-    if kept[file] != nil || rules.keepsOthers && unread.contains(file) {
+    if kept[file] != nil || busy.contains(file) || rules.keepsOthers && unread.contains(file) {
       return "a file that stays has this name"
     }
     return reported[file] == nil ? nil : "the keyspace has a file of this name too"
@@ -250,29 +255,27 @@ final class DirectoryWriter {
       postponed.insert(path)
       return
     }
+    if let only = rules.singleFile, path != only {
+      throw FileError(.refused, "the keyspace no longer holds just \(printable(only)); pull again")
+    }
     if let reason = contradiction(of: path) { return try skip(path, reason) }
+    if record.content != .directory, try updateInPlace(path, record) { return }
     switch record.content {
     case .directory:
-      if case .sameName(let other) = try disk.makeDirectory(path, isNew: reported[path] == nil) {
+      if !path.isEmpty, case .sameName(let other) = try disk.makeDirectory(path, isNew: reported[path] == nil)
+      {
         guard isRemoved(other, beside: path) else { return try skip(path, Self.sameName(other)) }
         postponed.insert(path)
         return
       }
-      reported[path] = DirectoryEntry(path: path, mode: record.mode, content: .directory)
-      unsettledModes.insert(path)
-    case .link(let target):
-      let temporary = try partialFiles.make(beside: path) { parent, name in
-        withCString(target) { symlinkat($0, parent, name) }
-      }
-      changedFiles.insert(path)
-      reported[path] = DirectoryEntry(path: path, mode: record.mode, content: .link(target: target))
-      try wait(for: Finished(path: path, temporary: temporary.number), bytes: 0)
+      reported[path] = DirectoryEntry(path, record, content: .directory)
+      if record.attributes == nil { unsettledModes.insert(path) }
+    case .link(let target): try create(DirectoryEntry(path, record, content: .link(target: target)))
+    case .file where record.attributes?.special?.isDevice == true && !rules.restoresPrivileged:
+      try skip(path, "only `pull --archive` creates devices")
+    case .file where record.attributes?.special != nil:
+      try create(DirectoryEntry(path, record, content: .file(FileContent(pieces: []))))
     case .file:
-      if record.mode & DirectoryRecord.setIDBits != 0 { setIDFiles.insert(path) }
-      if let old = reported[path], old.record.isEqualExceptSetIDBits(record) {
-        reported[path] = DirectoryEntry(path: path, mode: record.mode, content: old.content)
-        return
-      }
       changedFiles.insert(path)
       let found = partialFiles.files(of: path)
       current = try FileAssembly(
@@ -280,6 +283,25 @@ final class DirectoryWriter {
       ) { [partialFiles] items throws(FileError) in try partialFiles.open(path, items, found) }
       partialFiles.release(path)
     }
+  }
+
+  /// - Returns: false if the file or link must be written.
+  private func updateInPlace(_ path: [UInt8], _ record: DirectoryRecord) throws -> Bool {
+    if record.attributes == nil, record.mode & DirectoryRecord.setIDBits != 0 { setIDFiles.insert(path) }
+    guard let old = reported[path] else { return false }
+    let update = try metadata.update(old, to: record, in: reported)
+    if update == .needsRewrite { return false }
+    if update == .changed { changedFiles.insert(path) }
+    reported[path] = DirectoryEntry(path, record, content: old.content)
+    return true
+  }
+
+  /// Writes a symbolic link or a special file.
+  private func create(_ entry: DirectoryEntry) throws {
+    let temporary = try metadata.create(entry.record, beside: entry.path)
+    changedFiles.insert(entry.path)
+    reported[entry.path] = entry
+    try wait(for: Finished(path: entry.path, temporary: temporary), bytes: 0)
   }
 
   private static func sameName(_ other: [UInt8]) -> String {
@@ -291,11 +313,11 @@ final class DirectoryWriter {
     try attempt(assembly.path) {
       let file = try assembly.finish()
       guard let target = assembly.target else { preconditionFailure("a finished file is open") }
+      try metadata.restore(assembly.record, of: assembly.path, on: target.file)
       current = nil
       partialFiles.remove(assembly.partialFiles.filter { $0.temporary != target.temporary })
-      reported[assembly.path] = DirectoryEntry(
-        path: assembly.path, mode: assembly.record.mode, content: .file(file))
-      if !assembly.keepsMode { withoutMode.insert(assembly.path) }
+      reported[assembly.path] = DirectoryEntry(assembly.path, assembly.record, content: .file(file))
+      if !assembly.keepsMode { metadata.withoutMode.insert(assembly.path) }
       try wait(for: Finished(path: assembly.path, temporary: target.temporary), bytes: file.size)
     }
   }
@@ -342,17 +364,26 @@ final class DirectoryWriter {
   /// Completes the session: every file gets its name, and everything is durable.
   ///
   /// - Returns: the present content, with the records that only the peer has.
-  func settle() throws -> DirectoryContent {
+  func settle(_ borrowed: BorrowedModes?) throws -> DirectoryContent {
     try finishCurrent()
     partialFiles.removeAll()
-    let content = try applyPending()
-    partialFiles.removeJournal()
+    let content = try applyPending { content in
+      partialFiles.removeJournal()
+      let isArchive = content.entry([]) != nil
+      unsettledModes.formUnion(borrowed?.take(includingRoot: isArchive) ?? [])
+      guard isArchive else { return }
+      changedFiles.formUnion(try metadata.joinHardLinks(in: content))
+      // Any new or removed name has changed the time of its directory.
+      unsettledModes.formUnion(content.entries.lazy.map(\.path).filter(DirectoryKey.isDirectory))
+    }
     let records = orphans.records + skippedContent.records
     return records.isEmpty ? content : DirectoryContent(content.entries, orphans: records)
   }
 
   /// Renames, removes and sets the modes of everything that waits for it.
-  private func applyPending() throws -> DirectoryContent {
+  private func applyPending(beforeModes: (DirectoryContent) throws -> Void = { _ in }) throws
+    -> DirectoryContent
+  {
     let changes = !(pending.isEmpty && removed.isEmpty && unsettledModes.isEmpty)
     try renamePending()
     try removeAll()
@@ -366,18 +397,17 @@ final class DirectoryWriter {
     }
     postponed.removeAll()
     try reported.settle()
+    try beforeModes(reported.content)
     unsettledModes.formUnion(exchange(&disk.opened, with: []))
     for path in unsettledModes.sorted(by: { KeyOrder.precedes($1, $0) }) {
       guard let entry = reported[path] ?? kept[path] else { continue }
-      do throws(FileError) {
-        if try !disk.setMode(entry.mode, of: path) { withoutMode.insert(path) }
-      } catch {
+      do throws(FileError) { try metadata.finish(directory: entry) } catch {
         guard error.concernsOneEntry(path) else { throw error }
         skipped.add(path, error.detail)
       }
     }
     unsettledModes.removeAll()
-    if changes { try disk.sync() }
+    if changes || disk.hasUnsyncedMetadata { try disk.sync() }
     return reported.content
   }
 

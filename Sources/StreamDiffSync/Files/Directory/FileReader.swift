@@ -5,37 +5,47 @@ import StreamDiffCore
 struct FileReader: ~Copyable {
   /// Larger than the largest piece, small enough to stay in the cache of a core between reading and hashing.
   private static let bufferBytes = 4 * FastCDC.maximum
+  /// How often to check that a file is unchanged, so that a large, busy one is given up early.
+  private static let checkBytes: UInt64 = 4 << 20
 
   private let tree: RootedDirectory
   private let buffer = UnsafeMutableRawBufferPointer.allocate(byteCount: Self.bufferBytes, alignment: 64)
   private var hash = SHA256()
+  private var trust = StampTrust()
 
   init(_ tree: RootedDirectory) { self.tree = tree }
   deinit { buffer.deallocate() }
 
-  /// Reads the entry at `path`.
-  mutating func read(
-    _ path: [UInt8], mode: UInt16, kind: DirectoryEntry.Kind
-  ) throws(FileError) -> DirectoryEntry {
-    switch kind {
+  /// - Throws: `.changed` when the entry has another type now, or was written to meanwhile; `.tooLarge` when a record
+  ///   cannot list all its pieces; `.io`.
+  mutating func read(_ found: FoundEntry) throws(FileError) -> DirectoryEntry {
+    let path = found.path
+    var entry = DirectoryEntry(found, content: .directory)
+    var opened: OpenFile?
+    switch found.kind {
+    case .directory: break
+    case .link: entry.content = .link(target: try target(of: path))
+    case .file where found.attributes?.special != nil: entry.content = .file(FileContent(pieces: []))
     case .file:
-      let (mode, content) = try read(path)
-      return DirectoryEntry(path: path, mode: mode, content: .file(content))
-    case .directory: return DirectoryEntry(path: path, mode: mode, content: .directory)
-    case .link: return DirectoryEntry(path: path, mode: mode, content: .link(target: try target(of: path)))
+      let file = try tree.file(path)
+      let status = try file.status(path: tree.display(path))
+      guard status.st_mode & S_IFMT == S_IFREG else { throw tree.changed(path) }
+      let isCacheable = trust.trusts(file, status)
+      let current = FoundEntry(path, status, isArchive: found.attributes != nil)
+      entry = DirectoryEntry(current, content: .file(try read(file, at: path, current.stamp)))
+      entry.isCacheable = isCacheable
+      opened = file
     }
+    guard found.attributes != nil else { return entry }
+    let file = if let opened { opened } else { try tree.handle(path) }
+    entry.attributes?.extended = try Inode(file: file, name: tree.display(path)).extendedAttributes()
+    return entry
   }
 
-  /// Reads the file at `path`.
-  ///
-  /// - Returns: its mode without the setuid and setgid bits, and its pieces.
-  /// - Throws: `.changed` when it is not a file, or was written to meanwhile; `.tooLarge` when a record cannot list all
-  ///   its pieces; `.io`.
-  mutating func read(_ path: [UInt8]) throws(FileError) -> (mode: UInt16, content: FileContent) {
-    let file = try tree.file(path)
-    let status = try file.status(path: tree.display(path))
-    guard status.st_mode & S_IFMT == S_IFREG else { throw tree.changed(path) }
-    let before = FileStamp(status)
+  private mutating func read(_ file: OpenFile, at path: [UInt8], _ before: FileStamp) throws(FileError)
+    -> FileContent
+  {
+    var nextCheck = Self.checkBytes
     var pieces: [FileContent.Piece] = []
     var offset: UInt64 = 0
     var filled = 0
@@ -61,6 +71,10 @@ struct FileReader: ~Copyable {
       }
       buffer.copyMemory(from: UnsafeRawBufferPointer(rebasing: buffer[start..<filled]))
       filled -= start
+      if offset >= nextCheck {
+        guard before == FileStamp(try file.status(path: tree.display(path))) else { throw tree.changed(path) }
+        nextCheck += Self.checkBytes
+      }
     } while !isAtEnd
     let first = UnsafeMutableRawBufferPointer(rebasing: buffer[..<1])
     let hasMore = before.size == 0 ? try file.read(into: first, at: 0, path: tree.display(path)) > 0 : false
@@ -71,7 +85,7 @@ struct FileReader: ~Copyable {
         .io, path: tree.display(path),
         "has content of unknown size, as files of /proc have: copy it to a file first")
     }
-    return (UInt16(status.st_mode & 0o7777) & ~DirectoryRecord.setIDBits, try content(pieces, of: path))
+    return try content(pieces, of: path)
   }
 
   /// Reads the target of the link at `path`.

@@ -77,7 +77,7 @@ final class PartialFiles {
     self.disk = disk
     journal = PullJournal(disk.tree)
     self.files = Dictionary(grouping: files, by: \.path)
-    number = seed
+    number = disk.tree.singleFile.map { $0.temporaryBase | 1 << 31 | seed >> 34 } ?? seed
   }
 
   var all: [PartialFile] { Array(files.values.joined()) }
@@ -165,9 +165,9 @@ final class PullJournal {
   }
 
   /// The number in the journal's own temporary name.
-  private static let number: UInt64 = 0
+  private var number: UInt64 { tree.singleFile?.temporaryBase ?? 0 }
   /// The number in its name while it is rewritten.
-  private static let successor: UInt64 = 1
+  private var successor: UInt64 { number + 1 }
   /// Above this size the journal is rewritten without old entries, when there is an occasion.
   private static let compactionBytes: UInt64 = 1 << 20
 
@@ -177,11 +177,11 @@ final class PullJournal {
 
   init(_ tree: RootedDirectory) { self.tree = tree }
 
-  static let names = [TemporaryName.make(number), TemporaryName.make(successor)]
+  var names: [[UInt8]] { [TemporaryName.make(number), TemporaryName.make(successor)] }
 
   /// Reads the entries of an earlier pull; none where there is no journal.
   func read() throws(FileError) -> [Entry] {
-    let name = TemporaryName.make(Self.number)
+    let name = TemporaryName.make(number)
     let file: OpenFile
     do throws(FileError) {
       file = try tree.file(name)
@@ -220,7 +220,7 @@ final class PullJournal {
   }
 
   func append(_ entry: Entry) throws(FileError) {
-    if file == nil { file = try create(Self.number) }
+    if file == nil { file = try create(number) }
     try write(entry)
   }
 
@@ -230,20 +230,20 @@ final class PullJournal {
   func compact(to entries: [Entry], onlyIfLong: Bool) throws(FileError) {
     if onlyIfLong, length < Self.compactionBytes { return }
     guard !entries.isEmpty else { return remove() }
-    file = try create(Self.successor)
+    file = try create(successor)
     for entry in entries { try write(entry) }
-    let renamed = withCString(TemporaryName.make(Self.successor)) { new in
-      withCString(TemporaryName.make(Self.number)) {
+    let renamed = withCString(TemporaryName.make(successor)) { new in
+      withCString(TemporaryName.make(number)) {
         renameat(tree.root.descriptor, new, tree.root.descriptor, $0)
       }
     }
-    guard renamed == 0 else { throw .system("rename", path: tree.display(TemporaryName.make(Self.number))) }
+    guard renamed == 0 else { throw .system("rename", path: tree.display(TemporaryName.make(number))) }
   }
 
   func remove() {
     (file, length) = (nil, 0)
-    for number in [Self.number, Self.successor] {
-      _ = withCString(TemporaryName.make(number)) { unlinkat(tree.root.descriptor, $0, 0) }
+    for name in names {
+      _ = withCString(name) { unlinkat(tree.root.descriptor, $0, 0) }
     }
   }
 

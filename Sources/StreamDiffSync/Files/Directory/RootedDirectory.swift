@@ -7,27 +7,37 @@ import StreamDiffCore
 final class RootedDirectory {
   /// The most parent directories that stay open; deeper trees open some of them again.
   private static let maximumOpen = 64
+  /// O_PATH, which Swift does not import.
+  private static let pathOnly: Int32 = 0o10_000_000
 
   let root: OpenFile
   /// The root's path as the user wrote it, for messages.
   let name: String
+  let singleFile: TreeLocation.SingleFile?
   /// Open directories, each in the one before.
   private var chain: [(name: ArraySlice<UInt8>, directory: OpenFile)] = []
 
-  init(root: OpenFile, name: String) {
+  init(root: OpenFile, at location: TreeLocation) {
     self.root = root
-    self.name = name
+    name = location.path
+    singleFile = location.file
   }
 
-  /// Opens the root directory. The last component of `path` may be a link, as a user expects.
-  convenience init(opening path: String) throws(FileError) {
-    let descriptor = open(path, O_RDONLY | O_DIRECTORY | O_CLOEXEC)
-    guard descriptor >= 0 else { throw .system("open", path: path) }
-    self.init(root: OpenFile(owning: descriptor), name: path)
+  /// Opens the root directory. The last component of its path may be a link, as a user expects.
+  convenience init(opening location: TreeLocation) throws(FileError) {
+    let access = location.file == nil ? O_RDONLY : Self.pathOnly
+    let descriptor = open(PathText.cString(location.path), access | O_DIRECTORY | O_CLOEXEC)
+    guard descriptor >= 0 else { throw .system("open", path: location.path) }
+    self.init(root: OpenFile(owning: descriptor), at: location)
   }
 
   /// Makes a path printable, for messages.
-  func display(_ path: some Sequence<UInt8>) -> String { "\(name)/\(printable(path))" }
+  func display(_ path: [UInt8]) -> String { "\(name)/\(printable(local(path)))" }
+
+  private func local(_ path: [UInt8]) -> [UInt8] {
+    if let singleFile, path == singleFile.name { return singleFile.localName }
+    return path.isEmpty ? [UInt8(ascii: ".")] : path
+  }
 
   /// Opens the directory that holds `path`.
   ///
@@ -35,6 +45,7 @@ final class RootedDirectory {
   /// - Throws: `.refused` where a parent directory is something else, such as a link; `.changed` where it is gone;
   ///   `.io`.
   func parent(of path: [UInt8]) throws(FileError) -> (directory: OpenFile, name: ArraySlice<UInt8>) {
+    let path = local(path)
     let trimmed = DirectoryKey.isDirectory(path) ? path.dropLast() : path[...]
     guard let slash = trimmed.lastIndex(of: UInt8(ascii: "/")) else { return (root, trimmed) }
     return (try directory(trimmed[..<slash], for: path), trimmed[(slash + 1)...])
@@ -43,6 +54,11 @@ final class RootedDirectory {
   /// Returns the status of what is at `path`, which may be a link.
   func status(of path: [UInt8]) throws(FileError) -> stat {
     let (parent, name) = try parent(of: path)
+    return try status(of: path, named: name, in: parent)
+  }
+
+  func status(of path: [UInt8], named name: ArraySlice<UInt8>, in parent: OpenFile) throws(FileError) -> stat
+  {
     var status = stat()
     guard withCString(name, { fstatat(parent.descriptor, $0, &status, AT_SYMLINK_NOFOLLOW) }) == 0 else {
       throw errno == ENOENT ? gone(path) : .system("stat", path: display(path))
@@ -54,10 +70,19 @@ final class RootedDirectory {
   ///
   /// - Throws: `.changed` when it is gone or is a link; what `parent(of:)` throws.
   func file(_ path: [UInt8]) throws(FileError) -> OpenFile {
-    let (parent, name) = try parent(of: path)
     // O_NONBLOCK: the file may have become a pipe meanwhile.
+    try openEntry(path, O_RDONLY | O_NONBLOCK)
+  }
+
+  /// Opens an entry of any type for `Inode`, without access to its content.
+  func handle(_ path: [UInt8]) throws(FileError) -> OpenFile {
+    try openEntry(path, Self.pathOnly | (DirectoryKey.isDirectory(path) ? O_DIRECTORY : 0))
+  }
+
+  private func openEntry(_ path: [UInt8], _ flags: Int32) throws(FileError) -> OpenFile {
+    let (parent, name) = try parent(of: path)
     let descriptor = withCString(name) {
-      openat(parent.descriptor, $0, O_RDONLY | O_NOFOLLOW | O_CLOEXEC | O_NONBLOCK)
+      openat(parent.descriptor, $0, flags | O_NOFOLLOW | O_CLOEXEC)
     }
     guard descriptor >= 0 else {
       if errno == ENOENT { throw gone(path) }
@@ -71,7 +96,7 @@ final class RootedDirectory {
   func names(in directory: [UInt8]) throws(FileError) -> [[UInt8]] {
     let (parent, name) = try parent(of: directory)
     return try Self.names(
-      in: parent, name: directory.isEmpty ? [UInt8(ascii: ".")] : name, path: display(directory))
+      in: parent, name: name, path: display(directory))
   }
 
   /// Lists the names in the directory `name` of `parent`, "." and ".." excepted.
@@ -99,7 +124,7 @@ final class RootedDirectory {
       let start = MemoryLayout<dirent>.offset(of: \.d_name)!
       let text = (UnsafeRawPointer(entry) + start).assumingMemoryBound(to: UInt8.self)
       let name = Array(UnsafeBufferPointer(start: text, count: strlen(UnsafePointer(OpaquePointer(text)))))
-      if name != [UInt8(ascii: ".")] && name != Array("..".utf8) { names.append(name) }
+      if name.count > 2 || name.contains(where: { $0 != UInt8(ascii: ".") }) { names.append(name) }
     }
   }
 

@@ -6,10 +6,31 @@ import Synchronization
 struct FoundEntry {
   /// Relative; a directory's path ends in "/".
   let path: [UInt8]
-  let mode: UInt16
+  var mode: UInt16
+  /// Special files count as files.
   let kind: DirectoryEntry.Kind
+  let stamp: FileStamp
+  /// Only for an archive, and still without extended attributes.
+  let attributes: FileAttributes?
+
+  init(_ path: [UInt8], _ status: stat, isArchive: Bool) {
+    self.path = path
+    stamp = FileStamp(status)
+    attributes = isArchive ? FileAttributes(status) : nil
+    mode = UInt16(status.st_mode & 0o7777)
+    switch status.st_mode & S_IFMT {
+    case S_IFDIR: kind = .directory
+    case S_IFLNK:
+      kind = .link
+      mode = DirectoryRecord.linkMode
+    default:
+      kind = .file
+      if !isArchive { mode &= ~DirectoryRecord.setIDBits }
+    }
+  }
+
   /// The size of a file; 0 for others.
-  var bytes: UInt64 = 0
+  var bytes: UInt64 { kind == .file ? stamp.size : 0 }
 }
 
 /// What entries of a directory tree hold, as far as they could be read.
@@ -23,37 +44,39 @@ final class ScannedFiles: Sendable {
   private let found: [FoundEntry]
   private let state: Mutex<State>
 
-  private init(_ found: [FoundEntry]) {
+  private init(_ found: [FoundEntry], _ earlier: CachedScan?) {
     self.found = found
-    state = Mutex(State(entries: Array(repeating: nil, count: found.count)))
+    state = Mutex(State(entries: found.map { earlier?.entry(for: $0) }))
   }
 
   /// Reads entries, several at a time, and those that change meanwhile again: most writers are done soon.
   static func read(
-    _ found: [FoundEntry], in path: String, _ meter: ScanMeter = ScanMeter()
+    _ found: [FoundEntry], in location: TreeLocation, earlier: CachedScan? = nil,
+    _ meter: ScanMeter = ScanMeter()
   ) async throws -> ScannedFiles {
-    let files = ScannedFiles(found)
-    meter.expect(found.reduce(0) { $0 + $1.bytes })
+    let files = ScannedFiles(found, earlier)
+    let unknown = files.state.withLock { state in found.indices.filter { state.entries[$0] == nil } }
+    meter.expect(unknown.reduce(0) { $0 + found[$1].bytes })
     // The largest first, so that no thread has a large one left at the end.
-    try await files.read(found.indices.sorted { found[$0].bytes > found[$1].bytes }, in: path, meter)
+    try await files.read(unknown.sorted { found[$0].bytes > found[$1].bytes }, in: location, meter)
     for pause in pausesWhileChanging {
       let changing = files.changing
       guard !changing.isEmpty else { break }
       try await Task.sleep(for: pause)
-      try await files.read(changing, in: path, nil)
+      try await files.read(changing, in: location, nil)
     }
     return files
   }
 
   /// - Parameter order: indices of `found`.
-  private func read(_ order: [Int], in path: String, _ meter: ScanMeter?) async throws {
+  private func read(_ order: [Int], in location: TreeLocation, _ meter: ScanMeter?) async throws {
     let turns = Turns(order)
     try await withThrowingTaskGroup(of: Void.self) { group in
       for _ in 0..<FileThreads.count {
         group.addTask {
           try await FileThreads.run { [self] () throws(FileError) in
             defer { turns.end() }  // after an error the other threads stop, too
-            var reader = FileReader(try RootedDirectory(opening: path))
+            var reader = FileReader(try RootedDirectory(opening: location))
             while let index = turns.next() {
               try read(index, with: &reader)
               meter?.advance(found[index].bytes)
@@ -66,9 +89,8 @@ final class ScannedFiles: Sendable {
   }
 
   private func read(_ index: Int, with reader: inout FileReader) throws(FileError) {
-    let file = found[index]
     do throws(FileError) {
-      let entry = try reader.read(file.path, mode: file.mode, kind: file.kind)
+      let entry = try reader.read(found[index])
       state.withLock { ($0.entries[index], $0.errors[index]) = (entry, nil) }
     } catch {
       guard error.concernsOneSource else { throw error }

@@ -39,26 +39,28 @@ final class SourceChanges: Sendable {
   ///
   /// - Returns: `changed` has to be read again. `lost` is gone or of another kind now, or was found changed twice.
   func look(
-    at entries: [DirectoryEntry], in path: String
+    at entries: [DirectoryEntry], in location: TreeLocation
   ) throws(FileError) -> (unchanged: [DirectoryEntry], changed: [FoundEntry], lost: [UnreadEntry]) {
-    let tree = try RootedDirectory(opening: path)
+    let tree = try RootedDirectory(opening: location)
     let found = found.withLock(\.self)
     var (unchanged, changed, lost): ([DirectoryEntry], [FoundEntry], [UnreadEntry]) = ([], [], [])
     for entry in entries {
       do throws(FileError) {
         let status = try tree.status(of: entry.path)
         let isFound = found.contains(entry.path)
-        guard status.st_mode & S_IFMT == entry.kind.mode, !(isFound && earlier.contains(entry.path)) else {
+        guard status.st_mode & S_IFMT == entry.attributes?.special?.fileType ?? entry.kind.mode,
+          !(isFound && earlier.contains(entry.path))
+        else {
           throw tree.changed(entry.path)
         }
         let isOld = (status.st_ctim.tv_sec, status.st_ctim.tv_nsec) < (start.tv_sec, start.tv_nsec)
         if entry.kind == .directory || isOld && !isFound {
           unchanged.append(entry)
         } else {
-          changed.append(FoundEntry(path: entry.path, mode: entry.mode, kind: entry.kind))
+          changed.append(FoundEntry(entry.path, status, isArchive: entry.attributes != nil))
         }
       } catch {
-        guard error.concernsOneSource else { throw error }
+        guard error.concernsOneSource, !entry.path.isEmpty else { throw error }
         lost.append(UnreadEntry(path: entry.path, error: error))
       }
     }

@@ -15,6 +15,7 @@ final class WritableTree {
   let tree: RootedDirectory
   /// Directories that were made writable. The caller removes them when it has set their modes again.
   var opened: Set<[UInt8]> = []
+  private(set) var hasUnsyncedMetadata = false
   private var written = WrittenFileSystems()
 
   init(_ tree: RootedDirectory) { self.tree = tree }
@@ -25,8 +26,17 @@ final class WritableTree {
     return (directory, name)
   }
 
+  /// Includes a change of metadata, which the caller makes, in the next `sync`.
+  func noteChange(of path: [UInt8]) throws(FileError) {
+    _ = try parent(of: path)
+    hasUnsyncedMetadata = true
+  }
+
   /// Makes every change so far durable.
-  func sync() throws(FileError) { try written.sync(path: tree.name) }
+  func sync() throws(FileError) {
+    try written.sync(path: tree.name)
+    hasUnsyncedMetadata = false
+  }
 
   /// Gives a temporary file its final name.
   ///

@@ -27,7 +27,7 @@ package struct ExportReader: Sendable {
   /// Whether a file looks like an export, even a damaged one.
   static func recognizes(_ path: String) -> Bool {
     var status = stat()
-    guard stat(path, &status) == 0, status.st_mode & S_IFMT == S_IFREG else { return false }
+    guard stat(PathText.cString(path), &status) == 0, status.st_mode & S_IFMT == S_IFREG else { return false }
     // An empty file is valid NDJSON, so only its name shows that a backup was lost.
     guard status.st_size > 0 else { return path.hasSuffix(".sdx") }
     guard let file = try? MappedFile(path) else { return false }
@@ -42,7 +42,8 @@ package struct ExportReader: Sendable {
   /// Refuses to let an export overwrite a file with other content.
   static func checkReplaceable(_ path: String) throws(FileError) {
     var status = stat()
-    guard stat(path, &status) == 0, status.st_mode & S_IFMT == S_IFREG, status.st_size > 0, !recognizes(path)
+    guard stat(PathText.cString(path), &status) == 0, status.st_mode & S_IFMT == S_IFREG, status.st_size > 0,
+      !recognizes(path)
     else { return }
     throw FileError(.refused, path: path, "exists and is not an export: remove it or choose another name")
   }

@@ -27,7 +27,7 @@ final class MappedFile: ExportBytes, @unchecked Sendable {  // the mapping is ne
 
   convenience init(_ path: String) throws {
     // Without O_NONBLOCK, opening a pipe would wait for a writer.
-    let descriptor = open(path, O_RDONLY | O_CLOEXEC | O_NONBLOCK)
+    let descriptor = open(PathText.cString(path), O_RDONLY | O_CLOEXEC | O_NONBLOCK)
     guard descriptor >= 0 else { throw FileError.system("open", path: path) }
     try self.init(OpenFile(owning: descriptor), path: path)
   }

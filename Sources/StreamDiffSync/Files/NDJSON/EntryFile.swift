@@ -4,49 +4,69 @@ import Synchronization
 
 /// Reads and sorts an NDJSON file. Several threads take blocks of complete lines, and each parses, sorts and spills on
 /// its own. Memory is bounded by `SortBounds.heldBytes` and a block for each thread, whatever the file's size.
-struct EntryFile {
-  /// - Returns: the entries, and what tells whether the file still has them.
-  /// - Throws: a `FileError` that names the line and column of the first error; `.changed` when the file kept changing.
-  static func read(
-    _ path: String, excluding exclusions: Exclusions = .none, meter: ScanMeter, bounds: SortBounds
-  ) async throws -> (entries: SortedEntries, stamp: FileStamp) {
-    try await retryWhileChanging { try await readOnce(path, exclusions, meter, bounds) }
+struct EntryFile: Sendable {
+  struct Content: Sendable {
+    let entries: SortedEntries
+    /// Tells whether the file still has these entries.
+    let stamp: FileStamp
+    /// The number of lines with an entry, including those that a later line of the same key replaces.
+    let lines: Int
+    /// Whether an incomplete last line was dropped.
+    let isCut: Bool
   }
 
-  private static func readOnce(
-    _ path: String, _ exclusions: Exclusions, _ meter: ScanMeter, _ bounds: SortBounds
-  ) async throws -> (SortedEntries, FileStamp) {
-    let file = try await FileThreads.run { () throws(FileError) in try open(path) }
+  let path: String
+  var format = LineFormat.entries
+  var exclusions = Exclusions.none
+  var isDestination = false
+  var dropsCutLine = false
+  let meter: ScanMeter
+  let bounds: SortBounds
+
+  /// - Throws: a `FileError` that names the line and column of the first error; `.changed` when the file kept changing.
+  func read() async throws -> Content { try await retryWhileChanging { try await readOnce() } }
+
+  private func readOnce() async throws -> Content {
+    let file = try await FileThreads.run { () throws(FileError) in try Self.open(path) }
     let before = FileStamp(try file.status(path: path))
+    let lines = LineBlocks(file, path: path, blockBytes: bounds.blockBytes)
+    meter.expect(before.size)
     let runs: [Run]
     do {
-      runs = try await sortedRuns(file, path, before, exclusions, meter, bounds)
-    } catch let error as FileError where error.code == .malformed || error.code == .tooLarge {
+      runs = try await sortedRuns(lines)
+    } catch var error as FileError where error.code == .malformed || error.code == .tooLarge {
       // The error may be that of a line which is still being written.
-      guard before == FileStamp(try file.status(path: path)) else { throw changed(path) }
+      guard before == FileStamp(try file.status(path: path)) else { throw changed }
+      if let advice = await FileThreads.run({ advice(for: file) }) { error.detail += ". \(advice)" }
       throw error
     }
-    guard before == FileStamp(try file.status(path: path)) else { throw changed(path) }
-    return (try await FileThreads.run { () throws(FileError) in try SortedEntries(merging: runs) }, before)
+    guard before == FileStamp(try file.status(path: path)) else { throw changed }
+    let entries = try await FileThreads.run { () throws(FileError) in try SortedEntries(merging: runs) }
+    return Content(
+      entries: entries, stamp: before, lines: lines.parsed.load(ordering: .relaxed),
+      isCut: lines.isCut.load(ordering: .relaxed))
   }
 
-  private static func changed(_ path: String) -> FileError {
+  private var changed: FileError {
     FileError(.changed, path: path, "changed while it was read; try again when nobody writes to it")
   }
 
-  private static func sortedRuns(
-    _ file: OpenFile, _ path: String, _ before: FileStamp, _ exclusions: Exclusions, _ meter: ScanMeter,
-    _ bounds: SortBounds
-  ) async throws -> [Run] {
-    meter.expect(before.size)
-    let lines = LineBlocks(file, path: path, blockBytes: bounds.blockBytes)
+  private func advice(for file: OpenFile) -> String? {
+    let head = [UInt8](unsafeUninitializedCapacity: InputDiagnosis.headBytes) { buffer, count in
+      count = (try? file.read(into: UnsafeMutableRawBufferPointer(buffer), at: 0, path: path)) ?? 0
+    }
+    let diagnosis = InputDiagnosis(head: head, hasKey: format != .entries)
+    return isDestination ? diagnosis?.adviceForDestination : diagnosis?.adviceForSource
+  }
+
+  private func sortedRuns(_ lines: LineBlocks) async throws -> [Run] {
     var runs: [Run] = []
     try await withThrowingTaskGroup(of: [Run].self) { group in
       let sorters = min(FileThreads.count, RunSorter.maximumSorters)
       for _ in 0..<sorters {
         group.addTask {
           try await FileThreads.run { () throws(FileError) in
-            try sort(lines, RunSorter(bounds, sharedBy: sorters), exclusions, meter)
+            try sort(lines, RunSorter(bounds, sharedBy: sorters))
           }
         }
       }
@@ -57,7 +77,7 @@ struct EntryFile {
 
   private static func open(_ path: String) throws(FileError) -> OpenFile {
     if path == StandardStream.name { return try StandardStream.readInput() }
-    let descriptor = Glibc.open(path, O_RDONLY | O_CLOEXEC | O_NONBLOCK)
+    let descriptor = Glibc.open(PathText.cString(path), O_RDONLY | O_CLOEXEC | O_NONBLOCK)
     guard descriptor >= 0 else { throw .system("open", path: path) }
     let file = OpenFile(owning: descriptor)
     guard try file.status(path: path).st_mode & S_IFMT == S_IFREG else {
@@ -66,14 +86,12 @@ struct EntryFile {
     return file
   }
 
-  private static func sort(
-    _ lines: LineBlocks, _ empty: RunSorter, _ exclusions: Exclusions, _ meter: ScanMeter
-  ) throws(FileError) -> [Run] {
+  private func sort(_ lines: LineBlocks, _ empty: RunSorter) throws(FileError) -> [Run] {
     var sorter = empty
     while let block = try lines.next() {
       let failure = block.bytes.withUnsafeBytes { bytes -> FileError? in
         do throws(FileError) {
-          try parse(bytes, at: block.offset, lines, exclusions, into: &sorter)
+          try parse(bytes, at: block.offset, lines, into: &sorter)
           return nil
         } catch {
           return error
@@ -89,11 +107,12 @@ struct EntryFile {
     return sorter.runs
   }
 
-  private static func parse(
-    _ block: UnsafeRawBufferPointer, at offset: UInt64, _ lines: LineBlocks, _ exclusions: Exclusions,
-    into sorter: inout RunSorter
+  private func parse(
+    _ block: UnsafeRawBufferPointer, at offset: UInt64, _ lines: LineBlocks, into sorter: inout RunSorter
   ) throws(FileError) {
     var start = 0
+    var parsed = 0
+    defer { lines.parsed.add(parsed, ordering: .relaxed) }
     while start < block.count {
       let unread = UnsafeRawBufferPointer(rebasing: block[start...])
       let found = memchr(unread.baseAddress!, 0x0a, unread.count)
@@ -106,13 +125,18 @@ struct EntryFile {
       }
       // Skips lines of white space, as most tools do.
       if line.allSatisfy(JSONScanner.isSpace) { continue }
+      if found == nil, dropsCutLine, RecordLine.isCutOff(line) {
+        lines.isCut.store(true, ordering: .relaxed)
+        continue
+      }
       let lineOffset = offset + UInt64(start)
       do throws(EntryLine.Problem) {
         // From 1: an entry of an earlier sort has the sequence number 0.
         try sorter.add(sequence: lineOffset + 1) { arena throws(EntryLine.Problem) in
           let start = arena.count
-          let entry = try EntryLine(line, into: &arena)
+          let entry = try format.parse(line, into: &arena)
           if !exclusions.isEmpty, exclusions.contains(arena[start..<start + entry.keyBytes]) { return nil }
+          parsed += 1
           return (entry.keyBytes, entry.valueBytes)
         }
       } catch {
@@ -129,6 +153,9 @@ struct EntryFile {
 /// Divides a file into blocks of complete lines, for several threads.
 private final class LineBlocks: Sendable {
   let path: String
+  /// What the parsing threads have found; see `EntryFile.Content`.
+  let parsed = Atomic(0)
+  let isCut = Atomic(false)
   private let file: OpenFile
   private let blockBytes: Int
   private let state = Mutex(State())

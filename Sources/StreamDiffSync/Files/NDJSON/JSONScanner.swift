@@ -159,7 +159,71 @@ struct JSONScanner {
     }
   }
 
+  // MARK: Values of any type
+
+  /// Checks and passes one value, however deeply it nests.
+  mutating func skipValue() throws(JSONProblem) {
+    var closers: [UInt8] = []
+    repeat {
+      if closers.last == UInt8(ascii: "}") {
+        try skipString()
+        try expect(UInt8(ascii: ":"), "a colon")
+      }
+      switch peek() {
+      case UInt8(ascii: "{"), UInt8(ascii: "["):
+        closers.append(line[offset] == UInt8(ascii: "{") ? UInt8(ascii: "}") : UInt8(ascii: "]"))
+        offset += 1
+        if peek() != closers.last { continue }
+      case UInt8(ascii: "\""): try skipString()
+      case UInt8(ascii: "t"): try skip(word: "true")
+      case UInt8(ascii: "f"): try skip(word: "false")
+      case UInt8(ascii: "n"): try skip(word: "null")
+      default: try skipNumber()
+      }
+      while let closer = closers.last, peek() == closer {
+        offset += 1
+        closers.removeLast()
+      }
+      if !closers.isEmpty { try expect(UInt8(ascii: ","), "a comma or a closing bracket") }
+    } while !closers.isEmpty
+  }
+
+  private mutating func skip(word: String) throws(JSONProblem) {
+    for byte in word.utf8 where !take(byte) { throw problem("expected \(word)") }
+  }
+
+  /// Does not check the encoding, because the bytes are only passed on.
+  private mutating func skipString() throws(JSONProblem) {
+    try expect(UInt8(ascii: "\""), "a string")
+    while offset < line.count {
+      if take(UInt8(ascii: "\"")) { return }
+      guard line[offset] >= 0x20 else { throw problem("a control character in a string") }
+      if take(UInt8(ascii: "\\")) {
+        guard offset < line.count else { break }
+        guard #""\/bfnrtu"#.utf8.contains(line[offset]) else { throw problem("an unknown escape") }
+        if line[offset] == UInt8(ascii: "u") { _ = try hexDigits() }
+      }
+      offset += 1
+    }
+    throw problem("the line ends within a string")
+  }
+
   // MARK: Numbers
+
+  mutating func skipNumber() throws(JSONProblem) {
+    _ = take(UInt8(ascii: "-"))
+    if !take(UInt8(ascii: "0")) { try skipDigits("a JSON value") }
+    if take(UInt8(ascii: ".")) { try skipDigits("a digit") }
+    guard take(UInt8(ascii: "e")) || take(UInt8(ascii: "E")) else { return }
+    _ = take(UInt8(ascii: "+")) || take(UInt8(ascii: "-"))
+    try skipDigits("a digit")
+  }
+
+  private mutating func skipDigits(_ what: String) throws(JSONProblem) {
+    let start = offset
+    while offset < line.count, UInt8(ascii: "0")...UInt8(ascii: "9") ~= line[offset] { offset += 1 }
+    guard offset > start else { throw problem("expected \(what)") }
+  }
 
   /// Reads an integer without an exponent, whose magnitude fits 64 bits.
   mutating func integer() throws(JSONProblem) -> (magnitude: UInt64, isNegative: Bool) {

@@ -36,19 +36,25 @@ public final class NDJSONSink: SyncSink {
 
   /// The content when the sink was opened, without excluded entries.
   public let before: ComparedContent
+  /// Whether the file ended in an incomplete line. It must then be written even if all entries are equal.
+  let isCut: Bool
+  /// The number of old lines, if they have no keys to compare. All of them are replaced.
+  private let unmatchedLines: Int
   private let rules: PullRules
 
   private init(
-    path: String, _ reported: SortedEntries, complete: SortedEntries?, _ stamp: FileStamp?,
-    _ rules: PullRules,
-    _ bounds: SortBounds
+    path: String, _ reported: SortedEntries, complete: SortedEntries?, _ old: EntryFile.Content?,
+    unmatchedLines: Int, _ rules: PullRules, _ bounds: SortBounds
   ) {
     (self.path, self.rules, self.bounds) = (path, rules, bounds)
+    isCut = old?.isCut ?? false
+    self.unmatchedLines = unmatchedLines
     before = ComparedContent(reported, files: reported.tree.count)
     state = Mutex(
       State(
         reported: reported, complete: complete, sorter: RunSorter(bounds),
-        puts: rules.keepsOthers ? RunSorter(bounds) : nil, stamp: stamp))
+        puts: rules.keepsOthers ? RunSorter(bounds) : nil, hasChanges: isCut || unmatchedLines > 0,
+        stamp: old?.stamp))
   }
 
   /// Reads the file, if there is one. Where `path` is a symbolic link, its target is read and written, and the link
@@ -66,25 +72,32 @@ public final class NDJSONSink: SyncSink {
   ) async throws -> NDJSONSink {
     let isStream = path == StandardStream.name
     let path = try await FileThreads.run { () throws(FileError) in isStream ? path : try target(of: path) }
-    let (complete, stamp): (SortedEntries, FileStamp?) =
-      !isStream && access(path, F_OK) == 0
-      ? try await EntryFile.read(path, meter: meter, bounds: bounds)
-      : (try await FileThreads.run { () throws(FileError) in try SortedEntries(merging: []) }, nil)
-    let reported = try await FileThreads.run { () throws(FileError) in
-      try complete.without(rules.exclusions)
-    }
+    let file = EntryFile(
+      path: path, format: rules.lines, isDestination: true, dropsCutLine: rules.dropsCutLine, meter: meter,
+      bounds: bounds)
+    let old = !isStream && PathText.exists(path) ? try await file.read() : nil
     let hasMore = rules.keepsOthers || !rules.exclusions.isEmpty
-    return NDJSONSink(path: path, reported, complete: hasMore ? complete : nil, stamp, rules, bounds)
+    let unmatched = rules.lines == .values(field: nil) ? old?.lines ?? 0 : 0
+    guard unmatched == 0 || !hasMore else {
+      throw FileError(
+        .refused, path: path,
+        "the values do not contain their keys, so --no-delete and --exclude cannot tell which lines to keep")
+    }
+    return try await FileThreads.run { () throws(FileError) in
+      let complete = if let old, unmatched == 0 { old.entries } else { try SortedEntries(merging: []) }
+      return NDJSONSink(
+        path: path, try complete.without(rules.exclusions), complete: hasMore ? complete : nil, old,
+        unmatchedLines: unmatched, rules, bounds)
+    }
   }
 
   private static func target(of path: String) throws(FileError) -> String {
     var status = stat()
-    guard lstat(path, &status) == 0, status.st_mode & S_IFMT == S_IFLNK else { return path }
-    guard let resolved = realpath(path, nil) else {
+    guard lstat(PathText.cString(path), &status) == 0, status.st_mode & S_IFMT == S_IFLNK else { return path }
+    guard let resolved = PathText.resolved(path) else {
       throw FileError(.io, path: path, "is a link without a target; remove it, or name the file itself")
     }
-    defer { free(resolved) }
-    return String(cString: resolved)
+    return resolved
   }
 
   /// Removes the temporary file that `publish` may have begun to write, as the program ends.
@@ -181,8 +194,10 @@ public final class NDJSONSink: SyncSink {
   public func visitLines(_ emit: @escaping @Sendable ([UInt8]) -> Void) async throws {
     try await FileThreads.run { () throws(FileError) in
       var lines: [UInt8] = []
-      try self.state.withLock(\.fileEntries).visitAll { entry throws(FileError) in
-        entry.appendLine(to: &lines)
+      let entries = self.state.withLock(\.fileEntries)
+      try self.rules.lines.check(entries)
+      try entries.visitAll { entry throws(FileError) in
+        self.rules.lines.append(entry, to: &lines)
         guard lines.count >= 64 << 10 else { return }
         emit(lines)
         lines.removeAll(keepingCapacity: true)
@@ -199,15 +214,19 @@ public final class NDJSONSink: SyncSink {
   public func publish() async throws {
     try await FileThreads.run { () throws in
       try self.state.withLock { state throws in
-        guard state.hasChanges || access(self.path, F_OK) != 0 else { return }
+        guard state.hasChanges || !PathText.exists(self.path) else { return }
         if self.rules.isGuarded {
           let before = self.before.tree.count
           var limit = DeletionLimit(files: before, records: before)
           try limit.check(files: state.deletions, records: 0, noun: "entries")
+          let lost = self.unmatchedLines - state.fileEntries.tree.count
+          try DeletionGuard.check(lost, of: self.unmatchedLines, "lines", "nothing has been changed")
         }
+        try self.rules.lines.check(state.fileEntries)
         self.isPublishing.store(true, ordering: .relaxed)
         defer { self.isPublishing.store(false, ordering: .relaxed) }
-        state.stamp = try EntryFileWriter.replace(self.path, state.stamp, with: state.fileEntries)
+        state.stamp = try EntryFileWriter.replace(
+          self.path, state.stamp, with: state.fileEntries, as: self.rules.lines)
         state.hasChanges = false
       }
     }
@@ -229,33 +248,35 @@ private enum EntryFileWriter {
   /// Removes the temporary file, unless another pull is writing it.
   static func removeTemporary(beside path: String, isOurs: Bool = false) {
     let temporary = locations(of: path).temporary
-    let descriptor = open(temporary, O_RDONLY | O_NOFOLLOW | O_NONBLOCK | O_CLOEXEC)
+    let descriptor = open(PathText.cString(temporary), O_RDONLY | O_NOFOLLOW | O_NONBLOCK | O_CLOEXEC)
     guard descriptor >= 0 else { return }
     let file = OpenFile(owning: descriptor)
-    if isOurs || flock(file.descriptor, LOCK_EX | LOCK_NB) == 0 { unlink(temporary) }
+    if isOurs || flock(file.descriptor, LOCK_EX | LOCK_NB) == 0 { unlink(PathText.cString(temporary)) }
   }
 
   /// - Parameter old: the file that is replaced; nil where there is none.
   /// - Returns: what identifies the new file.
   static func replace(
-    _ path: String, _ old: FileStamp?, with entries: SortedEntries
+    _ path: String, _ old: FileStamp?, with entries: SortedEntries, as format: LineFormat
   ) throws(FileError) -> FileStamp {
     let (directory, temporary) = locations(of: path)
     let file = try create(temporary, for: path)
     do throws(FileError) {
-      try write(entries, to: file, temporary, modeOf: path)
+      try write(entries, as: format, to: file, temporary, modeOf: path)
       var status = stat()
-      guard (stat(path, &status) == 0 ? FileStamp(status) : nil) == old else {
+      guard (stat(PathText.cString(path), &status) == 0 ? FileStamp(status) : nil) == old else {
         throw FileError(
           .changed, path: path,
           "somebody else changed it during the pull, which therefore wrote nothing; run it again")
       }
-      guard rename(temporary, path) == 0 else { throw FileError.system("rename", path: path) }
+      guard rename(PathText.cString(temporary), PathText.cString(path)) == 0 else {
+        throw FileError.system("rename", path: path)
+      }
     } catch {
-      unlink(temporary)
+      unlink(PathText.cString(temporary))
       throw error
     }
-    let descriptor = open(String(directory), O_RDONLY | O_DIRECTORY | O_CLOEXEC)
+    let descriptor = open(PathText.cString(String(directory)), O_RDONLY | O_DIRECTORY | O_CLOEXEC)
     guard descriptor >= 0 else { throw .system("open", path: String(directory)) }
     let opened = OpenFile(owning: descriptor)
     guard fsync(opened.descriptor) == 0 else { throw .system("sync", path: String(directory)) }
@@ -263,7 +284,8 @@ private enum EntryFileWriter {
   }
 
   private static func create(_ temporary: String, for path: String) throws(FileError) -> OpenFile {
-    let descriptor = open(temporary, O_WRONLY | O_CREAT | O_NOFOLLOW | O_NONBLOCK | O_CLOEXEC, 0o666)
+    let descriptor = open(
+      PathText.cString(temporary), O_WRONLY | O_CREAT | O_NOFOLLOW | O_NONBLOCK | O_CLOEXEC, 0o666)
     guard descriptor >= 0 else { throw .system("create", path: temporary) }
     let file = OpenFile(owning: descriptor)
     let isLocked = flock(descriptor, LOCK_EX | LOCK_NB) == 0
@@ -275,24 +297,16 @@ private enum EntryFileWriter {
   }
 
   private static func write(
-    _ entries: SortedEntries, to file: OpenFile, _ temporary: String, modeOf old: String
+    _ entries: SortedEntries, as format: LineFormat, to file: OpenFile, _ temporary: String,
+    modeOf old: String
   ) throws(FileError) {
     var status = stat()
-    if stat(old, &status) == 0 { _ = fchmod(file.descriptor, status.st_mode & 0o777) }
+    if stat(PathText.cString(old), &status) == 0 { _ = fchmod(file.descriptor, status.st_mode & 0o777) }
     var writer = SpillWriter(SpillFile(file, path: temporary))
     try entries.visitAll { entry throws(FileError) in
-      try writer.append { entry.appendLine(to: &$0) }
+      try writer.append { format.append(entry, to: &$0) }
     }
     try writer.flush()
     guard fsync(file.descriptor) == 0 else { throw .system("sync", path: temporary) }
-  }
-}
-
-extension RunEntry {
-  /// Appends the entry as a line of NDJSON; nothing for a deletion.
-  fileprivate func appendLine(to buffer: inout [UInt8]) {
-    guard let value else { return }
-    JSONText.appendEntry(key: key, value: value, to: &buffer)
-    buffer.append(0x0a)
   }
 }

@@ -16,9 +16,10 @@ public struct NDJSONSource: SyncSource {
     _ path: String, excluding exclusions: Exclusions = .none, meter: ScanMeter = ScanMeter(),
     bounds: SortBounds
   ) async throws -> NDJSONSource {
-    NDJSONSource(
-      entries: try await EntryFile.read(path, excluding: exclusions, meter: meter, bounds: bounds).entries)
+    NDJSONSource(try await EntryFile(path: path, exclusions: exclusions, meter: meter, bounds: bounds).read())
   }
+
+  init(_ content: EntryFile.Content) { entries = content.entries }
 
   public var index: LogIndex { .zero }
   public var tree: MerkleTree { entries.tree }

@@ -1,0 +1,69 @@
+public import StreamDiffCore
+import StreamDiffTransport
+import StreamDiffWire
+
+extension StreamDiffClient {
+  /// Whether the keyspace was created by `push --archive`.
+  public func isArchive(_ keyspace: KeyspaceName) async throws(ClientFailure) -> Bool {
+    let top = try await get(DirectoryKey.top, in: keyspace)
+    return top.kind == .directory && top.value != nil
+  }
+
+  /// The path of the only entry of a directory keyspace.
+  /// - Throws: `.refused` unless the keyspace holds exactly one regular file.
+  func onlyFile(in keyspace: KeyspaceName) async throws -> [UInt8] {
+    var records: [(path: [UInt8], value: [UInt8])] = []
+    var after: [UInt8] = []
+    while records.count < 2, let next = try await entries(after: after, limit: 1, in: keyspace).first {
+      let path = DirectoryListing.path(of: next.key)
+      if DirectoryKey.isRecord(next.key) { records.append((path, next.value)) }
+      after = path + [0, 0xff]  // skips the path's pieces
+    }
+    guard records.count == 1,
+      case .file = try DirectoryRecord(decoding: records[0].value, path: records[0].path).content,
+      DirectoryKey.directory(of: records[0].path).isEmpty
+    else {
+      throw ClientFailure(
+        .refused,
+        "\(keyspace) does not hold exactly one file: omit --file for all of it, or print one file with `get PATH`"
+      )
+    }
+    return records[0].path
+  }
+
+  /// Reads the records of paths, several at a time. A path that is gone has none.
+  func forEachRecord(
+    of paths: [[UInt8]], in keyspace: KeyspaceName, _ visit: ([UInt8], DirectoryRecord) -> Void
+  ) async throws {
+    let window = 64
+    try await withThrowingTaskGroup(of: ([UInt8], [UInt8]?).self) { group in
+      for index in 0..<paths.count + window {
+        if index >= window, let (path, value) = try await group.next(), let value {
+          visit(path, try DirectoryRecord(decoding: value, path: path))
+        }
+        guard index < paths.count else { continue }
+        group.addTask {
+          (paths[index], try await self.get(DirectoryKey.record(paths[index]), in: keyspace).value)
+        }
+      }
+    }
+  }
+
+  func entries(after key: [UInt8] = [], limit: Int, in keyspace: KeyspaceName) async throws -> [(
+    key: [UInt8], value: [UInt8]
+  )] {
+    let request = ScanRequest(
+      keyspace: keyspace.description, after: key, limit: UInt64(limit), isLocal: readsLocally)
+    return try await connection.run { rpc in
+      let stream = try await rpc.open(Self.path("KeyValue/Scan"))
+      return try await IdleTimeout.run(on: stream) {
+        try await stream.sendLast(request.encode())
+        var entries: [(key: [UInt8], value: [UInt8])] = []
+        while let page = try await stream.next(), entries.count <= limit {
+          entries += try ScanResponse(decoding: page).entries.map { (key: $0.key, value: $0.value) }
+        }
+        return entries
+      }
+    }
+  }
+}

@@ -1,0 +1,211 @@
+import Glibc
+import StreamDiffCore
+
+/// The result of an earlier scan: its entries, and their Merkle tree. With it, a scan reads only changed files and hashes
+/// only the leaves that hold them.
+///
+///     "SDSCAN01" | entries u64 | entries | leaves | CRC32C of all that, u32
+///     entry:  path | mode u16 | kind u8 | flags u8 (1 stamp, 2 attributes) | [stamp] | [attributes] | content
+///     content of a file (kind 1): count u32 | count times (SHA-256 | length u32 | CRC32C u32); of a link (3): target
+///     leaf:   lower bound | `MerkleTree.LeafRecord`
+///
+/// Integers are little-endian, and byte strings follow their length as u16. Change the magic whenever the division into
+/// pieces or the encoding of records changes.
+package struct CachedScan: Sendable {
+  private static let magic = Array("SDSCAN01".utf8)
+  private static let pieceBytes = Digest.byteCount + 8
+
+  /// In key order.
+  private var entries: [DirectoryEntry] = []
+  private var tree = MerkleTree()
+  /// Indices of `entries`. Files are found by their stamps, so renaming a directory costs no reads.
+  private var files: [FileStamp: Int] = [:]
+
+  package var count: Int { entries.count }
+
+  /// Completes a file that has not changed since the earlier scan.
+  func entry(for found: FoundEntry) -> DirectoryEntry? {
+    guard found.kind == .file, let index = files[found.stamp] else { return nil }
+    var entry = DirectoryEntry(found, content: entries[index].content)
+    entry.attributes?.extended = entries[index].attributes?.extended ?? []
+    entry.isCacheable = true
+    return entry
+  }
+
+  /// Brings the tree up to date with the entries of a new scan.
+  /// - Returns: also whether the cache should be written again.
+  func content(of current: [DirectoryEntry]) -> (content: DirectoryContent, isChanged: Bool) {
+    var tree = tree
+    var hasNewStamps = false
+    var next = 0
+    func touch(_ entry: DirectoryEntry) {
+      _ = tree.touch(DirectoryKey.record(entry.path))
+      for page in entry.file?.pages ?? [] { _ = tree.touch(DirectoryKey.page(entry.path, page.digest)) }
+      for piece in entry.file?.pieces ?? [] { _ = tree.touch(DirectoryKey.piece(entry.path, piece.digest)) }
+    }
+    for entry in current {
+      while next < entries.count, KeyOrder.precedes(entries[next].path, entry.path) {
+        touch(entries[next])
+        next += 1
+      }
+      guard next < entries.count, entries[next].hasSameRecord(as: entry) else {
+        touch(entry)
+        continue
+      }
+      if entry.isCacheable, entry.stamp != entries[next].stamp { hasNewStamps = true }
+      next += 1
+    }
+    for entry in entries[next...] { touch(entry) }
+    return (DirectoryContent(current, refreshing: tree), hasNewStamps || !tree.isClean)
+  }
+
+  // MARK: Decoding
+
+  /// - Returns: `nil` for a damaged file, or one of another version.
+  package init?(decoding bytes: [UInt8]) {
+    guard bytes.count >= Self.magic.count + 4, bytes.starts(with: Self.magic),
+      CRC32C(bytes.span.extracting(droppingLast: 4).bytes).rawValue
+        == UInt32(littleEndian: bytes.span.bytes, at: bytes.count - 4)
+    else { return nil }
+    var reader = LittleEndianReader(bytes.dropFirst(Self.magic.count).dropLast(4))
+    guard let count = reader.u64(), count <= reader.remaining / 6 else { return nil }
+    entries.reserveCapacity(Int(count))
+    files.reserveCapacity(Int(count))
+    for index in 0..<Int(count) {
+      guard let entry = Self.entry(from: &reader),
+        index == 0 || KeyOrder.precedes(entries[index - 1].path, entry.path)
+      else { return nil }
+      if let stamp = entry.stamp { files[stamp] = index }
+      entries.append(entry)
+    }
+    var leaves: [MerkleTree.LeafRecord] = []
+    while reader.remaining > 0 {
+      guard let lower = reader.string(), let encoded = reader.string(),
+        leaves.last.map({ KeyOrder.precedes($0.lower, lower) }) ?? lower.isEmpty,
+        let leaf = MerkleTree.LeafRecord(lower: lower, encoded: encoded.span)
+      else { return nil }
+      leaves.append(leaf)
+    }
+    tree = MerkleTree(leaves: leaves)
+  }
+
+  private static func entry(from reader: inout LittleEndianReader) -> DirectoryEntry? {
+    guard let path = reader.string(), let mode = reader.u16(), let kind = reader.u8(), let flags = reader.u8()
+    else { return nil }
+    var entry = DirectoryEntry(path: path, mode: mode, content: .directory)
+    if flags & 1 != 0 {
+      guard kind == 1, let stamp = FileStamp(from: &reader) else { return nil }
+      entry.stamp = stamp
+    }
+    if flags & 2 != 0 {
+      guard let attributes = FileAttributes(from: &reader) else { return nil }
+      entry.attributes = attributes
+    }
+    switch kind {
+    case 1:
+      guard let pieces = pieces(from: &reader) else { return nil }
+      entry.content = .file(FileContent(pieces: pieces))
+    case 2: break
+    case 3:
+      guard let target = reader.string() else { return nil }
+      entry.content = .link(target: target)
+    default: return nil
+    }
+    return entry
+  }
+
+  private static func pieces(from reader: inout LittleEndianReader) -> [FileContent.Piece]? {
+    guard let count = reader.u32(), let list = reader.take(Int(count) * pieceBytes) else { return nil }
+    let bytes = list.span.bytes
+    var pieces: [FileContent.Piece] = []
+    pieces.reserveCapacity(Int(count))
+    var offset: UInt64 = 0
+    for start in stride(from: 0, to: list.count, by: pieceBytes) {
+      let end = start + Digest.byteCount
+      guard let length = UInt32(littleEndian: bytes, at: end), length > 0, length <= FastCDC.maximum,
+        let checksum = UInt32(littleEndian: bytes, at: end + 4)
+      else { return nil }
+      pieces.append(
+        FileContent.Piece(
+          digest: Digest(copying: bytes.extracting(start..<end)), offset: offset, length: Int(length),
+          checksum: CRC32C(rawValue: checksum)))
+      offset += UInt64(length)
+    }
+    return pieces
+  }
+
+  // MARK: Encoding
+
+  static func write(_ content: DirectoryContent, to file: SpillFile) throws(FileError) {
+    var writer = SpillWriter(file)
+    var checksum = CRC32C.empty
+    func append(_ body: (inout [UInt8]) -> Void) throws(FileError) {
+      try writer.append { bytes in
+        let start = bytes.count
+        body(&bytes)
+        checksum = checksum.extended(over: bytes.span.extracting(droppingFirst: start).bytes)
+      }
+    }
+    try append { $0 += magic + [UInt8](littleEndian: UInt64(content.entries.count)) }
+    for entry in content.entries {
+      try append { appendHead(of: entry, to: &$0) }
+      for piece in entry.file?.pieces ?? [] {
+        guard let crc = piece.checksum else { preconditionFailure("a scanned piece has a checksum") }
+        try append {
+          piece.item.append(to: &$0)
+          $0.append(littleEndian: crc.rawValue)
+        }
+      }
+    }
+    try content.tree.forEachLeaf { leaf throws(FileError) in
+      try append {
+        $0.append(string: leaf.lower)
+        $0.append(string: leaf.encode())
+      }
+    }
+    try writer.append { $0.append(littleEndian: checksum.rawValue) }
+    try writer.flush()
+  }
+
+  private static func appendHead(of entry: DirectoryEntry, to bytes: inout [UInt8]) {
+    let stamp = entry.isCacheable ? entry.stamp : nil
+    bytes.append(string: entry.path)
+    bytes.append(littleEndian: entry.mode)
+    bytes.append(entry.kind.rawValue)
+    bytes.append((stamp == nil ? 0 : 1) | (entry.attributes == nil ? 0 : 2))
+    stamp?.append(to: &bytes)
+    entry.attributes?.append(to: &bytes)
+    switch entry.content {
+    case .file(let file): bytes.append(littleEndian: UInt32(file.pieces.count))
+    case .directory: break
+    case .link(let target): bytes.append(string: target)
+    }
+  }
+}
+
+extension DirectoryEntry {
+  /// Compares without building the records. An unchanged file shares its array of pieces, which compares at once.
+  fileprivate func hasSameRecord(as other: DirectoryEntry) -> Bool {
+    guard path == other.path, mode == other.mode, attributes == other.attributes else { return false }
+    return switch (content, other.content) {
+    case (.file(let left), .file(let right)): left.pieces == right.pieces
+    case (.link(let left), .link(let right)): left == right
+    case (.directory, .directory): true
+    default: false
+    }
+  }
+}
+
+extension LittleEndianReader {
+  fileprivate mutating func string() -> [UInt8]? {
+    guard let length = u16() else { return nil }
+    return take(Int(length)).map { Array($0) }
+  }
+}
+
+extension [UInt8] {
+  fileprivate mutating func append(string: [UInt8]) {
+    append(littleEndian: UInt16(string.count))
+    self += string
+  }
+}

@@ -1,0 +1,122 @@
+import Glibc
+import StreamDiffCore
+
+/// Where a transfer remembers the digests of a directory's files, so that the next one reads only those that changed.
+public struct ScanCache: Sendable {
+  /// `nil` turns the cache off.
+  public var directory: String?
+  /// Reads every file and renews the cache, as `--checksum` does.
+  public var readsEverything = false
+
+  public init(directory: String?) { self.directory = directory }
+
+  /// `STREAMDIFF_CACHE_DIR` (empty: off), or else `streamdiff/scans` in the user's cache directory.
+  public static var standard: ScanCache {
+    func variable(_ name: String) -> String? { getenv(name).map { PathText.string(cString: $0) } }
+    if let chosen = variable("STREAMDIFF_CACHE_DIR") {
+      return ScanCache(directory: chosen.isEmpty ? nil : chosen)
+    }
+    let bases = [variable("XDG_CACHE_HOME"), variable("HOME").map { $0 + "/.cache" }]
+    return ScanCache(
+      directory: bases.compactMap(\.self).first { $0.hasPrefix("/") }.map { $0 + "/streamdiff/scans" })
+  }
+}
+
+/// The cache of one directory tree. All failures are ignored, because they only cost time. The file has a checksum, so it
+/// needs no sync.
+struct ScanCacheFile: Sendable {
+  private static let suffix = ".scan"
+  /// Limits for the caches of other trees.
+  private static let maximumFiles = 256
+  private static let maximumBytes = 1 << 30
+  private static let maximumIdleSeconds = 30 * 86400
+
+  private let directory: String
+  private let path: String
+
+  /// - Returns: `nil` if the cache is off, or would itself be part of the transfer.
+  init?(of root: String, _ options: ScanOptions) {
+    guard let given = options.cache.directory, let resolved = PathText.resolved(root),
+      let directory = Self.resolve(given)
+    else { return nil }
+    let root = PathText.bytes(resolved == "/" ? resolved : resolved + "/")
+    let own = PathText.bytes(directory + "/")
+    guard !own.starts(with: root) || options.exclusions.contains(own[root.count...]) else { return nil }
+    let identity = root + [options.isArchive ? 1 : 0] + [UInt8](littleEndian: geteuid())
+    self.directory = directory
+    path = "\(directory)/\(SHA256.digest(identity))\(Self.suffix)"
+  }
+
+  /// Resolves a path whose last components may not exist yet.
+  private static func resolve(_ path: String) -> String? {
+    if let resolved = PathText.resolved(path) { return resolved }
+    let (parent, name) = PathText.split(path)
+    guard parent != path else { return nil }
+    return resolve(parent).map { "\($0 == "/" ? "" : $0)/\(PathText.string(name))" }
+  }
+
+  func load() -> CachedScan? {
+    let descriptor = open(PathText.cString(path), O_RDONLY | O_NOFOLLOW | O_NONBLOCK | O_CLOEXEC)
+    guard descriptor >= 0 else { return nil }
+    let file = OpenFile(owning: descriptor)
+    // Another user's file could hide changes.
+    guard let status = try? file.status(path: path), status.st_mode & S_IFMT == S_IFREG,
+      status.st_uid == geteuid(),
+      status.st_size <= Self.maximumBytes
+    else { return nil }
+    futimens(descriptor, nil)  // `prune` goes by the time of the last use
+    let bytes = [UInt8](unsafeUninitializedCapacity: Int(status.st_size)) { buffer, count in
+      count = (try? file.read(into: UnsafeMutableRawBufferPointer(buffer), at: 0, path: path)) ?? 0
+    }
+    return CachedScan(decoding: bytes)
+  }
+
+  func save(_ content: DirectoryContent) {
+    // Exceeding `ulimit -f` would kill the process.
+    var limit = rlimit()
+    getrlimit(__rlimit_resource_t(RLIMIT_FSIZE.rawValue), &limit)
+    guard limit.rlim_cur == .max, content.entries.contains(where: \.isCacheable), Self.create(directory)
+    else {
+      return remove()
+    }
+    prune()
+    let name = SHA256.digest([UInt8](littleEndian: UInt64.random(in: 0 ... .max)))
+    let temporary = PathText.cString("\(directory)/\(name)\(Self.suffix)")
+    let descriptor = open(temporary, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0o600)
+    guard descriptor >= 0 else { return }
+    let file = SpillFile(OpenFile(owning: descriptor), path: path)
+    if (try? CachedScan.write(content, to: file)) == nil || rename(temporary, PathText.cString(path)) != 0 {
+      unlink(temporary)
+    }
+  }
+
+  func remove() { unlink(PathText.cString(path)) }
+
+  private static func create(_ directory: String) -> Bool {
+    if PathText.exists(directory) { return true }
+    let parent = PathText.split(directory).directory
+    var status = stat()
+    // Under `sudo`, a new directory in another user's home would lock that user out.
+    guard parent != directory, create(parent), stat(PathText.cString(parent), &status) == 0,
+      status.st_uid == geteuid() || status.st_uid == 0
+    else { return false }
+    return mkdir(PathText.cString(directory), 0o700) == 0 || errno == EEXIST
+  }
+
+  /// Removes the least recently used caches.
+  private func prune() {
+    guard let tree = try? RootedDirectory(opening: TreeLocation(directory: directory)),
+      let names = try? tree.names(in: [])
+    else { return }
+    let files = names.filter { $0.dropFirst(2 * Digest.byteCount).elementsEqual(Self.suffix.utf8) }
+      .compactMap { name in (try? tree.status(of: name)).map { (name: name, status: $0) } }
+      .sorted { $0.status.st_mtim.tv_sec > $1.status.st_mtim.tv_sec }
+    var bytes = 0
+    for (rank, file) in files.enumerated() {
+      bytes += Int(file.status.st_size)
+      let isIdle = file.status.st_mtim.tv_sec < time(nil) - Self.maximumIdleSeconds
+      guard isIdle || rank >= Self.maximumFiles || bytes > Self.maximumBytes else { continue }
+      _ = withCString(file.name) { unlinkat(tree.root.descriptor, $0, 0) }
+    }
+  }
+}

@@ -1,0 +1,170 @@
+import Glibc
+import StreamDiffCore
+
+/// The part of a pull that changes no content: modes, and an archive's attributes and hard links.
+final class MetadataWriter {
+  enum Update {
+    case unchanged
+    case changed
+    case needsRewrite
+  }
+
+  private let disk: WritableTree
+  private let partialFiles: PartialFiles
+  private let withPrivileges: Bool
+  private var tree: RootedDirectory { disk.tree }
+  private var storesModes: [dev_t: Bool] = [:]
+
+  /// Files and directories whose mode the file system does not keep.
+  var withoutMode: Set<[UInt8]> = []
+  /// Entries that were written without some of their attributes.
+  private(set) var unrestored = SkippedEntries()
+
+  init(_ disk: WritableTree, _ partialFiles: PartialFiles, withPrivileges: Bool) {
+    self.disk = disk
+    self.partialFiles = partialFiles
+    self.withPrivileges = withPrivileges
+  }
+
+  /// Gives an existing file or link a new record without copying it, if the content is the same.
+  ///
+  /// An inode with several names is not changed: they may lie outside the destination, as in a `cp -al` backup.
+  func update(_ old: DirectoryEntry, to record: DirectoryRecord, in content: PendingContent) throws(FileError)
+    -> Update
+  {
+    var before = old.record
+    guard before.content == record.content, before.attributes?.special == record.attributes?.special else {
+      return .needsRewrite
+    }
+    if let partner = old.attributes?.firstName {
+      // Only a new inode separates two names.
+      guard (content[partner]?.attributes?.firstName ?? partner) == record.attributes?.firstName else {
+        return .needsRewrite
+      }
+    }
+    before.attributes?.firstName = record.attributes?.firstName
+    func isCurrent(withPrivileges: Bool) -> Bool {
+      before.restorable(withPrivileges: withPrivileges) == record.restorable(withPrivileges: withPrivileges)
+    }
+    if isCurrent(withPrivileges: withPrivileges) { return .unchanged }
+    guard let file = try? record.attributes == nil ? tree.file(old.path) : tree.handle(old.path) else {
+      return .needsRewrite
+    }
+    let inode = Inode(file: file, name: tree.display(old.path))
+    let status = try file.status(path: inode.name)
+    guard FileStamp(status) == old.stamp else { return .needsRewrite }
+    let isRoot = geteuid() == 0
+    let isChangeable = status.st_nlink == 1 && (isRoot || status.st_uid == geteuid())
+    if !isChangeable, try storesModes(beside: old.path, on: status.st_dev) { return .needsRewrite }
+
+    try disk.noteChange(of: old.path)
+    guard record.attributes != nil else {
+      let mode = record.restorable(withPrivileges: false).mode
+      _ = try file.setMode(mode, path: inode.name)
+      let now = try file.status(path: inode.name).st_mode
+      if now & 0o7777 != mode { withoutMode.insert(old.path) }
+      return now == status.st_mode ? .unchanged : .changed
+    }
+    try restore(record, of: old.path, on: file)
+    let after = try file.status(path: inode.name)
+    let isSame =
+      after.st_mode == status.st_mode && FileAttributes(after) == FileAttributes(status)
+      && (try? inode.extendedAttributes()) == old.attributes?.extended
+    return isSame ? .unchanged : .changed
+  }
+
+  /// Tries a new file, once for each file system. On FAT, for example, a rewrite would not change the mode either.
+  private func storesModes(beside path: [UInt8], on device: dev_t) throws(FileError) -> Bool {
+    if let known = storesModes[device] { return known }
+    let probe = try partialFiles.make(beside: path) {
+      openat($0, $1, O_RDWR | O_CREAT | O_EXCL | O_CLOEXEC, 0o600)
+    }
+    defer { partialFiles.remove(probe.number, of: path) }
+    let file = OpenFile(owning: probe.result)
+    _ = try file.setMode(0o601, path: tree.display(path))
+    let isStored = try file.status(path: tree.display(path)).st_mode & 0o777 == 0o601
+    storesModes[device] = isStored
+    return isStored
+  }
+
+  /// Sets an archive's attributes on `file`, which has or will get the name `path`.
+  func restore(_ record: DirectoryRecord, of path: [UInt8], on file: OpenFile) throws(FileError) {
+    guard record.attributes != nil else { return }
+    let failures = try Inode(file: file, name: tree.display(path)).restore(
+      record, withPrivileges: withPrivileges)
+    guard !failures.isEmpty else { return }
+    unrestored.add(DirectoryKey.listed(path), "could not restore \(failures.joined(separator: ", "))")
+  }
+
+  /// Creates a symbolic link or special file under a temporary name.
+  /// - Returns: the number in that name.
+  func create(_ record: DirectoryRecord, beside path: [UInt8]) throws(FileError) -> UInt64 {
+    let special = record.attributes?.special
+    let type = special?.fileType ?? S_IFLNK
+    let number = try partialFiles.make(beside: path) { parent, name in
+      if case .link(let target) = record.content {
+        return withCString(target) { symlinkat($0, parent, name) }
+      }
+      return mknodat(parent, name, type | 0o600, dev_t(special?.device ?? 0))
+    }.number
+    guard record.attributes != nil else { return number }
+    let file = try tree.handle(DirectoryKey.directory(of: path) + TemporaryName.make(number))
+    let status = try file.status(path: tree.display(path))
+    guard status.st_mode & S_IFMT == type, status.st_nlink == 1 else { throw tree.changed(path) }
+    try restore(record, of: path, on: file)
+    return number
+  }
+
+  /// Sets the mode and attributes of a directory whose entries are final.
+  func finish(directory entry: DirectoryEntry) throws(FileError) {
+    guard entry.attributes != nil else {
+      if try !disk.setMode(entry.mode, of: entry.path) { withoutMode.insert(entry.path) }
+      return
+    }
+    try disk.noteChange(of: entry.path)
+    try restore(entry.record, of: entry.path, on: tree.handle(entry.path))
+  }
+
+  /// Makes the names of each hard link share one inode. It links only pulled entries whose records agree, so a record
+  /// cannot reach any other file.
+  /// - Returns: the paths that it replaced.
+  func joinHardLinks(in content: DirectoryContent) throws(FileError) -> [[UInt8]] {
+    var joined: [[UInt8]] = []
+    // Stand-ins for first names that are excluded, skipped or of another version.
+    var substitutes: [[UInt8]: DirectoryEntry] = [:]
+    for entry in content.entries {
+      guard let first = entry.attributes?.firstName else { continue }
+      let original = [content.entry(first), substitutes[first]].compactMap(\.self).first { candidate in
+        var record = candidate.record
+        record.attributes?.firstName = first
+        return record == entry.record
+      }
+      guard let original else {
+        substitutes[first] = entry
+        continue
+      }
+      do throws(FileError) {
+        if try link(entry.path, to: original.path) { joined.append(entry.path) }
+      } catch {
+        guard error.concernsOneEntry(entry.path) else { throw error }
+        unrestored.add(
+          entry.path, "could not restore the hard link to \(printable(original.path)) (\(error.detail))")
+      }
+    }
+    return joined
+  }
+
+  /// - Returns: false if both names have the same inode already.
+  private func link(_ path: [UInt8], to original: [UInt8]) throws(FileError) -> Bool {
+    guard try FileStamp(tree.status(of: path)) != FileStamp(tree.status(of: original)) else { return false }
+    let (directory, name) = try tree.parent(of: original)
+    let number = try partialFiles.make(beside: path) { parent, temporary in
+      withCString(name) { linkat(directory.descriptor, $0, parent, temporary, 0) }
+    }.number
+    defer { partialFiles.remove(number, of: path) }
+    guard try disk.rename(TemporaryName.make(number), to: path, isNew: false) == nil else {
+      throw tree.changed(path)
+    }
+    return true
+  }
+}

@@ -1,0 +1,110 @@
+import StreamDiffCore
+
+/// What a record of an archive keyspace holds besides mode and content.
+///
+///     mtime seconds i64 | nanoseconds u32 | owner u32 | group u32 | special type u8 (0: none) | [device u64]
+///     | first name, length u16 | bytes | count u16 | count times (name, length u8 | bytes | value, length u32 | bytes)
+///
+/// Integers are little-endian. Extended attributes are sorted by name.
+struct FileAttributes: Hashable, Sendable {
+  /// A pipe, socket or device. Its record is that of an empty file.
+  struct Special: Hashable, Sendable {
+    /// The raw values are bits 12 to 15 of `st_mode`.
+    enum Kind: UInt8 {
+      case pipe = 1
+      case characterDevice = 2
+      case blockDevice = 6
+      case socket = 12
+    }
+
+    let kind: Kind
+    let device: UInt64
+
+    var isDevice: Bool { kind == .characterDevice || kind == .blockDevice }
+  }
+
+  struct Extended: Hashable, Sendable {
+    let name: [UInt8]
+    let value: [UInt8]
+
+    /// Attributes outside the `user` namespace can grant access: ACLs, capabilities and security labels.
+    var isPrivileged: Bool { !name.starts(with: "user.".utf8) }
+  }
+
+  /// The limit for one file's extended attributes. It leaves enough of a value for the longest list of pages.
+  static let maximumExtendedBytes = 256 << 10
+
+  var seconds: Int64
+  var nanoseconds: UInt32
+  var owner: UInt32
+  var group: UInt32
+  var special: Special?
+  /// For a hard link, the inode's first path in key order; `nil` for that path itself. Every path also stores the content,
+  /// so it stays readable when the first one is excluded, deleted or not yet pushed.
+  var firstName: [UInt8]?
+  var extended: [Extended] = []
+
+  func append(to bytes: inout [UInt8]) {
+    bytes.append(littleEndian: seconds)
+    for number in [nanoseconds, owner, group] { bytes.append(littleEndian: number) }
+    bytes.append(special?.kind.rawValue ?? 0)
+    if let special { bytes.append(littleEndian: special.device) }
+    bytes.append(littleEndian: UInt16(firstName?.count ?? 0))
+    bytes += firstName ?? []
+    bytes.append(littleEndian: UInt16(extended.count))
+    for attribute in extended {
+      bytes.append(UInt8(attribute.name.count))
+      bytes += attribute.name
+      bytes.append(littleEndian: UInt32(attribute.value.count))
+      bytes += attribute.value
+    }
+  }
+}
+
+extension FileAttributes {
+  /// - Returns: `nil` for bytes that `append` never writes, and for a hard link that could lead out of the tree.
+  init?(from reader: inout LittleEndianReader) {
+    guard let seconds = reader.u64(), let nanoseconds = reader.u32(), nanoseconds < 1_000_000_000,
+      let owner = reader.u32(), let group = reader.u32(), owner != .max, group != .max, let type = reader.u8()
+    else { return nil }
+    self.init(seconds: Int64(bitPattern: seconds), nanoseconds: nanoseconds, owner: owner, group: group)
+    if type != 0 {
+      guard let kind = Special.Kind(rawValue: type), let device = reader.u64() else { return nil }
+      special = Special(kind: kind, device: device)
+    }
+    guard let length = reader.u16(), let first = reader.take(Int(length)), let count = reader.u16() else {
+      return nil
+    }
+    if !first.isEmpty {
+      let path = Array(first)
+      guard (try? DirectoryKey.check(path)) != nil, !DirectoryKey.isDirectory(path) else { return nil }
+      firstName = path
+    }
+    for _ in 0..<count {
+      guard let nameBytes = reader.u8(), let name = reader.take(Int(nameBytes)), !name.contains(0),
+        (extended.last?.name ?? []).lexicographicallyPrecedes(name),
+        let valueBytes = reader.u32(), let value = reader.take(Int(valueBytes))
+      else { return nil }
+      extended.append(Extended(name: Array(name), value: Array(value)))
+    }
+  }
+}
+
+extension DirectoryRecord {
+  /// The size of a file; 0 for other entries.
+  var size: UInt64 {
+    if case .file(_, let size, _) = content { size } else { 0 }
+  }
+
+  /// The part of the record that a pull restores. Without privileges that excludes owners, the set-id bits of files, and
+  /// privileged attributes.
+  func restorable(withPrivileges: Bool) -> DirectoryRecord {
+    if withPrivileges, attributes != nil { return self }
+    var record = self
+    if content != .directory { record.mode &= ~Self.setIDBits }
+    record.attributes?.owner = 0
+    record.attributes?.group = 0
+    record.attributes?.extended.removeAll(where: \.isPrivileged)
+    return record
+  }
+}

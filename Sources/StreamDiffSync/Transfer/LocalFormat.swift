@@ -1,0 +1,55 @@
+import StreamDiffCore
+
+/// How `push` and `verify` read their path.
+public enum SourceFormat: Hashable, Sendable {
+  /// A directory, an export file, or NDJSON with the fields `key` and `value`.
+  case automatic
+  /// NDJSON with any fields. This string or number field is the key, and the whole line is the value.
+  case records(key: String)
+  /// One file of any kind. It becomes the only file of a directory keyspace.
+  case file
+  /// A directory with its times, owners, extended attributes, hard links and special files. The keyspace must be new,
+  /// or an archive already.
+  case archive
+}
+
+/// How `pull` writes its destination.
+public enum DestinationFormat: Hashable, Sendable {
+  /// A directory, or NDJSON with the fields `key` and `value`.
+  case automatic
+  /// The values of a plain keyspace, one on each line.
+  case values
+  /// The only file of a directory keyspace.
+  case file
+  /// An archive, including its owners, set-id bits, privileged attributes and devices.
+  case archive
+}
+
+extension PullRules {
+  /// Entries from which `pull --values` learns the key field.
+  private static let sampledEntries = 32
+
+  /// Checks that the keyspace suits the format, and asks the server for what the sink must know in advance.
+  mutating func prepare(
+    _ format: DestinationFormat, for keyspace: KeyspaceName, of kind: KeyspaceKind, _ client: StreamDiffClient
+  ) async throws {
+    func require(_ condition: Bool, _ otherwise: String) throws {
+      if !condition { throw ClientFailure(.refused, otherwise) }
+    }
+    switch format {
+    case .automatic, .archive:
+      if kind == .directory { isArchive = try await client.isArchive(keyspace) }
+      restoresPrivileged = format == .archive
+      try require(
+        isArchive || !restoresPrivileged, "\(keyspace) was not pushed with --archive: pull it without")
+    case .file:
+      try require(kind == .directory, "\(keyspace) holds entries, not a file: omit --file")
+      try require(exclusions.isEmpty, "--exclude has no meaning with --file")
+      singleFile = try await client.onlyFile(in: keyspace)
+    case .values:
+      try require(kind == .plain, "\(keyspace) is a directory keyspace: omit --values")
+      lines = .values(
+        field: RecordLine.keyField(of: try await client.entries(limit: Self.sampledEntries, in: keyspace)))
+    }
+  }
+}
