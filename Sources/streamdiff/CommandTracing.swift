@@ -9,7 +9,7 @@ extension StreamDiff {
 
   /// Parses the command line and runs the command as one trace, or as part of the one in `TRACEPARENT`.
   static func runTraced() async throws {
-    var parsed = try await asyncParseAsRoot()
+    var parsed = try await asyncParseAsRoot(RawArguments.checked())
     guard var command = parsed as? any AsyncParsableCommand else { return try parsed.run() }
     let name = CommandLine.arguments.dropFirst().first ?? ""
     // `serve` starts the exporter itself, with its logger.

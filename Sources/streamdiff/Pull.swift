@@ -58,7 +58,7 @@ struct Pull: AsyncParsableCommand {
   }
 
   func validate() throws {
-    try store.validate(for: dest)
+    try store.validate(for: dest, hasFormat: flags.output.format != .automatic)
     guard flags.trace == nil else {
       throw ValidationError(
         "--trace: in a pull the server decides; use its `serve --trace DIR`")

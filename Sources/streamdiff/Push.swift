@@ -73,7 +73,7 @@ struct Push: AsyncParsableCommand {
   }
 
   func validate() throws {
-    try store.validate(for: source)
+    try store.validate(for: source, hasFormat: flags.input.format != .automatic)
     if let name = flags.fromKeyspace, KeyspaceName(name) == nil {
       throw ValidationError("'\(name)' is not a keyspace name")
     }

@@ -41,7 +41,7 @@ struct Verify: AsyncParsableCommand {
     false
 
   func validate() throws {
-    try store.validate(for: path)
+    try store.validate(for: path, hasFormat: input.format != .automatic)
     guard snapshot.at == nil || path != nil else { throw ValidationError("--at needs PATH") }
     guard [path != nil, group, deep].count(where: \.self) == 1 else {
       throw ValidationError("give either PATH, --group or --deep")
@@ -83,7 +83,8 @@ struct Verify: AsyncParsableCommand {
           return try await client.verify(
             external: external, against: keyspace.name, observer: server.observer, onFound: list)
         }
-        return try await client.verify(path, against: keyspace.name, format: input.format, observer: server.observer, onFound: list)
+        return try await client.verify(
+          path, against: keyspace.name, format: input.format, observer: server.observer, onFound: list)
       }
       result.unsupported.complain()
       if server.json {

@@ -5,6 +5,7 @@ import random
 import re
 import shutil
 import subprocess
+import time
 
 import pytest
 
@@ -52,6 +53,15 @@ def test_only_changed_files_are_read(source, server):
     assert opened("push", source, server=server) == {"one.dat"}
     assert run("get", "one.dat", server=server).stdout == "after!"
     assert opened("push", source, server=server) == set()
+
+
+def test_a_file_that_had_just_changed_is_read_again(source, server):
+    start = time.monotonic()
+    (source / "one.dat").write_bytes(b"recent")
+    run("push", source, server=server)
+    if time.monotonic() - start > 1.9:
+        pytest.skip("the machine was too slow to scan the file within two seconds")
+    assert opened("push", source, server=server) == {"one.dat"}
 
 
 def test_the_updated_tree_equals_that_of_a_full_scan(source, server):

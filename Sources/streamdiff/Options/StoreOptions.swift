@@ -20,8 +20,9 @@ struct StoreOptions: ParsableArguments {
       """, valueName: "file"))
   var storeCredentials: String?
 
-  func validate(for location: String?) throws {
+  func validate(for location: String?, hasFormat: Bool = false) throws {
     if let location, StoreAddress.isURL(location) {
+      if hasFormat { throw ValidationError("--key, --values, --file and --archive need a path, not a store") }
       do { _ = try StoreAddress(location) } catch { throw ValidationError(error.detail) }
     } else if prefix != nil || storeCredentials != nil {
       throw ValidationError(
