@@ -64,8 +64,9 @@ class History:
 class Client(threading.Thread):
     """Puts and gets until it is told to end."""
 
-    def __init__(self, client, history):
+    def __init__(self, client, history, spreads_reads=False):
         super().__init__(daemon=True)
+        self.spreads_reads = spreads_reads
         self.client, self.history, self.ends = client, history, False
 
     def run(self):
@@ -77,6 +78,8 @@ class Client(threading.Thread):
         begin = time.monotonic_ns() // 1000
         try:
             if reads:
+                if self.spreads_reads:
+                    self.client.turn()
                 answer = self.client.get(key.encode())
                 value = int(answer.value) if answer.found else None
             else:
@@ -125,7 +128,10 @@ def disturb(work, options, history):
     with Group(work, count=options.replicas, network=network) as group:
         network.pids = {replica.number: replica.pid for replica in group.replicas}
         group.leader()
-        clients = [Client(GroupClient(group.replicas, modules, number, redirects=number > 0), history) for number in range(options.clients)]
+        clients = [
+            Client(GroupClient(group.replicas, modules, number, redirects=number > 0), history, spreads_reads=number % 2 == 0)
+            for number in range(options.clients)
+        ]
         for client in clients:
             client.start()
         # Every kind comes once before any repeats, so that a short run has them all.
@@ -143,6 +149,7 @@ def disturb(work, options, history):
                 tries += 1
                 require(tries < 500, f"{key} cannot be read")
         group.agreed()
+        require(any(group.status(replica)["counters"]["follower_reads"] for replica in group.replicas), "no follower served a read")
     return kinds
 
 

@@ -27,15 +27,21 @@ class GroupClient:
     def get(self, key, **options):
         return self._call("Get", self.messages.GetRequest(key=key), **options)
 
+    def turn(self) -> None:
+        """Sends the next call to the next replica."""
+        addresses = list(self.stubs)
+        self.target = addresses[(addresses.index(self.target) + 1) % len(addresses)]
+
     def _call(self, method, request, timeout=2):
         """One attempt. After a failure the next one goes to the leader that the replica named, or to the next replica."""
         self.was_redirected = False
         try:
             return getattr(self.stubs[self.target], method)(request, timeout=timeout, metadata=self.metadata)
         except grpc.RpcError as error:
-            addresses = list(self.stubs)
-            following = addresses[(addresses.index(self.target) + 1) % len(addresses)]
             named = dict(error.trailing_metadata() or ()).get("streamdiff-leader")
             self.was_redirected = named in self.stubs
-            self.target = named if self.was_redirected else following
+            if self.was_redirected:
+                self.target = named
+            else:
+                self.turn()
             raise

@@ -30,8 +30,8 @@ package struct LinkMeter: Sendable {
   private static let lossSegments = 1000
   /// A quiet link forgets a loss after a minute.
   private static let lossPeriods = 120
-  /// Probing stays fast for so many periods after a loss.
-  private static let alertPeriods = 6
+  /// Probing is fast from the lower bound of `excessLosses` on. The upper bound lets it slow down soon after a recovery.
+  private static let suspicion = 1.25...8.0
   private static let maximumOutstanding = 256
 
   private var lastProbe: UInt64 = 0
@@ -40,6 +40,8 @@ package struct LinkMeter: Sendable {
   private var percentiles: [Duration] = []
   /// The counters at the ends of the periods in the loss window.
   private var counts = [Segments(sent: 0, lost: 0)]
+  /// A running sum (CUSUM) of the losses beyond half the threshold.
+  private var excessLosses = 0.0
 
   package init() {}
 
@@ -60,7 +62,7 @@ package struct LinkMeter: Sendable {
   package mutating func add(roundTrip: Duration) { samples.append(roundTrip) }
 
   /// - Parameter segments: `nil` if the kernel reports none.
-  package mutating func endPeriod(segments: Segments?, now: Duration) {
+  package mutating func endPeriod(segments: Segments?, lossThreshold: Double, now: Duration) {
     // A probe that is still unanswered takes at least this long.
     if let oldest = outstanding.first { add(roundTrip: now - oldest.sent) }
     if !samples.isEmpty {
@@ -70,6 +72,9 @@ package struct LinkMeter: Sendable {
     }
     guard let segments else { return }
     counts.append(segments)
+    let latest = since(counts.count - 2)
+    let excess = Double(latest.lost) - Double(latest.sent) * lossThreshold / 2
+    excessLosses = min(max(0, excessLosses + excess), Self.suspicion.upperBound)
     while counts.count > Self.lossPeriods + 1 || since(1).sent >= Self.lossSegments { counts.removeFirst() }
   }
 
@@ -83,10 +88,9 @@ package struct LinkMeter: Sendable {
   /// Whether the latency covers enough periods to be compared with a threshold.
   package var isSettled: Bool { percentiles.count == Self.latencyPeriods }
 
-  /// Whether a recent loss calls for more probes. Heartbeats alone take a minute to fill the loss window.
-  package var needsFastProbes: Bool {
-    since(max(0, counts.count - 1 - Self.alertPeriods)).lost > 0 || since(0).lost > Self.lossSegments / 200
-  }
+  /// Whether recent losses call for more probes: heartbeats alone take a minute to fill the loss window. A link with little
+  /// loss gets none, because each lost probe delays the messages behind it.
+  package var needsFastProbes: Bool { excessLosses >= Self.suspicion.lowerBound }
 
   private func since(_ position: Int) -> (sent: Int, lost: Int) {
     let first = counts[position]

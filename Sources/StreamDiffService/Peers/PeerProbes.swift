@@ -27,13 +27,13 @@ extension PeerLink {
     queue.add(PeerQueue.Element(message: .weight(report)))
   }
 
-  func endPeriod(now: Duration) async {
+  func endPeriod(lossThreshold: Double, now: Duration) async {
     let segments = await connection.segments()
     // An earlier release does not echo probes.
     let roundTrip = hello.supportsRouting ? nil : await connection.sample(measuring: false).kernel?.rtt
     probes.withLock { probes in
       if let roundTrip { probes.meter.add(roundTrip: roundTrip) }
-      probes.meter.endPeriod(segments: segments, now: now)
+      probes.meter.endPeriod(segments: segments, lossThreshold: lossThreshold, now: now)
     }
   }
 }

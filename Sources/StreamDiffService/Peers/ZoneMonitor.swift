@@ -20,7 +20,7 @@ final class ZoneMonitor: Sendable {
 
   /// Time between probes in a group with zones. Other groups probe once a period.
   private static let probeInterval = Duration.milliseconds(100)
-  private static let fastProbeInterval = Duration.milliseconds(10)
+  private static let fastProbeInterval = Duration.milliseconds(5)
   /// A member whose last report is older counts as unreachable.
   private static let reportLifetime = Duration.seconds(3)
 
@@ -78,7 +78,8 @@ final class ZoneMonitor: Sendable {
     while !Task.isCancelled {
       let links = network.controlLinks
       if network.now >= periodEnd {
-        for link in links { await link.endPeriod(now: network.now) }
+        let threshold = state.withLock { $0.thresholds.loss }
+        for link in links { await link.endPeriod(lossThreshold: threshold, now: network.now) }
         if let replica = peers.replica { endPeriod(replica, links) }
         periodEnd = network.now + LinkMeter.period
       }

@@ -55,6 +55,24 @@ struct TransferTests {
     #expect(leader.core?.holdsWrites == false && leader.core?.propose([[3]]) != nil)
   }
 
+  @Test("a transfer over a slow link may exceed its budgets, and reports that")
+  func slowLink() {
+    var leader = ReplicationTests.leader()
+    let start = leader.core?.deadline ?? .zero
+    _ = leader.core?.propose([[1]])
+    #expect(leader.core?.transfer(to: NodeID(3), roundTrip: .milliseconds(200), now: start) == true)
+    _ = leader.core?.propose([[2]])
+    for (index, elapsed) in [(UInt64(2), 210), (3, 430), (3, 660)] {
+      leader.lead(until: start + .milliseconds(elapsed), answeredBy: [2, 3])
+      leader.acknowledge(index, from: 3, now: start + .milliseconds(elapsed))
+    }
+    let request = VoteRequest(term: Term(2), lastEntry: EntryID(3, 1), isTransfer: true)
+    leader.receive(.vote(request), from: 3, now: start + .milliseconds(660))
+    #expect(
+      leader.take().transferTimes?.description
+        == "freeze 210 of 200 ms (over budget), align 220 of 800 ms, switch 230 of 100 ms (over budget)")
+  }
+
   @Test("leadership goes only from the leader to another voter")
   func refused() {
     var leader = ReplicationTests.leader()

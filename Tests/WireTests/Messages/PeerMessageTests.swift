@@ -72,6 +72,13 @@ enum PeerSamples {
       .root(RootReport(root)), .root(RootReport(root, isUnjudged: true)), .hello(hello, .control),
       .hello(newcomer, .bulk), .refusal(PeerRefusal(.forgetful, "verloren: größer")),
       .promise(hello.held), .promise(.none),
+      .probe(1), .probeEcho(.max),
+      .weight(WeightReport(weight: MemberWeight(), linkLoss: 0, sinceTransfer: nil)),
+      .weight(
+        WeightReport(
+          weight: MemberWeight(
+            zone: ZoneName("a"), value: 0, quality: LinkQuality(latency: .milliseconds(200), loss: 0.03)),
+          linkLoss: 0.25, sinceTransfer: .zero)),
     ] + raft.map { .raft($0) }
 }
 
