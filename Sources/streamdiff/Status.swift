@@ -91,9 +91,6 @@ struct Status: AsyncParsableCommand {
       if status.role == "leader" {
         parts += ["match \(member.match)", "lag \(member.knownLag?.description ?? "unknown")"]
       }
-      if member.weight.zone != nil {
-        parts += ["zone \(member.weight.zoneText)", "weight \(member.weight.text)"]
-      }
       lines.append("member \(member.nodeID)   \(parts.joined(separator: ", "))")
     }
     if let times = status.lastTransfer { lines.append("last transfer   \(times)") }

@@ -128,6 +128,10 @@ GROUP_MUTATIONS = [
         f"{REPLICA}/WaitingReads.swift", "if applied >= index {", "if applied >= .zero {",
     ),
     (
+        "a follower's read does not wait for the state",
+        f"{REPLICA}/FollowerReads.swift", "entry.index <= applied {", "entry.index > .zero {",
+    ),
+    (
         "copies: what the log has behind a copy goes, although it is the same log",
         "Sources/StreamDiffStorage/Log/WriteAheadLog.swift",
         "state.number != head.state.number && term(at: base.index) != base.term", "state.number != head.state.number",

@@ -122,6 +122,13 @@ groups:
         annotations:
           summary: "A CA that {{ $labels.instance }} trusts expires within 180 days."
           description: Add a new CA to the CA file, then reissue the certificates.
+      - alert: StreamDiffZoneDegraded
+        expr: streamdiff_member_weight{zone!=""} == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} in zone {{ $labels.zone }} has no good connection to a quorum."
+          description: Check the zone's network, or raise degraded-latency if the distance is expected.
       - alert: StreamDiffMixedVersions
         expr: count by (job) (count by (job, version) (streamdiff_build_info)) > 1
         for: 30m

@@ -169,6 +169,16 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'streamdiff_member_weight{instance="a",job="streamdiff",zone="a"}', values: 1x60 0x90}
+    alert_rule_test:
+      - {alertname: StreamDiffZoneDegraded, eval_time: 1h, exp_alerts: []}
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="StreamDiffZoneDegraded",alertstate="firing"})
+        eval_time: 150m
+        exp_samples: [{labels: "{}", value: 1}]
+
+  - interval: 1m
+    input_series:
       - {series: 'streamdiff_tls_ca_seconds_left{instance="a",job="streamdiff"}', values: 15558000-60x151}
     alert_rule_test:
       - {alertname: StreamDiffCAExpiring, eval_time: 1h, exp_alerts: []}

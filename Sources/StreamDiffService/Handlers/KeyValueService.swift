@@ -51,7 +51,9 @@ public struct KeyValueService: Sendable {
       if let redirect = replica.redirect {
         guard let followerReads else { return fail(call, "Get", redirect) }
         return followerReads.admit(KeyspaceName(request.keyspace)) { isAdmitted in
-          if isAdmitted { read(request, call) } else { fail(call, "Get", replica.redirect ?? redirect) }
+          if isAdmitted { return read(request, call) }
+          // The leader may have changed during the wait.
+          if let current = replica.redirect { fail(call, "Get", current) } else { get(call) }
         }
       }
       replica.whenCurrent { stale in

@@ -142,6 +142,9 @@ public final class StreamDiffServer: Sendable {
     let metrics = ServerMetrics(
       service: supervisor.counters, replica: monitoring.counters, snapshots: snapshots, governor: governor,
       tuning: tuning, tls: tls, version: configuration.version)
+    statusSources.add { [supervisor] report, replica in
+      if let replica { supervisor.membership?.zones.report(on: replica, to: &report) }
+    }
     statusSources.add { [migrations] report, _ in migrations.report(to: &report) }
     statusSources.add { [weak self, health, supervisor] report, _ in
       metrics.report(
