@@ -22,6 +22,7 @@ final class ApplyWorker {
   /// The end of the log when it was opened.
   private let replayEnd: LogIndex
   private var hasReplayed = false
+  let changes: ChangeFeed
   /// Called with the state at exactly the mark.
   var onSnapshotMark: ((SnapshotMark) -> Void)?
 
@@ -34,6 +35,7 @@ final class ApplyWorker {
     (self.roots, self.marked, self.flush) = (roots, marked, flush)
     (self.status, self.unapplied, self.replayEnd) = (status, unapplied, replayEnd)
     (applied, settled) = (store.recoveredIndex, store.recoveredIndex)
+    changes = ChangeFeed(applied: store.recoveredIndex)
   }
 
   func step() -> Step {
@@ -102,6 +104,7 @@ final class ApplyWorker {
     }
     count(outcomes)
     status.traces?.applied(entries)
+    changes.publish(entries, outcomes, in: store)
     if let mark = SnapshotMark(last.command) { onSnapshotMark?(mark) }
     status.reached(applied)
     if transaction.operations > 0 { roots.changed() }

@@ -13,25 +13,32 @@ struct LogMaintenance {
 
   private let log: WriteAheadLog
   private let holds: LogHolds
+  private let history: LogHistory
   private let disk: DiskSpaceMonitor
   private let status: ReplicaStatus
   /// The last entry that a flush of the state covers.
   private var flushed = LogIndex.zero
+  /// The last entry before the watch history, as of the last flush.
+  private var expired = LogIndex.zero
   private var unsampledBytes = 0
   /// When spares are due, unless the log is written before; `nil` once they are prepared.
   private(set) var spareTime: Duration?
   private var latestSpareTime: Duration
 
-  init(of log: WriteAheadLog, holds: LogHolds, disk: DiskSpaceMonitor, status: ReplicaStatus, now: Duration) {
+  init(
+    of log: WriteAheadLog, holds: LogHolds, history: LogHistory, disk: DiskSpaceMonitor,
+    status: ReplicaStatus, now: Duration
+  ) {
     self.log = log
     self.holds = holds
+    self.history = history
     self.disk = disk
     self.status = status
     spareTime = now + Self.sparePause
     latestSpareTime = now + Self.longestSparePause
   }
 
-  /// Drops the entries that no restart, member or hold needs.
+  /// Drops the entries that no restart, member, watcher or hold needs.
   mutating func trim(flushed index: LogIndex?, _ raft: borrowing RaftCore, _ members: MemberFeed?) throws {
     guard status.halt == nil else { return }
     // What members need changes without a flush.
@@ -41,10 +48,14 @@ struct LogMaintenance {
     if members != nil { shared = min(raft.sharedLog, shared ?? .maximum) }
     let retention = disk.retention(upTo: status.keptLogBytes)
     var last = retention.droppable(flushed: flushed, shared: shared, retained: log.retainedBytes)
+    if index != nil { expired = history.lastExpired(in: log, memberBytes: status.keptLogBytes) }
+    if disk.accepted == .newData { last = min(last, expired) }
     if let first = members?.firstRead { last = min(last, LogIndex(first.rawValue - 1)) }
     try log.drop(through: last)
     if let members { members.write(log.takeMaps(through: flushed)) }
   }
+
+  func answerWatchers() { history.answerRequests(from: log) }
 
   /// Counts one write and sync of the log.
   mutating func wrote(_ ready: Ready) {
@@ -72,6 +83,7 @@ struct LogMaintenance {
 final class LogHolds: Sendable {
   enum Holder: Hashable, Sendable {
     case repair
+    case watch(UInt64)
   }
 
   private let holds = Mutex<[Holder: LogIndex]>([:])

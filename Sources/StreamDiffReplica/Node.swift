@@ -79,9 +79,11 @@ final class Node {
   init(
     log: NodeLog, raft: RaftCore, feed: StateFeed, clock: GroupClock, disk: DiskSpaceMonitor,
     status: ReplicaStatus, members: MemberFeed?, directory: DirectoryNotes, holds: LogHolds,
+    history: LogHistory,
     followerReads: FollowerReads, now: Duration
   ) {
-    maintenance = LogMaintenance(of: log.disk, holds: holds, disk: disk, status: status, now: now)
+    maintenance = LogMaintenance(
+      of: log.disk, holds: holds, history: history, disk: disk, status: status, now: now)
     (self.log, self.raft, self.feed, self.clock) = (log, raft, feed, clock)
     (self.disk, self.status, self.members) = (disk, status, members)
     self.directory = directory
@@ -132,6 +134,7 @@ final class Node {
       followerReads.advance(&raft, applied: status.applied, now: now)
       if let request = events.transfer.take() { transfer.begin(request, &raft, status, now) }
       let hasWritten = try settle(now)
+      maintenance.answerWatchers()
       maintenance.prepareSpares(afterWrite: hasWritten, now: now)
     } catch {
       fail(error, &events)

@@ -58,6 +58,8 @@ public struct ReplicaLimits: Hashable, Sendable {
   public var queuedMessageBytes = 32 << 20
   /// Bytes of log that are kept for members that lack entries; see `LogRetention`.
   public var keptLogBytes: UInt64 = 1 << 30
+  /// The log that is kept for watchers. A server sets this from `ServerConfiguration.watchHistory`.
+  package var watchHistory = WatchHistory.bytes(0)
   /// Bytes of log up to which a member that lags receives them without a look for a cheaper way.
   public var cheapLogBytes: UInt64 = 64 << 20
   /// Payload bytes of the log's end that stay in memory for other members.

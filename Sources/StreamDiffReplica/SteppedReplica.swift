@@ -57,6 +57,8 @@ package final class SteppedReplica: @unchecked Sendable {  // each part is used 
   private let links: (any PeerLinks)?
   private let inbox: NodeInbox
   private let logHolds = LogHolds()
+  package let logHistory: LogHistory
+  package var changes: ChangeFeed { apply.changes }
   private let applying: ApplyQueue
   private let clock: GroupClock
   private let unapplied: UnappliedChanges
@@ -156,12 +158,14 @@ package final class SteppedReplica: @unchecked Sendable {  // each part is used 
       unapplied: unapplied, replayEnd: log.lastIndex)
     let lagReader = LagReader(node: inbox, log: directory.logPath, configuration.fileSystem) { call(.lag) }
     self.lagReader = lagReader
+    logHistory = LogHistory(limits: limits, holds: logHolds, node: inbox)
     node = Node(
       log: NodeLog(log, capacity: links == nil ? 0 : limits.recentBytes), raft: raft,
       feed: StateFeed(applying, applied: applied, limits: limits), clock: clock, disk: disk, status: status,
       members: links.map { MemberFeed($0, reader: lagReader, cheapLogBytes: limits.cheapLogBytes) },
       directory: DirectoryNotes(path: directory.path, fileSystem: configuration.fileSystem),
-      holds: logHolds, followerReads: FollowerReads(timers: configuration.timers, seed: configuration.seed),
+      holds: logHolds, history: logHistory,
+      followerReads: FollowerReads(timers: configuration.timers, seed: configuration.seed),
       now: now)
     apply.onSnapshotMark = { configuration.onSnapshotMark?($0, store, status.withdrawal ?? disk.refusal) }
     for damage in store.damagedLeaves { status.noteDamage(damage) }
@@ -197,6 +201,7 @@ package final class SteppedReplica: @unchecked Sendable {  // each part is used 
     let deadline = node.step(events ?? Node.Events(progress: inbox.takeProgress()), now: now)
     if node.hasEnded {
       refuseProposals()
+      logHistory.close()
       return .ended
     }
     // The step may have changed what the node waits for, and the inbox calls it for nothing else: ask again.

@@ -122,6 +122,12 @@ struct Serve: AsyncParsableCommand {
     @Option(
       parsing: .unconditional,
       help: ArgumentHelp(
+        "Log that is kept for watchers that resume or fall behind (64MiB).", valueName: "bytes"))
+    var watchHistory: ByteSize?
+
+    @Option(
+      parsing: .unconditional,
+      help: ArgumentHelp(
         "Time within which an interrupted sender can continue its session; 200ms to 31 days.",
         valueName: "1h|90s|500ms"))
     var sessionLifetime = TimeSpan(SessionExpiryPolicy.defaultLifetime)
@@ -246,6 +252,7 @@ struct Serve: AsyncParsableCommand {
       server.storeCredentials = flags.storeCredentials
       server.isInsecure = flags.insecure
       server.tunables = tunables.given + logKeep + snapshots.given + zones.given
+      server.watchHistory = flags.watchHistory.map { .bytes($0.bytes) } ?? .automatic
       server.traceDirectory = flags.trace
       if flags.probe {
         try server.probe(logger: logger)

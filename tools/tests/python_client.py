@@ -244,7 +244,7 @@ class PythonClient(unittest.TestCase):
         self.assertStatus(grpc.StatusCode.RESOURCE_EXHAUSTED, raw, bytes(5 << 20))
 
     def test_an_unknown_method_or_service_is_unimplemented(self):
-        for path in ("/streamdiff.v1.KeyValue/Frobnicate", "/no.such.Service/Get", "/streamdiff.v1.KeyValue/Watch"):
+        for path in ("/streamdiff.v1.KeyValue/Frobnicate", "/no.such.Service/Get"):
             self.assertStatus(grpc.StatusCode.UNIMPLEMENTED, self.channel.unary_unary(path), b"")
 
     def test_compression_that_is_not_spoken_is_unimplemented(self):

@@ -26,6 +26,7 @@ ALLOWED = {
     "StreamDiff/Sync": ANY_ROLE,  # until its hello
     "KeyValue/Get": READERS,
     "KeyValue/Scan": READERS,
+    "KeyValue/Watch": READERS,
     "KeyValue/Put": WRITERS,
     "KeyValue/Delete": WRITERS,
     "Tuning/Get": READERS,

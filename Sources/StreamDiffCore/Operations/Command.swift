@@ -54,6 +54,17 @@ public struct OperationBatch: Hashable, Sendable {
 }
 
 extension Command {
+  /// The operations that the command carries. Apart from a drop, nothing else changes the entries of a keyspace.
+  package var batch: OperationBatch? {
+    switch self {
+    case .operations(let batch): batch
+    case .migration(let step): step.batch
+    case .noop, .createKeyspace, .openSession, .expireSessions, .leave, .seal, .members, .mark, .verdict,
+      .featureLevel, .dropKeyspace, .control:
+      nil
+    }
+  }
+
   /// Returns the command with `time` as the time of its proposal, if it has one.
   public func stamped(at time: LogTime) -> Command {
     switch self {

@@ -19,7 +19,7 @@ public struct DifferenceEstimate: Hashable, Sendable {
 
   /// Takes note of a log entry.
   public mutating func add(_ command: Command) {
-    guard case .operations(let batch) = command else { return }
+    guard let batch = command.batch else { return }
     let (name, bytes) = (Array(batch.keyspace.description.utf8), batch.operations.bytes)
     for operation in batch.operations {
       let value = operation.kind == .put ? operation.value.count : 0

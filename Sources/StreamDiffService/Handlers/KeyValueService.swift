@@ -25,7 +25,7 @@ public struct KeyValueService: Sendable {
     (self.replica, self.pool, self.counters, self.governor) = (replica, pool, counters, governor)
   }
 
-  /// `Watch` is missing: a method that is not registered is UNIMPLEMENTED.
+  /// `WatchService` serves `Watch`.
   public var router: RPCRouter {
     RPCRouter([
       "/\(Self.name)/Get": .largeUnary(get),

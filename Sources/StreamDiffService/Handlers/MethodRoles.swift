@@ -16,6 +16,7 @@ enum MethodRoles {
 
     "/streamdiff.v1.KeyValue/Get": keyed(.reader) { try GetRequest(decoding: $0).keyspace },
     "/streamdiff.v1.KeyValue/Scan": keyed(.reader) { try ScanRequest(decoding: $0).keyspace },
+    "/streamdiff.v1.KeyValue/Watch": keyed(.reader) { try WatchRequest(decoding: $0).keyspace },
     "/streamdiff.v1.KeyValue/Put": keyed(.writer) { try PutRequest(decoding: $0).keyspace },
     "/streamdiff.v1.KeyValue/Delete": keyed(.writer) { try DeleteRequest(decoding: $0).keyspace },
     "/streamdiff.v1.StreamDiff/Sync": .byOpening(permissions(forSync:)),

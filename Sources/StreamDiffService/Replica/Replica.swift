@@ -18,6 +18,7 @@ import Synchronization
 public final class Replica: Sendable {
   public let configuration: ReplicaConfiguration
   private let parts: SteppedReplica
+  let watches: WatchHub
   private let threads: Mutex<[WorkerThread]>
   /// How often the node took proposals: tasks wait here for room in its inbox.
   private let takings: AsyncCondition<UInt64>
@@ -56,6 +57,7 @@ public final class Replica: Sendable {
     (self.configuration, self.parts, self.start, self.takings) = (configuration, parts, start, takings)
     let watchdog = AsyncCondition(NodeWatchdog(timers: configuration.timers))
     self.watchdog = watchdog
+    watches = WatchHub(feed: parts.changes, history: parts.logHistory)
     threads = Mutex(
       ReplicaPart.allCases.map { part in
         let thread = WorkerThread("sd-\(part)") {
@@ -418,6 +420,7 @@ public final class Replica: Sendable {
       return threads
     }
     guard !threads.isEmpty else { return }
+    watches.close()
     parts.finish(ReplicaError(.unavailable, "the replica is going down"))
     for thread in threads { thread.join() }
     try parts.close()

@@ -15,6 +15,10 @@ public final class ServiceCounters: Sendable {
   public let copyBytes = Count()
   let received = TransferTotals(kind: "push")
   let sent = TransferTotals(kind: "pull")
+  /// Events and net effects sent to watchers, and watches that ended with OUT_OF_RANGE.
+  let watchEvents = Count()
+  let watchCollapses = Count()
+  let watchesOutOfRange = Count()
   /// Linearizable reads that this member served as a follower, and those that it left to the leader.
   let followerReads = Count()
   let declinedFollowerReads = Count()
@@ -28,6 +32,8 @@ public final class ServiceCounters: Sendable {
       ("requests_ok_scan", scan.value), ("requests_ok_status", status.value),
       ("requests_ok_push", push.value), ("requests_ok_pull", pull.value),
       ("copies_taken", copies.value), ("copy_bytes", copyBytes.value),
+      ("watch_events", watchEvents.value), ("watch_collapses", watchCollapses.value),
+      ("watches_out_of_range", watchesOutOfRange.value),
       ("follower_reads", followerReads.value), ("follower_reads_declined", declinedFollowerReads.value),
     ]
   }

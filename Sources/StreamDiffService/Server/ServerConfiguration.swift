@@ -26,6 +26,8 @@ public struct ServerConfiguration: Sendable {
   public var traceDirectory: String?
   /// The file with passwords and certificates for the stores of migrations.
   public var storeCredentials: String?
+  /// How far back a watch can resume.
+  public var watchHistory = WatchHistory.automatic
   public var hooks = ServerHooks()
   /// The version that `status` reports.
   public var version: String

@@ -101,6 +101,7 @@ public final class StreamDiffServer: Sendable {
         fileSystem: configuration.replica.fileSystem, logger: logger)
       var settings = configuration.replica
       settings.counters = monitoring.counters
+      settings.limits.watchHistory = configuration.watchHistory
       settings.onSnapshotMark = { snapshots.reached($0, $1, obstacle: $2) }
       let (replica, membership) = try Membership.open(settings, dialer: dialer, logger: logger)
       snapshots.load()
@@ -144,6 +145,9 @@ public final class StreamDiffServer: Sendable {
       tuning: tuning, tls: tls, version: configuration.version)
     statusSources.add { [supervisor] report, replica in
       if let replica { supervisor.membership?.zones.report(on: replica, to: &report) }
+    }
+    statusSources.add { report, replica in
+      report.add(.gauge("watchers", "Open watches."), replica?.watches.count ?? 0)
     }
     statusSources.add { [migrations] report, _ in migrations.report(to: &report) }
     statusSources.add { [weak self, health, supervisor] report, _ in
@@ -291,6 +295,7 @@ public final class StreamDiffServer: Sendable {
     let migrationHost = migrations.host(for: replica, pool: pool, sessions: registry)
     keyValue.migrations = MigrationRouter(migrationHost)
     var router = keyValue.router
+    router.merge(WatchService(keyValue: keyValue, background: background).router)
     router.merge(group.router)
     router.merge(ZoneService(replica: replica, zones: zones).router)
     router.merge(ScrubService(replica: replica, pool: pool).router)

@@ -28,6 +28,10 @@ public struct ClientFailure: Error, Hashable, Sendable, CustomStringConvertible 
     case sourceChanged
     /// A conditional put found another value than it expected, and changed nothing.
     case conflict
+    /// The servers cannot continue a watch from its index. Scan, then watch after the index of the scan.
+    case historyLost
+    /// The watched keyspace was dropped.
+    case keyspaceDropped
   }
 
   public let kind: Kind

@@ -111,6 +111,8 @@ final class CallPipe: Sendable {
     }
   }
 
+  /// See `ServerStream.markResumable`.
+  let isResumable = Atomic(false)
   private let state: Mutex<State>
   /// The credit of consumed messages travels with the next visit. No visit is made for less than this while the task
   /// waits, and for less than `busyCreditBytes` while more messages are there.

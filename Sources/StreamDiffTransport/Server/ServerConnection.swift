@@ -2,6 +2,7 @@ import DequeModule
 import Logging
 import NIOCore
 import StreamDiffWire
+import Synchronization
 
 /// The server's end of a connection: requests become calls, calls become responses.
 final class ServerConnection: HTTP2Connection {
@@ -192,7 +193,10 @@ final class ServerConnection: HTTP2Connection {
     session.shutdownNotice()
     // When the PING is acknowledged, everything has arrived that the client sent before it read the notice.
     drainPing = ping()
-    queue.loop.assumeIsolated().scheduleTask(in: .seconds(1)) { [weak self] in self?.stopAccepting() }
+    queue.loop.assumeIsolated().scheduleTask(in: .seconds(1)) { [weak self] in
+      self?.stopAccepting()
+      self?.cutResumableCalls()
+    }
     watchDeadline(.now() + limits.drainCheckInterval)
     scheduleFlush()
   }
@@ -200,6 +204,17 @@ final class ServerConnection: HTTP2Connection {
   private func stopAccepting() {
     guard isDraining, isOpen else { return }
     session.goAway(.noError, "the server is shutting down")
+    flush()
+  }
+
+  /// Keeps slow readers of resumable calls from delaying the drain.
+  private func cutResumableCalls() {
+    let resumable = calls.values.filter { call in
+      if case .stream(let pipe, _) = call.kind { pipe.isResumable.load(ordering: .relaxed) } else { false }
+    }
+    guard isOpen, !resumable.isEmpty else { return }
+    guard resumable.count < calls.count else { return closeNow("the server is shutting down") }
+    for call in resumable { session.reset(call.stream, .cancel) }
     flush()
   }
 

@@ -75,6 +75,9 @@ public final class ServerStream: Sendable {
   /// is back.
   public static let shuttingDown = RPCError(.unavailable, "the server is shutting down")
 
+  /// Lets a draining server discard what the client has not read, because the client can resume the call elsewhere.
+  package func markResumable() { pipe.isResumable.store(true, ordering: .relaxed) }
+
   /// Returns when the server drains. A handler that only waits for its client ends then.
   public func untilDraining() async throws(CancellationError) { try await server.untilDraining() }
 

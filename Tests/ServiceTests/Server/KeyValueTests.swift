@@ -83,17 +83,15 @@ import Testing
     }
   }
 
-  @Test("bytes that are no message are INVALID_ARGUMENT, and Watch is UNIMPLEMENTED")
+  @Test("bytes that are no message are INVALID_ARGUMENT")
   func foreign() async throws {
     try await withServer { _, client in
-      for method in ["Get", "Put", "Delete"] {
+      for method in ["Get", "Put", "Delete", "Watch"] {
         let code = await statusCode {
           try await client.unary("/streamdiff.v1.KeyValue/\(method)", .init(bytes: [0xff, 0xff, 0xff]))
         }
         #expect(code == .invalidArgument, "\(method)")
       }
-      let watch = await statusCode { try await client.unary("/streamdiff.v1.KeyValue/Watch", .init()) }
-      #expect(watch == .unimplemented)
     }
   }
 

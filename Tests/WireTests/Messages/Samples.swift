@@ -20,6 +20,13 @@ enum Samples {
     DeleteRequest(key: [1], expectation: .digest(digest)),
     DeleteRequest(key: [1]),
     DeleteResponse(index: LogIndex(13)),
+    WatchRequest(keyspace: "k", prefix: [1], after: LogIndex(7), keysOnly: true),
+    WatchUpdate(
+      index: LogIndex(7),
+      events: [
+        WatchEvent(key: [1], value: [], index: LogIndex(9)),
+        WatchEvent(key: [2], value: nil, index: LogIndex(9)),
+      ], isCollapsed: true, hasMore: true),
     ScanRequest(keyspace: "k", prefix: [1], after: [1, 2], limit: 10, keysOnly: true),
     ScanResponse(
       entries: (0..<300).map { .init(key: [UInt8($0 / 2), 1], value: Array(repeating: 1, count: $0)) },

@@ -1177,7 +1177,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__scan_entry__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__scan_entry__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__watch_request__field_descriptors[3] =
+static const ProtobufCFieldDescriptor streamdiff__v1__watch_request__field_descriptors[6] =
 {
   {
     "keyspace",
@@ -1215,16 +1215,55 @@ static const ProtobufCFieldDescriptor streamdiff__v1__watch_request__field_descr
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "keys_only",
+    4,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__WatchRequest, keys_only),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "group_id",
+    5,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BYTES,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__WatchRequest, group_id),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "min_index",
+    6,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__WatchRequest, min_index),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__watch_request__field_indices_by_name[] = {
   2,   /* field[2] = after_index */
+  4,   /* field[4] = group_id */
+  3,   /* field[3] = keys_only */
   0,   /* field[0] = keyspace */
+  5,   /* field[5] = min_index */
   1,   /* field[1] = prefix */
 };
 static const ProtobufCIntRange streamdiff__v1__watch_request__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 3 }
+  { 0, 6 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__watch_request__descriptor =
 {
@@ -1234,14 +1273,14 @@ const ProtobufCMessageDescriptor streamdiff__v1__watch_request__descriptor =
   "Streamdiff__V1__WatchRequest",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__WatchRequest),
-  3,
+  6,
   streamdiff__v1__watch_request__field_descriptors,
   streamdiff__v1__watch_request__field_indices_by_name,
   1,  streamdiff__v1__watch_request__number_ranges,
   (ProtobufCMessageInit) streamdiff__v1__watch_request__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__watch_response__field_descriptors[2] =
+static const ProtobufCFieldDescriptor streamdiff__v1__watch_response__field_descriptors[6] =
 {
   {
     "index",
@@ -1267,15 +1306,67 @@ static const ProtobufCFieldDescriptor streamdiff__v1__watch_response__field_desc
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "collapsed",
+    3,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__WatchResponse, collapsed),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "more",
+    4,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__WatchResponse, more),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "kind",
+    5,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_ENUM,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__WatchResponse, kind),
+    &streamdiff__v1__keyspace_kind__descriptor,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "group_id",
+    6,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BYTES,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__WatchResponse, group_id),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__watch_response__field_indices_by_name[] = {
+  2,   /* field[2] = collapsed */
   1,   /* field[1] = events */
+  5,   /* field[5] = group_id */
   0,   /* field[0] = index */
+  4,   /* field[4] = kind */
+  3,   /* field[3] = more */
 };
 static const ProtobufCIntRange streamdiff__v1__watch_response__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 2 }
+  { 0, 6 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__watch_response__descriptor =
 {
@@ -1285,14 +1376,14 @@ const ProtobufCMessageDescriptor streamdiff__v1__watch_response__descriptor =
   "Streamdiff__V1__WatchResponse",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__WatchResponse),
-  2,
+  6,
   streamdiff__v1__watch_response__field_descriptors,
   streamdiff__v1__watch_response__field_indices_by_name,
   1,  streamdiff__v1__watch_response__number_ranges,
   (ProtobufCMessageInit) streamdiff__v1__watch_response__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__watch_event__field_descriptors[3] =
+static const ProtobufCFieldDescriptor streamdiff__v1__watch_event__field_descriptors[4] =
 {
   {
     "deleted",
@@ -1330,16 +1421,29 @@ static const ProtobufCFieldDescriptor streamdiff__v1__watch_event__field_descrip
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "index",
+    4,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__WatchEvent, index),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__watch_event__field_indices_by_name[] = {
   0,   /* field[0] = deleted */
+  3,   /* field[3] = index */
   1,   /* field[1] = key */
   2,   /* field[2] = value */
 };
 static const ProtobufCIntRange streamdiff__v1__watch_event__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 3 }
+  { 0, 4 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__watch_event__descriptor =
 {
@@ -1349,7 +1453,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__watch_event__descriptor =
   "Streamdiff__V1__WatchEvent",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__WatchEvent),
-  3,
+  4,
   streamdiff__v1__watch_event__field_descriptors,
   streamdiff__v1__watch_event__field_indices_by_name,
   1,  streamdiff__v1__watch_event__number_ranges,

@@ -214,40 +214,89 @@ struct  Streamdiff__V1__ScanEntry
     , {0,NULL}, {0,NULL} }
 
 
+/*
+ * The member that is asked serves a watch from its own state. The first response has no events and gives the
+ * starting index; further ones without events report progress about once a second. A watch ends with:
+ *   UNAVAILABLE, CANCELLED,  resume on any member after the index of the last response
+ *   RESOURCE_EXHAUSTED
+ *   OUT_OF_RANGE             the changes are no longer known: scan, then watch after the index of the scan
+ *   NOT_FOUND                the keyspace was dropped
+ */
 struct  Streamdiff__V1__WatchRequest
 {
   ProtobufCMessage base;
+  /*
+   * need not exist yet
+   */
   char *keyspace;
   ProtobufCBinaryData prefix;
+  /*
+   * of a scan or an earlier response; 0: from now on
+   */
   uint64_t after_index;
+  protobuf_c_boolean keys_only;
+  /*
+   * of an earlier response; another group answers OUT_OF_RANGE
+   */
+  ProtobufCBinaryData group_id;
+  /*
+   * of the last event received, so that a lagging member sends no older value
+   */
+  uint64_t min_index;
 };
 #define STREAMDIFF__V1__WATCH_REQUEST__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__watch_request__descriptor) \
-    , (char *)protobuf_c_empty_string, {0,NULL}, 0 }
+    , (char *)protobuf_c_empty_string, {0,NULL}, 0, 0, {0,NULL}, 0 }
 
 
+/*
+ * About 64 KiB of events at most, plus one event of any size.
+ */
 struct  Streamdiff__V1__WatchResponse
 {
   ProtobufCMessage base;
+  /*
+   * all changes up to here have been sent; always safe to resume after
+   */
   uint64_t index;
   size_t n_events;
   Streamdiff__V1__WatchEvent **events;
+  /*
+   * the net effect of several entries: each touched key once, in key order, from one view
+   */
+  protobuf_c_boolean collapsed;
+  /*
+   * the next response continues this one; otherwise the events lead to the content at `index`
+   */
+  protobuf_c_boolean more;
+  Streamdiff__V1__KeyspaceKind kind;
+  /*
+   * 16 bytes that identify the log which the indexes refer to
+   */
+  ProtobufCBinaryData group_id;
 };
 #define STREAMDIFF__V1__WATCH_RESPONSE__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__watch_response__descriptor) \
-    , 0, 0,NULL }
+    , 0, 0,NULL, 0, 0, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED, {0,NULL} }
 
 
 struct  Streamdiff__V1__WatchEvent
 {
   ProtobufCMessage base;
+  /*
+   * the key may have been absent already
+   */
   protobuf_c_boolean deleted;
   ProtobufCBinaryData key;
   ProtobufCBinaryData value;
+  /*
+   * the entry that made the change, or the view of a collapsed response
+   */
+  uint64_t index;
 };
 #define STREAMDIFF__V1__WATCH_EVENT__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__watch_event__descriptor) \
-    , 0, {0,NULL}, {0,NULL} }
+    , 0, {0,NULL}, {0,NULL}, 0 }
 
 
 /* Streamdiff__V1__GetRequest methods */

@@ -1,0 +1,96 @@
+import NIOCore
+import StreamDiffCore
+import StreamDiffReplica
+import StreamDiffStorage
+import StreamDiffTransport
+import StreamDiffWire
+
+/// `streamdiff.v1.KeyValue/Watch`, which every member serves from its own state.
+struct WatchService: Sendable {
+  let keyValue: KeyValueService
+  /// Low-priority threads. Watchers run here, so that they do not delay replication.
+  let background: ReadPool
+
+  private var replica: Replica { keyValue.replica }
+  private var counters: ServiceCounters { keyValue.counters }
+
+  var router: RPCRouter { RPCRouter(["/\(KeyValueService.name)/Watch": .stream(watch)]) }
+
+  @Sendable private func watch(_ stream: ServerStream) async throws {
+    stream.markResumable()
+    do {
+      try await withThrowingTaskGroup(of: Void.self) { group in
+        defer { group.cancelAll() }
+        group.addTask(executorPreference: background) { try await serve(stream) }
+        group.addTask {
+          try await stream.untilDraining()
+          throw ServerStream.shuttingDown
+        }
+        try await group.next()
+      }
+    } catch {
+      replica.noteDamage(error)
+      let failure = RPCError(mapping: error)
+      if failure.status.code == .outOfRange { counters.watchesOutOfRange.add(1) }
+      throw failure
+    }
+  }
+
+  private func serve(_ stream: ServerStream) async throws {
+    guard let bytes = try await stream.next() else {
+      throw GRPCStatus(.invalidArgument, "a watch takes one request; there was none")
+    }
+    let request = try WatchRequest(decoding: bytes)
+    let keyspace = try KeyValueService.keyspace(request.keyspace)
+    guard request.prefix.count <= Limits.keyBytes else {
+      throw GRPCStatus(.invalidArgument, "a prefix has at most \(Limits.keyBytes) bytes")
+    }
+    guard !SnapshotRead.isRequested(by: stream.metadata) else {
+      throw GRPCStatus(.invalidArgument, "a snapshot does not change: watch after its index instead")
+    }
+    try await checkGroup(request.group)
+    // Zero would not be a position to resume from.
+    try await reach(max(request.after, request.minimumIndex, LogIndex(1)), in: keyspace)
+    let filter = WatchFilter(keyspace: keyspace, prefix: request.prefix, keysOnly: request.keysOnly)
+    let watch = ReplicaWatch(replica, filter, pool: background)
+    watch.reportsEveryIndex = false
+    watch.reserve = { try await stream.reserveSpace(for: $0) }
+    try await watch.run(after: request.after == .zero ? nil : request.after) { update in
+      if update.events.isEmpty, let moved = keyValue.relocation(of: keyspace) { throw moved }
+      counters.watchEvents.add(update.events.count)
+      if update.isCollapsed, !update.hasMore { counters.watchCollapses.add(1) }
+      try await stream.send(update.encode())
+    }
+  }
+
+  /// A single server that has since become a group still accepts the id that it reported before.
+  private func checkGroup(_ wanted: GroupID?) async throws {
+    guard let wanted, wanted != replica.members?.group, await wanted != replica.soleGroupID(pool: background)
+    else { return }
+    throw GRPCStatus(
+      .outOfRange,
+      "the watch began in group \(wanted), and this server belongs to another one: scan, then watch after the index of the scan"
+    )
+  }
+
+  /// Brings this replica up to date if it can, and checks that it has applied `index`.
+  private func reach(_ index: LogIndex, in keyspace: KeyspaceName) async throws {
+    var isCurrent = await keyValue.followerReads?.admits(keyspace) ?? false
+    if !isCurrent {
+      do {
+        try await replica.waitUntilCurrent()
+        isCurrent = true
+      } catch let error as ReplicaError where error.code == .notLeader {}
+    }
+    let applied = replica.store.appliedIndex
+    guard applied < index else { return }
+    guard isCurrent else {
+      throw GRPCStatus(
+        .unavailable, "this member has not applied index \(index.rawValue) yet: try another one")
+    }
+    throw GRPCStatus(
+      .outOfRange,
+      "index \(index.rawValue) is ahead of the group, which is at \(applied.rawValue): scan, then watch after the index of the scan"
+    )
+  }
+}

@@ -1,0 +1,254 @@
+import StreamDiffCore
+import StreamDiffReplica
+import StreamDiffStorage
+import StreamDiffWire
+import Synchronization
+
+extension Replica {
+  /// Reports applied changes until it throws. Progress follows every applied batch, so an update's index can serve as a barrier.
+  /// - Parameter index: at most the applied index; `nil` starts there.
+  /// - Throws: see `ReplicaWatch.run`.
+  func watch(
+    _ filter: WatchFilter, after index: LogIndex?, pool: ReadPool, _ visit: (WatchUpdate) async throws -> Void
+  ) async throws {
+    try await ReplicaWatch(self, filter, pool: pool).run(after: index, visit)
+  }
+
+  /// The id that stands for the group of a server that was never in one; `nil` if it cannot be stored.
+  func soleGroupID(pool: ReadPool) async -> GroupID? {
+    if let known = watches.directoryID.withLock({ $0 }) { return known }
+    guard let directory = try? await pool.run({ try self.directoryID() }) else { return nil }
+    let id = GroupID(high: directory.high, low: directory.low)
+    watches.directoryID.withLock { $0 = id }
+    return id
+  }
+}
+
+/// One watcher of a replica. It reads the shared buffer of applied changes, or the log if the buffer lacks them.
+final class ReplicaWatch {
+  /// Bytes of events in one update, before the event that exceeds it.
+  private static let pageBytes = 64 << 10
+  private static let longestPage = pageBytes + OperationEncoding.maximumBytes
+  /// Updates up to this size need no reservation.
+  private static let smallPage = 16 << 10
+  /// Rounded up by the hub's ticks.
+  private static let progressInterval = Duration.milliseconds(900)
+  private static let stopped = GRPCStatus(
+    .unavailable, "the replica has stopped: resume the watch on another member")
+
+  /// Whether progress is reported after every applied batch, in addition to the periodic reports.
+  var reportsEveryIndex = true
+  /// Waits until the receiver can take an update of this size. Large updates are not kept in memory meanwhile.
+  var reserve: ((_ bytes: Int) async throws -> Void)?
+
+  private let replica: Replica
+  private let filter: WatchFilter
+  private let pool: ReadPool
+  private var cursor = WatchCursor(after: .zero)
+  private var quorum: QuorumWatch
+  private var group: GroupID?
+  private var lastSent = Duration.zero
+  private var hasReserved = false
+  private var hub: WatchHub { replica.watches }
+
+  init(_ replica: Replica, _ filter: WatchFilter, pool: ReadPool) {
+    self.replica = replica
+    self.filter = filter
+    self.pool = pool
+    quorum = QuorumWatch(timers: replica.configuration.timers)
+    // A replica that has just started gets the usual time to hear from a leader.
+    _ = quorum.observe(contact: replica.lastHeartbeat ?? replica.now, now: replica.now)
+  }
+
+  /// - Throws: OUT_OF_RANGE if changes are no longer known, NOT_FOUND if the keyspace was dropped, UNAVAILABLE if this replica
+  ///   cannot go on, or the error of `visit`.
+  func run(after index: LogIndex?, _ visit: (WatchUpdate) async throws -> Void) async throws {
+    let subscription = hub.subscribe(to: filter.keyspace)
+    defer { hub.unsubscribe(subscription) }
+    let applied = replica.store.appliedIndex
+    cursor = WatchCursor(after: index ?? applied)
+    group = replica.members?.group
+    if group == nil { group = await replica.soleGroupID(pool: pool) }
+    try checkHealth()
+    let isResuming = cursor.index < applied
+    if isResuming {
+      try checkDrops()
+      _ = try await locate(cursor.index + 1...applied)
+    }
+    try await send(WatchUpdate(index: cursor.index), visit)
+    if isResuming { try await catchUp(subscription, visit) }
+    var wakeups = subscription.wakeups.makeAsyncIterator()
+    repeat {
+      while try await step(subscription, visit) { await Task.yield() }
+    } while await wakeups.next() != nil
+    try Task.checkCancellation()
+    throw Self.stopped
+  }
+
+  /// - Returns: whether more changes are waiting.
+  private func step(_ subscription: WatchHub.Subscription, _ visit: (WatchUpdate) async throws -> Void)
+    async throws -> Bool
+  {
+    try checkHealth()
+    let applied = hub.feed.withBuffer { $0.applied }
+    var next = cursor
+    guard var update = try readBuffer(&next) else {
+      try await catchUp(subscription, visit)
+      return true
+    }
+    let bytes = update.events.reduce(0) { $0 + $1.bytes }
+    if bytes > Self.smallPage, reserve != nil, !hasReserved {
+      update.events = []
+      try await reserveSpace(bytes)
+      return true
+    }
+    let isNews = !update.events.isEmpty || reportsEveryIndex && next.index > cursor.index
+    cursor = next
+    if isNews || replica.now - lastSent >= Self.progressInterval { try await send(update, visit) }
+    return cursor.index < applied || update.hasMore
+  }
+
+  /// - Returns: `nil` if the watcher has fallen behind the buffer.
+  private func readBuffer(_ cursor: inout WatchCursor) throws -> WatchUpdate? {
+    switch hub.feed.withBuffer({ $0.read(filter.keyspace, after: cursor.index) }) {
+    case .behind: return nil
+    case .dropped: throw dropped
+    case .changes(let changes, let last):
+      return cursor.read(changes, through: last, matching: filter, maximumBytes: Self.pageBytes)
+    }
+  }
+
+  private func reserveSpace(_ bytes: Int) async throws {
+    if !hasReserved { try await reserve?(bytes) }
+    hasReserved = true
+  }
+
+  private func send(_ update: WatchUpdate, _ visit: (WatchUpdate) async throws -> Void) async throws {
+    var update = update
+    update.kind = replica.store.keyspace(named: filter.keyspace)?.kind
+    update.group = group
+    try await visit(update)
+    hasReserved = false
+    lastSent = replica.now
+  }
+
+  // MARK: Net effect
+
+  /// Sends the net effect of the log from the cursor to the current state.
+  private func catchUp(_ subscription: WatchHub.Subscription, _ visit: (WatchUpdate) async throws -> Void)
+    async throws
+  {
+    hub.history.keep(after: cursor.index, for: subscription.id)
+    defer { hub.history.keep(after: nil, for: subscription.id) }
+    let view = try await pool.run { [replica] in try replica.view() }
+    try checkDrops()
+    var next: [UInt8]? = []
+    while let start = next {
+      let effect = try await hub.runPass {
+        try await readLog(
+          into: NetEffect(prefix: filter.prefix, from: start, maximumBytes: $0), through: view.index)
+      }
+      defer { hub.release(bytes: effect.bytes) }
+      next = effect.end
+      var keys = try await pool.run { effect.sortedKeys() }
+      repeat {
+        try checkHealth()
+        try await reserveSpace(Self.longestPage)
+        let events = try await takeEvents(of: &keys, in: view)
+        let hasMore = next != nil || !keys.remaining.isEmpty
+        let index = hasMore ? cursor.index : view.index
+        try await send(WatchUpdate(index: index, events: events, isCollapsed: true, hasMore: hasMore), visit)
+      } while !keys.remaining.isEmpty
+    }
+    cursor = WatchCursor(after: view.index)
+  }
+
+  private func takeEvents(of keys: inout NetEffect.Keys, in view: StateView) async throws -> [WatchEvent] {
+    let record = view.keyspace(named: filter.keyspace)
+    let page = try await pool.run { [keys, filter] in
+      var rest = keys
+      let events = try rest.takeEvents(at: view.index, maximumBytes: Self.pageBytes) { key in
+        guard let record else { return nil }
+        guard filter.keysOnly else { return try view.get(key, in: record) }
+        return try view.digests(in: record, ranges: [(key, key + [0])]).isEmpty ? nil : []
+      }
+      return (events: events, rest: rest)
+    }
+    keys = page.rest
+    return page.events
+  }
+
+  private func readLog(into empty: NetEffect, through last: LogIndex) async throws -> NetEffect {
+    let effect = Mutex(empty)
+    var next = cursor.index + 1
+    while next <= last {
+      for section in try await locate(next...last) {
+        try Task.checkCancellation()
+        do {
+          try await pool.run { [filter] in
+            for entry in try LogSectionReader().read(section) where entry.index <= last {
+              guard let batch = try Command(decoding: entry.payload).batch, batch.keyspace == filter.keyspace
+              else { continue }
+              effect.withLock { $0.add(batch) }
+            }
+          }
+        } catch is StorageError {
+          // The segment was reused, or it is damaged. The state does not depend on it.
+          throw historyLost
+        }
+        next = section.end
+      }
+    }
+    return effect.withLock { $0 }
+  }
+
+  private func locate(_ range: ClosedRange<LogIndex>) async throws -> [LogSection] {
+    let answer = await withCheckedContinuation { continuation in
+      hub.history.locate(range) { continuation.resume(returning: $0) }
+    }
+    switch answer {
+    case .sections(let sections): return sections
+    case .trimmed: throw historyLost
+    case .stopped: throw Self.stopped
+    }
+  }
+
+  // MARK: Reasons to end
+
+  /// A replica that no longer follows its group ends its watches, since progress messages would hide that.
+  private func checkHealth() throws {
+    try Task.checkCancellation()
+    if let reason = replica.failure ?? replica.withdrawal ?? replica.halt {
+      throw GRPCStatus(.unavailable, reason.detail)
+    }
+    guard replica.hasOtherVoters else { return }
+    guard !replica.isStalled else {
+      throw GRPCStatus(
+        .unavailable, "the disk of this member does not respond: resume the watch on another one")
+    }
+    let now = replica.now
+    _ = quorum.observe(contact: replica.raft.role == .leader ? now : replica.lastHeartbeat, now: now)
+    guard quorum.hasQuorum else {
+      throw GRPCStatus(
+        .unavailable, "this member has no contact with a leader: resume the watch on another one")
+    }
+  }
+
+  private func checkDrops() throws {
+    guard let refusal = replica.store.drops.refusal(ofPushTo: filter.keyspace, since: cursor.index) else {
+      return
+    }
+    throw refusal == .dropped(filter.keyspace) ? dropped : historyLost
+  }
+
+  private var dropped: GRPCStatus {
+    GRPCStatus(.notFound, "keyspace \(filter.keyspace) was dropped after index \(cursor.index.rawValue)")
+  }
+
+  private var historyLost: GRPCStatus {
+    GRPCStatus(
+      .outOfRange,
+      "the changes after index \(cursor.index.rawValue) are beyond this member's --watch-history: scan, then watch "
+        + "after the index of the scan")
+  }
+}

@@ -1,0 +1,93 @@
+import NIOCore
+public import StreamDiffCore
+import StreamDiffTransport
+import StreamDiffWire
+
+extension StreamDiffClient {
+  /// Passes the changes of keys with `prefix` to `visit`, in index order, until the task is cancelled or `visit` throws.
+  ///
+  /// The first update has no events and gives the starting index. From then on the watch reconnects for as long as it takes,
+  /// and resumes without a gap. A watcher that resumes or reads slowly gets collapsed updates.
+  /// - Parameter index: the index of a scan or of an earlier update; `nil` starts now.
+  /// - Throws: the reason `.historyLost` if the caller has to scan again, or `.keyspaceDropped`.
+  public nonisolated(nonsending) func watch(
+    prefix: [UInt8] = [], in keyspace: KeyspaceName = .default, after index: LogIndex? = nil,
+    keysOnly: Bool = false, _ visit: nonisolated(nonsending) (WatchUpdate) async throws -> Void
+  ) async throws(ClientFailure) {
+    // Zero means "now" on the wire. The first entry of a log never changes a key.
+    var request = WatchRequest(
+      keyspace: keyspace.description, prefix: prefix, after: index.map { max($0, LogIndex(1)) } ?? .zero,
+      keysOnly: keysOnly)
+    var hasBegun = false
+    while true {
+      var isVisiting = false
+      do {
+        let (stream, first) = try await openWatch(request)
+        defer { stream.cancel() }
+        hasBegun = true
+        var update = first
+        while true {
+          isVisiting = true
+          try Task.checkCancellation()
+          try await visit(update)
+          isVisiting = false
+          request.after = update.index
+          request.group = update.group ?? request.group
+          request.minimumIndex = max(request.minimumIndex, update.events.last?.index ?? .zero)
+          update = try await Self.nextUpdate(of: stream)
+        }
+      } catch {
+        if isVisiting { throw ClientFailure(error) }
+        guard Task.isCancelled || hasBegun && Self.canResume(after: error) else {
+          throw Self.watchFailure(error)
+        }
+      }
+      do { try await Task.sleep(for: .milliseconds(Int.random(in: 50...150))) } catch {
+        throw ClientFailure(error)
+      }
+    }
+  }
+
+  private func openWatch(_ request: WatchRequest) async throws -> (ClientStream, WatchUpdate) {
+    // A member that was just repaired has no history, and one of an older release has no Watch. Another may have both.
+    var alternatives = connection.servers.count - 1
+    func classify(_ error: any Error) -> ServerFailure? {
+      guard case RPCError.status(let status, _) = error,
+        status.code == .outOfRange || status.code == .unimplemented
+      else { return ServerFailure(error) }
+      alternatives -= 1
+      return alternatives >= 0 ? .unavailable : nil
+    }
+    return try await connection.run(classify: classify) { rpc in
+      let stream = try await rpc.open(Self.path("KeyValue/Watch"))
+      // If the call has already ended, `next` throws the reason.
+      try? await stream.sendLast(request.encode())
+      return (stream, try await IdleTimeout.run(on: stream) { try await Self.nextUpdate(of: stream) })
+    }
+  }
+
+  /// Has no timeout, because computing a net effect may take long. The connection's keepalive detects a lost server.
+  private static func nextUpdate(of stream: ClientStream) async throws -> WatchUpdate {
+    guard let bytes = try await stream.next() else { throw RPCError.lost("the server ended the watch") }
+    return try WatchUpdate(decoding: bytes)
+  }
+
+  /// A server cancels a stream that is not read, and refuses updates while its send buffers are full.
+  private static func canResume(after error: any Error) -> Bool {
+    if ServerFailure(error) != nil { return true }
+    guard case RPCError.status(let status, _) = error else { return false }
+    return status.code == .cancelled || status.code == .resourceExhausted
+  }
+
+  private static func watchFailure(_ error: any Error) -> ClientFailure {
+    let failure = ClientFailure(error)
+    guard case RPCError.status(let status, _) = error else { return failure }
+    switch status.code {
+    case .outOfRange: return ClientFailure(.failed, failure.detail, reason: .historyLost)
+    case .notFound: return ClientFailure(.failed, failure.detail, reason: .keyspaceDropped)
+    case .unimplemented:
+      return ClientFailure(.failed, "the server's release does not support watches: upgrade it")
+    default: return failure
+    }
+  }
+}

@@ -1,0 +1,70 @@
+import ArgumentParser
+import StreamDiffCore
+import StreamDiffService
+
+struct Watch: AsyncParsableCommand {
+  static let configuration = CommandConfiguration(
+    abstract: "Print changes as they happen, as NDJSON.",
+    discussion: """
+      Prints {"index":…,"key":…,"value":…} for a put and {"index":…,"key":…,"deleted":true} for a delete, with \
+      key_base64 and value_base64 for bytes that are not UTF-8. In a directory keyspace it prints "path" and no value.
+
+      The watch reconnects by itself and never skips a change. After --after, a reconnect or slow reading, it prints each \
+      changed key once with its latest value and "collapsed":true. It exits with 1 if the keyspace is dropped, or if the \
+      servers no longer have the changes: then run `scan --json`, and watch after its index.
+
+      Several lines can have the same index. To resume later, save the index of a --progress line.
+
+      Examples:
+        streamdiff watch user/
+        streamdiff watch --keyspace site --after 1042 --progress
+
+      \(Exit.table)
+      """)
+
+  @OptionGroup var server: ServerOptions
+  @OptionGroup var keyspace: KeyspaceOptions
+  @Option(
+    help: ArgumentHelp("Report the changes after this log index. Default: from now on.", valueName: "index"))
+  var after: UInt64?
+  @Flag(help: "Also print {\"index\":…,\"progress\":true} at the start, after changes and every second.")
+  var progress = false
+  @Flag(help: "Leave out the values.") var keysOnly = false
+  @Argument(help: "Only keys that begin with this.") var prefix = ""
+
+  func run() async throws {
+    do {
+      let prefix = try keyBytes(prefix)
+      try await server.connect(.local).closing { client in
+        var kind = try await client.get([0], in: keyspace.name).kind
+        try await client.watch(
+          prefix: prefix, in: keyspace.name, after: after.map { LogIndex($0) },
+          keysOnly: keysOnly || kind == .directory
+        ) { update in
+          kind = update.kind ?? kind
+          Output.write(lines(of: update, isDirectory: kind == .directory))
+        }
+      }
+    } catch {
+      throw Exit.because(of: error)
+    }
+  }
+
+  private func lines(of update: WatchUpdate, isDirectory: Bool) -> [UInt8] {
+    var text: [UInt8] = []
+    for event in update.events {
+      guard let name = isDirectory ? DirectoryListing.path(ofRecord: event.key) : event.key else { continue }
+      text += "{\"index\":\(event.index.rawValue),".utf8
+      text += JSONText.member(isDirectory ? "path" : "key", name)
+      if let value = event.value, !isDirectory, !keysOnly {
+        text += ",".utf8
+        text += JSONText.member("value", value)
+      }
+      if event.value == nil { text += ",\"deleted\":true".utf8 }
+      if update.isCollapsed { text += ",\"collapsed\":true".utf8 }
+      text += "}\n".utf8
+    }
+    if progress, !update.hasMore { text += "{\"index\":\(update.index.rawValue),\"progress\":true}\n".utf8 }
+    return text
+  }
+}
