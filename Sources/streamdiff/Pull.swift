@@ -23,6 +23,7 @@ struct Pull: AsyncParsableCommand {
 
       Examples:
         streamdiff pull ./copy --keyspace site
+        streamdiff pull ./copy --keyspace site --follow
         streamdiff pull ./copy --keyspace site --dry-run
         streamdiff pull ./copy --keyspace site --exclude '*.log' --exclude /cache/
         streamdiff pull users.ndjson --keyspace users
@@ -50,6 +51,7 @@ struct Pull: AsyncParsableCommand {
     @Flag(help: "Keep what only DEST has.") var noDelete = false
     @Flag(help: "Allow deletion of more than half of DEST.") var deleteAnyway = false
     @Flag(help: "Only list what would be written and deleted.") var dryRun = false
+    @Flag(help: "Keep running, and pull again after every change.") var follow = false
     @Option(
       parsing: .singleValue,
       help: ArgumentHelp("Skip paths that match. Repeatable.", valueName: "glob"))
@@ -59,6 +61,11 @@ struct Pull: AsyncParsableCommand {
 
   func validate() throws {
     try store.validate(for: dest, hasFormat: flags.output.format != .automatic)
+    guard RocksDBSource.path(in: dest) == nil else { throw ValidationError("rocksdb:DIR can only be read") }
+    if flags.follow, flags.dryRun || flags.snapshot.at != nil || isStream {
+      throw ValidationError(
+        "--follow cannot be used with --dry-run, --at or standard output; see `streamdiff watch`")
+    }
     guard flags.trace == nil else {
       throw ValidationError(
         "--trace: in a pull the server decides; use its `serve --trace DIR`")
@@ -79,14 +86,16 @@ struct Pull: AsyncParsableCommand {
       options.cache.readsEverything = flags.checksum
       options.requestedSettings = tunables.given
       let external = try store.destination(dest, server)
+      let observer = TerminalObserver(showsProgress: !server.json, handlesSignals: !flags.follow)
       let pull = { @Sendable [options] (client: StreamDiffClient) in
         if let external {
           return try await client.pull(
-            flags.keyspace.name, external: external, options: options, observer: server.observer)
+            flags.keyspace.name, external: external, options: options, observer: observer)
         }
         return try await client.pull(
-          flags.keyspace.name, to: dest, options: options, observer: server.observer)
+          flags.keyspace.name, to: dest, options: options, observer: observer)
       }
+      if flags.follow { return try await SignalHandler.ending { try await follow(pull) }.get() }
       let result = try await server.client().closing { client in
         guard let index = flags.snapshot.at else { return try await pull(client) }
         return try await client.withSnapshot(at: LogIndex(index)) { try await pull($0) }
@@ -112,6 +121,14 @@ struct Pull: AsyncParsableCommand {
     for entry in result.skipped { Output.note("  \(printable(entry.path)): \(entry.reason)\n") }
     let more = result.skippedCount - result.skipped.count
     if more > 0 { Output.note("  and \(more) more\n") }
+  }
+
+  private func follow(_ pull: @escaping @Sendable (StreamDiffClient) async throws -> PullResult) async throws
+  {
+    try await server.client().closing { client in
+      let follower = PullFollower(client, flags.keyspace.name) { Output.complain($0) }
+      try await follower.run { report(try await pull(client)) }
+    }
   }
 
   /// Whether the entries go to standard output, and all else to standard error.

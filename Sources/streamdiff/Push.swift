@@ -30,6 +30,7 @@ struct Push: AsyncParsableCommand {
         streamdiff push /srv/root --archive --keyspace root
         zcat users.ndjson.gz | streamdiff push - --keyspace users
         streamdiff push etcd://127.0.0.1:2379 --prefix /app/ --keyspace app
+        streamdiff push rocksdb:/var/lib/app/db --follow --keyspace app
         streamdiff push ./site --dry-run
         streamdiff push ./site --exclude '*.log' --exclude /cache/
 
@@ -39,10 +40,10 @@ struct Push: AsyncParsableCommand {
   @OptionGroup(title: "Push") var flags: Flags
   @OptionGroup(title: "Connection") var server: ServerOptions
   @OptionGroup(title: "Adaptation") var tunables: TunableOptions
-  @OptionGroup(title: "etcd and Redis") var store: StoreOptions
+  @OptionGroup(title: "etcd, Redis and RocksDB") var store: StoreOptions
   @Argument(
     help:
-      "A directory, a file of NDJSON, an export file, etcd://HOST:PORT, redis://HOST:PORT, or - for standard input."
+      "A directory, a file of NDJSON, an export file, etcd://HOST:PORT, redis://HOST:PORT, rocksdb:DIR, or - for standard input."
   ) var source: String
 
   struct Flags: ParsableArguments {
@@ -62,6 +63,7 @@ struct Push: AsyncParsableCommand {
         valueName: "10m|30s"))
     var wait = TimeSpan(.seconds(600))
     @Flag(help: "Only report what would be sent and deleted.") var dryRun = false
+    @Flag(help: "With rocksdb:DIR, keep running and send every change.") var follow = false
     @Option(
       parsing: .singleValue,
       help: ArgumentHelp("Skip paths that match, on both sides. Repeatable.", valueName: "glob"))
@@ -74,13 +76,16 @@ struct Push: AsyncParsableCommand {
 
   func validate() throws {
     try store.validate(for: source, hasFormat: flags.input.format != .automatic)
+    if flags.follow, flags.dryRun || RocksDBSource.path(in: source) == nil {
+      throw ValidationError("--follow needs the SOURCE rocksdb:DIR, and cannot be used with --dry-run")
+    }
     if let name = flags.fromKeyspace, KeyspaceName(name) == nil {
       throw ValidationError("'\(name)' is not a keyspace name")
     }
     guard !(flags.noDelete && flags.deleteAnyway) else {
       throw ValidationError("--no-delete and --delete-anyway contradict each other")
     }
-    if let trace = flags.trace, PathIdentity.isWithin(trace, source) {
+    if let trace = flags.trace, PathIdentity.isWithin(trace, RocksDBSource.path(in: source) ?? source) {
       throw ValidationError("--trace \(trace) is inside SOURCE, \(source): choose another path")
     }
     _ = try tunables.settings()
@@ -119,6 +124,7 @@ struct Push: AsyncParsableCommand {
     options.trace = trace
     let external = try store.source(source, server)
     return try await server.client().closing {
+      if flags.follow, let database = external as? RocksDBSource { try await follow(database, options, $0) }
       if let external {
         return try await $0.push(
           external: external, to: flags.keyspace.name, options: options, observer: server.observer)
@@ -137,6 +143,21 @@ struct Push: AsyncParsableCommand {
     guard result.stillDiffers else { return }
     Output.complain("others keep changing the same entries; after three rounds these still differ:")
     for name in result.differing { Output.note("  \(printable(name))\n") }
+  }
+
+  private func follow(_ database: RocksDBSource, _ options: PushOptions, _ client: StreamDiffClient)
+    async throws
+  {
+    var skipped: Int?
+    try await database.follow {
+      let result = try await client.push(
+        external: database, to: flags.keyspace.name, options: options, observer: server.observer)
+      if result.summary.entriesChanged + result.deleted > 0 || result.unsupported.count != skipped {
+        report(result)
+      }
+      skipped = result.unsupported.count
+      return result
+    }
   }
 
   private func complain(of unread: [UnreadEntry]) {

@@ -13,5 +13,5 @@ public final class ScanMeter: Sendable {
   }
 
   package func expect(_ bytes: UInt64) { total.wrappingAdd(bytes, ordering: .relaxed) }
-  func advance(_ bytes: UInt64) { done.wrappingAdd(bytes, ordering: .relaxed) }
+  package func advance(_ bytes: UInt64) { done.wrappingAdd(bytes, ordering: .relaxed) }
 }

@@ -4,7 +4,7 @@ import StreamDiffCore
 import StreamDiffService
 import StreamDiffStores
 
-/// Options of `push`, `pull` and `verify` for a location in etcd or Redis.
+/// Options of `push`, `pull` and `verify` for a location in etcd, Redis or RocksDB.
 struct StoreOptions: ParsableArguments {
   /// Long enough for a page of values on a slow link.
   private static let timeout = Duration.seconds(30)
@@ -20,9 +20,20 @@ struct StoreOptions: ParsableArguments {
       """, valueName: "file"))
   var storeCredentials: String?
 
+  @Option(
+    help: ArgumentHelp("The column family to read from rocksdb:DIR. Default: default.", valueName: "name"))
+  var columnFamily: String?
+
   func validate(for location: String?, hasFormat: Bool = false) throws {
-    if let location, StoreAddress.isURL(location) {
-      if hasFormat { throw ValidationError("--key, --values, --file and --archive need a path, not a store") }
+    if hasFormat, let location, StoreAddress.isURL(location) || RocksDBSource.path(in: location) != nil {
+      throw ValidationError("--key, --values, --file and --archive need a path, not a store")
+    }
+    if let path = location.flatMap(RocksDBSource.path(in:)) {
+      guard !path.isEmpty else { throw ValidationError("name the database's directory: rocksdb:DIR") }
+      guard storeCredentials == nil else { throw ValidationError("rocksdb:DIR takes no --store-credentials") }
+    } else if columnFamily != nil {
+      throw ValidationError("--column-family needs rocksdb:DIR")
+    } else if let location, StoreAddress.isURL(location) {
       do { _ = try StoreAddress(location) } catch { throw ValidationError(error.detail) }
     } else if prefix != nil || storeCredentials != nil {
       throw ValidationError(
@@ -32,7 +43,10 @@ struct StoreOptions: ParsableArguments {
 
   /// - Returns: `nil` if the location is a path.
   func source(_ location: String, _ server: ServerOptions) throws -> (any ExternalSource)? {
-    try destination(location, server)
+    guard let path = RocksDBSource.path(in: location) else { return try destination(location, server) }
+    return RocksDBSource(path: path, family: columnFamily, prefix: try keyBytes(prefix ?? "")) {
+      Output.complain($0)
+    }
   }
 
   /// - Returns: `nil` if the location is a path.

@@ -3,6 +3,8 @@ import StreamDiffService
 /// Shows a transfer's progress and warnings on standard error, and cleans up after SIGINT and SIGTERM.
 struct TerminalObserver: TransferObserver {
   let showsProgress: Bool
+  /// `false` if the command cancels the transfer on a signal, so that the transfer cleans up by itself.
+  var handlesSignals = true
 
   func warn(_ message: String) { Output.complain(message) }
   func output(_ bytes: [UInt8]) { Output.write(bytes) }
@@ -14,6 +16,7 @@ struct TerminalObserver: TransferObserver {
   func guarding<Value>(
     _ cleanUp: @escaping @Sendable () async -> Void, during body: () async throws -> Value
   ) async throws -> Value {
-    try await SignalHandler.guarding(cleanUp, during: body)
+    guard handlesSignals else { return try await body() }
+    return try await SignalHandler.guarding(cleanUp, during: body)
   }
 }

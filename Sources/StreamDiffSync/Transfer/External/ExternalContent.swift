@@ -4,6 +4,8 @@ import StreamDiffCore
 struct ExternalContent: SyncSource {
   let entries: SortedEntries
   let skipped: SkippedEntries
+  /// Replaces `entries` in a push or a comparison.
+  private let adopted: (any SyncSource)?
   private let source: any ExternalSource
   private let exclusions: Exclusions
 
@@ -16,6 +18,7 @@ struct ExternalContent: SyncSource {
       return try await collector.entries()
     }
     skipped = collector.skipped
+    adopted = collector.adopted
     self.source = source
     self.exclusions = exclusions
   }
@@ -26,15 +29,17 @@ struct ExternalContent: SyncSource {
   }
 
   var index: LogIndex { .zero }
-  var tree: MerkleTree { entries.tree }
+  var tree: MerkleTree { adopted?.tree ?? entries.tree }
 
   func readRecords(
     from lower: [UInt8], to upper: [UInt8]?, limit: Int, into records: inout [DigestRecord]
   ) throws {
+    if let adopted { return try adopted.readRecords(from: lower, to: upper, limit: limit, into: &records) }
     try entries.readRecords(from: lower, to: upper, limit: limit, into: &records)
   }
 
   func readValues(of keys: [[UInt8]], _ visit: (_ index: Int, _ value: RawSpan) throws -> Void) throws {
+    if let adopted { return try adopted.readValues(of: keys, visit) }
     try entries.readValues(of: keys, visit)
   }
 

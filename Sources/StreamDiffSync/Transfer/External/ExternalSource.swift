@@ -29,12 +29,13 @@ package final class EntryCollector: Sendable {
     var sorter = RunSorter(SortBounds())
     var sequence: UInt64 = 0
     var settled: SortedEntries?
+    var adopted: (any SyncSource)?
     var skipped = SkippedEntries()
   }
 
   private let state: Mutex<State>
-  private let exclusions: Exclusions
-  let meter = ScanMeter()
+  package let exclusions: Exclusions
+  package let meter = ScanMeter()
 
   init(startingWith entries: SortedEntries? = nil, excluding exclusions: Exclusions = .none) {
     state = Mutex(State(settled: entries))
@@ -55,6 +56,10 @@ package final class EntryCollector: Sendable {
     if !exclusions.contains(key) { state.withLock { $0.skipped.add(key, reason) } }
   }
 
+  /// Takes the place of `add` for a source that is already sorted and stable. `content` must leave out `exclusions`.
+  package func adopt(_ content: any SyncSource) { state.withLock { $0.adopted = content } }
+
+  var adopted: (any SyncSource)? { state.withLock { $0.adopted } }
   var skipped: SkippedEntries { state.withLock { $0.skipped } }
 
   /// The result of all operations so far.

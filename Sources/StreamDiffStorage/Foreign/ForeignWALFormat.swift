@@ -1,0 +1,115 @@
+package import StreamDiffCore
+
+/// A record of a RocksDB WAL file. The file consists of 32 KiB blocks, and a record of one or more fragments within them:
+///
+///     masked CRC32C u32 | length u16 | type u8 | types 5 to 8 only: file number u32 | payload
+///
+/// Types 1 to 4 are a complete record and its first, middle and last fragment. Types 5 to 8 are the same in a recycled file. The
+/// checksum covers everything from the type on. The rest of a block that is too short for a header is padding.
+package enum ForeignWALRecord: Hashable, Sendable {
+  /// - Parameter end: the position in the given bytes after the record.
+  case record([UInt8], end: Int)
+  case incomplete
+  /// Not written yet, damaged, or compressed.
+  case unreadable
+
+  private static let blockBytes = 32 << 10
+  private static let headerBytes = 7
+  private static let recycledHeaderBytes = 11
+
+  /// - Parameter offset: where `bytes` begin in the file.
+  package init(parsing bytes: [UInt8], at start: Int, offset: Int, fileNumber: UInt64) {
+    var payload: [UInt8]?
+    var position = start
+    self = .incomplete
+    while position < bytes.count {
+      let rest = Self.blockBytes - (offset + position) % Self.blockBytes
+      var reader = LittleEndianReader(bytes[position...])
+      guard let checksum = reader.u32(), let length = reader.u16(), let type = reader.u8() else { return }
+      if rest < Self.headerBytes || rest < Self.recycledHeaderBytes && type == 0 {
+        position += rest
+        continue
+      }
+      let number = type > 4 ? reader.u32() : UInt32(truncatingIfNeeded: fileNumber)
+      guard let number, let fragment = reader.take(Int(length)) else { return }
+      let kind = type > 4 ? type - 4 : type
+      let crc = CRC32C(Array(bytes[position + 6..<fragment.endIndex]))
+      guard (1...4).contains(kind), (kind <= 2) == (payload == nil),
+        number == UInt32(truncatingIfNeeded: fileNumber),
+        checksum == crc.masked
+      else {
+        self = .unreadable
+        return
+      }
+      if payload == nil { payload = [] }
+      payload?.append(contentsOf: fragment)
+      position = fragment.endIndex
+      if kind == 1 || kind == 4 {
+        self = .record(payload ?? [], end: position)
+        return
+      }
+    }
+  }
+}
+
+/// What a RocksDB write batch touches in one column family.
+///
+///     sequence u64 | count u32 | operations: tag u8 | column family varint, for some tags | length-prefixed strings
+package struct ForeignBatch: Sendable {
+  /// One number for each operation, including those on other column families.
+  package let sequences: Range<UInt64>
+  package private(set) var keys: [ArraySlice<UInt8>] = []
+  package private(set) var deletedRanges: [KeyRange] = []
+
+  private enum Tag: UInt8 {
+    case delete = 0, put = 1, merge = 2, logData = 3, familyDelete = 4, familyPut = 5, familyMerge = 6
+    case singleDelete = 7, familySingleDelete = 8, noop = 13, familyRangeDelete = 14, rangeDelete = 15
+
+    var namesFamily: Bool {
+      [.familyDelete, .familyPut, .familyMerge, .familySingleDelete, .familyRangeDelete].contains(self)
+    }
+    var hasSecondString: Bool {
+      ![.delete, .familyDelete, .singleDelete, .familySingleDelete].contains(self)
+    }
+  }
+
+  /// - Returns: `nil` for a malformed batch, and for one with other operations, such as those of two-phase commits.
+  package init?(decoding bytes: [UInt8], family: UInt32) {
+    var reader = LittleEndianReader(bytes)
+    guard let first = reader.u64(), first < 1 << 56, let count = reader.u32() else { return nil }
+    sequences = first..<first + UInt64(count)
+    var operations = 0
+    while let byte = reader.u8() {
+      guard let tag = Tag(rawValue: byte) else { return nil }
+      if tag == .noop { continue }
+      guard let id = tag.namesFamily ? reader.varint() : 0, let key = reader.string() else { return nil }
+      if tag == .logData { continue }
+      guard let second = tag.hasSecondString ? reader.string() : [] else { return nil }
+      operations += 1
+      guard id == family else { continue }
+      if tag == .rangeDelete || tag == .familyRangeDelete {
+        deletedRanges.append(KeyRange(from: Array(key), to: Array(second)))
+      } else {
+        keys.append(key)
+      }
+    }
+    guard operations == count else { return nil }
+  }
+}
+
+extension LittleEndianReader {
+  fileprivate mutating func varint() -> Int? {
+    var value = 0
+    for shift in stride(from: 0, to: 35, by: 7) {
+      guard let byte = u8() else { return nil }
+      value |= Int(byte & 0x7f) << shift
+      if byte < 0x80 { return value }
+    }
+    return nil
+  }
+
+  fileprivate mutating func string() -> ArraySlice<UInt8>? {
+    guard let count = varint() else { return nil }
+    return take(count)
+  }
+}

@@ -1,0 +1,115 @@
+public import StreamDiffCore
+
+extension StreamDiffClient {
+  /// Pulls now and after every change of the keyspace, until the task is cancelled. Once the first round has succeeded, it waits
+  /// for unreachable servers. The deletion guard applies to each round.
+  /// - Throws: the errors of `pull`, or the reason `.keyspaceDropped`.
+  public func follow(
+    _ keyspace: KeyspaceName = .default, to destination: String, options: PullOptions = PullOptions(),
+    onWarning: @escaping @Sendable (String) -> Void = { _ in },
+    onRound: @escaping @Sendable (PullResult) -> Void = { _ in }
+  ) async throws(ClientFailure) {
+    try await PullFollower(self, keyspace, warn: onWarning).run {
+      onRound(try await self.pull(keyspace, to: destination, options: options, onWarning: onWarning))
+    }
+  }
+}
+
+/// Repeats a pull whenever a watch reports changes. Each round compares Merkle trees, so no position has to be stored.
+package struct PullFollower: Sendable {
+  /// A round waits for this long a pause in the changes, so that it usually sees a complete push.
+  private static let quietTime = Duration.milliseconds(50)
+  private static let longestDelay = Duration.milliseconds(500)
+
+  private let client: StreamDiffClient
+  private let keyspace: KeyspaceName
+  private let warn: @Sendable (String) -> Void
+  /// Counts the reasons for a round.
+  private let changes = AsyncCondition(0)
+
+  package init(
+    _ client: StreamDiffClient, _ keyspace: KeyspaceName, warn: @escaping @Sendable (String) -> Void
+  ) {
+    self.client = client
+    self.keyspace = keyspace
+    self.warn = warn
+  }
+
+  package func run(_ round: @escaping @Sendable () async throws -> Void) async throws(ClientFailure) {
+    do {
+      try await client.open()
+      try await withThrowingTaskGroup(of: Void.self) { group in
+        defer { group.cancelAll() }
+        group.addTask { try await watch() }
+        group.addTask { try await pull(round) }
+        try await group.next()
+      }
+    } catch {
+      throw ClientFailure(error)
+    }
+  }
+
+  /// The first update of each watch triggers a round, which covers everything before the watch began.
+  private func watch() async throws {
+    var outage = FollowOutage(warn: warn)
+    while true {
+      var isFirst = true
+      do throws(ClientFailure) {
+        try await client.watch(in: keyspace, keysOnly: true) { update in
+          // Pieces arrive before the record that makes them visible.
+          if isFirst
+            || update.events.contains(where: { update.kind != .directory || DirectoryKey.isRecord($0.key) })
+          {
+            changes.update { $0 += 1 }
+          }
+          isFirst = false
+          outage.succeeded()
+        }
+      } catch {
+        if error.reason != .historyLost { try await outage.wait(after: error) }
+      }
+    }
+  }
+
+  private func pull(_ round: () async throws -> Void) async throws {
+    var outage = FollowOutage(warn: warn)
+    var pulled = 0
+    while true {
+      var seen = try await changes.waitUnlessCancelled { [pulled] in $0 > pulled ? $0 : nil }
+      let deadline = ContinuousClock.now + Self.longestDelay
+      repeat {
+        seen = changes.withLock { $0 }
+        try await Task.sleep(for: Self.quietTime)
+      } while changes.withLock({ $0 }) > seen && .now < deadline
+      do {
+        try await round()
+        pulled = seen
+        outage.succeeded()
+      } catch {
+        try await outage.wait(after: ClientFailure(error))
+      }
+    }
+  }
+}
+
+/// Decides whether a continuous transfer tries again. It fails at once until it has worked, so that a wrong address is noticed.
+package struct FollowOutage {
+  private let warn: @Sendable (String) -> Void
+  private var hasWorked = false
+  private var lastWarning: String?
+
+  package init(warn: @escaping @Sendable (String) -> Void) { self.warn = warn }
+
+  package mutating func succeeded() {
+    hasWorked = true
+    lastWarning = nil
+  }
+
+  /// - Throws: `failure` unless another attempt may succeed.
+  package mutating func wait(after failure: ClientFailure) async throws {
+    guard hasWorked, failure.isTransient, !Task.isCancelled else { throw failure }
+    if lastWarning != failure.detail { warn("\(failure.detail); trying again") }
+    lastWarning = failure.detail
+    try await Task.sleep(for: .seconds(1))
+  }
+}
