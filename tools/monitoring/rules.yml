@@ -129,6 +129,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} in zone {{ $labels.zone }} has no good connection to a quorum."
           description: Check the zone's network, or raise degraded-latency if the distance is expected.
+      - alert: StreamDiffWatchersLoseHistory
+        expr: rate(streamdiff_watches_out_of_range_total[10m]) > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "Watchers of {{ $labels.instance }} keep falling behind its history and have to scan again."
+          description: Raise --watch-history, or make the watchers read faster.
       - alert: StreamDiffMixedVersions
         expr: count by (job) (count by (job, version) (streamdiff_build_info)) > 1
         for: 30m

@@ -189,6 +189,16 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'streamdiff_watches_out_of_range_total{instance="a",job="streamdiff"}', values: 0x60 1+1x90}
+    alert_rule_test:
+      - {alertname: StreamDiffWatchersLoseHistory, eval_time: 1h, exp_alerts: []}
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="StreamDiffWatchersLoseHistory",alertstate="firing"})
+        eval_time: 150m
+        exp_samples: [{labels: "{}", value: 1}]
+
+  - interval: 1m
+    input_series:
       - {series: 'streamdiff_build_info{instance="a",job="streamdiff",version="1"}', values: 1x151}
       - {series: 'streamdiff_build_info{instance="b",job="streamdiff",version="2"}', values: _x61 1x90}
     alert_rule_test:

@@ -63,7 +63,9 @@ class Writer:
 @pytest.fixture(scope="module")
 def program(tmp_path_factory):
     path = tmp_path_factory.mktemp("writer") / "rocksdb_writer"
-    subprocess.run(["cc", "-Wall", "-Werror", "-o", path, ROOT / "tools/tests/rocksdb_writer.c", "-lrocksdb"], check=True)
+    subprocess.run(
+        ["cc", "-Wall", "-Werror", "-o", path, ROOT / "tools/tests/rocksdb_writer.c", "-lrocksdb"], check=True
+    )
     return path
 
 
