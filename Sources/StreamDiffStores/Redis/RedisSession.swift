@@ -119,6 +119,14 @@ final class RedisSession: Sendable {
     return fence.identity
   }
 
+  /// Ends the session. The guards are checked once for all primaries, because each primary's deletion fails later checks.
+  func removeGuards() async throws {
+    try await checkGuard()
+    defer { router.close() }
+    let commands = try requireFence().guardKeys.map { RedisCommand("DEL", arguments: [$0]) }
+    _ = try await router.run(commands, isWrite: true) { try self.checkRunID(of: $0) }
+  }
+
   private static func kill(_ family: String, before epoch: UInt64, on connection: RedisConnection)
     async throws
   {

@@ -16,6 +16,9 @@ struct RedisStore: ExternalStore {
       local value = redis.call('GET', key)
       if expected ~= (value and '=' .. value or '-') then return false end
     end
+    if KEYS[2] and redis.acl_check_cmd and not redis.acl_check_cmd('HSET', KEYS[2], '', '') then
+      return redis.error_reply('NOPERM a receipt needs HSET')
+    end
     if change == '-' then redis.call('DEL', key) else redis.call('SET', key, change:sub(2)) end
     if KEYS[2] then redis.call('HSET', KEYS[2], ARGV[3], key) end
     return 1
@@ -151,8 +154,7 @@ struct RedisStore: ExternalStore {
 
   func cleanUp() async throws {
     try await remove(receipts())
-    try await session.write(session.requireFence().guardKeys.map { RedisCommand("DEL", arguments: [$0]) })
-    session.router.close()
+    try await session.removeGuards()
   }
 
   /// WAIT blocks its connection, and covers the replication stream up to that connection's last write.
