@@ -23,7 +23,9 @@ def http_address(server: Server) -> str:
     return re.findall(r"status page and metrics at https?://([^/]+)/", server.log_text())[-1]
 
 
-def fetch(server: Server, path: str, method: str = "GET", tls: ssl.SSLContext | None = None, **headers: str) -> Response:
+def fetch(
+    server: Server, path: str, method: str = "GET", tls: ssl.SSLContext | None = None, **headers: str
+) -> Response:
     address = http_address(server)
     connection = http.client.HTTPSConnection(address, context=tls) if tls else http.client.HTTPConnection(address)
     connection.timeout = 30

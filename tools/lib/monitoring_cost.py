@@ -49,7 +49,8 @@ def measure(server: Server, method: str, load: Load) -> tuple[float, float]:
 
 def compare(work: Path, load: Load, pairs: int) -> None:
     print(f"metrics and 1 % sampling against neither, {pairs} pairs in alternating order, medians (wanted: 0.97)")
-    with CountingCollector() as collector:
+    collector = CountingCollector()
+    with collector:
         environment = collector.environment() | SAMPLING
         del environment["OTEL_BSP_SCHEDULE_DELAY"]
         with Server(work / "off") as off, Server(work / "on", *HTTP_FLAGS, environment=environment) as on:

@@ -76,6 +76,7 @@ def test_hung_disk_does_not_hang_the_port(tmp_path):
 
 def test_api_is_the_status_command(server):
     run("put", "k", "v", server=server)
+    eventually(lambda: page_status(server)["keyspaces"], "the keyspaces")
     printed, served = status(server), page_status(server)
     for volatile in ("counters", "snapshots"):
         assert printed.pop(volatile).keys() - {"last_scrub_seconds_ago"} <= served.pop(volatile).keys()

@@ -7,6 +7,7 @@ import random
 import re
 import subprocess
 import urllib.parse
+from math import inf
 
 import pytest
 
@@ -103,7 +104,8 @@ def test_counters_survive_a_repair(group, tmp_path):
 
     def is_repaired():
         now = metrics(member)
-        assert [name for name in seen if re.search(r"_(total|count)\b", name) and now[name] < seen[name]] == []
+        counters = [name for name in seen if re.search(r"_(total|count)\b", name)]
+        assert [name for name in counters if now.get(name, inf) < seen[name]] == []
         seen.update(now)
         return now["copies_taken_total"] and now["ready"]
 

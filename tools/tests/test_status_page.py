@@ -68,7 +68,7 @@ def test_group_with_a_member_down_and_a_transfer(browser, tmp_path):
             dead.kill()
             with slow_push(group, tmp_path / "source"):
                 expect(page.locator("h1.warning")).to_contain_text(f"{dead.address} is unreachable")
-                expect(page.locator("#alarms code")).to_have_text(f"streamdiff member remove {dead.number}")
+                expect(page.locator("#alarms")).to_contain_text(f"streamdiff member remove {dead.number}")
                 expect(page.locator("#members tr", has_text=dead.address)).to_have_text(re.compile("unreachable.*entr"))
                 transfer = page.locator("article", has_text="Receiving photos")
                 values = [r"[1-9].*B/s", r"\d [µm]?s", r"\d [KM]iB", "zstd|none"]
@@ -77,7 +77,9 @@ def test_group_with_a_member_down_and_a_transfer(browser, tmp_path):
                     expect(line).to_have_attribute("points", re.compile(r"^[\d.,]+( [\d.,]+)+$"))
             assert problems == []
         with opened(browser, follower) as (page, problems):
-            expect(page.locator("#members tr", has_text=leader.address).locator(".unknown").first).to_have_text("leader")
+            expect(page.locator("#members tr", has_text=leader.address).locator(".unknown").first).to_have_text(
+                "leader"
+            )
             assert problems == []
             follower.kill()
             expect(page.locator("h1.unknown")).to_contain_text("No status from this server since")

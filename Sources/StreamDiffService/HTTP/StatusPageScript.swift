@@ -123,7 +123,7 @@ extension StatusPage {
       const rows = status.members.map(member => {
         const isSelf = member.node_id === status.node_id;
         const lag = entries => entries ? `${duration(member.lag_seconds)} · ${count(entries)} ${entries > 1 ? "entries" : "entry"}` : "none";
-        const agreement = member.agreement == null ? "unknown" : member.agreement === "agrees" ? "ok" : "critical";
+        const agreement = member.agreement == null || member.unreachable ? "unknown" : member.agreement === "agrees" ? "ok" : "critical";
         return [
           element("b", `Node ${member.node_id}`), member.address, member.role, memberState(member, status),
           known(leads ? member.lag : null, lag),

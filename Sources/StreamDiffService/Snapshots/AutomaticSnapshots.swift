@@ -41,8 +41,6 @@ struct AutomaticSnapshots {
       last = (newest, logged)
       trigger = SnapshotTrigger(now: catalog.now)
     }
-    // A repair resets the counter.
-    last.loggedBytes = min(last.loggedBytes, logged)
     guard replica.refusalToLead == nil, let files = StateFiles(of: replica.store) else {
       return "the leader decides when the next one is due"
     }
