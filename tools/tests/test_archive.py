@@ -16,9 +16,12 @@ from pathlib import Path
 import grpc
 import pytest
 
+from altered_state import Alteration
 from local_files import run_unprivileged, wait_until_cacheable, write_tree
+from mirrors import mirror_command
 from streamdiff_tools import ROOT, Server, keyspace, run, run_json, scratch
 from sync_client import generate_stubs
+from versions import repair
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="only root can set owners and create devices")
 
@@ -85,12 +88,21 @@ def test_a_system_tree_returns_as_it_was(source, server, tmp_path):
     os.utime(source)
     listed = run("verify", source, server=server, codes=(3,)).stdout
     assert listed == "differs  ./\ndiffers  bin/ping\ndiffers  home/notes\n"
-    run("push", source, server=server)
+    assert run("push", source, server=server).stderr == ""
     assert run_json("pull", dest, "--archive", server=server)["entries_changed"] == 2
     assert differences(source, dest) == []
     assert (dest / "bin/ping").stat().st_ino == inode
     server.stop()
     run("check", "--data-dir", server.data_dir)
+
+
+def test_the_keyspace_remembers_the_flag(server, tmp_path):
+    source = write_tree(tmp_path / "source", {"file": b""})
+    run("push", source, "--archive", server=server)
+    os.utime(source / "file", (7, 7))
+    run("push", source, server=server)
+    run("pull", tmp_path / "dest", server=server)
+    assert (tmp_path / "dest/file").stat().st_mtime == 7
 
 
 def test_random_changes_on_both_sides_converge(source, server, tmp_path):
@@ -185,6 +197,22 @@ def test_the_recorded_export_restores_an_archive(source, server, tmp_path):
         index = run_json("snapshot", "create", server=restored)["index"]
         run("drop", "default", "--yes", server=restored)
         run("pull", tmp_path / "dest", "--archive", "--at", index, server=restored)
+    assert differences(source, tmp_path / "dest") == []
+
+
+def test_an_archive_survives_a_mirror_and_a_repair(source, server, group, tmp_path):
+    flags = ["--keyspace", "system"]
+    run("push", source, "--archive", *flags, server=server)
+    run("put", "key", "value", server=group)
+
+    def damage_and_mirror(member):
+        Alteration(tmp_path).alter_value(member, b"key")
+        run(*mirror_command(server, group, *flags))
+
+    # The feature level can only rise while every member is present.
+    run("push", source, "--archive", "--keyspace", "first", server=group)
+    repair(group, group.replicas[2], damage_and_mirror)
+    run("pull", tmp_path / "dest", "--archive", *flags, server=group.replicas[2])
     assert differences(source, tmp_path / "dest") == []
 
 

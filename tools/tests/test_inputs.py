@@ -12,7 +12,7 @@ from local_files import write_tree
 from streamdiff_tools import BINARY, run, run_json, wait_until
 
 RECORDS = {
-    "-1.50e3": b'{"id":-1.50e3}',
+    "-1.50e3": b'{"id":-1.50e3,"from python":[NaN,Infinity,-Infinity]}',
     "1": b'{"version":1, "id": 1, "tags":[[],{},{"id":9}], "none":null}',
     "12345678901234567890123": b' {"text":"\\"}\\ud800","id":12345678901234567890123} ',
     "é": b'{"\\u0069d":"\\u00e9","deep":' + b"[" * 5000 + b"]" * 5000 + b"}",

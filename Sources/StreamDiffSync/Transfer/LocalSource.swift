@@ -60,11 +60,6 @@ enum LocalSource {
         throw source.unread.first?.error ?? FileError(.changed, path: path, "is gone")
       }
       if isComplete, let first = source.unread.first { throw first.error }
-      for name in source.skipped { observer.warn("skipped: \(name) is not a file, directory or link") }
-      observer.warn(ofRights: source.setIDFiles)
-      if source.partialFiles > 0 {
-        observer.warn("skipped: \(source.partialFiles) partial files of an interrupted pull")
-      }
       return .directory(source)
     }
   }
@@ -107,6 +102,24 @@ enum LocalSource {
     case .export(let source): source.tree
     case .entries(let source): source.tree
     case .external(let source): source.tree
+    }
+  }
+
+  /// Whether the scan left out something that an archive would keep.
+  var omitsAttributes: Bool {
+    if case .directory(let source) = self {
+      !source.skipped.isEmpty || !source.setIDFiles.isEmpty
+    } else {
+      false
+    }
+  }
+
+  func warnOfOmissions(_ observer: any TransferObserver) {
+    guard case .directory(let source) = self else { return }
+    for name in source.skipped { observer.warn("skipped: \(name) is not a file, directory or link") }
+    observer.warn(ofRights: source.setIDFiles)
+    if source.partialFiles > 0 {
+      observer.warn("skipped: \(source.partialFiles) partial files of an interrupted pull")
     }
   }
 

@@ -82,6 +82,11 @@ struct PushTransfer {
         session.deletions = .none
       }
       try await client.open()
+      if format == .automatic, local.omitsAttributes, try await client.isArchive(keyspace) {
+        format = .archive
+        continue
+      }
+      local.warnOfOmissions(observer)
       do {
         var attempt = PushAttempt(
           local: local, observer: observer, options: session, isDryRun: options.isDryRun)

@@ -49,6 +49,7 @@ struct Verification {
     let fileName = isDirectory && format == .file ? try await client.onlyFile(in: keyspace) : nil
     let local = try await LocalSource.scan(
       path, keyspace: keyspace, as: format, fileName: fileName, isComplete: true, observer: observer)
+    local.warnOfOmissions(observer)
     let found = Differences(local, onFound: onFound)
     var options = SyncOptions(keyspace: keyspace, kind: local.kind, session: .random())
     options.isCompareOnly = true

@@ -161,7 +161,7 @@ struct JSONScanner {
 
   // MARK: Values of any type
 
-  /// Checks and passes one value, however deeply it nests.
+  /// Checks and passes one value, however deeply it nests. It accepts `NaN` and `Infinity`, which Python writes.
   mutating func skipValue() throws(JSONProblem) {
     var closers: [UInt8] = []
     repeat {
@@ -178,6 +178,9 @@ struct JSONScanner {
       case UInt8(ascii: "t"): try skip(word: "true")
       case UInt8(ascii: "f"): try skip(word: "false")
       case UInt8(ascii: "n"): try skip(word: "null")
+      case UInt8(ascii: "N"): try skip(word: "NaN")
+      case UInt8(ascii: "I"): try skip(word: "Infinity")
+      case UInt8(ascii: "-") where line[offset...].starts(with: "-I".utf8): try skip(word: "-Infinity")
       default: try skipNumber()
       }
       while let closer = closers.last, peek() == closer {
