@@ -18,10 +18,9 @@ import pytest
 
 from altered_state import Alteration
 from local_files import run_unprivileged, wait_until_cacheable, write_tree
-from mirrors import mirror_command
 from streamdiff_tools import ROOT, Server, keyspace, run, run_json, scratch
 from sync_client import generate_stubs
-from versions import repair
+from versions import repair, wait_for_success
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="only root can set owners and create devices")
 
@@ -33,7 +32,9 @@ CAP_NET_RAW = struct.pack("<5I", 0x02000001, 1 << 13, 0, 0, 0)
 
 
 def system_tree(root):
-    write_tree(root, {"bin/su": b"su", "bin/ping": b"ping", "bin/gzip": b"z" * 50_000, "home/notes": b"n", "dev/x": b""})
+    write_tree(root, {"bin/su": b"su", "bin/ping": b"ping", "bin/gzip": b"z" * 50_000, "home/notes": b"n"})
+    (root / "dev").mkdir()
+    (root / "dev/x").touch()
     os.mkfifo(root / "dev/pipe")
     os.mknod(root / "dev/socket", stat.S_IFSOCK)
     os.mknod(root / "dev/null", stat.S_IFCHR, os.makedev(1, 3))
@@ -200,18 +201,18 @@ def test_the_recorded_export_restores_an_archive(source, server, tmp_path):
     assert differences(source, tmp_path / "dest") == []
 
 
-def test_an_archive_survives_a_mirror_and_a_repair(source, server, group, tmp_path):
+def test_an_archive_survives_a_repair(group, tmp_path):
+    source = system_tree(tmp_path / "source")
     flags = ["--keyspace", "system"]
-    run("push", source, "--archive", *flags, server=server)
     run("put", "key", "value", server=group)
 
-    def damage_and_mirror(member):
+    def damage_and_push(member):
         Alteration(tmp_path).alter_value(member, b"key")
-        run(*mirror_command(server, group, *flags))
+        wait_for_success(group, "push", source, "--archive", *flags)
 
     # The feature level can only rise while every member is present.
     run("push", source, "--archive", "--keyspace", "first", server=group)
-    repair(group, group.replicas[2], damage_and_mirror)
+    repair(group, group.replicas[2], damage_and_push)
     run("pull", tmp_path / "dest", "--archive", *flags, server=group.replicas[2])
     assert differences(source, tmp_path / "dest") == []
 

@@ -6,8 +6,6 @@ import os
 import random
 import subprocess
 
-import pytest
-
 from local_files import write_tree
 from streamdiff_tools import BINARY, run, run_json, wait_until
 
