@@ -35,11 +35,12 @@ struct UnwritableFileSystem final : FileSystemWrapper {
 
 char *message(const Status &status) { return status.ok() ? nullptr : strdup(status.ToString().c_str()); }
 
-bool contains_wal(Env &env, const std::string &path) {
+bool contains_numbered_file(Env &env, const std::string &path, const std::string &suffix) {
   std::vector<std::string> names;
   if (!env.GetChildren(path, &names).ok()) return false;
   for (const auto &name : names) {
-    if (Slice(name).ends_with(".log") && name.find_first_not_of("0123456789") == name.size() - 4) return true;
+    size_t digits = name.find_first_not_of("0123456789");
+    if (digits > 0 && digits != std::string::npos && name.substr(digits) == suffix) return true;
   }
   return false;
 }
@@ -63,7 +64,7 @@ char *streamdiff_secondary_open(const char *path, const char *family, streamdiff
   std::vector<ColumnFamilyDescriptor> stored_families;
   Status loaded = LoadLatestOptions(config, path, &stored, &stored_families);
   // A copied database may still name the WAL directory of its original.
-  bool has_own_wal = contains_wal(*secondary->env, path);
+  bool has_own_wal = contains_numbered_file(*secondary->env, path, ".log");
   if (!has_own_wal && !loaded.ok() && !loaded.IsNotFound()) return message(loaded);
   secondary->wal_directory = has_own_wal || stored.wal_dir.empty() ? path : stored.wal_dir;
 
@@ -87,11 +88,19 @@ char *streamdiff_secondary_open(const char *path, const char *family, streamdiff
 
   DB *db = nullptr;
   std::vector<ColumnFamilyHandle *> handles;
+  // A secondary of RocksDB 7.8 keeps a dangling reference to its id, and crashes when it reads a blob. A read-only
+  // instance takes its place. That cannot catch up, so the caller opens it again after each change.
+  bool has_blobs = contains_numbered_file(*secondary->env, path, ".blob");
   // The secondary's own path would only hold its LOG file.
-  Status status = DB::OpenAsSecondary(options, path, "", families, &handles, &db);
+  Status status = has_blobs ? DB::OpenForReadOnly(options, path, families, &handles, &db)
+                            : DB::OpenAsSecondary(options, path, "", families, &handles, &db);
   if (!status.ok()) return message(status);
   secondary->db.reset(db);
   for (auto *handle : handles) secondary->handles.emplace_back(handle);
+  uint64_t blobs = 0;
+  if (!has_blobs && db->GetIntProperty(handles.back(), DB::Properties::kNumBlobFiles, &blobs) && blobs > 0) {
+    return message(Status::TryAgain("the first blob file appeared while the database was opened"));
+  }
   *result = secondary.release();
   return nullptr;
 }

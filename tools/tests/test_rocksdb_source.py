@@ -84,7 +84,9 @@ def await_equal(push, writer, server):
     push.wait_until(lambda: scan(server) == writer.content, "equal content")
 
 
-@pytest.mark.parametrize("options", ["", "WAL_ttl_seconds=600;wal_dir={}/wal"], ids=["default", "archived"])
+@pytest.mark.parametrize(
+    "options", ["", "WAL_ttl_seconds=600;wal_dir={}/wal;enable_blob_files=true"], ids=["default", "archive-and-blobs"]
+)
 def test_follows_batches_range_deletes_flushes_and_restarts(writer, server, tmp_path, options):
     numbers = random.Random(1)
     writer.start(options.format(tmp_path))

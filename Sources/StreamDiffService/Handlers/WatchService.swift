@@ -32,6 +32,10 @@ struct WatchService: Sendable {
       replica.noteDamage(error)
       let failure = RPCError(mapping: error)
       if failure.status.code == .outOfRange { counters.watchesOutOfRange.add(1) }
+      // The other members have the value that is damaged here.
+      if failure.status.code == .dataLoss, replica.hasOtherVoters {
+        throw RPCError(.unavailable, failure.status.message)
+      }
       throw failure
     }
   }

@@ -14,7 +14,7 @@ package struct ForeignDatabase {
   private struct Files: Equatable {
     var identity: [UInt8]?
     var manifest: String
-    var manifestBytes: Int
+    var manifestStamp: [Int]
     var logs: Set<UInt64>
   }
 
@@ -25,6 +25,8 @@ package struct ForeignDatabase {
   private let family: String
   private var walDirectory: String
   private var current: (database: SecondaryDatabase, files: Files, sequence: UInt64)?
+  /// Size and modification time of the WAL files before the last advance.
+  private var logStamps: [UInt64: [Int]] = [:]
   private var tail = ForeignWALTail()
 
   package init(path: String, family: String) {
@@ -37,9 +39,13 @@ package struct ForeignDatabase {
   package mutating func advance(_ visit: (ForeignBatch) -> Void) throws(StorageError) -> Advance {
     let previous = current.take()
     tail.openNewFiles(in: walDirectory)
+    let stamps = ForeignWALTail.list(walDirectory).mapValues(Self.stamp)
+    let isIdle = stamps == logStamps
+    logStamps = stamps
     let state: (database: SecondaryDatabase, files: Files)
     // A secondary that catches up across a flush keeps its old memtable, which can bring deleted keys back.
-    if let previous, try files() == previous.files, (try? previous.database.catchUp()) != nil,
+    // An instance that cannot catch up is kept while nothing is written.
+    if let previous, try files() == previous.files, (try? previous.database.catchUp()) != nil || isIdle,
       try files() == previous.files
     {
       state = (previous.database, previous.files)
@@ -82,16 +88,20 @@ package struct ForeignDatabase {
     throw failure
   }
 
+  private static func stamp(of path: String) -> [Int] {
+    var status = stat()
+    return stat(path, &status) == 0 ? [status.st_size, status.st_mtim.tv_sec, status.st_mtim.tv_nsec] : []
+  }
+
   private func files() throws(StorageError) -> Files {
     let system = PosixFileSystem()
     guard let name = try system.readFile(path + "/CURRENT", limit: 4096) else {
       throw StorageError(.notFound, path: path, "not a RocksDB database: it has no file CURRENT")
     }
     let manifest = String(decoding: name.prefix { $0 != UInt8(ascii: "\n") }, as: UTF8.self)
-    var status = stat()
     return Files(
       identity: try system.readFile(path + "/IDENTITY", limit: 4096), manifest: manifest,
-      manifestBytes: stat("\(path)/\(manifest)", &status) == 0 ? status.st_size : -1,
+      manifestStamp: Self.stamp(of: "\(path)/\(manifest)"),
       logs: Set(ForeignWALTail.list(walDirectory).keys))
   }
 }
