@@ -9,6 +9,7 @@ import pytest
 import streamdiff_grpc
 from migration_workload import CUTOVER, ROLLBACK, Counters, closed_gates, is_verified, migrate, status_when
 from monitoring import HTTP_FLAGS, metrics, page_status
+from otlp_collector import Collector
 from stores import KINDS
 from streamdiff_tools import Server, free_port, keyspace, run, wait_until
 
@@ -196,7 +197,7 @@ def test_a_wiped_source_is_not_copied(store, server, keeps):
     move_in(server, store)
     store.wipe()
     status_when(server, lambda status: status["phase"] == "suspended")
-    assert "suspended" in refusal(server, "get", "app/0001", code=4)
+    assert "suspended" in refusal(server, "put", "app/0001", "value", code=4)
     migrate(server, *CUTOVER, code=5)
     assert "200 only in the group" in refusal(server, "migrate", *start(store))
     assert pull(server) == ENTRIES
@@ -247,8 +248,8 @@ def test_a_clone_leaves_the_store_alone(store, server, tmp_path):
     run("check", "--data-dir", server.data_dir)
 
 
-def test_status_page_and_metrics_show_the_migration(store, tmp_path):
-    with Server(tmp_path / "data", *HTTP_FLAGS) as server:
+def test_the_page_metrics_and_spans_show_the_migration(store, tmp_path):
+    with Collector() as collector, Server(tmp_path / "data", *HTTP_FLAGS, environment=collector.environment("grpc")) as server:
         status = move_in(server, store)
         assert status["group_root"] == status["store_root"] == keyspace(server)["root"]
         assert "at least 1000" in run("migrate", "status", server=server).stdout
@@ -260,3 +261,5 @@ def test_status_page_and_metrics_show_the_migration(store, tmp_path):
         assert samples['migration_records_total{status="copied"}'] == len(ENTRIES)
         for task in ("copy", "verification", "cutover"):
             assert samples[f'migration_task_duration_seconds_count{{task="{task}"}}'] >= 1
+            wait_until(lambda task=task: collector.named(f"migration.{task}"), 60, f"a span for {task}")
+            assert collector.named(f"migration.{task}")[0].attributes["streamdiff.migration.id"] == status["id"]

@@ -73,7 +73,11 @@ final class MigrationCopier {
   /// Runs `body` in a span, and records how long it took.
   func task(_ task: MigrationMetrics.Activity, _ body: () async throws -> Void) async throws {
     let start = now
-    try await body()
+    let id = try link.check().id
+    try await TraceSpan.run(
+      "migration.\(task.rawValue)",
+      ["streamdiff.migration.id": .string("\(id)"), "streamdiff.keyspace": .string("\(keyspace.name)")]
+    ) { try await body() }
     keyspace.environment.metrics.completed(task, in: now - start)
   }
 
