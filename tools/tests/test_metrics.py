@@ -15,7 +15,7 @@ from monitoring import HTTP_FLAGS, fetch, http_address, metrics, page_status
 from replica_group import Group
 from streamdiff_tools import ROOT, Server, free_port, ndjson, run, status, wait_until
 from test_health import connect, eventually, others
-from test_repair import flip, largest_table
+from test_repair import flip
 
 MONITORING = ROOT / "tools/monitoring"
 
@@ -96,7 +96,8 @@ def test_counters_survive_a_repair(group, tmp_path):
     group.agreed()
     member = others(group, group.leader())[0]
     member.stop()
-    flip(largest_table(member), 500_000)
+    files = [*member.data_dir.glob("state/*.sst"), *member.data_dir.glob("state/*.blob")]
+    flip(max(files, key=lambda path: path.stat().st_size), 500_000)
     group.rejoin(member)
     run("put", "k", "w", server=group)
     seen = metrics(member)
