@@ -79,7 +79,8 @@ package struct CutoverEvidence: Sendable {
     var gates = [
       MigrationGate("copy", isOpen: isCopied, value: isCopied ? "verified" : "incomplete", limit: "verified"),
       MigrationGate(MigrationGate.roots, isOpen: areRootsEqual == true, value: roots, limit: "equal"),
-      Self.gate("lag", lag, atMost: max(.milliseconds(100), limits.align / 8), Self.text),
+      // Aligning takes one round of the copier, and a barrier.
+      Self.gate("lag", lag, atMost: max(.milliseconds(100), limits.align / 2), Self.text),
       Self.gate("skipped_keys", unsupportedKeys, atMost: 0) { "\($0)" },
       Self.gate("pushes", pushes, atMost: 0) { "\($0)" },
     ]

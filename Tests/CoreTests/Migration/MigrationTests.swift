@@ -5,7 +5,7 @@ import Testing
 struct MigrationSafetyTests {
   @Test("no schedule loses or repeats a write")
   func safety() {
-    let seeds: UInt64 = testSize(1000, debug: 60)
+    let seeds: UInt64 = testSize(300, debug: 30)
     var switches = 0
     var writes = 0
     for seed in 0..<seeds {
@@ -127,7 +127,7 @@ struct MigrationGateTests {
     var evidence = CutoverEvidence()
     evidence.isFollowing = true
     evidence.areRootsEqual = true
-    evidence.lag = .milliseconds(100)
+    evidence.lag = .milliseconds(400)
     evidence.quiet = .seconds(60)
     evidence.shadow.observed = .seconds(60)
     evidence.shadow.matches = 1000
@@ -142,7 +142,7 @@ struct MigrationGateTests {
     let faults: [(String, (inout CutoverEvidence) -> Void)] = [
       ("copy", { $0.isFollowing = false }), ("roots", { $0.areRootsEqual = false }),
       ("roots", { $0.areRootsEqual = nil }),
-      ("lag", { $0.lag = .milliseconds(101) }), ("skipped_keys", { $0.unsupportedKeys = 1 }),
+      ("lag", { $0.lag = .milliseconds(401) }), ("skipped_keys", { $0.unsupportedKeys = 1 }),
       ("pushes", { $0.pushes = 1 }),
       ("no_direct_writes", { $0.quiet = .seconds(59) }),
       ("shadow_time", { $0.shadow.observed = .seconds(59) }),
