@@ -143,6 +143,13 @@ groups:
         annotations:
           summary: "The members of {{ $labels.job }} run different releases."
           description: Finish the upgrade.
+      - alert: StreamDiffMigrationStalled
+        expr: streamdiff_migration_stalled == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The migration of keyspace {{ $labels.keyspace }} is not copying."
+          description: Run `streamdiff migrate status` for the cause.
       - alert: StreamDiffCriticalAlarm
         expr: streamdiff_alarms{level="critical"} > 0
         for: 5m

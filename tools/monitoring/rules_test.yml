@@ -210,6 +210,16 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'streamdiff_migration_stalled{instance="a",job="streamdiff",keyspace="k"}', values: 0x60 1x90}
+    alert_rule_test:
+      - {alertname: StreamDiffMigrationStalled, eval_time: 1h, exp_alerts: []}
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="StreamDiffMigrationStalled",alertstate="firing"})
+        eval_time: 150m
+        exp_samples: [{labels: "{}", value: 1}]
+
+  - interval: 1m
+    input_series:
       - {series: 'streamdiff_alarms{instance="a",job="streamdiff",level="critical"}', values: 0x60 1x90}
     alert_rule_test:
       - {alertname: StreamDiffCriticalAlarm, eval_time: 1h, exp_alerts: []}

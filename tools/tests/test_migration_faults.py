@@ -36,17 +36,21 @@ class PhaseTrap(Trap):
 
     def __init__(self, store, replicas, phase):
         super().__init__(bytes([5 << 3 | 2, len(phase)]) + phase.encode(), disconnects=False)
+        self.leader = None
         self.channels = {each: grpc.insecure_channel(each.address, GroupClient.OPTIONS) for each in replicas}
         for link in store.links:
             link.trap = self
 
     def catches(self, data):
-        for replica, channel in self.channels.items():
-            status = channel.unary_unary("/streamdiff.v1.Migration/Status")
+        for replica in sorted(self.channels, key=lambda each: each is not self.leader):
+            status = self.channels[replica].unary_unary("/streamdiff.v1.Migration/Status")
             with contextlib.suppress(grpc.RpcError):
-                if not self.caught.is_set() and self.pattern in status(b"", timeout=10):
+                if not self.caught.is_set():
+                    is_in_phase = self.pattern in status(b"", timeout=10)
                     self.leader = replica
-                    self.caught.set()
+                    if is_in_phase:
+                        self.caught.set()
+                break
         return self.caught.is_set()
 
 
