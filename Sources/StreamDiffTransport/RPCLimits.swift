@@ -20,7 +20,7 @@ public struct RPCLimits: Sendable {
   /// Connections beyond these for callers of reserved methods (`RPCRouter.reserve`). A replica makes two to each other one, and
   /// those that they replace may still be open.
   public var reservedConnections = 32
-  /// Refused connections that still take the reason; beyond, they are closed without one.
+  /// Refused connections that stay open until the reason is read; beyond, they close right after sending it.
   public var lingeringConnections = 256
   /// Accepted sockets in any state. At this number, new connections wait in the kernel's backlog.
   package var sockets = Int.max

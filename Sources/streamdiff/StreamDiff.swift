@@ -35,7 +35,8 @@ struct StreamDiff: AsyncParsableCommand {
       """,
     version: version,
     subcommands: [
-      Serve.self, Push.self, Pull.self, Verify.self, Get.self, Put.self, Delete.self, Scan.self, Watch.self,
+      Serve.self, Push.self, Pull.self, MirrorCommand.self, Verify.self, Get.self, Put.self, Delete.self,
+      Scan.self, Watch.self,
       Status.self,
       Snapshot.self, Drop.self, Compact.self, Tune.self, Member.self, TransferLeader.self, Check.self,
       Certs.self, Migrate.self,

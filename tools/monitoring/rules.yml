@@ -136,6 +136,13 @@ groups:
         annotations:
           summary: "Watchers of {{ $labels.instance }} keep falling behind its history and have to scan again."
           description: Raise --watch-history, or make the watchers read faster.
+      - alert: StreamDiffMirrorLagging
+        expr: min by (job, keyspace) (streamdiff_mirror_lag_seconds) > 60
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The mirror of {{ $labels.keyspace }} is more than a minute behind."
+          description: Check that `mirror --follow` runs and reaches both groups, or detach the keyspace.
       - alert: StreamDiffMixedVersions
         expr: count by (job) (count by (job, version) (streamdiff_build_info)) > 1
         for: 30m

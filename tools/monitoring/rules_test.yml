@@ -220,6 +220,16 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'streamdiff_mirror_lag_seconds{instance="a",job="streamdiff",keyspace="k"}', values: 1x60 60+60x90}
+    alert_rule_test:
+      - {alertname: StreamDiffMirrorLagging, eval_time: 1h, exp_alerts: []}
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="StreamDiffMirrorLagging",alertstate="firing"})
+        eval_time: 150m
+        exp_samples: [{labels: "{}", value: 1}]
+
+  - interval: 1m
+    input_series:
       - {series: 'streamdiff_alarms{instance="a",job="streamdiff",level="critical"}', values: 0x60 1x90}
     alert_rule_test:
       - {alertname: StreamDiffCriticalAlarm, eval_time: 1h, exp_alerts: []}

@@ -55,6 +55,9 @@ ALLOWED = {
     "Migration/Cutover": OPERATORS,
     "Migration/Rollback": OPERATORS,
     "Migration/Finish": OPERATORS,
+    "Mirror/Send": ANY_ROLE,  # until its start
+    "Mirror/Receive": ANY_ROLE,  # until its start
+    "Mirror/Detach": WRITERS | {"scoped"},  # an empty request is invalid
     "Peer/Exchange": {"node"},
     "Peer/Copy": {"node"},
 }

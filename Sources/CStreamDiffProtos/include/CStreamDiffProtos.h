@@ -10,6 +10,7 @@
 #include "streamdiff/v1/group.pb-c.h"
 #include "streamdiff/v1/keyvalue.pb-c.h"
 #include "streamdiff/v1/migration.pb-c.h"
+#include "streamdiff/v1/mirror.pb-c.h"
 #include "streamdiff/v1/peer.pb-c.h"
 #include "streamdiff/v1/snapshot.pb-c.h"
 #include "streamdiff/v1/streamdiff.pb-c.h"

@@ -32,8 +32,6 @@ package struct MirrorOrigin: Hashable, Sendable {
   package var keyspaceID: UInt32
   package var kind: KeyspaceKind
   package var index: LogIndex
-  /// The keyspace's archive control record.
-  package var archive: [UInt8]?
   /// Whether the round compares Merkle trees instead of sending known changes.
   package var compares = false
 

@@ -56,7 +56,9 @@ struct MaintenanceService: Sendable {
     // The state refuses their next operations anyway, but an idle push would keep its view, and with it the disk space.
     let pushes = sessions.pushes(to: name)
     response.id = keyspace.id
-    response.index = try await replica.propose(.dropKeyspace(name, id: keyspace.id)).index
+    let applied = try await replica.propose(.dropKeyspace(name, id: keyspace.id))
+    if case .refused(let refusal) = applied.outcome { throw SyncProtocolError(refusal) }
+    response.index = applied.index
     for push in pushes { push.end(SyncProtocolError(StateMachine.Refusal.dropped(name))) }
     return response
   }

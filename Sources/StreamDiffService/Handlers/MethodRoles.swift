@@ -60,6 +60,10 @@ enum MethodRoles {
     "/streamdiff.v1.Migration/Rollback": migration("rollback"),
     "/streamdiff.v1.Migration/Finish": migration("finish"),
 
+    "/streamdiff.v1.Mirror/Send": MirrorService.rule(.reader),
+    "/streamdiff.v1.Mirror/Receive": MirrorService.rule(.writer),
+    "/streamdiff.v1.Mirror/Detach": .inKeyspace(.writer) { try MirrorMessage.Start(opening: $0).keyspace },
+
     "/streamdiff.v1.Peer/Exchange": .needs(Permission(.node)),
     "/streamdiff.v1.Peer/Copy": .needs(Permission(.node)),
   ]

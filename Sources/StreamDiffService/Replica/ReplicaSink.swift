@@ -34,6 +34,8 @@ public final class ReplicaSink: SyncSink {
     var fence = LogIndex.zero
     /// Whether commands were applied since `keepWriter` last checked.
     var hasApplied = false
+    /// Goes into the command with the last run of a patch.
+    var mirrorPosition: MirrorPosition?
   }
 
   private let replica: Replica
@@ -102,6 +104,14 @@ public final class ReplicaSink: SyncSink {
     let applied = try await replica.propose(.seal(keyspace))
     guard let view = applied.view else { preconditionFailure("a seal was applied without its view") }
     return try ReplicaContent(view, keyspace: keyspace)
+  }
+
+  /// Prepares for the next patch of a mirror, whose session is already open.
+  func beginMirrorRound(to position: MirrorPosition, fence: LogIndex) {
+    state.withLock { state in
+      state.mirrorPosition = position
+      state.fence = fence
+    }
   }
 
   // MARK: The writer of a directory
@@ -174,11 +184,12 @@ public final class ReplicaSink: SyncSink {
   }
 
   private func command(of runs: [Run]) -> Command {
-    .operations(
-      OperationBatch(
-        keyspace: keyspace, kind: kind, session: session, firstOrdinal: runs[0].operations.firstOrdinal,
-        fence: state.withLock { $0.fence },
-        operations: EncodedOperations(joining: runs.map(\.operations.operations))))
+    var batch = OperationBatch(
+      keyspace: keyspace, kind: kind, session: session, firstOrdinal: runs[0].operations.firstOrdinal,
+      fence: state.withLock { $0.fence },
+      operations: EncodedOperations(joining: runs.map(\.operations.operations)))
+    if runs.last?.operations.endsPatch == true { batch.mirrorPosition = state.withLock { $0.mirrorPosition } }
+    return .operations(batch)
   }
 
   // MARK: Results

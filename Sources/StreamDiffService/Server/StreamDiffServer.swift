@@ -149,6 +149,9 @@ public final class StreamDiffServer: Sendable {
     statusSources.add { report, replica in
       report.add(.gauge("watchers", "Open watches."), replica?.watches.count ?? 0)
     }
+    statusSources.add { report, replica in
+      if let replica { MirrorStatus.report(replica, to: &report) }
+    }
     statusSources.add { [migrations] report, _ in migrations.report(to: &report) }
     statusSources.add { [weak self, health, supervisor] report, _ in
       metrics.report(
@@ -317,6 +320,9 @@ public final class StreamDiffServer: Sendable {
         replica: replica, keeper: snapshots, pool: pool, background: background,
         filter: configuration.hooks.saving
       ).router)
+    router.merge(
+      MirrorService(replica: replica, pool: pool, registry: registry, tuning: tuning, governor: governor)
+        .router)
     router.merge(TuningService(tuning: tuning, pool: pool).router)
     router = router.guarded { replica.refusal(ofCallWith: $0) }
     health.follow(replica, services: router.services)

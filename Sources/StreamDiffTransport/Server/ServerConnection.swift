@@ -60,11 +60,23 @@ final class ServerConnection: HTTP2Connection {
       isReserved = true
       super.opened()
     case .draining: refuse(.noError)
-    case .full: refuse(.enhanceYourCalm)
+    case .full:
+      shared.counters.connectionRefused()
+      turnAway(lingers: true)
     case .overfull:
       shared.counters.connectionRefused()
-      closeNow("refused: too many connections")
+      turnAway(lingers: false)
     }
+  }
+
+  /// Tells a client that the server is full and has processed none of its calls.
+  /// - Parameter lingers: whether the socket stays open until the client has had time to read that.
+  private func turnAway(lingers: Bool) {
+    let reason = "too many connections: try again later"
+    isEstablished = true
+    session.goAway(.enhanceYourCalm, reason)
+    closeGently(reason)
+    if !lingers { closeNow(reason) }
   }
 
   private func refuse(_ code: HTTP2ErrorCode) {
@@ -180,7 +192,7 @@ final class ServerConnection: HTTP2Connection {
   /// Closes an idle connection, because another needs its slot.
   func evict() {
     guard isOpen else { return }
-    guard isEstablished else { return closeNow("evicted before its preface") }
+    guard isEstablished else { return turnAway(lingers: false) }
     session.goAway(.noError, "idle, and others wait")
     scheduleFlush()
   }

@@ -105,6 +105,10 @@ struct ServerOptions: ParsableArguments {
 
   private func addresses() throws(ValidationError) -> [ServerAddress] {
     let text = server ?? getenv("STREAMDIFF_SERVER").map { String(cString: $0) } ?? "127.0.0.1"
+    return try Self.addresses(in: text)
+  }
+
+  static func addresses(in text: String) throws(ValidationError) -> [ServerAddress] {
     var addresses: [ServerAddress] = []
     for part in text.split(separator: ",", omittingEmptySubsequences: false) {
       guard let address = ServerAddress(part), address.port > 0 else {

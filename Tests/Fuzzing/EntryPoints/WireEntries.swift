@@ -10,10 +10,19 @@ extension EntryPoints {
     messages("reflection-messages", MessageSamples.reflection),
     messages("peer-messages", MessageSamples.peers), messages("copy-messages", MessageSamples.copies),
     messages("snapshot-messages", snapshotMessages),
+    messages("mirror-messages", mirrorMessages),
     deframer, grpcHead, grpcAnswer,
   ]
 
   // MARK: Messages
+
+  private static let mirrorMessages: [MirrorMessage] = [
+    .start(MirrorMessage.Start(.default, client: SessionID(high: 1, low: 2))),
+    .origin(
+      MirrorOrigin(
+        MirrorIdentity(DirectoryID(high: 3, low: 4)), keyspaceID: 5, kind: .plain, index: LogIndex(6))),
+    .progress(MirrorMessage.Progress(index: LogIndex(6))), .sync(ByteBuffer(bytes: [16, 1])),
+  ]
 
   /// Bytes as a message of each kind among `samples`.
   private static func messages(_ name: String, _ samples: [any WireMessage]) -> EntryPoint {

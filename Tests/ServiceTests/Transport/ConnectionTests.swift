@@ -298,7 +298,7 @@ import Testing
       try await eventually("two connections") { server.counters().connectionsOpen == 2 }
       let second = try await RPCClient.connect(host: server.host, port: server.port)
       expect(try await second.unary("/test.Test/Echo", text("second")), is: text("second"))
-      #expect(await silent.untilClosed() == [])
+      #expect(Frame.goAways(in: await silent.untilClosed()) == [.enhanceYourCalm])
       #expect(server.counters().connectionsEvicted == 1)
       expect(try await client.unary("/test.Test/Echo", text("still")), is: text("still"))
       await second.close()

@@ -1,0 +1,105 @@
+import NIOCore
+import StreamDiffCore
+import StreamDiffStorage
+import StreamDiffTransport
+import StreamDiffWire
+
+/// `streamdiff.v1.Mirror`. Its calls count as transfers, and share their limits, tunables and governor.
+struct MirrorService: Sendable {
+  static let name = "streamdiff.v1.Mirror"
+
+  let replica: Replica
+  let pool: ReadPool
+  let registry: SyncRegistry
+  let tuning: ServerTuning
+  let governor: SendGovernor
+
+  var router: RPCRouter {
+    RPCRouter([
+      "/\(Self.name)/Send": .stream(send), "/\(Self.name)/Receive": .stream(receive),
+      "/\(Self.name)/Detach": .unary(detach),
+    ])
+  }
+
+  /// Requires `role` in the keyspace of the call's first message.
+  static func rule(_ role: AccessRole) -> AccessRule {
+    .byOpening { message in
+      guard message.readableBytes > 0 else { return nil }
+      return [Permission(role, in: .keyspace(try MirrorMessage.Start(opening: message).keyspace))]
+    }
+  }
+
+  @Sendable private func send(_ call: ServerStream) async throws {
+    try await serve(call, isSending: true) { start, stream, options in
+      try await MirrorSource(replica: replica, pool: pool, start: start, stream: stream).run(options)
+    }
+  }
+
+  @Sendable private func receive(_ call: ServerStream) async throws {
+    try await serve(call, isSending: false) { start, stream, options in
+      guard case .origin(let origin) = try await stream.next() else { throw MirrorStream.outOfTurn }
+      let attachment = try await MirrorAttachment(start, of: origin, on: replica, pool: pool)
+      try await MirrorTarget(attachment, stream: stream).run(options, pool: pool)
+    }
+  }
+
+  private func serve(
+    _ call: ServerStream, isSending: Bool,
+    _ body: @escaping @Sendable (MirrorMessage.Start, MirrorStream, SyncOptions) async throws -> Void
+  ) async throws {
+    let stream = MirrorStream(call: call)
+    let heartbeat = StreamHeartbeat.begin(on: call)
+    // A mirror never finishes, so a server that shuts down does not wait for it.
+    let shutdown = Task {
+      try await call.untilDraining()
+      stream.timeout.end(ServerStream.shuttingDown)
+    }
+    defer {
+      heartbeat.cancel()
+      shutdown.cancel()
+    }
+    do {
+      let silence = GRPCStatus(.deadlineExceeded, "no message for \(SessionLimits.idle)")
+      try await stream.timeout.run(limit: SessionLimits.idle, timeout: silence, on: call) {
+        let start = try MirrorMessage.Start(opening: try await StreamHeartbeat.next(of: call) ?? ByteBuffer())
+        try await replica.waitForLeader()
+        var options = SyncOptions(keyspace: start.keyspace, kind: nil, session: .random())
+        let number = try registry.add(
+          peer: call.peer, keyspace: start.keyspace, isSending: isSending, meter: options.meter,
+          timeout: stream.timeout)
+        defer { registry.remove(number) }
+        options.tuning = tuning.begin(number, peer: call.peer, isSending: isSending)
+        defer { tuning.end(number) }
+        options.governor = governor
+        options.refusals = tuning.refusals
+        try await body(start, stream, options)
+      }
+    } catch {
+      if error is StorageError { replica.noteDamage(error) }
+      guard case .tooManyDeletions? = (error as? SyncLocalError)?.code else { throw RPCError(mapping: error) }
+      throw RPCError.status(
+        GRPCStatus(.failedPrecondition, "\(error)"), trailers: Metadata(fields: [MirrorMessage.guardTrailer]))
+    }
+  }
+
+  @Sendable private func detach(_ call: UnaryCall) {
+    Task {
+      do {
+        let request = try MirrorMessage.Start(opening: call.request)
+        try await replica.waitForLeader()
+        try await replica.waitUntilCurrent()
+        let last = try await replica.changeMirror(of: request.keyspace) {
+          request.resumes && $0?.client != request.client ? $0 : nil
+        }
+        guard last != nil || replica.store.keyspace(named: request.keyspace) != nil else {
+          throw GRPCStatus(.notFound, "there is no keyspace \(request.keyspace)")
+        }
+        call.respond(
+          MirrorMessage.progress(MirrorMessage.Progress(index: last?.position.index ?? .zero)).encode())
+      } catch {
+        let failure = RPCError(mapping: error)
+        call.fail(failure.status, trailers: failure.trailers)
+      }
+    }
+  }
+}

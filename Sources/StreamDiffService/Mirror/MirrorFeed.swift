@@ -1,0 +1,56 @@
+import StreamDiffCore
+import StreamDiffWire
+
+/// Fills a mirror's backlog from a watch, also while a round is being sent.
+struct MirrorFeed: Sendable {
+  private struct State {
+    var backlog = MirrorBacklog()
+    /// All changes up to here are in the backlog; `nil` until a watch without history has started.
+    var index: LogIndex?
+  }
+
+  private let state = AsyncCondition(State())
+
+  /// Watches until the task is cancelled.
+  /// - Parameter position: zero if the target's content is unknown.
+  func follow(_ keyspace: KeyspaceName, after position: LogIndex, on replica: Replica, pool: ReadPool)
+    async throws
+  {
+    var start = position > .zero ? position : nil
+    while true {
+      state.update { [start] in $0.index = start }
+      do {
+        return try await replica.watch(
+          WatchFilter(keyspace: keyspace, keysOnly: true), after: start, pool: pool
+        ) { update in
+          state.update { state in
+            if state.index == nil { state.backlog.lose(through: update.index) }
+            for event in update.events { state.backlog.touch(event.key, at: event.index) }
+            if !update.hasMore { state.index = update.index }
+          }
+        }
+      } catch let status as GRPCStatus where status.code == .outOfRange {
+        start = nil
+      }
+    }
+  }
+
+  /// Waits until the watch has passed `index`.
+  func reach(_ index: LogIndex) async throws {
+    try await state.waitUnlessCancelled { ($0.index ?? .zero) >= index ? () : nil }
+  }
+
+  func takeRound(after position: LogIndex, through end: LogIndex) async throws -> MirrorBacklog.Round {
+    try await reach(end)
+    return state.withLock { $0.backlog.takeRound(after: position, through: end) }
+  }
+
+  func waitForWork(after position: LogIndex, until deadline: ContinuousClock.Instant) async throws {
+    try await withThrowingTaskGroup(of: Void.self) { group in
+      defer { group.cancelAll() }
+      group.addTask { try await state.waitUnlessCancelled { $0.backlog.hasWork(after: position) ? () : nil } }
+      group.addTask { try await Task.sleep(until: deadline) }
+      try await group.next()
+    }
+  }
+}

@@ -1,0 +1,197 @@
+import StreamDiffCore
+import StreamDiffStorage
+import StreamDiffTransport
+import StreamDiffWire
+
+/// The source's side of a mirror. Each round is one sending session from one view.
+struct MirrorSource: Sendable {
+  /// Changes within this time share a round, and so a commit at the target.
+  private static let shortestRound = Duration.milliseconds(20)
+  /// An idle mirror still checks the roots and advances its position, so that it stays within the watch history.
+  private static let longestPause = Duration.seconds(1)
+
+  let replica: Replica
+  let pool: ReadPool
+  let start: MirrorMessage.Start
+  let stream: MirrorStream
+
+  /// Runs rounds until the call fails or is cancelled.
+  func run(_ options: SyncOptions) async throws {
+    let identity = try await replica.mirrorIdentity(on: pool)
+    try await replica.waitUntilCurrent()
+    try await stream.send(.origin(try origin(of: try await pool.run { try replica.view() }, identity)))
+    guard case .progress(let target) = try await stream.next() else { throw MirrorStream.outOfTurn }
+    let position = start.compares ? .zero : target.index
+    let feed = MirrorFeed()
+    let series = SessionSeries(options, requested: start.settings)
+    try await withThrowingTaskGroup(of: Void.self) { group in
+      defer { group.cancelAll() }
+      group.addTask { try await series.adapt(to: stream.call.link) }
+      group.addTask { try await feed.follow(start.keyspace, after: position, on: replica, pool: pool) }
+      group.addTask {
+        try await sendRounds(after: position, feed, series, MirrorIdentity(group: identity.group))
+      }
+      try await group.next()
+    }
+  }
+
+  private func sendRounds(
+    after position: LogIndex, _ feed: MirrorFeed, _ series: SessionSeries, _ identity: MirrorIdentity
+  ) async throws {
+    // If the watch has to start anew, the first view must not precede that start.
+    try await feed.reach(replica.store.appliedIndex)
+    var base: StateView?
+    while true {
+      let began = ContinuousClock.now
+      let view = try await replica.refreshedView(of: start.keyspace)
+      let round = try await feed.takeRound(after: base?.index ?? position, through: view.index)
+      try await send(round, from: base, to: view, identity, series.next())
+      base = view
+      try await series.idle {
+        try await Task.sleep(until: began + Self.shortestRound)
+        try await feed.waitForWork(after: view.index, until: began + Self.longestPause)
+        if view.keyspace(named: start.keyspace)?.kind == .directory { try await waitForPush() }
+      }
+    }
+  }
+
+  /// Gives a running push time to finish. It deletes last, and only its deletions reveal renames and the bases of deltas.
+  private func waitForPush() async throws {
+    let end = ContinuousClock.now + Self.longestPause * 3
+    while .now < end, try await pool.run({ try replica.writer(of: start.keyspace) }) != nil {
+      try await Task.sleep(for: Self.shortestRound)
+    }
+  }
+
+  /// - Parameter base: the view that the target equals; `nil` in the first round of a call.
+  private func send(
+    _ round: MirrorBacklog.Round, from base: StateView?, to view: StateView, _ identity: MirrorIdentity,
+    _ options: SyncOptions
+  ) async throws {
+    var origin = try origin(of: view, identity)
+    var options = options
+    options.kind = origin.kind
+    options.overwrites = true
+    options.deletions = round == .gap && !start.deletesAnyway ? .guarded : .allowed
+    // The order that keeps files complete depends on what the target has, which an interrupted round leaves unknown.
+    if case .keys(let keys) = round, base != nil || origin.kind == .plain {
+      options.knownChanges = try await netEffect(on: keys, from: base, to: view)
+    }
+    origin.compares = options.knownChanges == nil
+    var content = MirroredContent(try ReplicaContent(view, keyspace: start.keyspace))
+    if options.deletions == .guarded, origin.kind == .directory { try await content.countFiles(on: pool) }
+    try await stream.send(.origin(origin))
+    let transport = RoundTransport(stream: stream, origin: origin, settings: start.settings)
+    _ = try await SyncSession.runSender(source: content, over: transport, options: options, pool: pool)
+  }
+
+  private func netEffect(on keys: [[UInt8]], from base: StateView?, to view: StateView) async throws
+    -> [PlannedOperation]
+  {
+    let keyspace = try keyspace(in: view)
+    var operations: [PlannedOperation] = []
+    for first in stride(from: 0, to: keys.count, by: SyncLimits.recordsPerRead) {
+      let page = Array(keys[first...].prefix(SyncLimits.recordsPerRead))
+      operations += try await pool.run {
+        let ranges: [(lower: [UInt8], upper: [UInt8]?)] = page.map { ($0, $0 + [0]) }
+        return PlannedOperation.netEffect(
+          on: page, before: try base?.digests(in: keyspace, ranges: ranges),
+          after: try view.digests(in: keyspace, ranges: ranges))
+      }
+    }
+    return operations
+  }
+
+  private func keyspace(in view: StateView) throws -> KeyspaceRecord {
+    guard let record = view.keyspace(named: start.keyspace) else {
+      throw GRPCStatus(.notFound, "there is no keyspace \(start.keyspace)")
+    }
+    return record
+  }
+
+  private func origin(of view: StateView, _ identity: MirrorIdentity) throws -> MirrorOrigin {
+    let keyspace = try keyspace(in: view)
+    var origin = MirrorOrigin(identity, keyspaceID: keyspace.id, kind: keyspace.kind, index: view.index)
+    origin.upstream = view.controls.mirror(of: keyspace.name).map { [$0.source] + $0.upstream } ?? []
+    return origin
+  }
+}
+
+/// Carries the session of one round, which ends with the target's progress.
+private struct RoundTransport: SyncTransport {
+  let stream: MirrorStream
+  let origin: MirrorOrigin
+  /// The client's requests. Those of the target's operator take precedence.
+  let settings: [Setting]
+
+  var link: ConnectionLink? { stream.call.link }
+
+  func send(_ message: SyncMessage) async throws { try await stream.send(.sync(message.encode())) }
+  func finish() async throws -> Bool { true }
+
+  func receive() async throws -> SyncMessage? {
+    switch try await stream.next() {
+    case .progress: return nil
+    case .start, .origin: throw MirrorStream.outOfTurn
+    case .sync(let bytes):
+      switch try SyncMessage(arriving: bytes) {
+      case .hint(var hint):
+        let given = hint.settings.map(\.name)
+        hint.settings += settings.filter { !given.contains($0.name) }
+        return .hint(hint)
+      case .sealResult(let result) where !result.isEqual && !origin.compares:
+        // This session has no deletion guard. The client asks for a comparison that has one.
+        throw SyncProtocolError(
+          .dataLoss, "the target's root differs from the source's at index \(origin.index.rawValue)")
+      case let message: return message
+      }
+    }
+  }
+}
+
+/// A keyspace that is sent in the order of a push.
+private struct MirroredContent: SyncSource {
+  private let content: ReplicaContent
+  private(set) var countedEntries: Int
+
+  init(_ content: ReplicaContent) {
+    self.content = content
+    countedEntries = content.tree.count
+  }
+
+  var index: LogIndex { content.index }
+  var tree: MerkleTree { content.tree }
+
+  func readRecords(from lower: [UInt8], to upper: [UInt8]?, limit: Int, into records: inout [DigestRecord])
+    throws
+  {
+    try content.readRecords(from: lower, to: upper, limit: limit, into: &records)
+  }
+
+  func readValues(of keys: [[UInt8]], _ visit: (_ index: Int, _ value: RawSpan) throws -> Void) throws {
+    try content.readValues(of: keys, visit)
+  }
+
+  func sorter(_ options: SyncOptions) -> any OperationSorter {
+    options.kind == .directory ? DirectorySorter(content, options) : content.sorter(options)
+  }
+
+  /// Counts the files and links of a directory, for the deletion guard.
+  mutating func countFiles(on pool: ReadPool) async throws {
+    countedEntries = 0
+    var next: [UInt8]? = []
+    while let lower = next {
+      try Task.checkCancellation()
+      let page = try await pool.run { [content] in
+        var page: [DigestRecord] = []
+        try content.readRecords(from: lower, to: nil, limit: SyncLimits.recordsPerRead, into: &page)
+        return page
+      }
+      countedEntries += page.compactMap { DirectoryListing.path(ofRecord: $0.key) }.count {
+        $0.last != UInt8(ascii: "/")
+      }
+      // Skips the remaining pieces of the last file.
+      next = page.last.map { DirectoryListing.path(of: $0.key) + [1] }
+    }
+  }
+}

@@ -1,0 +1,110 @@
+import StreamDiffCore
+import StreamDiffReplica
+import StreamDiffStorage
+import StreamDiffTransport
+import StreamDiffWire
+import Synchronization
+
+/// The target's side of a mirror. Each round is one receiving session; all rounds of a call share one session record.
+final class MirrorTarget: Sendable {
+  private struct Round {
+    let origin: MirrorOrigin
+    let position: MirrorPosition
+    var isCommitted = false
+    var seals = 0
+    var sourceRoot: Digest?
+  }
+
+  private let attachment: MirrorAttachment
+  private let stream: MirrorStream
+  private let sink: ReplicaSink
+  private let lastOrdinal = Mutex(Ordinal.zero)
+  /// `nil` between rounds.
+  private let round = Mutex<Round?>(nil)
+
+  init(_ attachment: MirrorAttachment, stream: MirrorStream) {
+    self.attachment = attachment
+    self.stream = stream
+    sink = ReplicaSink(
+      replica: attachment.replica, keyspace: attachment.keyspace, kind: attachment.kind,
+      session: attachment.session)
+  }
+
+  /// Receives rounds until the call fails or is cancelled.
+  func run(_ options: SyncOptions, pool: ReadPool) async throws {
+    try await stream.send(.progress(MirrorMessage.Progress(index: try attachment.record().position.index)))
+    var options = options
+    options.kind = attachment.kind
+    do {
+      while true { try await stream.send(.progress(try await receiveRound(options, pool: pool))) }
+    } catch let error as SyncProtocolError where error.code == .busy {
+      // The session was revoked, and the record tells why.
+      _ = try attachment.record()
+      throw error
+    }
+  }
+
+  private func receiveRound(_ options: SyncOptions, pool: ReadPool) async throws -> MirrorMessage.Progress {
+    let reused = options.meter.reusedBytes.value
+    let report = try await SyncSession.runReceiver(sink: self, over: self, options: options, pool: pool)
+    guard let round = round.withLock({ $0.take() }) else { throw MirrorStream.outOfTurn }
+    if !round.isCommitted {
+      try await attachment.commit(round.position)
+    }
+    var progress = MirrorMessage.Progress(index: round.position.index)
+    progress.content = report.outcome.position.content
+    progress.changed = report.operations
+    progress.bytesReused = options.meter.reusedBytes.value - reused
+    return progress
+  }
+}
+
+extension MirrorTarget: SyncTransport {
+  var link: ConnectionLink? { stream.call.link }
+  var endsByReturning: Bool { true }
+
+  func send(_ message: SyncMessage) async throws { try await stream.send(.sync(message.encode())) }
+  func finish() async throws -> Bool { false }
+
+  func receive() async throws -> SyncMessage? {
+    if round.withLock({ $0 == nil }) {
+      guard case .origin(let origin) = try await stream.next() else { throw MirrorStream.outOfTurn }
+      let position = MirrorPosition(index: origin.index, time: MirrorStatus.now)
+      try await attachment.accept(origin)
+      round.withLock { $0 = Round(origin: origin, position: position) }
+      sink.beginMirrorRound(to: position, fence: attachment.fence)
+    }
+    guard case .sync(let bytes) = try await stream.next() else { throw MirrorStream.outOfTurn }
+    let message = try SyncMessage(arriving: bytes)
+    if case .hello(let hello) = message { round.withLock { $0?.sourceRoot = hello.root } }
+    return message
+  }
+}
+
+extension MirrorTarget: SyncSink {
+  func content() async throws -> any SyncContent { try await sink.content() }
+
+  func open(for sender: Hello?) async throws -> SinkOpening {
+    SinkOpening(content: try await content(), lastOrdinal: lastOrdinal.withLock { $0 })
+  }
+
+  func apply(_ run: OperationRun, done: @escaping ReplicaSink.Done) async throws {
+    lastOrdinal.withLock { $0 = run.lastOrdinal }
+    round.withLock { $0?.isCommitted = run.endsPatch }
+    try await sink.apply(run, done: done)
+  }
+
+  /// Needs no log entry: all runs are applied by now, and nobody else writes the keyspace.
+  func seal() async throws -> any SyncContent {
+    let content = try await content()
+    _ = try attachment.record()
+    let hasFailed = round.withLock { round in
+      round?.seals += 1
+      return round?.seals == SyncLimits.rounds && round?.sourceRoot != content.tree.root
+    }
+    if hasFailed {
+      throw SyncProtocolError(.dataLoss, "the roots still differ after \(SyncLimits.rounds) comparisons")
+    }
+    return content
+  }
+}

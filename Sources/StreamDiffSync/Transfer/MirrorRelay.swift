@@ -1,0 +1,147 @@
+import NIOCore
+import StreamDiffCore
+import StreamDiffTransport
+import StreamDiffWire
+import Synchronization
+
+/// Passes messages between the leaders of a mirror's source and target. It neither decompresses nor stores data, and a slow
+/// target slows the source through flow control.
+final class MirrorRelay: Sendable {
+  /// The source index that the target had when the calls began.
+  let position: LogIndex
+  private let source: MirrorCall
+  private let target: MirrorCall
+  private let meter: SyncMeter
+  private let isComparing = Atomic(false)
+  /// Why the source's messages stopped.
+  private let failure = Mutex<(any Error)?>(nil)
+
+  /// Opens both calls, which attaches the target.
+  init(_ start: MirrorMessage.Start, from: StreamDiffClient, to: StreamDiffClient, meter: SyncMeter)
+    async throws
+  {
+    let source = try await MirrorCall("Send", on: from, side: "source", opening: [.start(start)])
+    let target = try await MirrorCall(
+      "Receive", on: to, side: "target", opening: [.start(start), source.greeting])
+    guard case .progress(let progress) = target.greeting else {
+      throw ClientFailure(.failed, "target: the server did not report its position")
+    }
+    position = progress.index
+    self.source = source
+    self.target = target
+    self.meter = meter
+  }
+
+  /// Relays until `onRound` returns a value.
+  func run<Value>(onRound: (MirrorMessage.Progress, KeyspacePosition, _ compared: Bool) -> Value?)
+    async throws -> Value
+  {
+    let forwarding = Task { await forwardFromSource() }
+    defer {
+      forwarding.cancel()
+      source.stream.cancel()
+      target.stream.cancel()
+    }
+    do {
+      return try await IdleTimeout.run(on: target.stream, progress: { [meter] in meter.progress }) {
+        try await source.send(target.greeting.encode())
+        while true {
+          let (bytes, message) = try await target.next()
+          meter.messages.add(1)
+          if case .sync(let inner) = message, case .ack? = try? SyncMessage(decoding: inner) {
+            meter.appliedOperations.add(1)
+          }
+          if case .progress(let progress) = message, let content = progress.content,
+            let value = onRound(progress, content, isComparing.load(ordering: .relaxed))
+          {
+            return value
+          }
+          try await source.send(bytes)
+        }
+      }
+    } catch let timeout as RPCError {
+      throw ClientFailure(timeout)
+    } catch {
+      throw failure.withLock { $0 } ?? error
+    }
+  }
+
+  private func forwardFromSource() async {
+    do {
+      while true {
+        let (bytes, message) = try await source.next()
+        meter.messages.add(1)
+        meter.plainBytes.add(bytes.readableBytes)
+        if case .origin(let origin) = message { isComparing.store(origin.compares, ordering: .relaxed) }
+        try await target.send(bytes)
+      }
+    } catch {
+      failure.withLock { $0 = error }
+      target.stream.cancel()
+    }
+  }
+}
+
+/// A call to one of the two groups. Its failures name the side.
+private final class MirrorCall: Sendable {
+  let stream: ClientStream
+  /// The server's first message.
+  let greeting: MirrorMessage
+  private let side: String
+  private let heartbeat: Task<Void, any Error>
+
+  init(_ method: String, on client: StreamDiffClient, side: String, opening: [MirrorMessage]) async throws {
+    let opened: (stream: ClientStream, greeting: MirrorMessage)
+    do {
+      opened = try await client.connection.run { rpc in
+        let stream = try await rpc.open(
+          StreamDiffClient.path("Mirror/\(method)"), metadata: StreamHeartbeat.metadata)
+        return try await IdleTimeout.run(on: stream) {
+          for message in opening { try await stream.send(message.encode()) }
+          return (stream, try await Self.next(of: stream).message)
+        }
+      }
+    } catch {
+      throw Self.failure(error, of: side)
+    }
+    self.side = side
+    stream = opened.stream
+    greeting = opened.greeting
+    heartbeat = StreamHeartbeat.begin(on: opened.stream)
+  }
+
+  deinit { heartbeat.cancel() }
+
+  func send(_ bytes: ByteBuffer) async throws {
+    do { try await stream.send(bytes) } catch { throw Self.failure(error, of: side) }
+  }
+
+  func next() async throws -> (bytes: ByteBuffer, message: MirrorMessage) {
+    do { return try await Self.next(of: stream) } catch { throw Self.failure(error, of: side) }
+  }
+
+  private static func next(of stream: ClientStream) async throws -> (
+    bytes: ByteBuffer, message: MirrorMessage
+  ) {
+    guard let bytes = try await StreamHeartbeat.next(of: stream) else {
+      throw RPCError(.unavailable, "the server ended the call")
+    }
+    do { return (bytes, try MirrorMessage(decoding: bytes)) } catch {
+      throw SyncProtocolError(.dataLoss, error.detail)
+    }
+  }
+
+  private static func failure(_ error: any Error, of side: String) -> ClientFailure {
+    let failure = StreamDiffClient.failure(error, of: "mirror")
+    let rpc = error as? RPCError
+    if rpc?.trailers[MirrorMessage.guardTrailer.name] != nil {
+      return ClientFailure(
+        .refused, "target: \(failure.detail); --delete-anyway allows it", reason: .tooManyDeletions)
+    }
+    // A full disk or queue passes, a proxy may reset the stream, and the next connection has a new session.
+    let passing: [GRPCStatusCode?] = [.resourceExhausted, .cancelled, .aborted, .internal]
+    return ClientFailure(
+      failure.kind, "\(side): \(failure.detail)",
+      isTransient: failure.isTransient || passing.contains(rpc?.status.code))
+  }
+}

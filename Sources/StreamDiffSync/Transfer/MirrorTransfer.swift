@@ -1,0 +1,170 @@
+public import StreamDiffCore
+import StreamDiffTransport
+import StreamDiffWire
+
+/// The choices of a mirror.
+public struct MirrorOptions: Sendable {
+  /// Keeps copying changes until the task is cancelled.
+  public var follows: Bool
+  /// Lets a comparison delete more than half of the target.
+  public var deletesAnyway: Bool
+  /// Tunables to request from the source.
+  public var requestedSettings: [Setting] = []
+  /// Called after each round; at least once a second while both groups are available and the mirror keeps up.
+  public var onRound: @Sendable (MirrorResult) -> Void = { _ in }
+  /// Called with a problem that the mirror handles by trying again.
+  public var onWarning: @Sendable (String) -> Void = { _ in }
+
+  public init(follows: Bool = false, deletesAnyway: Bool = false) {
+    self.follows = follows
+    self.deletesAnyway = deletesAnyway
+  }
+}
+
+/// A complete round of a mirror. In a directory keyspace, entries are the records and pieces of files.
+public struct MirrorResult: Sendable {
+  /// The source index at which source and target have the same root.
+  public let sourceIndex: LogIndex
+  public let root: Digest
+  /// Whether the round compared Merkle trees. Otherwise it sent the net effect of the source's log.
+  public let compared: Bool
+  public let entriesTotal: Int
+  /// The number of puts and deletes.
+  public let entriesChanged: Int
+  public let bytesLogical: Int
+  /// Bytes that the target took from old values and renamed files.
+  public let bytesReused: UInt64
+  /// Socket bytes to and from the target since the mirror started. About as many cross the connection to the source.
+  public let bytesSent: UInt64
+  public let bytesReceived: UInt64
+  /// The time since the mirror started.
+  public let seconds: Double
+}
+
+extension StreamDiffClient {
+  /// Makes a keyspace of `target`'s group equal to the one in this client's group. The target keyspace is read-only from
+  /// then on, until `detachMirror`.
+  ///
+  /// With `follows`, this ends only by throwing: once attached, it waits for unavailable groups without a time limit.
+  /// - Throws: `.refused` for a loop, a source with another identity or a lower index, too many deletions, or a target that
+  ///   was detached or taken over.
+  @discardableResult
+  public func mirror(
+    _ keyspace: KeyspaceName = .default, to target: StreamDiffClient, options: MirrorOptions = MirrorOptions()
+  ) async throws(ClientFailure) -> MirrorResult {
+    try await mirror(keyspace, to: target, options: options, meter: SyncMeter())
+  }
+
+  package func mirror(
+    _ keyspace: KeyspaceName, to target: StreamDiffClient, options: MirrorOptions, meter: SyncMeter
+  ) async throws(ClientFailure) -> MirrorResult {
+    var transfer = MirrorTransfer(keyspace, from: self, to: target, options: options, meter: meter)
+    do { return try await transfer.run() } catch {
+      throw ClientFailure(Task.isCancelled ? CancellationError() : error)
+    }
+  }
+
+  /// Makes a mirror's target in this client's group writable, and stops the mirror. Safe to repeat.
+  /// - Returns: the source index of the last complete round; `nil` if there was none, or the keyspace is not a mirror.
+  @discardableResult
+  public func detachMirror(_ keyspace: KeyspaceName = .default) async throws(ClientFailure) -> LogIndex? {
+    try await detach(MirrorMessage.Start(keyspace, client: .random()))
+  }
+
+  fileprivate func detach(_ request: MirrorMessage.Start) async throws(ClientFailure) -> LogIndex? {
+    let response: MirrorMessage = try await call("Mirror/Detach", MirrorMessage.start(request))
+    guard case .progress(let progress) = response, progress.index > .zero else { return nil }
+    return progress.index
+  }
+}
+
+/// Connects a source to a target, and again after each failure that another attempt may cure.
+private struct MirrorTransfer {
+  /// Failed attempts in a row after which a single copy, or a copy that cannot be verified, gives up.
+  private static let attempts = 5
+
+  private let source: StreamDiffClient
+  private let target: StreamDiffClient
+  private let options: MirrorOptions
+  private let meter: SyncMeter
+  private let began = ContinuousClock.now
+  private let sentBefore: UInt64
+  private let receivedBefore: UInt64
+  private var start: MirrorMessage.Start
+  /// The source index that the target last reported.
+  private var position = LogIndex.zero
+  private var failures = 0
+  private var mismatches = 0
+  private var lastWarning: String?
+
+  init(
+    _ keyspace: KeyspaceName, from source: StreamDiffClient, to target: StreamDiffClient,
+    options: MirrorOptions, meter: SyncMeter
+  ) {
+    self.source = source
+    self.target = target
+    self.options = options
+    self.meter = meter
+    sentBefore = target.bytesSent
+    receivedBefore = target.bytesReceived
+    start = MirrorMessage.Start(keyspace, client: .random())
+    start.deletesAnyway = options.deletesAnyway
+  }
+
+  mutating func run() async throws -> MirrorResult {
+    while true {
+      let acknowledgements = meter.appliedOperations.value
+      do {
+        return try await attempt()
+      } catch let failure as ClientFailure {
+        if meter.appliedOperations.value > acknowledgements { failures = 0 }
+        try await recover(from: failure)
+      }
+    }
+  }
+
+  private mutating func attempt() async throws -> MirrorResult {
+    start.compares = mismatches > 0
+    start.settings = options.requestedSettings
+    if mismatches > 1 {
+      start.settings.removeAll { $0.name == Tunable.delta.rawValue }
+      start.settings.append(Setting(name: Tunable.delta.rawValue, value: "never"))
+    }
+    let relay = try await MirrorRelay(start, from: source, to: target, meter: meter)
+    start.resumes = true
+    position = relay.position
+    return try await relay.run { progress, content, compared in
+      position = progress.index
+      failures = 0
+      mismatches = 0
+      if lastWarning.take() != nil {
+        options.onWarning("the mirror has caught up at source index \(position.rawValue)")
+      }
+      let result = MirrorResult(
+        sourceIndex: progress.index, root: content.root, compared: compared, entriesTotal: content.entries,
+        entriesChanged: progress.changed, bytesLogical: content.bytes, bytesReused: progress.bytesReused,
+        bytesSent: target.bytesSent - sentBefore, bytesReceived: target.bytesReceived - receivedBefore,
+        seconds: began.duration(to: .now).seconds)
+      options.onRound(result)
+      return options.follows ? nil : result
+    }
+  }
+
+  /// Waits before the next attempt, or throws `failure` if there is none.
+  private mutating func recover(from failure: ClientFailure) async throws {
+    try Task.checkCancellation()
+    // A first copy that the guard refuses may have had the wrong target, which must not stay read-only.
+    if failure.reason == .tooManyDeletions, position == .zero { _ = try await target.detach(start) }
+    failures += 1
+    if failure.kind == .verification { mismatches += 1 }
+    guard failure.isTransient, start.resumes,
+      (options.follows ? mismatches : max(failures, mismatches)) < Self.attempts
+    else { throw failure }
+    if exchange(&lastWarning, with: failure.detail) != failure.detail {
+      options.onWarning("\(failure.detail); trying again")
+    }
+    let waits = Failover<ServerAddress>.waits
+    try await Task.sleep(
+      for: waits[min(failures, waits.count) - 1] * Double.random(in: Failover<ServerAddress>.jitter))
+  }
+}

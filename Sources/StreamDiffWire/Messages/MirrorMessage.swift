@@ -1,0 +1,161 @@
+import CStreamDiffProtos
+package import NIOCore
+package import StreamDiffCore
+
+/// A message of the Mirror service. mirror.proto describes the fields.
+package enum MirrorMessage: WireMessage {
+  case start(Start)
+  case origin(MirrorOrigin)
+  case progress(Progress)
+  case sync(ByteBuffer)
+
+  /// The trailer of a call that the deletion guard has ended.
+  package static let guardTrailer = HeaderField("streamdiff-mirror", "deletions")
+
+  package struct Start: Hashable, Sendable {
+    package var keyspace: KeyspaceName
+    package var client: SessionID
+    package var resumes = false
+    package var deletesAnyway = false
+    package var compares = false
+    package var settings: [Setting] = []
+
+    package init(_ keyspace: KeyspaceName, client: SessionID) {
+      self.keyspace = keyspace
+      self.client = client
+    }
+  }
+
+  package struct Progress: Hashable, Sendable {
+    package var index: LogIndex
+    /// `nil` except at the end of a round.
+    package var content: KeyspacePosition?
+    package var changed = 0
+    package var bytesReused: UInt64 = 0
+
+    package init(index: LogIndex) { self.index = index }
+  }
+
+  package init(decoding bytes: ByteBuffer) throws(WireError) {
+    self = try ProtoCoding.decode(bytes, streamdiff__v1__mirror_message__unpack) {
+      message throws(WireError) in
+      switch message.message_case {
+      case STREAMDIFF__V1__MIRROR_MESSAGE__MESSAGE_START: return .start(try Start(message.start.pointee))
+      case STREAMDIFF__V1__MIRROR_MESSAGE__MESSAGE_ORIGIN:
+        return .origin(try MirrorOrigin(message.origin.pointee))
+      case STREAMDIFF__V1__MIRROR_MESSAGE__MESSAGE_PROGRESS:
+        return .progress(try Progress(message.progress.pointee))
+      case STREAMDIFF__V1__MIRROR_MESSAGE__MESSAGE_SYNC:
+        return .sync(
+          ByteBuffer(bytes: UnsafeRawBufferPointer(start: message.sync.data, count: message.sync.len)))
+      default: throw WireError(.malformed, "a mirror message is empty or of an unknown kind")
+      }
+    }
+  }
+
+  package func encode(into buffer: inout ByteBuffer) {
+    let payload = if case .sync(let bytes) = self { bytes } else { ByteBuffer() }
+    payload.withUnsafeReadableBytes { payload in
+      ProtoCoding.encode(into: &buffer, Streamdiff__V1__MirrorMessage(), streamdiff__v1__mirror_message__init)
+      { message, arena in
+        switch self {
+        case .start(let start):
+          message.message_case = STREAMDIFF__V1__MIRROR_MESSAGE__MESSAGE_START
+          message.start = arena.message(streamdiff__v1__mirror_start__init) { start.fill(&$0, &$1) }
+        case .origin(let origin):
+          message.message_case = STREAMDIFF__V1__MIRROR_MESSAGE__MESSAGE_ORIGIN
+          message.origin = arena.message(streamdiff__v1__mirror_origin__init) { origin.fill(&$0, &$1) }
+        case .progress(let progress):
+          message.message_case = STREAMDIFF__V1__MIRROR_MESSAGE__MESSAGE_PROGRESS
+          message.progress = arena.message(streamdiff__v1__mirror_progress__init) { progress.fill(&$0, &$1) }
+        case .sync:
+          message.message_case = STREAMDIFF__V1__MIRROR_MESSAGE__MESSAGE_SYNC
+          message.sync = ProtobufCBinaryData(
+            len: payload.count,
+            data: UnsafeMutablePointer(mutating: payload.bindMemory(to: UInt8.self).baseAddress))
+        }
+      }
+    }
+  }
+}
+
+extension MirrorMessage.Start {
+  /// Decodes the first message of a call.
+  package init(opening bytes: ByteBuffer) throws(WireError) {
+    guard case .start(let start) = try MirrorMessage(decoding: bytes) else {
+      throw WireError(.malformed, "a mirror call begins with `start`")
+    }
+    self = start
+  }
+
+  fileprivate init(_ message: Streamdiff__V1__MirrorStart) throws(WireError) {
+    guard let name = KeyspaceName(try ProtoCoding.string(message.keyspace, "keyspace")) else {
+      throw WireError(.malformed, "a keyspace name is 1 to 128 of A-Z a-z 0-9 . _ -")
+    }
+    self.init(name, client: try ProtoCoding.randomID(message.client, "client"))
+    resumes = message.resumes != 0
+    deletesAnyway = message.delete_anyway != 0
+    compares = message.compares != 0
+    settings = try [Setting](message.settings, message.n_settings)
+  }
+
+  fileprivate func fill(_ message: inout Streamdiff__V1__MirrorStart, _ arena: inout MessageArena) {
+    message.keyspace = arena.string(keyspace.description)
+    message.client = arena.bytes(client.bytes)
+    message.resumes = resumes ? 1 : 0
+    message.delete_anyway = deletesAnyway ? 1 : 0
+    message.compares = compares ? 1 : 0
+    message.n_settings = settings.count
+    message.settings = arena.messages(settings, streamdiff__v1__setting__init) { $1.fill(&$0, &$2) }
+  }
+}
+
+extension MirrorOrigin {
+  fileprivate init(_ message: Streamdiff__V1__MirrorOrigin) throws(WireError) {
+    guard max(message.groups.len, message.aliases.len) <= ControlTable.valueBytes,
+      let groups = [GroupID](joined: [UInt8](message.groups)[...]), let group = groups.first,
+      let aliases = [GroupID](joined: [UInt8](message.aliases)[...])
+    else {
+      throw WireError(
+        .malformed, "an origin needs group ids of 16 bytes, and fields of at most \(ControlTable.valueBytes)")
+    }
+    guard let kind = KeyspaceKind(message.kind) else {
+      throw WireError(.unsupported, "keyspace kind \(message.kind.rawValue)")
+    }
+    self.init(
+      MirrorIdentity(group: group, aliases: aliases), keyspaceID: message.keyspace_id, kind: kind,
+      index: try ProtoCoding.index(message.index, "index"))
+    upstream = Array(groups.dropFirst())
+    compares = message.compares != 0
+  }
+
+  fileprivate func fill(_ message: inout Streamdiff__V1__MirrorOrigin, _ arena: inout MessageArena) {
+    message.groups = arena.bytes(([identity.group] + upstream).flatMap(\.bytes))
+    message.aliases = arena.bytes(identity.aliases.flatMap(\.bytes))
+    message.keyspace_id = keyspaceID
+    message.kind = .init(kind)
+    message.index = index.rawValue
+    message.compares = compares ? 1 : 0
+  }
+}
+
+extension MirrorMessage.Progress {
+  fileprivate init(_ message: Streamdiff__V1__MirrorProgress) throws(WireError) {
+    self.init(index: try ProtoCoding.index(message.index, "index"))
+    changed = try ProtoCoding.count(message.changed, "changed")
+    bytesReused = message.bytes_reused
+    guard let root = try ProtoCoding.digest(message.root, "root") else { return }
+    content = KeyspacePosition(
+      root: root, entries: try ProtoCoding.count(message.entries, "entries"),
+      bytes: try ProtoCoding.count(message.bytes, "bytes"))
+  }
+
+  fileprivate func fill(_ message: inout Streamdiff__V1__MirrorProgress, _ arena: inout MessageArena) {
+    message.index = index.rawValue
+    message.root = arena.bytes(content?.root.bytes ?? [])
+    message.entries = UInt64(content?.entries ?? 0)
+    message.bytes = UInt64(content?.bytes ?? 0)
+    message.changed = UInt64(changed)
+    message.bytes_reused = bytesReused
+  }
+}

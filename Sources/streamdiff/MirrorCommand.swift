@@ -1,0 +1,150 @@
+import ArgumentParser
+import StreamDiffCore
+import StreamDiffService
+import StreamDiffTransport
+
+struct MirrorCommand: AsyncParsableCommand {
+  static let configuration = CommandConfiguration(
+    commandName: "mirror",
+    abstract: "Copy a keyspace from one group to another, once or continuously.",
+    discussion: """
+      Only what differs is sent, deletions included. The target stores its position, so the same command resumes from \
+      any machine. The target keyspace refuses other writers and `drop` until --detach.
+
+      The mirror stops with exit code 5 if the source has another identity or a lower index, if it would form a loop, \
+      or if a comparison would delete more than half of the target. `status` on the target shows the lag.
+
+      Examples:
+        streamdiff mirror --from a1,a2,a3 --to b1,b2,b3 --keyspace users --follow
+        streamdiff mirror --detach --to b1,b2,b3 --keyspace users
+
+      \(Exit.table)
+      """)
+
+  @Option(help: ArgumentHelp("Servers of the source group.", valueName: "host:port[,…]")) var from: String?
+  @Option(help: ArgumentHelp("Servers of the target group.", valueName: "host:port[,…]")) var to: String
+  @OptionGroup var keyspace: KeyspaceOptions
+  @Flag(help: "Keep copying changes until interrupted.") var follow = false
+  @Flag(help: "Make the target writable and stop its mirror. Does not contact the source.") var detach = false
+  @Flag(help: "Allow a comparison to delete more than half of the target.") var deleteAnyway = false
+  @Flag(help: "Allow unencrypted connections to other machines.") var insecure = false
+  @Flag(help: "Print the result as JSON; with --follow, one line per round that changed something.")
+  var json = false
+  @OptionGroup(title: "TLS for both groups") var security: TLSOptions
+  @OptionGroup(title: "TLS for one group") var sides: SideOptions
+  @OptionGroup(title: "Adaptation (requested from the source)") var tunables: TunableOptions
+
+  struct SideOptions: ParsableArguments {
+    @Option(help: ArgumentHelp("--tls-cert for the source.", valueName: "file")) var fromTlsCert: String?
+    @Option(help: ArgumentHelp("--tls-key for the source.", valueName: "file")) var fromTlsKey: String?
+    @Option(help: ArgumentHelp("--tls-ca for the source.", valueName: "file")) var fromTlsCa: String?
+    @Option(help: ArgumentHelp("--tls for the source.", valueName: "mode")) var fromTls: String?
+    @Option(help: ArgumentHelp("--tls-cert for the target.", valueName: "file")) var toTlsCert: String?
+    @Option(help: ArgumentHelp("--tls-key for the target.", valueName: "file")) var toTlsKey: String?
+    @Option(help: ArgumentHelp("--tls-ca for the target.", valueName: "file")) var toTlsCa: String?
+    @Option(help: ArgumentHelp("--tls for the target.", valueName: "mode")) var toTls: String?
+  }
+
+  private enum Side { case from, to }
+
+  func validate() throws {
+    guard detach || from != nil else { throw ValidationError("name the source with --from") }
+    guard !detach || !(follow || deleteAnyway) else {
+      throw ValidationError("--detach copies nothing: leave out --follow and --delete-anyway")
+    }
+    if !detach { _ = try endpoint(.from) }
+    _ = try endpoint(.to)
+    _ = try tunables.requested()
+  }
+
+  func run() async throws {
+    tunables.warnWithoutEffect(isRequest: true)
+    do {
+      try await client(.to).closing { target in
+        if detach { return report(detachedAt: try await target.detachMirror(keyspace.name)) }
+        try await client(.from).closing { try await copy(from: $0, to: target) }
+      }
+    } catch {
+      throw Exit.because(of: error)
+    }
+  }
+
+  private func copy(from source: StreamDiffClient, to target: StreamDiffClient) async throws {
+    var options = MirrorOptions(follows: follow, deletesAnyway: deleteAnyway)
+    options.requestedSettings = tunables.given
+    options.onWarning = { Output.complain($0) }
+    let rounds = Count()
+    if follow {
+      options.onRound = { round in
+        rounds.add(1)
+        if rounds.value == 1 || round.compared || json && round.entriesChanged > 0 { report(round) }
+      }
+    }
+    let meter = SyncMeter()
+    let result = try await TerminalObserver(showsProgress: !json && !follow).show(.receiving(meter)) {
+      try await source.mirror(keyspace.name, to: target, options: options, meter: meter)
+    }
+    report(result)
+  }
+
+  // MARK: Connections
+
+  private func client(_ side: Side) throws -> StreamDiffClient {
+    let (servers, files) = try endpoint(side)
+    return try StreamDiffClient(
+      servers, dialer: Dialer(allowsCleartext: insecure, files: files), readsLocally: false
+    ) { _ in }
+  }
+
+  private func endpoint(_ side: Side) throws -> ([ServerAddress], TLSFiles?) {
+    let isSource = side == .from
+    var tls = security
+    tls.tlsCert = (isSource ? sides.fromTlsCert : sides.toTlsCert) ?? security.tlsCert
+    tls.tlsKey = (isSource ? sides.fromTlsKey : sides.toTlsKey) ?? security.tlsKey
+    tls.tlsCa = (isSource ? sides.fromTlsCa : sides.toTlsCa) ?? security.tlsCa
+    tls.tls = (isSource ? sides.fromTls : sides.toTls) ?? security.tls
+    do throws(ValidationError) {
+      return (try ServerOptions.addresses(in: isSource ? from ?? "" : to), try tls.files())
+    } catch {
+      throw ValidationError("--\(side): \(error.message)")
+    }
+  }
+
+  // MARK: Output
+
+  private func report(_ round: MirrorResult) {
+    guard json else {
+      return Output.print(
+        """
+        mirrored \(keyspace.name) at source index \(round.sourceIndex.rawValue): \(round.entriesChanged) changed, \
+        \(round.entriesTotal) entries of \(readable(bytes: round.bytesLogical)) in all
+        sent \(readable(bytes: round.bytesSent)), received \(readable(bytes: round.bytesReceived)) in \
+        \(fixed(round.seconds, digits: 2)) s
+        root \(round.root)
+        """)
+    }
+    let mode = round.entriesChanged == 0 ? "equal" : round.compared ? "merkle" : "tail"
+    Output.print(
+      JSON.object([
+        ("keyspace", .string(keyspace.keyspace)), ("mode", .string(mode)),
+        ("source_index", .number(round.sourceIndex.rawValue)),
+        ("entries_total", .number(round.entriesTotal)), ("entries_changed", .number(round.entriesChanged)),
+        ("bytes_logical", .number(round.bytesLogical)), ("bytes_sent", .number(round.bytesSent)),
+        ("bytes_received", .number(round.bytesReceived)), ("bytes_reused", .number(round.bytesReused)),
+        ("seconds", .decimal(round.seconds)), ("root", .string(round.root.description)),
+      ]).text)
+  }
+
+  private func report(detachedAt index: LogIndex?) {
+    guard json else {
+      return Output.print(
+        index.map { "detached \(keyspace.name) at source index \($0.rawValue); it is writable now" }
+          ?? "\(keyspace.name) is writable; it was not a mirror, or its first copy was incomplete")
+    }
+    Output.print(
+      JSON.object([
+        ("keyspace", .string(keyspace.keyspace)),
+        ("source_index", index.map { .number($0.rawValue) } ?? .null),
+      ]).text)
+  }
+}

@@ -1,0 +1,311 @@
+"""`streamdiff mirror` between real servers."""
+
+import contextlib
+import json
+import random
+import shutil
+import signal
+import threading
+import time
+
+import grpc
+import pytest
+
+from certificates import Authority
+from cutting_proxy import CuttingProxy
+from group_client import GroupClient
+from mirrors import FollowingMirror, mirror_command
+from monitoring import HTTP_FLAGS, metrics
+from replica_group import Group
+from streamdiff_grpc import stubs
+from streamdiff_tools import Server, keyspace, ndjson, run, run_json, status, wait_until
+
+
+@pytest.fixture
+def target(tmp_path):
+    with Server(tmp_path / "target", *HTTP_FLAGS) as running:
+        yield running
+
+
+def mirror(source, target, *flags):
+    return run_json(*mirror_command(source, target, *flags))
+
+
+def refusal(source, target, *flags):
+    return run(*mirror_command(source, target, *flags), codes=(5,)).stderr
+
+
+def detach(target):
+    return run_json("mirror", "--detach", "--to", target.address)
+
+
+def put(server, key, value="value"):
+    return run_json("put", key, value, server=server)["index"]
+
+
+def push(server, entries):
+    lines = "".join(json.dumps({"key": key, "value": value}) + "\n" for key, value in entries.items())
+    run("push", "-", "--delete-anyway", stdin=lines, server=server)
+
+
+def root(server):
+    return keyspace(server)["root"]
+
+
+def wait_for_equal_roots(source, target):
+    wanted = root(source)
+    wait_until(lambda: root(target) == wanted, 90, "equal roots", pause=0.1)
+
+
+def write_tree(directory, files):
+    shutil.rmtree(directory, ignore_errors=True)
+    for name, content in files.items():
+        (directory / name).parent.mkdir(parents=True, exist_ok=True)
+        (directory / name).write_bytes(content)
+    return directory
+
+
+def pulled(server, directory):
+    run("pull", directory, "--delete-anyway", server=server)
+    return {str(path.relative_to(directory)): path.read_bytes() for path in directory.rglob("*") if path.is_file()}
+
+
+@contextlib.contextmanager
+def load(group, directory):
+    """Puts and deletes random keys. Yields the indexes of the acknowledged writes."""
+    client = GroupClient(group.replicas, stubs(directory))
+    stop = threading.Event()
+    indexes = []
+
+    def write():
+        numbers = random.Random(1)
+        while not stop.wait(0.005):
+            with contextlib.suppress(grpc.RpcError):
+                indexes.append(client.put(b"%d" % numbers.randrange(500), numbers.randbytes(100)).index)
+                request = client.messages.DeleteRequest(key=b"%d" % numbers.randrange(1000))
+                client.stubs[client.target].Delete(request, timeout=2)
+
+    thread = threading.Thread(target=write)
+    thread.start()
+    try:
+        yield indexes
+    finally:
+        stop.set()
+        thread.join()
+
+
+def test_groups_converge_under_load_while_leaders_and_mirror_are_killed(tmp_path, group):
+    (tmp_path / "other").mkdir()
+    ndjson(tmp_path / "entries", 2000)
+    run("push", tmp_path / "entries", server=group)
+    with Group(tmp_path / "other") as other:
+        other.leader()
+        process = FollowingMirror(tmp_path, group, other)
+        with load(group, tmp_path) as indexes:
+            for victims in ([group], [other], [group, other]):
+                with process:
+                    leaders = [each.leader() for each in victims]
+                    for leader in leaders:
+                        leader.kill()
+                    wanted = len(indexes) + 30
+                    wait_until(lambda: len(indexes) > wanted, 60, "writes after the kill")  # noqa: B023
+                    process.reach(indexes[-1])
+                for each, leader in zip(victims, leaders, strict=True):
+                    each.rejoin(leader)
+                assert "differs" not in process.errors.read_text()
+        put(group, "last")
+        assert mirror(group, other)["mode"] == "tail"
+        assert other.agreed()[0]["root"] == group.agreed()[0]["root"]
+        run("verify", "--group", server=other)
+
+
+def test_resume_sends_the_net_effect(server, target):
+    entries = {f"key/{number}": f"value {number}" for number in range(1000)}
+    push(server, entries)
+    push(target, entries | {"key/1": "other", "extra": "x"})
+    first = mirror(server, target)
+    assert (first["mode"], first["entries_changed"], first["root"]) == ("merkle", 2, root(server))
+    for value in "abc":
+        put(server, "key/2", value)
+    run("delete", "key/3", server=server)
+    for each in (server, target):
+        each.kill()
+        each.start()
+    second = mirror(server, target)
+    assert (second["mode"], second["entries_changed"], root(target)) == ("tail", 2, root(server))
+    assert mirror(server, target)["mode"] == "equal"
+    # Deletions that the log explains need no guard.
+    push(server, {"only": "one"})
+    assert mirror(server, target)["entries_total"] == 1
+
+
+def test_target_is_read_only_until_detach(tmp_path, server, target):
+    index = put(server, "key")
+    with FollowingMirror(tmp_path, server, target) as process:
+        ndjson(tmp_path / "entries", 3)
+        commands = [["put", "a", "b"], ["delete", "key"], ["drop", "default", "--yes"]]
+        for command in [*commands, ["push", tmp_path / "entries", "--no-delete"]]:
+            assert "mirror --detach" in run(*command, server=target, codes=(5,)).stderr
+        run("put", "a", "b", "--keyspace", "other", server=target)
+        assert root(target) == root(server)
+        assert detach(target)["source_index"] >= index
+        put(server, "late")
+        code, messages = process.ending()
+    assert code == 5 and "detached" in messages
+    run("get", "late", server=target, codes=(1,))
+    assert detach(target)["source_index"] is None
+    for command in commands:
+        run(*command, server=target)
+
+
+def test_reconnect_does_not_overwrite_a_promoted_target(tmp_path, server, target):
+    put(server, "key")
+    with FollowingMirror(tmp_path, server, target) as process:
+        assert server.stop(timeout=20) == 0
+        detach(target)
+        put(target, "key", "promoted")
+        server.start()
+        assert process.ending()[0] == 5
+    assert run("get", "key", server=target).stdout == "promoted"
+
+
+def test_newer_process_takes_over_and_a_drop_ends_it(tmp_path, server, target):
+    put(server, "key")
+    with FollowingMirror(tmp_path, server, target) as old, FollowingMirror(tmp_path, server, target) as new:
+        new.reach(put(server, "next"))
+        code, messages = old.ending()
+        assert code == 5 and "taken over" in messages
+        run("drop", "default", "--yes", server=server)
+        assert new.ending()[0] == 1
+    put(server, "key")
+    assert "dropped and created again" in refusal(server, target)
+    assert keyspace(target)["entries"] == 2
+
+
+def test_loops_and_other_sources_are_refused(tmp_path, server, target):
+    assert "no keyspace" in run(*mirror_command(server, target), codes=(1,)).stderr
+    put(server, "key")
+    assert "loop" in refusal(server, server)
+    with Server(tmp_path / "third") as third:
+        with FollowingMirror(tmp_path, server, target), FollowingMirror(tmp_path, target, third):
+            put(server, "along the chain")
+            wait_for_equal_roots(server, third)
+        assert "loop" in refusal(target, server)
+        assert "loop" in refusal(third, server)
+        assert "another identity" in refusal(server, third)
+    detach(target)
+    assert mirror(target, server)["mode"] == "equal"
+
+
+def test_source_restored_from_an_older_copy(tmp_path, server, target):
+    push(server, {str(number): "old" for number in range(20)})
+    mirror(server, target)
+    server.stop()
+    shutil.copytree(server.data_dir, tmp_path / "copy")
+    server.start()
+    position = [put(server, f"lost/{number}") for number in range(6)][-1]
+    mirror(server, target)
+    with Server(tmp_path / "copy") as restored:
+        assert "lower than" in refusal(restored, target)
+        # Once its index has passed the position, only the roots show that its history is another.
+        while put(restored, "new") < position + 3:
+            pass
+        assert "root differs" in run(*mirror_command(restored, target)).stderr
+        assert root(target) == root(restored)
+
+
+def test_deletion_guard_after_a_gap(tmp_path, target):
+    with Server(tmp_path / "source", "--watch-history", "0") as source:
+        push(source, {str(number): "old" for number in range(100)})
+        before = mirror(source, target)["root"]
+        push(source, {"1": "new"})
+        source.stop()
+        source.start()
+        assert "--delete-anyway" in refusal(source, target)
+        assert root(target) == before
+        run("put", "a", "b", server=target, codes=(5,))
+        assert mirror(source, target, "--delete-anyway")["root"] == root(source)
+
+
+def test_refused_first_copy_leaves_the_target_alone(tmp_path, server, target):
+    large = {"large": random.Random(1).randbytes(300_000)}
+    run("push", write_tree(tmp_path / "tree", large), server=server)
+    put(target, "key")
+    assert "plain" in refusal(server, target)
+    run("drop", "default", "--yes", server=target)
+    run("push", write_tree(tmp_path / "tree", large | {"a": b"a", "b": b"b"}), server=target)
+    before = root(target)
+    assert "2 of the 3 files" in refusal(server, target)
+    assert root(target) == before
+    run("drop", "default", "--yes", server=target)
+
+
+def test_files_stay_complete_when_rounds_are_cut(tmp_path, server, target):
+    numbers = random.Random(2)
+    old = {name: numbers.randbytes(150_000) for name in ["a", "b/inner", "c", "d", "gone"]}
+    new = {name: numbers.randbytes(150_000) for name in ["a/inner", "b", "c", "d", "e"]}
+    run("push", write_tree(tmp_path / "tree", old), server=server)
+    mirror(server, target)
+    proxy = CuttingProxy(target.address, seed=1, cuts=3, least=150_000, most=250_000, most_back=1 << 30)
+    flags = ["--rate-max", "300KiB/s", "--chunk-max", "16KiB"]
+    with contextlib.closing(proxy), FollowingMirror(tmp_path, server, proxy, *flags) as process:
+        run("push", write_tree(tmp_path / "tree", new), "--delete-anyway", server=server)
+        assert "mirror" in run("push", write_tree(tmp_path / "x", {"x": b""}), server=target, codes=(5,)).stderr
+        deadline = time.monotonic() + 120
+        while (files := pulled(target, tmp_path / "copy")) != new:
+            assert all(content in (old.get(name), new.get(name)) for name, content in files.items())
+            assert {"c", "d"} <= files.keys()
+            assert process.process.poll() is None and time.monotonic() < deadline, process.errors.read_text()
+        wait_for_equal_roots(server, target)
+    assert proxy.cuts == 3
+
+
+def test_tail_uses_deltas_and_renames(tmp_path, server, target):
+    numbers = random.Random(3)
+    edited, moved = bytearray(numbers.randbytes(200_000)), numbers.randbytes(200_000)
+    run("push", write_tree(tmp_path / "tree", {"edited": edited, "old": moved}), server=server)
+    edited[::5000] = bytes(40)
+    write_tree(tmp_path / "tree", {"edited": edited, "new": moved})
+    with FollowingMirror(tmp_path, server, target, "--delta", "always") as process:
+        # On a slow machine, a round must not begin in the middle of the push.
+        process.process.send_signal(signal.SIGSTOP)
+        run("push", tmp_path / "tree", "--delete-anyway", server=server)
+        process.process.send_signal(signal.SIGCONT)
+        wanted = root(server)
+        wait_until(lambda: process.rounds[-1]["root"] == wanted, 60, "the round", pause=0.05)
+        first, last = process.rounds[0], process.rounds[-1]
+    assert last["mode"] == "tail"
+    assert last["bytes_sent"] - first["bytes_sent"] < 60_000
+
+
+def test_each_side_has_its_own_certificates(tmp_path):
+    east, west = Authority(tmp_path / "east"), Authority(tmp_path / "west")
+    reader, writer = east.client("reader", "reader"), west.client("writer", "writer")
+
+    def flags(source, target):
+        sides = [("from", source), ("to", target)]
+        return [word.replace("--tls", f"--{side}-tls") for side, identity in sides for word in identity.flags]
+
+    with Server(tmp_path / "a", *east.node().flags) as source, Server(tmp_path / "b", *west.node().flags) as target:
+        run("put", "key", "value", *east.client("admin").flags, server=source)
+        assert "source: " in refusal(source, target, *writer.flags)
+        assert "target: permission denied" in refusal(source, target, *flags(reader, west.client("guest", "reader")))
+        mirror(source, target, *flags(reader, writer))
+        assert run("get", "key", *writer.flags, server=target).stdout == "value"
+        run("mirror", "--detach", "--to", target.address, *west["guest"].flags, codes=(5,))
+        run("mirror", "--detach", "--to", target.address, *writer.flags)
+
+
+def test_lag_grows_while_no_mirror_runs(server, target):
+    put(server, "key")
+    index = mirror(server, target)["source_index"]
+    wait_until(lambda: status(target)["mirrors"][0]["lag_seconds"] > 1, 30, "the lag to grow", pause=0.2)
+    series = 'mirror_lag_seconds{keyspace="default"}'
+    wait_until(lambda: metrics(target).get(series, 0) > 1, 30, "the metric", pause=0.2)
+    began = time.monotonic()
+    mirror(server, target)
+    (row,) = status(target)["mirrors"]
+    assert row["lag_seconds"] <= time.monotonic() - began
+    assert row["keyspace"] == "default" and row["source_index"] >= index
+    detach(target)
+    assert not status(target).get("mirrors")
