@@ -58,7 +58,7 @@ def transfer(server: Server, *command: object) -> Cost:
 def push_files(source: Path) -> list[Cost]:
     """A first push, with what the server writes until it is idle, and an unchanged push."""
     with scratch() as work, Server(Path(work, "data")) as server:
-        os.environ["XDG_CACHE_HOME"] = work
+        os.environ["STREAMDIFF_CACHE_DIR"] = work
         before = written(server)
         first = transfer(server, "push", source)
         return [first._replace(written=written(server) - before), transfer(server, "push", source)]

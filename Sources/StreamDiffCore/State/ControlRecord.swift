@@ -4,7 +4,6 @@ public struct ControlKey: Hashable, Comparable, Sendable {
     case mirror = 1
     case migration = 2
     case zones = 3
-    case archive = 4
   }
 
   public var kind: Kind
