@@ -127,7 +127,9 @@ public struct DataDirectory: Sendable {
     let file = path + "/" + Self.modeName
     let mode = try fileSystem.readFile(file, limit: 4096)
     guard mode == Self.mode(isGroups: true) || mode == Self.mode(isGroups: false) else {
-      throw StorageError(.damaged, path: file, "this file must contain \"group\" or \"alone\": put it back")
+      throw StorageError(
+        .damaged, path: file,
+        "this file must contain \"group\" or \"alone\", because \(path)/format says \(format): put it back")
     }
     return mode == Self.mode(isGroups: true)
   }
