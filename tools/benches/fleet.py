@@ -1,7 +1,7 @@
 """tools/bench fleet: `simulate fleet` with 10^5 and 10^6 peers, then 10,000 real connections to one server.
 
-The larger run must stay within 8 GiB and 12 times the processor time of the smaller. Every connection must be served, or
-refused with a reason.
+The larger run must stay within 8 GiB and 12 times the processor time of the smaller. Every connection must be served,
+or refused with a reason.
 """
 
 import argparse

@@ -2,6 +2,7 @@
 
 import contextlib
 import json
+import os
 import random
 import shutil
 import signal
@@ -309,3 +310,16 @@ def test_lag_grows_while_no_mirror_runs(server, target):
     assert row["keyspace"] == "default" and row["source_index"] >= index
     detach(target)
     assert not status(target).get("mirrors")
+
+
+def test_archive_keeps_times_and_hard_links(tmp_path, server, target):
+    tree = write_tree(tmp_path / "tree", {"file": b"content"})
+    (tree / "link").hardlink_to(tree / "file")
+    run("push", tree, "--archive", server=server)
+    with FollowingMirror(tmp_path, server, target):
+        os.utime(tree / "file", (1000, 2000))
+        run("push", tree, "--archive", server=server)
+        wait_for_equal_roots(server, target)
+    run("pull", tmp_path / "copy", server=target)
+    found = (tmp_path / "copy/link").stat()
+    assert (found.st_mtime, found.st_nlink) == (2000, 2)

@@ -65,7 +65,12 @@ final class SenderSession<Source: SyncSource, Transport: SyncTransport>: Sendabl
 
   /// - Parameter opening: the receiver's hello, where it has been read already.
   func run(opening: SyncMessage?) async throws -> SyncOutcome {
-    step { $0.machine.start() }
+    if options.knownChanges == nil {
+      step { $0.machine.start() }
+    } else {
+      // Known changes need nothing from the control task, so their chunks could overtake a hello in its queue.
+      for case .send(let hello) in state.withLock({ $0.machine.start() }) { try await transport.send(hello) }
+    }
     if let opening { try receive(opening) }
     return try await withThrowingTaskGroup(of: Bool.self) { group in
       defer { end() }
