@@ -12,10 +12,12 @@ from pathlib import Path
 
 import pytest
 
+from background_command import BackgroundCommand
 from certificates import Authority, replace_file
 from man_pages import man_pages
+from mirrors import FollowingMirror
 from replica_group import Group
-from streamdiff_tools import BINARY, Server, free_port, keyspace, run, status, wait_until
+from streamdiff_tools import BINARY, Server, free_port, keyspace, run, run_json, status, wait_until
 from upgrades import Load, Writer, signal_upgrade
 
 
@@ -101,6 +103,22 @@ def test_transfers_resume(tmp_path, server):
             transfer.send_signal(signal.SIGCONT)
             assert transfer.wait(60) == 0
     assert (tmp_path / "copy/file").read_bytes() == content
+
+
+def test_watches_and_mirrors_resume(tmp_path, server):
+    first = run_json("put", "k", "first", server=server)["index"]
+    with (
+        Server(tmp_path / "target") as target,
+        FollowingMirror(tmp_path, server, target) as mirror,
+        BackgroundCommand(tmp_path, "watch", "--after", first, server=server) as watch,
+    ):
+        indexes = []
+        for upgraded in (target, server, server):
+            signal_upgrade(upgraded)
+            indexes.append(run_json("put", "k", len(indexes), server=server)["index"])
+            mirror.reach(indexes[-1])
+            watch.wait_until(lambda: [line["index"] for line in watch.lines()] == indexes, "each event once")
+        assert keyspace(target)["root"] == keyspace(server)["root"]
 
 
 def test_an_upgrade_waits_for_a_scan_and_serves_meanwhile(server):

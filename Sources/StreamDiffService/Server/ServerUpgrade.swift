@@ -32,7 +32,7 @@ extension ServerConfiguration {
   /// running server. Blocks.
   package func probe(logger: Logger) throws {
     try checkListener()
-    _ = try limits.fittingDescriptorLimit(reserving: http == nil ? 0 : HTTPServer.connectionLimit)
+    _ = try limits.fittingDescriptorLimit(reserving: ServerMonitoring(self).descriptors)
     if let tls { _ = try TLSCredentials.load(tls, isServer: true, logger: logger) }
     _ = try readStoreCredentials()
     try DataDirectory.checkFormat(of: replica.directory, replica.fileSystem)

@@ -71,9 +71,7 @@ package final class HTTPServer: Sendable {
 
   /// Stops accepting, and returns when the open connections have ended, within about a second.
   package func close() async {
-    try? await channel.close()
-    // An accepted socket is counted only once its own loop has set it up.
-    for loop in group.makeIterator() { try? await loop.submit {}.get() }
+    await channel.stopAccepting(childLoops: Array(group.makeIterator()))
     connections.isClosing.store(true, ordering: .relaxed)
     await connections.count.wait { $0 == 0 ? () : nil }
   }

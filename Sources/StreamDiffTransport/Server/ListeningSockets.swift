@@ -64,3 +64,15 @@ package final class ListeningSockets: Sendable {
     return getsockopt(descriptor, SOL_SOCKET, SO_ACCEPTCONN, &accepts, &size) == 0 && accepts != 0
   }
 }
+
+extension Channel {
+  /// Closes a listening channel, and returns when the sockets that it has accepted are connections.
+  ///
+  /// SwiftNIO sets up an accepted socket on its own loop, passes it back to the listener, and then registers it. A listener
+  /// that closes in between resets the socket.
+  func stopAccepting(childLoops: [any EventLoop]) async {
+    try? await setOption(.autoRead, value: false).get()
+    for loop in childLoops + [eventLoop] + childLoops { try? await loop.flatSubmit { loop.submit {} }.get() }
+    try? await close()
+  }
+}

@@ -24,9 +24,7 @@ extension RPCServer {
 
   /// Drains, but lets handshakes finish first, and ends at once the calls that their clients can resume.
   package func handOver(interrupting isResumable: @escaping CallFilter, grace: Duration) async {
-    try? await channel.close()
-    // An accepted socket takes two turns of its own loop to become a connection.
-    for loop in shared.loops { try? await loop.flatSubmit { loop.submit {} }.get() }
+    await channel.stopAccepting(childLoops: shared.loops)
     await poll(for: Self.handshakeGrace) {
       await !onConnections { $0.isOpen && !$0.isEstablished }.contains(true)
     }
