@@ -1,7 +1,6 @@
 """The network between the replicas of a group: proxies that hold back what one of them sends to another."""
 
 import pathlib
-import re
 import socket
 import threading
 import time
@@ -39,8 +38,16 @@ class PeerNetwork:
             threading.Thread(target=self._connect, args=(client, address[1], number, port), daemon=True).start()
 
     def _connect(self, client, source, number, port):
-        caller = self._replica(source)
-        while {(caller, number), (number, caller)} & self.cuts:
+        caller, proxy = None, client.getsockname()[1]
+
+        def is_cut(inbound):
+            # Looked up at the first cut: a replica connects before its process id is in `pids`.
+            nonlocal caller
+            if self.cuts and caller is None:
+                caller = self._replica(source, proxy)
+            return ((caller, number) if inbound else (number, caller)) in self.cuts
+
+        while is_cut(True) or is_cut(False):
             time.sleep(0.02)
         try:
             server = socket.create_connection(("127.0.0.1", port), timeout=5)
@@ -50,25 +57,26 @@ class PeerNetwork:
         server.settimeout(None)
         for each in (client, server):
             each.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        threading.Thread(target=self._forward, args=(client, server, caller, number), daemon=True).start()
-        self._forward(server, client, number, caller)
+        threading.Thread(target=self._forward, args=(client, server, lambda: is_cut(True)), daemon=True).start()
+        self._forward(server, client, lambda: is_cut(False))
 
-    def _replica(self, port):
+    def _replica(self, port, proxy):
         """The replica whose socket has this port: the system knows which process that is."""
-        found = re.search(rf"^\s*\d+: \w+:{port:04X} (?:\S+ ){{7}}\s*\d+\s+\d+ (\d+)", pathlib.Path("/proc/net/tcp").read_text(), re.M)
+        rows = (line.split() for line in pathlib.Path("/proc/net/tcp").read_text().splitlines())
+        found = {f"socket:[{row[9]}]" for row in rows if row[1].endswith(f":{port:04X}") and row[2].endswith(f":{proxy:04X}")}
         for number, pid in self.pids.items():
             for descriptor in pathlib.Path(f"/proc/{pid}/fd").glob("*") if found else ():
                 try:
-                    if str(descriptor.readlink()) == f"socket:[{found[1]}]":
+                    if str(descriptor.readlink()) in found:
                         return number
                 except OSError:
                     continue
         return None
 
-    def _forward(self, source, destination, sender, receiver):
+    def _forward(self, source, destination, is_cut):
         try:
             while data := source.recv(1 << 16):
-                while (sender, receiver) in self.cuts:
+                while is_cut():
                     time.sleep(0.005)
                 destination.sendall(data)
                 with self.lock:
