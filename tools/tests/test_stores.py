@@ -53,8 +53,11 @@ def numbered(prefix, count, value=b"v"):
 def test_binary_entries_make_a_round_trip_and_only_differences_travel(store, server):
     rng = random.Random(1)
     entries = {rng.randbytes(rng.randint(1, 20)): rng.randbytes(rng.randint(0, 200)) for _ in range(3000)}
-    entries |= {b"empty": b"", b"k" * 8192: rng.randbytes(MIB), b"\0": b"\r\n", b"\xff\xff": b"-", b"{}{a}": b"*"}
+    entries |= {b"empty": b"", b"\0": b"\r\n", b"\xff\xff": b"-", b"{}{a}": b"*"}
     store.load(entries)
+    largest = {b"k" * 8192: rng.randbytes(MIB)}
+    store.load(largest)
+    entries |= largest
     assert run_json("push", store.url, server=server)["entries_changed"] == len(entries)
     assert content(server) == entries
     store.wipe()
