@@ -16,6 +16,7 @@ import json
 import random
 import resource
 import select
+import socket
 import struct
 import subprocess
 import sys
@@ -43,6 +44,7 @@ def put_steadily(server: Server, rate: int, count: int) -> None:
     headers = h2.plain_block(h2.request(h2.PUT))
     numbers = random.Random(1)
     with h2.dial(server) as link:
+        link.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         link.sendall(h2.PREFACE + h2.frame(h2.SETTINGS) + h2.frame(h2.WINDOW_UPDATE, 0, 0, struct.pack(">I", 1 << 30)))
         began = time.monotonic()
         sent = answered = 0
