@@ -64,6 +64,16 @@ def test_a_file_that_had_just_changed_is_read_again(source, server):
     assert opened("push", source, server=server) == {"one.dat"}
 
 
+def test_changes_of_links_and_directories_alone_are_found(source, server):
+    for target in ("a", "b"):
+        (source / "link").unlink(missing_ok=True)
+        (source / "link").symlink_to(target)
+        assert run_json("push", source, server=server)["entries_changed"] == 1
+    (source / "d1").chmod(0o710)
+    run("push", source, server=server)
+    run("verify", source, server=server)
+
+
 def test_the_updated_tree_equals_that_of_a_full_scan(source, server):
     rng = random.Random(2)
     changes = [

@@ -18,18 +18,43 @@ package struct CachedScan: Sendable {
   /// In key order.
   private var entries: [DirectoryEntry] = []
   private var tree = MerkleTree()
-  /// Indices of `entries`. Files are found by their stamps, so renaming a directory costs no reads.
-  private var files: [FileStamp: Int] = [:]
 
   package var count: Int { entries.count }
 
-  /// Completes a file that has not changed since the earlier scan.
-  func entry(for found: FoundEntry) -> DirectoryEntry? {
-    guard found.kind == .file, let index = files[found.stamp] else { return nil }
-    var entry = DirectoryEntry(found, content: entries[index].content)
-    entry.attributes?.extended = entries[index].attributes?.extended ?? []
-    entry.isCacheable = true
-    return entry
+  /// Returns the cached content itself if nothing has changed, which saves copying every entry. Not for archives, whose
+  /// directories and links have attributes that only a read shows.
+  func unchangedContent(_ found: [FoundEntry], in directory: RootedDirectory) -> DirectoryContent? {
+    guard found.count == entries.count else { return nil }
+    let reader = FileReader(directory)
+    for index in found.indices {
+      guard found[index].path == entries[index].path, found[index].mode == entries[index].mode else {
+        return nil
+      }
+      switch found[index].kind {
+      case .file: guard found[index].stamp == entries[index].stamp else { return nil }
+      case .directory: break
+      case .link:
+        guard case .link(let target) = entries[index].content,
+          (try? reader.target(of: found[index].path)) == target
+        else { return nil }
+      }
+    }
+    return DirectoryContent(entries, refreshing: tree)
+  }
+
+  /// Completes the files that have not changed. They are found by their stamps, so renaming a directory costs no reads.
+  func knownEntries(among found: [FoundEntry]) -> [DirectoryEntry?] {
+    var files = [FileStamp: Int](minimumCapacity: entries.count)
+    for index in entries.indices {
+      if let stamp = entries[index].stamp { files[stamp] = index }
+    }
+    return found.map { found in
+      guard found.kind == .file, let index = files[found.stamp] else { return nil }
+      var entry = DirectoryEntry(found, content: entries[index].content)
+      entry.attributes?.extended = entries[index].attributes?.extended ?? []
+      entry.isCacheable = true
+      return entry
+    }
   }
 
   /// Brings the tree up to date with the entries of a new scan.
@@ -70,12 +95,10 @@ package struct CachedScan: Sendable {
     var reader = LittleEndianReader(bytes.dropFirst(Self.magic.count).dropLast(4))
     guard let count = reader.u64(), count <= reader.remaining / 6 else { return nil }
     entries.reserveCapacity(Int(count))
-    files.reserveCapacity(Int(count))
     for index in 0..<Int(count) {
       guard let entry = Self.entry(from: &reader),
         index == 0 || KeyOrder.precedes(entries[index - 1].path, entry.path)
       else { return nil }
-      if let stamp = entry.stamp { files[stamp] = index }
       entries.append(entry)
     }
     var leaves: [MerkleTree.LeafRecord] = []

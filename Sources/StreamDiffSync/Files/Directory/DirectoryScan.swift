@@ -43,6 +43,12 @@ struct DirectoryScan {
     async let loading = FileThreads.run { options.cache.readsEverything ? nil : cache?.load() }
     let walk = try await FileThreads.run { try DirectoryWalk(RootedDirectory(opening: location), options) }
     let earlier = await loading
+    if let earlier, !options.isArchive, walk.unread.isEmpty {
+      let content = try await FileThreads.run {
+        earlier.unchangedContent(walk.found, in: try RootedDirectory(opening: location))
+      }
+      if let content { return result(of: walk, content, unread: []) }
+    }
     let files = try await ScannedFiles.read(walk.found, in: location, earlier: earlier, meter)
     let unread = (walk.unread + files.unread).sorted { KeyOrder.precedes($0.path, $1.path) }
     if let top = unread.first, top.path.isEmpty { throw top.error }
@@ -52,7 +58,13 @@ struct DirectoryScan {
       if isChanged { cache?.save(content) }
       return content
     }
-    return DirectoryScan(
+    return result(of: walk, content, unread: unread)
+  }
+
+  private static func result(of walk: DirectoryWalk, _ content: DirectoryContent, unread: [UnreadEntry])
+    -> DirectoryScan
+  {
+    DirectoryScan(
       content: content, unread: unread, skipped: walk.skipped, partialFiles: walk.partialFiles,
       setIDFiles: walk.setIDFiles, directoriesWithExclusions: walk.directoriesWithExclusions)
   }

@@ -46,7 +46,8 @@ final class ScannedFiles: Sendable {
 
   private init(_ found: [FoundEntry], _ earlier: CachedScan?) {
     self.found = found
-    state = Mutex(State(entries: found.map { earlier?.entry(for: $0) }))
+    state = Mutex(
+      State(entries: earlier?.knownEntries(among: found) ?? Array(repeating: nil, count: found.count)))
   }
 
   /// Reads entries, several at a time, and those that change meanwhile again: most writers are done soon.
