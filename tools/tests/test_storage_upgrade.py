@@ -15,7 +15,7 @@ from upgrades import signal_upgrade
 ENTRIES = {b"app/%d" % number: b"value %d" % number for number in range(500)}
 
 
-def hit_the_leader(group, network, counters):
+def hit_the_leader(group, network, counters, key):
     """Partitions, kills and upgrades whichever member leads. Writes must go on after each fault."""
     network.pids = {member.number: member.pid for member in group.replicas}
     leader = group.leader()
@@ -23,8 +23,9 @@ def hit_the_leader(group, network, counters):
     network.isolate(leader.number)
     # The isolated leader still reaches etcd and the clients.
     wait_until(lambda: any(group.status(each)["role"] == "leader" for each in others), 60, "a new leader", 0.1)
-    counters.advance()
+    run("put", key, "during the partition", server=others[0])
     network.heal()
+    counters.advance()
 
     leader = group.leader()
     leader.kill()
@@ -44,19 +45,20 @@ def test_a_migration_survives_a_partition_a_kill_and_an_upgrade(tmp_path):
         migrate(group, "start", "--from", store.url, "--prefix=app/")
         with Counters(group.replicas, stubs(tmp_path), b"app/") as counters, ThreadPoolExecutor() as commands:
             counters.advance()
-            hit_the_leader(group, network, counters)
+            hit_the_leader(group, network, counters, "app/1")
             assert status_when(group, is_verified)["owner"] == "store"
 
             leader = group.leader()
             cutover = commands.submit(migrate, group, *CUTOVER)
             signal_upgrade(leader)
             assert cutover.result()["owner"] == "group"
-            hit_the_leader(group, network, counters)
+            hit_the_leader(group, network, counters, "app/2")
 
-        for key, value in counters.entries().items():
+        written = counters.entries() | dict.fromkeys([b"app/1", b"app/2"], b"during the partition")
+        for key, value in written.items():
             assert run("get", key.decode(), server=group, text=False).stdout == value
         # A rollback brings etcd level, so both sides must now hold exactly what was acknowledged.
         migrate(group, *ROLLBACK)
-        assert store.dump() == ENTRIES | counters.entries()
+        assert store.dump() == ENTRIES | written
         run("verify", store.url, "--prefix=app/", server=group)
         run("verify", "--group", server=group)
