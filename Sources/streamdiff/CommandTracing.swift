@@ -4,8 +4,8 @@ import StreamDiffCore
 import StreamDiffTransport
 
 extension StreamDiff {
-  /// These run until they are stopped, so one span around them would never be exported.
-  private static let untraced: Set = ["serve", "watch", "mirror"]
+  /// These, and commands with `--follow`, run until they are stopped, so one span around them would never be exported.
+  private static let untraced: Set = ["serve", "watch"]
 
   /// Parses the command line and runs the command as one trace, or as part of the one in `TRACEPARENT`.
   static func runTraced() async throws {
@@ -14,7 +14,9 @@ extension StreamDiff {
     let name = CommandLine.arguments.dropFirst().first ?? ""
     // `serve` starts the exporter itself, with its logger.
     if name != "serve" { Tracing.start(service: "streamdiff-cli", version: version) { Output.complain($0) } }
-    if untraced.contains(name) { return try await command.run() }
+    if untraced.contains(name) || CommandLine.arguments.contains("--follow") {
+      return try await command.run()
+    }
     try await Tracing.withSpan(
       "streamdiff \(name)", traceparent: getenv("TRACEPARENT").map { String(cString: $0) }
     ) {
