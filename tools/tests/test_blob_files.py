@@ -74,6 +74,17 @@ def test_a_group_repairs_a_blob_file(fault, group, tmp_path):
     run("check", "--data-dir", member.data_dir)
 
 
+def test_a_pull_survives_damage_on_the_follower_that_serves_it(group, tmp_path):
+    run("push", tree(tmp_path / "source"), server=group)
+    leader = group.leader()
+    member = next(replica for replica in group.replicas if replica is not leader)
+    group.agreed()
+    run("compact", server=member)
+    FAULTS["value"](blob_of(member))
+    run("pull", tmp_path / "copy", server=member)
+    run("verify", tmp_path / "copy", server=leader)
+
+
 def test_compaction_leaves_blob_files_alone_and_they_are_compressed(server):
     run("put", "key", "-", stdin=text(1, MIB), text=False, server=server)
     run("compact", server=server)

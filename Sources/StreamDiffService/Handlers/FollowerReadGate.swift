@@ -48,6 +48,16 @@ struct FollowerReadGate: Sendable {
     return canServe(hello.keyspace) ? view : nil
   }
 
+  /// Runs an admitted read. Damage makes this member withdraw, so the client is told to retry, and another member serves it.
+  func serve(_ read: () async throws -> Void) async throws {
+    do {
+      try await read()
+    } catch let error as StorageError where error.code == .damaged {
+      replica.noteDamage(error)
+      throw ReplicaError(.unavailable, "this follower found damaged data and is repairing itself: try again")
+    }
+  }
+
   /// During a migration another store may own the keyspace, and only the leader reads from that.
   private func canServe(_ keyspace: KeyspaceName?) -> Bool {
     replica.failure == nil && replica.halt == nil && replica.withdrawal == nil

@@ -275,7 +275,12 @@ extension KeyValueService {
             try await sendPages(of: $0, keyspace, request, to: stream, timeout)
           }
         }
-        if !request.isLocal, await followerReads?.admits(keyspace) != true {
+        if !request.isLocal, let followerReads, await followerReads.admits(keyspace) {
+          return try await followerReads.serve {
+            try await scanState(request, of: keyspace, to: stream, timeout)
+          }
+        }
+        if !request.isLocal {
           do {
             if let redirect = replica.redirect { throw redirect }
             try await replica.waitUntilCurrent()
@@ -286,17 +291,23 @@ extension KeyValueService {
             return try await forwarding.forward(stream, request: bytes, to: target) { timeout.touch() }
           }
         }
-        guard let request = try await scanStore(request, of: keyspace, to: stream, onPage: timeout.touch)
-        else { return }
-        let view = try await pool.run { try replica.view() }
-        if let refusal = replica.refusal(of: keyspace) { throw refusal }
-        try await sendPages(of: view, keyspace, request, to: stream, timeout)
+        try await scanState(request, of: keyspace, to: stream, timeout)
       }
       counters.scan.add(1)
     } catch {
       replica.noteDamage(error)
       throw RPCError(mapping: error)
     }
+  }
+
+  private func scanState(
+    _ request: ScanRequest, of keyspace: KeyspaceName, to stream: ServerStream, _ timeout: IdleTimeout
+  ) async throws {
+    guard let request = try await scanStore(request, of: keyspace, to: stream, onPage: timeout.touch)
+    else { return }
+    let view = try await pool.run { try replica.view() }
+    if let refusal = replica.refusal(of: keyspace) { throw refusal }
+    try await sendPages(of: view, keyspace, request, to: stream, timeout)
   }
 
   private func sendPages(

@@ -54,9 +54,10 @@ struct SyncService: Sendable {
               try await serve(snapshot: view, opening, transport, meter, tuning, peer: stream.peer)
             }
           }
-          if let followerView {
-            return try await serve(
-              snapshot: followerView, opening, transport, meter, tuning, peer: stream.peer)
+          if let followerReads, let followerView {
+            return try await followerReads.serve {
+              try await serve(snapshot: followerView, opening, transport, meter, tuning, peer: stream.peer)
+            }
           }
           switch opening.role {
           case .sender: try await receive(opening, transport, meter, tuning)

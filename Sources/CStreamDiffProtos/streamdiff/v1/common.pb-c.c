@@ -52,6 +52,96 @@ void   streamdiff__v1__setting__free_unpacked
   assert(message->base.descriptor == &streamdiff__v1__setting__descriptor);
   protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
 }
+void   streamdiff__v1__member_weight__init
+                     (Streamdiff__V1__MemberWeight         *message)
+{
+  static const Streamdiff__V1__MemberWeight init_value = STREAMDIFF__V1__MEMBER_WEIGHT__INIT;
+  *message = init_value;
+}
+size_t streamdiff__v1__member_weight__get_packed_size
+                     (const Streamdiff__V1__MemberWeight *message)
+{
+  assert(message->base.descriptor == &streamdiff__v1__member_weight__descriptor);
+  return protobuf_c_message_get_packed_size ((const ProtobufCMessage*)(message));
+}
+size_t streamdiff__v1__member_weight__pack
+                     (const Streamdiff__V1__MemberWeight *message,
+                      uint8_t       *out)
+{
+  assert(message->base.descriptor == &streamdiff__v1__member_weight__descriptor);
+  return protobuf_c_message_pack ((const ProtobufCMessage*)message, out);
+}
+size_t streamdiff__v1__member_weight__pack_to_buffer
+                     (const Streamdiff__V1__MemberWeight *message,
+                      ProtobufCBuffer *buffer)
+{
+  assert(message->base.descriptor == &streamdiff__v1__member_weight__descriptor);
+  return protobuf_c_message_pack_to_buffer ((const ProtobufCMessage*)message, buffer);
+}
+Streamdiff__V1__MemberWeight *
+       streamdiff__v1__member_weight__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data)
+{
+  return (Streamdiff__V1__MemberWeight *)
+     protobuf_c_message_unpack (&streamdiff__v1__member_weight__descriptor,
+                                allocator, len, data);
+}
+void   streamdiff__v1__member_weight__free_unpacked
+                     (Streamdiff__V1__MemberWeight *message,
+                      ProtobufCAllocator *allocator)
+{
+  if(!message)
+    return;
+  assert(message->base.descriptor == &streamdiff__v1__member_weight__descriptor);
+  protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
+}
+void   streamdiff__v1__link_quality__init
+                     (Streamdiff__V1__LinkQuality         *message)
+{
+  static const Streamdiff__V1__LinkQuality init_value = STREAMDIFF__V1__LINK_QUALITY__INIT;
+  *message = init_value;
+}
+size_t streamdiff__v1__link_quality__get_packed_size
+                     (const Streamdiff__V1__LinkQuality *message)
+{
+  assert(message->base.descriptor == &streamdiff__v1__link_quality__descriptor);
+  return protobuf_c_message_get_packed_size ((const ProtobufCMessage*)(message));
+}
+size_t streamdiff__v1__link_quality__pack
+                     (const Streamdiff__V1__LinkQuality *message,
+                      uint8_t       *out)
+{
+  assert(message->base.descriptor == &streamdiff__v1__link_quality__descriptor);
+  return protobuf_c_message_pack ((const ProtobufCMessage*)message, out);
+}
+size_t streamdiff__v1__link_quality__pack_to_buffer
+                     (const Streamdiff__V1__LinkQuality *message,
+                      ProtobufCBuffer *buffer)
+{
+  assert(message->base.descriptor == &streamdiff__v1__link_quality__descriptor);
+  return protobuf_c_message_pack_to_buffer ((const ProtobufCMessage*)message, buffer);
+}
+Streamdiff__V1__LinkQuality *
+       streamdiff__v1__link_quality__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data)
+{
+  return (Streamdiff__V1__LinkQuality *)
+     protobuf_c_message_unpack (&streamdiff__v1__link_quality__descriptor,
+                                allocator, len, data);
+}
+void   streamdiff__v1__link_quality__free_unpacked
+                     (Streamdiff__V1__LinkQuality *message,
+                      ProtobufCAllocator *allocator)
+{
+  if(!message)
+    return;
+  assert(message->base.descriptor == &streamdiff__v1__link_quality__descriptor);
+  protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
+}
 static const ProtobufCFieldDescriptor streamdiff__v1__setting__field_descriptors[2] =
 {
   {
@@ -101,6 +191,147 @@ const ProtobufCMessageDescriptor streamdiff__v1__setting__descriptor =
   streamdiff__v1__setting__field_indices_by_name,
   1,  streamdiff__v1__setting__number_ranges,
   (ProtobufCMessageInit) streamdiff__v1__setting__init,
+  NULL,NULL,NULL    /* reserved[123] */
+};
+static const ProtobufCFieldDescriptor streamdiff__v1__member_weight__field_descriptors[5] =
+{
+  {
+    "zone",
+    1,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_STRING,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MemberWeight, zone),
+    NULL,
+    &protobuf_c_empty_string,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "has_weight",
+    2,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MemberWeight, has_weight),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "weight_ppm",
+    3,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT32,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MemberWeight, weight_ppm),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "quality",
+    4,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_MESSAGE,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MemberWeight, quality),
+    &streamdiff__v1__link_quality__descriptor,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "drained",
+    5,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MemberWeight, drained),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+};
+static const unsigned streamdiff__v1__member_weight__field_indices_by_name[] = {
+  4,   /* field[4] = drained */
+  1,   /* field[1] = has_weight */
+  3,   /* field[3] = quality */
+  2,   /* field[2] = weight_ppm */
+  0,   /* field[0] = zone */
+};
+static const ProtobufCIntRange streamdiff__v1__member_weight__number_ranges[1 + 1] =
+{
+  { 1, 0 },
+  { 0, 5 }
+};
+const ProtobufCMessageDescriptor streamdiff__v1__member_weight__descriptor =
+{
+  PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.MemberWeight",
+  "MemberWeight",
+  "Streamdiff__V1__MemberWeight",
+  "streamdiff.v1",
+  sizeof(Streamdiff__V1__MemberWeight),
+  5,
+  streamdiff__v1__member_weight__field_descriptors,
+  streamdiff__v1__member_weight__field_indices_by_name,
+  1,  streamdiff__v1__member_weight__number_ranges,
+  (ProtobufCMessageInit) streamdiff__v1__member_weight__init,
+  NULL,NULL,NULL    /* reserved[123] */
+};
+static const ProtobufCFieldDescriptor streamdiff__v1__link_quality__field_descriptors[2] =
+{
+  {
+    "latency_us",
+    1,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__LinkQuality, latency_us),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "loss_ppm",
+    2,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT32,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__LinkQuality, loss_ppm),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+};
+static const unsigned streamdiff__v1__link_quality__field_indices_by_name[] = {
+  0,   /* field[0] = latency_us */
+  1,   /* field[1] = loss_ppm */
+};
+static const ProtobufCIntRange streamdiff__v1__link_quality__number_ranges[1 + 1] =
+{
+  { 1, 0 },
+  { 0, 2 }
+};
+const ProtobufCMessageDescriptor streamdiff__v1__link_quality__descriptor =
+{
+  PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.LinkQuality",
+  "LinkQuality",
+  "Streamdiff__V1__LinkQuality",
+  "streamdiff.v1",
+  sizeof(Streamdiff__V1__LinkQuality),
+  2,
+  streamdiff__v1__link_quality__field_descriptors,
+  streamdiff__v1__link_quality__field_indices_by_name,
+  1,  streamdiff__v1__link_quality__number_ranges,
+  (ProtobufCMessageInit) streamdiff__v1__link_quality__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
 static const ProtobufCEnumValue streamdiff__v1__keyspace_kind__enum_values_by_number[3] =

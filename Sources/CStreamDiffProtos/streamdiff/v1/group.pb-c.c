@@ -1132,6 +1132,51 @@ void   streamdiff__v1__counter__free_unpacked
   assert(message->base.descriptor == &streamdiff__v1__counter__descriptor);
   protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
 }
+void   streamdiff__v1__transfer_times__init
+                     (Streamdiff__V1__TransferTimes         *message)
+{
+  static const Streamdiff__V1__TransferTimes init_value = STREAMDIFF__V1__TRANSFER_TIMES__INIT;
+  *message = init_value;
+}
+size_t streamdiff__v1__transfer_times__get_packed_size
+                     (const Streamdiff__V1__TransferTimes *message)
+{
+  assert(message->base.descriptor == &streamdiff__v1__transfer_times__descriptor);
+  return protobuf_c_message_get_packed_size ((const ProtobufCMessage*)(message));
+}
+size_t streamdiff__v1__transfer_times__pack
+                     (const Streamdiff__V1__TransferTimes *message,
+                      uint8_t       *out)
+{
+  assert(message->base.descriptor == &streamdiff__v1__transfer_times__descriptor);
+  return protobuf_c_message_pack ((const ProtobufCMessage*)message, out);
+}
+size_t streamdiff__v1__transfer_times__pack_to_buffer
+                     (const Streamdiff__V1__TransferTimes *message,
+                      ProtobufCBuffer *buffer)
+{
+  assert(message->base.descriptor == &streamdiff__v1__transfer_times__descriptor);
+  return protobuf_c_message_pack_to_buffer ((const ProtobufCMessage*)message, buffer);
+}
+Streamdiff__V1__TransferTimes *
+       streamdiff__v1__transfer_times__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data)
+{
+  return (Streamdiff__V1__TransferTimes *)
+     protobuf_c_message_unpack (&streamdiff__v1__transfer_times__descriptor,
+                                allocator, len, data);
+}
+void   streamdiff__v1__transfer_times__free_unpacked
+                     (Streamdiff__V1__TransferTimes *message,
+                      ProtobufCAllocator *allocator)
+{
+  if(!message)
+    return;
+  assert(message->base.descriptor == &streamdiff__v1__transfer_times__descriptor);
+  protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
+}
 static const ProtobufCFieldDescriptor streamdiff__v1__drop_keyspace_request__field_descriptors[3] =
 {
   {
@@ -3188,6 +3233,70 @@ const ProtobufCMessageDescriptor streamdiff__v1__counter__descriptor =
   streamdiff__v1__counter__field_indices_by_name,
   1,  streamdiff__v1__counter__number_ranges,
   (ProtobufCMessageInit) streamdiff__v1__counter__init,
+  NULL,NULL,NULL    /* reserved[123] */
+};
+static const ProtobufCFieldDescriptor streamdiff__v1__transfer_times__field_descriptors[3] =
+{
+  {
+    "freeze_us",
+    1,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__TransferTimes, freeze_us),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "align_us",
+    2,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__TransferTimes, align_us),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "switch_us",
+    3,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__TransferTimes, switch_us),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+};
+static const unsigned streamdiff__v1__transfer_times__field_indices_by_name[] = {
+  1,   /* field[1] = align_us */
+  0,   /* field[0] = freeze_us */
+  2,   /* field[2] = switch_us */
+};
+static const ProtobufCIntRange streamdiff__v1__transfer_times__number_ranges[1 + 1] =
+{
+  { 1, 0 },
+  { 0, 3 }
+};
+const ProtobufCMessageDescriptor streamdiff__v1__transfer_times__descriptor =
+{
+  PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.TransferTimes",
+  "TransferTimes",
+  "Streamdiff__V1__TransferTimes",
+  "streamdiff.v1",
+  sizeof(Streamdiff__V1__TransferTimes),
+  3,
+  streamdiff__v1__transfer_times__field_descriptors,
+  streamdiff__v1__transfer_times__field_indices_by_name,
+  1,  streamdiff__v1__transfer_times__number_ranges,
+  (ProtobufCMessageInit) streamdiff__v1__transfer_times__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
 static const ProtobufCMethodDescriptor streamdiff__v1__group__method_descriptors[7] =

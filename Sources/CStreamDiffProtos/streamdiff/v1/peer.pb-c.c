@@ -907,6 +907,51 @@ void   streamdiff__v1__append_refusal__free_unpacked
   assert(message->base.descriptor == &streamdiff__v1__append_refusal__descriptor);
   protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
 }
+void   streamdiff__v1__weight_report__init
+                     (Streamdiff__V1__WeightReport         *message)
+{
+  static const Streamdiff__V1__WeightReport init_value = STREAMDIFF__V1__WEIGHT_REPORT__INIT;
+  *message = init_value;
+}
+size_t streamdiff__v1__weight_report__get_packed_size
+                     (const Streamdiff__V1__WeightReport *message)
+{
+  assert(message->base.descriptor == &streamdiff__v1__weight_report__descriptor);
+  return protobuf_c_message_get_packed_size ((const ProtobufCMessage*)(message));
+}
+size_t streamdiff__v1__weight_report__pack
+                     (const Streamdiff__V1__WeightReport *message,
+                      uint8_t       *out)
+{
+  assert(message->base.descriptor == &streamdiff__v1__weight_report__descriptor);
+  return protobuf_c_message_pack ((const ProtobufCMessage*)message, out);
+}
+size_t streamdiff__v1__weight_report__pack_to_buffer
+                     (const Streamdiff__V1__WeightReport *message,
+                      ProtobufCBuffer *buffer)
+{
+  assert(message->base.descriptor == &streamdiff__v1__weight_report__descriptor);
+  return protobuf_c_message_pack_to_buffer ((const ProtobufCMessage*)message, buffer);
+}
+Streamdiff__V1__WeightReport *
+       streamdiff__v1__weight_report__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data)
+{
+  return (Streamdiff__V1__WeightReport *)
+     protobuf_c_message_unpack (&streamdiff__v1__weight_report__descriptor,
+                                allocator, len, data);
+}
+void   streamdiff__v1__weight_report__free_unpacked
+                     (Streamdiff__V1__WeightReport *message,
+                      ProtobufCAllocator *allocator)
+{
+  if(!message)
+    return;
+  assert(message->base.descriptor == &streamdiff__v1__weight_report__descriptor);
+  protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
+}
 static const ProtobufCFieldDescriptor streamdiff__v1__peer_message__field_descriptors[20] =
 {
   {
@@ -2602,6 +2647,83 @@ const ProtobufCMessageDescriptor streamdiff__v1__append_refusal__descriptor =
   streamdiff__v1__append_refusal__field_indices_by_name,
   1,  streamdiff__v1__append_refusal__number_ranges,
   (ProtobufCMessageInit) streamdiff__v1__append_refusal__init,
+  NULL,NULL,NULL    /* reserved[123] */
+};
+static const ProtobufCFieldDescriptor streamdiff__v1__weight_report__field_descriptors[4] =
+{
+  {
+    "weight",
+    1,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_MESSAGE,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__WeightReport, weight),
+    &streamdiff__v1__member_weight__descriptor,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "link_loss_ppm",
+    2,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT32,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__WeightReport, link_loss_ppm),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "has_transferred",
+    3,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__WeightReport, has_transferred),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "since_transfer_us",
+    4,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__WeightReport, since_transfer_us),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+};
+static const unsigned streamdiff__v1__weight_report__field_indices_by_name[] = {
+  2,   /* field[2] = has_transferred */
+  1,   /* field[1] = link_loss_ppm */
+  3,   /* field[3] = since_transfer_us */
+  0,   /* field[0] = weight */
+};
+static const ProtobufCIntRange streamdiff__v1__weight_report__number_ranges[1 + 1] =
+{
+  { 1, 0 },
+  { 0, 4 }
+};
+const ProtobufCMessageDescriptor streamdiff__v1__weight_report__descriptor =
+{
+  PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.WeightReport",
+  "WeightReport",
+  "Streamdiff__V1__WeightReport",
+  "streamdiff.v1",
+  sizeof(Streamdiff__V1__WeightReport),
+  4,
+  streamdiff__v1__weight_report__field_descriptors,
+  streamdiff__v1__weight_report__field_indices_by_name,
+  1,  streamdiff__v1__weight_report__number_ranges,
+  (ProtobufCMessageInit) streamdiff__v1__weight_report__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
 static const ProtobufCEnumValue streamdiff__v1__peer_lane__enum_values_by_number[3] =

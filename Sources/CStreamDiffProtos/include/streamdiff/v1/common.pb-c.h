@@ -16,6 +16,8 @@ PROTOBUF_C__BEGIN_DECLS
 
 
 typedef struct Streamdiff__V1__Setting Streamdiff__V1__Setting;
+typedef struct Streamdiff__V1__MemberWeight Streamdiff__V1__MemberWeight;
+typedef struct Streamdiff__V1__LinkQuality Streamdiff__V1__LinkQuality;
 
 
 /* --- enums --- */
@@ -53,6 +55,49 @@ struct  Streamdiff__V1__Setting
     , (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string }
 
 
+/*
+ * A member's zone, and how well the member reaches a quorum.
+ */
+struct  Streamdiff__V1__MemberWeight
+{
+  ProtobufCMessage base;
+  /*
+   * empty without --zone
+   */
+  char *zone;
+  /*
+   * false before the first measurement, and for a release that does not measure
+   */
+  protobuf_c_boolean has_weight;
+  /*
+   * 0: degraded or unreachable; otherwise 100000 to 1000000
+   */
+  uint32_t weight_ppm;
+  /*
+   * absent if unknown, or if the member reaches no quorum
+   */
+  Streamdiff__V1__LinkQuality *quality;
+  protobuf_c_boolean drained;
+};
+#define STREAMDIFF__V1__MEMBER_WEIGHT__INIT \
+ { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__member_weight__descriptor) \
+    , (char *)protobuf_c_empty_string, 0, 0, NULL, 0 }
+
+
+struct  Streamdiff__V1__LinkQuality
+{
+  ProtobufCMessage base;
+  /*
+   * the p99 round-trip time that each of the last three periods has reached
+   */
+  uint64_t latency_us;
+  uint32_t loss_ppm;
+};
+#define STREAMDIFF__V1__LINK_QUALITY__INIT \
+ { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__link_quality__descriptor) \
+    , 0, 0 }
+
+
 /* Streamdiff__V1__Setting methods */
 void   streamdiff__v1__setting__init
                      (Streamdiff__V1__Setting         *message);
@@ -72,10 +117,54 @@ Streamdiff__V1__Setting *
 void   streamdiff__v1__setting__free_unpacked
                      (Streamdiff__V1__Setting *message,
                       ProtobufCAllocator *allocator);
+/* Streamdiff__V1__MemberWeight methods */
+void   streamdiff__v1__member_weight__init
+                     (Streamdiff__V1__MemberWeight         *message);
+size_t streamdiff__v1__member_weight__get_packed_size
+                     (const Streamdiff__V1__MemberWeight   *message);
+size_t streamdiff__v1__member_weight__pack
+                     (const Streamdiff__V1__MemberWeight   *message,
+                      uint8_t             *out);
+size_t streamdiff__v1__member_weight__pack_to_buffer
+                     (const Streamdiff__V1__MemberWeight   *message,
+                      ProtobufCBuffer     *buffer);
+Streamdiff__V1__MemberWeight *
+       streamdiff__v1__member_weight__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data);
+void   streamdiff__v1__member_weight__free_unpacked
+                     (Streamdiff__V1__MemberWeight *message,
+                      ProtobufCAllocator *allocator);
+/* Streamdiff__V1__LinkQuality methods */
+void   streamdiff__v1__link_quality__init
+                     (Streamdiff__V1__LinkQuality         *message);
+size_t streamdiff__v1__link_quality__get_packed_size
+                     (const Streamdiff__V1__LinkQuality   *message);
+size_t streamdiff__v1__link_quality__pack
+                     (const Streamdiff__V1__LinkQuality   *message,
+                      uint8_t             *out);
+size_t streamdiff__v1__link_quality__pack_to_buffer
+                     (const Streamdiff__V1__LinkQuality   *message,
+                      ProtobufCBuffer     *buffer);
+Streamdiff__V1__LinkQuality *
+       streamdiff__v1__link_quality__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data);
+void   streamdiff__v1__link_quality__free_unpacked
+                     (Streamdiff__V1__LinkQuality *message,
+                      ProtobufCAllocator *allocator);
 /* --- per-message closures --- */
 
 typedef void (*Streamdiff__V1__Setting_Closure)
                  (const Streamdiff__V1__Setting *message,
+                  void *closure_data);
+typedef void (*Streamdiff__V1__MemberWeight_Closure)
+                 (const Streamdiff__V1__MemberWeight *message,
+                  void *closure_data);
+typedef void (*Streamdiff__V1__LinkQuality_Closure)
+                 (const Streamdiff__V1__LinkQuality *message,
                   void *closure_data);
 
 /* --- services --- */
@@ -85,6 +174,8 @@ typedef void (*Streamdiff__V1__Setting_Closure)
 
 extern const ProtobufCEnumDescriptor    streamdiff__v1__keyspace_kind__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__setting__descriptor;
+extern const ProtobufCMessageDescriptor streamdiff__v1__member_weight__descriptor;
+extern const ProtobufCMessageDescriptor streamdiff__v1__link_quality__descriptor;
 
 PROTOBUF_C__END_DECLS
 

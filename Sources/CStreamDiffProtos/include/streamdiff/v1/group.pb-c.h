@@ -15,7 +15,6 @@ PROTOBUF_C__BEGIN_DECLS
 #endif
 
 #include "streamdiff/v1/common.pb-c.h"
-#include "streamdiff/v1/zones.pb-c.h"
 
 typedef struct Streamdiff__V1__DropKeyspaceRequest Streamdiff__V1__DropKeyspaceRequest;
 typedef struct Streamdiff__V1__DropKeyspaceResponse Streamdiff__V1__DropKeyspaceResponse;
@@ -42,6 +41,7 @@ typedef struct Streamdiff__V1__KeyspaceStatus Streamdiff__V1__KeyspaceStatus;
 typedef struct Streamdiff__V1__MemberStatus Streamdiff__V1__MemberStatus;
 typedef struct Streamdiff__V1__SessionStatus Streamdiff__V1__SessionStatus;
 typedef struct Streamdiff__V1__Counter Streamdiff__V1__Counter;
+typedef struct Streamdiff__V1__TransferTimes Streamdiff__V1__TransferTimes;
 
 
 /* --- enums --- */
@@ -584,6 +584,30 @@ struct  Streamdiff__V1__Counter
     , (char *)protobuf_c_empty_string, 0 }
 
 
+/*
+ * The phases of a leadership transfer. Their budgets are 200, 800 and 100 ms.
+ */
+struct  Streamdiff__V1__TransferTimes
+{
+  ProtobufCMessage base;
+  /*
+   * until the target had caught up and the leader froze writes
+   */
+  uint64_t freeze_us;
+  /*
+   * from then until the target had the whole log
+   */
+  uint64_t align_us;
+  /*
+   * from then until the leader stepped down
+   */
+  uint64_t switch_us;
+};
+#define STREAMDIFF__V1__TRANSFER_TIMES__INIT \
+ { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__transfer_times__descriptor) \
+    , 0, 0, 0 }
+
+
 /* Streamdiff__V1__DropKeyspaceRequest methods */
 void   streamdiff__v1__drop_keyspace_request__init
                      (Streamdiff__V1__DropKeyspaceRequest         *message);
@@ -1059,6 +1083,25 @@ Streamdiff__V1__Counter *
 void   streamdiff__v1__counter__free_unpacked
                      (Streamdiff__V1__Counter *message,
                       ProtobufCAllocator *allocator);
+/* Streamdiff__V1__TransferTimes methods */
+void   streamdiff__v1__transfer_times__init
+                     (Streamdiff__V1__TransferTimes         *message);
+size_t streamdiff__v1__transfer_times__get_packed_size
+                     (const Streamdiff__V1__TransferTimes   *message);
+size_t streamdiff__v1__transfer_times__pack
+                     (const Streamdiff__V1__TransferTimes   *message,
+                      uint8_t             *out);
+size_t streamdiff__v1__transfer_times__pack_to_buffer
+                     (const Streamdiff__V1__TransferTimes   *message,
+                      ProtobufCBuffer     *buffer);
+Streamdiff__V1__TransferTimes *
+       streamdiff__v1__transfer_times__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data);
+void   streamdiff__v1__transfer_times__free_unpacked
+                     (Streamdiff__V1__TransferTimes *message,
+                      ProtobufCAllocator *allocator);
 /* --- per-message closures --- */
 
 typedef void (*Streamdiff__V1__DropKeyspaceRequest_Closure)
@@ -1135,6 +1178,9 @@ typedef void (*Streamdiff__V1__SessionStatus_Closure)
                   void *closure_data);
 typedef void (*Streamdiff__V1__Counter_Closure)
                  (const Streamdiff__V1__Counter *message,
+                  void *closure_data);
+typedef void (*Streamdiff__V1__TransferTimes_Closure)
+                 (const Streamdiff__V1__TransferTimes *message,
                   void *closure_data);
 
 /* --- services --- */
@@ -1242,6 +1288,7 @@ extern const ProtobufCMessageDescriptor streamdiff__v1__keyspace_status__descrip
 extern const ProtobufCMessageDescriptor streamdiff__v1__member_status__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__session_status__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__counter__descriptor;
+extern const ProtobufCMessageDescriptor streamdiff__v1__transfer_times__descriptor;
 extern const ProtobufCServiceDescriptor streamdiff__v1__group__descriptor;
 
 PROTOBUF_C__END_DECLS

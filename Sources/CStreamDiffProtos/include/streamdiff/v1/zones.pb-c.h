@@ -17,10 +17,6 @@ PROTOBUF_C__BEGIN_DECLS
 
 typedef struct Streamdiff__V1__DrainRequest Streamdiff__V1__DrainRequest;
 typedef struct Streamdiff__V1__DrainResponse Streamdiff__V1__DrainResponse;
-typedef struct Streamdiff__V1__MemberWeight Streamdiff__V1__MemberWeight;
-typedef struct Streamdiff__V1__LinkQuality Streamdiff__V1__LinkQuality;
-typedef struct Streamdiff__V1__WeightReport Streamdiff__V1__WeightReport;
-typedef struct Streamdiff__V1__TransferTimes Streamdiff__V1__TransferTimes;
 
 
 /* --- enums --- */
@@ -46,95 +42,6 @@ struct  Streamdiff__V1__DrainResponse
 #define STREAMDIFF__V1__DRAIN_RESPONSE__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__drain_response__descriptor) \
      }
-
-
-/*
- * A member's zone, and how well the member reaches a quorum.
- */
-struct  Streamdiff__V1__MemberWeight
-{
-  ProtobufCMessage base;
-  /*
-   * empty without --zone
-   */
-  char *zone;
-  /*
-   * false before the first measurement, and for a release that does not measure
-   */
-  protobuf_c_boolean has_weight;
-  /*
-   * 0: degraded or unreachable; otherwise 100000 to 1000000
-   */
-  uint32_t weight_ppm;
-  /*
-   * absent if unknown, or if the member reaches no quorum
-   */
-  Streamdiff__V1__LinkQuality *quality;
-  protobuf_c_boolean drained;
-};
-#define STREAMDIFF__V1__MEMBER_WEIGHT__INIT \
- { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__member_weight__descriptor) \
-    , (char *)protobuf_c_empty_string, 0, 0, NULL, 0 }
-
-
-struct  Streamdiff__V1__LinkQuality
-{
-  ProtobufCMessage base;
-  /*
-   * the p99 round-trip time that each of the last three periods has reached
-   */
-  uint64_t latency_us;
-  uint32_t loss_ppm;
-};
-#define STREAMDIFF__V1__LINK_QUALITY__INIT \
- { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__link_quality__descriptor) \
-    , 0, 0 }
-
-
-/*
- * What a member tells each peer twice a second.
- */
-struct  Streamdiff__V1__WeightReport
-{
-  ProtobufCMessage base;
-  Streamdiff__V1__MemberWeight *weight;
-  /*
-   * from the sender to the receiver
-   */
-  uint32_t link_loss_ppm;
-  /*
-   * the sender has given up its leadership because it was degraded
-   */
-  protobuf_c_boolean has_transferred;
-  uint64_t since_transfer_us;
-};
-#define STREAMDIFF__V1__WEIGHT_REPORT__INIT \
- { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__weight_report__descriptor) \
-    , NULL, 0, 0, 0 }
-
-
-/*
- * The phases of a leadership transfer. Their budgets are 200, 800 and 100 ms.
- */
-struct  Streamdiff__V1__TransferTimes
-{
-  ProtobufCMessage base;
-  /*
-   * until the target had caught up and the leader froze writes
-   */
-  uint64_t freeze_us;
-  /*
-   * from then until the target had the whole log
-   */
-  uint64_t align_us;
-  /*
-   * from then until the leader stepped down
-   */
-  uint64_t switch_us;
-};
-#define STREAMDIFF__V1__TRANSFER_TIMES__INIT \
- { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__transfer_times__descriptor) \
-    , 0, 0, 0 }
 
 
 /* Streamdiff__V1__DrainRequest methods */
@@ -175,82 +82,6 @@ Streamdiff__V1__DrainResponse *
 void   streamdiff__v1__drain_response__free_unpacked
                      (Streamdiff__V1__DrainResponse *message,
                       ProtobufCAllocator *allocator);
-/* Streamdiff__V1__MemberWeight methods */
-void   streamdiff__v1__member_weight__init
-                     (Streamdiff__V1__MemberWeight         *message);
-size_t streamdiff__v1__member_weight__get_packed_size
-                     (const Streamdiff__V1__MemberWeight   *message);
-size_t streamdiff__v1__member_weight__pack
-                     (const Streamdiff__V1__MemberWeight   *message,
-                      uint8_t             *out);
-size_t streamdiff__v1__member_weight__pack_to_buffer
-                     (const Streamdiff__V1__MemberWeight   *message,
-                      ProtobufCBuffer     *buffer);
-Streamdiff__V1__MemberWeight *
-       streamdiff__v1__member_weight__unpack
-                     (ProtobufCAllocator  *allocator,
-                      size_t               len,
-                      const uint8_t       *data);
-void   streamdiff__v1__member_weight__free_unpacked
-                     (Streamdiff__V1__MemberWeight *message,
-                      ProtobufCAllocator *allocator);
-/* Streamdiff__V1__LinkQuality methods */
-void   streamdiff__v1__link_quality__init
-                     (Streamdiff__V1__LinkQuality         *message);
-size_t streamdiff__v1__link_quality__get_packed_size
-                     (const Streamdiff__V1__LinkQuality   *message);
-size_t streamdiff__v1__link_quality__pack
-                     (const Streamdiff__V1__LinkQuality   *message,
-                      uint8_t             *out);
-size_t streamdiff__v1__link_quality__pack_to_buffer
-                     (const Streamdiff__V1__LinkQuality   *message,
-                      ProtobufCBuffer     *buffer);
-Streamdiff__V1__LinkQuality *
-       streamdiff__v1__link_quality__unpack
-                     (ProtobufCAllocator  *allocator,
-                      size_t               len,
-                      const uint8_t       *data);
-void   streamdiff__v1__link_quality__free_unpacked
-                     (Streamdiff__V1__LinkQuality *message,
-                      ProtobufCAllocator *allocator);
-/* Streamdiff__V1__WeightReport methods */
-void   streamdiff__v1__weight_report__init
-                     (Streamdiff__V1__WeightReport         *message);
-size_t streamdiff__v1__weight_report__get_packed_size
-                     (const Streamdiff__V1__WeightReport   *message);
-size_t streamdiff__v1__weight_report__pack
-                     (const Streamdiff__V1__WeightReport   *message,
-                      uint8_t             *out);
-size_t streamdiff__v1__weight_report__pack_to_buffer
-                     (const Streamdiff__V1__WeightReport   *message,
-                      ProtobufCBuffer     *buffer);
-Streamdiff__V1__WeightReport *
-       streamdiff__v1__weight_report__unpack
-                     (ProtobufCAllocator  *allocator,
-                      size_t               len,
-                      const uint8_t       *data);
-void   streamdiff__v1__weight_report__free_unpacked
-                     (Streamdiff__V1__WeightReport *message,
-                      ProtobufCAllocator *allocator);
-/* Streamdiff__V1__TransferTimes methods */
-void   streamdiff__v1__transfer_times__init
-                     (Streamdiff__V1__TransferTimes         *message);
-size_t streamdiff__v1__transfer_times__get_packed_size
-                     (const Streamdiff__V1__TransferTimes   *message);
-size_t streamdiff__v1__transfer_times__pack
-                     (const Streamdiff__V1__TransferTimes   *message,
-                      uint8_t             *out);
-size_t streamdiff__v1__transfer_times__pack_to_buffer
-                     (const Streamdiff__V1__TransferTimes   *message,
-                      ProtobufCBuffer     *buffer);
-Streamdiff__V1__TransferTimes *
-       streamdiff__v1__transfer_times__unpack
-                     (ProtobufCAllocator  *allocator,
-                      size_t               len,
-                      const uint8_t       *data);
-void   streamdiff__v1__transfer_times__free_unpacked
-                     (Streamdiff__V1__TransferTimes *message,
-                      ProtobufCAllocator *allocator);
 /* --- per-message closures --- */
 
 typedef void (*Streamdiff__V1__DrainRequest_Closure)
@@ -258,18 +89,6 @@ typedef void (*Streamdiff__V1__DrainRequest_Closure)
                   void *closure_data);
 typedef void (*Streamdiff__V1__DrainResponse_Closure)
                  (const Streamdiff__V1__DrainResponse *message,
-                  void *closure_data);
-typedef void (*Streamdiff__V1__MemberWeight_Closure)
-                 (const Streamdiff__V1__MemberWeight *message,
-                  void *closure_data);
-typedef void (*Streamdiff__V1__LinkQuality_Closure)
-                 (const Streamdiff__V1__LinkQuality *message,
-                  void *closure_data);
-typedef void (*Streamdiff__V1__WeightReport_Closure)
-                 (const Streamdiff__V1__WeightReport *message,
-                  void *closure_data);
-typedef void (*Streamdiff__V1__TransferTimes_Closure)
-                 (const Streamdiff__V1__TransferTimes *message,
                   void *closure_data);
 
 /* --- services --- */
@@ -300,10 +119,6 @@ void streamdiff__v1__zones__drain(ProtobufCService *service,
 
 extern const ProtobufCMessageDescriptor streamdiff__v1__drain_request__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__drain_response__descriptor;
-extern const ProtobufCMessageDescriptor streamdiff__v1__member_weight__descriptor;
-extern const ProtobufCMessageDescriptor streamdiff__v1__link_quality__descriptor;
-extern const ProtobufCMessageDescriptor streamdiff__v1__weight_report__descriptor;
-extern const ProtobufCMessageDescriptor streamdiff__v1__transfer_times__descriptor;
 extern const ProtobufCServiceDescriptor streamdiff__v1__zones__descriptor;
 
 PROTOBUF_C__END_DECLS
