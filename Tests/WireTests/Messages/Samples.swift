@@ -77,6 +77,12 @@ enum Samples {
     return response
   }
 
+  static var cutover: MigrationRequest {
+    var request = MigrationRequest(keyspace: "a")
+    request.limits.matches = 7
+    return request
+  }
+
   static let operations: [any WireMessage] = [
     StatusRequest(skipRoots: true), StatusRequest(fromLeader: true), status, StatusResponse(),
     VerifyRequest(),
@@ -86,7 +92,7 @@ enum Samples {
     ]),
     ChangeMembersRequest.promote([NodeID(4), NodeID(2)]), ChangeMembersRequest.remove([NodeID(1)]),
     ScrubRequest(), scrub, ScrubResponse(),
-    MigrationRequest(keyspace: "a"), MigrationStatus(of: .default), DropKeyspaceRequest(),
+    cutover, MigrationStatus(of: .default), DropKeyspaceRequest(),
     DropKeyspaceResponse(), CompactRequest(), CompactResponse(),
     HealthCheckRequest(service: "streamdiff.v1.KeyValue"), HealthCheckResponse(status: .notServing),
     ReflectionRequest(host: "h", query: .file(named: "a.proto")),
