@@ -1,7 +1,7 @@
 import NIOCore
 import StreamDiffCore
+import StreamDiffService
 import StreamDiffStores
-import StreamDiffSync
 import Testing
 
 @Suite("Parts of the store drivers that need no server")
