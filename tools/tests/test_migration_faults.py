@@ -1,7 +1,9 @@
 """Migrations lose and repeat no acknowledged write when leaders die and links to the store fail."""
 
 import contextlib
+import re
 import signal
+import time
 from concurrent.futures import ThreadPoolExecutor
 
 import grpc
@@ -195,6 +197,47 @@ def test_only_accept_loss_takes_over_from_a_store_that_is_gone(store, server):
     assert "last known lag" in migrate(server, *ROLLBACK, "--accept-loss")["notes"][0]
     migrate(server, "finish")
     assert run("get", "app/1", server=server).stdout == "value"
+
+
+def test_only_accept_loss_lets_a_resume_delete_from_the_store(store, server):
+    start(server, store)
+    status_when(server, is_verified)
+    store.cut()
+    store.put(b"app/uncopied", b"value")
+    assert migrate(server, *ROLLBACK, "--accept-loss")["owner"] == "group"
+    store.heal()
+    resume = ("start", "--from", store.url, "--prefix=app/")
+    assert "1 keys are only in the store" in run("migrate", *resume, server=server, codes=(5,)).stderr
+    assert store.get(b"app/uncopied") == b"value"
+    migrate(server, *resume, "--accept-loss")
+    status_when(server, is_verified)
+    assert store.dump() == ENTRIES
+
+
+def test_the_reported_loss_covers_a_suspension(store, server):
+    start(server, store)
+    status_when(server, is_verified)
+    store.call("kv/deleterange", key=b"app/", range_end=b"app0")
+    status_when(server, lambda status: status["phase"] == "suspended")
+    run("put", "app/uncopied", "value", server=server)
+    time.sleep(1)
+    assert re.search(r"lag was [\d.]+ s", migrate(server, *ROLLBACK, "--accept-loss")["notes"][0])
+
+
+def test_another_list_of_endpoints_is_the_same_store(store, server):
+    start(server, store)
+    address = f"{store.url},{store.url.removeprefix('etcd://')}"
+    second = run("migrate", "start", "--from", address, "--prefix=app/1", "--keyspace=other", server=server, codes=(5,))
+    assert "would share keys" in second.stderr
+
+
+def test_finish_warns_of_keys_that_only_the_group_has(store, server):
+    run("put", "left/1", "value", server=server)
+    migrate(server, "start", "--to", store.url, "--prefix=new/", "--skip=left/")
+    migrate(server, *CUTOVER)
+    notes = migrate(server, "finish", "--window=0s")["notes"]
+    assert "left/1" in run("pull", "-", server=server).stdout
+    assert "lacks the keys under --skip" in notes[-1]
 
 
 def test_direct_writers_hold_up_the_switch_to_the_group(store, server):

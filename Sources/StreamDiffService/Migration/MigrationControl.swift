@@ -39,7 +39,11 @@ struct MigrationControl {
     guard request.acceptsLoss, record.owner == .store, await isStoreLost(record) else {
       return try await changeOwner(to: record.plan.origin)
     }
-    let lag = progress?.state.withLock { $0.lastRound } ?? .zero
+    // The lag includes the time since copying stopped, in which the store may have acknowledged writes.
+    var lag = Duration.zero
+    if let progress, progress.state.withLock({ $0.lastRound > .zero }) {
+      lag = progress.status(of: record).lag
+    }
     try await host.paused(keyspace.name) {
       try await keyspace.commit(.suspend(.storeAbandoned), epoch: runningRecord().epoch)
     }
@@ -96,6 +100,10 @@ struct MigrationControl {
     }
     if record.owner == .store {
       status.notes.append("`streamdiff drop \(keyspace.name)` removes the group's copy.")
+      if record.plan.origin == .group, !record.plan.skipped.isEmpty {
+        status.notes.append(
+          "The store lacks the keys under --skip: save them with `streamdiff pull` before the drop.")
+      }
     }
     keyspace.log(.notice, "finished; the \(record.owner) owns the data")
     return status

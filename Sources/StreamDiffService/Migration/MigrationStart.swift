@@ -83,7 +83,7 @@ struct MigrationStart {
     guard running.count < Self.maximumRunning else {
       throw refusal("has to wait: a group runs at most \(Self.maximumRunning) migrations at once")
     }
-    if let other = running.first(where: { $0.record.plan.overlaps(plan) }) {
+    if let other = running.first(where: { Self.sharesKeys($0.record.plan, plan) }) {
       throw refusal(
         "would share keys of the store with the migration of \(other.keyspace): choose another --prefix")
     }
@@ -104,6 +104,16 @@ struct MigrationStart {
       }
       next = page.next
     }
+  }
+
+  /// Addresses with a common endpoint name the same store.
+  private static func sharesKeys(_ running: MigrationPlan, _ new: MigrationPlan) -> Bool {
+    guard let first = try? StoreAddress(running.store), let second = try? StoreAddress(new.store),
+      !Set(first.endpoints).isDisjoint(with: second.endpoints)
+    else { return false }
+    var new = new
+    new.store = running.store
+    return running.overlaps(new)
   }
 
   /// Refuses keys of the group that the migration would delete or leave behind.
@@ -158,6 +168,14 @@ struct MigrationStart {
       }
       notes.append(
         "Resumed: \(survey). Snapshot \(try await snapshot().rawValue) keeps the group's former copy.")
+    } else if record.suspension != nil, !request.acceptsLoss {
+      // The group may be an old clone, or may have taken over before its first copy was complete.
+      let survey = try await StoreSurvey(of: store, keyspace)
+      guard survey.onlyInStore == 0 else {
+        throw refusal(
+          "would delete keys from the store: \(survey). --accept-loss makes the store follow the group; "
+            + "`streamdiff migrate finish` leaves the store as it is")
+      }
     }
     try await host.paused(keyspace.name) {
       var epoch = try keyspace.existingRecord().epoch

@@ -19,7 +19,7 @@ public struct Migration: Sendable {
   /// Begins the migration, adds skipped prefixes to it, or resumes it after a suspension.
   /// - Parameters:
   ///   - dryRun: only checks the plan and compares the two sides.
-  ///   - acceptingLoss: lets a resumed migration delete or revert keys of the group.
+  ///   - acceptingLoss: lets a resumed migration delete or revert keys of the copy.
   /// - Throws: `.refused` if the destination is not empty or the store is unsuitable.
   @discardableResult
   public func start(_ plan: MigrationPlan, dryRun: Bool = false, acceptingLoss: Bool = false)

@@ -43,7 +43,7 @@ struct Migrate: AsyncParsableCommand {
       help: ArgumentHelp("Leave keys with this prefix where they are. Can be repeated.", valueName: "prefix"))
     var skip: [String] = []
     @Flag(help: "Check the store, list what cannot be carried over, and change nothing.") var dryRun = false
-    @Flag(help: "Let a resumed migration delete or revert keys of the group.") var acceptLoss = false
+    @Flag(help: "Let a resumed migration delete or revert keys of the copy.") var acceptLoss = false
 
     func validate() throws { _ = try plan() }
 
