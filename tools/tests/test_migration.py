@@ -125,6 +125,16 @@ def test_calls_reach_the_owning_store(store, server, modules):
     wait_until(lambda: pull(server) == store.dump(), 60, "the copy", pause=0.05)
 
 
+def test_reads_of_hot_keys_do_not_starve_the_matches_gate(store, server, modules):
+    push(server, ENTRIES)
+    with Counters([server], modules, b"app/") as counters:
+        counters.advance()
+        migrate(server, *start(store, "--to"))
+        records = migrate(server, *CUTOVER, "--matches=1000")["records"]
+    assert records["matched"] >= 1000
+    assert records["mismatched"] == 0
+
+
 def test_start_refuses_what_would_lose_data(store, server):
     store.load(ENTRIES)
     assert migrate(server, *start(store), "--dry-run")["store_entries"] == len(ENTRIES)
@@ -249,7 +259,10 @@ def test_a_clone_leaves_the_store_alone(store, server, tmp_path):
 
 
 def test_the_page_metrics_and_spans_show_the_migration(store, tmp_path):
-    with Collector() as collector, Server(tmp_path / "data", *HTTP_FLAGS, environment=collector.environment("grpc")) as server:
+    with (
+        Collector() as collector,
+        Server(tmp_path / "data", *HTTP_FLAGS, environment=collector.environment("grpc")) as server,
+    ):
         status = move_in(server, store)
         assert status["group_root"] == status["store_root"] == keyspace(server)["root"]
         assert "at least 1000" in run("migrate", "status", server=server).stdout

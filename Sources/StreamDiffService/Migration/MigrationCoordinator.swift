@@ -86,7 +86,8 @@ final class MigrationCoordinator: Sendable {
     keyspace.environment.routesChanged()
     // Not child tasks, which would share the copier's thread.
     let helpers = [
-      Task { await shadow.run(over: link) }, Task { await link.removeReceiptsPeriodically() },
+      Task { await shadow.run(over: link) }, Task { await shadow.measureMemory() },
+      Task { await link.removeReceiptsPeriodically() },
       Task { while (try? await Task.sleep(for: .seconds(1))) != nil { await recordIdentities(link) } },
     ]
     do {

@@ -8,6 +8,8 @@ import Synchronization
 /// Repeats clients' reads on both sides, off the request path, and probes random keys when there are too few.
 final class ShadowReader: Sendable {
   private static let queueLimit = 256
+  /// Reads of each kind that share one wait for the copier.
+  private static let batchKeys = 32
   /// The pause between probes once there are enough matches.
   private static let probePeriod = Duration.milliseconds(20)
   /// A key that alternates between values can look unchanged, so a difference has to show this often.
@@ -37,32 +39,70 @@ final class ShadowReader: Sendable {
 
   /// Runs until its task is cancelled.
   func run(over link: StoreLink) async {
-    var lastMeasurement = Duration.zero
     while !Task.isCancelled {
       do {
         let hasEnough = try await progress.state.waitUnlessCancelled { state in
           state.shadow.map { [wanted = state.limits.matches] in $0.matches >= wanted }
         }
-        if now - lastMeasurement >= .milliseconds(250) {
-          lastMeasurement = now
-          let memory =
-            Allocator.bytesInUse - keyspace.replica.store.cacheBytes
-            - progress.state.withLock { $0.indexCacheBytes }
-          progress.state.withLock { $0.shadow?.measured(memory: memory, now: now) }
-        }
-        if let key = queue.withLock({ $0.popFirst() }) {
-          try await compare(key, isProbe: false, link)
-        } else {
-          try await compare(randomKey(in: link.store.scope), isProbe: true, link)
-          if hasEnough { try await Task.sleep(for: Self.probePeriod) }
-        }
+        let reads = queue.withLock { queue in (0..<Self.batchKeys).compactMap { _ in queue.popFirst() } }
+        // Reads of keys that change all the time count neither way, so they must not crowd out the probes.
+        try await compare(reads, probes: hasEnough ? 1 : Self.batchKeys, link)
+        if hasEnough, reads.count < Self.batchKeys { try await Task.sleep(for: Self.probePeriod) }
       } catch {
         try? await Task.sleep(for: Self.probePeriod)
       }
     }
   }
 
-  private func compare(_ key: [UInt8], isProbe: Bool, _ link: StoreLink) async throws {
+  /// Runs until its task is cancelled.
+  func measureMemory() async {
+    while let indexCache = try? await progress.state.waitUnlessCancelled({
+      $0.shadow == nil ? nil : $0.indexCacheBytes
+    }), !Task.isCancelled {
+      let memory = Allocator.bytesInUse - keyspace.replica.store.cacheBytes - indexCache
+      progress.state.withLock { $0.shadow?.measured(memory: memory, now: now) }
+      try? await Task.sleep(for: .milliseconds(250))
+    }
+  }
+
+  /// Counts the matches of a batch only when each of its differences has turned out to be lag.
+  private func compare(_ reads: [[UInt8]], probes: Int, _ link: StoreLink) async throws {
+    var matches = 0
+    var suspects: [[UInt8]: StoreContent] = [:]
+    for position in 0..<reads.count + probes {
+      let isProbe = position >= reads.count
+      let key = isProbe ? try await randomKey(in: link.store.scope) : reads[position]
+      switch try await readBoth(key, isProbe: isProbe, link) {
+      case (_, nil): try await Task.sleep(for: Self.probePeriod)
+      case (.unsupported, _), (_, .unsupported?): break  // such keys have their own gate
+      case (let original, let copy): if original == copy { matches += 1 } else { suspects[key] = original }
+      }
+    }
+    for _ in 0..<Self.confirmations where !suspects.isEmpty {
+      guard try await progress.catchUp() else { return }
+      for (key, original) in suspects {
+        let copy = try await read(key, on: plan.origin.other, link)
+        let isUnchanged = try await read(key, on: plan.origin, link) == original
+        if isUnchanged, copy == original { matches += 1 }
+        if !isUnchanged || copy == original { suspects[key] = nil }
+      }
+    }
+    progress.count(.matched, matches)
+    progress.count(.mismatched, suspects.count)
+    guard !suspects.isEmpty else {
+      return progress.state.withLock { for _ in 0..<matches { $0.shadow?.matched() } }
+    }
+    progress.state.withLock { state in
+      state.shadow = nil
+      state.needsVerification = true
+    }
+    keyspace.log(.warning, "the two sides differ in a key that was read; verifying the copy again")
+  }
+
+  /// - Returns: no copy if the destination failed.
+  private func readBoth(_ key: [UInt8], isProbe: Bool, _ link: StoreLink) async throws -> (
+    original: StoreContent, copy: StoreContent?
+  ) {
     let start = now
     let original = try await read(key, on: plan.origin, link)
     let middle = now
@@ -72,28 +112,7 @@ final class ShadowReader: Sendable {
       $0.shadow?.read(
         origin: middle - start, destination: copy == nil ? nil : end - middle, isProbe: isProbe, now: end)
     }
-    guard var copy else { return try await Task.sleep(for: Self.probePeriod) }
-    for _ in 0..<Self.confirmations where copy != original {
-      // Such keys have their own gate.
-      if case .unsupported = plan.origin == .store ? original : copy { return }
-      guard try await progress.catchUp() else { return }
-      copy = try await read(key, on: plan.origin.other, link)
-      // A key that changed meanwhile counts neither way.
-      guard try await read(key, on: plan.origin, link) == original else { return }
-    }
-    let isMatch = copy == original
-    progress.count(isMatch ? .matched : .mismatched)
-    progress.state.withLock { state in
-      if isMatch {
-        state.shadow?.matched()
-      } else {
-        state.shadow = nil
-        state.needsVerification = true
-      }
-    }
-    if !isMatch {
-      keyspace.log(.warning, "the two sides differ in a key that was read; verifying the copy again")
-    }
+    return (original, copy)
   }
 
   /// Reads as a client of that side would.
