@@ -31,15 +31,20 @@ class Cost(NamedTuple):
     server_cpu: float = 0
     peak: float = 0
     written: float = 0
+    dirtied: float = 0
 
 
-def written(server: Server) -> int:
-    """Waits until the server is idle, and returns the bytes that it has written to disk."""
-    counters = Path(f"/proc/{server.pid}/io")
-    total = -1
-    while total < (total := int(counters.read_text().split("\nwrite_bytes:")[1].split()[0])):
+def written(server: Server) -> tuple[int, int]:
+    """Waits until the server is idle. Returns the bytes that it has written, and the page cache that it has dirtied.
+
+    The second number counts a large folio in full, even if a write changes one block of it.
+    """
+    dirtied = -1
+    while True:
+        counters = dict(line.split(": ") for line in Path(f"/proc/{server.pid}/io").read_text().splitlines())
+        if dirtied == (dirtied := int(counters["write_bytes"])):
+            return int(counters["wchar"]), dirtied
         time.sleep(1)
-    return total
 
 
 def transfer(server: Server, *command: object) -> Cost:
@@ -59,9 +64,9 @@ def push_files(source: Path) -> list[Cost]:
     """A first push, with what the server writes until it is idle, and an unchanged push."""
     with scratch() as work, Server(Path(work, "data")) as server:
         os.environ["STREAMDIFF_CACHE_DIR"] = work
-        before = written(server)
         first = transfer(server, "push", source)
-        return [first._replace(written=written(server) - before), transfer(server, "push", source)]
+        total, dirtied = written(server)
+        return [first._replace(written=total, dirtied=dirtied), transfer(server, "push", source)]
 
 
 def rsync_files(source: Path) -> list[Cost]:
@@ -165,6 +170,7 @@ class Table:
         size = int(1e9 * self.scale)
         large = self.files(20, size // 20, first=1.5, unchanged=None)
         self.row("bytes written / bytes pushed", large.written / size, 2.3)
+        self.row("page cache dirtied / bytes pushed", large.dirtied / size, None)
         self.files(size // 20_000, 20_000, first=1.2, unchanged=1.0)
         self.entries()
         return large.seconds / size

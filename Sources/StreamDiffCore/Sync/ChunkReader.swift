@@ -27,7 +27,7 @@ public struct ChunkReader: ~Copyable {
   /// The largest size of one run, so that a command around it stays within its limit.
   public static let runBytes = Limits.commandBytes - Command.overheadBytes
   /// The most operations in one run. Applying them takes about 10 ms, during which other writes wait.
-  package static let runOperations = 1536
+  package static let runOperations = 1024
 
   private var decompressor: ChunkDecompressor
   /// Plain bytes from the start of an operation that is incomplete.

@@ -29,6 +29,13 @@ public struct ReplicaContent: SyncSource {
     guard let keyspace else {
       throw SyncLocalError(.sourceFailed, "a keyspace that does not exist has no values")
     }
+    let missing = SyncLocalError(.sourceChanged, "a value that the view's records announce is not there")
+    if keys.indices.dropFirst().allSatisfy({ KeyOrder.precedes(keys[$0 - 1], keys[$0]) }) {
+      return try view.visitValues(of: keys, in: keyspace) { index, value in
+        guard let value else { throw missing }
+        try visit(index, value.bytes)
+      }
+    }
     // The view reads in key order.
     let order = keys.indices.sorted { KeyOrder.precedes(keys[$0], keys[$1]) }
     var values = [[UInt8]?](repeating: nil, count: keys.count)
@@ -36,9 +43,7 @@ public struct ReplicaContent: SyncSource {
       values[index] = value
     }
     for (index, value) in values.enumerated() {
-      guard let value else {
-        throw SyncLocalError(.sourceChanged, "a value that the view's records announce is not there")
-      }
+      guard let value else { throw missing }
       try visit(index, value.span.bytes)
     }
   }

@@ -99,6 +99,15 @@ public final class StateView: Sendable {
     return values
   }
 
+  /// Like `values(of:in:)`, but lends each value instead of copying it.
+  package func visitValues(
+    of keys: [[UInt8]], in keyspace: KeyspaceRecord,
+    _ visit: (_ index: Int, UnsafeRawBufferPointer?) throws -> Void
+  ) throws {
+    var scanner = entryScanner(of: keyspace)
+    for index in keys.indices { try visit(index, try scanner.move(to: keys[index]) ? scanner.value() : nil) }
+  }
+
   /// A page of entries in key order, values checked.
   /// - Parameters:
   ///   - prefix: the common prefix of the keys.

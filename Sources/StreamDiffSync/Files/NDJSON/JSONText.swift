@@ -17,11 +17,8 @@ public enum JSONText {
     guard isUTF8(bytes) else { return false }
     text.append(UInt8(ascii: "\""))
     defer { text.append(UInt8(ascii: "\"")) }
-    guard
-      bytes.contains(where: {
-        $0 < 0x20 || $0 == 0x7f || $0 == UInt8(ascii: "\"") || $0 == UInt8(ascii: "\\")
-      })
-    else {
+    // Without an early exit, the compiler can vectorize this.
+    guard bytes.reduce(0, { $0 | escapeFlag($1) }) != 0 else {
       text.append(contentsOf: bytes)
       return true
     }
@@ -36,6 +33,11 @@ public enum JSONText {
       }
     }
     return true
+  }
+
+  private static func escapeFlag(_ byte: UInt8) -> UInt8 {
+    let control: UInt8 = (byte < 0x20 ? 1 : 0) | (byte == 0x7f ? 1 : 0)
+    return control | (byte == UInt8(ascii: "\"") ? 1 : 0) | (byte == UInt8(ascii: "\\") ? 1 : 0)
   }
 
   private static func isUTF8(_ bytes: some Collection<UInt8>) -> Bool {
