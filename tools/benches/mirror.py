@@ -46,6 +46,8 @@ def put_steadily(server: Server, rate: int, count: int) -> None:
     with h2.dial(server) as link:
         link.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         link.sendall(h2.PREFACE + h2.frame(h2.SETTINGS) + h2.frame(h2.WINDOW_UPDATE, 0, 0, struct.pack(">I", 1 << 30)))
+        readable = select.poll()
+        readable.register(link, select.POLLIN)
         began = time.monotonic()
         sent = answered = 0
         unread = bytearray()
@@ -58,7 +60,7 @@ def put_steadily(server: Server, rate: int, count: int) -> None:
                 frames += h2.frame(h2.HEADERS, h2.END_HEADERS, 2 * sent + 1, headers)
                 frames += h2.frame(h2.DATA, h2.END_STREAM, 2 * sent + 1, body)
                 sent += 1
-            if select.select([link], [], [], 0)[0]:
+            if readable.poll(0):
                 received = link.recv(1 << 16)
                 require(received, "the source closed the connection")
                 unread += received
@@ -78,6 +80,8 @@ def lag(work: Path, options: argparse.Namespace) -> bool:
     (work / "target").mkdir()
     with Group(work) as source, Group(work / "target") as target:
         run("put", "first", "value", server=source)
+        # A new server fills two spare log segments, and here six of them share a disk.
+        wait_until(lambda: len(list(work.rglob("spare-*"))) == 12, 60, "the spare segments", pause=0.1)
         with (
             grpc.insecure_channel(target.leader().address, [("grpc.enable_http_proxy", 0)]) as channel,
             FollowingMirror(work, source, target),

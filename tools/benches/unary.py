@@ -3,7 +3,7 @@
 h2load cannot see trailers, so an answer counts only where its 2xx count, the rise of the server's own
 counter of OK answers and, for puts, the rise of the applied operations are equal.
 
-It also compares a server with metrics and 1 % trace sampling against one without; --monitoring runs only that.
+With --monitoring, it instead compares a server with metrics and 1 % trace sampling against one without.
 """
 
 import argparse
@@ -78,9 +78,9 @@ def bench():
         put.write_bytes(framed(field(2, key) + field(3, value)))
         get.write_bytes(framed(field(2, key)))
         bodies = {"Put": put, "Get": get}
-        monitoring_cost.compare(
-            work, lambda server, method: checked_rate(server, method, bodies[method], options.requests), options.pairs)
         if options.monitoring:
+            monitoring_cost.compare(
+                work, lambda server, method: checked_rate(server, method, bodies[method], options.requests), options.pairs)
             return
         site = work / "site"
         site.mkdir()

@@ -50,6 +50,7 @@ def measure(server: Server, method: str, load: Load) -> tuple[float, float]:
 def compare(work: Path, load: Load, pairs: int) -> None:
     print(f"metrics and 1 % sampling against neither, {pairs} pairs in alternating order, medians (wanted: 0.97)")
     collector = CountingCollector()
+    medians = []
     with collector:
         environment = collector.environment() | SAMPLING
         del environment["OTEL_BSP_SCHEDULE_DELAY"]
@@ -63,6 +64,7 @@ def compare(work: Path, load: Load, pairs: int) -> None:
                         rates[server].append(rate)
                         processor[server] += seconds
                 ratios = [a / b for a, b in zip(rates[on], rates[off], strict=True)]
+                medians.append(statistics.median(ratios))
                 print(
                     f"{method}: {statistics.median(rates[on]):.0f}/s against {statistics.median(rates[off]):.0f}/s,"
                     f" ratio {statistics.median(ratios):.3f} ({min(ratios):.2f} to {max(ratios):.2f}),"
@@ -74,3 +76,4 @@ def compare(work: Path, load: Load, pairs: int) -> None:
             on.stop()
         wait_until(lambda: collector.count, 10, "spans")
         print(f"the collector received {collector.count} spans")
+    require(min(medians) >= 0.97, "monitoring costs more than 3 %")

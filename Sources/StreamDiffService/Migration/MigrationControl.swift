@@ -92,6 +92,12 @@ struct MigrationControl {
     status.notes = []
     try await host.paused(keyspace.name) {
       let epoch = try await keyspace.commit(.claim, epoch: runningRecord().epoch)
+      // The claim ends any cutover, but one may have switched since the checks above.
+      guard keyspace.record?.owner == record.owner else {
+        throw GRPCStatus(
+          .failedPrecondition,
+          "a cutover changed the owner meanwhile: check `migrate status`, then finish again")
+      }
       if try await !finishInStore(epoch: epoch) {
         if keyspace.record?.isFinished == false { try await keyspace.commit(.finish, epoch: epoch) }
         status.notes.append(

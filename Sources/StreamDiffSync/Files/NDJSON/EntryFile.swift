@@ -286,7 +286,7 @@ public struct EntryLine {
     for (text, member) in Self.members where name.elementsEqual(text) { return member }
     throw Problem(
       column: column + 1,
-      reason: "the member \(printable(name)); key, key_base64, value, value_base64 are known")
+      reason: "the member \(printable(name)) is not one of key, key_base64, value, value_base64")
   }
 
   private static let members: [([UInt8], (isKey: Bool, isBase64: Bool))] = [
