@@ -28,7 +28,7 @@ final class ScrubWorker {
   private let trees: TreeWorker
   private let hasPeers: Bool
   private let mailbox: Mailbox<Content>
-  private let makesWay = Mutex<@Sendable () -> Bool>({ false })
+  private let makesWay = SharedClosure<@Sendable () -> Bool>()
 
   private var scrub = StateScrub()
   private var pace: ScrubPace
@@ -63,7 +63,7 @@ final class ScrubWorker {
   }
 
   /// Reads nothing while `isBusy` returns true.
-  func makeWay(while isBusy: @escaping @Sendable () -> Bool) { makesWay.withLock { $0 = isBusy } }
+  func makeWay(while isBusy: @escaping @Sendable () -> Bool) { makesWay.set(isBusy) }
 
   /// Takes a pass that somebody else has made.
   func take(_ pass: StateScrub) { mailbox.add { $0.passes.append(pass) } }
@@ -119,7 +119,7 @@ final class ScrubWorker {
     }
     let next = hasPeers && damage != nil ? min(due, now + Self.pause) : due
     guard now >= due else { return .idle(until: next) }
-    if makesWay.withLock({ $0 })() { return .idle(until: now + Self.pause) }
+    if makesWay.current?() == true { return .idle(until: now + Self.pause) }
     guard now < nextRefresh else {
       (isRefreshing, nextRefresh) = (true, now + refreshPeriod)
       trees.refresh(nil) { [mailbox] _ in mailbox.add { $0.isRefreshed = true } }

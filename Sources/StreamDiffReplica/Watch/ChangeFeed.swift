@@ -8,12 +8,12 @@ package final class ChangeFeed: Sendable {
   private static let capacity = 16 << 20
 
   private let buffer: Mutex<ChangeBuffer>
-  private let listener = Mutex<(@Sendable () -> Void)?>(nil)
+  private let listener = SharedClosure<@Sendable () -> Void>()
 
   init(applied: LogIndex) { buffer = Mutex(ChangeBuffer(applied: applied, capacity: Self.capacity)) }
 
   /// `body` runs on the apply thread after each batch while there are watchers. It must not block.
-  package func onChange(_ body: (@Sendable () -> Void)?) { listener.withLock { $0 = body } }
+  package func onChange(_ body: (@Sendable () -> Void)?) { listener.set(body) }
 
   package func withBuffer<Value: Sendable>(_ body: (inout ChangeBuffer) -> Value) -> Value {
     buffer.withLock { body(&$0) }
@@ -39,6 +39,6 @@ package final class ChangeFeed: Sendable {
       }
       return true
     }
-    if isWatched { listener.withLock { $0 }?() }
+    if isWatched { listener.current?() }
   }
 }

@@ -24,7 +24,7 @@ final class ServerTuning: Sendable {
   let refusals: CongestionRefusals
   private let state: Mutex<State>
   /// Called with what now holds for the server itself.
-  private let onChange = Mutex<(@Sendable (AdaptationSettings) -> Void)?>(nil)
+  private let onChange = SharedClosure<@Sendable (AdaptationSettings) -> Void>()
   /// Held over a change and its file, so that one follows the other. Never locked on an event loop.
   private let changing = Mutex(())
 
@@ -72,7 +72,7 @@ final class ServerTuning: Sendable {
       state.table = table
       return state.sessions.values
     }
-    onChange.withLock { $0 }?(table.settings(for: nil))
+    onChange.current?(table.settings(for: nil))
     for session in sessions {
       session.tuning.change(
         to: table.settings(for: session.peer), given: table.given(for: session.peer),
@@ -83,7 +83,7 @@ final class ServerTuning: Sendable {
 
   /// Calls `listener` now, and after each change.
   func follow(_ listener: @escaping @Sendable (AdaptationSettings) -> Void) {
-    onChange.withLock { $0 = listener }
+    onChange.set(listener)
     listener(table.settings(for: nil))
   }
 
