@@ -1,5 +1,6 @@
 """The scan cache saves reads and never changes a result."""
 
+import mmap
 import os
 import random
 import re
@@ -53,6 +54,18 @@ def test_only_changed_files_are_read(source, server):
     assert opened("push", source, server=server) == {"one.dat"}
     assert run("get", "one.dat", server=server).stdout == "after!"
     assert opened("push", source, server=server) == set()
+
+
+def test_a_second_write_to_a_mapped_page_is_pushed(source, server):
+    if not subprocess.check_output(["stat", "-f", "-c", "%T", source], text=True).startswith(("ext", "xfs", "btrfs")):
+        pytest.skip("needs a file system that writes pages back")
+    with open(source / "one.dat", "r+b") as file, mmap.mmap(file.fileno(), 0) as mapped:
+        mapped[:] = b"first!"
+        wait_until_cacheable()
+        run("push", source, server=server)
+        mapped[:] = b"second"
+        run("push", source, server=server)
+    assert run("get", "one.dat", server=server).stdout == "second"
 
 
 def test_a_file_that_had_just_changed_is_read_again(source, server):

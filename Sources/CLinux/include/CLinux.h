@@ -7,6 +7,11 @@ int syncfs(int fd);
 // Writes what is dirty on the file system of `fd` to disk: syncfs(2). A write-back error since `fd` was opened is told.
 static inline int streamdiff_syncfs(int fd) { return syncfs(fd); }
 
+int sync_file_range(int fd, long offset, long count, unsigned flags);
+
+// Starts the write-back of a file's dirty pages: SYNC_FILE_RANGE_WAIT_BEFORE | SYNC_FILE_RANGE_WRITE.
+static inline int streamdiff_start_writeback(int fd) { return sync_file_range(fd, 0, 0, 1 | 2); }
+
 int renameat2(int old_directory, const char *old_name, int new_directory, const char *new_name, unsigned flags);
 
 // Renames within a directory unless the new name is taken, then EEXIST: renameat2(2) with RENAME_NOREPLACE. EINVAL where

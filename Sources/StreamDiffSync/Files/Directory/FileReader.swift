@@ -1,3 +1,4 @@
+import CLinux
 import Glibc
 import StreamDiffCore
 
@@ -30,7 +31,8 @@ struct FileReader: ~Copyable {
       let file = try tree.file(path)
       let status = try file.status(path: tree.display(path))
       guard status.st_mode & S_IFMT == S_IFREG else { throw tree.changed(path) }
-      let isCacheable = trust.trusts(file, status)
+      // A write through a memory mapping changes a file's times only if its page is clean.
+      let isCacheable = trust.trusts(file, status) && streamdiff_start_writeback(file.descriptor) == 0
       let current = FoundEntry(path, status, isArchive: found.attributes != nil)
       entry = DirectoryEntry(current, content: .file(try read(file, at: path, current.stamp)))
       entry.isCacheable = isCacheable
