@@ -276,3 +276,13 @@ def test_the_page_metrics_and_spans_show_the_migration(store, tmp_path):
             assert samples[f'migration_task_duration_seconds_count{{task="{task}"}}'] >= 1
             wait_until(lambda task=task: collector.named(f"migration.{task}"), 60, f"a span for {task}")
             assert collector.named(f"migration.{task}")[0].attributes["streamdiff.migration.id"] == status["id"]
+
+
+def test_a_scan_needs_no_prefix(server, store):
+    move_in(server, store)
+    assert len(run("scan", server=server).stdout.splitlines()) == len(ENTRIES)
+
+
+def test_a_prefix_without_keys_is_pointed_out(server, store):
+    migrate(server, *start(store))
+    assert any("check --prefix" in note for note in status_when(server, is_verified)["notes"])

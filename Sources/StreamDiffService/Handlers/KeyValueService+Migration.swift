@@ -18,6 +18,12 @@ extension KeyValueService {
     guard let migrations, let name = KeyspaceName(request.keyspace) else { return false }
     do {
       try Self.check(key: request.key)
+      // Clients ask for this key to learn the kind of a keyspace, so it must not be refused for being outside the prefix.
+      if request.key == [0], let record = migrations.record(of: name), !record.isFinished,
+        !request.key.starts(with: record.plan.prefix)
+      {
+        return false
+      }
       if try migrations.admitRead(of: request.key, in: name) { return false }
       try migrations.enqueue(call) {
         do {

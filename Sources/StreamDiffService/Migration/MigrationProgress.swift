@@ -116,13 +116,19 @@ final class MigrationProgress: Sendable {
       }
     }
     status.gates = evidence.gates(for: record, state.limits)
+    if record.stage != .copy, status.groupRoot == KeyspacePosition.empty.root,
+      status.storeRoot == status.groupRoot
+    {
+      status.notes.append("Neither side has a key to migrate: check --prefix and --keyspace.")
+    }
     if state.unsupportedKeys > 0 {
       status.notes.append(
         "Remove the skipped keys from the store, or repeat `streamdiff migrate start` with --skip PREFIX.")
     }
     if record.owner == .store, let store = state.store {
+      let step = record.plan.origin == .store ? "the cutover" : "a rollback"
       status.notes.append(
-        "Before the group takes over, revoke the applications' write rights: \(store.revocation)")
+        "Before \(step), revoke the applications' write rights: \(store.revocation)")
     }
     return status
   }
