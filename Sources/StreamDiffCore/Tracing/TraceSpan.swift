@@ -16,7 +16,7 @@ package struct SpanRecord: Sendable {
   package let parent: UInt64?
   package let start: UInt64
   package var end: UInt64 = 0
-  package var attributes: [String: SpanValue] = [:]
+  package var attributes: [String: SpanValue] = Dictionary(minimumCapacity: 6)
   package var failure: String?
 }
 
@@ -85,6 +85,7 @@ package final class TraceSpan: Sendable {
   }
 
   private static func shortened(_ text: String) -> String {
-    String(decoding: text.utf8.prefix(maximumTextBytes), as: UTF8.self)
+    text.utf8.count <= maximumTextBytes
+      ? text : String(decoding: text.utf8.prefix(maximumTextBytes), as: UTF8.self)
   }
 }

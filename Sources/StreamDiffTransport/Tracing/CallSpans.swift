@@ -45,8 +45,8 @@ extension TraceSpan {
   private func describe(_ path: String) {
     guard context.isSampled else { return }
     set("rpc.system", .string("grpc"))
-    for (key, name) in zip(["rpc.service", "rpc.method"], path.split(separator: "/")) {
-      set(key, .string(String(name)))
+    for (key, name) in zip(["rpc.service", "rpc.method"], path.utf8.split(separator: UInt8(ascii: "/"))) {
+      set(key, .string(String(decoding: name, as: UTF8.self)))
     }
   }
 }

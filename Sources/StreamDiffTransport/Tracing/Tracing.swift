@@ -65,7 +65,8 @@ public enum Tracing {
       } catch {
         if !isFailing {
           let reason = printable(
-            ("\(error)" + (collector.refusal.map { " (TLS: \($0))" } ?? "")).utf8.prefix(500))
+            (collector.refusal.map { "TLS: \($0) (a cleartext endpoint begins with http://)" } ?? "\(error)")
+              .utf8.prefix(500))
           warn("dropping spans: the export to \(collector.settings.endpoint.authority) failed: \(reason)")
         }
         isFailing = true
