@@ -1,6 +1,6 @@
 """tools/bench bulk: large transfers on loopback, at full size and at a tenth of it.
 
-Files are pushed beside `rsync -a` to a daemon, followed by `sync`. Entries are pushed and pulled beside a release build.
+Files are pushed beside `rsync -a` to a daemon, followed by `sync`. Entries are pushed and pulled beside a release.
 """
 
 import argparse

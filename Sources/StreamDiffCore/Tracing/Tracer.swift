@@ -42,7 +42,8 @@ package final class Tracer: Sendable {
 
   package func report(to report: inout StatusReport) {
     report.add(.counter("spans_exported", "Spans that the OTLP collector accepted."), exportedSpans)
-    report.add(.counter("spans_dropped", "Spans lost to a full queue, a failed export or a rejection."), droppedSpans)
+    report.add(
+      .counter("spans_dropped", "Spans lost to a full queue, a failed export or a rejection."), droppedSpans)
   }
 
   /// Draws the IDs of a new span, and decides whether it is sampled.
