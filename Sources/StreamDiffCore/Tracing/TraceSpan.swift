@@ -16,13 +16,14 @@ package struct SpanRecord: Sendable {
   package let parent: UInt64?
   package let start: UInt64
   package var end: UInt64 = 0
-  package var attributes: [String: SpanValue] = Dictionary(minimumCapacity: 6)
+  package var attributes: [(key: String, value: SpanValue)] = []
   package var failure: String?
 }
 
 /// A timed operation in an OpenTelemetry trace. A span that never ends is not exported.
 package final class TraceSpan: Sendable {
   private static let maximumTextBytes = 512
+  private static let usualAttributes = 6
 
   @TaskLocal private static var active: TraceSpan?
 
@@ -73,7 +74,11 @@ package final class TraceSpan: Sendable {
   package func set(_ key: String, _ value: SpanValue) {
     guard context.isSampled else { return }
     let bounded = if case .string(let text) = value { SpanValue.string(Self.shortened(text)) } else { value }
-    record.withLock { $0?.attributes[key] = bounded }
+    record.withLock { record in
+      record?.attributes.reserveCapacity(Self.usualAttributes)
+      record?.attributes.removeAll { $0.key == key }
+      record?.attributes.append((key, bounded))
+    }
   }
 
   /// Only the first call has an effect.

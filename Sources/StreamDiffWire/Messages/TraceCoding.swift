@@ -10,7 +10,7 @@ package enum OTLP {
       request.resource_spans = arena.message(otlp__resource_spans__init) { message, arena in
         message.resource = arena.message(otlp__resource__init) { message, arena in
           message.n_attributes = resource.count
-          message.attributes = attributes(resource.mapValues { .string($0) }, &arena)
+          message.attributes = attributes(resource.sorted(by: <).map { ($0.key, .string($0.value)) }, &arena)
         }
         message.scope_spans = arena.message(otlp__scope_spans__init) { message, arena in
           message.scope = arena.message(otlp__scope__init) { $0.name = $1.string("streamdiff") }
@@ -47,10 +47,10 @@ package enum OTLP {
     }
   }
 
-  private static func attributes(_ values: [String: SpanValue], _ arena: inout MessageArena)
+  private static func attributes(_ values: [(key: String, value: SpanValue)], _ arena: inout MessageArena)
     -> UnsafeMutablePointer<UnsafeMutablePointer<Otlp__Attribute>?>?
   {
-    arena.messages(values.sorted { $0.key < $1.key }, otlp__attribute__init) { message, attribute, arena in
+    arena.messages(values, otlp__attribute__init) { message, attribute, arena in
       message.key = arena.string(attribute.key)
       message.value = arena.message(otlp__value__init) { value, arena in
         switch attribute.value {
