@@ -115,7 +115,7 @@ def missing(work, numbers):
     source = work / "long.ndjson"
     long_values(source, numbers)
     data, aside = work / "whole", work / "aside"
-    with Server(data) as server:
+    with Server(data, "--watch-history", "0") as server:
         root = run_json("push", source, server=server)["root"]
         require(server.stop() == 0, "the server did not stop cleanly")
     log = run_json("check", "--data-dir", data)["log"]
