@@ -20,8 +20,9 @@ public enum Command: Hashable, Sendable {
   case featureLevel(FeatureLevel)
   /// Removes a keyspace and its entries if it has this id. A repeated command therefore spares a newer keyspace of that name.
   case dropKeyspace(KeyspaceName, id: UInt32)
-  case control(ControlUpdate)
-  case migration(MigrationCommand)
+  // These are rare and large. Inline, they would make every command more expensive to copy.
+  indirect case control(ControlUpdate)
+  indirect case migration(MigrationCommand)
 }
 
 /// Operations on one keyspace that are applied in order at one log index.
@@ -38,7 +39,18 @@ public struct OperationBatch: Hashable, Sendable {
   public var time = LogTime.zero
   public var operations: EncodedOperations
   /// Set in the last batch of a mirror's round, which stores it atomically with the operations.
-  package var mirrorPosition: MirrorPosition?
+  package var mirrorPosition: MirrorPosition? {
+    get { if case .some(let position) = storedPosition { position } else { nil } }
+    set { storedPosition = newValue.map(BoxedPosition.some) ?? .absent }
+  }
+
+  /// Takes one word in the many batches that have no position.
+  private enum BoxedPosition: Hashable, Sendable {
+    case absent
+    indirect case some(MirrorPosition)
+  }
+
+  private var storedPosition = BoxedPosition.absent
 
   public init(
     keyspace: KeyspaceName, kind: KeyspaceKind, session: SessionID? = nil,

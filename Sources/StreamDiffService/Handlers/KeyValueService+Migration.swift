@@ -25,7 +25,7 @@ extension KeyValueService {
         return false
       }
       if try migrations.admitRead(of: request.key, in: name) { return false }
-      try migrations.enqueue(call) {
+      try migrations.enqueue(call) { [self] in
         do {
           let value = try await migrations.get(request.key, in: name, deadline: call.deadline)
           counters.get.add(1)
@@ -57,7 +57,7 @@ extension KeyValueService {
     case .refused(.gap) where migrations.record(of: batch.keyspace) != nil: break
     default: return false
     }
-    try migrations.enqueue(call, session: batch.session) {
+    try migrations.enqueue(call, session: batch.session) { [self] in
       do {
         let result = try await migrations.write(operation, as: batch, deadline: call.deadline)
         call.respond(response(try Self.index(of: result, batch.firstOrdinal)))

@@ -6,7 +6,9 @@ public import StreamDiffTransport
 import StreamDiffWire
 
 /// `streamdiff.v1.KeyValue`: single keys and ranges.
-public struct KeyValueService: Sendable {
+///
+/// It is a class because each call's closures capture it, and a struct would retain every one of its parts.
+public final class KeyValueService: Sendable {
   static let name = "streamdiff.v1.KeyValue"
 
   let replica: Replica
@@ -15,14 +17,32 @@ public struct KeyValueService: Sendable {
   /// Learns how long writes take, and slows transfers in their favour.
   let governor: SendGovernor
   /// `nil`: followers always redirect.
-  var forwarding: LeaderForwarding?
+  let forwarding: LeaderForwarding?
   /// `nil`: only the leader serves linearizable reads.
-  var followerReads: FollowerReadGate?
-  var migrations: MigrationRouter?
-  var snapshots: SnapshotKeeper?
+  let followerReads: FollowerReadGate?
+  let migrations: MigrationRouter?
+  let snapshots: SnapshotKeeper?
 
-  public init(replica: Replica, pool: ReadPool, counters: ServiceCounters, governor: SendGovernor) {
-    (self.replica, self.pool, self.counters, self.governor) = (replica, pool, counters, governor)
+  public convenience init(replica: Replica, pool: ReadPool, counters: ServiceCounters, governor: SendGovernor)
+  {
+    self.init(
+      replica: replica, pool: pool, counters: counters, governor: governor, forwarding: nil,
+      followerReads: nil, migrations: nil, snapshots: nil)
+  }
+
+  init(
+    replica: Replica, pool: ReadPool, counters: ServiceCounters, governor: SendGovernor,
+    forwarding: LeaderForwarding?, followerReads: FollowerReadGate?, migrations: MigrationRouter?,
+    snapshots: SnapshotKeeper?
+  ) {
+    self.replica = replica
+    self.pool = pool
+    self.counters = counters
+    self.governor = governor
+    self.forwarding = forwarding
+    self.followerReads = followerReads
+    self.migrations = migrations
+    self.snapshots = snapshots
   }
 
   /// `WatchService` serves `Watch`.
@@ -42,7 +62,7 @@ public struct KeyValueService: Sendable {
     do throws(WireError) {
       let request = try GetRequest(decoding: call.request)
       if SnapshotRead.isRequested(by: call.metadata) {
-        return call.respondLater { try await readSnapshot(request, call) }
+        return call.respondLater { try await self.readSnapshot(request, call) }
       }
       if request.isLocal {
         if let moved = relocation(of: KeyspaceName(request.keyspace)) { return fail(call, "Get", moved) }
@@ -50,13 +70,13 @@ public struct KeyValueService: Sendable {
       }
       if let redirect = replica.redirect {
         guard let followerReads else { return fail(call, "Get", redirect) }
-        return followerReads.admit(KeyspaceName(request.keyspace)) { isAdmitted in
+        return followerReads.admit(KeyspaceName(request.keyspace)) { [self] isAdmitted in
           if isAdmitted { return read(request, call) }
           // The leader may have changed during the wait.
           if let current = replica.redirect { fail(call, "Get", current) } else { get(call) }
         }
       }
-      replica.whenCurrent { stale in
+      replica.whenCurrent { [self] stale in
         if let stale { fail(call, "Get", stale) } else if !routeToStore(request, call) { read(request, call) }
       }
     } catch {
@@ -71,7 +91,7 @@ public struct KeyValueService: Sendable {
       throw GRPCStatus(.unimplemented, "this service keeps no snapshots")
     }
     counters.get.add(1)
-    return try await read.run { view in
+    return try await read.run { [pool] view in
       let keyspace = view.keyspace(named: name)
       let value = try await pool.run { try keyspace.flatMap { try view.get(request.key, in: $0) } }
       return GetResponse(value: value, index: view.index, kind: keyspace?.kind)
@@ -83,7 +103,7 @@ public struct KeyValueService: Sendable {
       let keyspace = try Self.keyspace(request.keyspace)
       try Self.check(key: request.key)
       if respond(to: call, try replica.get(request.key, in: keyspace, blocking: false), keyspace) { return }
-      let isTaken = pool.submit {
+      let isTaken = pool.submit { [self] in
         do {
           let read = try replica.get(request.key, in: keyspace, blocking: true)
           guard respond(to: call, read, keyspace) else { preconditionFailure("a blocking read would block") }
@@ -117,14 +137,16 @@ public struct KeyValueService: Sendable {
 
   // MARK: Put and Delete
 
-  @Sendable private func put(_ call: UnaryCall) { whenLeading(call, "Put") { try putNow(call) } }
-  @Sendable private func delete(_ call: UnaryCall) { whenLeading(call, "Delete") { try deleteNow(call) } }
+  @Sendable private func put(_ call: UnaryCall) { whenLeading(call, "Put") { try self.putNow(call) } }
+  @Sendable private func delete(_ call: UnaryCall) {
+    whenLeading(call, "Delete") { try self.deleteNow(call) }
+  }
 
   private func whenLeading(_ call: UnaryCall, _ method: String, _ body: @escaping @Sendable () throws -> Void)
   {
     if SnapshotRead.isRequested(by: call.metadata) { return call.fail(SnapshotRead.writeRefusal) }
     if let redirect = replica.redirect { return fail(call, method, redirect) }
-    replica.whenLeading { error in
+    replica.whenLeading { [self] error in
       do {
         if let error { throw error }
         try body()
@@ -138,7 +160,7 @@ public struct KeyValueService: Sendable {
     let request = try PutRequest(decoding: call.request)
     let operation = Operation(
       key: request.key, expectation: request.expectation, change: .put(value: request.value))
-    try write(operation, request.keyspace, request.session, request.ordinal, call) { index in
+    try write(operation, request.keyspace, request.session, request.ordinal, call) { [counters] index in
       counters.put.add(1)
       return PutResponse(index: index).encode()
     }
@@ -147,7 +169,7 @@ public struct KeyValueService: Sendable {
   private func deleteNow(_ call: UnaryCall) throws {
     let request = try DeleteRequest(decoding: call.request)
     let operation = Operation(key: request.key, expectation: request.expectation, change: .delete)
-    try write(operation, request.keyspace, request.session, request.ordinal, call) { index in
+    try write(operation, request.keyspace, request.session, request.ordinal, call) { [counters] index in
       counters.delete.add(1)
       return DeleteResponse(index: index).encode()
     }
@@ -169,7 +191,7 @@ public struct KeyValueService: Sendable {
     let method = operation.change == .delete ? "Delete" : "Put"
     if try routeToOwner(operation, as: batch, after: nil, call, response: response) { return }
     let start = ContinuousClock.now
-    try replica.submit(.operations(batch)) { result in
+    try replica.submit(.operations(batch)) { [self] result in
       do {
         let applied = try result.get()
         governor.committed(in: start.duration(to: .now))
@@ -269,10 +291,10 @@ extension KeyValueService {
       let timeout = IdleTimeout()
       let status = GRPCStatus(
         .deadlineExceeded, "no page could leave for \(SessionLimits.scanPage): scan again after the last key")
-      try await timeout.run(limit: SessionLimits.scanPage, timeout: status, on: stream) {
+      try await timeout.run(limit: SessionLimits.scanPage, timeout: status, on: stream) { [self] in
         if let read = try await snapshots?.read(stream.metadata, by: stream.peer, on: replica) {
           return try await read.run(progress: timeout) {
-            try await sendPages(of: $0, keyspace, request, to: stream, timeout)
+            try await self.sendPages(of: $0, keyspace, request, to: stream, timeout)
           }
         }
         if !request.isLocal, let followerReads, await followerReads.admits(keyspace) {
@@ -305,7 +327,7 @@ extension KeyValueService {
   ) async throws {
     guard let request = try await scanStore(request, of: keyspace, to: stream, onPage: timeout.touch)
     else { return }
-    let view = try await pool.run { try replica.view() }
+    let view = try await pool.run { try self.replica.view() }
     if let refusal = replica.refusal(of: keyspace) { throw refusal }
     try await sendPages(of: view, keyspace, request, to: stream, timeout)
   }

@@ -291,12 +291,10 @@ public final class StreamDiffServer: Sendable {
       version: configuration.version, sources: statusSources, lagClock: LagClock(replica)
     ) { [weak self] in self?.address.description ?? "" }
     monitoring.follow(group)
-    var keyValue = KeyValueService(replica: replica, pool: pool, counters: counters, governor: governor)
-    keyValue.forwarding = forwarding
-    keyValue.followerReads = followerReads
-    keyValue.snapshots = snapshots
     let migrationHost = migrations.host(for: replica, pool: pool, sessions: registry)
-    keyValue.migrations = MigrationRouter(migrationHost)
+    let keyValue = KeyValueService(
+      replica: replica, pool: pool, counters: counters, governor: governor, forwarding: forwarding,
+      followerReads: followerReads, migrations: MigrationRouter(migrationHost), snapshots: snapshots)
     var router = keyValue.router
     router.merge(WatchService(keyValue: keyValue, background: background).router)
     router.merge(group.router)
