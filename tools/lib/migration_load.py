@@ -2,14 +2,13 @@
 
 import json
 import os
-import threading
 import time
-from collections.abc import Mapping
-from concurrent.futures import ThreadPoolExecutor
-from typing import Any, Self
+from collections.abc import Generator, Mapping
+from typing import Any
 
 import grpc
 
+from load import Load
 from stores import Store
 from streamdiff_tools import run
 
@@ -36,7 +35,7 @@ def missing(expected: Mapping[bytes, bytes], *copies: Mapping[bytes, bytes | Non
     return sum(any(copy.get(key) != value for copy in copies) for key, value in expected.items())
 
 
-class Writers:
+class Writers(Load):
     """Stock gRPC clients that never retry. Each put has its own key, so a later put cannot hide a lost one."""
 
     def __init__(self, address: str, modules: Any, count: int, puts_per_second: float) -> None:
@@ -46,31 +45,20 @@ class Writers:
         self.acknowledged: dict[bytes, bytes] = {}
         self.failures: list[str] = []
         self.puts: list[tuple[float, float]] = []
-        self.stopping = threading.Event()
-        self.pool = ThreadPoolExecutor(count)
-        self.threads = [self.pool.submit(self._write, number) for number in range(count)]
-
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self.stopping.set()
-        self.pool.shutdown()
-        for thread in self.threads:
-            thread.result()
+        super().__init__(*(self._write(number) for number in range(count)), pause=0)
 
     def milliseconds(self, since: float = 0, until: float = float("inf")) -> list[float]:
         """The latencies of the puts that overlap a period of `time.monotonic`."""
         return [(end - start) * 1000 for start, end in self.puts if end >= since and start <= until]
 
-    def _write(self, writer: int) -> None:
+    def _write(self, writer: int) -> Generator[None, None, None]:
+        """Yields after each put."""
         messages, service = self.modules
         session = os.urandom(16)
         ordinal = 0
-        start = 0.0
         with grpc.insecure_channel(self.address) as channel:
             stub = service.KeyValueStub(channel)
-            while not self.stopping.wait(start + self.interval - time.monotonic()):
+            while True:
                 ordinal += 1
                 key = f"{PREFIX}live/{writer}/{session.hex()}/{ordinal}".encode()
                 value = b"%080d" % ordinal
@@ -85,3 +73,5 @@ class Writers:
                     self.failures.append(f"{error.code().name}: {error.details()}")
                     session = os.urandom(16)
                     ordinal = 0
+                self.stopping.wait(start + self.interval - time.monotonic())
+                yield

@@ -2,17 +2,16 @@
 
 import contextlib
 import random
-import threading
 import time
-from collections.abc import Callable, Sequence
-from concurrent.futures import ThreadPoolExecutor
-from typing import Any, Self
+from collections.abc import Callable, Generator, Sequence
+from typing import Any
 
 import grpc
 
 from group_client import GroupClient
+from load import Load
 from streamdiff_grpc import entry_digest
-from streamdiff_tools import Failure, Server, require, run_json, wait_until
+from streamdiff_tools import Failure, Server, require, run_json
 
 # Limits that a loaded machine meets. Correctness depends on none of them.
 ROLLBACK = ("rollback", "--window=0s", "--freeze=1s", "--align=3s", "--wait=90s")
@@ -41,7 +40,7 @@ def is_verified(status: Any) -> bool:
     return bool(status["gates"]) and "copy" not in closed_gates(status)
 
 
-class Counters:
+class Counters(Load):
     """Threads that each increment one key by compare-and-set, in a session, and read it back.
 
     A lost write fails the next comparison, and so does a retry that is applied again instead of being recognized.
@@ -52,38 +51,17 @@ class Counters:
         self.modules = modules
         self.counts = {prefix + b"counter-%d" % number: 0 for number in range(count)}
         self.failed_calls: list[str] = []
-        self.stopping = threading.Event()
-        self.pool = ThreadPoolExecutor(count)
-        self.threads = [self.pool.submit(self._count, key) for key in self.counts]
-
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(self, failure: object, *_: object) -> None:
-        self.stopping.set()
-        self.pool.shutdown(wait=not failure)
-        if not failure:
-            self._raise_failures()
+        super().__init__(*(self._count(key) for key in self.counts), pause=0.005)
 
     def entries(self) -> dict[bytes, bytes]:
         return {key: b"%d" % count for key, count in self.counts.items()}
 
-    def advance(self) -> None:
+    def advance(self, rounds: int = 3) -> None:
         """Waits until each thread has had a few more writes acknowledged."""
-        before = dict(self.counts)
+        super().advance(rounds)
 
-        def has_advanced() -> bool:
-            self._raise_failures()
-            return all(self.counts[key] >= count + 3 for key, count in before.items())
-
-        wait_until(has_advanced, 90, "acknowledged writes", pause=0.01)
-
-    def _raise_failures(self) -> None:
-        for thread in self.threads:
-            if thread.done():
-                thread.result()
-
-    def _count(self, key: bytes) -> None:
+    def _count(self, key: bytes) -> Generator[None, None, None]:
+        """Yields after each increment."""
         messages, service = self.modules
         choices = random.Random(key)
         session = choices.randbytes(16)
@@ -93,7 +71,7 @@ class Counters:
                 service.KeyValueStub(channels.enter_context(grpc.insecure_channel(each.address, GroupClient.OPTIONS)))
                 for each in self.replicas
             ]
-            while not self.stopping.wait(0.005):
+            while True:
                 ordinal = self.counts[key] + 1
                 value = b"%d" % ordinal
                 put = messages.PutRequest(key=key, value=value, expected=expected, session=session, ordinal=ordinal)
@@ -103,6 +81,7 @@ class Counters:
                 require(found == value, f"{key!r} is {found!r} after {value!r} was acknowledged")
                 self.counts[key] = ordinal
                 expected = entry_digest(key, value)
+                yield
 
     def _call(self, methods: list[Any], request: object, choices: random.Random) -> Any:
         deadline = time.monotonic() + 60

@@ -1,14 +1,13 @@
 """Helpers for the tests of snapshots and backups."""
 
-import contextlib
+import itertools
 import json
 import random
-import threading
-from collections.abc import Iterator, Mapping
-from concurrent.futures import ThreadPoolExecutor
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
+from load import Load
 from replica_group import Group
 from streamdiff_tools import Server, run, run_json
 
@@ -40,21 +39,12 @@ def kept(server: Server, kind: str = "manual") -> list[int]:
     return [each["index"] for each in run_json("snapshot", "list", server=server)["snapshots"] if each["kind"] == kind]
 
 
-@contextlib.contextmanager
-def writing(server: Server | Group) -> Iterator[None]:
-    """Puts new keys for the duration of the block. A put that fails raises at its end."""
-    done = threading.Event()
+def writing(server: Server | Group) -> Load:
+    """Puts new keys for the duration of a `with` block. A put that fails raises at its end."""
+    numbers = itertools.count(1)
 
-    def write() -> None:
-        number = 0
-        while not done.is_set():
-            number += 1
-            run("put", f"load/{number}", number, server=server)
+    def put() -> None:
+        number = next(numbers)
+        run("put", f"load/{number}", number, server=server)
 
-    with ThreadPoolExecutor(1) as pool:
-        writer = pool.submit(write)
-        try:
-            yield
-        finally:
-            done.set()
-        writer.result()
+    return Load(put, pause=0)

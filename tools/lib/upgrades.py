@@ -3,9 +3,6 @@
 import itertools
 import os
 import signal
-import threading
-from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from streamdiff_tools import BINARY, Server, require, run, wait_until
@@ -22,41 +19,6 @@ def signal_upgrade(server: Server, outcome: str = "resumed serving") -> str:
 
     wait_until(is_done, 90, f"{outcome!r} in the log", pause=0.02)
     return server.log_text()[start:]
-
-
-class Load:
-    """Repeats each action on its own thread inside a `with` block, which fails if an action does."""
-
-    def __init__(self, *actions: Callable[[], object]) -> None:
-        self.actions = actions
-        self.counts = [0] * len(actions)
-        self.ending = threading.Event()
-        self.threads = ThreadPoolExecutor(len(actions))
-
-    def __enter__(self) -> "Load":
-        self.results = [self.threads.submit(self._repeat, position) for position in range(len(self.actions))]
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self.ending.set()
-        self.threads.shutdown()
-        for result in self.results:
-            result.result()
-
-    def advance(self) -> None:
-        """Waits until each action has run again from start to end."""
-        before = list(self.counts)
-
-        def has_advanced() -> bool:
-            require(not any(result.done() for result in self.results), "a client failed")
-            return all(now > then + 1 for now, then in zip(self.counts, before, strict=True))
-
-        wait_until(has_advanced, 90, "the clients to make progress", pause=0.01)
-
-    def _repeat(self, position: int) -> None:
-        while not self.ending.wait(0.01):
-            self.actions[position]()
-            self.counts[position] += 1
 
 
 class Writer:

@@ -1,7 +1,7 @@
 """Groups with one member in each of the zones a, b and c, on loopback or with zone a behind a link of `linklab`."""
 
 import contextlib
-import threading
+import functools
 import time
 from collections.abc import Iterator, Sequence
 from pathlib import Path
@@ -11,6 +11,7 @@ import grpc
 
 from group_client import GroupClient
 from lab import Lab
+from load import Load
 from replica_group import Group
 from streamdiff_tools import Server, require, run, run_json, wait_until
 
@@ -69,26 +70,17 @@ def behind_link(directory: Path, arguments: Sequence[str] = (), zones: str = "ab
 def checked_writes(group: ZonedGroup, modules: Any, writers: int = 4) -> Iterator[list[str]]:
     """Writes new keys during the block, and then requires every acknowledged one. Yields their growing list."""
     acknowledged: list[str] = []
-    done = threading.Event()
 
-    def write(writer: int) -> None:
-        client = GroupClient(group.replicas, modules)
-        while not done.wait(0.02):
-            key = f"written/{writer}/{time.monotonic_ns()}"
-            with contextlib.suppress(grpc.RpcError):
-                client.put(key.encode(), b"v")
-                acknowledged.append(key)
+    def write(writer: int, client: GroupClient) -> None:
+        key = f"written/{writer}/{time.monotonic_ns()}"
+        with contextlib.suppress(grpc.RpcError):
+            client.put(key.encode(), b"v")
+            acknowledged.append(key)
 
-    threads = [threading.Thread(target=write, args=[writer]) for writer in range(writers)]
-    for thread in threads:
-        thread.start()
-    try:
+    actions = [functools.partial(write, writer, GroupClient(group.replicas, modules)) for writer in range(writers)]
+    with Load(*actions, pause=0.02):
         wait_until(lambda: acknowledged or not writers, 30, "the first write")
         yield acknowledged
-    finally:
-        done.set()
-        for thread in threads:
-            thread.join()
     stored = run("scan", "written/", server=group).stdout
     lost = [key for key in acknowledged if f'"{key}"' not in stored]
     require(not lost, f"{len(lost)} acknowledged writes are lost, such as {lost[:3]}")

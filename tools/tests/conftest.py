@@ -5,6 +5,7 @@ import subprocess
 import pytest
 
 from replica_group import Group
+from streamdiff_grpc import stubs
 from streamdiff_tools import Server
 
 
@@ -21,6 +22,12 @@ def group(tmp_path):
     with Group(tmp_path) as running:
         running.leader()
         yield running
+
+
+@pytest.fixture(scope="session")
+def modules(tmp_path_factory):
+    """The messages and the service of a stock gRPC client for `KeyValue`."""
+    return stubs(tmp_path_factory.mktemp("stubs"))
 
 
 @pytest.fixture

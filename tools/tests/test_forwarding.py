@@ -9,13 +9,7 @@ import pytest
 
 from replica_group import Group
 from slow_network import SlowNetwork
-from streamdiff_grpc import stubs
 from streamdiff_tools import run, wait_until
-
-
-@pytest.fixture(scope="module")
-def modules(tmp_path_factory):
-    return stubs(tmp_path_factory.mktemp("stubs"))
 
 
 @pytest.fixture

@@ -6,7 +6,6 @@ import shutil
 import grpc
 import pytest
 
-import streamdiff_grpc
 from migration_workload import CUTOVER, ROLLBACK, Counters, closed_gates, is_verified, migrate, status_when
 from monitoring import HTTP_FLAGS, metrics, page_status
 from otlp_collector import Collector
@@ -22,11 +21,6 @@ each_product = pytest.mark.parametrize("store", ["etcd", "redis"], indirect=True
 def store(request, tmp_path):
     with KINDS[getattr(request, "param", "etcd")](tmp_path) as running:
         yield running
-
-
-@pytest.fixture(scope="module")
-def modules(tmp_path_factory):
-    return streamdiff_grpc.stubs(tmp_path_factory.mktemp("stubs"))
 
 
 def start(store, direction="--from"):

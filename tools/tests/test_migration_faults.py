@@ -9,7 +9,6 @@ from concurrent.futures import ThreadPoolExecutor
 import grpc
 import pytest
 
-import streamdiff_grpc
 from group_client import GroupClient
 from migration_workload import CUTOVER, ROLLBACK, Counters, closed_gates, is_verified, migrate, status_when
 from store_link import Trap
@@ -26,11 +25,6 @@ def store(request, tmp_path):
     with KINDS[getattr(request, "param", "etcd")](tmp_path, proxied=True) as running:
         running.load(ENTRIES)
         yield running
-
-
-@pytest.fixture(scope="module")
-def modules(tmp_path_factory):
-    return streamdiff_grpc.stubs(tmp_path_factory.mktemp("stubs"))
 
 
 class PhaseTrap(Trap):

@@ -7,7 +7,6 @@ from concurrent.futures import ThreadPoolExecutor
 import grpc
 import pytest
 
-import streamdiff_grpc
 from migration_load import entries, keyspace_entries
 from migration_workload import CUTOVER, ROLLBACK, Counters, is_verified, migrate, status_when
 from stores import KINDS, Redis
@@ -26,11 +25,6 @@ def store(request, tmp_path):
     with KINDS[request.param](tmp_path, proxied=True) as running:
         running.load(ENTRIES)
         yield running
-
-
-@pytest.fixture(scope="module")
-def modules(tmp_path_factory):
-    return streamdiff_grpc.stubs(tmp_path_factory.mktemp("stubs"))
 
 
 def start(server, store):

@@ -6,7 +6,6 @@ import os
 import random
 import shutil
 import signal
-import threading
 import time
 
 import grpc
@@ -15,10 +14,10 @@ import pytest
 from certificates import Authority
 from cutting_proxy import CuttingProxy
 from group_client import GroupClient
+from load import Load
 from mirrors import FollowingMirror, mirror_command
 from monitoring import HTTP_FLAGS, metrics
 from replica_group import Group
-from streamdiff_grpc import stubs
 from streamdiff_tools import Server, keyspace, ndjson, run, run_json, status, wait_until
 
 
@@ -72,37 +71,30 @@ def pulled(server, directory):
 
 
 @contextlib.contextmanager
-def load(group, directory):
+def load(group, modules):
     """Puts and deletes random keys. Yields the indexes of the acknowledged writes."""
-    client = GroupClient(group.replicas, stubs(directory))
-    stop = threading.Event()
+    client = GroupClient(group.replicas, modules)
+    numbers = random.Random(1)
     indexes = []
 
     def write():
-        numbers = random.Random(1)
-        while not stop.wait(0.005):
-            with contextlib.suppress(grpc.RpcError):
-                indexes.append(client.put(b"%d" % numbers.randrange(500), numbers.randbytes(100)).index)
-                request = client.messages.DeleteRequest(key=b"%d" % numbers.randrange(1000))
-                client.stubs[client.target].Delete(request, timeout=2)
+        with contextlib.suppress(grpc.RpcError):
+            indexes.append(client.put(b"%d" % numbers.randrange(500), numbers.randbytes(100)).index)
+            request = client.messages.DeleteRequest(key=b"%d" % numbers.randrange(1000))
+            client.stubs[client.target].Delete(request, timeout=2)
 
-    thread = threading.Thread(target=write)
-    thread.start()
-    try:
+    with Load(write, pause=0.005):
         yield indexes
-    finally:
-        stop.set()
-        thread.join()
 
 
-def test_groups_converge_under_load_while_leaders_and_mirror_are_killed(tmp_path, group):
+def test_groups_converge_under_load_while_leaders_and_mirror_are_killed(tmp_path, group, modules):
     (tmp_path / "other").mkdir()
     ndjson(tmp_path / "entries", 2000)
     run("push", tmp_path / "entries", server=group)
     with Group(tmp_path / "other") as other:
         other.leader()
         process = FollowingMirror(tmp_path, group, other)
-        with load(group, tmp_path) as indexes:
+        with load(group, modules) as indexes:
             for victims in ([group], [other], [group, other]):
                 with process:
                     leaders = [each.leader() for each in victims]

@@ -7,11 +7,10 @@ import random
 import re
 import signal
 import subprocess
-import threading
-from concurrent.futures import ThreadPoolExecutor
 
 from altered_state import Alteration
 from certificates import Authority, replace_file
+from load import Load
 from replica_group import Group
 from streamdiff_tools import BINARY, ROOT, Server, free_port, run, wait_until
 
@@ -108,46 +107,27 @@ def test_a_joining_member_needs_a_certificate_of_the_groups_ca(tmp_path):
         run("put", "k", "v", server=first)
 
 
-class Load:
+class Clients(Load):
     """Puts, gets and pushes by the command-line client. The first one that fails ends the test."""
 
     def __init__(self, group, directory):
+        super().__init__(self.put, self.push, pause=0)
         self.group = group
         self.directory = directory
-        self.rounds = {self.put: 0, self.push: 0}
-        self.stopping = threading.Event()
-        self.pool = ThreadPoolExecutor()
+        directory.mkdir()
 
-    def __enter__(self):
-        self.directory.mkdir()
-        self.workers = [self.pool.submit(self.repeat, work) for work in self.rounds]
-        return self
-
-    def __exit__(self, *_):
-        self.stopping.set()
-        self.pool.shutdown()
-        for worker in self.workers:
-            worker.result()
-
-    def repeat(self, work):
-        while not self.stopping.is_set():
-            work(self.rounds[work])
-            self.rounds[work] += 1
-
-    def put(self, number):
+    def put(self):
+        number = self.rounds[0]
         run("put", f"key-{number}", number, server=self.group)
         assert run("get", f"key-{number}", server=self.group).stdout.strip() == str(number)
 
-    def push(self, number):
-        (self.directory / "file").write_bytes(random.Random(number).randbytes(400_000))
+    def push(self):
+        (self.directory / "file").write_bytes(random.Random(self.rounds[1]).randbytes(400_000))
         run("push", self.directory, "--keyspace=files", "--rate-max=1MB", server=self.group)
 
-    def advance(self):
+    def advance(self, rounds=1):
         """Waits until the commands that are running now have ended."""
-        before = dict(self.rounds)
-        while any(self.rounds[work] == count for work, count in before.items()):
-            assert not any(worker.done() for worker in self.workers)
-            self.stopping.wait(0.02)
+        super().advance(rounds)
 
 
 def test_moving_to_tls_and_replacing_the_ca_fail_no_call(group, tmp_path):
@@ -166,7 +146,7 @@ def test_moving_to_tls_and_replacing_the_ca_fail_no_call(group, tmp_path):
             wait_until(lambda r=replica: r.log_text().count("reloaded the TLS") == count, 30, "a reload", pause=0.05)
         load.advance()
 
-    with Load(group, tmp_path / "source") as load:
+    with Clients(group, tmp_path / "source") as load:
         restart_each(*node.flags, "--tls=optional")
         group.client_flags = alice.flags
         load.advance()
@@ -183,5 +163,5 @@ def test_moving_to_tls_and_replacing_the_ca_fail_no_call(group, tmp_path):
         wait_for_reload(3)
         load.advance()
     assert "does not trust the CA" in run("status", "--server", group.address, *retired.flags, codes=(5,)).stderr
-    assert {each["name"]: each["entries"] for each in group.agreed()}["default"] == load.rounds[load.put]
+    assert {each["name"]: each["entries"] for each in group.agreed()}["default"] == load.rounds[0]
     run("verify", load.directory, "--keyspace=files", server=group)

@@ -9,7 +9,6 @@ from certificates import Authority
 from group_client import GroupClient
 from otlp_collector import Collector
 from replica_group import Group
-from streamdiff_grpc import stubs
 from streamdiff_tools import Server, free_port, ndjson, run, run_json, status, wait_until
 
 PUT, SYNC = "streamdiff.v1.KeyValue/Put", "streamdiff.v1.StreamDiff/Sync"
@@ -32,11 +31,6 @@ def export(monkeypatch):
             monkeypatch.setenv(name, str(value))
 
     return set_all
-
-
-@pytest.fixture(scope="module")
-def modules(tmp_path_factory):
-    return stubs(tmp_path_factory.mktemp("stubs"))
 
 
 def ancestry(collector, span):

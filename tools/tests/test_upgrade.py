@@ -14,11 +14,12 @@ import pytest
 
 from background_command import BackgroundCommand
 from certificates import Authority, replace_file
+from load import Load
 from man_pages import man_pages
 from mirrors import FollowingMirror
 from replica_group import Group
 from streamdiff_tools import BINARY, Server, free_port, keyspace, run, run_json, status, wait_until
-from upgrades import Load, Writer, signal_upgrade
+from upgrades import Writer, signal_upgrade
 
 
 @pytest.fixture

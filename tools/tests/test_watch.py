@@ -14,7 +14,6 @@ import pytest
 from altered_state import Alteration
 from background_command import BackgroundCommand
 from replica_group import Group
-from streamdiff_grpc import stubs
 from streamdiff_tools import Server, run, run_json, status, wait_until
 
 Code = grpc.StatusCode
@@ -42,11 +41,6 @@ class Client:
         stream = self.stub.Watch(self.messages.WatchRequest(**fields), timeout=180)
         assert not next(stream).events
         return stream
-
-
-@pytest.fixture(scope="module")
-def modules(tmp_path_factory):
-    return stubs(tmp_path_factory.mktemp("stubs"))
 
 
 @pytest.fixture
