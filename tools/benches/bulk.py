@@ -22,7 +22,7 @@ from memory import MIB, Sampler, write_lines
 from rsync import Rsync
 from streamdiff_grpc import stubs
 from streamdiff_tools import BINARY, Server, main, processor_seconds, require, run, scratch
-from versions import RELEASE, binary_of
+from versions import FIRST_RELEASE, binary_of
 
 
 class Cost(NamedTuple):
@@ -180,9 +180,9 @@ def bench() -> None:
     parser = argparse.ArgumentParser(prog="tools/bench bulk", description=__doc__)
     parser.add_argument("--scale", type=float, default=1, help="the full size in GB; the targets apply to it")
     parser.add_argument("--runs", type=int, default=1)
-    parser.add_argument("--binary", type=Path, help=f"the release to compare with (default: build {RELEASE})")
+    parser.add_argument("--binary", type=Path, help=f"the release to compare with (default: build {FIRST_RELEASE})")
     options = parser.parse_args()
-    release = options.binary or binary_of(RELEASE)
+    release = options.binary or binary_of(FIRST_RELEASE)
     print("| measurement | ratio | target | seconds | peer's seconds | client CPU s | server CPU s | server MiB |")
     print("|---" * 8 + "|")
     with scratch() as work:

@@ -4,13 +4,16 @@ import argparse
 import random
 import subprocess
 import sys
+from collections.abc import Callable
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "lib"))
+import snapshots
 from altered_state import Alteration
+from load import Load
 from replica_group import Group
 from streamdiff_tools import BINARY, Server, main, ndjson, require, run, scratch
-from upgrades import Load, Writer
+from upgrades import Writer, signal_upgrade
 from versions import RELEASE, binary_of, mixed_group, repair, wait_for_success
 
 
@@ -103,24 +106,61 @@ def check_rolling_upgrade(work: Path, old: Path, new: Path) -> None:
         group.agreed()
 
 
+def check_handover(work: Path, old: Path, new: Path, members: int) -> None:
+    """SIGUSR2 replaces each member's binary, and then puts the old one back. No call may fail, and snapshots stay."""
+    links = [work / f"streamdiff-{number}" for number in range(members)]
+    for link in links:
+        link.symlink_to(old)
+    with mixed_group(work, links) as group:
+        wait_for_success(group, "put", "key", "before")
+        snapshot = snapshots.create(group)
+        run("put", "key", "after", server=group)
+        writers = [Writer(group, "old", old), Writer(group, "new", new)]
+        with Load(*writers) as load:
+            for binary in (new, old):
+                for member, link in zip(group.replicas, links, strict=True):
+                    load.advance()
+                    link.unlink()
+                    link.symlink_to(binary.resolve())
+                    signal_upgrade(member)
+                    require(binary.samefile(f"/proc/{member.pid}/exe"), f"node {member.number} does not run {binary}")
+                    wait_for_success(group, "verify", "--group")
+                    require(snapshot in snapshots.kept(member), f"node {member.number} lost its snapshot")
+                    require(run("get", "key", "--at", snapshot, server=member).stdout == "before", "a snapshot changed")
+            load.advance()
+        for writer in writers:
+            writer.check()
+        group.agreed()
+
+
 def check_all() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     source = parser.add_mutually_exclusive_group()
     source.add_argument("--revision", default=RELEASE, help="git revision to build (default: %(default)s)")
     source.add_argument("--binary", type=Path, help="an older streamdiff that is already built")
+    parser.add_argument("--only", default="", metavar="TEXT", help="run only the checks with TEXT in their name")
     options = parser.parse_args()
     old = options.binary.resolve() if options.binary else binary_of(options.revision)
     require(old.is_file(), f"--binary {old}: no such file")
-    for name, check, binaries in [
+    checks: list[tuple[str, Callable[..., None], tuple[object, ...]]] = [
         ("old client, new server", check_pair, (old, BINARY)),
         ("new client, old server", check_pair, (BINARY, old)),
         ("two old members, one new", check_group, (old, BINARY)),
         ("two new members, one old", check_group, (BINARY, old)),
         ("rolling upgrade under load", check_rolling_upgrade, (old, BINARY)),
-    ]:
+    ]
+    # SIGUSR2 kills release 0.1.0, which also lacks the commands that the following checks use.
+    if run("--version", binary=old).stdout.split()[0] != "0.1.0":
+        checks += [
+            ("SIGUSR2 handover of a single server", check_handover, (old, BINARY, 1)),
+            ("SIGUSR2 handover of a group", check_handover, (old, BINARY, 3)),
+        ]
+    checks = [check for check in checks if options.only in check[0]]
+    require(checks, f"no check has {options.only!r} in its name")
+    for name, check, arguments in checks:
         print(name, flush=True)
         with scratch() as work:
-            check(Path(work), *binaries)
+            check(Path(work), *arguments)
 
 
 if __name__ == "__main__":

@@ -7,7 +7,8 @@ from pathlib import Path
 from replica_group import Group
 from streamdiff_tools import ROOT, Server, cache_directory, run, scratch, wait_until
 
-RELEASE = "dbcb328"
+FIRST_RELEASE = "dbcb328"  # 0.1.0
+RELEASE = "c67f3fa"  # 0.2.0, the latest
 
 
 def binary_of(revision: str) -> Path:
