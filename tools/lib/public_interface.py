@@ -1,20 +1,21 @@
 """Describes what scripts and gRPC clients depend on as sets of lines. A compatible version only adds lines."""
 
 import json
-import subprocess
-from collections.abc import Iterator
+import re
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
 from google.protobuf import descriptor_pb2
 from grpc_tools import protoc
 
-from altered_state import Alteration
+from monitoring import fetch
 from replica_group import Group
-from streamdiff_tools import BINARY, ROOT, Server, ndjson, require, run, status, wait_until
-from versions import wait_for_success
+from streamdiff_tools import ROOT, Server, require, run, run_json, wait_until
 
 JSON_TYPES = {bool: "boolean", int: "number", float: "number", str: "string", list: "array", dict: "object"}
+# Labels whose values are not a fixed set of words.
+OPEN_LABELS = {"keyspace", "le", "member", "method", "version", "zone"}
 
 
 def commands() -> set[str]:
@@ -65,98 +66,62 @@ def _types(scope: str, messages: Any, enums: Any) -> Iterator[str]:
         yield from _types(f"{scope}.{message.name}", message.nested_type, message.enum_type)
 
 
-class JSONFields:
-    """Runs commands, checks their exit codes, and collects the names and types of the fields that they print."""
+class Outputs:
+    """Collects the names and types of the JSON fields that commands print, and of the metrics that servers export."""
 
     def __init__(self) -> None:
-        self.lines: set[str] = set()
+        self.json: set[str] = set()
+        self.metrics: set[str] = set()
 
-    def run(self, command: str, *arguments: object, server: Server | Group | None = None, code: int = 0) -> None:
-        for line in run(*command.split(), *arguments, "--json", server=server, codes=(code,)).stdout.splitlines():
-            self._add(f"{command} $", json.loads(line))
+    def run(self, command: str, *arguments: object, server: Server | Group | None = None, code: int = 0) -> Any:
+        """Runs a command with `--json`, checks its exit code, and returns what it printed."""
+        printed = json.loads(run(*command.split(), *arguments, "--json", server=server, codes=(code,)).stdout)
+        self.add(command, printed)
+        return printed
 
-    def _add(self, path: str, value: object) -> None:
-        self.lines.add(path)
-        if value is not None:
-            self.lines.add(f"{path}: {JSON_TYPES[type(value)]}")
-        if isinstance(value, dict):
-            for name, member in value.items():
-                self._add(f"{path}.{name}", member)
-        elif isinstance(value, list):
-            for element in value:
-                self._add(f"{path}[]", element)
+    def poll(self, command: str, server: Server | Group, condition: Callable[[Any], object]) -> Any:
+        """Collects only the first output that meets the condition, so that the result does not depend on timing."""
+        printed = None
 
+        def is_met() -> object:
+            nonlocal printed
+            printed = run_json(*command.split(), server=server)
+            return condition(printed)
 
-def json_fields(work: Path) -> set[str]:
-    """The fields of `--json` output, from a single server and from a group."""
-    fields = JSONFields()
-    with Server(work / "single") as server:
-        for scenario in (_keys, _transfers, _session, _damage):
-            scenario(fields, server, work)
-    with Group(work) as group:
-        _members(fields, group)
-    return fields.lines
+        wait_until(is_met, 90, f"the expected output of {command}", pause=0.05)
+        self.add(command, printed)
+        return printed
 
+    def add(self, command: str, value: object) -> None:
+        self.json.update(_fields(f"{command} $", value))
 
-def _keys(fields: JSONFields, server: Server, work: Path) -> None:
-    fields.run("put", "key", "value", server=server)
-    run("put", "binary", "-", stdin=b"\xff\xfe", text=False, server=server)
-    for key, code in (("key", 0), ("binary", 0), ("absent", 1)):
-        fields.run("get", key, server=server, code=code)
-    fields.run("scan", server=server)
-    fields.run("delete", "binary", server=server)
-    fields.run("tune", "level-max=6", "--peer", "127.0.0.1", server=server)
-    fields.run("tune", server=server)
+    def scrape(self, server: Server, *awaited: str) -> None:
+        """Collects a server's metrics once it exports the awaited ones."""
+        text = ""
+
+        def has_all() -> bool:
+            nonlocal text
+            text = fetch(server, "/metrics").text
+            return all(f"# TYPE streamdiff_{name} " in text for name in awaited)
+
+        wait_until(has_all, 90, f"the metrics {awaited}", pause=0.05)
+        self.metrics.update(_metrics(text))
 
 
-def _transfers(fields: JSONFields, server: Server, work: Path) -> None:
-    tree = work / "tree"
-    tree.mkdir()
-    for number in range(200):
-        (tree / str(number)).write_text("text")
-    keyspace = ("--keyspace", "tree")
-    fields.run("push --dry-run", tree, *keyspace, server=server)
-    fields.run("push", tree, *keyspace, "--trace", work / "trace", server=server)
-    fields.run("check --trace", work / "trace")
-    fields.run("pull --dry-run", work / "copy", *keyspace, server=server)
-    fields.run("pull", work / "copy", *keyspace, server=server)
-    fields.run("scan", *keyspace, server=server)
-    (tree / "0").write_text("changed")
-    fields.run("verify", tree, *keyspace, server=server, code=3)
+def _fields(path: str, value: object) -> Iterator[str]:
+    yield path
+    if value is not None:
+        yield f"{path}: {JSON_TYPES[type(value)]}"
+    if isinstance(value, dict):
+        for name, member in value.items():
+            yield from _fields(f"{path}.{name}", member)
+    elif isinstance(value, list):
+        for element in value:
+            yield from _fields(f"{path}[]", element)
 
 
-def _session(fields: JSONFields, server: Server, work: Path) -> None:
-    ndjson(work / "slow.ndjson", 10_000)
-    push = [str(BINARY), "push", str(work / "slow.ndjson"), "--keyspace", "slow", "--rate-max", "2KiB"]
-    with subprocess.Popen([*push, "--server", server.address]) as client:
-        try:
-            wait_until(lambda: any("reason" in each for each in status(server)["sessions"]), 60, "a report", pause=0.1)
-            fields.run("status", server=server)
-            fields.run("status --sessions", server=server)
-        finally:
-            client.kill()
-
-
-def _damage(fields: JSONFields, server: Server, work: Path) -> None:
-    server.stop()
-    fields.run("check --data-dir", server.data_dir)
-    Alteration(work).alter_value(server, b"key")
-    fields.run("check --data-dir", server.data_dir, code=3)
-    fields.run("verify --deep", server=server.start(), code=3)
-    wait_until(lambda: "last_scrub_seconds_ago" in status(server)["counters"], 60, "a finished scrub", pause=0.1)
-    wait_until(lambda: status(server)["alarm"], 60, "an alarm", pause=0.1)
-    fields.run("status", server=server)
-
-
-def _members(fields: JSONFields, group: Group) -> None:
-    wait_for_success(group, "put", "key", "value")
-    wait_for_success(group, "verify", "--group")
-    fields.run("verify --group", server=group)
-    fields.run("status", server=group.leader())
-    fields.run("member list", server=group)
-    wait_for_success(group, "transfer-leader", 1)
-    fields.run("transfer-leader", 1, server=group)
-    wait_for_success(group, "verify", "--group")
-    fields.run("member remove", 3, server=group)
-    group.replicas[0].stop()
-    fields.run("check --data-dir", group.replicas[0].data_dir)
+def _metrics(text: str) -> Iterator[str]:
+    yield from (f"{name}: {kind}" for name, kind in re.findall(r"^# TYPE (\w+) (\w+)$", text, re.MULTILINE))
+    for name, labels in re.findall(r"^(\w+)\{(.*)\} ", text, re.MULTILINE):
+        for label, value in re.findall(r'(\w+)="([^"]*)"', labels):
+            yield f"{name}{{{label}}}" if label in OPEN_LABELS else f"{name}{{{label}={value}}}"

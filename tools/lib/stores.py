@@ -31,8 +31,10 @@ class Store(abc.ABC):
     scheme = ""
     nodes = 1
 
-    def __init__(self, directory: Path, *arguments: str, proxied: bool = False, tls: Identity | None = None) -> None:
-        self.ports = [free_port() for _ in range(self.nodes)]
+    def __init__(
+        self, directory: Path, *arguments: str, proxied: bool = False, tls: Identity | None = None, port: int = 0
+    ) -> None:
+        self.ports = [port or free_port(), *(free_port() for _ in range(1, self.nodes))]
         self.peer_ports = [free_port() for _ in self.ports]
         self.served_ports = [free_port() for _ in self.ports] if tls else self.ports
         self.links = [StoreLink(port) for port in self.served_ports] if proxied else []

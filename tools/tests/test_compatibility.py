@@ -1,4 +1,4 @@
-"""Each release's commands, JSON fields and protos still exist, and its group's data directories still work.
+"""Each release's commands, JSON fields, metrics and protos still exist, and its groups' data directories still work.
 
 To record a release, run this file in its checkout:
   PYTHONPATH=tools/lib .venv-tools/bin/python tools/tests/test_compatibility.py Tests/Fixtures/VERSION
@@ -6,7 +6,9 @@ To record a release, run this file in its checkout:
 
 import contextlib
 import fcntl
+import functools
 import json
+import subprocess
 import sys
 import tarfile
 from pathlib import Path
@@ -14,46 +16,85 @@ from pathlib import Path
 import pytest
 
 import former_release
+import output_scenarios
 import public_interface
+import snapshots
 from altered_state import Alteration
 from former_release import FIXTURES, entries, same_tree, tree, write_lines
+from migration_load import keyspace_entries
+from migration_workload import CUTOVER, migrate, status_when
+from mirrors import mirror_command
 from replica_group import Group
-from streamdiff_tools import cache_directory, run, run_json, scratch
+from stores import Etcd
+from streamdiff_tools import Server, cache_directory, run, run_json, scratch, status
 from versions import repair, wait_for_success
 
-RELEASES = sorted(path.parent.name for path in FIXTURES.glob("*/commands.txt"))
+
+@functools.cache
+def outputs():
+    with scratch() as work:
+        return output_scenarios.collect(Path(work))
+
+
+def releases_with(name):
+    found = sorted(path.parent.name for path in FIXTURES.glob(f"*/{name}"))
+    assert found, f"no release has recorded {name}"
+    return found
+
+
 INTERFACES = {
     "commands.txt": lambda _: public_interface.commands(),
-    "json-fields.txt": public_interface.json_fields,
+    "json-fields.txt": lambda _: outputs().json,
+    "metrics.txt": lambda _: outputs().metrics,
     "protos.txt": public_interface.protos,
 }
-# A group stores its members' addresses, so these are fixed. The ports are below the kernel's ephemeral range.
+# A group stores the addresses of its members and of a migration's store, so these are fixed. The ports are below the
+# kernel's ephemeral range.
 PORTS = [27401, 27402, 27403]
+ETCD_PORT = 27404
+MIGRATED = {b"app/%d" % number: b"value %d" % number for number in range(100)}
+
+
+@contextlib.contextmanager
+def recorded_ports():
+    """Makes concurrent test runs take turns."""
+    with open(cache_directory() / "recorded-group.lock", "w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        yield
 
 
 @contextlib.contextmanager
 def recorded_group(directory):
-    """Runs the group at its recorded addresses. A lock makes concurrent test runs take turns."""
-    with open(cache_directory() / "recorded-group.lock", "w") as lock:
-        fcntl.flock(lock, fcntl.LOCK_EX)
-        with Group(directory, ports=PORTS) as group:
-            wait_for_success(group, "verify", "--group")
-            yield group
+    with recorded_ports(), Group(directory, ports=PORTS) as group:
+        wait_for_success(group, "verify", "--group")
+        yield group
+
+
+@contextlib.contextmanager
+def recorded_deployment(directory):
+    """Runs a group in the zones a, b and c, the source of its mirror, and the store of its migration."""
+    group = Group(directory, ports=PORTS, arguments=("--degraded-latency=10s",))
+    for member, zone in zip(group.replicas, "abc", strict=True):
+        member.arguments += ("--zone", zone)
+    with recorded_ports(), Etcd(directory, port=ETCD_PORT) as store, Server(directory / "source") as source, group:
+        wait_for_success(group, "verify", "--group")
+        yield group, source, store
 
 
 def roots(group):
     return {keyspace["name"]: keyspace["root"] for keyspace in group.agreed()}
 
 
-@pytest.mark.parametrize("interface", INTERFACES)
-def test_interface_only_grows(interface, tmp_path):
-    released = {line for release in RELEASES for line in (FIXTURES / release / interface).read_text().splitlines()}
-    assert released
-    missing = sorted(released - INTERFACES[interface](tmp_path))
+def test_interface_only_grows(tmp_path):
+    missing = []
+    for name, describe in INTERFACES.items():
+        recorded = [(FIXTURES / release / name).read_text().splitlines() for release in releases_with(name)]
+        assert all(recorded)
+        missing += [f"{name}: {line}" for line in sorted(set().union(*recorded) - describe(tmp_path))]
     assert not missing, "removed or changed since a release:\n" + "\n".join(missing)
 
 
-@pytest.mark.parametrize("release", RELEASES)
+@pytest.mark.parametrize("release", releases_with("group.tar.xz"))
 def test_released_group_opens_and_accepts_writes(release, tmp_path):
     with tarfile.open(FIXTURES / release / "group.tar.xz") as archive:
         archive.extractall(tmp_path, filter="data")
@@ -81,6 +122,119 @@ def test_released_group_opens_and_accepts_writes(release, tmp_path):
         run("verify", tmp_path / "tree", "--keyspace", "tree", server=group)
 
 
+@pytest.mark.parametrize("release", releases_with("deployment.tar.xz"))
+def test_released_snapshots_mirror_drain_and_migration_continue(release, tmp_path):
+    with tarfile.open(FIXTURES / release / "deployment.tar.xz") as archive:
+        archive.extractall(tmp_path, filter="data")
+    recorded = json.loads((FIXTURES / release / "deployment.json").read_text())
+    for number in (1, 2, 3):
+        assert run_json("check", "--data-dir", tmp_path / f"node-{number}")["sound"]
+
+    with recorded_deployment(tmp_path) as (group, source, store):
+        assert roots(group).items() >= recorded["roots"].items()
+        continue_snapshots(group, recorded["snapshots"], tmp_path)
+        continue_mirror(group, source, recorded["mirror"])
+        continue_drain(group)
+        continue_migration(group, store, recorded["migration"])
+        wait_for_success(group, "verify", "--group")
+        run("verify", "--deep", server=group)
+        repairs = [status(member)["counters"]["copies_taken"] for member in group.replicas]
+        assert repairs == [0, 0, 0], "a repair hid an unreadable state"
+
+
+def continue_snapshots(group, recorded, work):
+    first, second = (snapshot["index"] for snapshot in recorded)
+    for member in group.replicas:
+        listed = run_json("snapshot", "list", server=member)["snapshots"]
+        assert {each["index"]: snapshots.roots(each) for each in listed if each["kind"] == "manual"} == {
+            each["index"]: snapshots.roots(each) for each in recorded
+        }
+        for index, value in ((first, "first"), (second, "second")):
+            assert run("get", "key", "--keyspace=versions", "--at", index, server=member).stdout == value
+    tree(work / "tree")
+    run("snapshot", "rollback", first, "--keyspace=tree", server=group)
+    run("pull", work / "copy", "--keyspace=tree", server=group)
+    same_tree(work / "tree", work / "copy")
+    exported = run_json("snapshot", "export", work / "backup.sdx", "--at", second, server=group)
+    assert snapshots.roots(exported) == snapshots.roots(recorded[1])
+    run("snapshot", "delete", first, server=group)
+    created = snapshots.create(group)
+    assert snapshots.kept(group.leader()) == [second, created]
+
+
+def continue_mirror(group, source, recorded):
+    for member in group.replicas:
+        (row,) = status(member)["mirrors"]
+        assert {name: row[name] for name in recorded} == recorded
+    assert "mirror" in run("put", "key", "direct", "--keyspace=mirrored", server=group, codes=(5,)).stderr
+    run("put", "new", "value", "--keyspace=mirrored", server=source)
+    resumed = run_json(*mirror_command(source, group, "--keyspace=mirrored"))
+    assert (resumed["mode"], resumed["entries_changed"]) == ("tail", 2)
+    run("mirror", "--detach", "--to", group.address, "--keyspace=mirrored")
+    run("put", "key", "direct", "--keyspace=mirrored", server=group)
+    expected = dict(entries(300, "first"), behind="not mirrored yet", new="value", key="direct")
+    assert former_release.pulled(group, "mirrored", source.data_dir.with_name("mirrored.ndjson")) == expected
+
+
+def continue_drain(group):
+    members = run_json("member", "list", server=group)["members"]
+    assert [member["drained"] for member in members] == [False, False, True]
+    assert "drained" in run("transfer-leader", 3, server=group, codes=(5,)).stderr
+    run("member", "undrain", "--zone=c", server=group)
+    wait_for_success(group, "transfer-leader", 3)
+
+
+def continue_migration(group, store, recorded):
+    resumed = status_when(group, lambda now: now["phase"] in ("shadow", "suspended"))
+    assert {name: resumed[name] for name in recorded} == recorded
+    run("put", "app/forwarded", "to etcd", server=group)
+    assert store.get(b"app/forwarded") == b"to etcd"
+    assert migrate(group, *CUTOVER)["owner"] == "group"
+    run("put", "app/owned", "by the group", server=group)
+    migrate(group, "finish", "--window=0s")
+    added = {b"app/behind": b"not copied yet", b"app/forwarded": b"to etcd", b"app/owned": b"by the group"}
+    assert keyspace_entries(group) == MIGRATED | added
+
+
+def record_deployment(folder, work):
+    """Member 1 has each feature in its state's files. The others are killed, and have the last ones only in their logs.
+
+    The mirror's source and the migration's store each end with a write that the group lacks.
+    """
+    tree(work / "tree")
+    write_lines(work / "first.ndjson", 300, "first")
+    with recorded_deployment(work) as (group, source, store):
+        run("push", work / "tree", "--keyspace=tree", server=group)
+        run("put", "key", "first", "--keyspace=versions", server=group)
+        taken = [run_json("snapshot", "create", server=group)]
+        run("drop", "tree", "--yes", server=group)
+        run("put", "key", "second", "--keyspace=versions", server=group)
+        taken.append(run_json("snapshot", "create", server=group))
+        run("put", "key", "live", "--keyspace=versions", server=group)
+        run("push", work / "first.ndjson", "--keyspace=mirrored", server=source)
+        run(*mirror_command(source, group, "--keyspace=mirrored"))
+        run("member", "drain", "--zone=c", server=group)
+        store.load(MIGRATED)
+        migrate(group, "start", "--from", store.url, "--prefix=app/")
+        migration = status_when(group, lambda now: now["phase"] == "shadow")
+        (mirror,) = status(group.leader())["mirrors"]
+        recorded = {
+            "roots": {name: root for name, root in roots(group).items() if name != "default"},
+            "snapshots": taken,
+            "mirror": {name: mirror[name] for name in ("keyspace", "source_group", "source_index")},
+            "migration": {name: migration[name] for name in ("id", "store", "prefix", "origin", "owner", "phase")},
+        }
+        for member in group.replicas[1:]:
+            member.kill()
+        assert group.replicas[0].stop() == 0
+        run("put", "behind", "not mirrored yet", "--keyspace=mirrored", server=source)
+        store.put(b"app/behind", b"not copied yet")
+    (folder / "deployment.json").write_text(json.dumps(recorded, indent=2) + "\n")
+    names = [path.name for path in (store.directory, source.data_dir, *(each.data_dir for each in group.replicas))]
+    sparse = ("--sparse", "--hole-detection=raw")  # logs are preallocated
+    subprocess.run(["tar", *sparse, "-cJf", folder / "deployment.tar.xz", "-C", work, *names], check=True)
+
+
 def record_group(folder, work):
     """Member 3 is repaired. All members are killed at the end, so the last writes are only in their logs."""
     tree(work / "tree")
@@ -101,8 +255,16 @@ def record_group(folder, work):
 
 def record(folder):
     former_release.record(folder)
-    with scratch() as work:
-        record_group(folder, Path(work))
+    for record_data in (record_group, record_deployment):
+        with scratch() as work:
+            record_data(folder, Path(work))
+    record_interfaces(folder)
+
+
+def record_interfaces(folder):
+    flags = [line.removesuffix(" --json: flag") for line in public_interface.commands() if " --json: flag" in line]
+    for command in (flag.removeprefix("streamdiff ") for flag in flags):
+        assert any(line.startswith(f"{command} ") for line in outputs().json), f"no scenario runs `{command} --json`"
     for name, describe in INTERFACES.items():
         with scratch() as work:
             (folder / name).write_text("\n".join(sorted(describe(Path(work)))) + "\n")
