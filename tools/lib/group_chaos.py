@@ -14,13 +14,13 @@ from group_client import GroupClient
 from peer_network import PeerNetwork
 from replica_group import Group
 from streamdiff_grpc import stubs
-from streamdiff_tools import BINARY, Failure, require, scratch
+from streamdiff_tools import BINARY, Failure, require, scratch, wait_until
 
 import grpc
 
 # Calls of one key: more would take the check too long.
 CALLS = 40
-FAULTS = ["kill", "kill all", "pause", "isolate", "one way"]
+FAULTS = ["kill", "kill all", "pause", "isolate", "isolate leader", "one way"]
 
 
 class History:
@@ -95,9 +95,25 @@ class Client(threading.Thread):
             return False
 
 
-def befall(group, network, chance, kind):
+def check_isolated_leader(group, leader, modules, history):
+    """Waits until a successor acknowledges a write, and then reads that key from the isolated leader."""
+    # This client follows no redirect to a replica that it was not given.
+    writer = Client(GroupClient([replica for replica in group.replicas if replica is not leader], modules), history)
+    key = None
+
+    def is_acknowledged():
+        nonlocal key
+        key, value, _ = history.begin()
+        return writer.call(key, value, False)
+
+    wait_until(is_acknowledged, 60, f"a successor of the isolated node {leader.number} to acknowledge a write")
+    reader = Client(GroupClient([leader], modules), history)
+    require(not reader.call(key, None, True), f"the isolated node {leader.number} answered a linearizable read of {key}")
+
+
+def befall(group, network, chance, kind, modules, history):
     """One fault, and its end."""
-    victim = group.leader() if chance.random() < 0.6 else chance.choice(group.replicas)
+    victim = group.leader() if kind == "isolate leader" or chance.random() < 0.6 else chance.choice(group.replicas)
     lasts = chance.uniform(0.2, 2.5)
     if kind.startswith("kill"):
         victims = group.replicas if kind == "kill all" else [victim]
@@ -112,12 +128,16 @@ def befall(group, network, chance, kind):
         time.sleep(lasts * 2)
         os.kill(victim.pid, signal.SIGCONT)
     else:
-        if kind == "isolate":
+        if kind.startswith("isolate"):
             network.isolate(victim.number)
         else:
             other = chance.choice([replica for replica in group.replicas if replica is not victim])
             network.cut(victim.number, other.number)
-        time.sleep(lasts)
+        if kind == "isolate leader":
+            check_isolated_leader(group, victim, modules, history)
+        else:
+            time.sleep(lasts)
+        wait_until(lambda: network.held, 60, f"the partition ({kind}) to hold back traffic")
         network.heal()
     time.sleep(chance.uniform(0, 1))
 
@@ -137,7 +157,7 @@ def disturb(work, options, history):
         # Every kind comes once before any repeats, so that a short run has them all.
         kinds = (chance.sample(FAULTS, len(FAULTS)) + chance.choices(FAULTS, k=options.rounds))[: options.rounds]
         for kind in kinds:
-            befall(group, network, chance, kind)
+            befall(group, network, chance, kind, modules, history)
         for client in clients:
             client.ends = True
         for client in clients:

@@ -11,6 +11,7 @@ class PeerNetwork:
 
     def __init__(self):
         self.cuts = set()
+        self.held = set()  # the cuts that have held back traffic since the last `heal`
         self.pids = {}  # of the replicas, by number
         self.carried = 0  # bytes, both ways
         self.lock = threading.Lock()
@@ -30,7 +31,8 @@ class PeerNetwork:
                 self.cuts |= {(number, other), (other, number)}
 
     def heal(self):
-        self.cuts = set()
+        with self.lock:
+            self.cuts, self.held = set(), set()
 
     def _accept(self, listener, number, port):
         while True:
@@ -45,7 +47,10 @@ class PeerNetwork:
             nonlocal caller
             if self.cuts and caller is None:
                 caller = self._replica(source, proxy)
-            return ((caller, number) if inbound else (number, caller)) in self.cuts
+            direction = (caller, number) if inbound else (number, caller)
+            with self.lock:
+                self.held |= self.cuts & {direction}
+                return direction in self.cuts
 
         while is_cut(True) or is_cut(False):
             time.sleep(0.02)

@@ -13,7 +13,7 @@ from selection import programs
 # Fewer rounds and fixed seeds, with every kind of fault. `tools/bench fire` runs the full sizes.
 ARGUMENTS = {
     "catch_up": "--entries 20000 --kills 2",
-    "chaos": "--rounds 5 --seed 1",
+    "chaos": "--rounds 6 --seed 1",
     "flipped_log": "--flips 12",
     "flipped_state": "--places 16",
     "kill9": "--kills 3",
