@@ -19,7 +19,7 @@ import sys
 import time
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
-from streamdiff_tools import BINARY, Failure, Server, main, require, run, run_json, scratch, status
+from streamdiff_tools import BINARY, Failure, Server, main, require, run, run_json, scratch, status, wait_until
 
 ENTRIES = 4000
 
@@ -116,7 +116,10 @@ def missing(work, numbers):
     long_values(source, numbers)
     data, aside = work / "whole", work / "aside"
     with Server(data, "--watch-history", "0") as server:
+        first_segment = min(data.glob("wal/log-*"))
         root = run_json("push", source, server=server)["root"]
+        # The log is trimmed after a flush in the background, and a stop does not wait for that.
+        wait_until(lambda: not first_segment.exists(), 120, "the log to be trimmed", pause=0.02)
         require(server.stop() == 0, "the server did not stop cleanly")
     log = run_json("check", "--data-dir", data)["log"]
     require(log["first"] > 1, f"the log still has everything: {log}")
