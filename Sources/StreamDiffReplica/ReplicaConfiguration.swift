@@ -39,12 +39,23 @@ public struct ReplicaConfiguration: Sendable {
   }
   /// Free bytes below which no write is accepted; see `DiskSpacePolicy`.
   public var diskFloor: UInt64?
+  /// Whether this replica begins each of its terms with an `Epoch`, whose id it draws from `seed`. A server sets it.
+  package var recordsEpochs = false
   /// Counters that outlive the replica; `nil` for new ones.
   package var counters: ReplicaCounters?
   /// Called on the apply thread at each snapshot mark, with the reason if this replica cannot take a snapshot.
   package var onSnapshotMark: (@Sendable (SnapshotMark, StateStore, ReplicaError?) -> Void)?
 
   public init(directory: String) { self.directory = directory }
+
+  func termOpening(on store: StateStore) -> RaftCore.TermOpening? {
+    guard recordsEpochs else { return nil }
+    return { [seed] term, previous in
+      var random = SplitMix64(seed: seed ^ term.rawValue)
+      let id = EpochID(using: &random)
+      return store.history.epochs.commands(beginning: id, term: term, after: previous).map { $0.encode() }
+    }
+  }
 }
 
 /// Limits on what a replica holds in memory, and on how much log it keeps before it flushes its state.

@@ -104,7 +104,7 @@ package final class SteppedReplica: @unchecked Sendable {  // each part is used 
       id: id, members: history, timers: configuration.timers,
       hardState: log.hardState,
       lastEntry: EntryID(log.lastIndex, term: log.lastTerm), applied: applied, random: configuration.seed,
-      now: now)
+      now: now, termOpening: configuration.termOpening(on: store))
     let status = ReplicaStatus(
       raft: raft.status, lastTerm: log.lastTerm, members: members, links: links, applied: applied,
       keptLogBytes: limits.keptLogBytes, state: log.state,

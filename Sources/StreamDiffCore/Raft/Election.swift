@@ -69,8 +69,10 @@ extension RaftCore {
   private mutating func becomeLeader(now: Duration) {
     leadership = Leadership(of: id, members: members, lastEntry: tail.last, now: now)
     (leader, campaign, electionDeadline) = (id, nil, nil)
-    tail.append(Command.noop.encode(), term: term)
-    ready.leadership = .gained(first: tail.last)
+    ready.leadership = .gained(first: EntryID(tail.last.index + 1, term: term))
+    for payload in termOpening?(term, tail.last.term) ?? [Command.noop.encode()] {
+      tail.append(payload, term: term)
+    }
     beat(now: now)
   }
 }

@@ -17,6 +17,9 @@ public struct RaftCore: Sendable {
     public var commit: LogIndex
   }
 
+  /// Returns the payloads with which a leader begins `term`, at least one. `previous` is the term of its log's last entry.
+  public typealias TermOpening = @Sendable (_ term: Term, _ previous: Term) -> [[UInt8]]
+
   let id: NodeID
   private var lists: MemberHistory
   public var members: Members { lists.members }
@@ -27,6 +30,7 @@ public struct RaftCore: Sendable {
   }
   let timers: RaftTimers
   var random: SplitMix64
+  let termOpening: TermOpening?
 
   var term: Term
   var vote: NodeID
@@ -82,10 +86,11 @@ public struct RaftCore: Sendable {
   ///   - lastEntry: the last entry of the log, all of which is durable.
   ///   - applied: the last entry that the state covers. `takeReady` returns later entries as committed again.
   ///   - random: a seed for election timeouts, different for each replica and start.
+  ///   - termOpening: `nil` begins each term with a no-op.
   public init(
     id: NodeID, members: MemberHistory, timers: RaftTimers = RaftTimers(), hardState: HardState,
     lastEntry: EntryID,
-    applied: LogIndex, random: UInt64, now: Duration
+    applied: LogIndex, random: UInt64, now: Duration, termOpening: TermOpening? = nil
   ) {
     precondition(id != .none, "a replica without a number")
     precondition(applied <= lastEntry.index, "applied \(applied) past the log's end \(lastEntry.index)")
@@ -95,6 +100,7 @@ public struct RaftCore: Sendable {
     precondition(
       hardState.term >= lastEntry.term, "term \(hardState.term) before the log's \(lastEntry.term)")
     (self.id, lists, self.timers, self.random) = (id, members, timers, SplitMix64(seed: random))
+    self.termOpening = termOpening
     (term, vote) = (hardState.term, hardState.vote)
     commit = max(hardState.commit, applied)
     tail = LogTail(last: lastEntry)

@@ -75,6 +75,8 @@ extension Command {
     case .operations(let batch): batch.operations.contains { $0.kind == .put } ? .newData : .deletion
     case .migration(let step): step.batch.map { Command.operations($0).spaceDemand } ?? .upkeep
     case .createKeyspace: .newData
+    // A leader serves nothing until the first entry of its term is committed.
+    case .openSession(let opening) where Epoch.isOpened(by: opening): .upkeep
     case .dropKeyspace, .control, .featureLevel, .openSession: .deletion
     case .noop, .expireSessions, .leave, .seal, .members, .mark, .verdict: .upkeep
     }

@@ -36,6 +36,8 @@ public final class StateStore: Sendable {
     var sessions: SessionTable
     /// The writers of directory keyspaces. Some may no longer be active.
     var writers: [KeyspaceName: KeyspaceWriter]
+    /// Derived from `writers`.
+    var epochs: EpochHistory
     /// `nil` in a group of one that was never formed.
     var members: GroupMembers?
     var featureLevel: FeatureLevel
@@ -100,6 +102,9 @@ public final class StateStore: Sendable {
   public var featureLevel: FeatureLevel { published.withLock { $0.featureLevel } }
   package var drops: DropHistory { published.withLock { $0.drops } }
   package var controls: ControlTable { published.withLock { $0.controls } }
+  package var history: (epochs: EpochHistory, applied: EntryID) {
+    published.withLock { ($0.epochs, EntryID($0.applied, term: $0.term)) }
+  }
 
   /// The session that writes a directory keyspace; `nil` if another may begin at `now`.
   public func writer(of name: KeyspaceName, now: LogTime) throws(StorageError) -> KeyspaceWriter? {
@@ -126,6 +131,7 @@ public final class StateStore: Sendable {
     _ transaction: StateStoreTransaction, appliedIndex index: LogIndex, term: Term
   ) throws(StorageError) {
     let batch = transaction.seal(appliedIndex: index, term: term)
+    let epochs = transaction.hasNewWriters ? EpochHistory(transaction.writers) : nil
     defer { transaction.finish() }
     do throws(StorageError) {
       try trees.withLock { (trees) throws(StorageError) in
@@ -139,6 +145,7 @@ public final class StateStore: Sendable {
           precondition(index >= state.applied, "applied moved back: \(state.applied) to \(index)")
           (state.applied, state.term) = (index, term)
           (state.keyspaces, state.writers) = (transaction.keyspaces, transaction.writers)
+          if let epochs { state.epochs = epochs }
           state.members = transaction.members
           state.featureLevel = transaction.featureLevel
           state.drops = transaction.drops

@@ -164,13 +164,14 @@ extension StateStore {
       }
     }
     let sessions = try reads.sessionTable()
+    let writers = try readWriters(reads)
     let isWritable = (engine as? Database)?.configuration.isSnapshot != true
     if isWritable, batch.byteCount > engine.makeBatch().byteCount { try engine.write(batch, .stateFormat) }
     return StateStore(
       engine,
       Published(
         engine: engine, applied: applied, term: term, keyspaces: keyspaces, sessions: sessions,
-        writers: try readWriters(reads), members: try readMembers(reads),
+        writers: writers, epochs: EpochHistory(writers), members: try readMembers(reads),
         featureLevel: try readFeatureLevel(reads), drops: try readDrops(reads),
         controls: try readControls(reads)),
       KeyspaceTrees(trees, voidLeaves: voidLeaves), damagedTable: damagedTable, damagedLeaves: damagedLeaves,

@@ -27,7 +27,7 @@ public final class StateStoreTransaction: StateTransaction {
   /// Whether copies of unchanged system records are written too.
   let needsCopies: Bool
   private var hasNewKeyspaces = false
-  private var hasNewWriters = false
+  private(set) var hasNewWriters = false
   private var hasNewMembers = false
   private var hasNewLevel = false
   private var hasNewDrops = false

@@ -11,6 +11,7 @@ public final class StateView: Sendable {
   public let members: GroupMembers?
   package let controls: ControlTable
   let sessions: SessionTable
+  package let epochs: EpochHistory
   private let records: [KeyspaceName: KeyspaceRecord]
   private let trees: Mutex<[UInt32: MerkleTree]>
 
@@ -19,6 +20,7 @@ public final class StateView: Sendable {
     (index, term) = (state.applied, state.term)
     (records, members, sessions) = (state.keyspaces, state.members, state.sessions)
     controls = state.controls
+    epochs = state.epochs
     self.trees = Mutex(trees)
   }
 

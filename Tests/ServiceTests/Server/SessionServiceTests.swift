@@ -10,6 +10,8 @@ import Testing
 /// Sessions with a server: resumed, superseded, expired.
 @Suite struct SessionServiceTests {
   private static let path = "/streamdiff.v1.StreamDiff/Sync"
+  /// The server opens a session when it records its epoch.
+  private static let epochSessions: UInt64 = 1
   private static let settings = ChunkSettings(bytes: 64, encoding: ChunkEncoding(codec: .zstd, level: 1))
 
   /// A sender that sends operations without a comparison, message by message.
@@ -82,7 +84,7 @@ import Testing
       second.stream.halfClose()
       #expect(try await second.stream.next() == nil)
       let status = try await client.status()
-      #expect(status["operations_applied"] == 12 && status["sessions_remembered"] == 1)
+      #expect(status["operations_applied"] == 12 && status["sessions_remembered"] == Self.epochSessions + 1)
     }
   }
 
@@ -122,7 +124,7 @@ import Testing
       let end = await Self.end { _ = try await Sender.connect(client, .random(), resumes: true) }
       let status = try await client.status()
       #expect(end == (.aborted, "expired"))
-      #expect(status["sessions_remembered"] == 0)
+      #expect(status["sessions_remembered"] == Self.epochSessions)
     }
   }
 
@@ -135,12 +137,12 @@ import Testing
       var options = SyncOptions(keyspace: .default, kind: .plain, session: .random())
       options.isCompareOnly = true
       _ = try await sync.push(content, options: options)
-      #expect(try await client.status()["sessions_remembered"] == 0)
+      #expect(try await client.status()["sessions_remembered"] == Self.epochSessions)
       options.isCompareOnly = false
       _ = try await sync.push(content, options: options)
       options.session = .random()
       _ = try await sync.push(content, options: options)
-      #expect(try await client.status()["sessions_remembered"] == 1)
+      #expect(try await client.status()["sessions_remembered"] == Self.epochSessions + 1)
     }
   }
 
@@ -195,7 +197,7 @@ import Testing
       let id = SessionID.random()
       _ = try await Self.put(client, id, 1, 1)
       try await eventually("a session that is forgotten") {
-        try await client.status()["sessions_forgotten"] == 1
+        try await client.status()["sessions_forgotten"] == Self.epochSessions + 1
       }
       let end = await Self.end { _ = try await Self.put(client, id, 2, 2) }
       #expect(end == (.aborted, "expired"))

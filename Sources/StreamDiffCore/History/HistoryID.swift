@@ -1,0 +1,25 @@
+/// Names the log that an index belongs to. Keep it with the index, so that a server can refuse to continue from that index
+/// after a restore or a rollback.
+public struct HistoryID: Hashable, Sendable, LosslessStringConvertible {
+  /// A server that was never in a group reports the id of its data directory.
+  public var group: GroupID
+  /// `nil` if no leader has recorded one, as with release 0.2.0. Without it, a server cannot detect a rolled-back directory.
+  public var epoch: EpochID?
+
+  public init(group: GroupID, epoch: EpochID? = nil) {
+    self.group = group
+    self.epoch = epoch
+  }
+
+  /// - Parameter text: `GROUP` or `GROUP-EPOCH`, each with 32 hexadecimal digits.
+  public init?(_ text: String) {
+    let parts = text.split(separator: "-", omittingEmptySubsequences: false)
+    guard 1...2 ~= parts.count, let group = GroupID(parts[0]) else { return nil }
+    self.group = group
+    guard parts.count == 2 else { return }
+    guard let epoch = EpochID(parts[1]) else { return nil }
+    self.epoch = epoch
+  }
+
+  public var description: String { epoch.map { "\(group)-\($0)" } ?? "\(group)" }
+}
