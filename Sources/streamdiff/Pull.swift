@@ -41,7 +41,7 @@ struct Pull: AsyncParsableCommand {
   @OptionGroup(title: "etcd and Redis") var store: StoreOptions
   @Argument(
     help: "A directory, a file of NDJSON, etcd://HOST:PORT, redis://HOST:PORT, or - for standard output.")
-  var dest: String
+  var dest: LocationArgument
 
   struct Flags: ParsableArguments {
     @OptionGroup var keyspace: KeyspaceOptions
@@ -61,8 +61,8 @@ struct Pull: AsyncParsableCommand {
 
   func validate() throws {
     try store.validate(for: dest, hasFormat: flags.output.format != .automatic)
-    guard RocksDBSource.path(in: dest) == nil else { throw ValidationError("rocksdb:DIR can only be read") }
-    if flags.follow, flags.dryRun || flags.snapshot.at != nil || isStream {
+    guard dest.rocksDBDirectory == nil else { throw ValidationError("rocksdb:DIR can only be read") }
+    if flags.follow, flags.dryRun || flags.snapshot.at != nil || dest.isStream {
       throw ValidationError(
         "--follow cannot be used with --dry-run, --at or standard output; see `streamdiff watch`")
     }
@@ -85,15 +85,10 @@ struct Pull: AsyncParsableCommand {
       options.format = flags.output.format
       options.cache.readsEverything = flags.checksum
       options.requestedSettings = tunables.given
-      let external = try store.destination(dest, server)
+      let location = try store.location(dest, server)
       let observer = TerminalObserver(showsProgress: !server.json, handlesSignals: !flags.follow)
       let pull = { @Sendable [options] (client: StreamDiffClient) in
-        if let external {
-          return try await client.pull(
-            flags.keyspace.name, external: external, options: options, observer: observer)
-        }
-        return try await client.pull(
-          flags.keyspace.name, to: dest, options: options, observer: observer)
+        try await client.pull(flags.keyspace.name, to: location, options: options, observer: observer)
       }
       if flags.follow { return try await SignalHandler.ending { try await follow(pull) }.get() }
       let result = try await server.client().closing { client in
@@ -114,7 +109,7 @@ struct Pull: AsyncParsableCommand {
       print("would \(change.isDeletion ? "delete" : "write")  \(PathText.listed(change.path))")
     }
     let what = flags.dryRun ? "would pull" : "pulled"
-    print(result.summary.text("\(what) \(flags.keyspace.name) to \(PathText.display(dest))"))
+    print(result.summary.text("\(what) \(flags.keyspace.name) to \(PathText.display(dest.text))"))
     if result.deleted > 0 { print("\(flags.dryRun ? "would delete" : "deleted") \(result.deleted)") }
     guard result.skippedCount > 0 else { return }
     Output.complain("skipped \(result.skippedCount), and pulled all others:")
@@ -131,8 +126,6 @@ struct Pull: AsyncParsableCommand {
     }
   }
 
-  /// Whether the entries go to standard output, and all else to standard error.
-  private var isStream: Bool { dest == StandardStream.name }
-
-  private func print(_ text: String) { isStream ? Output.note(text + "\n") : Output.print(text) }
+  /// If the entries go to standard output, all else goes to standard error.
+  private func print(_ text: String) { dest.isStream ? Output.note(text + "\n") : Output.print(text) }
 }

@@ -44,7 +44,7 @@ struct Push: AsyncParsableCommand {
   @Argument(
     help:
       "A directory, a file of NDJSON, an export file, etcd://HOST:PORT, redis://HOST:PORT, rocksdb:DIR, or - for standard input."
-  ) var source: String
+  ) var source: LocationArgument
 
   struct Flags: ParsableArguments {
     @OptionGroup var keyspace: KeyspaceOptions
@@ -76,7 +76,7 @@ struct Push: AsyncParsableCommand {
 
   func validate() throws {
     try store.validate(for: source, hasFormat: flags.input.format != .automatic)
-    if flags.follow, flags.dryRun || RocksDBSource.path(in: source) == nil {
+    if flags.follow, flags.dryRun || source.rocksDBDirectory == nil {
       throw ValidationError("--follow needs the SOURCE rocksdb:DIR, and cannot be used with --dry-run")
     }
     if let name = flags.fromKeyspace, KeyspaceName(name) == nil {
@@ -85,11 +85,11 @@ struct Push: AsyncParsableCommand {
     guard !(flags.noDelete && flags.deleteAnyway) else {
       throw ValidationError("--no-delete and --delete-anyway contradict each other")
     }
-    if let trace = flags.trace, PathIdentity.isWithin(trace, RocksDBSource.path(in: source) ?? source) {
-      throw ValidationError("--trace \(trace) is inside SOURCE, \(source): choose another path")
+    if let trace = flags.trace, PathIdentity.isWithin(trace, source.rocksDBDirectory ?? source.text) {
+      throw ValidationError("--trace \(trace) is inside SOURCE, \(source.text): choose another path")
     }
     _ = try tunables.settings()
-    do { _ = try PushOptions(exclude: flags.exclude).exclusions(for: source) } catch {
+    do { _ = try PushOptions(exclude: flags.exclude).exclusions(for: source.local) } catch {
       throw ValidationError(error.detail)
     }
   }
@@ -122,14 +122,11 @@ struct Push: AsyncParsableCommand {
     options.wait = flags.wait.duration
     options.settings = try tunables.settings()
     options.trace = trace
-    let external = try store.source(source, server)
+    let followed = try (flags.follow ? source.rocksDBDirectory : nil).map(store.rocksDB)
+    let location = try followed.map { TransferLocation.external($0) } ?? store.location(source, server)
     return try await server.client().closing {
-      if flags.follow, let database = external as? RocksDBSource { try await follow(database, options, $0) }
-      if let external {
-        return try await $0.push(
-          external: external, to: flags.keyspace.name, options: options, observer: server.observer)
-      }
-      return try await $0.push(source, to: flags.keyspace.name, options: options, observer: server.observer)
+      if let followed { try await follow(followed, options, $0) }
+      return try await $0.push(location, to: flags.keyspace.name, options: options, observer: server.observer)
     }
   }
 
@@ -138,7 +135,7 @@ struct Push: AsyncParsableCommand {
     result.unsupported.complain()
     if server.json { return Output.print(result.json.text) }
     let what = flags.dryRun ? "would push" : "pushed"
-    Output.print(result.summary.text("\(what) \(PathText.display(source)) to \(flags.keyspace.name)"))
+    Output.print(result.summary.text("\(what) \(PathText.display(source.text)) to \(flags.keyspace.name)"))
     if result.deleted > 0 { Output.print("\(flags.dryRun ? "would delete" : "deleted") \(result.deleted)") }
     guard result.stillDiffers else { return }
     Output.complain("others keep changing the same entries; after three rounds these still differ:")
@@ -151,7 +148,7 @@ struct Push: AsyncParsableCommand {
     var skipped: Int?
     try await database.follow {
       let result = try await client.push(
-        external: database, to: flags.keyspace.name, options: options, observer: server.observer)
+        .external(database), to: flags.keyspace.name, options: options, observer: server.observer)
       if result.summary.entriesChanged + result.deleted > 0 || result.unsupported.count != skipped {
         report(result)
       }

@@ -35,7 +35,7 @@ struct Verify: AsyncParsableCommand {
   @OptionGroup var input: SourceFormatOptions
   @OptionGroup(title: "etcd and Redis") var store: StoreOptions
   @Argument(help: "A directory, a file of NDJSON, an export file, etcd://HOST:PORT or redis://HOST:PORT.")
-  var path: String?
+  var path: LocationArgument?
   @Flag(help: "Compare the replicas of the group with each other.") var group = false
   @Flag(help: "Have each server read everything that it holds, and check it against its digests.") var deep =
     false
@@ -70,21 +70,17 @@ struct Verify: AsyncParsableCommand {
     }
   }
 
-  private func compare(_ path: String) async throws {
+  private func compare(_ path: LocationArgument) async throws {
     do {
-      let external = try store.source(path, server)
+      let location = try store.location(path, server)
       let list = { @Sendable (found: [VerifyResult.Difference]) in
         if !server.json {
           Output.write(found.flatMap { "\($0.kind.rawValue)  \(PathText.listed($0.key))\n".utf8 })
         }
       }
       let result = try await snapshot.withClient(server) { client in
-        if let external {
-          return try await client.verify(
-            external: external, against: keyspace.name, observer: server.observer, onFound: list)
-        }
-        return try await client.verify(
-          path, against: keyspace.name, format: input.format, observer: server.observer, onFound: list)
+        try await client.verify(
+          location, against: keyspace.name, format: input.format, observer: server.observer, onFound: list)
       }
       result.unsupported.complain()
       if server.json {

@@ -121,8 +121,9 @@ struct DifferencePages {
       // A side that filled its page is unknown behind its last key.
       let known = [ours, theirs].filter { $0.count == Self.pageKeys }.compactMap(\.last?.key).min(
         by: KeyOrder.precedes)
-      while let pair = Self.takeFirst(&ours, &theirs) {
-        if pair.group?.digest != pair.store?.digest, try !isExcluded(pair) {
+      while let merged = DigestPair(takingFrom: &ours, &theirs) {
+        let pair = Difference(key: merged.key, group: merged.left, store: merged.right)
+        if merged.differs, try !isExcluded(pair) {
           page.append(pair)
           bytes += pair.key.count + max(pair.group?.valueBytes ?? 0, pair.store?.valueBytes ?? 0)
         }
@@ -137,15 +138,5 @@ struct DifferencePages {
 
   private func isExcluded(_ pair: Difference) throws -> Bool {
     try pair.store == nil && index.excludedCount > 0 && index.entry(of: pair.key) != nil
-  }
-
-  private static func takeFirst(
-    _ group: inout ArraySlice<DigestRecord>, _ store: inout ArraySlice<DigestRecord>
-  ) -> Difference? {
-    guard var key = group.first?.key ?? store.first?.key else { return nil }
-    if let other = store.first?.key, KeyOrder.precedes(other, key) { key = other }
-    return Difference(
-      key: key, group: group.first?.key == key ? group.popFirst() : nil,
-      store: store.first?.key == key ? store.popFirst() : nil)
   }
 }

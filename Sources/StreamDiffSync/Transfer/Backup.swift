@@ -74,12 +74,11 @@ extension StreamDiffClient {
   ) async throws(ClientFailure) -> PushResult {
     do {
       let spill = try SpillFile()
-      var transfer = PushTransfer(source: "", keyspace: keyspace, options: options, observer: observer)
       let request = ExportRequest(rollback: (options.exportedKeyspace ?? keyspace).description)
-      transfer.export = try await withSnapshot(at: index) {
+      let export = try await withSnapshot(at: index) {
         try await $0.download(request, into: spill.file, spill.path, observer)
       }
-      return try await transfer.run(self)
+      return try await push(.export(export), to: keyspace, options: options, observer: observer)
     } catch {
       throw ClientFailure(error)
     }

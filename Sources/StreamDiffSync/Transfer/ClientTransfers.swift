@@ -10,7 +10,7 @@ extension StreamDiffClient {
     onWarning: @escaping @Sendable (String) -> Void = { _ in }
   ) async throws(ClientFailure) -> PushResult {
     try await push(
-      Self.file(source), to: keyspace, options: options, observer: WarningObserver(onWarning: onWarning))
+      .path(source), to: keyspace, options: options, observer: WarningObserver(onWarning: onWarning))
   }
 
   /// Makes a directory or a file of NDJSON equal to a keyspace, creating it if necessary.
@@ -20,7 +20,7 @@ extension StreamDiffClient {
     onWarning: @escaping @Sendable (String) -> Void = { _ in }
   ) async throws(ClientFailure) -> PullResult {
     try await pull(
-      keyspace, to: Self.file(destination), options: options, observer: WarningObserver(onWarning: onWarning))
+      keyspace, to: .path(destination), options: options, observer: WarningObserver(onWarning: onWarning))
   }
 
   /// Compares a directory or a file of NDJSON with a keyspace, and changes neither.
@@ -29,21 +29,23 @@ extension StreamDiffClient {
     onWarning: @escaping @Sendable (String) -> Void = { _ in }
   ) async throws(ClientFailure) -> VerifyResult {
     try await verify(
-      Self.file(path), against: keyspace, format: format, observer: WarningObserver(onWarning: onWarning)
+      .path(path), against: keyspace, format: format, observer: WarningObserver(onWarning: onWarning)
     ) {
       _ in
     }
   }
 
   package func push(
-    _ source: String, to keyspace: KeyspaceName, options: PushOptions, observer: any TransferObserver
+    _ source: TransferLocation, to keyspace: KeyspaceName, options: PushOptions,
+    observer: any TransferObserver
   ) async throws(ClientFailure) -> PushResult {
     let transfer = PushTransfer(source: source, keyspace: keyspace, options: options, observer: observer)
     do { return try await transfer.run(self) } catch { throw ClientFailure(error) }
   }
 
   package func pull(
-    _ keyspace: KeyspaceName, to destination: String, options: PullOptions, observer: any TransferObserver
+    _ keyspace: KeyspaceName, to destination: TransferLocation, options: PullOptions,
+    observer: any TransferObserver
   ) async throws(ClientFailure) -> PullResult {
     let transfer = PullTransfer(keyspace: keyspace, dest: destination, options: options, observer: observer)
     do { return try await transfer.run(self) } catch { throw ClientFailure(error) }
@@ -51,15 +53,12 @@ extension StreamDiffClient {
 
   /// - Parameter onFound: receives all differences as they are found, without a limit.
   package func verify(
-    _ path: String, against keyspace: KeyspaceName, format: SourceFormat = .automatic,
+    _ location: TransferLocation, against keyspace: KeyspaceName, format: SourceFormat = .automatic,
     observer: any TransferObserver,
     onFound: @escaping @Sendable ([VerifyResult.Difference]) -> Void
   ) async throws(ClientFailure) -> VerifyResult {
     let verification = Verification(
-      path: path, keyspace: keyspace, format: format, observer: observer, onFound: onFound)
+      location: location, keyspace: keyspace, format: format, observer: observer, onFound: onFound)
     do { return try await verification.run(self) } catch { throw ClientFailure(error) }
   }
-
-  /// Only the command line reads "-" as a standard stream.
-  private static func file(_ path: String) -> String { path == StandardStream.name ? "./-" : path }
 }

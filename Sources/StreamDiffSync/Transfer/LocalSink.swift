@@ -51,12 +51,12 @@ enum LocalSink {
   }
 
   /// Makes the pulled content visible at its final paths, or prints it.
-  func complete(_ path: String, observer: any TransferObserver) async throws {
+  func complete(_ location: TransferLocation, observer: any TransferObserver) async throws {
     switch self {
     case .directory(let sink):
       let strays = try await sink.orphanedPieces
       observer.warn(ofStrays: strays)
-    case .entries(let sink) where path == StandardStream.name:
+    case .entries(let sink) where location.isStream:
       try await sink.visitLines { observer.output($0) }
     case .entries(let sink): try await sink.publish()
     }

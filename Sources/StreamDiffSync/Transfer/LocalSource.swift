@@ -1,4 +1,3 @@
-import Glibc
 import StreamDiffCore
 
 /// Local content to push or verify: a directory, a file of NDJSON, a keyspace of an export file, or another database.
@@ -8,55 +7,40 @@ enum LocalSource {
   case export(ExportSource)
   case external(ExternalContent)
 
-  static func scan(
-    _ reader: ExportReader, keyspace: KeyspaceName, excluding exclusions: Exclusions,
-    observer: any TransferObserver
-  ) async throws -> LocalSource {
-    if reader.manifest[keyspace]?.kind == .directory { try exclusions.checkForDirectory() }
-    let meter = ScanMeter()
-    let source = try await observer.show(.scan(meter)) {
-      try await FileThreads.run { () throws in
-        try ExportSource(reader, keyspace: keyspace, excluding: exclusions, meter: meter)
-      }
-    }
-    return .export(source)
-  }
-
   /// Reads all content that is not excluded.
   ///
-  /// - Parameter fileName: the path in the keyspace of a single file; by default its own name.
+  /// - Parameter keyspace: the keyspace to take from an export.
   /// - Parameter isComplete: throws for the first entry that cannot be read. Otherwise `unread` lists such entries.
   static func scan(
-    _ path: String, keyspace: KeyspaceName, as format: SourceFormat, fileName: [UInt8]? = nil,
-    excluding exclusions: Exclusions = .none,
-    cache: ScanCache = ScanCache(directory: nil), isComplete: Bool, observer: any TransferObserver
+    _ opened: OpenedSource, keyspace: KeyspaceName, as format: SourceFormat,
+    excluding exclusions: Exclusions = .none, cache: ScanCache = ScanCache(directory: nil), isComplete: Bool,
+    observer: any TransferObserver
   ) async throws -> LocalSource {
-    let export = try await FileThreads.run { () throws -> ExportReader? in
-      format == .automatic && path != StandardStream.name && ExportReader.recognizes(path)
-        ? try ExportReader(path: path) : nil
-    }
-    if let export {
-      return try await scan(export, keyspace: keyspace, excluding: exclusions, observer: observer)
-    }
     let meter = ScanMeter()
-    return try await observer.show(.scan(meter)) {
-      var file = EntryFile(path: path, exclusions: exclusions, meter: meter, bounds: SortBounds())
-      var location = TreeLocation(directory: path)
-      switch (format, try kind(of: path)) {
-      case (.automatic, .plain): return try await entries(of: file, observer)
-      case (.records(let key), .plain):
-        file.format = .records(field: Array(key.utf8))
-        return try await entries(of: file, observer)
-      case (.records, .directory):
-        throw ClientFailure(.refused, "--key needs NDJSON, but \(path) is a directory")
-      case (.archive, .plain):
-        throw ClientFailure(.refused, "--archive needs a directory, which \(path) is not")
-      case (.file, _): location = try TreeLocation(file: path, named: fileName ?? PathText.split(path).name)
-      case (.automatic, .directory), (.archive, .directory): break
+    switch opened {
+    case .external(let source):
+      return .external(try await ExternalContent(reading: source, excluding: exclusions, observer: observer))
+    case .export(let reader):
+      if reader.manifest[keyspace]?.kind == .directory { try exclusions.checkForDirectory() }
+      let source = try await observer.show(.scan(meter)) {
+        try await FileThreads.run { () throws in
+          try ExportSource(reader, keyspace: keyspace, excluding: exclusions, meter: meter)
+        }
       }
+      return .export(source)
+    case .lines(let path):
+      return try await observer.show(.scan(meter)) {
+        var file = EntryFile(path: path, exclusions: exclusions, meter: meter, bounds: SortBounds())
+        if case .records(let key) = format { file.format = .records(field: Array(key.utf8)) }
+        return try await entries(of: file, observer)
+      }
+    case .tree(let location):
       let options = ScanOptions(exclusions: exclusions, isArchive: format == .archive, cache: cache)
-      let source = try await DirectorySource.scan(location, options, meter: meter)
-      if format == .file, source.files == 0 {
+      let source = try await observer.show(.scan(meter)) {
+        try await DirectorySource.scan(location, options, meter: meter)
+      }
+      if let file = location.file, source.files == 0 {
+        let path = "\(location.path)/\(PathText.string(file.localName))"
         throw source.unread.first?.error ?? FileError(.changed, path: path, "is gone")
       }
       if isComplete, let first = source.unread.first { throw first.error }
@@ -75,17 +59,6 @@ enum LocalSource {
       )
     }
     return .entries(NDJSONSource(content))
-  }
-
-  /// The kind of keyspace that a path corresponds to: a directory, or anything else (also standard input), which is read as NDJSON.
-  /// - Throws: `ClientFailure` when the path does not exist.
-  static func kind(of path: String) throws(ClientFailure) -> KeyspaceKind {
-    if path == StandardStream.name { return .plain }
-    var status = stat()
-    guard stat(PathText.cString(path), &status) == 0 else {
-      throw ClientFailure(.failed, "\(path): \(String(cString: strerror(errno)))")
-    }
-    return status.st_mode & S_IFMT == S_IFDIR ? .directory : .plain
   }
 
   var kind: KeyspaceKind {
@@ -126,6 +99,15 @@ enum LocalSource {
   /// Entries that are there and could not be read, or that kept changing.
   var unread: [UnreadEntry] {
     if case .directory(let source) = self { source.unread } else { [] }
+  }
+
+  /// Whether a transfer is about this key. Only another database leaves keys out, by a prefix or because it cannot hold them.
+  func covers(_ key: [UInt8]) -> Bool {
+    if case .external(let content) = self { content.covers(key) } else { true }
+  }
+
+  var unsupported: UnsupportedKeys {
+    if case .external(let content) = self { UnsupportedKeys(content.skipped) } else { UnsupportedKeys() }
   }
 
   /// Reads again what has changed since it was scanned; `nil` where that is nothing, or too much.

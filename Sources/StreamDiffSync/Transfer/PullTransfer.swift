@@ -46,11 +46,9 @@ public struct PullResult: Sendable {
 /// Compares a destination with a keyspace, applies the deletion guard, and fetches what differs.
 struct PullTransfer {
   let keyspace: KeyspaceName
-  let dest: String
+  let dest: TransferLocation
   let options: PullOptions
   let observer: any TransferObserver
-
-  private var isStream: Bool { dest == StandardStream.name }
 
   func run(_ client: StreamDiffClient) async throws -> PullResult {
     let start = TransferStart(client)
@@ -61,14 +59,28 @@ struct PullTransfer {
   }
 
   private func pull(from client: StreamDiffClient) async throws -> PullResult {
+    switch dest {
+    case .path, .stream: return try await pullFiles(from: client)
+    case .export, .external:
+      guard case .external(let database) = dest, let destination = database.destination else {
+        throw ClientFailure(.refused, "\(dest.name) can only be read")
+      }
+      try database.check(try await client.kind(of: keyspace), of: keyspace)
+      return try await ExternalPull(
+        keyspace: keyspace, destination: destination, options: options, observer: observer
+      ).run(client)
+    }
+  }
+
+  private func pullFiles(from client: StreamDiffClient) async throws -> PullResult {
     let kind = try await kind(from: client)
     var rules = try rules()
     try await rules.prepare(options.format, for: keyspace, of: kind, client)
     if kind == .directory { try rules.exclusions.checkForDirectory() }
-    if options.isDryRun, isStream || !PathText.exists(dest) {
+    if options.isDryRun, !dest.exists {
       return try await preview(.nothing, kind, rules, client)
     }
-    let sink = try await LocalSink.open(dest, kind, rules, observer: observer)
+    let sink = try await LocalSink.open(dest.name, kind, rules, observer: observer)
     return try await observer.guarding {
       await sink.close(keepingPartialFiles: options.isDryRun)
     } during: {
@@ -93,12 +105,12 @@ struct PullTransfer {
   /// - Throws: `ClientFailure` if DEST is of another kind.
   private func kind(from client: StreamDiffClient) async throws -> KeyspaceKind {
     let kind = try await client.kind(of: keyspace)
-    guard options.format != .file, isStream || PathText.exists(dest) else { return kind }
-    guard try LocalSource.kind(of: dest) == kind else {
+    guard options.format != .file, dest.isStream || dest.exists else { return kind }
+    guard try dest.isDirectory() == (kind == .directory) else {
       let wanted = kind == .directory ? "a directory" : "a file of NDJSON"
       throw ClientFailure(
         .refused,
-        "\(keyspace) is a \(kind) keyspace: DEST must be \(wanted), which \(dest) is not"
+        "\(keyspace) is a \(kind) keyspace: DEST must be \(wanted), which \(dest.name) is not"
           + (kind == .directory ? "; --file pulls a keyspace of one file" : ""))
     }
     return kind
@@ -167,7 +179,7 @@ struct PullTransfer {
       }
       if there.withoutMode > 0 {
         observer.warn(
-          "\(dest) is on a file system that does not store all modes: \(there.withoutMode) differ")
+          "\(dest.name) is on a file system that does not store all modes: \(there.withoutMode) differ")
       }
       await sink.close()
       let summary = TransferSummary(
@@ -197,7 +209,7 @@ struct PullTransfer {
       return try await sink.pull(from: client, options: options)
     }
     if case .differs = report.outcome {
-      throw ClientFailure(.verification, "\(dest) differs from \(keyspace) after three rounds")
+      throw ClientFailure(.verification, "\(dest.name) differs from \(keyspace) after three rounds")
     }
     try await sink.complete(dest, observer: observer)
     return report.outcome.mode(changed: try await sink.summary.changed, isFull: wasEmpty)

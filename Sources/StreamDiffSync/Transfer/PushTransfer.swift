@@ -26,13 +26,13 @@ public struct PushOptions: Sendable {
   }
 
   /// - Throws: `.refused` for a pattern that is malformed or can never match in `source`.
-  package func exclusions(for source: String) throws(ClientFailure) -> Exclusions {
+  package func exclusions(for source: TransferLocation?) throws(ClientFailure) -> Exclusions {
     let exclusions: Exclusions
     do { exclusions = try Exclusions(exclude) } catch { throw ClientFailure(.refused, "--exclude: \(error)") }
     if format == .file, !exclude.isEmpty {
       throw ClientFailure(.refused, "--exclude has no meaning with --file")
     }
-    if (try? LocalSource.kind(of: source)) == .directory { try exclusions.checkForDirectory() }
+    if (try? source?.isDirectory()) == true { try exclusions.checkForDirectory() }
     return exclusions
   }
 }
@@ -58,27 +58,29 @@ public struct PushResult: Sendable {
   public var isComplete: Bool { !stillDiffers && unread.isEmpty && refusal == nil }
 }
 
-/// Scans a source and pushes it. After waiting for another writer, it scans the source again.
+/// Scans a source and pushes it. After waiting for another writer, it opens and scans the source again, so that it does
+/// not replace that writer's release by an older one.
 struct PushTransfer {
-  let source: String
+  /// How often a directory is scanned whose path keeps being switched to another.
+  private static let maximumScans = 3
+
+  let source: TransferLocation
   let keyspace: KeyspaceName
   let options: PushOptions
   let observer: any TransferObserver
-  /// An open export that takes the place of `source`.
-  var export: ExportReader?
-  /// Another database that takes the place of `source`.
-  var external: (any ExternalSource)?
 
   func run(_ client: StreamDiffClient) async throws -> PushResult {
     let start = TransferStart(client)
     let exclusions = try options.exclusions(for: source)
+    // An unreachable server is reported before another database is read.
+    if case .external = source { try await client.open() }
     var queue = WriterQueue(patience: options.wait, client: client, observer: observer)
     var format = options.format
     while true {
       let local = try await scan(as: format, excluding: exclusions)
       var session = session(local.kind, exclusions)
       if case .export(let export) = local, export.isPartial {
-        observer.warn("\(source) is a partial export, so nothing is deleted")
+        observer.warn("\(source.name) is a partial export, so nothing is deleted")
         session.deletions = .none
       }
       try await client.open()
@@ -91,7 +93,7 @@ struct PushTransfer {
         var attempt = PushAttempt(
           local: local, observer: observer, options: session, isDryRun: options.isDryRun)
         var result = try await attempt.run(client)
-        if case .external(let content) = local { result.unsupported = UnsupportedKeys(content.skipped) }
+        result.unsupported = local.unsupported
         start.finish(&result.summary)
         return result
       } catch let failure as ClientFailure where failure.reason == .busy {
@@ -106,20 +108,27 @@ struct PushTransfer {
   }
 
   private func scan(as format: SourceFormat, excluding exclusions: Exclusions) async throws -> LocalSource {
-    if let external, options.exportedKeyspace == nil {
-      return .external(
-        try await ExternalContent(reading: external, excluding: exclusions, observer: observer))
+    for _ in 0..<Self.maximumScans {
+      let opened = try await OpenedSource.open(source, as: format)
+      if options.exportedKeyspace != nil {
+        guard case .export = opened else {
+          throw ClientFailure(.refused, "--from-keyspace needs an export file, which \(source.name) is not")
+        }
+      }
+      // A release that has been switched out may be half removed, and the push would delete what it lacks.
+      do {
+        let local = try await LocalSource.scan(
+          opened, keyspace: options.exportedKeyspace ?? keyspace, as: format, excluding: exclusions,
+          cache: options.cache, isComplete: false, observer: observer)
+        if !opened.isSuperseded { return local }
+      } catch is FileError where opened.isSuperseded {
+        continue
+      }
     }
-    let name = options.exportedKeyspace ?? keyspace
-    if let export {
-      return try await LocalSource.scan(export, keyspace: name, excluding: exclusions, observer: observer)
-    }
-    guard options.exportedKeyspace == nil || ExportReader.recognizes(source) else {
-      throw ClientFailure(.refused, "--from-keyspace needs an export file, which \(source) is not")
-    }
-    return try await LocalSource.scan(
-      source, keyspace: name, as: format, excluding: exclusions, cache: options.cache, isComplete: false,
-      observer: observer)
+    throw ClientFailure(
+      .failed,
+      "\(source.name) was switched to another directory during each of \(Self.maximumScans) scans: "
+        + "push the directory of one release by its own path")
   }
 
   private func session(_ kind: KeyspaceKind, _ exclusions: Exclusions) -> SyncOptions {

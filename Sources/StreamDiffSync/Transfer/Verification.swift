@@ -30,25 +30,25 @@ public struct VerifyResult: Sendable {
   package internal(set) var unsupported = UnsupportedKeys()
 }
 
-/// Reads every byte of a path and compares it with a keyspace. It writes nothing on either side.
+/// Reads every byte of a location and compares it with a keyspace. It writes nothing on either side.
 struct Verification {
-  let path: String
+  let location: TransferLocation
   let keyspace: KeyspaceName
   let format: SourceFormat
   let observer: any TransferObserver
   let onFound: @Sendable ([VerifyResult.Difference]) -> Void
 
   func run(_ client: StreamDiffClient) async throws -> VerifyResult {
-    let isDirectory = try await client.kind(of: keyspace) == .directory
+    let kind = try await client.kind(of: keyspace)
+    if case .external(let database) = location { try database.check(kind, of: keyspace) }
     var format = format
-    if isDirectory, format == .automatic, try LocalSource.kind(of: path) == .directory,
-      try await client.isArchive(keyspace)
-    {
+    let fileName = kind == .directory && format == .file ? try await client.onlyFile(in: keyspace) : nil
+    let opened = try await OpenedSource.open(location, as: format, fileName: fileName)
+    if kind == .directory, format == .automatic, case .tree = opened, try await client.isArchive(keyspace) {
       format = .archive
     }
-    let fileName = isDirectory && format == .file ? try await client.onlyFile(in: keyspace) : nil
     let local = try await LocalSource.scan(
-      path, keyspace: keyspace, as: format, fileName: fileName, isComplete: true, observer: observer)
+      opened, keyspace: keyspace, as: format, isComplete: true, observer: observer)
     local.warnOfOmissions(observer)
     let found = Differences(local, onFound: onFound)
     var options = SyncOptions(keyspace: keyspace, kind: local.kind, session: .random())
@@ -60,10 +60,13 @@ struct Verification {
     options.onPlan = { _, operations in found.add(operations) }
     let root = try await local.push(to: client, options: options).outcome.position.content.root
     observer.warn(ofStrays: found.strays.count)
-    // Only equal roots prove equal content, not an empty list of differences.
+    // Only equal roots prove equal content. The list decides only if the keyspace has keys that are not compared.
+    let isEqual =
+      found.hasUncoveredKeys
+      ? found.count == 0 : root == local.root(withRights: found.rights, strays: found.strays)
     return VerifyResult(
-      isEqual: root == local.root(withRights: found.rights, strays: found.strays), differences: found.listed,
-      differenceCount: found.count, entries: local.entries, root: root, localRoot: local.tree.root)
+      isEqual: isEqual, differences: found.listed, differenceCount: found.count, entries: local.entries,
+      root: root, localRoot: local.tree.root, unsupported: local.unsupported)
   }
 }
 
@@ -83,6 +86,7 @@ private final class Differences: Sendable {
     var rights: [[UInt8]: UInt16] = [:]
     /// Pieces in the keyspace that no file lists.
     var strays: [DigestRecord] = []
+    var hasUncoveredKeys = false
   }
 
   private let local: LocalSource
@@ -99,6 +103,7 @@ private final class Differences: Sendable {
   var listed: [Difference] { state.withLock { $0.listed } }
   var rights: [[UInt8]: UInt16] { state.withLock { $0.rights } }
   var strays: [DigestRecord] { state.withLock { $0.strays } }
+  var hasUncoveredKeys: Bool { state.withLock { $0.hasUncoveredKeys } }
 
   /// Forgets everything, before another comparison.
   func begin() { state.withLock { $0 = State() } }
@@ -107,6 +112,10 @@ private final class Differences: Sendable {
     state.withLock { state in
       var found: [Difference] = []
       for operation in operations {
+        guard local.covers(operation.key) else {
+          state.hasUncoveredKeys = true
+          continue
+        }
         let name =
           kind == .plain ? operation.key : DirectoryKey.listed(DirectoryListing.path(of: operation.key))
         guard name != state.last || kind == .plain else { continue }

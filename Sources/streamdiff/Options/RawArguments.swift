@@ -26,7 +26,7 @@ enum RawArguments {
   private static func transferPath(in arguments: [String]) -> String? {
     do {
       let command = try StreamDiff.parseAsRoot(arguments)
-      return (command as? Push)?.source ?? (command as? Pull)?.dest ?? (command as? Verify)?.path
+      return ((command as? Push)?.source ?? (command as? Pull)?.dest ?? (command as? Verify)?.path)?.text
     } catch {
       StreamDiff.exit(withError: error)
     }

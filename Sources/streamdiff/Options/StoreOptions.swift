@@ -24,41 +24,48 @@ struct StoreOptions: ParsableArguments {
     help: ArgumentHelp("The column family to read from rocksdb:DIR. Default: default.", valueName: "name"))
   var columnFamily: String?
 
-  func validate(for location: String?, hasFormat: Bool = false) throws {
-    if hasFormat, let location, StoreAddress.isURL(location) || RocksDBSource.path(in: location) != nil {
+  func validate(for location: LocationArgument?, hasFormat: Bool = false) throws {
+    if hasFormat, let location, location.local == nil {
       throw ValidationError("--key, --values, --file and --archive need a path, not a store")
     }
-    if let path = location.flatMap(RocksDBSource.path(in:)) {
-      guard !path.isEmpty else { throw ValidationError("name the database's directory: rocksdb:DIR") }
-      guard storeCredentials == nil else { throw ValidationError("rocksdb:DIR takes no --store-credentials") }
-    } else if columnFamily != nil {
+    if columnFamily != nil, location?.rocksDBDirectory == nil {
       throw ValidationError("--column-family needs rocksdb:DIR")
-    } else if let location, StoreAddress.isURL(location) {
-      do { _ = try StoreAddress(location) } catch { throw ValidationError(error.detail) }
-    } else if prefix != nil || storeCredentials != nil {
-      throw ValidationError(
-        "--prefix and --store-credentials need a store: etcd://HOST:PORT or redis://HOST:PORT")
+    }
+    switch location?.kind {
+    case .rocksDB(let directory):
+      guard !directory.isEmpty else { throw ValidationError("name the database's directory: rocksdb:DIR") }
+      guard storeCredentials == nil else { throw ValidationError("rocksdb:DIR takes no --store-credentials") }
+    case .store(.failure(let error)): throw ValidationError(error.detail)
+    case .store(.success): break
+    case .local, nil:
+      guard prefix == nil, storeCredentials == nil else {
+        throw ValidationError(
+          "--prefix and --store-credentials need a store: etcd://HOST:PORT or redis://HOST:PORT")
+      }
     }
   }
 
-  /// - Returns: `nil` if the location is a path.
-  func source(_ location: String, _ server: ServerOptions) throws -> (any ExternalSource)? {
-    guard let path = RocksDBSource.path(in: location) else { return try destination(location, server) }
-    return RocksDBSource(path: path, family: columnFamily, prefix: try keyBytes(prefix ?? "")) {
+  func location(_ argument: LocationArgument, _ server: ServerOptions) throws -> TransferLocation {
+    switch argument.kind {
+    case .local(let location): location
+    case .store(let address): .external(try store(at: address.get(), server))
+    case .rocksDB(let directory): .external(try rocksDB(in: directory))
+    }
+  }
+
+  func rocksDB(in directory: String) throws -> RocksDBSource {
+    RocksDBSource(path: directory, family: columnFamily, prefix: try keyBytes(prefix ?? "")) {
       Output.complain($0)
     }
   }
 
-  /// - Returns: `nil` if the location is a path.
-  func destination(_ location: String, _ server: ServerOptions) throws -> (any ExternalDestination)? {
-    guard StoreAddress.isURL(location) else { return nil }
+  private func store(at address: StoreAddress, _ server: ServerOptions) throws -> StoreTransfer {
     var credentials = try StoreCredentials(file: storeCredentials, allowsCleartext: server.insecure)
     credentials.fallback.user = credentials.fallback.user ?? Self.variable("STREAMDIFF_STORE_USER")
     credentials.fallback.password =
       credentials.fallback.password ?? Self.variable("STREAMDIFF_STORE_PASSWORD")
     let scope = StoreScope(prefix: try keyBytes(prefix ?? ""))
-    return StoreTransfer(
-      try StoreAddress(location).open(scope: scope, credentials: credentials, timeout: Self.timeout))
+    return StoreTransfer(try address.open(scope: scope, credentials: credentials, timeout: Self.timeout))
   }
 
   private static func variable(_ name: String) -> String? {

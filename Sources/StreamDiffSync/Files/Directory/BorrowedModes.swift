@@ -5,15 +5,15 @@ import Synchronization
 /// Gives the user access to their own directories in a destination for the duration of a pull, and remembers the modes
 /// to put back.
 final class BorrowedModes: Sendable {
-  private let root: String
+  private let root: TreeLocation
   private let modes = Mutex<[[UInt8]: UInt16]>([:])
 
   /// - Parameter access: what the pull must be able to do in the top directory, as for access(2).
-  init(root: String, access: Int32) {
+  init(root: TreeLocation, access: Int32) {
     self.root = root
     var status = stat()
-    let path = PathText.cString(root)
-    guard stat(path, &status) == 0, status.st_mode & S_IFMT == S_IFDIR, Glibc.access(path, access) != 0,
+    let path = PathText.cString(root.path)
+    guard stat(path, &status) == 0, Glibc.access(path, access) != 0, !root.isSuperseded,
       chmod(path, status.st_mode | 0o700) == 0
     else { return }
     modes.withLock { $0[[]] = UInt16(status.st_mode & 0o7777) }
@@ -43,9 +43,7 @@ final class BorrowedModes: Sendable {
 
   func restore() {
     let modes = modes.withLock { exchange(&$0, with: [:]) }
-    guard !modes.isEmpty, let tree = try? RootedDirectory(opening: TreeLocation(directory: root)) else {
-      return
-    }
+    guard !modes.isEmpty, let tree = try? RootedDirectory(opening: root) else { return }
     for (path, mode) in modes.sorted(by: { KeyOrder.precedes($1.key, $0.key) }) {
       _ = Self.set(mode, of: path, in: tree)
     }

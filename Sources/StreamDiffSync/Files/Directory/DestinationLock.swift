@@ -5,14 +5,10 @@ final class DestinationLock: Sendable {
   let root: OpenFile
   private let lockFile: (name: [UInt8], file: OpenFile)?
 
-  /// Creates a missing directory, unless the destination is a file in it.
   /// - Throws: `.refused` while another pull holds the lock.
   init(_ location: TreeLocation, isDryRun: Bool) throws(FileError) {
     let path = location.path
-    guard location.file != nil || mkdir(PathText.cString(path), 0o777) == 0 || errno == EEXIST else {
-      throw .system("mkdir", path: path)
-    }
-    let root = try RootedDirectory(opening: TreeLocation(directory: path)).root
+    let root = try location.openDirectory(O_RDONLY)
     try Self.lock(root, location.file == nil ? LOCK_EX : LOCK_SH, path: path)
     var lockFile: (name: [UInt8], file: OpenFile)?
     if let single = location.file, !isDryRun {

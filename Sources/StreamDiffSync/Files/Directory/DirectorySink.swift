@@ -52,11 +52,13 @@ public final class DirectorySink: SyncSink {
     random: UInt64 = .random(in: 0 ... .max)
   ) async throws -> DirectorySink {
     let (location, borrowed, lock) = try await FileThreads.run { () throws in
-      let location =
+      let named =
         try rules.singleFile.map { try TreeLocation(file: path, named: $0) } ?? TreeLocation(directory: path)
+      let location = try named.pinned(creating: true)
       // An archive sets the mode of the top directory, which may then be read-only.
       let access = R_OK | X_OK | (rules.isArchive ? W_OK : 0)
-      let borrowed = rules.isDryRun || location.file != nil ? nil : BorrowedModes(root: path, access: access)
+      let borrowed =
+        rules.isDryRun || location.file != nil ? nil : BorrowedModes(root: location, access: access)
       return (location, borrowed, try DestinationLock(location, isDryRun: rules.isDryRun))
     }
     let options = ScanOptions(

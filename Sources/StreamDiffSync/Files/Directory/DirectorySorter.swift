@@ -1,7 +1,10 @@
 public import StreamDiffCore
 
 extension DirectorySource {
-  public func sorter(_ options: SyncOptions) -> any OperationSorter { DirectorySorter(self, options) }
+  public func sorter(_ options: SyncOptions) -> any OperationSorter {
+    guard let file = location.file else { return DirectorySorter(self, options) }
+    return SingleFileSorter(self, named: file.name, options)
+  }
 }
 
 /// Puts the operations on a directory into an order in which a session that breaks off anywhere leaves every file at

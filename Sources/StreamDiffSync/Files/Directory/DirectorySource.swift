@@ -3,7 +3,7 @@ public import StreamDiffCore
 
 /// The source of a session that pushes a directory. Scans it once, and reads its files again when it sends them.
 public struct DirectorySource: SyncSource {
-  private let location: TreeLocation
+  let location: TreeLocation
   private var content: DirectoryContent
   /// Entries that are there and not in the content. Whoever deletes what the content lacks must not delete these.
   public private(set) var unread: [UnreadEntry]
@@ -23,7 +23,8 @@ public struct DirectorySource: SyncSource {
   public static func scan(
     _ path: String, excluding exclusions: Exclusions = .none, meter: ScanMeter = ScanMeter()
   ) async throws -> DirectorySource {
-    try await scan(TreeLocation(directory: path), ScanOptions(exclusions: exclusions), meter: meter)
+    let location = try await FileThreads.run { () throws in try TreeLocation(directory: path).pinned() }
+    return try await scan(location, ScanOptions(exclusions: exclusions), meter: meter)
   }
 
   static func scan(_ location: TreeLocation, _ options: ScanOptions, meter: ScanMeter) async throws

@@ -8,7 +8,7 @@ final class RootedDirectory {
   /// The most parent directories that stay open; deeper trees open some of them again.
   private static let maximumOpen = 64
   /// O_PATH, which Swift does not import.
-  private static let pathOnly: Int32 = 0o10_000_000
+  static let pathOnly: Int32 = 0o10_000_000
 
   let root: OpenFile
   /// The root's path as the user wrote it, for messages.
@@ -25,10 +25,7 @@ final class RootedDirectory {
 
   /// Opens the root directory. The last component of its path may be a link, as a user expects.
   convenience init(opening location: TreeLocation) throws(FileError) {
-    let access = location.file == nil ? O_RDONLY : Self.pathOnly
-    let descriptor = open(PathText.cString(location.path), access | O_DIRECTORY | O_CLOEXEC)
-    guard descriptor >= 0 else { throw .system("open", path: location.path) }
-    self.init(root: OpenFile(owning: descriptor), at: location)
+    self.init(root: try location.openDirectory(location.file == nil ? O_RDONLY : Self.pathOnly), at: location)
   }
 
   /// Makes a path printable, for messages.

@@ -22,6 +22,8 @@ struct TreeLocation: Sendable {
   /// The directory.
   let path: String
   let file: SingleFile?
+  /// The directory to which `path` led when it was pinned. Without it, each use resolves `path` again.
+  private var pin: OpenFile?
 
   init(directory: String) {
     path = directory
@@ -47,6 +49,34 @@ struct TreeLocation: Sendable {
     try DirectoryKey.check(name)
     path = directory
     file = SingleFile(name: name, localName: localName)
+  }
+
+  /// Resolves the path once. The result keeps leading to the same directory, whatever happens to its names.
+  /// - Parameter creating: creates a missing directory, unless the location is a file in it.
+  func pinned(creating: Bool = false) throws(FileError) -> TreeLocation {
+    if creating, file == nil, mkdir(PathText.cString(path), 0o777) != 0, errno != EEXIST {
+      throw .system("mkdir", path: path)
+    }
+    var pinned = self
+    pinned.pin = try openDirectory(RootedDirectory.pathOnly)
+    return pinned
+  }
+
+  /// - Parameter access: `O_RDONLY` or `O_PATH`.
+  func openDirectory(_ access: Int32) throws(FileError) -> OpenFile {
+    defer { withExtendedLifetime(pin) {} }
+    let name = PathText.cString(pin == nil ? path : ".")
+    let descriptor = openat(pin?.descriptor ?? AT_FDCWD, name, access | O_DIRECTORY | O_CLOEXEC)
+    guard descriptor >= 0 else { throw .system("open", path: path) }
+    return OpenFile(owning: descriptor)
+  }
+
+  /// Whether `path` no longer leads to the pinned directory.
+  var isSuperseded: Bool {
+    guard let pinned = try? pin?.status(path: path) else { return false }
+    var now = stat()
+    return stat(PathText.cString(path), &now) != 0 || now.st_dev != pinned.st_dev
+      || now.st_ino != pinned.st_ino
   }
 
   private static func notRegular(_ path: String) -> FileError {

@@ -5,28 +5,20 @@ struct EntryChanges: Sendable {
   private static let batchOperations = 2048
   private static let batchBytes = 4 << 20
 
-  struct Pair {
-    let key: [UInt8]
-    let old: DigestRecord?
-    let new: DigestRecord?
-  }
-
   private struct Reader {
     let entries: SortedEntries
     var page: ArraySlice<DigestRecord> = []
     var nextPage: [UInt8]? = []
 
-    mutating func peek() throws -> [UInt8]? {
+    /// Reads the next page once this one is used up.
+    mutating func fill() throws {
       if page.isEmpty, let start = nextPage {
         var records: [DigestRecord] = []
         try entries.readRecords(from: start, to: nil, limit: SyncLimits.recordsPerRead, into: &records)
         page = records[...]
         nextPage = records.last.map { $0.key + [0] }
       }
-      return page.first?.key
     }
-
-    mutating func take(_ key: [UInt8]) -> DigestRecord? { page.first?.key == key ? page.popFirst() : nil }
   }
 
   private let before: ExternalContent
@@ -39,12 +31,14 @@ struct EntryChanges: Sendable {
     new = Reader(entries: after)
   }
 
-  mutating func next() throws -> Pair? {
-    while let key = try [old.peek(), new.peek()].compactMap({ $0 }).min(by: { KeyOrder.precedes($0, $1) }) {
-      let pair = Pair(key: key, old: old.take(key), new: new.take(key))
-      if before.covers(key) { return pair }
+  /// - Returns: the old record on the left, and the new one on the right.
+  mutating func next() throws -> DigestPair? {
+    while true {
+      try old.fill()
+      try new.fill()
+      guard let pair = DigestPair(takingFrom: &old.page, &new.page) else { return nil }
+      if before.covers(pair.key) { return pair }
     }
-    return nil
   }
 
   /// The next puts or deletions, each expecting the old entry; empty at the end.
@@ -52,11 +46,10 @@ struct EntryChanges: Sendable {
     var batch: [Operation] = []
     var bytes = 0
     while batch.count < Self.batchOperations, bytes < Self.batchBytes, let pair = try next() {
-      guard pair.old?.digest != pair.new?.digest, (pair.new == nil) == deletions else { continue }
-      batch.append(
-        Operation(key: pair.key, expectation: pair.old.map { .digest($0.digest) } ?? .absent, change: .delete)
-      )
-      bytes += pair.key.count + (pair.old?.valueBytes ?? 0) + (pair.new?.valueBytes ?? 0)
+      guard pair.differs, (pair.right == nil) == deletions else { continue }
+      let expectation: Expectation = pair.left.map { .digest($0.digest) } ?? .absent
+      batch.append(Operation(key: pair.key, expectation: expectation, change: .delete))
+      bytes += pair.key.count + (pair.left?.valueBytes ?? 0) + (pair.right?.valueBytes ?? 0)
     }
     if deletions { return batch }
     try new.entries.readValues(of: batch.map(\.key)) { index, value in

@@ -105,9 +105,9 @@ private struct ExternalPullPlan: Sendable {
     var changes = EntryChanges(from: before, to: after)
     var builder = MerkleTreeBuilder()
     while let pair = try changes.next() {
-      let result = pair.new ?? (options.deletions == .none ? pair.old : nil)
+      let result = pair.right ?? (options.deletions == .none ? pair.left : nil)
       if let result { builder.append(key: result.key, digest: result.digest, valueBytes: result.valueBytes) }
-      guard result?.digest != pair.old?.digest else { continue }
+      guard result?.digest != pair.left?.digest else { continue }
       if result == nil { deleted += 1 } else { written += 1 }
       if options.isDryRun { listed.append(PullResult.Change(path: pair.key, isDeletion: result == nil)) }
     }

@@ -11,6 +11,19 @@ package protocol ExternalSource: Sendable {
 
   /// Hands every covered entry to the collector, in any order.
   func read(into collector: EntryCollector) async throws
+
+  /// The same database for a pull; `nil` if it can only be read.
+  var destination: (any ExternalDestination)? { get }
+}
+
+extension ExternalSource {
+  package var destination: (any ExternalDestination)? { nil }
+
+  /// Refuses a keyspace whose entries another database cannot hold.
+  func check(_ kind: KeyspaceKind, of keyspace: KeyspaceName) throws(ClientFailure) {
+    guard kind != .plain else { return }
+    throw ClientFailure(.refused, "\(keyspace) is a directory keyspace; \(name) needs a plain one")
+  }
 }
 
 /// Another database that a pull can write.
@@ -21,6 +34,22 @@ package protocol ExternalDestination: ExternalSource {
   /// Applies operations on distinct keys.
   /// - Returns: for each operation the reason why it was refused, or `nil` if it was applied.
   func write(_ operations: [Operation]) async throws -> [String?]
+}
+
+extension ExternalDestination {
+  package var destination: (any ExternalDestination)? { self }
+}
+
+/// The keys of an `ExternalSource` that a keyspace cannot represent.
+package struct UnsupportedKeys: Sendable {
+  /// The first `SkippedEntry.maximumListed` keys.
+  package let listed: [SkippedEntry]
+  package let count: Int
+
+  init(_ skipped: SkippedEntries = SkippedEntries()) {
+    listed = skipped.listed
+    count = skipped.count
+  }
 }
 
 /// Sorts entries into temporary files. The last operation on a key wins.

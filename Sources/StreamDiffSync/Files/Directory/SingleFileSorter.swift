@@ -1,0 +1,31 @@
+import StreamDiffCore
+
+/// Sorts the operations of `push --file`. One file says nothing about the others in the keyspace, so a guarded push
+/// refuses to delete any of them, however few.
+struct SingleFileSorter: OperationSorter {
+  private let name: [UInt8]
+  private let options: SyncOptions
+  private var sorter: DirectorySorter<DirectorySource>
+
+  init(_ source: DirectorySource, named name: [UInt8], _ options: SyncOptions) {
+    self.name = name
+    self.options = options
+    sorter = DirectorySorter(source, options)
+  }
+
+  var deletions: DeletionGuard.Round { sorter.deletions }
+
+  mutating func sort(_ operations: [PlannedOperation]) throws -> SortedOperations {
+    for operation in operations where operation.change == .delete && options.deletions == .guarded {
+      let path = DirectoryKey.path(of: operation.key)
+      guard DirectoryKey.isRecord(operation.key), !path.elementsEqual(name) else { continue }
+      throw SyncLocalError(
+        .tooManyDeletions(count: 1, of: 1),
+        "the keyspace also holds \(printable(path)), which --file would delete; nothing has been changed; "
+          + "--no-delete keeps it")
+    }
+    return try sorter.sort(operations)
+  }
+
+  mutating func finish() -> SortedOperations { sorter.finish() }
+}
