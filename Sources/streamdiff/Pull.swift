@@ -83,6 +83,7 @@ struct Pull: AsyncParsableCommand {
       var options = PullOptions(exclude: flags.exclude, isDryRun: flags.dryRun)
       options.deletions = flags.noDelete ? .none : flags.deleteAnyway ? .allowed : .guarded
       options.format = flags.output.format
+      options.keyField = flags.output.key
       options.cache.readsEverything = flags.checksum
       options.requestedSettings = tunables.given
       let location = try store.location(dest, server)

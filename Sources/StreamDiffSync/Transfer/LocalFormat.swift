@@ -26,20 +26,18 @@ public enum DestinationFormat: Hashable, Sendable {
 }
 
 extension PullRules {
-  /// Entries from which `pull --values` learns the key field.
-  private static let sampledEntries = 32
-
   /// Checks that the keyspace suits the format, and asks the server for what the sink must know in advance.
   mutating func prepare(
-    _ format: DestinationFormat, for keyspace: KeyspaceName, of kind: KeyspaceKind, _ client: StreamDiffClient
+    _ options: PullOptions, for keyspace: KeyspaceName, of kind: KeyspaceKind, _ client: StreamDiffClient
   ) async throws {
     func require(_ condition: Bool, _ otherwise: String) throws {
       if !condition { throw ClientFailure(.refused, otherwise) }
     }
-    switch format {
+    try require(options.keyField == nil || options.format == .values, "--key needs --values in a pull")
+    switch options.format {
     case .automatic, .archive:
       if kind == .directory { isArchive = try await client.isArchive(keyspace) }
-      restoresPrivileged = format == .archive
+      restoresPrivileged = options.format == .archive
       try require(
         isArchive || !restoresPrivileged, "\(keyspace) was not pushed with --archive: pull it without")
     case .file:
@@ -48,8 +46,7 @@ extension PullRules {
       singleFile = try await client.onlyFile(in: keyspace)
     case .values:
       try require(kind == .plain, "\(keyspace) is a directory keyspace: omit --values")
-      lines = .values(
-        field: RecordLine.keyField(of: try await client.entries(limit: Self.sampledEntries, in: keyspace)))
+      lines = .values(try await ValuesFormat.sample(keyspace, named: options.keyField, client))
     }
   }
 }

@@ -7,14 +7,19 @@ enum LocalSink {
 
   /// Reads the present content. Creates a missing directory, and changes nothing else.
   static func open(
-    _ path: String, _ kind: KeyspaceKind, _ rules: PullRules, observer: any TransferObserver
+    _ path: String, _ kind: KeyspaceKind, _ rules: PullRules, _ client: StreamDiffClient,
+    observer: any TransferObserver
   ) async throws -> LocalSink {
     let meter = ScanMeter()
     return try await observer.show(.scan(meter)) {
       switch kind {
       case .plain:
-        let sink = try await NDJSONSink.open(path, rules: rules, meter: meter)
+        let sink = try await openLines(path, rules, meter, client)
         if sink.isCut { observer.warn("the last line of \(path) is incomplete, and counts as missing") }
+        if let count = sink.valuesGuard?.repeatedLines, count > 0 {
+          observer.warn(
+            "\(count) lines of \(path) have the key of a later line, and are dropped if the file changes")
+        }
         return .entries(sink)
       case .directory:
         let sink = try await DirectorySink.open(path, rules: rules, meter: meter)
@@ -26,6 +31,32 @@ enum LocalSink {
         return .directory(sink)
       }
     }
+  }
+
+  /// Reads a file of NDJSON. If the keys of its lines depend on which key field is the real one, asks the keyspace for
+  /// more evidence and reads the file again.
+  private static func openLines(
+    _ path: String, _ rules: PullRules, _ meter: ScanMeter, _ client: StreamDiffClient
+  ) async throws -> NDJSONSink {
+    var sink = try await NDJSONSink.open(path, rules: rules, meter: meter)
+    if case .values(let format) = rules.lines, let lines = sink.valuesGuard,
+      try await FileThreads.run({ () throws in try lines.hasAmbiguousLines() })
+    {
+      var rules = rules
+      rules.lines = .values(try await format.narrowed(client))
+      sink = try await NDJSONSink.open(path, rules: rules, meter: meter)
+    }
+    if let lines = sink.valuesGuard { try await FileThreads.run { () throws in try lines.checkKeptLines() } }
+    return sink
+  }
+
+  /// For a dry run: finds why `pull --values` would refuse, which may depend on the fetched values.
+  /// - Parameter fetch: pulls into this sink, which only writes temporary files.
+  func refusal(after fetch: () async throws -> Void) async throws -> ClientFailure? {
+    guard case .entries(let sink) = self, sink.valuesGuard != nil else { return nil }
+    try await fetch()
+    do { try await sink.rehearse() } catch { return ClientFailure(error) }
+    return nil
   }
 
   var kind: KeyspaceKind {

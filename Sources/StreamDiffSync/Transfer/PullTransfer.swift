@@ -10,6 +10,8 @@ public struct PullOptions: Sendable {
   /// Lists what would change, and changes nothing.
   public var isDryRun: Bool
   public var format = DestinationFormat.automatic
+  /// The field by which the records of `.values` were pushed; `nil` infers it from the keyspace.
+  public var keyField: String?
   public var cache = ScanCache.standard
   package var requestedSettings: [Setting] = []
 
@@ -75,12 +77,12 @@ struct PullTransfer {
   private func pullFiles(from client: StreamDiffClient) async throws -> PullResult {
     let kind = try await kind(from: client)
     var rules = try rules()
-    try await rules.prepare(options.format, for: keyspace, of: kind, client)
+    try await rules.prepare(options, for: keyspace, of: kind, client)
     if kind == .directory { try rules.exclusions.checkForDirectory() }
     if options.isDryRun, !dest.exists {
       return try await preview(.nothing, kind, rules, client)
     }
-    let sink = try await LocalSink.open(dest.name, kind, rules, observer: observer)
+    let sink = try await LocalSink.open(dest.name, kind, rules, client, observer: observer)
     return try await observer.guarding {
       await sink.close(keepingPartialFiles: options.isDryRun)
     } during: {
@@ -150,7 +152,12 @@ struct PullTransfer {
     var isRefused = false
     do {
       if options.isDryRun {
-        let result = try await preview(sink.before, sink.kind, rules, client)
+        var result = try await preview(sink.before, sink.kind, rules, client)
+        if result.refusal == nil {
+          result.refusal = try await sink.refusal {
+            _ = try await download(into: sink, rules, SyncMeter(), client)
+          }
+        }
         await sink.close(keepingPartialFiles: true)
         return result
       }
@@ -200,6 +207,14 @@ struct PullTransfer {
   private func receive(
     into sink: LocalSink, _ rules: PullRules, _ wasEmpty: Bool, _ meter: SyncMeter, _ client: StreamDiffClient
   ) async throws -> TransferSummary.Mode {
+    let report = try await download(into: sink, rules, meter, client)
+    try await sink.complete(dest, observer: observer)
+    return report.outcome.mode(changed: try await sink.summary.changed, isFull: wasEmpty)
+  }
+
+  private func download(
+    into sink: LocalSink, _ rules: PullRules, _ meter: SyncMeter, _ client: StreamDiffClient
+  ) async throws -> SyncReport {
     defer { warn(of: meter) }
     let report = try await observer.show(.receiving(meter)) {
       var options = SyncOptions(keyspace: keyspace, kind: sink.kind, session: .random())
@@ -211,7 +226,6 @@ struct PullTransfer {
     if case .differs = report.outcome {
       throw ClientFailure(.verification, "\(dest.name) differs from \(keyspace) after three rounds")
     }
-    try await sink.complete(dest, observer: observer)
-    return report.outcome.mode(changed: try await sink.summary.changed, isFull: wasEmpty)
+    return report
   }
 }

@@ -28,6 +28,11 @@ struct SourceFormatOptions: ParsableArguments {
 /// How `pull` writes its destination.
 struct DestinationFormatOptions: ParsableArguments {
   @Flag(help: "Write only the values, one on each line: the records of `push --key`.") var values = false
+  @Option(
+    help: ArgumentHelp(
+      "With --values, the field of `push --key`. Default: the field that holds the entries' keys.",
+      valueName: "field"))
+  var key: String?
   @Flag(help: "Write the keyspace's only file to DEST.") var file = false
   @Flag(help: "Also restore an archive's owners, set-id bits, privileged attributes and devices.")
   var archive = false
@@ -36,6 +41,7 @@ struct DestinationFormatOptions: ParsableArguments {
     guard [values, file, archive].count(where: \.self) <= 1 else {
       throw ValidationError("give only one of --values, --file and --archive")
     }
+    guard key == nil || values else { throw ValidationError("--key needs --values") }
   }
 
   var format: DestinationFormat { values ? .values : file ? .file : archive ? .archive : .automatic }

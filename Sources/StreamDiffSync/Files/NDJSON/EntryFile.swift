@@ -75,7 +75,7 @@ struct EntryFile: Sendable {
     return runs
   }
 
-  private static func open(_ path: String) throws(FileError) -> OpenFile {
+  static func open(_ path: String) throws(FileError) -> OpenFile {
     if path == StandardStream.name { return try StandardStream.readInput() }
     let descriptor = Glibc.open(PathText.cString(path), O_RDONLY | O_CLOEXEC | O_NONBLOCK)
     guard descriptor >= 0 else { throw .system("open", path: path) }

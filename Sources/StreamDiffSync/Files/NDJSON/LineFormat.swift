@@ -6,34 +6,27 @@ enum LineFormat: Equatable, Sendable {
   case entries
   /// Each line is a value, and this field of it is the key.
   case records(field: [UInt8])
-  /// The destination of `pull --values`. It is read like `records`, but a line without a key counts as an entry that the
-  /// keyspace lacks. `field` is `nil` if the keyspace's values do not contain their keys.
-  case values(field: [UInt8]?)
+  /// The destination of `pull --values`.
+  case values(ValuesFormat)
 
   /// Appends the key and the value of a line to `buffer`.
   func parse(_ line: UnsafeRawBufferPointer, into buffer: inout [UInt8]) throws(JSONProblem) -> (
     keyBytes: Int, valueBytes: Int
   ) {
-    let record = line.last == 0x0d ? UnsafeRawBufferPointer(rebasing: line.dropLast()) : line
+    let record = Self.withoutCarriageReturn(line)
     switch self {
     case .entries:
       let entry = try EntryLine(line, into: &buffer)
       return (entry.keyBytes, entry.valueBytes)
     case .records(let field):
       return (try RecordLine.append(record, keyedBy: field, to: &buffer), record.count)
-    case .values(let field):
-      let start = buffer.count
-      if let field, let keyBytes = try? RecordLine.append(record, keyedBy: field, to: &buffer) {
-        return (keyBytes, record.count)
-      }
-      guard record.count <= Limits.valueBytes else {
-        throw JSONProblem(column: 1, reason: "a line of over \(Limits.valueBytes) bytes", isTooLarge: true)
-      }
-      let key = "(line without a key, \(SHA256.digest(Array(record)).description.prefix(32)))".utf8
-      buffer.replaceSubrange(start..., with: key)
-      buffer.append(contentsOf: record)
-      return (key.count, record.count)
+    case .values(let format):
+      return (try format.parse(record, into: &buffer), record.count)
     }
+  }
+
+  static func withoutCarriageReturn(_ line: UnsafeRawBufferPointer) -> UnsafeRawBufferPointer {
+    line.last == 0x0d ? UnsafeRawBufferPointer(rebasing: line.dropLast()) : line
   }
 
   /// - Throws: `.malformed` if a value cannot be written as one line.

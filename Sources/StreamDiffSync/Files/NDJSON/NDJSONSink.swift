@@ -7,7 +7,8 @@ import Synchronization
 /// Collects operations and merges them with the entries of the file. `publish` then writes a new file in key order
 /// beside the old one, and renames it. Until then the old file does not change.
 public final class NDJSONSink: SyncSink {
-  private let path: String
+  /// `nil` for standard output.
+  private let writer: EntryFileWriter?
   private let bounds: SortBounds
   private let state: Mutex<State>
   private let isPublishing = Atomic<Bool>(false)
@@ -38,22 +39,23 @@ public final class NDJSONSink: SyncSink {
   public let before: ComparedContent
   /// Whether the file ended in an incomplete line. It must then be written even if all entries are equal.
   let isCut: Bool
-  /// The number of old lines, if they have no keys to compare. All of them are replaced.
-  private let unmatchedLines: Int
+  /// Set if `pull --values` found lines in the file.
+  let valuesGuard: ValuesGuard?
   private let rules: PullRules
 
   private init(
-    path: String, _ reported: SortedEntries, complete: SortedEntries?, _ old: EntryFile.Content?,
-    unmatchedLines: Int, _ rules: PullRules, _ bounds: SortBounds
+    _ writer: EntryFileWriter?, _ reported: SortedEntries, complete: SortedEntries?,
+    _ old: EntryFile.Content?,
+    isKeyless: Bool, _ valuesGuard: ValuesGuard?, _ rules: PullRules, _ bounds: SortBounds
   ) {
-    (self.path, self.rules, self.bounds) = (path, rules, bounds)
+    (self.writer, self.rules, self.bounds) = (writer, rules, bounds)
     isCut = old?.isCut ?? false
-    self.unmatchedLines = unmatchedLines
+    self.valuesGuard = valuesGuard
     before = ComparedContent(reported, files: reported.tree.count)
     state = Mutex(
       State(
         reported: reported, complete: complete, sorter: RunSorter(bounds),
-        puts: rules.keepsOthers ? RunSorter(bounds) : nil, hasChanges: isCut || unmatchedLines > 0,
+        puts: rules.keepsOthers ? RunSorter(bounds) : nil, hasChanges: isCut || isKeyless,
         stamp: old?.stamp))
   }
 
@@ -72,22 +74,22 @@ public final class NDJSONSink: SyncSink {
   ) async throws -> NDJSONSink {
     let isStream = path == StandardStream.name
     let path = try await FileThreads.run { () throws(FileError) in isStream ? path : try target(of: path) }
+    let writer = try await FileThreads.run { () throws(FileError) -> EntryFileWriter? in
+      isStream ? nil : try EntryFileWriter(path)
+    }
     let file = EntryFile(
       path: path, format: rules.lines, isDestination: true, dropsCutLine: rules.dropsCutLine, meter: meter,
       bounds: bounds)
-    let old = !isStream && PathText.exists(path) ? try await file.read() : nil
+    let old = writer?.stamp != nil ? try await file.read() : nil
     let hasMore = rules.keepsOthers || !rules.exclusions.isEmpty
-    let unmatched = rules.lines == .values(field: nil) ? old?.lines ?? 0 : 0
-    guard unmatched == 0 || !hasMore else {
-      throw FileError(
-        .refused, path: path,
-        "the values do not contain their keys, so --no-delete and --exclude cannot tell which lines to keep")
-    }
+    let valuesGuard = ValuesGuard(of: path, old, rules)
+    // Lines without keys cannot be compared, so all of them are replaced.
+    let isKeyless = valuesGuard?.isKeyless ?? false
     return try await FileThreads.run { () throws(FileError) in
-      let complete = if let old, unmatched == 0 { old.entries } else { try SortedEntries(merging: []) }
+      let complete = if let old, !isKeyless { old.entries } else { try SortedEntries(merging: []) }
       return NDJSONSink(
-        path: path, try complete.without(rules.exclusions), complete: hasMore ? complete : nil, old,
-        unmatchedLines: unmatched, rules, bounds)
+        writer, try complete.without(rules.exclusions), complete: hasMore ? complete : nil, old,
+        isKeyless: isKeyless, valuesGuard, rules, bounds)
     }
   }
 
@@ -102,7 +104,7 @@ public final class NDJSONSink: SyncSink {
 
   /// Removes the temporary file that `publish` may have begun to write, as the program ends.
   public func abandon() {
-    EntryFileWriter.removeTemporary(beside: path, isOurs: isPublishing.load(ordering: .relaxed))
+    writer?.removeTemporary(isOurs: isPublishing.load(ordering: .relaxed))
   }
 
   /// The content with the operations of earlier sessions, those that broke off included.
@@ -157,8 +159,8 @@ public final class NDJSONSink: SyncSink {
   public func seal() async throws -> any SyncContent {
     try await FileThreads.run { () throws(FileError) in
       try self.state.withLock { state throws(FileError) in
-        if !state.hasCleanedUp {
-          EntryFileWriter.removeTemporary(beside: self.path)
+        if !state.hasCleanedUp, !self.rules.isDryRun {
+          self.writer?.removeTemporary()
           state.hasCleanedUp = true
         }
         try state.sorter.spill()
@@ -214,99 +216,31 @@ public final class NDJSONSink: SyncSink {
   public func publish() async throws {
     try await FileThreads.run { () throws in
       try self.state.withLock { state throws in
-        guard state.hasChanges || !PathText.exists(self.path) else { return }
-        if self.rules.isGuarded {
-          let before = self.before.tree.count
-          var limit = DeletionLimit(files: before, records: before)
-          try limit.check(files: state.deletions, records: 0, noun: "entries")
-          let lost = self.unmatchedLines - state.fileEntries.tree.count
-          try DeletionGuard.check(lost, of: self.unmatchedLines, "lines", "nothing has been changed")
-        }
-        try self.rules.lines.check(state.fileEntries)
+        guard let writer = self.writer, state.hasChanges || writer.stamp == nil else { return }
+        try self.check(state)
         self.isPublishing.store(true, ordering: .relaxed)
         defer { self.isPublishing.store(false, ordering: .relaxed) }
-        state.stamp = try EntryFileWriter.replace(
-          self.path, state.stamp, with: state.fileEntries, as: self.rules.lines)
+        state.stamp = try writer.replace(state.stamp, with: state.fileEntries, as: self.rules.lines)
         state.hasChanges = false
       }
     }
   }
-}
 
-/// Replaces an NDJSON file: writes a temporary file beside it, makes that durable, and renames it.
-private enum EntryFileWriter {
-  /// Returns the directory of `path`, with "/" at its end, and the path of the temporary file in it. The same path
-  /// always has the same temporary file, so that the next pull finds the one of a killed pull.
-  private static func locations(of path: String) -> (directory: Substring, temporary: String) {
-    let slash = path.utf8.lastIndex(of: UInt8(ascii: "/"))
-    let directory = slash.map { path[...$0] } ?? "./"
-    let name = slash.map { path[path.utf8.index(after: $0)...] } ?? path[...]
-    let number = SHA256.digest(Array(name.utf8)).bytes.prefix(8).reduce(UInt64(0)) { $0 << 8 | UInt64($1) }
-    return (directory, String(directory) + String(decoding: TemporaryName.make(number), as: UTF8.self))
-  }
-
-  /// Removes the temporary file, unless another pull is writing it.
-  static func removeTemporary(beside path: String, isOurs: Bool = false) {
-    let temporary = locations(of: path).temporary
-    let descriptor = open(PathText.cString(temporary), O_RDONLY | O_NOFOLLOW | O_NONBLOCK | O_CLOEXEC)
-    guard descriptor >= 0 else { return }
-    let file = OpenFile(owning: descriptor)
-    if isOurs || flock(file.descriptor, LOCK_EX | LOCK_NB) == 0 { unlink(PathText.cString(temporary)) }
-  }
-
-  /// - Parameter old: the file that is replaced; nil where there is none.
-  /// - Returns: what identifies the new file.
-  static func replace(
-    _ path: String, _ old: FileStamp?, with entries: SortedEntries, as format: LineFormat
-  ) throws(FileError) -> FileStamp {
-    let (directory, temporary) = locations(of: path)
-    let file = try create(temporary, for: path)
-    do throws(FileError) {
-      try write(entries, as: format, to: file, temporary, modeOf: path)
-      var status = stat()
-      guard (stat(PathText.cString(path), &status) == 0 ? FileStamp(status) : nil) == old else {
-        throw FileError(
-          .changed, path: path,
-          "somebody else changed it during the pull, which therefore wrote nothing; run it again")
+  /// Throws what `publish` would refuse, and writes nothing.
+  func rehearse() async throws {
+    try await FileThreads.run { () throws in
+      try self.state.withLock { state throws in
+        if state.hasChanges { try self.check(state) }
       }
-      guard rename(PathText.cString(temporary), PathText.cString(path)) == 0 else {
-        throw FileError.system("rename", path: path)
-      }
-    } catch {
-      unlink(PathText.cString(temporary))
-      throw error
     }
-    let descriptor = open(PathText.cString(String(directory)), O_RDONLY | O_DIRECTORY | O_CLOEXEC)
-    guard descriptor >= 0 else { throw .system("open", path: String(directory)) }
-    let opened = OpenFile(owning: descriptor)
-    guard fsync(opened.descriptor) == 0 else { throw .system("sync", path: String(directory)) }
-    return FileStamp(try file.status(path: path))
   }
 
-  private static func create(_ temporary: String, for path: String) throws(FileError) -> OpenFile {
-    let descriptor = open(
-      PathText.cString(temporary), O_WRONLY | O_CREAT | O_NOFOLLOW | O_NONBLOCK | O_CLOEXEC, 0o666)
-    guard descriptor >= 0 else { throw .system("create", path: temporary) }
-    let file = OpenFile(owning: descriptor)
-    let isLocked = flock(descriptor, LOCK_EX | LOCK_NB) == 0
-    // Without a name: another pull has just renamed it.
-    guard isLocked, try file.status(path: temporary).st_nlink == 1, ftruncate(descriptor, 0) == 0 else {
-      throw FileError(.refused, path: path, "another pull writes to it; wait until it is over")
+  private func check(_ state: State) throws {
+    if rules.isGuarded {
+      var limit = DeletionLimit(files: before.tree.count, records: before.tree.count)
+      try limit.check(files: state.deletions, records: 0, noun: "entries")
     }
-    return file
-  }
-
-  private static func write(
-    _ entries: SortedEntries, as format: LineFormat, to file: OpenFile, _ temporary: String,
-    modeOf old: String
-  ) throws(FileError) {
-    var status = stat()
-    if stat(PathText.cString(old), &status) == 0 { _ = fchmod(file.descriptor, status.st_mode & 0o777) }
-    var writer = SpillWriter(SpillFile(file, path: temporary))
-    try entries.visitAll { entry throws(FileError) in
-      try writer.append { format.append(entry, to: &$0) }
-    }
-    try writer.flush()
-    guard fsync(file.descriptor) == 0 else { throw .system("sync", path: temporary) }
+    try rules.lines.check(state.fileEntries)
+    try valuesGuard?.check(state.reported, deletions: state.deletions)
   }
 }

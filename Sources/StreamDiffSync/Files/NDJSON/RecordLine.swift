@@ -44,14 +44,19 @@ package enum RecordLine {
     return found
   }
 
-  /// Finds the field by which most of these entries were pushed.
-  static func keyField(of entries: [(key: [UInt8], value: [UInt8])]) -> [UInt8]? {
-    let matches = entries.flatMap { entry in
-      (entry.value.withUnsafeBytes { candidates(in: $0) } ?? []).filter { $0.key == entry.key }.map(\.field)
+  /// The names of a record's fields; none if the line is not a JSON object.
+  static func fieldNames(in line: UnsafeRawBufferPointer) -> Set<[UInt8]> {
+    var names: Set<[UInt8]> = []
+    var scanner = JSONScanner(line)
+    var buffer: [UInt8] = []
+    do throws(JSONProblem) {
+      try forEachMember(&scanner, buffer: &buffer) { name, _ throws(JSONProblem) in
+        names.insert(Array(name))
+      }
+    } catch {
+      return []
     }
-    let votes = Dictionary(matches.map { ($0, 1) }, uniquingKeysWith: +)
-    guard let most = votes.values.max(), 2 * most > entries.count else { return nil }
-    return matches.first { votes[$0] == most }
+    return names
   }
 
   static func describeFields(of line: UnsafeRawBufferPointer) -> String {
