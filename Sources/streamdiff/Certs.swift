@@ -149,7 +149,9 @@ struct Certs: ParsableCommand {
 
     func run() throws {
       let entries: [CertificateDirectory.Entry]
-      do { entries = try CertificateDirectory(common.dir).entries() } catch { throw Exit.because(of: error) }
+      do { entries = try CertificateDirectory(common.dir).entries { Output.complain($0) } } catch {
+        throw Exit.because(of: error)
+      }
       if common.json {
         return Output.print(JSON.object([("certificates", .array(entries.map(Self.json)))]).text)
       }

@@ -3,17 +3,19 @@
 /// The order of lines has no effect. `deny` overrides every other rule. Otherwise the rules that match a caller add up
 /// and replace the role in its certificate. Only `deny` removes the role `node`, so `reader = *` cannot stop a group.
 package struct RolesFile: Hashable, Sendable {
-  package struct Problem: Error, Hashable, CustomStringConvertible {
-    package let line: Int
-    package let detail: String
-    package var description: String { "line \(line): \(detail)" }
-  }
+  package typealias Problem = ConfigurationText.Problem
 
   private struct Rule: Hashable, Sendable {
+    let line: Int
     /// `nil` for `deny`.
     let role: AccessRole?
     let keyspaces: [KeyspaceName]
     let patterns: [NamePattern]
+
+    /// A `deny` rule ignores case, so that a slip in its spelling does not leave a caller in.
+    func matches(_ pattern: NamePattern, anyOf names: [CallerIdentity.Name]) -> Bool {
+      names.contains { pattern.matches($0, ignoringCase: role == nil) }
+    }
   }
 
   private var rules: [Rule] = []
@@ -21,13 +23,11 @@ package struct RolesFile: Hashable, Sendable {
   package init() {}
 
   package init(_ bytes: [UInt8]) throws(Problem) {
-    let text = bytes.dropFirst(bytes.starts(with: [0xef, 0xbb, 0xbf]) ? 3 : 0)
-    let lines = text.split(separator: UInt8(ascii: "\n"), omittingEmptySubsequences: false)
-    for (number, line) in zip(1..., lines) {
-      let content = trimmed(line)
-      guard String(validating: content, as: UTF8.self) != nil,
-        content.allSatisfy({ $0 >= 0x20 || $0 == UInt8(ascii: "\t") })
-      else { throw Problem(line: number, detail: "this is not text; save the file as UTF-8") }
+    for (number, line) in zip(1..., try ConfigurationText.lines(of: bytes)) {
+      let content = trimmed(Array(ConfigurationText.withPlainSpaces(line).utf8)[...])
+      guard content.allSatisfy({ $0 >= 0x20 }) else {
+        throw Problem(line: number, detail: "this is not text; save the file as UTF-8")
+      }
       if content.isEmpty || content.first == UInt8(ascii: "#") { continue }
       rules.append(try Self.rule(content, line: number))
     }
@@ -37,7 +37,7 @@ package struct RolesFile: Hashable, Sendable {
 
   package func rights(of identity: CallerIdentity) -> Rights {
     let matching = rules.filter { rule in
-      rule.patterns.contains { pattern in identity.names.contains(where: pattern.matches) }
+      rule.patterns.contains { rule.matches($0, anyOf: identity.names) }
     }
     var rights = Rights()
     if let role = identity.role, matching.isEmpty || role == .node { rights.grant(role, in: []) }
@@ -48,8 +48,21 @@ package struct RolesFile: Hashable, Sendable {
     return rights
   }
 
+  /// The names that match none of these callers, which may be misspelled.
+  package func names(matchingNoneOf identities: [CallerIdentity]) -> [Problem] {
+    let names = identities.flatMap(\.names)
+    return rules.flatMap { rule in
+      rule.patterns.filter { !rule.matches($0, anyOf: names) }.map {
+        Problem(line: rule.line, detail: "'\($0.text)' matches no certificate")
+      }
+    }
+  }
+
   private static func rule(_ text: ArraySlice<UInt8>, line: Int) throws(Problem) -> Rule {
     let left = text.prefix { $0 != UInt8(ascii: "=") }
+    if let advice = ConfigurationText.invisibleCharacter(in: printable(left)) {
+      throw Problem(line: line, detail: advice)
+    }
     let words = left.split { isBlank($0) || $0 == UInt8(ascii: ",") }.map { printable($0.prefix(160)) }
     guard left.count < text.count, let first = words.first else {
       throw Problem(line: line, detail: "expected ROLE [KEYSPACE, ...] = NAME, ...")
@@ -69,7 +82,8 @@ package struct RolesFile: Hashable, Sendable {
       keyspaces.append(name)
     }
     return Rule(
-      role: role, keyspaces: keyspaces, patterns: try patterns(text.dropFirst(left.count + 1), line: line))
+      line: line, role: role, keyspaces: keyspaces,
+      patterns: try patterns(text.dropFirst(left.count + 1), line: line))
   }
 
   /// Reads names up to the end of the line or a comment.
@@ -79,7 +93,8 @@ package struct RolesFile: Hashable, Sendable {
     var rest = trimmed(text)
     while true {
       let name: ArraySlice<UInt8>
-      if rest.first == quote {
+      let isQuoted = rest.first == quote
+      if isQuoted {
         name = rest.dropFirst().prefix { $0 != quote }
         guard name.count + 2 <= rest.count else { throw Problem(line: line, detail: "a quote is not closed") }
         rest = trimmed(rest.dropFirst(name.count + 2))
@@ -87,7 +102,10 @@ package struct RolesFile: Hashable, Sendable {
         name = rest.prefix { !isBlank($0) && !",#\"'".utf8.contains($0) }
         rest = trimmed(rest.dropFirst(name.count))
       }
-      patterns.append(try NamePattern(name, line: line))
+      guard isQuoted || rest.first != UInt8(ascii: "'") else {
+        throw Problem(line: line, detail: "put double quotes around a name, not single quotes")
+      }
+      patterns.append(try NamePattern(name, isQuoted: isQuoted, line: line))
       if rest.isEmpty || rest.first == UInt8(ascii: "#") { return patterns }
       guard rest.first == UInt8(ascii: ",") else {
         throw Problem(
@@ -98,46 +116,7 @@ package struct RolesFile: Hashable, Sendable {
   }
 }
 
-/// A name with an optional kind and at most one `*`, which stands for any text.
-private struct NamePattern: Hashable, Sendable {
-  private let kind: CallerIdentity.Name.Kind?
-  private let head: [UInt8]
-  /// What follows the `*`; `nil` without one.
-  private let tail: [UInt8]?
-
-  init(_ text: ArraySlice<UInt8>, line: Int) throws(RolesFile.Problem) {
-    let (kind, value) = CallerIdentity.Name.Kind.split(text)
-    guard !value.isEmpty else { throw .init(line: line, detail: "a name is missing") }
-    let address = kind == nil || kind == .ip ? IPAddress(printable(value)) : nil
-    // A misspelled prefix would match no caller, and a `deny` rule would silently have no effect.
-    let separator = value.drop { !":=".utf8.contains($0) }
-    guard kind != nil || address != nil || separator.isEmpty || separator.starts(with: "://".utf8) else {
-      throw .init(
-        line: line,
-        detail: "'\(printable(text.prefix(160)))': the prefixes are CN=, DNS:, IP:, URI: and email:")
-    }
-    let canonical = Array((address?.description ?? printable(value)).utf8)
-    let parts = canonical.split(separator: UInt8(ascii: "*"), omittingEmptySubsequences: false)
-    guard parts.count <= 2 else { throw .init(line: line, detail: "a name can have only one *") }
-    self.kind = kind
-    head = Array(parts[0])
-    tail = parts.count == 2 ? Array(parts[1]) : nil
-  }
-
-  func matches(_ name: CallerIdentity.Name) -> Bool {
-    guard kind == nil || kind == name.kind else { return false }
-    func folded(_ byte: UInt8) -> UInt8 {
-      name.kind == .dns && (UInt8(ascii: "A")...UInt8(ascii: "Z")).contains(byte) ? byte | 0x20 : byte
-    }
-    func same(_ a: UInt8, _ b: UInt8) -> Bool { folded(a) == folded(b) }
-    let bytes = name.value.utf8
-    guard let tail else { return bytes.elementsEqual(head, by: same) }
-    return bytes.count >= head.count + tail.count && bytes.starts(with: head, by: same)
-      && bytes.reversed().starts(with: tail.reversed(), by: same)
-  }
-}
-
-private func isBlank(_ byte: UInt8) -> Bool { " \t\r".utf8.contains(byte) }
+private func isBlank(_ byte: UInt8) -> Bool { byte == UInt8(ascii: " ") }
 
 private func trimmed(_ text: ArraySlice<UInt8>) -> ArraySlice<UInt8> {
   var text = text.drop(while: isBlank)

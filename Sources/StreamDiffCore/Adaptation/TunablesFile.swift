@@ -24,24 +24,17 @@ public struct TunablesFile: Sendable {
   /// The first is for all peers. It has no header, and is always there.
   private var sections = [Section()]
 
-  private static let byteOrderMark: [UInt8] = [0xef, 0xbb, 0xbf]
-
   public init() {}
 
   // MARK: Reading
 
   /// - Throws: the first mistake, with its line.
   public init(_ bytes: [UInt8]) throws(Problem) {
-    // Some editors begin with a byte order mark.
-    var rest = bytes.starts(with: Self.byteOrderMark) ? bytes.dropFirst(Self.byteOrderMark.count) : bytes[...]
-    var number = 0
-    while !rest.isEmpty {
-      let next = rest.prefix { $0 != UInt8(ascii: "\n") }
-      rest = rest.dropFirst(next.count + 1)
-      number += 1
-      guard let line = String(validating: next, as: UTF8.self) else {
-        throw Problem(line: number, detail: "is not UTF-8")
-      }
+    let lines: [String]
+    do { lines = try ConfigurationText.lines(of: bytes) } catch {
+      throw Problem(line: error.line, detail: error.detail)
+    }
+    for (number, line) in zip(1..., lines) {
       do throws(TunableError) {
         try read(line)
       } catch {
@@ -52,6 +45,7 @@ public struct TunablesFile: Sendable {
 
   private mutating func read(_ line: String) throws(TunableError) {
     let words = Self.words(line)
+    if let advice = ConfigurationText.invisibleCharacter(in: words) { throw TunableError(nil, advice) }
     if words.first == "[" {
       let section = try Self.section(words, header: line)
       guard !section.isIgnored else { return sections.append(section) }
@@ -66,8 +60,8 @@ public struct TunablesFile: Sendable {
     guard let equals = words.firstIndex(of: "=") else {
       throw TunableError(nil, "'\(words)' is neither NAME = VALUE nor [peer ADDRESS]")
     }
-    let tunable = try Tunable(named: String(Self.trimmed(words[..<equals])))
-    let value = String(Self.trimmed(words[words.index(after: equals)...]))
+    let tunable = try Tunable(named: ConfigurationText.trimmed(words[..<equals]))
+    let value = ConfigurationText.trimmed(words[words.index(after: equals)...])
     if let earlier = sections[last].index(of: tunable) {
       let number = firstLine(of: last) + earlier
       throw TunableError(tunable, "\(tunable.rawValue) is set in line \(number) already")
@@ -75,12 +69,12 @@ public struct TunablesFile: Sendable {
     sections[last].append(Line(text: line, tunable: tunable, value: try tunable.normal(value)))
   }
 
-  private static func section(_ words: Substring, header: String) throws(TunableError) -> Section {
+  private static func section(_ words: String, header: String) throws(TunableError) -> Section {
     let prefix = "[peer "
     guard words.hasPrefix(prefix), words.hasSuffix("]") else {
       throw TunableError(nil, "'\(words)' is not [peer ADDRESS]")
     }
-    let text = trimmed(words.dropFirst(prefix.count).dropLast())
+    let text = ConfigurationText.trimmed(words.dropFirst(prefix.count).dropLast())[...]
     if TuningPeer.isConnection(text) { return Section(ignoring: header) }
     return Section(peer: try TuningPeer(text), header: header)
   }
@@ -172,13 +166,8 @@ public struct TunablesFile: Sendable {
   // MARK: Text
 
   /// The line without comment and surrounding space.
-  private static func words(_ line: String) -> Substring { trimmed(line.prefix { $0 != "#" }) }
-
-  private static func trimmed(_ text: Substring) -> Substring {
-    let isSpace: (Character) -> Bool = { $0 == " " || $0 == "\t" || $0 == "\r" }
-    var text = text.drop(while: isSpace)
-    while let last = text.last, isSpace(last) { text.removeLast() }
-    return text
+  private static func words(_ line: String) -> String {
+    ConfigurationText.trimmed(ConfigurationText.withPlainSpaces(line.prefix { $0 != "#" }))
   }
 
   private struct Line {
@@ -187,7 +176,7 @@ public struct TunablesFile: Sendable {
     var tunable: Tunable?
     var value = ""
 
-    var isBlank: Bool { TunablesFile.trimmed(text[...]).isEmpty }
+    var isBlank: Bool { ConfigurationText.trimmed(text).isEmpty }
   }
 
   private struct Section {

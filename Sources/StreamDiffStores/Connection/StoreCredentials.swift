@@ -1,3 +1,4 @@
+import StreamDiffCore
 import StreamDiffSync
 import StreamDiffTransport
 
@@ -39,12 +40,13 @@ package struct StoreCredentials: Sendable {
 
   /// - Throws: `.unsuitable` with the number of the faulty line, but none of its text.
   package init(parsing bytes: [UInt8], path: String) throws(StoreError) {
-    let mark: [UInt8] = [0xef, 0xbb, 0xbf]
     let directory = path.lastIndex(of: "/").map { String(path[...$0]) } ?? ""
-    let lines = bytes.dropFirst(bytes.starts(with: mark) ? mark.count : 0)
-      .split(separator: UInt8(ascii: "\n"), omittingEmptySubsequences: false)
+    let lines: [String]
+    do { lines = try ConfigurationText.lines(of: bytes) } catch {
+      throw StoreError(.unsuitable, "\(path), \(error)")
+    }
     for (index, line) in lines.enumerated() {
-      do { try take(line, directory: directory) } catch {
+      do { try take(ConfigurationText.trimmed(line), directory: directory) } catch {
         throw StoreError(.unsuitable, "\(path), line \(index + 1): \(error)")
       }
     }
@@ -64,42 +66,47 @@ package struct StoreCredentials: Sendable {
     return login
   }
 
-  private mutating func take(_ bytes: ArraySlice<UInt8>, directory: String) throws(StoreError) {
-    let line = try Self.trimmed(bytes)
+  private mutating func take(_ line: String, directory: String) throws(StoreError) {
     guard !line.isEmpty, !line.hasPrefix("#") else { return }
-    if line.hasPrefix("["), line.hasSuffix("]") {
-      return sections.append((try StoreAddress(String(line.dropFirst().dropLast())), Login()))
+    let isSection = line.hasPrefix("[") && line.hasSuffix("]")
+    let scalars = line.unicodeScalars
+    let equals = scalars.firstIndex(of: "=")
+    let name = ConfigurationText.trimmed(Substring(scalars[..<(equals ?? scalars.endIndex)]))
+    var value = ConfigurationText.trimmed(Substring(scalars[(equals ?? scalars.endIndex)...].dropFirst()))
+    let isQuoted = value.count >= 2 && value.hasPrefix("\"") && value.hasSuffix("\"")
+    if let advice = ConfigurationText.invisibleCharacter(in: isQuoted ? name : line) {
+      throw StoreError(.unsuitable, "\(advice), or put double quotes around a value that needs it")
     }
-    guard let equals = bytes.firstIndex(of: UInt8(ascii: "=")) else {
-      throw StoreError(.unsuitable, "expected NAME = VALUE or [STORE]")
+    if isSection {
+      let address = try StoreAddress(ConfigurationText.trimmed(line.dropFirst().dropLast()))
+      guard !sections.contains(where: { $0.address == address }) else {
+        throw StoreError(
+          .unsuitable, "an earlier section has the same address, so this one would never apply")
+      }
+      return sections.append((address, Login()))
     }
-    var value = try Self.trimmed(bytes[(equals + 1)...])
-    if value.count >= 2, value.hasPrefix("\""), value.hasSuffix("\"") {
+    guard equals != nil else { throw StoreError(.unsuitable, "expected NAME = VALUE or [STORE]") }
+    if isQuoted {
       value = String(value.dropFirst().dropLast())
+    } else if zip(value, value.dropFirst()).contains(where: { $0.isWhitespace && $1 == "#" }),
+      name != "password"
+    {
+      throw StoreError(.unsuitable, "put a comment on a line of its own, or double quotes around the value")
     }
     guard !value.isEmpty else { throw StoreError(.unsuitable, "the value is empty") }
     let path = value.hasPrefix("/") ? value : directory + value
     var login = sections.last?.login ?? fallback
-    switch try Self.trimmed(bytes[..<equals]) {
+    switch name {
     case "user": login.user = value
     case "password": login.password = value
     case "ca": login.ca = path
     case "cert": login.certificate = path
     case "key": login.key = path
-    case "insecure" where Bool(value) != nil: login.allowsCleartext = value == "true"
+    case "insecure" where Bool(value.lowercased()) != nil: login.allowsCleartext = value.lowercased() == "true"
     default:
       throw StoreError(
         .unsuitable, "the settings are user, password, ca, cert, key and insecure (true or false)")
     }
     if sections.isEmpty { fallback = login } else { sections[sections.count - 1].login = login }
-  }
-
-  private static func trimmed(_ bytes: ArraySlice<UInt8>) throws(StoreError) -> String {
-    var bytes = bytes.drop { $0 <= 0x20 }
-    while let last = bytes.last, last <= 0x20 { bytes.removeLast() }
-    guard let text = String(validating: bytes, as: UTF8.self) else {
-      throw StoreError(.unsuitable, "the text is not UTF-8")
-    }
-    return text
   }
 }

@@ -25,7 +25,8 @@ package final class Certificate: @unchecked Sendable, Equatable {
   }
 
   /// Reads every certificate of a PEM file, at least one. A damaged one is an error: skipping it would drop a CA.
-  static func all(in pem: [UInt8], path: String) throws(TLSError) -> [Certificate] {
+  static func all(in file: [UInt8], path: String) throws(TLSError) -> [Certificate] {
+    let pem = try tidiedPEM(file, path: path)
     let found = MemoryBIO.reading(pem) { bio in
       var found: [Certificate] = []
       while let next = PEM_read_bio_X509(bio, nil, { _, _, _, _ in -1 }, nil) {
@@ -33,7 +34,11 @@ package final class Certificate: @unchecked Sendable, Equatable {
       }
       return found
     }
-    guard found.count >= pem.ranges(of: Array("BEGIN CERTIFICATE-".utf8)).count else {
+    // Either marker shows that a certificate was meant, even if an editor has replaced its dashes.
+    let markers = ["BEGIN CERTIFICATE", "END CERTIFICATE"].map { marker in
+      pem.ranges(of: Array(marker.utf8)).count { !" \n".utf8.contains(pem[$0.upperBound]) }
+    }
+    guard markers.allSatisfy({ found.count >= $0 }) else {
       throw TLSError("\(path): certificate \(found.count + 1) is damaged or incomplete")
     }
     guard !found.isEmpty else { throw TLSError("\(path) holds no certificate in PEM format") }
@@ -168,7 +173,8 @@ final class PrivateKey {
     pointer = key
   }
 
-  init(pem: [UInt8], path: String) throws(TLSError) {
+  init(pem file: [UInt8], path: String) throws(TLSError) {
+    let pem = try tidiedPEM(file, path: path)
     // Without a callback, libcrypto would ask for a passphrase on the terminal.
     let key = MemoryBIO.reading(pem) { PEM_read_bio_PrivateKey($0, nil, { _, _, _, _ in -1 }, nil) }
     guard let key else { throw TLSError("\(path) holds no unencrypted private key in PEM format") }
@@ -183,6 +189,12 @@ final class PrivateKey {
     defer { ERR_clear_error() }
     return X509_check_private_key(certificate.pointer, pointer) == 1
   }
+}
+
+/// - Returns: lines that each end with a line feed.
+private func tidiedPEM(_ file: [UInt8], path: String) throws(TLSError) -> [UInt8] {
+  guard !ConfigurationText.isUTF16(file) else { throw TLSError("\(path): \(ConfigurationText.utf16Advice)") }
+  return ConfigurationText.tidied(file)
 }
 
 /// Connects byte arrays to libcrypto's stream functions.

@@ -77,7 +77,8 @@ package struct CertificateDirectory {
   }
 
   /// Describes each CA in `ca.crt` and the first certificate of every other `.crt` file.
-  package func entries() throws(TLSError) -> [Entry] {
+  /// - Parameter warn: gets each name in `roles.conf` that matches none of these certificates.
+  package func entries(warn: (String) -> Void) throws(TLSError) -> [Entry] {
     let trusted = try authorities()
     let rolesPath = "\(path)/\(TLSFiles.rolesName)"
     let roles = try RolesFile(try CredentialFile.readIfPresent(rolesPath) ?? [], path: rolesPath)
@@ -100,6 +101,8 @@ package struct CertificateDirectory {
       }
       entries.append(entry)
     }
+    let holders = entries.filter { $0.rights != nil }.compactMap(\.certificate).map(trusted.identity)
+    for problem in roles.names(matchingNoneOf: holders) { warn("\(rolesPath), \(problem) in this directory") }
     return entries
   }
 
