@@ -151,6 +151,9 @@ struct PullTransfer {
     let wasEmpty = sink.before.tree.count == 0
     var isRefused = false
     do {
+      if let name = rules.singleFile, let mode = sink.before.record(of: name)?.mode {
+        try await SingleFileMode.compare(mode, of: dest, with: name, in: keyspace, client, observer)
+      }
       if options.isDryRun {
         var result = try await preview(sink.before, sink.kind, rules, client)
         if result.refusal == nil {

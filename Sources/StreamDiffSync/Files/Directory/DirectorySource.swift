@@ -47,6 +47,20 @@ public struct DirectorySource: SyncSource {
   /// The size of all files together.
   public var fileBytes: UInt64 { content.fileBytes }
 
+  func mode(of path: [UInt8]) -> UInt16? { content.entry(path)?.mode }
+
+  /// The same content as if the file at `path` had this mode.
+  func withMode(_ mode: UInt16, of path: [UInt8]) -> DirectorySource {
+    var changed = self
+    changed.content = DirectoryContent(
+      content.entries.map { entry in
+        var entry = entry
+        if entry.path == path { entry.mode = mode }
+        return entry
+      })
+    return changed
+  }
+
   /// Finds the setuid and setgid bits of a file in the keyspace where `operation` would change nothing else of it.
   ///
   /// - Returns: the bits that are set there; nil where the records differ in anything else.
