@@ -1,3 +1,4 @@
+import CLinux
 import Glibc
 
 /// The file system of this machine. Paths may be relative to the working directory.
@@ -71,9 +72,29 @@ public struct PosixFileSystem: FileSystem {
       return
     }
     _ = chown(path, status.st_uid, status.st_gid)
+    try copyAccessList(of: old, to: path)
     // After `chown`, which may clear bits of the mode.
     guard chmod(path, status.st_mode & 0o7777) == 0 else {
       throw StorageError(errno: errno, path: path, "change mode")
+    }
+  }
+
+  /// With an ACL, the group bits of a mode are its mask. The mode alone would give those rights to the owning group.
+  private func copyAccessList(of old: String, to path: String) throws(StorageError) {
+    let name = "system.posix_acl_access"
+    var list = [UInt8](repeating: 0, count: 64 << 10)  // XATTR_SIZE_MAX
+    let count = list.withUnsafeMutableBytes { getxattr(old, name, $0.baseAddress, $0.count) }
+    if count >= 0 {
+      guard setxattr(path, name, list, count, 0) == 0 else {
+        throw StorageError(errno: errno, path: path, "set the ACL")
+      }
+    } else if errno == ENODATA {
+      // The new file may have inherited one from its directory.
+      guard removexattr(path, name) == 0 || errno == ENODATA || errno == ENOTSUP else {
+        throw StorageError(errno: errno, path: path, "remove the ACL")
+      }
+    } else if errno != ENOTSUP {
+      throw StorageError(errno: errno, path: old, "read the ACL")
     }
   }
 
