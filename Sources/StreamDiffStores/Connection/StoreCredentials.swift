@@ -102,7 +102,8 @@ package struct StoreCredentials: Sendable {
     case "ca": login.ca = path
     case "cert": login.certificate = path
     case "key": login.key = path
-    case "insecure" where Bool(value.lowercased()) != nil: login.allowsCleartext = value.lowercased() == "true"
+    case "insecure" where Bool(value.lowercased()) != nil:
+      login.allowsCleartext = value.lowercased() == "true"
     default:
       throw StoreError(
         .unsuitable, "the settings are user, password, ca, cert, key and insecure (true or false)")
