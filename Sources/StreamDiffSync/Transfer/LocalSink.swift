@@ -14,7 +14,7 @@ enum LocalSink {
     return try await observer.show(.scan(meter)) {
       switch kind {
       case .plain:
-        let sink = try await openLines(path, rules, meter, client)
+        let sink = try await openLines(path, rules, meter, client, observer)
         if sink.isCut { observer.warn("the last line of \(path) is incomplete, and counts as missing") }
         if let count = sink.valuesGuard?.repeatedLines, count > 0 {
           observer.warn(
@@ -36,14 +36,21 @@ enum LocalSink {
   /// Reads a file of NDJSON. If the keys of its lines depend on which key field is the real one, asks the keyspace for
   /// more evidence and reads the file again.
   private static func openLines(
-    _ path: String, _ rules: PullRules, _ meter: ScanMeter, _ client: StreamDiffClient
+    _ path: String, _ rules: PullRules, _ meter: ScanMeter, _ client: StreamDiffClient,
+    _ observer: any TransferObserver
   ) async throws -> NDJSONSink {
     var sink = try await NDJSONSink.open(path, rules: rules, meter: meter)
     if case .values(let format) = rules.lines, let lines = sink.valuesGuard,
       try await FileThreads.run({ () throws in try lines.hasAmbiguousLines() })
     {
       var rules = rules
-      rules.lines = .values(try await format.narrowed(client))
+      let narrowed = try await format.narrowed(client)
+      if narrowed.keyFields.count > 1 {
+        observer.warn(
+          "several fields fit the keys, so a line in which they differ counts as deleted; --key names the field"
+        )
+      }
+      rules.lines = .values(narrowed)
       sink = try await NDJSONSink.open(path, rules: rules, meter: meter)
     }
     if let lines = sink.valuesGuard { try await FileThreads.run { () throws in try lines.checkKeptLines() } }
