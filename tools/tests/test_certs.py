@@ -75,6 +75,26 @@ def test_show_lists_roles_expiry_and_problems(authority):
     assert "no certificate" in shown["junk.crt"]["problem"]
 
 
+def test_show_applies_pasted_rules_and_names_those_without_a_certificate(authority):
+    authority.client("bob")
+    authority.roles.write_text("deny =\u00a0bob\ndeny = bob.crt\n")
+    shown = run("certs", "show", authority.directory)
+    assert "locked out" in shown.stdout
+    assert shown.stderr.count("matches no certificate") == 1 and "line 2: 'bob.crt'" in shown.stderr
+
+
+def test_a_pasted_certificate_is_read_or_refused_but_never_skipped(authority, tmp_path):
+    first, second = authority.ca.read_text(), Authority(tmp_path / "other").ca.read_text()
+    for pasted in (second.replace(" ", "\u00a0"), second.replace("\n", "\r"), "  " + second.replace("\n", "\n  ")):
+        authority.ca.write_text(first + pasted)
+        assert len(run_json("certs", "show", authority.directory)["certificates"]) == 2
+    for damaged in (second.replace("-----", "\u2014\u2013"), second.split("\n", 1)[1]):
+        authority.ca.write_text(first + damaged)
+        assert "certificate 2 is damaged" in run("certs", "show", authority.directory, codes=(5,)).stderr
+    authority.ca.write_text(first, encoding="utf-16")
+    assert "UTF-16" in run("certs", "show", authority.directory, codes=(5,)).stderr
+
+
 def test_a_server_with_wrong_files_says_why_and_creates_nothing(authority, tmp_path):
     node = authority.node()
     alice = authority.client("alice")
