@@ -1,6 +1,7 @@
 import ArgumentParser
 import StreamDiffCore
 import StreamDiffService
+import StreamDiffTransport
 
 struct Member: AsyncParsableCommand {
   static let configuration = CommandConfiguration(
@@ -141,6 +142,7 @@ struct Member: AsyncParsableCommand {
     func run(_ server: ServerOptions, _ body: () async throws -> Void) async throws {
       let end = ContinuousClock.now + wait.duration
       var told = ""
+      var backoff = Backoff(from: .milliseconds(100), to: .milliseconds(400))
       while true {
         do { return try await body() } catch let failure as ClientFailure
           where failure.isTransient && .now < end
@@ -150,7 +152,7 @@ struct Member: AsyncParsableCommand {
           }
           told = failure.detail
         }
-        try await Task.sleep(for: .milliseconds(200))
+        try await backoff.wait()
       }
     }
   }

@@ -1,5 +1,6 @@
 import StreamDiffCore
 import StreamDiffStorage
+import StreamDiffTransport
 import StreamDiffWire
 
 /// The sizes and roots of a replica's keyspaces, for scrapes and the page.
@@ -27,11 +28,8 @@ final class KeyspaceCache: Sendable {
   /// - Returns: `nil` until the first refresh has succeeded.
   func keyspaces() async -> [StatusResponse.KeyspaceStatus]? {
     refreshIfDue()
-    await withTaskGroup(of: Void.self) { [state] tasks in
-      tasks.addTask { _ = try? await state.waitUnlessCancelled { $0.isRefreshing ? nil : true } }
-      tasks.addTask { try? await Task.sleep(for: Self.timeout) }
-      await tasks.next()
-      tasks.cancelAll()
+    _ = try? await withDeadline(.now + Self.timeout) { [state] in
+      try await state.waitUnlessCancelled { $0.isRefreshing ? nil : true }
     }
     return state.withLock { $0.keyspaces }
   }

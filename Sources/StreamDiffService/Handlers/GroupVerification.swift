@@ -39,16 +39,11 @@ struct GroupVerification {
       let (agreement, now) = (replica.agreement.withLock { $0 }, excused)
       if isComplete(agreement, since: mark, without: now) { break }
       let wanted = mark
-      await withTaskGroup(of: Void.self) { group in
-        group.addTask {
-          _ = try? await replica.agreement.waitUnlessCancelled {
-            $0.reports.count != agreement.reports.count || isComplete($0, since: wanted, without: now)
-              ? () : nil
-          }
+      try await withDeadline(.now + Self.look) {
+        try await replica.agreement.waitUnlessCancelled {
+          $0.reports.count != agreement.reports.count || isComplete($0, since: wanted, without: now)
+            ? true : nil
         }
-        group.addTask { try? await Task.sleep(for: Self.look) }
-        await group.next()
-        group.cancelAll()
       }
       try Task.checkCancellation()
     }

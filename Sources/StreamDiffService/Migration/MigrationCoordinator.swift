@@ -3,11 +3,14 @@ import StreamDiffCore
 import StreamDiffStorage
 import StreamDiffStores
 import StreamDiffSync
+import StreamDiffTransport
 
 /// Runs one migration for one term of leadership: epoch after epoch, and within each the copier and the shadow reader.
 final class MigrationCoordinator: Sendable {
-  private static let firstRetryDelay = Duration.milliseconds(25)
-  private static let maximumRetryDelay = Duration.seconds(1)
+  private static let epochBackoff = Backoff(from: .milliseconds(25), to: .seconds(1))
+  /// A new copier may begin with a pass over the store, so it does not follow a failed one sooner than this.
+  private static let copyPause = Duration.seconds(1)
+  private static let pollInterval = Duration.milliseconds(25)
 
   let progress: MigrationProgress
   let shadow: ShadowReader
@@ -37,15 +40,14 @@ final class MigrationCoordinator: Sendable {
     await ReadPool.onOwnThread {
       // The index outlives epochs, so that a pass after a gap can tell direct writes from the copy's lag.
       var index: StoreIndex?
-      var delay = Self.firstRetryDelay
+      var backoff = Self.epochBackoff
       while !Task.isCancelled, let record {
         let start = ContinuousClock.now
         do { try await runEpoch(after: record, &index) } catch {
           if !Task.isCancelled { progress.failed(error) }
         }
-        if start.duration(to: .now) > Self.maximumRetryDelay { delay = Self.firstRetryDelay }
-        try? await Task.sleep(for: delay)
-        delay = min(delay * 2, Self.maximumRetryDelay)
+        backoff.reset(ifAttemptLasted: start.duration(to: .now))
+        try? await backoff.wait()
       }
     }
   }
@@ -94,7 +96,7 @@ final class MigrationCoordinator: Sendable {
       var nextAttempt = ContinuousClock.now
       while true {
         guard try link.check().suspension == nil, .now >= nextAttempt else {
-          try await Task.sleep(for: Self.firstRetryDelay)
+          try await Task.sleep(for: Self.pollInterval)
           continue
         }
         do { try await copy(over: link, &index) } catch {
@@ -102,7 +104,7 @@ final class MigrationCoordinator: Sendable {
           if !Task.isCancelled { progress.failed(error) }
         }
         progress.stoppedFollowing()
-        nextAttempt = .now + Self.maximumRetryDelay
+        nextAttempt = .now + Self.copyPause
       }
     } catch {
       link.end(because: error)

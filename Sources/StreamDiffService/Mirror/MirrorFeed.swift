@@ -1,4 +1,5 @@
 import StreamDiffCore
+import StreamDiffTransport
 import StreamDiffWire
 
 /// Fills a mirror's backlog from a watch, also while a round is being sent.
@@ -46,11 +47,8 @@ struct MirrorFeed: Sendable {
   }
 
   func waitForWork(after position: LogIndex, until deadline: ContinuousClock.Instant) async throws {
-    try await withThrowingTaskGroup(of: Void.self) { group in
-      defer { group.cancelAll() }
-      group.addTask { try await state.waitUnlessCancelled { $0.backlog.hasWork(after: position) ? () : nil } }
-      group.addTask { try await Task.sleep(until: deadline) }
-      try await group.next()
+    try await withDeadline(deadline) {
+      try await state.waitUnlessCancelled { $0.backlog.hasWork(after: position) ? true : nil }
     }
   }
 }

@@ -181,16 +181,11 @@ extension PeerNetwork {
   /// Waits for the end of a connection to a replica that was refused. It may refuse this one.
   private func hearRefusal(on stream: some PeerStream, by sender: NodeID, isStranger: Bool) async {
     let report = isStranger ? handlers.refusedByStranger : handlers.refused
-    await withTaskGroup(of: Void.self) { group in
-      group.addTask {
-        while let bytes = try? await stream.next() {
-          guard case .refusal(let refusal)? = try? PeerMessage(decoding: bytes) else { continue }
-          report(refusal, sender)
-        }
+    _ = try? await withDeadline(.now + Self.lastWords) {
+      while let bytes = try? await stream.next() {
+        guard case .refusal(let refusal)? = try? PeerMessage(decoding: bytes) else { continue }
+        report(refusal, sender)
       }
-      group.addTask { try? await Task.sleep(for: Self.lastWords) }
-      await group.next()
-      group.cancelAll()
     }
   }
 

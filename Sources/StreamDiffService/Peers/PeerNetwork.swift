@@ -11,8 +11,8 @@ import Synchronization
 /// The replica with the greater node id connects. The other one does too when nobody has come for a while: so a copy that was
 /// started beside its original reaches the others, and learns that it is one.
 public final class PeerNetwork: PeerLinks {
-  /// How long to wait before the next attempt to connect; each wait is twice the one before.
-  private static let retryWaits = Duration.milliseconds(100)...Duration.milliseconds(400)
+  /// Stays below the election timeout, so that a restarted replica hears its leader in time.
+  private static let redial = Backoff(from: .milliseconds(75), to: .milliseconds(300))
   /// How long the replica with the lower node id waits for the other one to connect.
   private static let patience = Duration.seconds(3)
   private static let promiseInterval = Duration.seconds(1)
@@ -123,18 +123,17 @@ public final class PeerNetwork: PeerLinks {
     let key = PeerLink.Key(node: peer.node, lane: lane)
     var patience = atOnce || node > peer.node ? Duration.zero : Self.patience
     var wait = Duration.zero
+    var backoff = Self.redial
     while true {
-      do { try await untilMissing(key, for: patience + wait * Double.random(in: 0.5...1)) } catch { return }
+      do { try await untilMissing(key, for: patience + wait) } catch { return }
       patience = node > peer.node ? .zero : Self.patience
       let began = now
       do { try await connect(to: peer, lane) } catch {
         dialFailures.add(1)
         note(error, for: key)
       }
-      // After a connection that lasted, the next one is made soon.
-      let lasted = now - began > Self.retryWaits.upperBound
-      wait = lasted ? Self.retryWaits.lowerBound : wait * 2
-      wait = min(max(wait, Self.retryWaits.lowerBound), Self.retryWaits.upperBound)
+      backoff.reset(ifAttemptLasted: now - began)
+      wait = backoff.next()
     }
   }
 

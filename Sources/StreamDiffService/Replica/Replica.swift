@@ -3,6 +3,7 @@ public import Logging
 public import StreamDiffCore
 public import StreamDiffReplica
 public import StreamDiffStorage
+import StreamDiffTransport
 import Synchronization
 
 /// A replica with a data directory, on threads of its own. A proposal goes through the log, is committed and applied to the
@@ -107,13 +108,7 @@ public final class Replica: Sendable {
   /// - Throws: why it does not, if that takes longer than 5 s, or why the replica has failed.
   public func waitForLeader() async throws {
     if parts.groupTime(at: .zero) == nil, !parts.hasPeers {
-      let (status, patience) = (status, Self.patience)
-      await withTaskGroup(of: Void.self) { group in
-        group.addTask { try? await status.waitForLeader() }
-        group.addTask { try? await Task.sleep(for: patience) }
-        await group.next()
-        group.cancelAll()
-      }
+      _ = try? await withDeadline(.now + Self.patience) { [status] in try await status.waitForLeader() }
     }
     if let reason = status.failure ?? status.withdrawal { throw reason }
     if let refusalToLead { throw refusalToLead }

@@ -3,6 +3,7 @@ import Logging
 import StreamDiffCore
 import StreamDiffReplica
 import StreamDiffStorage
+import StreamDiffTransport
 import StreamDiffWire
 
 /// Takes and deletes a server's snapshots on its own thread, in the order of their marks. It outlives repairs.
@@ -125,19 +126,13 @@ final class SnapshotKeeper: Sendable {
 
   /// Waits until no job for a snapshot is left.
   func settle(_ index: LogIndex) async throws {
-    try await withThrowingTaskGroup(of: Void.self) { [state] group in
-      defer { group.cancelAll() }
-      group.addTask {
-        try await state.waitUnlessCancelled { state -> Void? in
-          state.jobs.contains { $0.index == index } ? nil : ()
-        }
+    let settled = try await withDeadline(.now + Self.callTimeout) { [state] in
+      try await state.waitUnlessCancelled { state -> Bool? in
+        state.jobs.contains { $0.index == index } ? nil : true
       }
-      group.addTask {
-        try await Task.sleep(for: Self.callTimeout)
-        throw GRPCStatus(
-          .internal, "snapshot \(index.rawValue) timed out after \(TimeSpan(Self.callTimeout))")
-      }
-      try await group.next()
+    }
+    guard settled != nil else {
+      throw GRPCStatus(.internal, "snapshot \(index.rawValue) timed out after \(TimeSpan(Self.callTimeout))")
     }
   }
 

@@ -1,5 +1,6 @@
 import DequeModule
 import StreamDiffCore
+import StreamDiffTransport
 
 /// The changed keys that a feed has not read yet, oldest first.
 package final class ChangeQueue: Sendable {
@@ -96,16 +97,9 @@ package final class ChangeQueue: Sendable {
   /// - Returns: `false` after the timeout or a cancellation.
   private func wait(_ timeout: Duration, until condition: @escaping @Sendable (State) -> Bool) async -> Bool {
     if state.withLock({ condition($0) }) { return true }
-    return await withTaskGroup(of: Bool.self) { [state] group in
-      group.addTask {
-        (try? await state.waitUnlessCancelled { $0.failure != nil || condition($0) ? true : nil }) ?? false
-      }
-      group.addTask {
-        try? await Task.sleep(for: timeout)
-        return false
-      }
-      defer { group.cancelAll() }
-      return await group.next() ?? false
+    let isMet = try? await withDeadline(.now + timeout) { [state] in
+      try await state.waitUnlessCancelled { $0.failure != nil || condition($0) ? true : nil }
     }
+    return isMet ?? false
   }
 }

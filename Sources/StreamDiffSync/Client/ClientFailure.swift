@@ -39,9 +39,18 @@ public struct ClientFailure: Error, Hashable, Sendable, CustomStringConvertible 
   /// Whether another attempt may succeed.
   public let isTransient: Bool
   public let reason: Reason?
+  /// Whether a continuous transfer (a watch, a mirror or `--follow`) tries again. Besides transient failures, it outlasts
+  /// those that last too long for a single command to wait, such as a server's full disk.
+  package private(set) var isResumable: Bool
+
+  /// A full disk or queue passes, a server or proxy may reset a stream, and the next attempt has a new session.
+  private static let resumableCodes: Set<GRPCStatusCode> = [
+    .resourceExhausted, .cancelled, .aborted, .internal,
+  ]
 
   public init(_ kind: Kind, _ detail: String, isTransient: Bool = false, reason: Reason? = nil) {
     (self.kind, self.detail, self.isTransient, self.reason) = (kind, detail, isTransient, reason)
+    isResumable = isTransient
   }
 
   public var description: String { detail }
@@ -50,7 +59,9 @@ public struct ClientFailure: Error, Hashable, Sendable, CustomStringConvertible 
   public init(_ error: any Error) {
     switch error {
     case let error as ClientFailure: self = error
-    case let error as RPCError: self.init(rpc: error)
+    case let error as RPCError:
+      self.init(rpc: error)
+      if Self.resumableCodes.contains(error.status.code) { isResumable = true }
     case let error as GRPCStatus: self.init(status: error)
     case let error as FileError:
       let isRefusal = error.code == .tooLarge || error.code == .refused

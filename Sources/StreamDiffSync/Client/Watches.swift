@@ -19,12 +19,14 @@ extension StreamDiffClient {
       keyspace: keyspace.description, prefix: prefix, after: index.map { max($0, LogIndex(1)) } ?? .zero,
       keysOnly: keysOnly)
     var hasBegun = false
+    var backoff = Backoff.resume
     while true {
       var isVisiting = false
       do {
         let (stream, first) = try await openWatch(request)
         defer { stream.cancel() }
         hasBegun = true
+        backoff.reset()
         var update = first
         while true {
           isVisiting = true
@@ -42,9 +44,7 @@ extension StreamDiffClient {
           throw Self.watchFailure(error)
         }
       }
-      do { try await Task.sleep(for: .milliseconds(Int.random(in: 50...150))) } catch {
-        throw ClientFailure(error)
-      }
+      do { try await backoff.wait() } catch { throw ClientFailure(error) }
     }
   }
 
@@ -72,11 +72,10 @@ extension StreamDiffClient {
     return try WatchUpdate(decoding: bytes)
   }
 
-  /// A server cancels a stream that is not read, and refuses updates while its send buffers are full.
+  /// A watch has no way to warn its caller, so it reports damaged data instead of trying again.
   private static func canResume(after error: any Error) -> Bool {
-    if ServerFailure(error) != nil { return true }
-    guard case RPCError.status(let status, _) = error else { return false }
-    return status.code == .cancelled || status.code == .resourceExhausted
+    let failure = ClientFailure(error)
+    return failure.isResumable && failure.kind != .verification
   }
 
   private static func watchFailure(_ error: any Error) -> ClientFailure {

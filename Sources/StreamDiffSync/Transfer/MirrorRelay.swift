@@ -138,10 +138,6 @@ private final class MirrorCall: Sendable {
       return ClientFailure(
         .refused, "target: \(failure.detail); --delete-anyway allows it", reason: .tooManyDeletions)
     }
-    // A full disk or queue passes, a proxy may reset the stream, and the next connection has a new session.
-    let passing: [GRPCStatusCode?] = [.resourceExhausted, .cancelled, .aborted, .internal]
-    return ClientFailure(
-      failure.kind, "\(side): \(failure.detail)",
-      isTransient: failure.isTransient || passing.contains(rpc?.status.code))
+    return ClientFailure(failure.kind, "\(side): \(failure.detail)", isTransient: failure.isResumable)
   }
 }

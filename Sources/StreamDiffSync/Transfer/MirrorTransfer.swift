@@ -94,6 +94,7 @@ private struct MirrorTransfer {
   /// The source index that the target last reported.
   private var position = LogIndex.zero
   private var failures = 0
+  private var backoff = Backoff.reconnect
   private var mismatches = 0
   private var lastWarning: String?
 
@@ -155,6 +156,7 @@ private struct MirrorTransfer {
     try Task.checkCancellation()
     // A first copy that the guard refuses may have had the wrong target, which must not stay read-only.
     if failure.reason == .tooManyDeletions, position == .zero { _ = try await target.detach(start) }
+    if failures == 0 { backoff.reset() }
     failures += 1
     if failure.kind == .verification { mismatches += 1 }
     guard failure.isTransient, start.resumes,
@@ -163,8 +165,6 @@ private struct MirrorTransfer {
     if exchange(&lastWarning, with: failure.detail) != failure.detail {
       options.onWarning("\(failure.detail); trying again")
     }
-    let waits = Failover<ServerAddress>.waits
-    try await Task.sleep(
-      for: waits[min(failures, waits.count) - 1] * Double.random(in: Failover<ServerAddress>.jitter))
+    try await backoff.wait()
   }
 }

@@ -1,4 +1,5 @@
 public import StreamDiffCore
+import StreamDiffTransport
 
 extension StreamDiffClient {
   /// Pulls now and after every change of the keyspace, until the task is cancelled. Once the first round has succeeded, it waits
@@ -97,19 +98,21 @@ package struct FollowOutage {
   private let warn: @Sendable (String) -> Void
   private var hasWorked = false
   private var lastWarning: String?
+  private var backoff = Backoff.resume
 
   package init(warn: @escaping @Sendable (String) -> Void) { self.warn = warn }
 
   package mutating func succeeded() {
     hasWorked = true
     lastWarning = nil
+    backoff.reset()
   }
 
   /// - Throws: `failure` unless another attempt may succeed.
   package mutating func wait(after failure: ClientFailure) async throws {
-    guard hasWorked, failure.isTransient, !Task.isCancelled else { throw failure }
+    guard hasWorked, failure.isResumable, !Task.isCancelled else { throw failure }
     if lastWarning != failure.detail { warn("\(failure.detail); trying again") }
     lastWarning = failure.detail
-    try await Task.sleep(for: .seconds(1))
+    try await backoff.wait()
   }
 }

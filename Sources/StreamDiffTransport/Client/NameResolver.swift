@@ -51,13 +51,8 @@ package final class NameResolver: Sendable {
     guard let known = refresh(host) else { throw Failure("too many name lookups are in progress") }
     let deadline =
       known.addresses.isEmpty ? ContinuousClock.now + timeout : known.lookupStart + Self.refreshTimeout
-    await withTaskGroup(of: Void.self) { group in
-      group.addTask {
-        _ = try? await self.entries.waitUnlessCancelled { $0[host]?.isLookingUp == true ? nil : true }
-      }
-      group.addTask { try? await Task.sleep(until: deadline) }
-      await group.next()
-      group.cancelAll()
+    _ = try? await withDeadline(deadline) {
+      try await self.entries.waitUnlessCancelled { $0[host]?.isLookingUp == true ? nil : true }
     }
     let entry = entries.withLock { $0[host] } ?? known
     guard !entry.addresses.isEmpty else { throw entry.failure ?? Failure("the name lookup timed out") }

@@ -45,12 +45,7 @@ public enum Tracing {
   /// Exports the spans that have ended. Call it before the process exits.
   public static func flush(timeout: Duration = .seconds(2)) async {
     guard let tracer = Tracer.shared else { return }
-    await withTaskGroup(of: Void.self) { group in
-      group.addTask { await tracer.flush() }
-      group.addTask { try? await Task.sleep(for: timeout) }
-      await group.next()
-      group.cancelAll()
-    }
+    _ = try? await withDeadline(.now + timeout) { await tracer.flush() }
   }
 
   private static func export(from tracer: Tracer, to collector: CollectorClient, warn: (String) -> Void) async

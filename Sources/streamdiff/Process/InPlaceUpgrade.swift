@@ -50,15 +50,8 @@ struct InPlaceUpgrade {
     do {
       let probe = try ShellCommand(
         arguments: [path] + CommandLine.arguments.dropFirst() + ["--probe"], output: ends[1])
-      try await withThrowingTaskGroup(of: Void.self) { group in
-        defer { group.cancelAll() }
-        group.addTask { try await probe.wait() }
-        group.addTask {
-          try await Task.sleep(for: Self.probeTimeout)
-          throw ClientFailure(.failed, "no answer within \(TimeSpan(Self.probeTimeout))")
-        }
-        try await group.next()
-      }
+      let ended: Void? = try await withDeadline(.now + Self.probeTimeout) { try await probe.wait() }
+      if ended == nil { failure = "no answer within \(TimeSpan(Self.probeTimeout))" }
     } catch {
       failure = ClientFailure(error).detail
     }
