@@ -64,4 +64,14 @@ public enum RPCError: Error, Sendable, CustomStringConvertible {
 
   /// The server asks not to try again.
   public var forbidsRetry: Bool { trailers[Self.noRetry.name].map { UInt64($0) == nil } ?? false }
+
+  /// How long the server asks the client to wait before it tries again.
+  package var pushback: Duration? {
+    trailers[Self.noRetry.name].flatMap { UInt32($0) }.map { .milliseconds($0) }
+  }
+
+  /// Returns the trailer that asks a client to wait for `delay`.
+  static func pushbackField(_ delay: Duration) -> HeaderField {
+    HeaderField(noRetry.name, "\(Int(delay / .milliseconds(1)))")
+  }
 }

@@ -2,7 +2,8 @@
 ///
 /// Attempts come in rounds. A round tries every server of the list once, without a wait, and goes to the leader as soon
 /// as a replica names it. A wait stands between two rounds: about 100 ms while the servers respond and have no leader,
-/// otherwise ever longer. So no server gets more than 20 attempts a second without progress.
+/// otherwise ever longer. So no server gets more than 20 attempts a second without progress. A server that many clients
+/// are waiting for can end a round early and ask for a longer wait; see `RetryPacer`.
 public struct Failover<Server: Hashable & Sendable>: Sendable {
   /// How an attempt failed.
   public enum Failure: Hashable, Sendable {
@@ -24,23 +25,28 @@ public struct Failover<Server: Hashable & Sendable>: Sendable {
   }
 
   /// Waits after rounds in which nobody responded: together about eight seconds, time for a server to restart.
-  public static var waits: [Duration] { [20, 100, 250, 500, 1000, 2000, 4000].map { .milliseconds($0) } }
+  public static var waits: [Duration] { Backoff.reconnect.steps }
   /// Time between two rounds while servers respond and none leads. An election takes about a second.
   public static var pollInterval: Duration { .milliseconds(100) }
   /// How long servers that respond may be without a leader.
   public static var leaderlessPatience: Duration { .seconds(8) }
+  /// Replaces `leaderlessPatience` once a server has asked for a longer wait, because a crowd takes longer to serve.
+  package static var crowdTimeout: Duration { .seconds(20) }
+  /// The longest wait that a server can ask for.
+  package static var maximumPushback: Duration { .seconds(4) }
   /// No round follows after this time without a byte from any server.
   public static var silencePatience: Duration { .seconds(30) }
   /// Random factor of every wait, so that many clients do not come at the same moment.
-  public static var jitter: ClosedRange<Double> { 0.8...1.2 }
+  public static var jitter: ClosedRange<Double> { Backoff.jitter }
   /// Limit of named leaders that are followed in one round.
   public static var followedLeaders: Int { 3 }
 
   private let servers: [Server]
   private let isPatient: Bool
   private var progress: UInt64 = 0
-  /// Rounds without progress in which nobody responded.
-  private var failedRounds = 0
+  /// Counts the rounds without progress in which no server responded.
+  private var backoff = Backoff.reconnect
+  private var leaderlessTimeout = Self.leaderlessPatience
   private var leaderlessSince: Duration?
   private var lastHeard = Duration.zero
   private var round = Round()
@@ -53,6 +59,9 @@ public struct Failover<Server: Hashable & Sendable>: Sendable {
     /// Whether a server responded and could not name a leader that was not tried yet.
     var isLeaderless = false
     var hasSilent = false
+    var first: Server?
+    /// The wait that a server has asked for.
+    var pushback: Duration?
   }
 
   /// - Parameters:
@@ -65,6 +74,14 @@ public struct Failover<Server: Hashable & Sendable>: Sendable {
 
   /// Notes that another server responded before `server` did. This round returns to it only if it is named as the leader.
   package mutating func bypassed(_ server: Server) { round.slow.insert(server) }
+
+  /// Notes that the response of the failed attempt asks for a wait. Call it before `failed`. The client still follows a
+  /// named leader at once, but tries no further server of its list before it has waited.
+  package mutating func pushedBack(by delay: Duration) {
+    guard isPatient else { return }
+    round.pushback = min(max(delay, Self.pollInterval), Self.maximumPushback)
+    leaderlessTimeout = Self.crowdTimeout
+  }
 
   /// Notes a failed attempt.
   ///
@@ -79,10 +96,14 @@ public struct Failover<Server: Hashable & Sendable>: Sendable {
     using random: inout some RandomNumberGenerator
   ) -> Step {
     if progress > self.progress {
-      (self.progress, failedRounds, leaderlessSince, round) = (progress, 0, nil, Round())
+      (self.progress, leaderlessSince, round) = (progress, nil, Round())
+      leaderlessTimeout = Self.leaderlessPatience
+      backoff.reset()
     }
     if failure != .unreachable { lastHeard = now }
     round.tried.insert(server)
+    let first = round.first ?? server
+    round.first = first
     switch failure {
     case .unreachable, .broken: break
     case .silent: round.hasSilent = true
@@ -95,13 +116,13 @@ public struct Failover<Server: Hashable & Sendable>: Sendable {
       }
       round.isLeaderless = true
     }
-    if let next = untried(after: server) { return .connect(next, after: .zero) }
-    guard isPatient, now - lastHeard < Self.silencePatience, let wait = endRound(now: now) else {
-      return .giveUp
-    }
+    if round.pushback == nil, let next = untried(after: server) { return .connect(next, after: .zero) }
+    guard isPatient, now - lastHeard < Self.silencePatience, let wait = endRound(now: now, using: &random)
+    else { return .giveUp }
+    // Rounds that end early start at each server in turn, so that none is left out.
+    let previous = round.pushback == nil ? server : first
     round = Round()
-    return .connect(
-      untried(after: server) ?? server, after: wait * Double.random(in: Self.jitter, using: &random))
+    return .connect(untried(after: previous) ?? server, after: wait)
   }
 
   /// The first server of the list, from the one behind `server` on and around, that this round has not tried.
@@ -113,16 +134,16 @@ public struct Failover<Server: Hashable & Sendable>: Sendable {
   }
 
   /// - Returns: how long to wait before the next round; `nil`: none follows.
-  private mutating func endRound(now: Duration) -> Duration? {
-    if round.isLeaderless {
+  private mutating func endRound(now: Duration, using random: inout some RandomNumberGenerator) -> Duration? {
+    if round.isLeaderless || round.pushback != nil {
       let since = leaderlessSince ?? now
       leaderlessSince = since
-      return now - since < Self.leaderlessPatience ? Self.pollInterval : nil
+      guard now - since < leaderlessTimeout else { return nil }
+      return Backoff.jittered(round.pushback ?? Self.pollInterval, using: &random)
     }
     leaderlessSince = nil
-    // Whoever said nothing for that long says nothing the next time either.
-    guard !round.hasSilent, failedRounds < Self.waits.count else { return nil }
-    defer { failedRounds += 1 }
-    return Self.waits[failedRounds]
+    // Do not start another round after a server has timed out.
+    guard !round.hasSilent, !backoff.isExhausted else { return nil }
+    return backoff.next(using: &random)
   }
 }

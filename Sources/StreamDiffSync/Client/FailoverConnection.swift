@@ -166,6 +166,7 @@ final class FailoverConnection: Sendable {
           notify(.cut(after: size))
         }
         let reason = round.add(error, failure, at: server)
+        if failure.isResponse, let delay = (error as? RPCError)?.pushback { failover.pushedBack(by: delay) }
         let step = failover.failed(
           failure, at: server, progress: progress(), now: ContinuousClock.now - start, using: &random)
         guard case .connect(let next, let wait) = step, end.map({ .now + wait < $0 }) ?? true else {

@@ -3,6 +3,7 @@ import Logging
 import NIOCore
 import StreamDiffCore
 public import StreamDiffWire
+import Synchronization
 
 /// Responses: messages and statuses that go out, and who may make the next message.
 extension ServerConnection {
@@ -105,6 +106,7 @@ extension ServerConnection {
   func end(_ call: ServerCall, _ status: GRPCStatus, _ trailers: Metadata = Metadata()) {
     guard !call.hasStatus else { return }
     if status.code == .ok { guard sendHead(call, Metadata()) else { return } }
+    let trailers = addingPushback(to: trailers, of: status)
     if call.hasSentHead {
       session.finish(call.stream, trailers: GRPCResponse.trailers(status, trailers))
     } else {
@@ -112,6 +114,22 @@ extension ServerConnection {
     }
     cancel(call, status)
     scheduleFlush()
+  }
+
+  /// Asks the client to delay its retry if many others are being turned away too. That applies to UNAVAILABLE, and to a
+  /// redirect, whose leader may be down.
+  private func addingPushback(to trailers: Metadata, of status: GRPCStatus) -> Metadata {
+    let error = RPCError.status(status, trailers: trailers)
+    guard status.code == .unavailable || status.code == .failedPrecondition && error.isNotApplied,
+      trailers[RPCError.noRetry.name] == nil
+    else { return trailers }
+    let now = Duration.nanoseconds(NIODeadline.now().uptimeNanoseconds)
+    // A client with many concurrent calls counts once in each of its rounds.
+    if now >= pushback.expiry {
+      pushback = (shared.retryPacer.withLock { $0.delay(now: now) }, now + Failover<Int>.pollInterval / 2)
+    }
+    guard let delay = pushback.delay else { return trailers }
+    return Metadata(fields: trailers.fields + [RPCError.pushbackField(delay)])
   }
 
   /// Decides the status of a call without sending it: counts it, and ends the task of a streaming call.

@@ -36,6 +36,8 @@ final class ServerConnection: HTTP2Connection {
   var callTimer = CallTimer()
   /// Streams whose tasks wait until less is unsent.
   var pausedStreams: Set<StreamID> = []
+  /// The retry pacer's latest answer for this client, and when to ask it again.
+  var pushback: (delay: Duration?, expiry: Duration) = (nil, .zero)
 
   init(shared: ServerShared, queue: EventLoopQueue) throws(WireError) {
     self.shared = shared

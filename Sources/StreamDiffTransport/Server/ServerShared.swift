@@ -29,6 +29,7 @@ final class ServerShared: Sendable {
   /// Connections and handlers of streaming calls.
   let open = DrainGroup()
   let load = ServerLoad()
+  let retryPacer = Mutex(RetryPacer())
   /// Called when a connection opens and when it closes.
   typealias OnConnection = @Sendable (_ peer: String, _ isOpen: Bool) -> Void
   let onConnection: OnConnection

@@ -84,6 +84,63 @@ import Testing
     }
   }
 
+  @Test("up to 75 clients find a new leader as early as they would without pushback", arguments: [1, 75])
+  func smallCrowd(clients: Int) {
+    var delays: [Duration] = []
+    for trial in 0..<(1500 / clients) {
+      let elected = Duration.microseconds(500_000 + trial * 331 * clients)
+      let seeds = (trial * clients)..<((trial + 1) * clients)
+      let paced = discoveries(of: elected, seeds: seeds, isPaced: true)
+      #expect(paced == discoveries(of: elected, seeds: seeds, isPaced: false))
+      delays += paced
+    }
+    delays.sort()
+    #expect(delays[delays.count / 2] <= .milliseconds(60) && delays[delays.count - 1] <= .milliseconds(120))
+  }
+
+  @Test("a client in a large crowd finds a new leader at most 600 ms late")
+  func largeCrowd() throws {
+    let latest = try #require(discoveries(of: .seconds(1), seeds: 0..<600, isPaced: true).max())
+    #expect(latest > .milliseconds(120) && latest <= .milliseconds(600))
+  }
+
+  /// Returns how long after the election each client, all starting together, first reaches a server that knows the leader.
+  private func discoveries(of elected: Duration, seeds: Range<Int>, isPaced: Bool) -> [Duration] {
+    var pacer = RetryPacer()
+    var runs = seeds.map { Run("A", seed: $0) }
+    for tick in 0...Int(elected / .milliseconds(5)) {
+      let end = min(elected, .milliseconds(5 * (tick + 1)))
+      for index in runs.indices where runs[index].now < end {
+        runs[index].fail(.unavailable, pushback: isPaced ? pacer.delay(now: end) : nil)
+      }
+    }
+    return runs.map { $0.now - elected }
+  }
+
+  @Test("pushback ends a round, except for a named leader, and the next round starts one server further")
+  func pushback() {
+    var run = Run("ABC")
+    run.fail(.notLeader("C"), pushback: .milliseconds(500))
+    run.fail(.unreachable)
+    #expect(.milliseconds(400)...(.milliseconds(600)) ~= run.now)
+    run.fail(.unavailable, pushback: .milliseconds(500))
+    for _ in 0..<3 { run.fail(.unavailable) }
+    #expect(run.path == "AC~B~CAB~C")
+
+    run = Run("ABC", isPatient: false)
+    for _ in 0..<3 { run.fail(.unavailable, pushback: .milliseconds(500)) }
+    #expect(run.path == "ABC.")
+  }
+
+  @Test(
+    "a server can neither hurry nor stall a client, which gives up after 20 s in a crowd",
+    arguments: [Duration.zero, .seconds(86_400)])
+  func pushbackLimits(delay: Duration) {
+    var run = Run("A")
+    while run.server != nil { run.fail(.unavailable, pushback: delay) }
+    #expect(.seconds(20)...(.seconds(25)) ~= run.now && run.attempts.count <= 251)
+  }
+
   @Test("whatever happens, a round tries every server once, none gets too many attempts, and all ends")
   func laws() {
     for seed in 0..<300 {
@@ -132,10 +189,12 @@ private struct Run {
 
   /// - Parameter time: how long the attempt took.
   mutating func fail(
-    _ failure: Failover<Character>.Failure, after time: Duration = .zero, progress: UInt64 = 0
+    _ failure: Failover<Character>.Failure, after time: Duration = .zero, progress: UInt64 = 0,
+    pushback: Duration? = nil
   ) {
     guard let current = server else { return }
     now += time
+    if let pushback { failover.pushedBack(by: pushback) }
     switch failover.failed(failure, at: current, progress: progress, now: now, using: &random) {
     case .giveUp:
       server = nil

@@ -23,6 +23,7 @@ final class Fleet {
   var report = FleetReport()
   /// The running transfers of each replica.
   var transfers: [[FleetTransfer]]
+  private var pacers: [RetryPacer]
   /// The numbers of the writes that peers were told are applied.
   var acknowledged: [Int] = []
   private let sessions: SessionExpiryPolicy
@@ -36,6 +37,7 @@ final class Fleet {
     group = try LoadedGroup(replicas: 5, sessions: sessions, seed: Seed(options.seed))
     random = SeededRandom(seed: ~options.seed)
     transfers = group.positions.map { _ in [] }
+    pacers = group.positions.map { _ in RetryPacer() }
   }
 
   func run() throws -> FleetReport {
@@ -79,6 +81,15 @@ final class Fleet {
   func finished(_ peer: FleetPeer) {
     active -= 1
     if peer.number >= options.peers { report.storm = group.now - stormBegan }
+  }
+
+  /// Returns the delay that a replica asks for when it ends a call in this way.
+  func pushback(after end: FleetTransfer.End, at position: Int) -> Duration? {
+    switch end {
+    case .retry(.unavailable), .retry(.notLeader):
+      options.noPushback ? nil : pacers[position].delay(now: group.now)
+    default: nil
+    }
   }
 
   /// Other peers are chosen in each period.

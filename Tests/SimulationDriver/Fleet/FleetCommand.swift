@@ -21,6 +21,7 @@ struct FleetCommand: ParsableCommand {
   @Option(help: "Percentage of peers that also connect within 100 ms of the leader's crash.") var storm = 5
   @Option(help: "Seconds after which an unused session expires.") var sessionLifetime = 60
   @Option(help: "Determines the run.") var seed: UInt64 = 0
+  @Flag(help: "For comparison: servers never ask clients to delay their retries.") var noPushback = false
   @Flag(help: "Print one JSON object.") var json = false
   @Flag(help: "Test the check: servers acknowledge every tenth write without proposing it.") var loseWrites =
     false

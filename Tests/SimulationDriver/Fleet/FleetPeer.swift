@@ -83,11 +83,12 @@ final class FleetPeer {
     transmit(on: transfer) { try transfer.receive(bytes) }
   }
 
-  func ended(_ ended: FleetTransfer, _ end: FleetTransfer.End) throws {
+  func ended(_ ended: FleetTransfer, _ end: FleetTransfer.End, pushback: Duration? = nil) throws {
     guard ended === transfer else { return }
     transfer = nil
     switch (end, work) {
     case (.retry(let failure), _):
+      if let pushback { failover.pushedBack(by: pushback) }
       let step = failover.failed(
         failure, at: ended.position, now: fleet.group.now - began, using: &fleet.random)
       guard case .connect(let next, let wait) = step else { return finish(.failed) }

@@ -64,7 +64,8 @@ final class FleetTransfer {
     guard !exchange(&hasEnded, with: true) else { return }
     session = nil
     if isAdmitted { fleet.transfers[position].removeAll { $0 === self } }
-    peer.transmit(on: self) { try self.peer.ended(self, end) }
+    let pushback = fleet.pushback(after: end, at: position)
+    peer.transmit(on: self) { try self.peer.ended(self, end, pushback: pushback) }
   }
 
   private func admit() -> Bool {
