@@ -94,6 +94,12 @@ struct EntryFileWriter: Sendable {
   private func copyPermissions(to file: OpenFile) throws(FileError) {
     let descriptor = openat(directory.descriptor, name, O_RDONLY | O_NONBLOCK | O_CLOEXEC)
     guard descriptor >= 0 else { throw errno == ENOENT ? changed : .system("open", path: path) }
-    _ = fchmod(file.descriptor, try OpenFile(owning: descriptor).status(path: path).st_mode & 0o777)
+    let permissions = try Permissions(of: OpenFile(owning: descriptor), path: path)
+    let lost = try permissions.apply(to: file, mode: permissions.mode, path: path)
+    guard !lost.isEmpty else { return }
+    throw FileError(
+      .refused, path: path,
+      "stays as it is, because the new file could not get its \(lost.joined(separator: ", ")): "
+        + "pull as its owner or as root, or remove it first")
   }
 }
