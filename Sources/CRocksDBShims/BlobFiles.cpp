@@ -2,6 +2,8 @@
 
 #include <rocksdb/db.h>
 
+#include "TestedVersion.h"
+
 // Each handle of the C API begins with the C++ value that it wraps; see RocksDB's db/c.cc.
 
 size_t streamdiff_rocksdb_blob_files(rocksdb_t *database, streamdiff_blob_file *files, size_t capacity) {

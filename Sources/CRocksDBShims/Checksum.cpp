@@ -4,6 +4,8 @@
 #include <cstddef>
 #include <cstdint>
 
+#include "TestedVersion.h"
+
 // Debian's RocksDB computes CRC32C without the processor's instruction, and it checksums every byte of a blob file.
 // The dynamic linker prefers this definition, which gives the same results. It is weak, so a static RocksDB keeps its own.
 namespace rocksdb {

@@ -3,6 +3,7 @@
 #include <rocksdb/c.h>
 
 #include "DiscardingLogger.h"
+#include "TestedVersion.h"
 
 // The C API accepts this handle but only declares it. The layout must match RocksDB's db/c.cc.
 struct rocksdb_logger_t {

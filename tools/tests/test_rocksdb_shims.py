@@ -1,0 +1,40 @@
+"""The CRC32C that replaces RocksDB's own for the whole process."""
+
+import ctypes
+import ctypes.util
+import random
+import subprocess
+
+from streamdiff_tools import BINARY, ROOT
+
+EXTEND = "_ZN7rocksdb6crc32c6ExtendEjPKcm"  # rocksdb::crc32c::Extend(uint32_t, const char *, size_t)
+
+
+def extend_of(library):
+    function = getattr(ctypes.CDLL(str(library)), EXTEND)
+    function.restype = ctypes.c_uint32
+    function.argtypes = [ctypes.c_uint32, ctypes.c_void_p, ctypes.c_size_t]
+    return function
+
+
+def address(function):
+    return ctypes.cast(function, ctypes.c_void_p).value
+
+
+def test_the_replacement_agrees_with_rocksdb(tmp_path):
+    library = tmp_path / "checksum.so"
+    source = ROOT / "Sources/CRocksDBShims/Checksum.cpp"
+    subprocess.run(["clang++", "-std=c++17", "-shared", "-fPIC", "-o", library, source, "-lisal"], check=True)
+    ours, theirs = extend_of(library), extend_of(ctypes.util.find_library("rocksdb"))
+    assert address(ours) != address(theirs)
+
+    numbers = random.Random(1)
+    data = ctypes.create_string_buffer(numbers.randbytes(2 << 20))
+    for count in [*range(600), *(numbers.randrange(1 << 20) for _ in range(100))]:
+        start = ctypes.addressof(data) + numbers.randrange(64)
+        for crc in (0, 0xFFFFFFFF, numbers.getrandbits(32)):
+            assert ours(crc, start, count) == theirs(crc, start, count), f"{count} bytes after {crc:#x}"
+
+
+def test_the_program_exports_the_replacement():
+    assert EXTEND in subprocess.check_output(["nm", "--dynamic", "--defined-only", BINARY], text=True)
