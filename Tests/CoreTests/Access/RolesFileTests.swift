@@ -5,7 +5,7 @@ import Testing
 struct RolesFileTests {
   private static let names: [CallerIdentity.Name] = [
     .init(.common, "Doe, Jo #1".utf8), .init(.dns, "db1.test".utf8), .init(.ip, "::1".utf8),
-    .init(.uri, "spiffe://corp/job".utf8),
+    .init(.uri, "spiffe://corp/job".utf8), .init(.common, "Zo\u{eb}".utf8),
   ]
 
   private func rights(_ text: String, certified role: AccessRole? = nil) throws -> Rights {
@@ -43,6 +43,44 @@ struct RolesFileTests {
   func mistakes(line: String) {
     let problem = #expect(throws: RolesFile.Problem.self) { try rights("# first\n\(line)") }
     #expect(problem?.line == 2)
+  }
+
+  @Test(
+    "a deny rule works however its spaces, accents and capitals were typed",
+    arguments: [
+      "deny =\u{a0}db1.test", "deny\u{202f}=\u{3000}db1.test\u{a0}", "\u{a0}deny = other,\u{2009}db1.test",
+      "deny = db1.test\u{a0}# note\u{200b}", "deny = \"Doe,\u{a0}Jo #1\"", "deny = Zoe\u{308}",
+      "deny = *e\u{308}",
+      "deny = \"doe, jo #1\"",
+    ])
+  func pastedLockout(line: String) throws {
+    #expect(try rights(line, certified: .operator).isLockedOut)
+  }
+
+  @Test(
+    "a name that would match no certificate is refused with its cause",
+    arguments: [
+      ("\u{200b}bob", "U+200B"), ("bob\u{feff}", "U+FEFF"), ("\"b\u{ad}ob\"", "U+00AD"),
+      ("b\u{200d}ob", "U+200D"),
+      ("\u{201c}bob\u{201d}", "U+201C"), ("stolen\u{2011}laptop", "U+2011"), ("alice\u{ff0c}bob", "U+FF0C"),
+      ("\u{ff42}ob", "U+FF42"), ("alice;bob", "U+003B"), ("bob.", "U+002E"), ("[bob]", "U+005B"),
+      ("'bob'", "single quotes"), ("\"CN= bob\"", "spaces at the ends"),
+      ("CN=bob/O=Corp", "only the common name"),
+      ("IP:10.0.0.0/8", "one IP address"), ("10.0.0.0/8", "one IP address"), ("IP:db1", "one IP address"),
+      ("DNS:db1.test:7400", "without a port"), ("DNS:.test", "either end"), ("DNS:b\u{fc}ro.test", "ASCII"),
+      ("email:bob", "@"), ("URI:corp/job", "scheme"), ("alice # note\u{2028}deny = bob", "U+2028"),
+    ])
+  func voidName(name: String, cause: String) {
+    let problem = #expect(throws: RolesFile.Problem.self) { try rights("deny = \(name)") }
+    #expect(problem?.detail.contains(cause) == true, "\(String(describing: problem))")
+  }
+
+  @Test(
+    "a certificate with an unusual name can still be named",
+    arguments: ["Acme Inc.", "O\u{2019}Neil", "a;b", "\u{645}\u{6cc}\u{200c}\u{631}", "a\u{a0}b"])
+  func unusualName(name: String) throws {
+    let identity = CallerIdentity(names: [.init(.common, name.utf8)], role: .writer)
+    #expect(try RolesFile(Array("deny = \"\(name)\"".utf8)).rights(of: identity).isLockedOut)
   }
 
   @Test("rights cover others exactly if they allow everything that those allow")

@@ -13,6 +13,7 @@ import Testing
       ("[peer]", 1, "is not [peer ADDRESS]"), ("[peer web1]\n", 1, "'web1' is not an IP address"),
       ("[peer 10.0.0.7]\n[peer ::ffff:10.0.0.7]", 2, "a second section"),
       ("loss-threshold = 0.5", 1, "0% to 100%, as 0.5%"), ("rate-max = 100Mb", 1, "100Mbit"),
+      ("# comment\rlevel = 3\r", 1, "line end"), ("level = 3\u{200b}", 1, "U+200B"),
       ("policy = fixed\nlevel=\u{1}", 2, "it takes -7 to 19"),
     ])
   func mistakes(text: String, line: Int, detail: String) {
@@ -187,6 +188,12 @@ import Testing
       """
     #expect(String(decoding: file.bytes, as: UTF8.self) == expected)
     #expect(file.ignoredSections.map(\.line) == [1, 5])
+  }
+
+  @Test("pasted spaces are spaces")
+  func pastedSpaces() throws {
+    let pasted = try Self.file("\u{a0}\n[peer\u{a0}10.0.0.7]\ngrowth\u{202f}=\u{a0}2\u{3000}# note")
+    #expect(try pasted.values == Self.file("[peer 10.0.0.7]\ngrowth = 2").values)
   }
 
   @Test("a byte order mark at the start is ignored")

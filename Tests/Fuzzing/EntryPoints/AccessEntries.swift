@@ -19,6 +19,10 @@ extension EntryPoints {
     seen.note(count: file.count)
     let windows = try? RolesFile(Array(lines.joined(separator: "\r\n".utf8)))
     try require(windows == file, "CRLF changes the rules")
+    let pasted = try? RolesFile(input.flatMap { $0 == UInt8(ascii: " ") ? Array("\u{a0}".utf8) : [$0] })
+    try require(pasted == file, "no-break spaces change the rules")
+    let tidy = ConfigurationText.tidied(input)
+    try require(ConfigurationText.tidied(tidy) == tidy, "tidied text is not tidy")
     // The first line stays, because it may have a byte order mark.
     let reordered = try? RolesFile(
       Array(([lines[0]] + lines.dropFirst().reversed()).joined(separator: "\n".utf8)))
@@ -46,7 +50,7 @@ extension EntryPoints {
 private enum AccessSamples {
   static let words = [
     "reader", "writer", "operator", "node", "deny", " = ", ",", "*", "\"", "#", "CN=", "DNS:", "IP:", "URI:",
-    "::1",
+    "::1", "\u{a0}", "\u{200b}", "\u{2028}", "\u{201c}", "\u{308}",
   ].map { Array($0.utf8) }
 
   static let files = [

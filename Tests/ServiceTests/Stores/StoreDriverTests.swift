@@ -23,12 +23,28 @@ struct StoreDriverTests {
     "an error names the line, and does not quote it",
     arguments: [
       "hunter2", "hunter2 = x", "insecure = hunter2", "[redis://:hunter2@a]", "[redis://a:hunter2]",
+      "# note\rpassword = hunter2", "password = hunter2\u{200b}", "user = hunter2 # note",
     ])
   func faultyLine(line: String) throws {
     let error = try #require(throws: StoreError.self) {
       try StoreCredentials(parsing: Array("# comment\n\(line)".utf8), path: "stores")
     }
     #expect(error.detail.hasPrefix("stores, line 2: ") && !error.detail.contains("hunter2"))
+  }
+
+  @Test("pasted spaces around a value are dropped, and the value itself stays exact")
+  func pastedSpaces() throws {
+    let text = "\u{a0}user\u{a0}=\u{a0}app\u{a0}\r\npassword =\u{202f}a\u{a0}b #=c\ninsecure = True"
+    let login = try StoreCredentials(parsing: Array(text.utf8), path: "stores").fallback
+    #expect(login.user == "app" && login.password == "a\u{a0}b #=c" && login.allowsCleartext)
+  }
+
+  @Test("a second section for the same store is refused")
+  func repeatedSection() {
+    let error = #expect(throws: StoreError.self) {
+      try StoreCredentials(parsing: Array("[redis://a]\n[valkey://a:6379]".utf8), path: "stores")
+    }
+    #expect(error?.detail.hasPrefix("stores, line 2: an earlier section") == true)
   }
 
   @Test("the patterns for a prefix exclude exactly the keys that depart from it")
