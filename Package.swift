@@ -199,11 +199,16 @@ let package = Package(
     .testTarget(
       name: "StorageTests", dependencies: ["Simulator", "StreamDiffStorage", "StreamDiffCore"],
       swiftSettings: strict),
+    // Uses the released API as another package would. If it compiles, nothing was removed or changed.
+    .target(
+      name: "ReleasedAPI",
+      dependencies: ["StreamDiffSync", "StreamDiffService", .product(name: "Logging", package: "swift-log")],
+      path: "Tests/Fixtures/c67f3fa/API", packageAccess: false),
     .target(name: "CTestWidth", path: "Tests/CTestWidth"),
     .testTarget(
       name: "ServiceTests",
       dependencies: [
-        "CTestWidth",
+        "CTestWidth", "ReleasedAPI",
         "Simulator", "StreamDiffService", "StreamDiffTransport", "StreamDiffReplica", "StreamDiffWire",
         "StreamDiffStorage", "StreamDiffCore",
         .product(name: "NIOCore", package: "swift-nio"),
