@@ -236,12 +236,30 @@ def test_automatic_snapshots_do_not_keep_deleted_data(tmp_path):
         find = ["find", server.data_dir, "-regex", r".*\.\(sst\|blob\)", "-printf", "%s "]
         return sum(map(int, subprocess.run(find, capture_output=True).stdout.split()))
 
-    with Server(tmp_path / "data", *EAGER, "--snapshot-keep", "100") as server:
+    with Server(tmp_path / "data", *EAGER) as server:
         run("push", write_tree(tmp_path / "site", 24, MIB), "--keyspace", "site", server=server)
         index = wait_for_automatic(server)
         run("drop", "site", "--yes", server=server)
         wait_until(lambda: index not in kept(server, "automatic"), 60, "the release", pause=0.2)
         wait_until(lambda: table_bytes() < MIB, 60, "the disk space", pause=0.2)
+        assert f"deleted snapshot {index}: it pins mostly deleted data" in server.log_text()
+
+
+def test_snapshot_keep_retains_deleted_data_within_the_budget(tmp_path):
+    def pinned():
+        listed = run_json("snapshot", "list", server=server)["snapshots"]
+        return {each["index"]: each["pinned_bytes"] for each in listed}[index]
+
+    with Server(tmp_path / "data", *EAGER, "--snapshot-keep", "24") as server:
+        run("push", write_tree(tmp_path / "site", 10, MIB), "--keyspace", "site", server=server)
+        index = wait_for_automatic(server)
+        run("drop", "site", "--yes", server=server)
+        run("compact", server=server)
+        wait_until(lambda: pinned() >= 10 * MIB, 60, "the compaction", pause=0.1)
+        wait_for_automatic(server)  # each new snapshot makes the server review all of them
+        run("verify", tmp_path / "site", "--keyspace", "site", "--at", index, server=server)
+        run("tune", "snapshot-budget=1MiB", server=server)
+        wait_until(lambda: index not in kept(server, "automatic"), 60, "the release", pause=0.1)
 
 
 def test_automatic_snapshots_go_before_the_disk_floor(small_disk):

@@ -228,7 +228,7 @@ extension AdaptationSettings {
     case .snapshotGap: snapshots.gap.map { "\($0)" } ?? "auto"
     case .snapshotUnflushed: "\(ByteSize(snapshots.unflushed))"
     case .snapshotInterval: "\(TimeSpan(snapshots.interval))"
-    case .snapshotKeep: "\(snapshots.keep)"
+    case .snapshotKeep: "\(snapshots.keptCount)"
     case .snapshotBudget: snapshots.budget.map { "\(ByteSize($0))" } ?? "auto"
     case .rateMax: rateMax.map { "\($0)" } ?? "none"
     }

@@ -24,13 +24,16 @@ package struct SnapshotRetention: Sendable {
   package static let negligibleBytes: UInt64 = 8 << 20
 
   private let keep: Int
+  /// An operator who sets `snapshot-keep` may rely on those snapshots to undo a deletion.
+  private let keepsDeletedData: Bool
   private let budget: UInt64
   private let headroom: UInt64
   private let margin: UInt64
 
   /// - Parameter headroom: free bytes above the disk floor.
   package init(_ settings: SnapshotSettings, diskBytes: UInt64, headroom: UInt64) {
-    keep = settings.keep
+    keep = settings.keptCount
+    keepsDeletedData = settings.keep != nil
     budget = settings.budget ?? (diskBytes == 0 ? .max : diskBytes / 10)
     margin = min(256 << 20, diskBytes / 4)
     self.headroom = headroom
@@ -49,7 +52,7 @@ package struct SnapshotRetention: Sendable {
     if let surplus = candidates.dropLast(keep).first(where: { !$0.isLeased }) {
       return (surplus.index, .count)
     }
-    for candidate in idle {
+    for candidate in idle where !keepsDeletedData {
       let pinned = candidate.pinned.values.reduce(0, +)
       if pinned > 0, candidate.deletedBytes >= max(Self.negligibleBytes, pinned / 2) {
         return (candidate.index, .deletedData)

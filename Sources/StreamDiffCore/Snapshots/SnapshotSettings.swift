@@ -11,11 +11,14 @@ package struct SnapshotSettings: Hashable, Sendable {
   package var unflushed: UInt64 = 64 << 20
   /// The shortest time between two snapshots.
   package var interval = Duration.seconds(10)
-  package var keep = 3
+  /// The automatic snapshots that the operator wants to keep; `nil` if that is not set.
+  package var keep: Int?
   /// Disk space that automatic snapshots may pin; a tenth of the disk by default.
   package var budget: UInt64?
 
   package init() {}
+
+  package var keptCount: Int { keep ?? 3 }
 
   /// Log entries since the last snapshot that make the next one due.
   package var dueEntries: UInt64 {

@@ -33,7 +33,9 @@ struct SnapshotPolicyOptions: ParsableArguments {
   var snapshotInterval: String?
 
   @Option(
-    parsing: .unconditional, help: TunableOptions.help(.snapshotKeep, "count", "Automatic snapshots to keep"))
+    parsing: .unconditional,
+    help: TunableOptions.help(
+      .snapshotKeep, "count", "Automatic snapshots to keep; if it is set, also those of deleted data"))
   var snapshotKeep: String?
 
   @Option(

@@ -113,6 +113,10 @@ import Testing
     #expect(next() == "1 budget")
     kept[1].deletedBytes = 50 << 20
     #expect(next() == "2 deletedData")
+    settings.keep = 3
+    #expect(next() == "1 budget", "a count that the operator has set yields to the budget")
+    settings.budget = nil
+    #expect(next() == nil, "but not to deleted data")
     settings.keep = 2
     #expect(next() == "1 count")
     for position in kept.indices { kept[position].isLeased = true }
