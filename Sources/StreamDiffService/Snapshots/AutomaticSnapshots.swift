@@ -127,10 +127,10 @@ struct AutomaticSnapshots {
     }
     let count = replica.store.compactions.value
     guard count != compactions else { return }
-    compactions = count
     guard let view = try? replica.store.refreshedView(), let keyspaces = try? view.manifestKeyspaces() else {
       return
     }
+    compactions = count
     measured = (view.index, Dictionary(uniqueKeysWithValues: keyspaces.map { ($0.name, $0.bytes) }))
   }
 }

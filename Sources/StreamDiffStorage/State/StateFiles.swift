@@ -102,6 +102,14 @@ package struct StateFiles {
     }
   }
 
+  /// Counts what dropped keyspaces store now. Their garbage then stays counted if the engine's own compactions reach it first,
+  /// so `compact` still runs, and snapshots that pin the dropped data are found.
+  func countGarbage(ofDropped keyspaces: [UInt32]) {
+    for each in garbage where keyspaces.contains(each.keyspace) {
+      store.garbage.withLock { $0[each.keyspace] = each.garbage }
+    }
+  }
+
   /// Estimates garbage that this process has not counted, by comparing the files with the Merkle trees: deletions before a restart
   /// or during a repair, and overwritten values.
   /// - Parameter view: keyspaces whose trees are not up to date in it are skipped.

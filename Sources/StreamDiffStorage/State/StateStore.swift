@@ -160,6 +160,8 @@ public final class StateStore: Sendable {
     }
     let deleted = transaction.deletedBytes
     if !deleted.isEmpty { garbage.withLock { $0.merge(deleted, uniquingKeysWith: +) } }
+    let dropped = transaction.removedKeyspaces
+    if !dropped.isEmpty { StateFiles(of: self)?.countGarbage(ofDropped: dropped) }
   }
 
   /// Allows the engine to rewrite its files in the background. Call it after the replay: damaged files stop the

@@ -78,6 +78,24 @@ struct DroppedKeyspaceTests {
     #expect(files.tableBytes < pinned / 10)
   }
 
+  @Test("a drop still counts as garbage after the engine has compacted it by itself")
+  func compactedEarly() throws {
+    let store = try StateStore.open(directory.path + "/state")
+    let files = try #require(StateFiles(of: store))
+    var random = SplitMix64(seed: 1)
+    let value = (0..<1 << 17).flatMap { _ in [UInt8](littleEndian: random.next()) }
+    let puts = try (0..<10).map { number -> Command in
+      let operations = try EncodedOperations([Operation(key: bytes("\(number)"), change: .put(value: value))])
+      return .operations(OperationBatch(keyspace: other, kind: .plain, operations: operations))
+    }
+    try apply(puts, to: store)
+    _ = try store.flush()
+    try apply([.dropKeyspace(other, id: 1)], to: store)
+    try files.compact(nil)
+    #expect(files.totalBytes < 1 << 20)
+    #expect(CompactionPolicy(isBelowFloor: false).select(from: files.garbage).map(\.keyspace) == [1])
+  }
+
   @Test("scans and refreshes read no record of the next keyspace")
   func bounds() throws {
     let foreign = Atomic(0)
