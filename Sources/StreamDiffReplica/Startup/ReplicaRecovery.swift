@@ -103,7 +103,7 @@ struct ReplicaRecovery {
   }
 
   /// The log must reach to the last entry that the state has, and begin no later than the first that it lacks.
-  private static func bounds(of log: WriteAheadLog, _ directory: DataDirectory) -> LogBounds {
+  static func bounds(of log: WriteAheadLog, _ directory: DataDirectory) -> LogBounds {
     let (first, last, term, state) = (log.firstIndex, log.lastIndex, log.lastTerm, log.hardState)
     var bounds = LogBounds(logBegins: first) { [path = directory.logPath] (applied) throws(StorageError) in
       let mismatch = RecoveryCheck.mismatch(

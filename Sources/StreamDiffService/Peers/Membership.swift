@@ -56,6 +56,18 @@ struct Membership: Sendable {
         "this replica has given up group \(lost) and is group \(group.group) alone; it and the former members refuse each other"
       )
     }
+    if configuration.lostGroup != nil {
+      do {
+        if let index = try IndexSkip.run(in: directory, configuration, using: &random) {
+          logger.notice("the new group's log continues after index \(index.rawValue)")
+        }
+      } catch {
+        // This replica may hold the only copy of the data, so it starts anyway.
+        logger.warning(
+          "the new group may reuse indexes of the lost one, so watchers that give no history must scan again: \(error)"
+        )
+      }
+    }
     let process = random.next()
     if !configuration.peers.isEmpty || configuration.joins,
       try !directory.isGroups(files) || GroupFounding.isNew(directory, files)

@@ -3,7 +3,8 @@ import StreamDiffCore
 import StreamDiffReplica
 import StreamDiffStorage
 
-/// Builds the data directory of a new single server from an export file. Members, ids and sessions are not restored.
+/// Builds the data directory of a new single server from an export file. Members, ids and sessions are not restored,
+/// and the log continues at a far later index, so that no index of the former group is valid in the new one.
 public enum DirectoryRestore {
   private static let batchBytes = 4 << 20
   /// The log starts without entries, and the server sizes its later segments itself.
@@ -38,7 +39,8 @@ public enum DirectoryRestore {
       lock = try DataDirectory.lockForRestore(path, files)
       try clear(path)
       try DataDirectory.beginRestore(in: path, files)
-      let base = EntryID(max(reader.manifest.index, LogIndex(1)), term: Term(1))
+      var random = SystemRandomNumberGenerator()
+      let base = EntryID(reader.manifest.index.afterGap(using: &random), term: Term(1))
       try writeState(reader, at: base, to: DataDirectory.statePath(stateNumber, in: path), meter)
       let log = try WriteAheadLog(
         opening: path + "/wal", fileSystem: files, segmentBytes: segmentBytes, preparesSpares: false)

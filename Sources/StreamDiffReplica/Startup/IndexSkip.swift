@@ -1,0 +1,69 @@
+package import StreamDiffCore
+import StreamDiffStorage
+
+/// Moves the survivor of a lost group to a far later index (`LogIndex.afterGap`). The lost members may have committed entries that
+/// it lacks, and it must not give their indexes to other entries.
+///
+/// As in a repair, a second state grows beside the first, and one record of the log switches to it. A failure or a crash before
+/// that changes nothing.
+package enum IndexSkip {
+  private static let batchBytes = 4 << 20
+
+  /// Call it after `LostGroup.leave`. It does nothing unless the log still ends with the entry that formed the new group.
+  /// - Returns: the index at which the log continues, if it has moved.
+  package static func run(
+    in directory: DataDirectory, _ configuration: ReplicaConfiguration,
+    using random: inout some RandomNumberGenerator
+  ) throws -> LogIndex? {
+    let log = try WriteAheadLog(
+      opening: directory.logPath, fileSystem: configuration.fileSystem, preparesSpares: false)
+    defer { log.close() }
+    guard try endsWithNewGroup(log) else { return nil }
+    let base = EntryID(log.lastIndex.afterGap(using: &random), term: log.lastTerm)
+    let next = StateRecord(number: log.state.number + 1, base: base)
+    let store = try cloneState(beside: log, to: directory.statePath(next.number), directory, configuration)
+    try store.startCompaction()
+    try replay(log, into: store)
+    try store.commit(try store.transaction(), appliedIndex: base.index, term: base.term)
+    try store.close()
+    try DataDirectory.allowCopies(in: directory.path, configuration.fileSystem)
+    try log.begin(with: next)
+    return base.index
+  }
+
+  /// A leader's first entry is never a list of members, so only `LostGroup` begins a term with one.
+  private static func endsWithNewGroup(_ log: WriteAheadLog) throws(StorageError) -> Bool {
+    let last = log.lastIndex
+    guard last >= log.firstIndex, log.term(at: LogIndex(last.rawValue - 1)) != log.lastTerm,
+      let entry = try log.entries(last..<last + 1, maximumBytes: 0).first
+    else { return false }
+    return Command.members(in: entry.payload) != nil
+  }
+
+  private static func cloneState(
+    beside log: WriteAheadLog, to path: String, _ directory: DataDirectory,
+    _ configuration: ReplicaConfiguration
+  ) throws(StorageError) -> StateStore {
+    try configuration.removeState(path)
+    let former = try configuration.openState(
+      directory.statePath(log.state.number), ReplicaRecovery.bounds(of: log, directory))
+    defer { try? former.close() }
+    return try StateCopy(in: path, beginningWith: former)
+      .open(at: EntryID(former.appliedIndex, term: former.appliedTerm), isTrusted: true)
+  }
+
+  private static func replay(_ log: WriteAheadLog, into store: StateStore) throws {
+    var machine = StateMachine()
+    while store.appliedIndex < log.lastIndex {
+      let entries = try log.entries(store.appliedIndex + 1..<log.lastIndex + 1, maximumBytes: batchBytes)
+      guard let last = entries.last else {
+        throw StorageError(.damaged, "the log lacks the entry after \(store.appliedIndex.rawValue)")
+      }
+      var transaction = try store.transaction()
+      for entry in entries {
+        _ = try machine.apply(try Command(decoding: entry.payload), at: entry.index, to: &transaction)
+      }
+      try store.commit(transaction, appliedIndex: last.index, term: last.term)
+    }
+  }
+}
