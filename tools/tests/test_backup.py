@@ -9,6 +9,7 @@ import re
 import shlex
 import shutil
 import subprocess
+from pathlib import Path
 
 import pytest
 
@@ -96,6 +97,15 @@ def test_format_1_restores(recorded, tmp_path):
         assert run_json("put", "k", "v", server=server)["index"] > restored["index"]
         server.kill()
         assert run("get", "k", server=server.start()).stdout == "v"
+
+
+def test_an_export_keeps_a_file_that_records_no_history(recorded, tmp_path):
+    before = recorded.read_bytes()
+    run("snapshot", "restore", recorded, "--data-dir", tmp_path / "restored")
+    with Server(tmp_path / "restored") as restored:
+        kept = run_json("snapshot", "export", recorded, server=restored)["kept"]
+    assert "does not record its history" in kept["reason"]
+    assert Path(kept["path"]).read_bytes() == before
 
 
 def test_an_empty_state_and_the_largest_entries_survive(server, tmp_path):

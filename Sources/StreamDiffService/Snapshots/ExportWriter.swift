@@ -12,6 +12,7 @@ struct ExportWriter {
   let view: StateView
   /// The keyspaces to export, as they are in `view`.
   let manifest: SnapshotManifest
+  var group: GroupID?
   let filter: ExportFilter?
   let pool: ReadPool
 
@@ -39,7 +40,8 @@ struct ExportWriter {
       }
       written.keyspaces.append(try scan.finish())
     }
-    var tail = ExportFormat.tail(index: index.encode(with: written), at: index.end)[...]
+    let origin = ExportOrigin(group: group, term: view.term, epochs: view.epochs)
+    var tail = ExportFormat.tail(index: index.encode(with: written, origin: origin), at: index.end)[...]
     while !tail.isEmpty {
       message.data = Array(tail.prefix(Self.messageBytes))
       tail = tail.dropFirst(Self.messageBytes)

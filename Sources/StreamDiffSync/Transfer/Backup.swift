@@ -7,10 +7,15 @@ import StreamDiffWire
 public struct ExportSummary: Sendable {
   public let manifest: SnapshotManifest
   public let fileBytes: Int
+  /// The history that `manifest.index` belongs to; `nil` if the server's release does not record it.
+  public let history: HistoryID?
+  /// The earlier file, if the export that replaced it has kept it under another name.
+  public fileprivate(set) var kept: KeptExport?
 
   package init(_ reader: ExportReader) {
     manifest = reader.manifest
     fileBytes = reader.fileBytes
+    history = reader.content.history
   }
 
   /// Reads a whole export file, and checks its checksums and roots. It needs no server.
@@ -31,6 +36,7 @@ public struct ExportSummary: Sendable {
 
 extension StreamDiffClient {
   /// Writes all keyspaces, as they are at one index, to a file on this machine. A failure leaves an existing file as it was.
+  /// An earlier export that the new one does not supersede is kept under another name: see `ExportSummary.kept`.
   @discardableResult
   public func export(to path: String) async throws(ClientFailure) -> ExportSummary {
     try await export(to: path, observer: WarningObserver { _ in })
@@ -57,11 +63,18 @@ extension StreamDiffClient {
       } during: {
         let reader = try await download(
           ExportRequest(isLocal: readsLocally), into: pending.file, path, observer)
-        try await FileThreads.run { () throws in
+        let summary = try await FileThreads.run { () throws in
           try reader.verifyChecksums()
-          try pending.publish()
+          var summary = ExportSummary(reader)
+          try pending.publish { () throws(FileError) in
+            summary.kept = try KeptExport.keep(pending.path, unlessSupersededBy: reader.content)
+          }
+          return summary
         }
-        return ExportSummary(reader)
+        if let kept = summary.kept {
+          observer.warn("kept the earlier export as \(printable(kept.path.utf8)), because \(kept.reason)")
+        }
+        return summary
       }
     } catch {
       throw Self.failure(error, of: "snapshots")

@@ -6,7 +6,8 @@ extension Snapshot {
   struct Export: SnapshotCommand {
     static let configuration = Snapshot.command(
       "Write all keyspaces to a file on this machine.",
-      "The file holds the state at one index, while writes continue. An export that fails leaves FILE as it was.",
+      "The file holds the state at one index, while writes continue. An export that fails leaves FILE as it was. "
+        + "If FILE has a higher index, a keyspace that the export lacks or another history, it is kept as FILE.kept-INDEX.",
       example: "export backup.sdx")
 
     @OptionGroup var server: ServerOptions
@@ -49,8 +50,8 @@ extension Snapshot {
   struct Restore: SnapshotCommand {
     static let configuration = Snapshot.command(
       "Make a new data directory from an export file.",
-      "`serve` starts it as a new group of one, which `member add` can grow. To restore one keyspace into a running group, "
-        + "use `push FILE --keyspace K`.",
+      "`serve` starts it as a new group of one, which `member add` can grow. Its log continues at a far later index. "
+        + "To restore one keyspace into a running group, use `push FILE --keyspace K`.",
       example: "restore backup.sdx --data-dir ./restored")
 
     @Argument(help: "An export file.") var file: String

@@ -84,7 +84,11 @@ extension ExportSummary {
   func print(_ action: String, isJSON: Bool) {
     let isPartial = manifest.kind == .partialExport
     if isPartial { Output.complain("this export is partial: the server's hook has filtered it") }
-    let own: [(String, JSON)] = [("partial", .bool(isPartial)), ("file_bytes", .number(fileBytes))]
+    var own: [(String, JSON)] = [("partial", .bool(isPartial)), ("file_bytes", .number(fileBytes))]
+    if let history { own += [("group_id", .string("\(history.group)")), ("history", .string("\(history)"))] }
+    if let kept {
+      own.append(("kept", .object([("path", .string(kept.path)), ("reason", .string(kept.reason))])))
+    }
     let headline =
       "\(action): index \(manifest.index.rawValue) of \(manifest.timestamp), \(readable(bytes: fileBytes))"
     Output.print(isJSON ? JSON.object(manifest.json + own).text : manifest.text(headline))

@@ -59,7 +59,11 @@ private enum ExportSample {
   static let index: [UInt8] = {
     var index = ExportIndex()
     index.add(blockOf: 4096, firstKey: keys[0], in: .default)
-    return index.encode(with: manifest)
+    let id = SessionID(high: 1, low: 2)
+    let writer = KeyspaceWriter(session: id, fence: LogIndex(1), name: "term 1 after 0")
+    let epochs = EpochHistory([KeyspaceName(".epoch.\(id)")!: writer])
+    let origin = ExportOrigin(group: GroupID(high: 3, low: 4), term: Term(1), epochs: epochs)
+    return index.encode(with: manifest, origin: origin)
   }()
 
   static func file(block: [UInt8] = block, index: [UInt8] = index) throws -> [UInt8] {
@@ -74,6 +78,7 @@ private enum ExportSample {
       try reader.read(keyspace) { _, value, _ in values.append(value.withUnsafeBufferPointer { Array($0) }) }
     }
     seen.note("accepted")
+    if reader.content.reasonToKeep(reader.content) == nil { seen.note("supersedes itself") }
     try require(values == keys, "an export with other entries passed verification")
   }
 }

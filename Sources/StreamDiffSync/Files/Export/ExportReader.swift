@@ -18,11 +18,13 @@ package struct ExportReader: Sendable {
   package typealias Visitor = (_ key: Span<UInt8>, _ value: Span<UInt8>, _ digest: Digest) throws -> Void
 
   package let manifest: SnapshotManifest
+  private var origin: ExportOrigin?
   let path: String
   private(set) var blocks: [KeyspaceName: [Block]] = [:]
   private let bytes: any ExportBytes
 
   package var fileBytes: Int { bytes.count }
+  package var content: ExportContent { ExportContent(manifest, origin: origin) }
 
   /// Whether a file looks like an export, even a damaged one.
   static func recognizes(_ path: String) -> Bool {
@@ -73,6 +75,10 @@ package struct ExportReader: Sendable {
       }
     }
     guard offset == index.lowerBound else { throw malformed }
+    // The entries can be restored without an origin, so a later version of it is ignored.
+    guard reader.u8() == ExportOrigin.version else { return }
+    origin = ExportOrigin(reading: &reader)
+    guard origin != nil else { throw malformed }
   }
 
   /// Checks the header and the footer.

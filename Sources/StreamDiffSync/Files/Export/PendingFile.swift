@@ -9,7 +9,8 @@ final class PendingFile: Sendable {
   private static let unnamed = 0o20_000_000 | O_DIRECTORY
 
   let file: OpenFile
-  private let path: String
+  /// The destination, with links resolved.
+  let path: String
   private let directory: String
   private let temporary: String
   private let isNamed: Bool
@@ -41,8 +42,10 @@ final class PendingFile: Sendable {
 
   func abandon() { unlink(temporary) }
 
-  func publish() throws(FileError) {
+  /// - Parameter keepFormer: called when the content is durable, just before it replaces the destination.
+  func publish(after keepFormer: () throws(FileError) -> Void = {}) throws(FileError) {
     guard fsync(file.descriptor) == 0 else { throw .system("sync", path: path) }
+    try keepFormer()
     guard
       isNamed
         || linkat(AT_FDCWD, "/proc/self/fd/\(file.descriptor)", AT_FDCWD, temporary, AT_SYMLINK_FOLLOW) == 0,
