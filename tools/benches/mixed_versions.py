@@ -12,7 +12,7 @@ import snapshots
 from altered_state import Alteration
 from load import Load
 from replica_group import Group
-from streamdiff_tools import BINARY, Server, main, ndjson, require, run, scratch
+from streamdiff_tools import BINARY, Server, main, ndjson, require, run, scratch, wait_until
 from upgrades import Writer, signal_upgrade
 from versions import RELEASE, binary_of, mixed_group, repair, wait_for_success
 
@@ -133,6 +133,33 @@ def check_handover(work: Path, old: Path, new: Path, members: int) -> None:
         group.agreed()
 
 
+def check_interrupted_scan(work: Path, old: Path, new: Path, other: Path) -> None:
+    """A damaged new member begins a scan. The old leader reports no root, so only a new third member may finish it."""
+    ndjson(work / "lines.ndjson", 10_000)
+    with mixed_group(work, [new, old, other]) as group:
+        damaged, leader, _ = group.replicas
+        wait_for_success(group, "transfer-leader", leader.number)
+        run("push", work / "lines.ndjson", server=group)
+        expected = run("scan", server=leader).stdout
+        group.agreed()
+        damaged.stop()
+        Alteration(work).alter_value(damaged, b"user/000009000")
+        group.rejoin(damaged)
+        scans = []
+
+        def has_met_damage() -> bool:
+            scans.append(run("scan", server=group, codes=(0, 4)))
+            return bool((group.status(damaged) or {}).get("counters", {}).get("reads_damaged"))
+
+        wait_until(has_met_damage, 60, "a scan to meet the damage")
+        scan = scans[-1]
+        if other == new:
+            require(scan.returncode == 0 and scan.stdout == expected, f"the scan was not finished: {scan.stderr}")
+        else:
+            require(scan.returncode == 4 and "root" in scan.stderr, f"exit {scan.returncode}: {scan.stderr}")
+            require(expected.startswith(scan.stdout), "the scan printed wrong entries")
+
+
 def check_all() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     source = parser.add_mutually_exclusive_group()
@@ -154,6 +181,8 @@ def check_all() -> None:
         checks += [
             ("SIGUSR2 handover of a single server", check_handover, (old, BINARY, 1)),
             ("SIGUSR2 handover of a group", check_handover, (old, BINARY, 3)),
+            ("interrupted scan, one old member", check_interrupted_scan, (old, BINARY, BINARY)),
+            ("interrupted scan, two old members", check_interrupted_scan, (old, BINARY, old)),
         ]
     checks = [check for check in checks if options.only in check[0]]
     require(checks, f"no check has {options.only!r} in its name")

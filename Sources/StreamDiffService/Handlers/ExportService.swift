@@ -14,6 +14,7 @@ struct ExportService: Sendable {
   private static let maximumExports = 4
 
   let replica: Replica
+  let reads: ReadGate
   let keeper: SnapshotKeeper
   let pool: ReadPool
   let background: ReadPool
@@ -49,7 +50,8 @@ struct ExportService: Sendable {
             try await send($0, read.manifest, request, stream, timeout)
           }
         }
-        let view = try await presentView(of: nil, isLocal: request.isLocal)
+        let view = try await reads.admitView(
+          ReadCall(.export, of: nil, stream.metadata, isLocal: request.isLocal))
         for keyspace in view.keyspaces {
           if let refusal = replica.refusal(of: keyspace.name) { throw refusal }
         }
@@ -103,10 +105,8 @@ struct ExportService: Sendable {
     if let read = try await keeper.read(call.metadata, by: call.peer, on: replica) {
       return try await read.run(treeOf: name, prove)
     }
-    do { return try await prove(presentView(of: name, isLocal: request.isLocal)) } catch {
-      replica.noteDamage(error)
-      throw error
-    }
+    let read = ReadCall(.proof, of: name, call.metadata, isLocal: request.isLocal)
+    do { return try await prove(reads.admitView(read)) } catch { throw reads.failure(error, of: read) }
   }
 
   private static func prove(_ key: [UInt8], in name: KeyspaceName, _ view: StateView) throws -> ProveResponse
@@ -122,16 +122,5 @@ struct ExportService: Sendable {
       try view.digests(in: keyspace, ranges: [(lower: range.lower, upper: range.upper)]).map(\.digest)
     }
     return response
-  }
-
-  private func presentView(of keyspace: KeyspaceName?, isLocal: Bool) async throws -> StateView {
-    guard isLocal else {
-      if let redirect = replica.redirect { throw redirect }
-      return try await replica.refreshedView(of: keyspace)
-    }
-    if let reason = replica.withdrawal { throw reason }
-    return try await withCheckedThrowingContinuation { continuation in
-      replica.refreshedView(of: keyspace) { continuation.resume(with: $0) }
-    }
   }
 }

@@ -12,13 +12,14 @@ struct FollowerReadGate: Sendable {
 
   /// Calls `body` once, with `true` when the local state has every write that was acknowledged before the call. On the leader it
   /// passes `false` at once.
-  func admit(_ keyspace: KeyspaceName?, _ body: @escaping @Sendable (_ isAdmitted: Bool) -> Void) {
+  /// - Parameter read: `nil` for a request for the status.
+  func admit(_ read: ReadCall?, _ body: @escaping @Sendable (_ isAdmitted: Bool) -> Void) {
     guard replica.redirect != nil else { return body(false) }
     let pending = PendingRead { isAdmitted in
       (isAdmitted ? counters.followerReads : counters.declinedFollowerReads).add(1)
       body(isAdmitted)
     }
-    guard zones.servesReads, !replica.isStalled, canServe(keyspace),
+    guard zones.servesReads, !replica.isStalled, canServe(read),
       zones.network.controlLink(to: replica.raft.leader)?.hello.supportsRouting == true
     else { return pending.finish(false) }
     // The node's own timeout does not fire while it waits for a hung disk.
@@ -29,39 +30,14 @@ struct FollowerReadGate: Sendable {
     }
     replica.confirmFollowerRead { refusal in
       timeout.cancel()
-      pending.finish(refusal == nil && canServe(keyspace))
+      pending.finish(refusal == nil && canServe(read))
     }
   }
 
-  func admits(_ keyspace: KeyspaceName) async -> Bool {
-    await withCheckedContinuation { continuation in admit(keyspace) { continuation.resume(returning: $0) } }
-  }
-
-  /// The state for a pull or a comparison; `nil` if the leader has to serve the session.
-  func view(for hello: Hello) async -> StateView? {
-    guard hello.role == .receiver || hello.isCompareOnly, hello.mark == .zero, !hello.awaitsTurn,
-      await admits(hello.keyspace)
-    else { return nil }
-    let view: StateView? = await withCheckedContinuation { continuation in
-      replica.refreshedView(of: hello.keyspace) { continuation.resume(returning: try? $0.get()) }
-    }
-    return canServe(hello.keyspace) ? view : nil
-  }
-
-  /// Runs an admitted read. Damage makes this member withdraw, so the client is told to retry, and another member serves it.
-  func serve(_ read: () async throws -> Void) async throws {
-    do {
-      try await read()
-    } catch let error as StorageError where error.code == .damaged {
-      replica.noteDamage(error)
-      throw ReplicaError(.unavailable, "this follower found damaged data and is repairing itself: try again")
-    }
-  }
-
-  /// During a migration another store may own the keyspace, and only the leader reads from that.
-  private func canServe(_ keyspace: KeyspaceName?) -> Bool {
-    replica.failure == nil && replica.halt == nil && replica.withdrawal == nil
-      && replica.store.controls[ControlKey(kind: .migration, keyspace: keyspace)] == nil
+  private func canServe(_ read: ReadCall?) -> Bool {
+    guard replica.failure == nil, replica.halt == nil, replica.withdrawal == nil else { return false }
+    guard let read else { return true }
+    return read.route(on: .follower, read.migration(in: replica.store.controls)) != .leader
   }
 }
 

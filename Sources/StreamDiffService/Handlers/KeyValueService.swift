@@ -18,10 +18,9 @@ public final class KeyValueService: Sendable {
   let governor: SendGovernor
   /// `nil`: followers always redirect.
   let forwarding: LeaderForwarding?
-  /// `nil`: only the leader serves linearizable reads.
-  let followerReads: FollowerReadGate?
+  let reads: ReadGate
   let migrations: MigrationRouter?
-  let snapshots: SnapshotKeeper?
+  private let snapshots: SnapshotKeeper?
 
   public convenience init(replica: Replica, pool: ReadPool, counters: ServiceCounters, governor: SendGovernor)
   {
@@ -40,7 +39,7 @@ public final class KeyValueService: Sendable {
     self.counters = counters
     self.governor = governor
     self.forwarding = forwarding
-    self.followerReads = followerReads
+    reads = ReadGate(replica: replica, followerReads: followerReads, migrations: migrations)
     self.migrations = migrations
     self.snapshots = snapshots
   }
@@ -61,23 +60,15 @@ public final class KeyValueService: Sendable {
   @Sendable private func get(_ call: UnaryCall) {
     do throws(WireError) {
       let request = try GetRequest(decoding: call.request)
-      if SnapshotRead.isRequested(by: call.metadata) {
-        return call.respondLater { try await self.readSnapshot(request, call) }
-      }
-      if request.isLocal {
-        if let moved = relocation(of: KeyspaceName(request.keyspace)) { return fail(call, "Get", moved) }
-        return read(request, call)
-      }
-      if let redirect = replica.redirect {
-        guard let followerReads else { return fail(call, "Get", redirect) }
-        return followerReads.admit(KeyspaceName(request.keyspace)) { [self] isAdmitted in
-          if isAdmitted { return read(request, call) }
-          // The leader may have changed during the wait.
-          if let current = replica.redirect { fail(call, "Get", current) } else { get(call) }
+      let read = ReadCall(.get, of: KeyspaceName(request.keyspace), call.metadata, isLocal: request.isLocal)
+      reads.admit(read) { [self] admission in
+        switch admission {
+        case .failure(let error): fail(call, "Get", reads.failure(error, of: read))
+        case .success(.snapshot): call.respondLater { try await self.readSnapshot(request, call) }
+        case .success(let source):
+          guard request.isLocal || !routeToStore(request, from: source, call) else { return }
+          readState(request, read, call)
         }
-      }
-      replica.whenCurrent { [self] stale in
-        if let stale { fail(call, "Get", stale) } else if !routeToStore(request, call) { read(request, call) }
       }
     } catch {
       call.fail(GRPCStatus(error))
@@ -87,9 +78,7 @@ public final class KeyValueService: Sendable {
   private func readSnapshot(_ request: GetRequest, _ call: UnaryCall) async throws -> GetResponse {
     let name = try Self.keyspace(request.keyspace)
     try Self.check(key: request.key)
-    guard let read = try await snapshots?.read(call.metadata, by: call.peer, on: replica) else {
-      throw GRPCStatus(.unimplemented, "this service keeps no snapshots")
-    }
+    let read = try await snapshot(call.metadata, by: call.peer)
     counters.get.add(1)
     return try await read.run { [pool] view in
       let keyspace = view.keyspace(named: name)
@@ -98,27 +87,41 @@ public final class KeyValueService: Sendable {
     }
   }
 
-  private func read(_ request: GetRequest, _ call: UnaryCall) {
+  /// The snapshot that a call's metadata names.
+  func snapshot(_ metadata: Metadata, by peer: String) async throws -> SnapshotRead {
+    guard let read = try await snapshots?.read(metadata, by: peer, on: replica) else {
+      throw GRPCStatus(.unimplemented, "this service keeps no snapshots")
+    }
+    return read
+  }
+
+  private func readState(_ request: GetRequest, _ read: ReadCall, _ call: UnaryCall) {
     do {
-      let keyspace = try Self.keyspace(request.keyspace)
+      let keyspace = try read.keyspace ?? Self.keyspace(request.keyspace)
       try Self.check(key: request.key)
       if respond(to: call, try replica.get(request.key, in: keyspace, blocking: false), keyspace) { return }
       let isTaken = pool.submit { [self] in
         do {
-          let read = try replica.get(request.key, in: keyspace, blocking: true)
-          guard respond(to: call, read, keyspace) else { preconditionFailure("a blocking read would block") }
+          let found = try replica.get(request.key, in: keyspace, blocking: true)
+          guard respond(to: call, found, keyspace) else { preconditionFailure("a blocking read would block") }
         } catch {
-          replica.noteDamage(error)
-          // The leader may be able to read what a follower cannot.
-          fail(call, "Get", request.isLocal ? error : replica.redirect ?? error)
+          fail(call, read, error)
         }
       }
       guard isTaken else {
         throw GRPCStatus(.resourceExhausted, "too many reads wait for the disk: try again later")
       }
+    } catch let status as GRPCStatus {
+      call.fail(status)
     } catch {
-      call.fail(GRPCStatus(mapping: error))
+      fail(call, read, error)
     }
+  }
+
+  /// The leader may be able to read what a follower cannot.
+  private func fail(_ call: UnaryCall, _ read: ReadCall, _ error: any Error) {
+    let failure = reads.failure(error, of: read)
+    fail(call, "Get", read.consistency == .local ? failure : replica.redirect ?? failure)
   }
 
   /// - Returns: `false` when the read would have to wait for the disk.
@@ -263,119 +266,11 @@ public final class KeyValueService: Sendable {
 extension KeyValueService {
   /// Bytes of keys and values in one page, before the entry that exceeds it.
   static let pageBytes = 256 << 10
-  /// Entries of one page: small ones cost more than their bytes.
-  private static let pageEntries = 8192
   /// Bytes of the largest page, encoded: an entry of the largest key and value, or so many small ones.
   package static let longestPage = Limits.valueBytes + Limits.keyBytes + (128 << 10)
 
-  /// An encoded page, and the key after which the next one begins.
-  private struct Page: Sendable {
-    var message: ByteBuffer
-    var entries: Int
-    var last: [UInt8]
-    var isLast: Bool
-  }
-
-  /// Streams pages of one view. Each page is read by itself, on a thread that may block, and only when its connection has
-  /// room for it: while a slow client reads, the call holds nothing but the view.
-  @Sendable func scan(_ stream: ServerStream) async throws {
-    do {
-      guard let bytes = try await stream.next() else {
-        throw GRPCStatus(.invalidArgument, "a scan takes one request; there was none")
-      }
-      let request = try ScanRequest(decoding: bytes)
-      let keyspace = try Self.keyspace(request.keyspace)
-      guard request.prefix.count <= Limits.keyBytes, request.after.count <= Limits.keyBytes else {
-        throw GRPCStatus(.invalidArgument, "prefix and after are keys of at most \(Limits.keyBytes) bytes")
-      }
-      let timeout = IdleTimeout()
-      let status = GRPCStatus(
-        .deadlineExceeded, "no page could leave for \(SessionLimits.scanPage): scan again after the last key")
-      try await timeout.run(limit: SessionLimits.scanPage, timeout: status, on: stream) { [self] in
-        if let read = try await snapshots?.read(stream.metadata, by: stream.peer, on: replica) {
-          return try await read.run(progress: timeout) {
-            try await self.sendPages(of: $0, keyspace, request, to: stream, timeout)
-          }
-        }
-        if !request.isLocal, let followerReads, await followerReads.admits(keyspace) {
-          return try await followerReads.serve {
-            try await scanState(request, of: keyspace, to: stream, timeout)
-          }
-        }
-        if !request.isLocal {
-          do {
-            if let redirect = replica.redirect { throw redirect }
-            try await replica.waitUntilCurrent()
-          } catch {
-            guard let forwarding,
-              let target = LeaderForwarding.target(after: RPCError(mapping: error), stream.metadata)
-            else { throw error }
-            return try await forwarding.forward(stream, request: bytes, to: target) { timeout.touch() }
-          }
-        }
-        try await scanState(request, of: keyspace, to: stream, timeout)
-      }
-      counters.scan.add(1)
-    } catch {
-      replica.noteDamage(error)
-      throw RPCError(mapping: error)
-    }
-  }
-
-  private func scanState(
-    _ request: ScanRequest, of keyspace: KeyspaceName, to stream: ServerStream, _ timeout: IdleTimeout
-  ) async throws {
-    guard let request = try await scanStore(request, of: keyspace, to: stream, onPage: timeout.touch)
-    else { return }
-    let view = try await pool.run { try self.replica.view() }
-    if let refusal = replica.refusal(of: keyspace) { throw refusal }
-    try await sendPages(of: view, keyspace, request, to: stream, timeout)
-  }
-
-  private func sendPages(
-    of view: StateView, _ keyspace: KeyspaceName, _ request: ScanRequest, to stream: ServerStream,
-    _ timeout: IdleTimeout
-  ) async throws {
-    guard let record = view.keyspace(named: keyspace) else {
-      return try await stream.send(ScanResponse(entries: [], index: view.index, kind: nil).encode())
-    }
-    // A key before the prefix does not say where to continue.
-    var after =
-      request.after.isEmpty || request.after.lexicographicallyPrecedes(request.prefix) ? nil : request.after
-    var remaining = request.limit == 0 ? Int.max : Int(clamping: request.limit)
-    var isFirst = true
-    while remaining > 0 {
-      let (start, count) = (after, min(remaining, Self.pageEntries))
-      try await stream.reserveSpace(for: Self.longestPage)
-      let page = try await pool.run {
-        try Self.page(of: view, record, request, after: start, maximumEntries: count)
-      }
-      guard let page else { break }
-      remaining -= page.entries
-      after = page.last
-      isFirst = false
-      try await stream.send(page.message)
-      timeout.touch()
-      if page.isLast { return }
-    }
-    if isFirst {
-      try await stream.send(ScanResponse(entries: [], index: view.index, kind: record.kind).encode())
-    }
-  }
-
-  /// - Returns: `nil` when nothing follows.
-  private static func page(
-    of view: StateView, _ record: KeyspaceRecord, _ request: ScanRequest, after: [UInt8]?, maximumEntries: Int
-  ) throws(StorageError) -> Page? {
-    let page = try view.scan(
-      in: record, prefix: request.prefix, after: after, maximumEntries: maximumEntries,
-      maximumBytes: pageBytes)
-    guard let last = page.entries.last else { return nil }
-    let entries = page.entries.map {
-      ScanResponse.Entry(key: $0.key, value: request.keysOnly ? [] : $0.value)
-    }
-    return Page(
-      message: ScanResponse(entries: entries, index: view.index, kind: record.kind).encode(),
-      entries: entries.count, last: last.key, isLast: page.isLast)
+  @Sendable private func scan(_ stream: ServerStream) async throws {
+    do { try await ScanCall(stream, of: self).run() } catch { throw RPCError(mapping: error) }
+    counters.scan.add(1)
   }
 }

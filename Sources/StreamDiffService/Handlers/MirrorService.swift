@@ -9,6 +9,7 @@ struct MirrorService: Sendable {
   static let name = "streamdiff.v1.Mirror"
 
   let replica: Replica
+  let reads: ReadGate
   let pool: ReadPool
   let registry: SyncRegistry
   let tuning: ServerTuning
@@ -31,7 +32,11 @@ struct MirrorService: Sendable {
 
   @Sendable private func send(_ call: ServerStream) async throws {
     try await serve(call, isSending: true) { start, stream, options in
-      try await MirrorSource(replica: replica, pool: pool, start: start, stream: stream).run(options)
+      let read = ReadCall(.mirror, of: start.keyspace, call.metadata)
+      let source = MirrorSource(replica: replica, pool: pool, start: start, stream: stream) {
+        try await reads.admitView(read)
+      }
+      try await source.run(options)
     }
   }
 

@@ -18,20 +18,25 @@ struct SyncService: Sendable {
   let traces: TraceDirectory?
   let governor: SendGovernor
   let snapshots: SnapshotKeeper
-  /// `nil` for a single server.
-  let followerReads: FollowerReadGate?
+  let reads: ReadGate
 
   var router: RPCRouter { RPCRouter(["/\(Self.name)/Sync": .stream(sync)]) }
 
   @Sendable private func sync(_ stream: ServerStream) async throws {
+    var currentRead: ReadCall?
     do {
       let heartbeat = StreamHeartbeat.begin(on: stream)
       defer { heartbeat.cancel() }
       let opening = try await stream.endingWithServer { try await Self.hello(stream) }
       let snapshot = try await snapshots.read(stream.metadata, by: stream.peer, on: replica)
-      let followerView = snapshot == nil ? await followerReads?.view(for: opening) : nil
-      // Every whole member has the state as it was at a mark.
-      if opening.mark == .zero, snapshot == nil, followerView == nil { try await replica.waitForLeader() }
+      let read = Self.read(in: opening, stream.metadata)
+      currentRead = read
+      if let read {
+        try await reads.admit(read)
+      } else if opening.mark == .zero, snapshot == nil {
+        // Every healthy member has the state as it was at a mark. All other sessions need the leader.
+        try await replica.waitForLeader()
+      }
       if opening.awaitsTurn { return try await awaitTurn(opening) }
       let meter = SyncMeter()
       let timeout = IdleTimeout()
@@ -54,10 +59,10 @@ struct SyncService: Sendable {
               try await serve(snapshot: view, opening, transport, meter, tuning, peer: stream.peer)
             }
           }
-          if let followerReads, let followerView {
-            return try await followerReads.serve {
-              try await serve(snapshot: followerView, opening, transport, meter, tuning, peer: stream.peer)
-            }
+          // The leader runs a comparison as a push that writes nothing.
+          if let read, opening.role == .receiver || replica.redirect != nil {
+            let view = try await reads.refreshedView(for: read)
+            return try await serve(snapshot: view, opening, transport, meter, tuning, peer: stream.peer)
           }
           switch opening.role {
           case .sender: try await receive(opening, transport, meter, tuning)
@@ -66,9 +71,18 @@ struct SyncService: Sendable {
         }
       }
     } catch {
+      if let currentRead { throw RPCError(mapping: reads.failure(error, of: currentRead)) }
       if error is StorageError { replica.noteDamage(error) }
       throw RPCError(mapping: error)
     }
+  }
+
+  /// - Returns: `nil` unless the session is a client's pull or comparison.
+  private static func read(in hello: Hello, _ metadata: Metadata) -> ReadCall? {
+    guard hello.role == .receiver || hello.isCompareOnly, hello.mark == .zero, !hello.awaitsTurn else {
+      return nil
+    }
+    return ReadCall(.pull, of: hello.keyspace, metadata)
   }
 
   /// Reads the client's hello. One that cannot be read is the mistake of a foreign client, not damage.
@@ -145,7 +159,7 @@ struct SyncService: Sendable {
     }
   }
 
-  /// Runs a pull from a snapshot or a follower's view, or a comparison with it.
+  /// Runs a pull from a snapshot or an admitted view, or a comparison with it.
   private func serve(
     snapshot view: StateView, _ hello: Hello, _ transport: ServerSyncTransport, _ meter: SyncMeter,
     _ tuning: SessionTuning, peer: String
@@ -163,14 +177,12 @@ struct SyncService: Sendable {
   }
 
   /// Runs a pull.
+  /// - Parameter snapshot: `nil` for a repair, which reads the state at its mark.
   private func send(
     _ hello: Hello, _ transport: ServerSyncTransport, _ meter: SyncMeter, _ tuning: SessionTuning,
     _ trace: TraceFile?, from snapshot: StateView? = nil
   ) async throws {
-    let view =
-      if let snapshot { snapshot } else if hello.mark > .zero { try replica.marked(hello.mark).view } else {
-        try await replica.refreshedView(of: hello.keyspace)
-      }
+    let view = try snapshot ?? replica.marked(hello.mark).view
     let pool = hello.mark > .zero ? background : pool
     let source = try ReplicaContent(view, keyspace: hello.keyspace)
     try await checkArchive(source, of: source.keyspace?.kind, hello, transport)

@@ -49,18 +49,23 @@ struct WatchService: Sendable {
     guard request.prefix.count <= Limits.keyBytes else {
       throw GRPCStatus(.invalidArgument, "a prefix has at most \(Limits.keyBytes) bytes")
     }
-    guard !SnapshotRead.isRequested(by: stream.metadata) else {
-      throw GRPCStatus(.invalidArgument, "a snapshot does not change: watch after its index instead")
+    let read = ReadCall(.watch, of: keyspace, stream.metadata)
+    try keyValue.reads.check(read)
+    guard request.after != .unwatchable else {
+      throw GRPCStatus(
+        .outOfRange,
+        "the scan read a migration's store while the group was not following it: scan again when the gate `copy` in "
+          + "`streamdiff migrate status` is open")
     }
     try await checkGroup(request.group)
     // Zero would not be a position to resume from.
-    try await reach(max(request.after, request.minimumIndex, LogIndex(1)), in: keyspace)
+    try await reach(max(request.after, request.minimumIndex, LogIndex(1)), for: read)
     let filter = WatchFilter(keyspace: keyspace, prefix: request.prefix, keysOnly: request.keysOnly)
     let watch = ReplicaWatch(replica, filter, pool: background)
     watch.reportsEveryIndex = false
     watch.reserve = { try await stream.reserveSpace(for: $0) }
     try await watch.run(after: request.after == .zero ? nil : request.after) { update in
-      if update.events.isEmpty, let moved = keyValue.relocation(of: keyspace) { throw moved }
+      if update.events.isEmpty { try keyValue.reads.check(read) }
       counters.watchEvents.add(update.events.count)
       if update.isCollapsed, !update.hasMore { counters.watchCollapses.add(1) }
       try await stream.send(update.encode())
@@ -78,14 +83,8 @@ struct WatchService: Sendable {
   }
 
   /// Brings this replica up to date if it can, and checks that it has applied `index`.
-  private func reach(_ index: LogIndex, in keyspace: KeyspaceName) async throws {
-    var isCurrent = await keyValue.followerReads?.admits(keyspace) ?? false
-    if !isCurrent {
-      do {
-        try await replica.waitUntilCurrent()
-        isCurrent = true
-      } catch let error as ReplicaError where error.code == .notLeader {}
-    }
+  private func reach(_ index: LogIndex, for read: ReadCall) async throws {
+    let isCurrent = try await keyValue.reads.confirm(read)
     let applied = replica.store.appliedIndex
     guard applied < index else { return }
     guard isCurrent else {

@@ -7,6 +7,17 @@ import StreamDiffTransport
 import StreamDiffWire
 import Synchronization
 
+/// A scan of an ordered store at one revision.
+struct StoreScan: Sendable {
+  fileprivate let keyspace: KeyspaceName
+  fileprivate let prefix: [UInt8]
+  /// A revision identifies a state only in the store that this link has fenced.
+  fileprivate let link: StoreLink
+  /// A watch after this index reports every key whose content differs from the scan's, now or later.
+  let index: LogIndex
+  let firstPage: StorePage
+}
+
 /// Takes the leader's KeyValue calls for migrating keyspaces to the owner, and holds them while there is none.
 final class MigrationRouter: Sendable {
   private struct State {
@@ -64,12 +75,9 @@ final class MigrationRouter: Sendable {
   // MARK: Calls
 
   /// Checks a read that follows a ReadIndex, and offers it to the shadow reader.
-  /// - Returns: whether the group can answer it.
-  func admitRead(of key: [UInt8], in name: KeyspaceName) throws -> Bool {
-    guard let record = record(of: name) else { return true }
-    if !record.isFinished { try Self.check(key, record) }
+  func admitRead(of key: [UInt8], in name: KeyspaceName, _ record: MigrationRecord) throws {
+    try Self.check(key, record)
     if record.phase == .shadow { host.coordinator(of: name)?.shadow.offer(key) }
-    return record.readRoute == .group
   }
 
   /// Call it after a ReadIndex. If the owner changes during the read, the former one is by then a copy of the new one,
@@ -87,16 +95,72 @@ final class MigrationRouter: Sendable {
     }
   }
 
-  /// - Returns: a page of the owning store; `nil` if the group has all that a scan must see.
-  func page(of name: KeyspaceName, prefix: [UInt8], from cursor: StoreCursor, deadline: NIODeadline?)
-    async throws -> StorePage?
+  /// Reads the first page of the owning store, which fixes the revision of the scan.
+  /// - Returns: `nil` if the group has all that the scan must see.
+  func beginScan(of name: KeyspaceName, prefix: [UInt8], after key: [UInt8], deadline: NIODeadline?)
+    async throws -> StoreScan?
   {
-    try await route(name, deadline: deadline, isWrite: false) { () -> StorePage?? in
+    try await route(name, deadline: deadline, isWrite: false) { () -> StoreScan?? in
       .some(nil)
-    } store: { link, progress in
-      if let page = try await link.store.orderedScan(of: prefix, from: cursor) { return page }
-      return try await progress.catchUp() ? .some(nil) : nil
+    } store: { link, progress -> StoreScan?? in
+      // Taken before the revision, so that every later change of the store enters the log after it.
+      let index = replica.store.appliedIndex
+      guard let page = try await Self.firstPage(of: link, prefix: prefix, after: key) else {
+        guard try await catchUp(name, progress) else { return .none }
+        return .some(nil)
+      }
+      // After a cutover the store is a copy that lags.
+      guard record(of: name)?.owner == .store else { return .none }
+      // A key that changes and changes back while the copier is not following leaves no trace in the log.
+      let isWatchable = try await progress.catchUp()
+      return StoreScan(
+        keyspace: name, prefix: prefix, link: link, index: isWatchable ? index : .unwatchable, firstPage: page
+      )
     }
+  }
+
+  /// Reads a later page. The store keeps the scan's revision, also after a cutover.
+  func page(of scan: StoreScan, from cursor: StoreCursor, deadline: NIODeadline?) async throws -> StorePage {
+    func read() async throws -> StorePage? {
+      guard (try? scan.link.check()) != nil else {
+        throw GRPCStatus(
+          .unavailable,
+          "the migration of keyspace \(scan.keyspace) left its store during the scan: scan again")
+      }
+      return try await scan.link.store.orderedScan(of: scan.prefix, from: cursor)
+    }
+    return try await route(scan.keyspace, deadline: deadline, isWrite: false) { () -> StorePage? in
+      do { return try await read() } catch let error as StoreError { throw RPCError(store: error) }
+    } store: { _, _ in
+      try await read()
+    }
+  }
+
+  /// Waits until the group has every write that the owner acknowledged before the call. Call it after a ReadIndex.
+  func catchUp(_ name: KeyspaceName) async throws {
+    _ = try await route(name, deadline: nil, isWrite: false, delaysFinish: false) { () -> Bool? in
+      true
+    } store: { _, progress in
+      try await catchUp(name, progress) ? true : nil
+    }
+  }
+
+  private func catchUp(_ name: KeyspaceName, _ progress: MigrationProgress) async throws -> Bool {
+    guard record(of: name)?.suspension == nil else { throw RPCError(suspendedCopyOf: name) }
+    return try await progress.catchUp()
+  }
+
+  /// Skips empty pages, because the store fixes no revision when it refuses a page as too large.
+  /// - Returns: `nil` if the store has no key order.
+  private static func firstPage(of link: StoreLink, prefix: [UInt8], after key: [UInt8]) async throws
+    -> StorePage?
+  {
+    var cursor = StoreCursor.snapshot(after: key)
+    while let page = try await link.store.orderedScan(of: prefix, from: cursor) {
+      guard page.records.isEmpty, let next = page.next else { return page }
+      cursor = next
+    }
+    return nil
   }
 
   /// - Parameter batch: `operation` as the group would apply it.
@@ -131,9 +195,10 @@ final class MigrationRouter: Sendable {
   // MARK: Routes
 
   /// Tries the owner until `group` or `store` returns a value. `nil` waits for the next route.
+  /// - Parameter delaysFinish: whether `migrate finish` counts the call as an application's use of the store.
   private func route<Value>(
-    _ name: KeyspaceName, deadline: NIODeadline?, isWrite: Bool, group: () async throws -> Value?,
-    store: (StoreLink, MigrationProgress) async throws -> Value?
+    _ name: KeyspaceName, deadline: NIODeadline?, isWrite: Bool, delaysFinish: Bool = true,
+    group: () async throws -> Value?, store: (StoreLink, MigrationProgress) async throws -> Value?
   ) async throws -> Value {
     let end = min(deadline ?? .distantFuture, .now() + Self.maximumHold)
     let routes = host.environment.routes
@@ -148,7 +213,7 @@ final class MigrationRouter: Sendable {
       case .wait, .suspended, .moved: obstacle = "a cutover is running"
       case .store:
         guard let progress = host.coordinator(of: name)?.progress else { break }
-        progress.state.withLock { $0.lastCall = replica.now }
+        if delaysFinish { progress.state.withLock { $0.lastCall = replica.now } }
         obstacle = progress.problem ?? "the leader is still reading the store"
         do {
           if let link = progress.link, let value = try await store(link, progress) { return value }
@@ -192,6 +257,14 @@ extension RPCError {
   fileprivate init(final code: GRPCStatusCode, _ message: String) {
     self = .status(
       GRPCStatus(code, message), trailers: Metadata(fields: Self.notApplied.fields + [Self.noRetry]))
+  }
+
+  /// The error for a read that needs the group's copy while that does not follow the store.
+  init(suspendedCopyOf name: KeyspaceName) {
+    self.init(
+      final: .unavailable,
+      "the group's copy of keyspace \(name) is out of date, because its migration is suspended: see "
+        + "`streamdiff migrate status`")
   }
 
   init(store error: StoreError) {

@@ -14,12 +14,13 @@ struct MirrorSource: Sendable {
   let pool: ReadPool
   let start: MirrorMessage.Start
   let stream: MirrorStream
+  /// Returns the keyspace with every acknowledged write and an up-to-date tree, or throws why the group lacks that.
+  let currentView: @Sendable () async throws -> StateView
 
   /// Runs rounds until the call fails or is cancelled.
   func run(_ options: SyncOptions) async throws {
     let identity = try await replica.mirrorIdentity(on: pool)
-    try await replica.waitUntilCurrent()
-    try await stream.send(.origin(try origin(of: try await pool.run { try replica.view() }, identity)))
+    try await stream.send(.origin(try origin(of: try await currentView(), identity)))
     guard case .progress(let target) = try await stream.next() else { throw MirrorStream.outOfTurn }
     let position = start.compares ? .zero : target.index
     let feed = MirrorFeed()
@@ -43,7 +44,7 @@ struct MirrorSource: Sendable {
     var base: StateView?
     while true {
       let began = ContinuousClock.now
-      let view = try await replica.refreshedView(of: start.keyspace)
+      let view = try await currentView()
       let round = try await feed.takeRound(after: base?.index ?? position, through: view.index)
       try await send(round, from: base, to: view, identity, series.next())
       base = view

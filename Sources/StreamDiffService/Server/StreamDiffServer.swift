@@ -309,19 +309,21 @@ public final class StreamDiffServer: Sendable {
     router.merge(
       SyncService(
         replica: replica, pool: pool, background: background, counters: counters, registry: registry,
-        tuning: tuning, traces: traces, governor: governor, snapshots: snapshots, followerReads: followerReads
+        tuning: tuning, traces: traces, governor: governor, snapshots: snapshots, reads: keyValue.reads
       ).router)
     let snapshotService = SnapshotService(replica: replica, keeper: snapshots)
     router.merge(snapshotService.router)
     router.merge(MigrationService(host: migrationHost, snapshots: snapshotService).router)
     router.merge(
       ExportService(
-        replica: replica, keeper: snapshots, pool: pool, background: background,
+        replica: replica, reads: keyValue.reads, keeper: snapshots, pool: pool, background: background,
         filter: configuration.hooks.saving
       ).router)
     router.merge(
-      MirrorService(replica: replica, pool: pool, registry: registry, tuning: tuning, governor: governor)
-        .router)
+      MirrorService(
+        replica: replica, reads: keyValue.reads, pool: pool, registry: registry, tuning: tuning,
+        governor: governor
+      ).router)
     router.merge(TuningService(tuning: tuning, pool: pool).router)
     router = router.guarded { replica.refusal(ofCallWith: $0) }
     health.follow(replica, services: router.services)

@@ -141,37 +141,21 @@ public final class StreamDiffClient: Sendable {
   }
 
   /// Reads all entries with `prefix`, and hands them to `visit` page by page.
-  public func scan(
+  ///
+  /// If the member fails meanwhile, another one sends the rest, provided that the keyspace has not changed.
+  public nonisolated(nonsending) func scan(
     prefix: [UInt8], keysOnly: Bool = false, in keyspace: KeyspaceName = .default,
     _ visit: (Page) throws -> Void
   ) async throws(ClientFailure) {
-    let request = ScanRequest(
-      keyspace: keyspace.description, prefix: prefix, keysOnly: keysOnly, isLocal: readsLocally
-    ).encode()
-    let pages = Count()
+    var request = ScanRequest(
+      keyspace: keyspace.description, prefix: prefix, keysOnly: keysOnly, isLocal: readsLocally)
+    request.wantsRoot = !readsLocally
+    var reader = ScanReader(request, over: await reads.routed())
     do {
-      // Before the first page another server can take over.
-      let (stream, first) = try await reads.routed().run { rpc in
-        let stream = try await rpc.open(Self.path("KeyValue/Scan"))
-        let first = try await IdleTimeout.run(on: stream) {
-          try await stream.sendLast(request)
-          return try await stream.next()
-        }
-        return (stream, first)
-      }
-      try await IdleTimeout.run(
-        on: stream, progress: { pages.value }, isBusy: { pages.value % 2 == 1 }
-      ) {
-        var next = first
-        while let bytes = next {
-          pages.add(1)  // odd: `visit` is reading it
-          let response = try ScanResponse(decoding: bytes)
-          try checkSnapshot(of: response.index)
-          let entries = response.entries.map { (key: $0.key, value: $0.value) }
-          try visit(Page(entries: entries, kind: response.kind, index: response.index))
-          pages.add(1)
-          next = try await stream.next()
-        }
+      try await reader.run { response in
+        try checkSnapshot(of: response.index)
+        let entries = response.entries.map { (key: $0.key, value: $0.value) }
+        try visit(Page(entries: entries, kind: response.kind, index: response.index))
       }
     } catch {
       throw ClientFailure(error)

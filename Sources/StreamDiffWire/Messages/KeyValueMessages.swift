@@ -213,6 +213,8 @@ public struct ScanRequest: WireMessage {
   public var keysOnly: Bool
   /// See `GetRequest.isLocal`.
   public var isLocal: Bool
+  /// Asks for `ScanResponse.root`.
+  package var wantsRoot = false
 
   public init(
     keyspace: String = "", prefix: [UInt8] = [], after: [UInt8] = [], limit: UInt64 = 0,
@@ -224,10 +226,12 @@ public struct ScanRequest: WireMessage {
 
   public init(decoding bytes: ByteBuffer) throws(WireError) {
     self = try ProtoCoding.decode(bytes, streamdiff__v1__scan_request__unpack) { message throws(WireError) in
-      Self(
+      var request = Self(
         keyspace: try ProtoCoding.string(message.keyspace, "keyspace"), prefix: [UInt8](message.prefix),
         after: [UInt8](message.after), limit: message.limit, keysOnly: message.keys_only != 0,
         isLocal: message.local != 0)
+      request.wantsRoot = message.with_root != 0
+      return request
     }
   }
 
@@ -239,6 +243,7 @@ public struct ScanRequest: WireMessage {
       $0.limit = limit
       $0.keys_only = keysOnly ? 1 : 0
       $0.local = isLocal ? 1 : 0
+      $0.with_root = wantsRoot ? 1 : 0
     }
   }
 }
@@ -260,6 +265,8 @@ public struct ScanResponse: WireMessage {
   public var index: LogIndex
   /// The keyspace's kind; `nil` when there is no such keyspace.
   public var kind: KeyspaceKind?
+  /// The root of the entire keyspace in the read view; `nil` if the scan cannot be resumed.
+  package var root: Digest?
 
   public init(entries: [Entry], index: LogIndex, kind: KeyspaceKind?) {
     (self.entries, self.index, self.kind) = (entries, index, kind)
@@ -269,13 +276,15 @@ public struct ScanResponse: WireMessage {
   /// its own size.
   public init(decoding bytes: ByteBuffer) throws(WireError) {
     self = try ProtoCoding.decode(bytes, amplification: 32, streamdiff__v1__scan_response__unpack) {
-      message in
-      Self(
+      message throws(WireError) in
+      var response = Self(
         entries: (0..<message.n_entries).map {
           let entry = message.entries[$0]!.pointee
           return Entry(key: [UInt8](entry.key), value: [UInt8](entry.value))
         },
         index: LogIndex(message.index), kind: KeyspaceKind(message.kind))
+      response.root = try ProtoCoding.digest(message.root, "root")
+      return response
     }
   }
 
@@ -288,6 +297,7 @@ public struct ScanResponse: WireMessage {
       }
       $0.index = index.rawValue
       $0.kind = .init(kind)
+      $0.root = $1.bytes(root?.bytes ?? [])
     }
   }
 }

@@ -959,7 +959,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__delete_response__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__delete_response__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__scan_request__field_descriptors[6] =
+static const ProtobufCFieldDescriptor streamdiff__v1__scan_request__field_descriptors[7] =
 {
   {
     "keyspace",
@@ -1033,6 +1033,18 @@ static const ProtobufCFieldDescriptor streamdiff__v1__scan_request__field_descri
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "with_root",
+    7,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__ScanRequest, with_root),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__scan_request__field_indices_by_name[] = {
   2,   /* field[2] = after */
@@ -1041,11 +1053,12 @@ static const unsigned streamdiff__v1__scan_request__field_indices_by_name[] = {
   3,   /* field[3] = limit */
   5,   /* field[5] = local */
   1,   /* field[1] = prefix */
+  6,   /* field[6] = with_root */
 };
 static const ProtobufCIntRange streamdiff__v1__scan_request__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 6 }
+  { 0, 7 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__scan_request__descriptor =
 {
@@ -1055,14 +1068,14 @@ const ProtobufCMessageDescriptor streamdiff__v1__scan_request__descriptor =
   "Streamdiff__V1__ScanRequest",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__ScanRequest),
-  6,
+  7,
   streamdiff__v1__scan_request__field_descriptors,
   streamdiff__v1__scan_request__field_indices_by_name,
   1,  streamdiff__v1__scan_request__number_ranges,
   (ProtobufCMessageInit) streamdiff__v1__scan_request__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__scan_response__field_descriptors[3] =
+static const ProtobufCFieldDescriptor streamdiff__v1__scan_response__field_descriptors[4] =
 {
   {
     "entries",
@@ -1100,16 +1113,29 @@ static const ProtobufCFieldDescriptor streamdiff__v1__scan_response__field_descr
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "root",
+    4,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BYTES,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__ScanResponse, root),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__scan_response__field_indices_by_name[] = {
   0,   /* field[0] = entries */
   1,   /* field[1] = index */
   2,   /* field[2] = kind */
+  3,   /* field[3] = root */
 };
 static const ProtobufCIntRange streamdiff__v1__scan_response__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 3 }
+  { 0, 4 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__scan_response__descriptor =
 {
@@ -1119,7 +1145,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__scan_response__descriptor =
   "Streamdiff__V1__ScanResponse",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__ScanResponse),
-  3,
+  4,
   streamdiff__v1__scan_response__field_descriptors,
   streamdiff__v1__scan_response__field_indices_by_name,
   1,  streamdiff__v1__scan_response__number_ranges,

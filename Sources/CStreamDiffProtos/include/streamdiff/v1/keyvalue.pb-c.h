@@ -178,14 +178,22 @@ struct  Streamdiff__V1__ScanRequest
    * as in GetRequest
    */
   protobuf_c_boolean local;
+  /*
+   * asks for ScanResponse.root
+   */
+  protobuf_c_boolean with_root;
 };
 #define STREAMDIFF__V1__SCAN_REQUEST__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__scan_request__descriptor) \
-    , (char *)protobuf_c_empty_string, {0,NULL}, {0,NULL}, 0, 0, 0 }
+    , (char *)protobuf_c_empty_string, {0,NULL}, {0,NULL}, 0, 0, 0, 0 }
 
 
 /*
  * A page of at most 256 KiB, or one larger entry; keys rise over the whole answer.
+ * To resume a scan that ended with UNAVAILABLE, repeat it on any member with `after` set to the last key received.
+ * Use the new pages only if both answers have a root and the roots are equal. A member sends no root for a
+ * snapshot, for a migration's etcd, for an answer of one page without `after`, if it is the only voter, or if its
+ * release is older than the field.
  */
 struct  Streamdiff__V1__ScanResponse
 {
@@ -193,14 +201,18 @@ struct  Streamdiff__V1__ScanResponse
   size_t n_entries;
   Streamdiff__V1__ScanEntry **entries;
   /*
-   * the applied index of the view, the same on every page
+   * the applied index of the view, the same on every page; 2^53 - 1 if no watch can follow
    */
   uint64_t index;
   Streamdiff__V1__KeyspaceKind kind;
+  /*
+   * of the entire keyspace in the view (32 bytes), the same on every page
+   */
+  ProtobufCBinaryData root;
 };
 #define STREAMDIFF__V1__SCAN_RESPONSE__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__scan_response__descriptor) \
-    , 0,NULL, 0, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED }
+    , 0,NULL, 0, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED, {0,NULL} }
 
 
 struct  Streamdiff__V1__ScanEntry
