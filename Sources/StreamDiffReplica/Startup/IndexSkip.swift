@@ -10,16 +10,17 @@ package enum IndexSkip {
   private static let batchBytes = 4 << 20
 
   /// Call it after `LostGroup.leave`. It does nothing unless the log still ends with the entry that formed the new group.
+  /// - Parameter draw: chooses the later index.
   /// - Returns: the index at which the log continues, if it has moved.
   package static func run(
     in directory: DataDirectory, _ configuration: ReplicaConfiguration,
-    using random: inout some RandomNumberGenerator
+    drawing draw: (_ last: LogIndex) -> LogIndex
   ) throws -> LogIndex? {
     let log = try WriteAheadLog(
       opening: directory.logPath, fileSystem: configuration.fileSystem, preparesSpares: false)
     defer { log.close() }
     guard try endsWithNewGroup(log) else { return nil }
-    let base = EntryID(log.lastIndex.afterGap(using: &random), term: log.lastTerm)
+    let base = EntryID(draw(log.lastIndex), term: log.lastTerm)
     let next = StateRecord(number: log.state.number + 1, base: base)
     let store = try cloneState(beside: log, to: directory.statePath(next.number), directory, configuration)
     try store.startCompaction()

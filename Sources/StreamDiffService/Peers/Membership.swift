@@ -58,7 +58,9 @@ struct Membership: Sendable {
     }
     if configuration.lostGroup != nil {
       do {
-        if let index = try IndexSkip.run(in: directory, configuration, using: &random) {
+        if let index = try IndexSkip.run(
+          in: directory, configuration, drawing: { $0.afterGap(using: &random) })
+        {
           logger.notice("the new group's log continues after index \(index.rawValue)")
         }
       } catch {
