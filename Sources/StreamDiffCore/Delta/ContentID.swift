@@ -15,18 +15,22 @@ package struct ContentID: Hashable, Comparable, Sendable {
     bits = digest.prefix(Self.digestBytes).reduce(UInt64(tag)) { $0 << 8 | UInt64($1) }
   }
 
+  package init(_ digest: Digest, isPage: Bool) {
+    bits = UInt64(isPage ? Self.pageTag : Self.pieceTag) << 48 | digest.leadingWord >> 16
+  }
+
   /// - Returns: `nil` unless `key` is the full or short key of a piece or page.
-  init?(key: [UInt8]) {
+  package init?(key: [UInt8]) {
     guard let start = Self.digestStart(in: key) else { return nil }
     self.init(tag: key[start - 1], digest: key[start...])
   }
 
-  var isPiece: Bool { bits >> 48 == UInt64(Self.pieceTag) }
+  package var isPiece: Bool { bits >> 48 == UInt64(Self.pieceTag) }
   /// The value by which a `SignatureRequest` selects this piece.
   var selector: UInt32 { UInt32(truncatingIfNeeded: bits >> 16) }
   package static func selector(of digest: Digest) -> UInt32 { UInt32(digest.leadingWord >> 32) }
 
-  func shortKey(at path: [UInt8]) -> [UInt8] {
+  package func shortKey(at path: [UInt8]) -> [UInt8] {
     var key = path
     // The highest byte is 0, and ends the path.
     key.append(littleEndian: bits.byteSwapped)

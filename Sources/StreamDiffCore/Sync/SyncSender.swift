@@ -115,6 +115,9 @@ public struct SyncSender: Sendable {
     return advance([])
   }
 
+  /// The caller sends operations that no comparison has planned. The receiver acknowledges them like the others.
+  package mutating func operationsAdded(_ count: Int) { backlog.added(count) }
+
   // MARK: Decisions
 
   private mutating func greet(_ hello: Hello) throws(SyncProtocolError) -> [SyncAction] {
@@ -227,6 +230,8 @@ private struct PlanBacklog: Sendable {
     entries += operations.count
     keyBytes += bytes
   }
+
+  mutating func added(_ count: Int) { totalTaken += UInt64(count) }
 
   mutating func taken(_ count: Int) {
     precondition(count <= entries, "\(count) operations taken of \(entries) planned")

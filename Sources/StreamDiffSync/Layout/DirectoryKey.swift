@@ -104,6 +104,11 @@ public struct DirectoryKey: Hashable {
     return name.lastIndex(of: UInt8(ascii: "/")).map { Array(path[...$0]) } ?? []
   }
 
+  /// The last component of a file's path.
+  static func name(of path: [UInt8]) -> ArraySlice<UInt8> {
+    path[(path.lastIndex(of: UInt8(ascii: "/")).map { $0 + 1 } ?? 0)...]
+  }
+
   public static func record(_ path: [UInt8]) -> [UInt8] {
     var key = path
     key.append(0)
@@ -130,6 +135,14 @@ public struct DirectoryKey: Hashable {
 
   /// Whether the key is that of a record: nothing follows the NUL.
   static func isRecord(_ key: [UInt8]) -> Bool { key.firstIndex(of: 0) == key.count - 1 }
+}
+
+/// Names that hold renamed content while its old name is taken and its new one is not yet free. An interrupted transfer may
+/// leave such a file. It is an ordinary file to the next transfer, which renames or deletes it.
+enum SpareName {
+  static func random() -> [UInt8] {
+    Array("streamdiff-moved-\(String(UInt64.random(in: 1 << 63 ... .max), radix: 16))".utf8)
+  }
 }
 
 /// Names of partial files: `.streamdiff-`, 16 hex digits, `.part`. A scan leaves such files out, and the next pull into

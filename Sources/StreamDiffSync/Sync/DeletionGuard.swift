@@ -9,7 +9,8 @@ import Synchronization
 /// push changes nothing: what it added would make what it deletes look little, to itself after a cut connection and to
 /// the next push.
 ///
-/// An entry that goes because its file has new content, or because something else takes its name, is no deletion.
+/// An entry that goes because its file has new content or a new name, or because something else takes its name, is no
+/// deletion.
 public final class DeletionGuard: Sendable {
   /// The deletions that one round plans, and what it shows of the receiver.
   public struct Round: Sendable {
@@ -21,6 +22,10 @@ public final class DeletionGuard: Sendable {
     /// Files that the receiver lacks, and those that only it has, whether they are to go or to stay.
     public var added = 0
     public var extra = 0
+    /// Files of `extra` whose content has a new name.
+    package private(set) var renamed = 0
+    /// The records of directories in `entries`.
+    private var directories: Set<Int> = []
 
     public init(isDirectory: Bool) { self.isDirectory = isDirectory }
 
@@ -29,6 +34,20 @@ public final class DeletionGuard: Sendable {
       // One round may know a piece by its short key, and the next by its full key.
       if isDirectory { entries.insert(ContentID.shortened(key).hashValue) }
       if isFile { files.insert(key.hashValue) }
+      if isDirectory, !isFile, DirectoryKey.isRecord(key) { directories.insert(key.hashValue) }
+    }
+
+    /// Stops counting renamed files. If there are any, directories do not count either, because they may have moved too.
+    mutating func discount(_ moves: [Renames.Move]) {
+      guard !moves.isEmpty else { return }
+      renamed += moves.count
+      entries.subtract(directories)
+      for move in moves {
+        let record = DirectoryKey.record(move.oldPath).hashValue
+        files.remove(record)
+        entries.remove(record)
+        for id in move.contents { entries.remove(id.shortKey(at: move.oldPath).hashValue) }
+      }
     }
 
     var isEmpty: Bool { files.isEmpty && entries.isEmpty }
@@ -63,10 +82,12 @@ public final class DeletionGuard: Sendable {
 
   /// Checks a round before its end.
   ///
-  /// - Parameter entries: how many the receiver holds.
+  /// - Parameters:
+  ///   - entries: how many the receiver holds.
+  ///   - renamable: how many deletions may still turn out to be renames.
   /// - Throws: `.tooManyDeletions` where it plans far too many already.
-  func check(_ round: Round, entries: Int) throws(SyncLocalError) {
-    guard max(round.files.count, round.entries.count) > Self.earlyCheck else { return }
+  func check(_ round: Round, entries: Int, renamable: Int) throws(SyncLocalError) {
+    guard max(round.files.count, round.entries.count) > Self.earlyCheck + 2 * renamable else { return }
     try sent.withLock { sent throws(SyncLocalError) in
       if round.isDirectory {
         try Self.check(round.entries, after: sent.entries, there: entries, Round.entryNoun)

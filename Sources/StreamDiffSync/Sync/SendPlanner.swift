@@ -25,6 +25,8 @@ struct SendPlanner<Source: SyncSource>: Sendable {
     var skipped: Int
     /// Operations that are sent, now or later.
     var selected: Int
+    /// Operations that are sent although the comparison did not plan them.
+    var added = 0
   }
 
   let source: Source
@@ -44,12 +46,15 @@ struct SendPlanner<Source: SyncSource>: Sendable {
   ) async throws {
     var open: Round?
     for await item in work {
-      var round = open.take() ?? makeRound()
+      var round = open.take() ?? makeRound(entries())
       switch item {
       case .plan(let operations, let number):
         round.number = number
         let sorted = try round.sorter.sort(operations)
-        try options.deletionGuard.check(round.sorter.deletions, entries: entries())
+        round.finder?.add(operations)
+        try options.deletionGuard.check(
+          round.sorter.deletions, entries: entries(),
+          renamable: round.finder?.isComplete == true ? source.tree.count : 0)
         report(sorted, round: number)
         round.pipeline.observe(operations)
         let waits = options.isCompareOnly || mustWait(entries())
@@ -62,7 +67,8 @@ struct SendPlanner<Source: SyncSource>: Sendable {
         open = round
       case .seal:
         try await finish(&round, entries(), decided)
-        for var operations in [round.held] + round.later {
+        try await sendHeld(&round, decided)
+        for var operations in round.later {
           try await operations.takeAll(on: pool) { try await round.pipeline.send($0) }
         }
         try await round.pipeline.flush()
@@ -71,16 +77,19 @@ struct SendPlanner<Source: SyncSource>: Sendable {
     }
     // A session that only compares ends without a seal.
     if options.isCompareOnly {
-      var round = open ?? makeRound()
+      var round = open ?? makeRound(entries())
       try await finish(&round, entries(), decided)
     }
     batches.finish()
     try Task.checkCancellation()
   }
 
-  private func makeRound() -> Round {
+  private func makeRound(_ entries: Int) -> Round {
     let usesDeltas = peerTakesDeltas() && options.resumeState.allowsDeltas && !options.isCompareOnly
-    return Round(sorter: makeSorter(), pipeline: BatchPipeline(self, usesDeltas: usesDeltas))
+    let findsRenames = options.kind == .directory && options.order == .contentFirst && entries > 0
+    return Round(
+      sorter: makeSorter(), pipeline: BatchPipeline(self, usesDeltas: usesDeltas),
+      finder: findsRenames ? RenameFinder(deletingSide: .remote) : nil)
   }
 
   private func makeSorter() -> any OperationSorter {
@@ -94,6 +103,9 @@ struct SendPlanner<Source: SyncSource>: Sendable {
     var number = 1
     var sorter: any OperationSorter
     var pipeline: BatchPipeline<Source>
+    var finder: RenameFinder?
+    /// Known at the end of the comparison.
+    var renames = Renames()
     /// Operations that wait until the deletions of the round are known: for the guard, or to find renames.
     var held = HeldOperations()
     /// Operations of each stage at the end of the round.
@@ -110,13 +122,14 @@ struct SendPlanner<Source: SyncSource>: Sendable {
     async throws
   {
     guard !options.isCompareOnly else { return }
-    if waits || round.pipeline.looksAhead {
+    if waits || round.pipeline.looksAhead || round.finder != nil {
       for (operation, _) in sorted.now { try round.held.append(operation) }
       do {
         try await round.held.spillIfFull(on: pool)
       } catch is FileError where !waits {
-        // Without space for temporary files, the rest of the round goes without deltas.
+        // Without space for temporary files, the rest of the round goes without deltas and renames.
         round.pipeline.stopLookingAhead()
+        round.finder = nil
       }
     } else {
       var held = exchange(&round.held, with: HeldOperations())
@@ -135,8 +148,88 @@ struct SendPlanner<Source: SyncSource>: Sendable {
     report(rest, round: round.number)
     decided(Progress(dequeued: 0, skipped: rest.skipped, selected: rest.selected))
     try await take(rest, waits: mustWait(entries), dequeues: false, &round)
+    if let finder = round.finder.take() {
+      round.renames = try await pool.run { [source] in try finder.find(reading: source.readDirectoryRecords) }
+    }
+    var deletions = round.sorter.deletions
+    deletions.discount(round.renames.moves)
     try options.deletionGuard.pass(
-      round.sorter.deletions, entries: entries, source: (source.tree.count, source.countedEntries))
+      deletions, entries: entries, source: (source.tree.count, source.countedEntries))
+  }
+
+  /// Sends the operations that waited for the end of the comparison. The records of renamed files come after the others,
+  /// and last those that replace unknown content.
+  private func sendHeld(_ round: inout Round, _ decided: @Sendable (Progress) -> Void) async throws {
+    let renames = round.renames
+    let linked = Set(renames.links.flatMap { [$0.local, $0.remote] }.map(DirectoryKey.record))
+    let grown = Set(renames.grownFiles.map(DirectoryKey.record))
+    let keepsOrder = linked.isEmpty && grown.isEmpty && renames.isComplete
+    var held = exchange(&round.held, with: HeldOperations())
+    var renamed: [PlannedOperation] = []
+    var last = HeldOperations()
+    try await held.takeAll(on: pool) { operations in
+      var now: [PlannedOperation] = []
+      for operation in operations {
+        if keepsOrder || !DirectoryKey.isRecord(operation.key) {
+          now.append(operation)
+        } else if linked.contains(operation.key) {
+          renamed.append(operation)
+        } else if grown.contains(operation.key) || !renames.isComplete && operation.expectation != .absent {
+          try last.append(operation)
+        } else {
+          now.append(operation)
+        }
+      }
+      try await last.spillIfFull(on: pool)
+      try await round.pipeline.send(now)
+    }
+    if !linked.isEmpty { try await sendInRenameOrder(renamed, &round, decided) }
+    try await last.takeAll(on: pool) { try await round.pipeline.send($0) }
+  }
+
+  /// Sends the records of renamed files together with the round's removals and replacements.
+  private func sendInRenameOrder(
+    _ renamed: [PlannedOperation], _ round: inout Round, _ decided: @Sendable (Progress) -> Void
+  ) async throws {
+    var records: [PlannedOperation] = []
+    for stage in [SortedOperations.Stage.removals, .replacements] {
+      try await round.later[stage.rawValue].takeAll(on: pool) { records += $0 }
+    }
+    let order = RenameOrder(records + renamed, links: round.renames.links) {
+      round.pipeline.canSendAtomically($0)
+    }
+    for step in order.steps {
+      switch step {
+      case .send(let operations): try await round.pipeline.send(operations)
+      case .sendAtomically(let operations): try await round.pipeline.sendAtomically(operations)
+      case .copy(let path): try await sendSpareCopy(of: path, &round, decided)
+      }
+    }
+  }
+
+  /// Sends a copy of a file under a spare name, and plans its deletion for the end of the round.
+  private func sendSpareCopy(of path: [UInt8], _ round: inout Round, _ decided: @Sendable (Progress) -> Void)
+    async throws
+  {
+    try await round.pipeline.flush()
+    var copy = SpareCopy(of: path)
+    while !copy.isComplete {
+      await batches.waitForRoom()
+      let (next, puts) = try await pool.run { [copy, source] in
+        var copy = copy
+        let puts = try copy.nextOperations(reading: source)
+        return (copy, puts)
+      }
+      copy = next
+      decided(Progress(dequeued: 0, skipped: 0, selected: 0, added: 2 * puts.count))
+      await batches.put(.operations(try EncodedOperations(puts), dequeued: 0))
+      for put in puts {
+        let stage: SortedOperations.Stage = DirectoryKey.isRecord(put.key) ? .removals : .contents
+        try round.later[stage.rawValue].append(
+          PlannedOperation(key: put.key, change: .delete, expectation: .any))
+        try await round.later[stage.rawValue].spillIfFull(on: pool)
+      }
+    }
   }
 
   private func report(_ sorted: SortedOperations, round: Int) {
@@ -144,6 +237,16 @@ struct SendPlanner<Source: SyncSource>: Sendable {
     options.meter.plannedOperations.add(operations.count)
     options.meter.plannedBytes.add(operations.reduce(0) { $0 + $1.bytes })
     if !operations.isEmpty { options.onPlan?(round, operations) }
+  }
+}
+
+extension SyncSource {
+  /// A `RenameFinder.Read`. A record that cannot be decoded counts as a directory, which has no content.
+  fileprivate func readDirectoryRecords(_ paths: [[UInt8]], _ visit: (DirectoryRecord) -> Void) throws {
+    try readValues(of: paths.map(DirectoryKey.record)) { index, value in
+      let record = try? DirectoryRecord(decoding: value.withUnsafeBytes { Array($0) }, path: paths[index])
+      visit(record ?? DirectoryRecord(mode: 0, content: .directory))
+    }
   }
 }
 

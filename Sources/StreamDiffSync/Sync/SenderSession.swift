@@ -223,6 +223,7 @@ final class SenderSession<Source: SyncSource, Transport: SyncTransport>: Sendabl
       step { state in
         state.skipped += progress.skipped
         state.selected += progress.selected
+        state.machine.operationsAdded(progress.added)
         return state.machine.operationsTaken(progress.dequeued)
       }
     }

@@ -13,6 +13,9 @@ public enum SessionLimits {
   /// and 12 for each piece. A server that is pulled from allows less, because it has many sessions.
   static let pushedChangesBytes = 256 << 20
   static let pulledChangesBytes = 32 << 20
+  /// Memory in which a round's changes are searched for renames: about 250 bytes for each old and each new path, and 16 for
+  /// each renamed piece. That is enough for 500,000 renamed files, or 150 GB.
+  static let renameBytes = 256 << 20
   /// Complete files of a pull that wait for one sync before they replace the old ones: enough to make a sync cheap for
   /// each, few enough to bound their disk space.
   static let unsyncedFiles = (files: 1024, bytes: 64 << 20)

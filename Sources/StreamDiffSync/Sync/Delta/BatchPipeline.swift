@@ -56,6 +56,22 @@ struct BatchPipeline<Source: SyncSource> {
     try await sendInFileOrder(isEnd: false)
   }
 
+  /// Whether the operations fit one delta group, which a keyspace applies in one log entry.
+  func canSendAtomically(_ operations: [PlannedOperation]) -> Bool {
+    planner != nil && operations.count <= DeltaLimits.operations
+      && operations.reduce(0) { $0 + $1.maximumEncodedBytes } <= DeltaLimits.batchBytes
+  }
+
+  /// Sends operations as one delta group, after everything that is buffered.
+  mutating func sendAtomically(_ operations: [PlannedOperation]) async throws {
+    try await flush()
+    // Without references to old values, the group is no larger than its operations.
+    guard let batch = planner?.plan(operations, effort: .off) else {
+      preconditionFailure("the receiver takes no groups")
+    }
+    try await encode(batch, signatures: nil, groupBytes: .max)
+  }
+
   /// Sends everything that is buffered.
   mutating func flush() async throws {
     try await sendInFileOrder(isEnd: true)
@@ -135,8 +151,12 @@ struct BatchPipeline<Source: SyncSource> {
     let (operations, batch) = waiting.removeFirst()
     guard !batch.isOrdinary else { return try await sendWhole(operations, dequeued: 0) }
     let signatures = batch.request.parts.isEmpty ? nil : try await context.signatures.nextResponse()
+    try await encode(batch, signatures: signatures, groupBytes: groupBytes)
+  }
+
+  private mutating func encode(_ batch: DeltaBatch, signatures: [UInt8]?, groupBytes: Int) async throws {
     await context.batches.waitForRoom()
-    let output = try await context.pool.run { [encoder, groupBytes, source = context.source] in
+    let output = try await context.pool.run { [encoder, source = context.source] in
       let values = try source.values(of: batch.keysToRead)
       return try encoder.withLock {
         try $0.encode(batch, values: values, signatures: signatures, groupBytes: groupBytes)

@@ -1,0 +1,206 @@
+import StreamDiffCore
+
+/// Content that one side of a comparison has under one path, and the other side under another.
+struct Renames: Sendable {
+  /// The peer's file `remote` has all pieces of this side's file `local`.
+  struct Link: Sendable {
+    let local: [UInt8]
+    let remote: [UInt8]
+  }
+
+  /// A deleted file whose content has a new name.
+  struct Move: Sendable {
+    let oldPath: [UInt8]
+    let contents: ArraySlice<ContentID>
+  }
+
+  var links: [Link] = []
+  /// Each new name accounts for one deleted file at most.
+  var moves: [Move] = []
+  /// The local files of `links`, and the changed local files with the same content.
+  var sharedFiles: Set<[UInt8]> = []
+  /// Local files that list pages where the peer's version may list pieces, so that its content is unknown.
+  var grownFiles: [[UInt8]] = []
+  /// False if there were too many changes to search them. Any replaced file may then have been renamed.
+  var isComplete = true
+}
+
+/// Finds renames in the operations that a comparison of two directories plans.
+///
+/// The comparison shows which pieces only the peer has under a path, but not the peer's records. A local file therefore
+/// matches a path of the peer that has all of its pieces, or for a large file all of its pages. Links and empty files
+/// have no pieces, and match by their last name.
+struct RenameFinder: Sendable {
+  enum Side: Sendable {
+    case local
+    case remote
+  }
+
+  /// Visits the local record of each path, in order.
+  typealias Read = ([[UInt8]], (DirectoryRecord) -> Void) throws -> Void
+
+  /// A file or link whose record differs.
+  private struct Change: Sendable {
+    let path: [UInt8]
+    /// `nil` if both sides have the path.
+    let onlySide: Side?
+    /// The pages and pieces that only the peer has, as indices of `ids`.
+    var remoteIDs: Range<Int>
+  }
+
+  /// The content of one or more changed local files.
+  private struct Content {
+    /// The items of the record, sorted, each once.
+    let ids: [ContentID]
+    /// Indices of `changes`.
+    var files: [Int] = []
+    /// The files that can still be one end of a move.
+    var unpaired: ArraySlice<Int> = []
+    var isShared = false
+  }
+
+  private struct LocalFiles {
+    var contents: [Content] = []
+    /// For an index of `changes`, the index of its content.
+    var contentOfFile: [Int: Int] = [:]
+    /// Each content under one of its IDs.
+    var anchors: [ContentID: [Int]] = [:]
+    /// Files without pieces that the peer lacks, by their last name.
+    var withoutPieces: [ArraySlice<UInt8>: [Int]] = [:]
+  }
+
+  /// In key order.
+  private var changes: [Change] = []
+  private var ids: [ContentID] = []
+  private var freeBytes: Int
+  private let deletingSide: Side
+
+  /// - Parameters:
+  ///   - deletingSide: the side that is made equal to the other.
+  ///   - memory: the limit in bytes.
+  init(deletingSide: Side, memory: Int = SessionLimits.renameBytes) {
+    self.deletingSide = deletingSide
+    freeBytes = memory
+  }
+
+  var isComplete: Bool { freeBytes >= 0 }
+
+  /// - Parameter operations: the next ones of the comparison, in key order.
+  mutating func add(_ operations: [PlannedOperation]) {
+    for operation in operations where isComplete { add(operation) }
+    if !isComplete { (changes, ids) = ([], []) }
+  }
+
+  private mutating func add(_ operation: PlannedOperation) {
+    guard DirectoryKey.isRecord(operation.key) else {
+      guard operation.change == .delete, changes.last?.path[...] == DirectoryKey.path(of: operation.key),
+        let id = ContentID(key: operation.key)
+      else { return }
+      ids.append(id)
+      changes[changes.count - 1].remoteIDs = changes[changes.count - 1].remoteIDs.lowerBound..<ids.count
+      freeBytes -= MemoryLayout<ContentID>.size
+      return
+    }
+    let path = Array(operation.key.dropLast())
+    freeBytes -= 200 + path.count + operation.bytes / DirectoryRecord.itemBytes * MemoryLayout<ContentID>.size
+    guard !DirectoryKey.isDirectory(path) else { return }
+    let side: Side? = operation.change == .delete ? .remote : operation.expectation == .absent ? .local : nil
+    changes.append(Change(path: path, onlySide: side, remoteIDs: ids.count..<ids.count))
+  }
+
+  /// Call this after the last operation. Blocks if `read` does.
+  func find(reading read: Read) throws -> Renames {
+    var renames = Renames(isComplete: isComplete)
+    guard changes.count > 1, changes.contains(where: { $0.onlySide != .local }) else { return renames }
+    var local = try localFiles(read)
+    for index in changes.indices where changes[index].onlySide != .local {
+      match(index, in: &local, &renames)
+    }
+    for content in local.contents where content.isShared {
+      renames.sharedFiles.formUnion(content.files.map { changes[$0].path })
+    }
+    return renames
+  }
+
+  private func localFiles(_ read: Read) throws -> LocalFiles {
+    var local = LocalFiles()
+    var numbers: [Int: Int] = [:]
+    var rest = changes.indices.filter { changes[$0].onlySide != .remote }[...]
+    while !rest.isEmpty {
+      try read(rest.prefix(SessionLimits.batchOperations).map { changes[$0].path }) { record in
+        let file = rest.removeFirst()
+        guard case .file(let depth, _, let items) = record.content, let key = record.content.key else {
+          guard changes[file].onlySide == .local else { return }
+          local.withoutPieces[DirectoryKey.name(of: changes[file].path), default: []].append(file)
+          return
+        }
+        let number = numbers[key] ?? local.contents.count
+        if number == local.contents.count {
+          let ids = Set(items.map { ContentID($0.digest, isPage: depth > 0) }).sorted()
+          numbers[key] = number
+          local.contents.append(Content(ids: ids))
+          // Many files may share a piece, such as one of zeros.
+          let anchor = ids.first { local.anchors[$0] == nil } ?? ids[0]
+          local.anchors[anchor, default: []].append(number)
+        }
+        local.contentOfFile[file] = number
+        local.contents[number].files.append(file)
+        if deletingSide == .remote || changes[file].onlySide == .local {
+          local.contents[number].unpaired.append(file)
+        }
+      }
+    }
+    return local
+  }
+
+  /// Finds the local files whose content the peer has under the path of one change.
+  private func match(_ index: Int, in local: inout LocalFiles, _ renames: inout Renames) {
+    let remote = changes[index]
+    let remoteOnly = ids[remote.remoteIDs]
+    func link(_ file: Int, isMove: Bool) {
+      renames.links.append(Renames.Link(local: changes[file].path, remote: remote.path))
+      guard isMove else { return }
+      let oldPath = deletingSide == .remote ? remote.path : changes[file].path
+      renames.moves.append(Renames.Move(oldPath: oldPath, contents: remoteOnly))
+    }
+    if remoteOnly.isEmpty, remote.onlySide == .remote {
+      if let file = local.withoutPieces[DirectoryKey.name(of: remote.path)]?.popLast() {
+        link(file, isMove: true)
+      }
+      return
+    }
+    // The peer's file may also have any piece of the local file of the same path.
+    let own = local.contentOfFile[index]
+    let common = own.map { local.contents[$0].ids[...] } ?? []
+    if common.first?.isPiece == false, remoteOnly.first?.isPiece != false {
+      renames.grownFiles.append(remote.path)
+    }
+    let listed = remoteOnly.first?.isPiece == false ? remoteOnly.prefix { !$0.isPiece } : remoteOnly
+    for id in [remoteOnly, common].joined() {
+      for number in local.anchors[id] ?? [] where number != own {
+        let wanted = local.contents[number].ids
+        guard wanted.allSatisfy({ remoteOnly.has($0) || common.has($0) }) else { continue }
+        let canMove = (deletingSide == .local || remote.onlySide == .remote) && listed.elementsEqual(wanted)
+        let partner = canMove ? local.contents[number].unpaired.popFirst() : nil
+        local.contents[number].isShared = true
+        link(partner ?? local.contents[number].files[0], isMove: partner != nil)
+      }
+    }
+  }
+}
+
+extension ArraySlice<ContentID> {
+  /// Searches sorted IDs.
+  fileprivate func has(_ id: ContentID) -> Bool {
+    let index = partitioningIndex { $0 >= id }
+    return index < endIndex && self[index] == id
+  }
+}
+
+extension DirectoryRecord.Content {
+  /// A hash that identifies a file's bytes within this process; `nil` for an empty file, a link or a directory.
+  var key: Int? {
+    guard case .file(_, _, let items) = self, !items.isEmpty else { return nil }
+    return hashValue
+  }
+}
