@@ -91,13 +91,14 @@ def test_a_renamed_directory_sends_no_content(update, name):
         assert traffic(summary) < 0.01 * size
 
 
-def test_renames_count_as_deletions(server, tmp_path):
-    old, new = write(tmp_path / "old", {"a": noise(50_000)}), write(tmp_path / "new", {"b": noise(50_000)})
+def test_a_renamed_file_counts_as_a_deletion_if_it_has_changed(server, tmp_path):
+    changed = {"b": noise(50_000) + b"more"}
+    old, new = write(tmp_path / "old", {"a": noise(50_000)}), write(tmp_path / "new", changed)
     run("push", old, server=server)
     for command in "push", "pull":
         assert "more than half" in run(command, new, server=server, codes=(5,)).stderr
     run("verify", old, server=server)
-    assert has_files(new, {"b": noise(50_000)})
+    assert has_files(new, changed)
 
 
 def test_a_renamed_and_changed_file_uses_the_file_that_shares_most(update):

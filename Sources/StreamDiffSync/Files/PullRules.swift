@@ -45,7 +45,7 @@ public struct SkippedEntry: Hashable, Sendable {
 }
 
 /// The paths that a pull skips. Only the first are listed with their reason.
-struct SkippedEntries {
+struct SkippedEntries: Sendable {
   private var paths: Set<[UInt8]> = []
   private(set) var listed: [SkippedEntry] = []
 
@@ -83,6 +83,10 @@ public struct PullSummary: Sendable {
   public let setIDFiles: [String]
   /// The number of files and directories whose mode the destination's file system does not keep.
   public let withoutMode: Int
+  /// Removed entries whose content has a new name.
+  var renamed = 0
+  /// Files that lack some permissions of the files that they replaced, with what they lack.
+  var altered = SkippedEntries()
 
   init(
     changed: Int, deleted: Int, entries: Int, bytes: UInt64, root: Digest,
@@ -132,6 +136,14 @@ public struct ComparedContent: SyncSource {
   {
     throw SyncLocalError(.sourceFailed, "content that is only compared has no values to send")
   }
+}
+
+/// What a comparison before a pull has found out about the files of a directory.
+struct ExpectedChanges: Sendable {
+  /// The files that the pull removes or replaces.
+  var leaving: Set<[UInt8]>
+  /// Those of them whose content the keyspace is known to have under no other path.
+  var expendable: Set<[UInt8]>
 }
 
 /// Limits what a sink removes. The comparison before the pull checked the same; this counts what others have pushed

@@ -96,11 +96,23 @@ extension DirectoryRecord {
     if case .file(_, let size, _) = content { size } else { 0 }
   }
 
+  /// The encoded ACL of an archive's entry.
+  var accessList: [UInt8]? {
+    attributes?.extended.first { $0.name.elementsEqual(AccessList.attributeName.utf8) }?.value
+  }
+
+  /// The mode for a copy that lacks the record's ACL. Only the owner has access if the ACL cannot be decoded.
+  var modeWithoutAccessList: UInt16 {
+    guard let accessList else { return mode }
+    return AccessList(decoding: accessList)?.narrowing(mode) ?? mode & ~0o77
+  }
+
   /// The part of the record that a pull restores. Without privileges that excludes owners, the set-id bits of files, and
-  /// privileged attributes.
+  /// privileged attributes, and the mode is `modeWithoutAccessList`.
   func restorable(withPrivileges: Bool) -> DirectoryRecord {
     if withPrivileges, attributes != nil { return self }
     var record = self
+    record.mode = modeWithoutAccessList
     if content != .directory { record.mode &= ~Self.setIDBits }
     record.attributes?.owner = 0
     record.attributes?.group = 0

@@ -60,6 +60,11 @@ package final class OpenFile: Sendable {
 
 /// Identifies one version of a file: every write and every replacement makes another stamp.
 struct FileStamp: Hashable {
+  struct Identity: Hashable {
+    let device: UInt64
+    let inode: UInt64
+  }
+
   private let device: UInt64
   private let inode: UInt64
   let size: UInt64
@@ -96,6 +101,14 @@ struct FileStamp: Hashable {
 
   func append(to bytes: inout [UInt8]) {
     for number in [device, inode, size, links, modified, changed] { bytes.append(littleEndian: number) }
+  }
+
+  var identity: Identity { Identity(device: device, inode: inode) }
+
+  /// Whether `status` shows the same inode without a write since. Its names may have changed.
+  func hasSameData(as status: stat) -> Bool {
+    let other = FileStamp(status)
+    return identity == other.identity && size == other.size && modified == other.modified
   }
 
   func hash(into hasher: inout Hasher) { hasher.combine(inode) }

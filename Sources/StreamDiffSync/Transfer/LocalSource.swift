@@ -81,7 +81,7 @@ enum LocalSource {
   /// Whether the scan left out something that an archive would keep.
   var omitsAttributes: Bool {
     if case .directory(let source) = self {
-      !source.skipped.isEmpty || !source.setIDFiles.isEmpty
+      !source.skipped.isEmpty || !source.setIDFiles.isEmpty || !source.accessListPaths.isEmpty
     } else {
       false
     }
@@ -91,6 +91,12 @@ enum LocalSource {
     guard case .directory(let source) = self else { return }
     for name in source.skipped { observer.warn("skipped: \(name) is not a file, directory or link") }
     observer.warn(ofRights: source.setIDFiles)
+    let listed = source.accessListPaths
+    if let first = listed.first {
+      observer.warn(
+        "\(printable(first))\(listed.count > 1 ? " and \(listed.count - 1) more" : ""): only --archive transfers ACLs; "
+          + "the pushed mode omits every right that the ACL withholds from some user")
+    }
     if source.partialFiles > 0 {
       observer.warn("skipped: \(source.partialFiles) partial files of an interrupted pull")
     }

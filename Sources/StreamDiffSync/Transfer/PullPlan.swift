@@ -5,6 +5,16 @@ import Synchronization
 struct PullPlan {
   typealias Change = PullResult.Change
 
+  /// How much a comparison finds out.
+  private enum Detail {
+    /// The entries of DEST that change. What DEST lacks may be much.
+    case local
+    /// Also the renames, which takes the short keys of all that DEST lacks.
+    case renames
+    /// Also the entries that DEST lacks, and the digests, which tell the changes that a pull does not make.
+    case digests
+  }
+
   /// In key order.
   private(set) var changes: [Change] = []
   /// Number of changes that add an entry to DEST.
@@ -17,6 +27,9 @@ struct PullPlan {
   /// The keyspace's index and content.
   private(set) var position = SyncPosition(index: .zero, content: .empty)
   private(set) var isEqual = false
+  private var finder: RenameFinder?
+  /// `nil` if the comparison did not look for renames.
+  private var renames: Renames?
 
   /// An excluded path that the server compared all the same.
   private var unexpected: [UInt8]?
@@ -24,26 +37,39 @@ struct PullPlan {
   private let before: ComparedContent
   private let exclusions: Exclusions
   private let kind: KeyspaceKind
+  private let detail: Detail
 
   /// Compares what DEST holds with a keyspace.
   ///
-  /// - Parameter isComplete: also find what DEST lacks. `check` does not need it, and it may be much.
+  /// - Parameter isComplete: also find what DEST lacks. Otherwise a second comparison does so only if renames matter:
+  ///   for the guard, or because the files that the pull replaces are too large to keep until its end.
   static func find(
     for before: ComparedContent, of kind: KeyspaceKind, in keyspace: KeyspaceName,
-    without exclusions: Exclusions, isComplete: Bool, from client: StreamDiffClient
+    without exclusions: Exclusions, isComplete: Bool, isGuarded: Bool, from client: StreamDiffClient
   ) async throws -> PullPlan {
-    let plan = Mutex(PullPlan(before, kind, exclusions))
+    let plan = try await compare(before, kind, keyspace, exclusions, isComplete ? .digests : .local, client)
+    guard kind == .directory, !isComplete else { return plan }
+    let replacesMuch = before.countedEntries > 1 && plan.replacedBytes > SessionLimits.unsyncedFiles.bytes
+    guard replacesMuch || isGuarded && (try? plan.check()) == nil else { return plan }
+    return try await compare(before, kind, keyspace, exclusions, .renames, client)
+  }
+
+  private static func compare(
+    _ before: ComparedContent, _ kind: KeyspaceKind, _ keyspace: KeyspaceName, _ exclusions: Exclusions,
+    _ detail: Detail, _ client: StreamDiffClient
+  ) async throws -> PullPlan {
+    let empty = PullPlan(before, kind, exclusions, detail)
+    let plan = Mutex(empty)
     var options = SyncOptions(keyspace: keyspace, kind: kind, session: .random())
     options.isCompareOnly = true
     options.deletions = .allowed
     options.order = .byKey
-    options.ignoresExtraEntries = !isComplete
+    options.ignoresExtraEntries = detail == .local
     options.exclusionsThere = exclusions
     // A comparison that breaks off begins again.
-    options.onCompare = { _ in plan.withLock { $0 = PullPlan(before, kind, exclusions) } }
+    options.onCompare = { _ in plan.withLock { $0 = empty } }
     options.onPlan = { _, operations in plan.withLock { $0.add(operations) } }
-    // Digests only tell which changes to list.
-    options.plansPathsOnly = !isComplete
+    options.plansPathsOnly = detail != .digests
     let report = try await client.push(before, options: options)
     return try plan.withLock { plan in
       if let path = plan.unexpected {
@@ -53,17 +79,42 @@ struct PullPlan {
       }
       plan.position = report.outcome.position
       if case .equal = report.outcome { plan.isEqual = true }
+      try plan.findRenames()
       return plan
     }
   }
 
-  private init(_ before: ComparedContent, _ kind: KeyspaceKind, _ exclusions: Exclusions) {
+  private init(_ before: ComparedContent, _ kind: KeyspaceKind, _ exclusions: Exclusions, _ detail: Detail) {
     (self.before, self.kind, self.exclusions) = (before, kind, exclusions)
     round = DeletionGuard.Round(isDirectory: kind == .directory)
+    self.detail = detail
+    finder = kind == .directory && detail != .local ? RenameFinder(deletingSide: .local) : nil
+  }
+
+  private mutating func findRenames() throws {
+    let before = before
+    renames = try finder.take()?.find { paths, visit in
+      for path in paths {
+        guard let record = before.record(of: path) else { preconditionFailure("a compared entry is missing") }
+        visit(record)
+      }
+    }
+    round.discount(renames?.moves ?? [])
+  }
+
+  private var replacedBytes: UInt64 {
+    changes.reduce(0) { $0 + ($1.isDeletion ? 0 : before.record(of: $1.path)?.size ?? 0) }
+  }
+
+  var expectedChanges: ExpectedChanges {
+    let leaving = Set(changes.map(\.path))
+    guard let renames, renames.isComplete else { return ExpectedChanges(leaving: leaving, expendable: []) }
+    return ExpectedChanges(leaving: leaving, expendable: leaving.subtracting(renames.sharedFiles))
   }
 
   /// - Parameter operations: these would make the keyspace equal to DEST; a pull does the reverse.
   private mutating func add(_ operations: [PlannedOperation]) {
+    finder?.add(operations)
     for operation in operations {
       let isExtra = operation.change != .delete && operation.expectation == .absent
       guard let path = kind == .plain ? operation.key : DirectoryListing.path(ofRecord: operation.key) else {
@@ -80,7 +131,7 @@ struct PullPlan {
         extraBytes += operation.bytes
         round.delete(operation.key, isFile: isCounted)
       }
-      guard isCounted else { continue }
+      guard isCounted, detail != .renames || operation.change != .delete else { continue }
       changes.append(Change(path: path, isDeletion: isExtra))
       if operation.change == .delete { added += 1 }
     }
@@ -111,6 +162,9 @@ struct PullPlan {
   }
 
   var deleted: Int { changes.count(where: \.isDeletion) }
+
+  /// How many of the deleted files are known to get a new name.
+  var renamed: Int { min(deleted, round.renamed) }
 
   /// Number of files and links, or lines, in DEST after the pull.
   var entries: Int { before.countedEntries + added - deleted }

@@ -33,6 +33,8 @@ public struct PullResult: Sendable {
   public internal(set) var summary: TransferSummary
   /// Number of deleted files and links, or lines.
   public internal(set) var deleted: Int
+  /// How many of the deleted files and links have a new name.
+  package internal(set) var renamed = 0
   public internal(set) var skipped: [SkippedEntry] = []
   public internal(set) var skippedCount = 0
   public internal(set) var isDryRun = false
@@ -82,11 +84,22 @@ struct PullTransfer {
     if options.isDryRun, !dest.exists {
       return try await preview(.nothing, kind, rules, client)
     }
-    let sink = try await LocalSink.open(dest.name, kind, rules, client, observer: observer)
-    return try await observer.guarding {
-      await sink.close(keepingPartialFiles: options.isDryRun)
-    } during: {
-      try await fetch(into: sink, rules, client)
+    var mayRetry = true
+    while true {
+      let sink = try await LocalSink.open(dest.name, kind, rules, client, observer: observer)
+      do {
+        return try await observer.guarding {
+          await sink.close(keepingPartialFiles: options.isDryRun)
+        } during: {
+          try await fetch(into: sink, rules, client)
+        }
+      } catch {
+        guard mayRetry, case .directory(let directory) = sink, directory.freesSpaceOnClose else {
+          throw error
+        }
+        mayRetry = false
+        observer.warn("\(dest.name) is full: removed the partial files of an earlier pull; trying again")
+      }
     }
   }
 
@@ -130,6 +143,7 @@ struct PullTransfer {
   ) async throws -> PullResult {
     var plan = try await PullPlan.find(
       for: before, of: kind, in: keyspace, without: rules.exclusions, isComplete: true,
+      isGuarded: rules.isGuarded,
       from: client)
     var refusal: ClientFailure?
     if rules.isGuarded {
@@ -142,7 +156,8 @@ struct PullTransfer {
       entriesChanged: plan.changes.count, conflicts: 0, bytesLogical: bytes,
       root: plan.position.content.root)
     return PullResult(
-      summary: summary, deleted: plan.deleted, isDryRun: true, changes: plan.changes, refusal: refusal)
+      summary: summary, deleted: plan.deleted, renamed: plan.renamed, isDryRun: true, changes: plan.changes,
+      refusal: refusal)
   }
 
   private func fetch(
@@ -166,13 +181,14 @@ struct PullTransfer {
       }
       let meter = SyncMeter()
       var mode = TransferSummary.Mode.equal
-      if rules.isGuarded, !wasEmpty {
+      if !wasEmpty, rules.isGuarded || sink.kind == .directory {
         let plan = try await PullPlan.find(
           for: sink.before, of: sink.kind, in: keyspace, without: rules.exclusions,
-          isComplete: false, from: client)
+          isComplete: false, isGuarded: rules.isGuarded, from: client)
         isRefused = true
-        try plan.check()
+        if rules.isGuarded { try plan.check() }
         isRefused = false
+        if case .directory(let directory) = sink { directory.expect(plan.expectedChanges) }
         if plan.isEqual {
           try await sink.complete(dest, observer: observer)
         } else {
@@ -187,6 +203,9 @@ struct PullTransfer {
         observer.warn(
           "\(keyspace) is an archive: only --archive restores owners, set-id bits and privileged attributes")
       }
+      for entry in there.altered.listed {
+        observer.warn("\(printable(entry.path)): the new file does not keep the old one's \(entry.reason)")
+      }
       if there.withoutMode > 0 {
         observer.warn(
           "\(dest.name) is on a file system that does not store all modes: \(there.withoutMode) differ")
@@ -196,9 +215,10 @@ struct PullTransfer {
         mode: mode, entriesTotal: there.entries, entriesChanged: there.changed, conflicts: 0,
         bytesLogical: there.bytes, bytesReused: meter.reusedBytes.value, root: there.root)
       return PullResult(
-        summary: summary, deleted: there.deleted, skipped: there.skipped, skippedCount: there.skippedCount)
+        summary: summary, deleted: there.deleted, renamed: there.renamed, skipped: there.skipped,
+        skippedCount: there.skippedCount)
     } catch {
-      // The next pull continues partial files, when the server is reachable again or the disk has space.
+      // The next pull continues partial files, for example when the server is reachable again.
       let kind = ClientFailure(error).kind
       await sink.close(keepingPartialFiles: isRefused || kind == .unreachable || kind == .failed)
       throw error

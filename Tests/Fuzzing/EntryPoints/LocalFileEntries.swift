@@ -29,7 +29,7 @@ extension EntryPoints {
 
   /// The input is the body of a cache file. It gets a valid checksum, so that the parser sees it.
   static let scanCache = EntryPoint("scan-cache", seeds: { [LocalFileSamples.cache] }) { input, seen in
-    let body = Array("SDSCAN01".utf8) + input
+    let body = Array("SDSCAN02".utf8) + input
     let checksum = CRC32C(body).rawValue
     try require(
       CachedScan(decoding: body + [UInt8](littleEndian: ~checksum)) == nil, "a wrong checksum is accepted")
@@ -38,6 +38,20 @@ extension EntryPoints {
       return seen.note("refused")
     }
     seen.note(count: scan.count)
+  }
+
+  static let accessList = EntryPoint(
+    "access-list", maximumBytes: 200,
+    seeds: {
+      [[2, 0, 0, 0, 2, 0, 5, 0, 7, 0, 0, 0, 4, 0, 4, 0, 255, 255, 255, 255, 16, 0, 7, 0, 0, 0, 0, 0]]
+    }
+  ) { input, seen in
+    guard let list = AccessList(decoding: input) else { return seen.note("refused") }
+    try require(list.narrowing(0o2764) & ~0o2764 == 0, "a mode gains a bit")
+    try require(list.narrowing(0o2764) & ~0o77 == 0o2700, "the owner loses a right")
+    let encoded = list.encoded(mode: 0o764)
+    try require(AccessList(decoding: encoded)?.encoded(mode: 0o764) == encoded, "an encoding is not stable")
+    seen.note(count: encoded.count / 8)
   }
 
   static let pathText = EntryPoint(

@@ -74,8 +74,9 @@ struct Inode {
     failures += restore(wanted.extended, mode: status.st_mode, withPrivileges: withPrivileges)
     status = try file.status(path: name)
     // Under another owner, set-id bits would lend out that owner's rights.
-    let mode = record.restorable(withPrivileges: hasOwner).mode
-    if status.st_mode & S_IFMT != S_IFLNK, status.st_mode & 0o7777 != record.mode {
+    let exact = try safeMode(for: record, status, withPrivileges: withPrivileges)
+    let mode = hasOwner || record.content == .directory ? exact : exact & ~DirectoryRecord.setIDBits
+    if status.st_mode & S_IFMT != S_IFLNK, status.st_mode & 0o7777 != exact {
       if status.st_mode & 0o7777 != mode, chmod(link, mode_t(mode)) != 0 {
         failures.append(Self.failure("mode \(String(mode, radix: 8))"))
       } else if withPrivileges, try file.status(path: name).st_mode & 0o7777 != record.mode {
@@ -90,6 +91,21 @@ struct Inode {
       if utimensat(AT_FDCWD, link, times, 0) != 0 { failures.append(Self.failure("modification time")) }
     }
     return failures
+  }
+
+  /// The record's mode, narrowed if the inode lacks the record's ACL. An inode with an ACL of its own keeps a mode that
+  /// narrows to the same.
+  private func safeMode(for record: DirectoryRecord, _ status: stat, withPrivileges: Bool) throws(FileError)
+    -> UInt16
+  {
+    guard status.st_mode & S_IFMT != S_IFLNK, record.accessList != nil || !withPrivileges else {
+      return record.mode
+    }
+    let present = try file.accessList(path: name)
+    if present?.encoded(mode: record.mode) == record.accessList { return record.mode }
+    let current = UInt16(status.st_mode & 0o7777)
+    let narrowed = record.modeWithoutAccessList
+    return present?.narrowing(current) == narrowed ? current : narrowed
   }
 
   private func restore(_ all: [FileAttributes.Extended], mode: mode_t, withPrivileges: Bool) -> [String] {

@@ -4,15 +4,15 @@ import StreamDiffCore
 /// The result of an earlier scan: its entries, and their Merkle tree. With it, a scan reads only changed files and hashes
 /// only the leaves that hold them.
 ///
-///     "SDSCAN01" | entries u64 | entries | leaves | CRC32C of all that, u32
-///     entry:  path | mode u16 | kind u8 | flags u8 (1 stamp, 2 attributes) | [stamp] | [attributes] | content
+///     "SDSCAN02" | entries u64 | entries | leaves | CRC32C of all that, u32
+///     entry:  path | mode u16 | kind u8 | flags u8 | [1: stamp] | [2: attributes] | [4: ACL bits u16] | content
 ///     content of a file (kind 1): count u32 | count times (SHA-256 | length u32 | CRC32C u32); of a link (3): target
 ///     leaf:   lower bound | `MerkleTree.LeafRecord`
 ///
 /// Integers are little-endian, and byte strings follow their length as u16. Change the magic whenever the division into
 /// pieces or the encoding of records changes.
 package struct CachedScan: Sendable {
-  private static let magic = Array("SDSCAN01".utf8)
+  private static let magic = Array("SDSCAN02".utf8)
   private static let pieceBytes = Digest.byteCount + 8
 
   /// In key order.
@@ -27,12 +27,12 @@ package struct CachedScan: Sendable {
     guard found.count == entries.count else { return nil }
     let reader = FileReader(directory)
     for index in found.indices {
-      guard found[index].path == entries[index].path, found[index].mode == entries[index].mode else {
-        return nil
-      }
+      let bits = entries[index].accessListBits
+      guard found[index].path == entries[index].path, found[index].mode == entries[index].mode | (bits ?? 0)
+      else { return nil }
       switch found[index].kind {
       case .file: guard found[index].stamp == entries[index].stamp else { return nil }
-      case .directory: break
+      case .directory: guard reader.accessListBits(ofDirectory: found[index]) == bits else { return nil }
       case .link:
         guard case .link(let target) = entries[index].content,
           (try? reader.target(of: found[index].path)) == target
@@ -52,9 +52,19 @@ package struct CachedScan: Sendable {
       guard found.kind == .file, let index = files[found.stamp] else { return nil }
       var entry = DirectoryEntry(found, content: entries[index].content)
       entry.attributes?.extended = entries[index].attributes?.extended ?? []
+      entry.omit(accessListBits: entries[index].accessListBits)
       entry.isCacheable = true
       return entry
     }
+  }
+
+  /// The cached content, in which the files with these stamps must be read again.
+  func content(distrusting stamps: Set<FileStamp>) -> DirectoryContent {
+    var entries = entries
+    for index in entries.indices {
+      entries[index].isCacheable = entries[index].stamp.map { !stamps.contains($0) } ?? false
+    }
+    return DirectoryContent(entries, refreshing: tree)
   }
 
   /// Brings the tree up to date with the entries of a new scan.
@@ -123,6 +133,10 @@ package struct CachedScan: Sendable {
     if flags & 2 != 0 {
       guard let attributes = FileAttributes(from: &reader) else { return nil }
       entry.attributes = attributes
+    }
+    if flags & 4 != 0 {
+      guard let bits = reader.u16() else { return nil }
+      entry.accessListBits = bits
     }
     switch kind {
     case 1:
@@ -195,9 +209,11 @@ package struct CachedScan: Sendable {
     bytes.append(string: entry.path)
     bytes.append(littleEndian: entry.mode)
     bytes.append(entry.kind.rawValue)
-    bytes.append((stamp == nil ? 0 : 1) | (entry.attributes == nil ? 0 : 2))
+    let flags: UInt8 = (stamp == nil ? 0 : 1) | (entry.attributes == nil ? 0 : 2)
+    bytes.append(entry.accessListBits == nil ? flags : flags | 4)
     stamp?.append(to: &bytes)
     entry.attributes?.append(to: &bytes)
+    if let bits = entry.accessListBits { bytes.append(littleEndian: bits) }
     switch entry.content {
     case .file(let file): bytes.append(littleEndian: UInt32(file.pieces.count))
     case .directory: break

@@ -90,6 +90,15 @@ struct ScanCacheFile: Sendable {
     }
   }
 
+  /// Makes the next scan read these files of `content`, because a read has found other bytes than the scan.
+  func forget(_ paths: Set<[UInt8]>, of content: DirectoryContent) {
+    let stamps = Set(paths.compactMap { content.entry($0)?.stamp })
+    guard !stamps.isEmpty, let cached = load() else { return }
+    // Removed first, in case there is no space for the new file.
+    remove()
+    save(cached.content(distrusting: stamps))
+  }
+
   func remove() { unlink(PathText.cString(path)) }
 
   private static func create(_ directory: String) -> Bool {

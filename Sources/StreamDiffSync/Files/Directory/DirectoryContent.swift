@@ -12,6 +12,9 @@ struct DirectoryEntry: Sendable {
   var stamp: FileStamp?
   /// Whether a later scan that finds the same stamp may assume the same content.
   var isCacheable = false
+  /// Set if the entry has an ACL, which only an archive keeps: the bits of its mode on disk that `mode` omits, because
+  /// they would grant more without the ACL.
+  var accessListBits: UInt16?
 
   enum Content: Sendable {
     case file(FileContent)
@@ -82,6 +85,18 @@ struct DirectoryEntry: Sendable {
 extension DirectoryEntry {
   init(_ path: [UInt8], _ record: DirectoryRecord, content: Content) {
     self.init(path: path, mode: record.mode, content: content, attributes: record.attributes)
+  }
+
+  mutating func omit(accessListBits bits: UInt16?) {
+    accessListBits = bits
+    mode &= ~(bits ?? 0)
+  }
+
+  /// Whether `record` is that of a further name of this entry's inode.
+  func isFirstName(of record: DirectoryRecord) -> Bool {
+    var own = self.record
+    own.attributes?.firstName = record.attributes?.firstName
+    return own == record
   }
 
   init(_ found: FoundEntry, content: Content) {
@@ -275,18 +290,19 @@ struct DirectoryContent: SyncContent {
     return entries[index]
   }
 
-  /// Finds the setuid and setgid bits of a file of the peer that has the same content and the same other mode bits
-  /// here.
+  /// Finds the mode bits that only the peer's record of an entry has, if they are setuid and setgid bits or the entry's
+  /// `accessListBits`.
   ///
   /// - Parameter operation: replaces the peer's record by the one here.
   /// - Returns: the bits that are set there; nil where the records differ in anything else.
   func setIDBits(_ operation: PlannedOperation) -> UInt16? {
     guard operation.change != .delete, case .digest(let digest) = operation.expectation,
-      DirectoryKey.isRecord(operation.key), let entry = entry(operation.key.dropLast()), entry.file != nil,
+      DirectoryKey.isRecord(operation.key), let entry = entry(operation.key.dropLast()),
       entry.attributes == nil
     else { return nil }
     var hash = SHA256()
-    return ([0o2000, 0o4000, 0o6000] as [UInt16]).first { bits in
+    let setIDBits: [UInt16] = entry.file == nil ? [] : [0o2000, 0o4000, 0o6000]
+    return (setIDBits + (entry.accessListBits.map { [$0] } ?? [])).first { bits in
       var record = entry.record
       record.mode |= bits
       return EntryDigest.of(key: operation.key, value: record.encode(), using: &hash) == digest
@@ -380,9 +396,6 @@ struct PendingContent {
     get { changes[path] ?? content.entry(path) }
     set { changes.updateValue(newValue, forKey: path) }
   }
-
-  /// Forgets the change of a path.
-  mutating func revert(_ path: [UInt8]) { changes[path] = nil }
 
   /// Merges the changes into the content and its tree.
   ///

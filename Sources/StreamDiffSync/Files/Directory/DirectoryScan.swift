@@ -30,6 +30,7 @@ struct DirectoryScan {
   let setIDFiles: [[UInt8]]
   /// Directories that hold something excluded, at any depth.
   let directoriesWithExclusions: Set<[UInt8]>
+  let cache: ScanCacheFile?
 
   /// - Throws: a `FileError` where the directory itself cannot be read, or nothing can be.
   static func run(_ location: TreeLocation, _ options: ScanOptions, meter: ScanMeter) async throws
@@ -47,7 +48,7 @@ struct DirectoryScan {
       let content = try await FileThreads.run {
         earlier.unchangedContent(walk.found, in: try RootedDirectory(opening: location))
       }
-      if let content { return result(of: walk, content, unread: []) }
+      if let content { return result(of: walk, content, unread: [], cache) }
     }
     let files = try await ScannedFiles.read(walk.found, in: location, earlier: earlier, meter)
     let unread = (walk.unread + files.unread).sorted { KeyOrder.precedes($0.path, $1.path) }
@@ -58,15 +59,15 @@ struct DirectoryScan {
       if isChanged { cache?.save(content) }
       return content
     }
-    return result(of: walk, content, unread: unread)
+    return result(of: walk, content, unread: unread, cache)
   }
 
-  private static func result(of walk: DirectoryWalk, _ content: DirectoryContent, unread: [UnreadEntry])
-    -> DirectoryScan
-  {
+  private static func result(
+    of walk: DirectoryWalk, _ content: DirectoryContent, unread: [UnreadEntry], _ cache: ScanCacheFile?
+  ) -> DirectoryScan {
     DirectoryScan(
       content: content, unread: unread, skipped: walk.skipped, partialFiles: walk.partialFiles,
-      setIDFiles: walk.setIDFiles, directoriesWithExclusions: walk.directoriesWithExclusions)
+      setIDFiles: walk.setIDFiles, directoriesWithExclusions: walk.directoriesWithExclusions, cache: cache)
   }
 }
 

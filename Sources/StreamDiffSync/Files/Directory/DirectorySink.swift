@@ -18,6 +18,12 @@ public final class DirectorySink: SyncSink {
   /// `close`.
   private let useless: Mutex<[[UInt8]]>
 
+  private let hasInheritedPartialFiles: Bool
+  private let isOutOfSpace = Atomic(false)
+
+  private let scanned: DirectoryContent
+  private let cache: ScanCacheFile?
+  private let suspects = SuspectFiles()
   /// Entries that this user may not read: they are written anew, or stay.
   private let unread: [UnreadEntry]
 
@@ -36,10 +42,13 @@ public final class DirectorySink: SyncSink {
     self.borrowed = borrowed
     self.useless = Mutex(useless)
     skipped = scan.skipped.map { printable($0) }
+    hasInheritedPartialFiles = !partialFiles.isEmpty
+    scanned = scan.content
+    cache = scan.cache
     unread = scan.unread
     before = ComparedContent(scan.content, files: scan.content.files)
     let tree = RootedDirectory(root: lock.root, at: location)
-    writer = Mutex(DirectoryWriter(tree, scan, rules, partialFiles, seed: seed))
+    writer = Mutex(DirectoryWriter(tree, scan, rules, partialFiles, suspects, seed: seed))
   }
 
   /// Creates the directory if there is none, locks it, scans it, and finds the partial files of an interrupted pull.
@@ -93,16 +102,30 @@ public final class DirectorySink: SyncSink {
     }
   }
 
+  /// Lets the sink replace files before the end of a round, and write copies as they arrive. Without this it keeps all old
+  /// files until then, because any of them may have been renamed.
+  func expect(_ changes: ExpectedChanges) {
+    writer.withLock { writer in
+      writer?.staged.originals.leaving = changes.leaving
+      writer?.staged.expendable = changes.expendable
+    }
+  }
+
+  /// Whether the disk was full while it held partial files of an earlier pull, which `close` removes.
+  var freesSpaceOnClose: Bool { hasInheritedPartialFiles && isOutOfSpace.load(ordering: .relaxed) }
+
   /// Removes partial files and releases the lock.
   ///
-  /// - Parameter keepingPartialFiles: leaves them to the next pull.
+  /// - Parameter keepingPartialFiles: leaves them to the next pull, unless they have filled the disk.
   public func close(keepingPartialFiles: Bool = false) async {
     await FileThreads.run {
       if !keepingPartialFiles { try? self.removeUseless() }
       self.writer.withLock { writer in
         writer?.keepsPartialFiles = keepingPartialFiles
+        writer?.isOutOfSpace = self.isOutOfSpace.load(ordering: .relaxed)
         writer = nil
       }
+      self.cache?.forget(self.suspects.all, of: self.scanned)
       self.borrowed?.restore()
       self.lock.release()
     }
@@ -139,7 +162,7 @@ public final class DirectorySink: SyncSink {
   }
 
   private func base(_ content: DirectoryContent) -> DirectoryBase {
-    DirectoryBase(content: content, root: lock.root, location: location)
+    DirectoryBase(content: content, root: lock.root, location: location, suspects: suspects)
   }
 
   public func summary() async throws -> PullSummary {
@@ -154,10 +177,16 @@ public final class DirectorySink: SyncSink {
           skipped.add(entry.path, entry.error.code == .changed ? Self.busyReason : entry.error.detail)
         }
         skipped.add(writer.metadata.unrestored)
-        return PullSummary(
+        for spare in writer.staged.spares.values {
+          skipped.add(spare.path, "holds the content of a renamed file whose new name was skipped")
+        }
+        var summary = PullSummary(
           changed: writer.changedFiles.count, deleted: writer.deletedFiles.count, entries: content.files,
           bytes: content.fileBytes, root: content.tree.root,
           skipped: skipped, setIDFiles: writer.setIDFiles, withoutMode: writer.metadata.withoutMode.count)
+        summary.renamed = min(summary.deleted, writer.removalGuard.renamedFiles)
+        summary.altered = writer.metadata.altered
+        return summary
       }
     }
   }
@@ -172,7 +201,10 @@ public final class DirectorySink: SyncSink {
   private func withWriter<Value: Sendable>(_ body: (DirectoryWriter) throws -> Value) throws -> Value {
     try writer.withLock { writer in
       guard let writer else { throw FileError(.io, path: location.path, "is closed") }
-      return try body(writer)
+      do { return try body(writer) } catch let error as FileError where error.code == .noSpace {
+        isOutOfSpace.store(true, ordering: .relaxed)
+        throw error
+      }
     }
   }
 }

@@ -9,6 +9,7 @@ public struct DirectorySource: SyncSource {
   public private(set) var unread: [UnreadEntry]
   /// What a session has found changed since the scan.
   private var changes: SourceChanges
+  private let cache: ScanCacheFile?
 
   /// Sockets, pipes and devices, which are left out. Printable.
   public let skipped: [String]
@@ -33,7 +34,7 @@ public struct DirectorySource: SyncSource {
     let changes = SourceChanges()
     let scan = try await DirectoryScan.run(location, options, meter: meter)
     return DirectorySource(
-      location: location, content: scan.content, unread: scan.unread, changes: changes,
+      location: location, content: scan.content, unread: scan.unread, changes: changes, cache: scan.cache,
       skipped: scan.skipped.map { printable($0) },
       setIDFiles: scan.setIDFiles.map { printable($0) },
       partialFiles: scan.partialFiles.count)
@@ -60,6 +61,9 @@ public struct DirectorySource: SyncSource {
       })
     return changed
   }
+
+  /// The paths of the entries whose ACLs are not transferred.
+  var accessListPaths: [[UInt8]] { content.entries.filter { $0.accessListBits != nil }.map(\.path) }
 
   /// Finds the setuid and setgid bits of a file in the keyspace where `operation` would change nothing else of it.
   ///
@@ -101,6 +105,7 @@ public struct DirectorySource: SyncSource {
   ///
   /// - Returns: `nil` where no session found a change, or too many did.
   public func renewed() async throws -> DirectorySource? {
+    await FileThreads.run { cache?.forget(changes.paths, of: content) }
     guard let next = changes.next() else { return nil }
     let look = try await FileThreads.run { () throws(FileError) in
       try changes.look(at: content.entries, in: location)

@@ -4,20 +4,13 @@ import StreamDiffCore
 /// Applies the operations of a session to a directory.
 ///
 /// A new file is written beside the old one under a temporary name. When some are complete, one sync makes them
-/// durable, and then each is renamed: at any moment a name shows its old content or its new one. Removals, and entries
-/// that change their kind, wait for `settle`. Directories get their modes last, because one without write permission
-/// cannot be filled.
+/// durable, and then each is renamed: at any moment a name shows its old content or its new one. Removals, and most
+/// replacements, wait for `settle` (`StagedChanges`). Directories get their modes last, because one without write
+/// permission cannot be filled.
 ///
 /// A path is skipped when the directory cannot hold it, or the peer lacks some of its content. Its old entry stays, and
 /// the records received for it count in `skippedContent`, so that both sides still agree on all the rest.
 final class DirectoryWriter {
-  /// A complete file or a link under a temporary name.
-  private struct Finished {
-    let path: [UInt8]
-    /// The number in the temporary name.
-    let temporary: UInt64
-  }
-
   private let tree: RootedDirectory
   private let disk: WritableTree
   let metadata: MetadataWriter
@@ -39,12 +32,14 @@ final class DirectoryWriter {
   /// one.
   private var postponed: Set<[UInt8]> = []
   private var current: FileAssembly?
-  private var pending: [Finished] = []
-  private var pendingBytes: UInt64 = 0
-  /// Complete and synced, but a directory that is still to be removed has their name.
-  private var blocked: [Finished] = []
-  private var removed: [[UInt8]: DirectoryEntry] = [:]
-  private var limit: DeletionLimit?
+  let staged: StagedChanges
+  /// The last file that was staged without its pieces, which the peer may still send.
+  private var reused: DirectoryEntry?
+  /// The path of some record that has arrived since the last `settle`.
+  private var unsealedPath: [UInt8]?
+  /// Paths whose local content proved unusable. The next round fetches them in full.
+  private var refetched: Set<[UInt8]> = []
+  private(set) var removalGuard: RemovalGuard
   /// Directories whose mode on disk is still to be set.
   private var unsettledModes: Set<[UInt8]> = []
   private(set) var orphans = OrphanedPieces()
@@ -52,6 +47,8 @@ final class DirectoryWriter {
   private let partialFiles: PartialFiles
   /// Whether `abandon` leaves partial files to the next pull.
   var keepsPartialFiles = false
+  /// Set when a write found the disk full. `abandon` then keeps no partial file.
+  var isOutOfSpace = false
 
   /// Files that are setuid or setgid in the keyspace; these bits are not set here.
   private(set) var setIDFiles: Set<[UInt8]> = []
@@ -63,7 +60,7 @@ final class DirectoryWriter {
   /// - Parameter seed: makes temporary names of two runs differ.
   init(
     _ tree: RootedDirectory, _ scan: DirectoryScan, _ rules: PullRules, _ partialFiles: [PartialFile],
-    seed: UInt64
+    _ suspects: SuspectFiles, seed: UInt64
   ) {
     self.tree = tree
     self.rules = rules
@@ -72,9 +69,11 @@ final class DirectoryWriter {
     unread = Set(scan.unread.map(\.path))
     busy = Set(scan.unread.filter { $0.error.code == .changed }.map(\.path))
     let content = scan.content
-    if rules.isGuarded { limit = DeletionLimit(files: content.files, records: content.tree.count) }
+    removalGuard = RemovalGuard(content, isGuarded: rules.isGuarded)
     self.partialFiles = PartialFiles(disk, partialFiles, seed: seed)
     metadata = MetadataWriter(disk, self.partialFiles, withPrivileges: rules.restoresPrivileged)
+    let originals = OriginalFiles(content.entries, tree, self.partialFiles, metadata, suspects)
+    staged = StagedChanges(disk, self.partialFiles, originals)
     reported = PendingContent(content)
   }
 
@@ -83,13 +82,12 @@ final class DirectoryWriter {
   /// Ends before `settle`. Removes partial files, or leaves them to the next pull and gives complete files their names.
   /// Files that have theirs already stay.
   func abandon() {
-    guard !keepsPartialFiles else {
-      try? renamePending()
-      return
+    if keepsPartialFiles {
+      try? staged.nameBatch()
+      guard isOutOfSpace else { return }
     }
     interrupt()
-    for finished in pending + blocked { partialFiles.remove(finished.temporary, of: finished.path) }
-    (pending, blocked) = ([], [])
+    for path in Array(staged.files.keys) { staged.withdraw(path) }
     partialFiles.removeAll()
     partialFiles.removeJournal()
   }
@@ -99,31 +97,32 @@ final class DirectoryWriter {
     if let assembly = current.take() { partialFiles.keep(assembly) }
   }
 
-  /// Begins another session. Gives the files that the earlier one completed their names; one that it had begun keeps
-  /// its old content.
+  /// Begins another session. The files that the earlier one completed count as present, although some stay staged. One
+  /// that it had begun keeps its old content.
   ///
   /// - Returns: the present content, partial files included.
   func resume() throws -> DirectoryContent {
     interrupt()
-    // A directory must be empty to be removed.
-    let removedDirectories = removed.keys.filter { DirectoryKey.isDirectory($0) }
-    if !removedDirectories.isEmpty {
-      partialFiles.removeAll { file in removedDirectories.contains { file.path.starts(with: $0) } }
+    reused = nil
+    try staged.nameBatch()
+    try handleSetbacks()
+    // The deletion of the directory that has such a file's name was still to come.
+    for path in Array(staged.files.keys) where reported[path + [UInt8(ascii: "/")]] != nil {
+      reported[path] = staged.withdraw(path)?.old
     }
-    try partialFiles.compactJournal(onlyIfLong: false)
-    try renamePending()
-    for finished in exchange(&blocked, with: []) where try rename(finished) != nil {
-      // The directory that has its name was still to be removed.
-      partialFiles.remove(finished.temporary, of: finished.path)
-      reported.revert(finished.path)
-    }
+    try staged.compactJournal(onlyIfLong: false)
+    staged.cancelUnstagedExpectations()
     // These pieces are not on disk: the new session must send them again if it needs them.
     (orphans, skippedContent, skipped, postponed) = (OrphanedPieces(), OrphanedPieces(), SkippedEntries(), [])
     for (path, entry) in kept { reported[path] = entry }
     kept.removeAll()
-    let content = try applyPending()
+    try reported.settle()
+    // A piece that no keyspace has keeps the roots apart: a session that finds them equal ends without `settle`.
+    let emptyPiece = DirectoryRecord.Item(digest: SHA256.digest([]), length: 0)
+    let markers = unsealedPath.map { [DigestRecord(emptyPiece, of: $0, using: &hash)] } ?? []
     let files = partialFiles.all
-    return files.isEmpty ? content : DirectoryContent(content.entries, partialFiles: files)
+    guard !files.isEmpty || !markers.isEmpty else { return reported.content }
+    return DirectoryContent(reported.content.entries, partialFiles: files, orphans: markers)
   }
 
   // MARK: Operations
@@ -131,7 +130,8 @@ final class DirectoryWriter {
   func put(_ key: Span<UInt8>, _ value: Span<UInt8>) throws {
     let key = try DirectoryKey(decoding: key)
     try rules.check(key.path)
-    if key.tail == .record { try finishCurrent() }
+    if key.tail == .record { try finishCurrent(before: key.path) }
+    if reused?.path == key.path, reused?.file?.lists(key.tail) == true { return }
     if !postponed.isEmpty, postponed.contains(key.path) { return }
     if !skipped.contains(key.path) { try attempt(key.path) { try take(key, value) } }
     if skipped.contains(key.path) { try skippedContent.add(key, value, using: &hash) }
@@ -177,15 +177,23 @@ final class DirectoryWriter {
       }
       return
     }
-    try finishCurrent()
-    guard let entry = reported[key.path] else { return }
+    try finishCurrent(before: key.path)
+    guard reported[key.path] != nil else { return }
+    let entry = onDisk(key.path)
+    staged.cancelExpectation(of: staged.withdraw(key.path)?.entry.contentKey, at: key.path)
     reported[key.path] = nil
     guard !key.path.isEmpty, !rules.keepsOthers, !directoriesWithExclusions.contains(key.path) else {
       kept[key.path] = entry
       return
     }
     if !DirectoryKey.isDirectory(key.path) { changedFiles.insert(key.path) }
-    removed[key.path] = entry
+    staged.removals[key.path] = entry
+  }
+
+  /// The entry that a path has on disk before its record arrives. `reported` may have a newer one.
+  private func onDisk(_ path: [UInt8]) -> DirectoryEntry? {
+    if let file = staged.files[path] { return file.old }
+    return staged.removals[path] ?? reported.content.entry(path)
   }
 
   // MARK: Skipped paths
@@ -212,22 +220,31 @@ final class DirectoryWriter {
       if let target = assembly.target { partialFiles.remove(target.temporary, of: path) }
     }
     reported[path] = nil
-    if let old = reported.content.entry(path) { kept[path] = old }
+    if reused?.path == path { reused = nil }
+    kept[path] = onDisk(path)
+    staged.withdraw(path)
   }
 
-  /// Removes a complete file that cannot get its name, and skips its path.
-  private func discard(_ finished: Finished, _ reason: String) throws {
-    partialFiles.remove(finished.temporary, of: finished.path)
-    var records: [DigestRecord] = []
-    reported[finished.path]?.forEachRecord(using: &hash) { records.append($0) }
-    for record in records { try skippedContent.add(record, of: finished.path) }
-    try skip(finished.path, reason)
-  }
-
-  /// Whether the entry `name` in the directory of `path` is still to be removed.
-  private func isRemoved(_ name: [UInt8], beside path: [UInt8]) -> Bool {
-    let other = DirectoryKey.directory(of: path) + name
-    return removed[other] != nil || removed[other + [UInt8(ascii: "/")]] != nil
+  /// Corrects `reported` for the staged changes that were not made.
+  private func handleSetbacks() throws {
+    for setback in exchange(&staged.setbacks, with: []) {
+      switch setback {
+      case .skipped(let file, let reason):
+        let path = file.entry.path
+        var records: [DigestRecord] = []
+        file.entry.forEachRecord(using: &hash) { records.append($0) }
+        for record in records { try skippedContent.add(record, of: path) }
+        try skip(path, reason)
+        kept[path] = file.old
+      case .needsContent(let file):
+        refetched.insert(file.entry.path)
+        reported[file.entry.path] = file.old
+      case .notRemoved(let entry, let reason):
+        skipped.add(entry.path, reason)
+        changedFiles.remove(entry.path)
+        kept[entry.path] = entry
+      }
+    }
   }
 
   /// - Returns: why the path cannot exist beside the other entries; nil where it can.
@@ -251,6 +268,7 @@ final class DirectoryWriter {
   private func assembly(of path: [UInt8]) -> FileAssembly? { current?.path == path ? current : nil }
 
   private func begin(_ path: [UInt8], _ record: DirectoryRecord) throws {
+    if reported[path]?.file?.listing != record.content { staged.expect(record.content, at: path) }
     if !postponed.isEmpty, postponed.contains(DirectoryKey.directory(of: path)) {
       postponed.insert(path)
       return
@@ -262,12 +280,18 @@ final class DirectoryWriter {
     if record.content != .directory, try updateInPlace(path, record) { return }
     switch record.content {
     case .directory:
+      if let file = staged.removals[Array(path.dropLast())], !staged.expendable.contains(file.path) {
+        try staged.setAside(file)
+      }
       if !path.isEmpty, case .sameName(let other) = try disk.makeDirectory(path, isNew: reported[path] == nil)
       {
-        guard isRemoved(other, beside: path) else { return try skip(path, Self.sameName(other)) }
+        guard staged.removal(named: other, beside: path) != nil else {
+          return try skip(path, WritableTree.Obstacle.sameName(other).reason)
+        }
         postponed.insert(path)
         return
       }
+      staged.withdraw(path)
       reported[path] = DirectoryEntry(path, record, content: .directory)
       if record.attributes == nil { unsettledModes.insert(path) }
     case .link(let target): try create(DirectoryEntry(path, record, content: .link(target: target)))
@@ -277,9 +301,14 @@ final class DirectoryWriter {
       try create(DirectoryEntry(path, record, content: .file(FileContent(pieces: []))))
     case .file:
       changedFiles.insert(path)
+      if let (entry, source) = staged.reuse(record, at: path, in: reported, refetched: refetched) {
+        reused = entry
+        return try stage(entry, source)
+      }
       let found = partialFiles.files(of: path)
+      let old = reported[path]?.file.map { (content: $0, path: staged.location(of: path) ?? path) }
       current = try FileAssembly(
-        path, record: record, old: reported[path]?.file, partialFiles: found, tree: tree
+        path, record: record, old: old, partialFiles: found, tree: tree
       ) { [partialFiles] items throws(FileError) in try partialFiles.open(path, items, found) }
       partialFiles.release(path)
     }
@@ -300,66 +329,51 @@ final class DirectoryWriter {
   private func create(_ entry: DirectoryEntry) throws {
     let temporary = try metadata.create(entry.record, beside: entry.path)
     changedFiles.insert(entry.path)
+    try stage(entry, .temporary(temporary))
+  }
+
+  private func stage(_ entry: DirectoryEntry, _ source: StagedChanges.Source) throws {
+    let file = StagedChanges.File(entry: entry, old: onDisk(entry.path), source: source)
     reported[entry.path] = entry
-    try wait(for: Finished(path: entry.path, temporary: temporary), bytes: 0)
+    try staged.stage(file)
+    try handleSetbacks()
   }
 
-  private static func sameName(_ other: [UInt8]) -> String {
-    "to the file system its name is the same as \(printable(other)), which exists"
-  }
-
-  private func finishCurrent() throws {
+  private func finishCurrent(before next: [UInt8] = []) throws {
+    if !next.isEmpty { unsealedPath = next }
+    reused = nil
     guard let assembly = current else { return }
-    try attempt(assembly.path) {
-      let file = try assembly.finish()
-      guard let target = assembly.target else { preconditionFailure("a finished file is open") }
-      try metadata.restore(assembly.record, of: assembly.path, on: target.file)
+    let path = assembly.path
+    try attempt(path) {
+      guard let file = try finishOrRefetch(assembly), let target = assembly.target else { return }
+      let replaces = onDisk(path) != nil || unread.contains(path) || refetched.contains(path)
+      try metadata.finish(file: assembly, replaces: replaces)
       current = nil
       partialFiles.remove(assembly.partialFiles.filter { $0.temporary != target.temporary })
-      reported[assembly.path] = DirectoryEntry(assembly.path, assembly.record, content: .file(file))
-      if !assembly.keepsMode { metadata.withoutMode.insert(assembly.path) }
-      try wait(for: Finished(path: assembly.path, temporary: target.temporary), bytes: file.size)
+      try stage(DirectoryEntry(path, assembly.record, content: .file(file)), .temporary(target.temporary))
     }
   }
 
-  // MARK: Final names
-
-  private func wait(for finished: Finished, bytes: UInt64) throws {
-    pending.append(finished)
-    pendingBytes += bytes
-    if pending.count >= SessionLimits.unsyncedFiles.files || pendingBytes >= SessionLimits.unsyncedFiles.bytes
-    {
-      try renamePending()
-    }
-  }
-
-  private func renamePending() throws {
-    guard !pending.isEmpty else { return }
-    try disk.sync()
-    // In the order of arrival: of two paths that are the same to the file system, the first is written.
-    var done = 0
-    defer { pending.removeFirst(done) }
-    while done < pending.count {
-      if try rename(pending[done]) != nil { blocked.append(pending[done]) }
-      done += 1
-    }
-    pendingBytes = 0
-    try partialFiles.compactJournal(onlyIfLong: true)
-  }
-
-  /// Gives a complete file its name. Skips the path when only this file cannot be renamed.
-  ///
-  /// - Returns: what has the name, and keeps the file from getting it.
-  private func rename(_ finished: Finished) throws -> WritableTree.Obstacle? {
-    let isNew = reported.content.entry(finished.path) == nil
-    do throws(FileError) {
-      return try disk.rename(TemporaryName.make(finished.temporary), to: finished.path, isNew: isNew)
-    } catch {
-      guard error.concernsOneEntry(finished.path) else { throw error }
-      try discard(finished, error.detail)
+  /// - Returns: nil if the old version lacks a piece although no other process has written to it. The scan cache was
+  ///   wrong then, and the path is reported as absent so that the next round fetches all of it.
+  private func finishOrRefetch(_ assembly: FileAssembly) throws -> FileContent? {
+    let path = assembly.path
+    do {
+      return try assembly.finish()
+    } catch let error as FileError where error.code == .changed {
+      guard let old = reported[path], old.stamp == nil || staged.originals.status(of: old) != nil else {
+        throw error
+      }
+      staged.originals.suspects.note(path)
+      refetched.insert(path)
+      interrupt()
+      staged.withdraw(path)
+      reported[path] = nil
       return nil
     }
   }
+
+  // MARK: The end of a round
 
   /// Completes the session: every file gets its name, and everything is durable.
   ///
@@ -367,77 +381,47 @@ final class DirectoryWriter {
   func settle(_ borrowed: BorrowedModes?) throws -> DirectoryContent {
     try finishCurrent()
     partialFiles.removeAll()
-    let content = try applyPending { content in
-      partialFiles.removeJournal()
-      let isArchive = content.entry([]) != nil
-      unsettledModes.formUnion(borrowed?.take(includingRoot: isArchive) ?? [])
-      guard isArchive else { return }
+    try removalGuard.check(staged, changed: changedFiles, in: reported)
+    var commit = RoundCommit(staged, postponed: postponed)
+    try commit.run()
+    tree.forget()
+    postponed.removeAll()
+    deletedFiles.formUnion(commit.deleted)
+    try handleSetbacks()
+    for entry in commit.moved { try list(entry.path) { try metadata.finish(moved: entry) } }
+    try reported.settle()
+    partialFiles.removeJournal()
+    let content = reported.content
+    let isArchive = content.entry([]) != nil
+    unsettledModes.formUnion(borrowed?.take(includingRoot: isArchive) ?? [])
+    if isArchive {
       changedFiles.formUnion(try metadata.joinHardLinks(in: content))
       // Any new or removed name has changed the time of its directory.
       unsettledModes.formUnion(content.entries.lazy.map(\.path).filter(DirectoryKey.isDirectory))
     }
+    unsettledModes.formUnion(exchange(&disk.opened, with: []))
+    for path in exchange(&unsettledModes, with: []).sorted(by: { KeyOrder.precedes($1, $0) }) {
+      guard let entry = reported[path] ?? kept[path] else { continue }
+      try list(path) { try metadata.finish(directory: entry) }
+    }
+    try disk.sync()
+    unsealedPath = nil
     let records = orphans.records + skippedContent.records
     return records.isEmpty ? content : DirectoryContent(content.entries, orphans: records)
   }
 
-  /// Renames, removes and sets the modes of everything that waits for it.
-  private func applyPending(beforeModes: (DirectoryContent) throws -> Void = { _ in }) throws
-    -> DirectoryContent
-  {
-    let changes = !(pending.isEmpty && removed.isEmpty && unsettledModes.isEmpty)
-    try renamePending()
-    try removeAll()
-    tree.forget()
-    for finished in exchange(&blocked, with: []) {
-      switch try rename(finished) {
-      case .none: break
-      case .directory: try discard(finished, "a directory that stays has this name")
-      case .sameName(let other): try discard(finished, Self.sameName(other))
-      }
+  /// Runs `body`, and lists the path as skipped when it fails for a reason that no other path shares.
+  private func list(_ path: [UInt8], _ body: () throws -> Void) throws {
+    do { try body() } catch let error as FileError where error.concernsOneEntry(path) {
+      skipped.add(path, error.detail)
     }
-    postponed.removeAll()
-    try reported.settle()
-    try beforeModes(reported.content)
-    unsettledModes.formUnion(exchange(&disk.opened, with: []))
-    for path in unsettledModes.sorted(by: { KeyOrder.precedes($1, $0) }) {
-      guard let entry = reported[path] ?? kept[path] else { continue }
-      do throws(FileError) { try metadata.finish(directory: entry) } catch {
-        guard error.concernsOneEntry(path) else { throw error }
-        skipped.add(path, error.detail)
-      }
-    }
-    unsettledModes.removeAll()
-    if changes || disk.hasUnsyncedMetadata { try disk.sync() }
-    return reported.content
-  }
-
-  private func removeAll() throws {
-    // The others were written again since.
-    let removals = removed.filter { reported[$0.key] == nil }
-    // A file that becomes a directory does not count as deleted.
-    let deleted = removals.values.filter { reported[$0.path + [UInt8(ascii: "/")]] == nil }
-    try limit?.check(
-      files: deleted.count { !DirectoryKey.isDirectory($0.path) },
-      records: deleted.reduce(0) { $0 + $1.recordCount }, noun: "files")
-    // In reverse key order: what a directory holds before the directory.
-    for path in removals.keys.sorted(by: { KeyOrder.precedes($1, $0) }) {
-      do throws(FileError) {
-        try disk.remove(path)
-        if !DirectoryKey.isDirectory(path) { deletedFiles.insert(path) }
-      } catch {
-        guard error.concernsOneEntry(path) else { throw error }
-        skipped.add(path, error.detail)
-        changedFiles.remove(path)
-        kept[path] = removals[path]
-      }
-    }
-    removed.removeAll()
   }
 
   /// Returns the complete content, with the entries that are not in `reported`.
   func completeContent() -> DirectoryContent {
-    guard !kept.isEmpty else { return reported.content }
+    let others = Array(kept.values) + staged.spares.values
+    guard !others.isEmpty else { return reported.content }
     return DirectoryContent(
-      (reported.content.entries + kept.values).sorted { KeyOrder.precedes($0.path, $1.path) })
+      (reported.content.entries + others).sorted { KeyOrder.precedes($0.path, $1.path) })
   }
 }

@@ -8,8 +8,6 @@ final class FileAssembly {
   let record: DirectoryRecord
   /// The file that is written; nil until the list of pieces is complete.
   private(set) var target: Target?
-  /// Whether the file system keeps the file's mode; known after `finish`.
-  private(set) var keepsMode = true
   /// Partial files of the same path, which may have pieces that this one needs.
   let partialFiles: [PartialFile]
   private let open: ([DirectoryRecord.Item]) throws(FileError) -> Target
@@ -17,7 +15,7 @@ final class FileAssembly {
   private let size: UInt64
   /// Whether the target has `size` already, because of a hole.
   private var isSized = false
-  private let old: FileContent?
+  private let old: (content: FileContent, path: [UInt8])?
   private var stage: Stage
 
   /// A file under a temporary name in the directory of the path.
@@ -61,17 +59,19 @@ final class FileAssembly {
   }
 
   /// - Parameters:
+  ///   - old: the old version, and the path under which it can be read.
   ///   - partialFiles: those of the same path.
   ///   - open: opens the file into which these pieces are written: a new one, or one of `partialFiles`.
   init(
-    _ path: [UInt8], record: DirectoryRecord, old: FileContent?, partialFiles: [PartialFile],
-    tree: RootedDirectory,
+    _ path: [UInt8], record: DirectoryRecord, old: (content: FileContent, path: [UInt8])?,
+    partialFiles: [PartialFile], tree: RootedDirectory,
     open: @escaping ([DirectoryRecord.Item]) throws(FileError) -> Target
   ) throws(FileError) {
     guard case .file(let depth, let size, let items) = record.content else {
       preconditionFailure("the record of a file is assembled")
     }
-    (self.path, self.record, self.size, self.old) = (path, record, size, old)
+    (self.path, self.record, self.size) = (path, record, size)
+    self.old = old
     (self.partialFiles, self.tree, self.open) = (partialFiles, tree, open)
     stage = .listing(items: items, received: [:])
     if depth == 0 { try startWriting(items) }
@@ -130,8 +130,7 @@ final class FileAssembly {
     return true
   }
 
-  /// Completes the file: copies the pieces that did not arrive from the old version or a partial file, and sets the
-  /// mode.
+  /// Completes the file: copies the pieces that did not arrive from the old version or a partial file.
   func finish() throws -> FileContent {
     try listPieces()
     guard case .writing(let layout) = stage, let file = target?.file else {
@@ -151,7 +150,6 @@ final class FileAssembly {
     guard ftruncate(file.descriptor, off_t(size)) == 0 else {
       throw FileError.system("truncate", path: tree.display(path))
     }
-    keepsMode = try file.setMode(record.mode & ~DirectoryRecord.setIDBits, path: tree.display(path))
     return FileContent(layout.pieces.map(\.item))
   }
 
@@ -183,7 +181,9 @@ final class FileAssembly {
   private func find(
     _ item: DirectoryRecord.Item, _ own: PartialFile?
   ) -> (piece: FileContent.Piece, owner: [UInt8])? {
-    if let piece = old?.piece(item.digest), piece.length == item.length { return (piece, path) }
+    if let old, let piece = old.content.piece(item.digest), piece.length == item.length {
+      return (piece, old.path)
+    }
     for file in partialFiles + (own.map { [$0] } ?? []) {
       if let piece = file.piece(item.digest), piece.length == item.length {
         return (piece, file.temporaryPath)
@@ -195,7 +195,7 @@ final class FileAssembly {
   /// Leaves the stage `.listing`: every page has arrived, or is in the old version or a partial file.
   private func listPieces() throws(FileError) {
     guard case .listing(let items, let received) = stage else { return }
-    let others = [old].compactMap { $0 } + partialFiles.map(\.layout)
+    let others = [old?.content].compactMap { $0 } + partialFiles.map(\.layout)
     var pieces: [DirectoryRecord.Item] = []
     for item in items {
       var list = received[item.digest]

@@ -24,7 +24,8 @@ struct FileReader: ~Copyable {
     var entry = DirectoryEntry(found, content: .directory)
     var opened: OpenFile?
     switch found.kind {
-    case .directory: break
+    case .directory:
+      if found.attributes == nil { entry.omit(accessListBits: accessListBits(ofDirectory: found)) }
     case .link: entry.content = .link(target: try target(of: path))
     case .file where found.attributes?.special != nil: entry.content = .file(FileContent(pieces: []))
     case .file:
@@ -36,6 +37,10 @@ struct FileReader: ~Copyable {
       let current = FoundEntry(path, status, isArchive: found.attributes != nil)
       entry = DirectoryEntry(current, content: .file(try read(file, at: path, current.stamp)))
       entry.isCacheable = isCacheable
+      if found.attributes == nil {
+        let list = try file.accessList(path: tree.display(path))
+        entry.omit(accessListBits: list.map { current.mode & ~$0.narrowing(current.mode) })
+      }
       opened = file
     }
     guard found.attributes != nil else { return entry }
@@ -88,6 +93,12 @@ struct FileReader: ~Copyable {
         "has content of unknown size, as files of /proc have: copy it to a file first")
     }
     return try content(pieces, of: path)
+  }
+
+  /// See `DirectoryEntry.accessListBits`. A directory that cannot be opened has none: the walk has listed it as unread.
+  func accessListBits(ofDirectory found: FoundEntry) -> UInt16? {
+    let list = try? tree.file(found.path).accessList(path: tree.display(found.path))
+    return list.map { found.mode & ~$0.narrowing(found.mode) }
   }
 
   /// Reads the target of the link at `path`.

@@ -1,7 +1,8 @@
 import Glibc
 import StreamDiffCore
 
-/// The part of a pull that changes no content: modes, and an archive's attributes and hard links.
+/// The part of a pull that changes no content: modes, the permissions of replaced files, and an archive's attributes and
+/// hard links.
 final class MetadataWriter {
   enum Update {
     case unchanged
@@ -19,6 +20,8 @@ final class MetadataWriter {
   var withoutMode: Set<[UInt8]> = []
   /// Entries that were written without some of their attributes.
   private(set) var unrestored = SkippedEntries()
+  /// Files that lack some `Permissions` of the file that they replaced.
+  private(set) var altered = SkippedEntries()
 
   init(_ disk: WritableTree, _ partialFiles: PartialFiles, withPrivileges: Bool) {
     self.disk = disk
@@ -32,7 +35,7 @@ final class MetadataWriter {
   func update(_ old: DirectoryEntry, to record: DirectoryRecord, in content: PendingContent) throws(FileError)
     -> Update
   {
-    var before = old.record
+    let before = old.record
     guard before.content == record.content, before.attributes?.special == record.attributes?.special else {
       return .needsRewrite
     }
@@ -42,11 +45,8 @@ final class MetadataWriter {
         return .needsRewrite
       }
     }
-    before.attributes?.firstName = record.attributes?.firstName
-    func isCurrent(withPrivileges: Bool) -> Bool {
-      before.restorable(withPrivileges: withPrivileges) == record.restorable(withPrivileges: withPrivileges)
-    }
-    if isCurrent(withPrivileges: withPrivileges) { return .unchanged }
+    // A single file keeps its own mode.
+    if tree.singleFile != nil || isCurrent(old, for: record) { return .unchanged }
     guard let file = try? record.attributes == nil ? tree.file(old.path) : tree.handle(old.path) else {
       return .needsRewrite
     }
@@ -71,6 +71,77 @@ final class MetadataWriter {
       after.st_mode == status.st_mode && FileAttributes(after) == FileAttributes(status)
       && (try? inode.extendedAttributes()) == old.attributes?.extended
     return isSame ? .unchanged : .changed
+  }
+
+  /// Whether an existing entry has everything of `record` that this pull restores, apart from hard links.
+  func isCurrent(_ entry: DirectoryEntry, for record: DirectoryRecord) -> Bool {
+    let wanted = record.restorable(withPrivileges: withPrivileges)
+    var present = entry.record
+    present.attributes?.firstName = record.attributes?.firstName
+    if present.restorable(withPrivileges: withPrivileges) == wanted { return true }
+    guard !withPrivileges else { return false }
+    // The destination may have ACLs of its own, such as inherited ones. The record's mode is then the one on disk.
+    present.mode |= entry.accessListBits ?? 0
+    present.attributes?.extended.removeAll(where: \.isPrivileged)
+    return present.restorable(withPrivileges: false) == wanted
+  }
+
+  /// Sets the mode and attributes of a complete file. Unless the pull restores owners, the file takes over the
+  /// `Permissions` of the one that it replaces.
+  func finish(file assembly: FileAssembly, replaces: Bool) throws(FileError) {
+    guard let file = assembly.target?.file else { preconditionFailure("a finished file is open") }
+    let (path, record) = (assembly.path, assembly.record)
+    var mode = record.restorable(withPrivileges: false).mode
+    var lost: [String] = []
+    if replaces, !withPrivileges, let old = try permissions(of: path) {
+      let oldMode = old.mode & ~DirectoryRecord.setIDBits
+      if tree.singleFile != nil || old.accessList?.narrowing(oldMode) == mode { mode = oldMode }
+      lost = try old.apply(to: file, mode: mode, path: tree.display(path))
+      if tree.singleFile != nil, !lost.isEmpty {
+        var error = FileError(
+          .refused, path: tree.display(path),
+          "a new file cannot keep its \(lost.joined(separator: ", ")); pull as its owner, or remove it first")
+        error.errorNumber = EPERM
+        throw error
+      }
+      let all = lost + (oldMode == old.mode ? [] : ["set-id bits"])
+      if !all.isEmpty { altered.add(path, all.joined(separator: ", ")) }
+    }
+    if lost.isEmpty, try !file.setMode(mode, path: tree.display(path)) { withoutMode.insert(path) }
+    try restore(record, of: path, on: file)
+  }
+
+  /// - Returns: `nil` if there is no regular file at `path`.
+  private func permissions(of path: [UInt8]) throws(FileError) -> Permissions? {
+    guard let status = try? tree.status(of: path), status.st_mode & S_IFMT == S_IFREG else { return nil }
+    let file = if let readable = try? tree.file(path) { readable } else { try tree.handle(path) }
+    return try Permissions(of: file, path: tree.display(path))
+  }
+
+  /// Whether the file at `location` may become `entry` without a change of who has access under that name.
+  func canMove(_ location: [UInt8], _ status: stat, to entry: DirectoryEntry, replaces: Bool) -> Bool {
+    guard !withPrivileges else { return true }
+    guard status.st_mode & mode_t(DirectoryRecord.setIDBits) == 0 else { return false }
+    do {
+      guard replaces, var replaced = try permissions(of: entry.path) else { return true }
+      guard let moved = try permissions(of: location) else { return false }
+      replaced.mode = moved.mode | replaced.mode & DirectoryRecord.setIDBits
+      return replaced == moved
+    } catch {
+      return false
+    }
+  }
+
+  /// Sets the mode and attributes of an old file that has got the name of `entry`.
+  func finish(moved entry: DirectoryEntry) throws(FileError) {
+    try disk.noteChange(of: entry.path)
+    guard entry.attributes == nil else {
+      return try restore(entry.record, of: entry.path, on: tree.handle(entry.path))
+    }
+    let mode = entry.record.restorable(withPrivileges: false).mode
+    if try !tree.file(entry.path).setMode(mode, path: tree.display(entry.path)) {
+      withoutMode.insert(entry.path)
+    }
   }
 
   /// Tries a new file, once for each file system. On FAT, for example, a rewrite would not change the mode either.
@@ -118,7 +189,8 @@ final class MetadataWriter {
   /// Sets the mode and attributes of a directory whose entries are final.
   func finish(directory entry: DirectoryEntry) throws(FileError) {
     guard entry.attributes != nil else {
-      if try !disk.setMode(entry.mode, of: entry.path) { withoutMode.insert(entry.path) }
+      let mode = entry.mode | (entry.accessListBits ?? 0)
+      if try !disk.setMode(mode, of: entry.path) { withoutMode.insert(entry.path) }
       return
     }
     try disk.noteChange(of: entry.path)
@@ -134,10 +206,8 @@ final class MetadataWriter {
     var substitutes: [[UInt8]: DirectoryEntry] = [:]
     for entry in content.entries {
       guard let first = entry.attributes?.firstName else { continue }
-      let original = [content.entry(first), substitutes[first]].compactMap(\.self).first { candidate in
-        var record = candidate.record
-        record.attributes?.firstName = first
-        return record == entry.record
+      let original = [content.entry(first), substitutes[first]].compactMap(\.self).first {
+        $0.isFirstName(of: entry.record)
       }
       guard let original else {
         substitutes[first] = entry
@@ -157,10 +227,7 @@ final class MetadataWriter {
   /// - Returns: false if both names have the same inode already.
   private func link(_ path: [UInt8], to original: [UInt8]) throws(FileError) -> Bool {
     guard try FileStamp(tree.status(of: path)) != FileStamp(tree.status(of: original)) else { return false }
-    let (directory, name) = try tree.parent(of: original)
-    let number = try partialFiles.make(beside: path) { parent, temporary in
-      withCString(name) { linkat(directory.descriptor, $0, parent, temporary, 0) }
-    }.number
+    let number = try partialFiles.link(original, beside: path)
     defer { partialFiles.remove(number, of: path) }
     guard try disk.rename(TemporaryName.make(number), to: path, isNew: false) == nil else {
       throw tree.changed(path)

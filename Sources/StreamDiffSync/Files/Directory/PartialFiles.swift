@@ -124,6 +124,16 @@ final class PartialFiles {
     return (number, try disk.make(beside: path, named: TemporaryName.make(number), create))
   }
 
+  /// Gives the file at `original` a further, temporary name in the directory of `path`.
+  ///
+  /// - Returns: the number in that name.
+  func link(_ original: [UInt8], beside path: [UInt8]) throws(FileError) -> UInt64 {
+    let (directory, name) = try disk.tree.parent(of: original)
+    return try make(beside: path) { parent, temporary in
+      withCString(name) { linkat(directory.descriptor, $0, parent, temporary, 0) }
+    }.number
+  }
+
   /// Removes the file with this number from the directory of `path`.
   func remove(_ temporary: UInt64, of path: [UInt8]) {
     guard let (parent, _) = try? disk.tree.parent(of: path) else { return }
@@ -140,9 +150,12 @@ final class PartialFiles {
     files = files.mapValues { $0.filter { !isRemoved($0) } }.filter { !$0.value.isEmpty }
   }
 
-  /// Drops journal entries of files that are complete.
-  func compactJournal(onlyIfLong: Bool) throws(FileError) {
-    try journal.compact(to: all.map(\.entry), onlyIfLong: onlyIfLong)
+  /// Drops journal entries of files that have their names.
+  ///
+  /// - Parameter complete: the entries of complete files that still lack their names.
+  func compactJournal(onlyIfLong: Bool, keeping complete: () -> [PullJournal.Entry]) throws(FileError) {
+    guard !onlyIfLong || journal.isLong else { return }
+    try journal.compact(to: all.map(\.entry) + complete())
   }
 
   func removeJournal() { journal.remove() }
@@ -174,6 +187,10 @@ final class PullJournal {
   private let tree: RootedDirectory
   private var file: OpenFile?
   private var length: UInt64 = 0
+  /// The length after the last rewrite.
+  private var compactedLength: UInt64 = 0
+
+  var isLong: Bool { length >= Self.compactionBytes + 2 * compactedLength }
 
   init(_ tree: RootedDirectory) { self.tree = tree }
 
@@ -225,10 +242,8 @@ final class PullJournal {
   }
 
   /// Rewrites the journal with these entries alone.
-  ///
-  /// - Parameter onlyIfLong: does nothing below `compactionBytes`.
-  func compact(to entries: [Entry], onlyIfLong: Bool) throws(FileError) {
-    if onlyIfLong, length < Self.compactionBytes { return }
+  func compact(to entries: [Entry]) throws(FileError) {
+    defer { compactedLength = length }
     guard !entries.isEmpty else { return remove() }
     file = try create(successor)
     for entry in entries { try write(entry) }

@@ -25,6 +25,8 @@ final class SourceChanges: Sendable {
     start = now
   }
 
+  var paths: Set<[UInt8]> { found.withLock { $0 } }
+
   func note(_ path: [UInt8]) { found.withLock { _ = $0.insert(path) } }
 
   /// Returns what the next session is to note its changes in; `nil` where this one found none, or too many did. Call it before

@@ -10,12 +10,19 @@ final class WritableTree {
     case directory
     /// A name that exists, and that the file system takes for the same.
     case sameName([UInt8])
+
+    var reason: String {
+      switch self {
+      case .directory: "a directory that stays has this name"
+      case .sameName(let other):
+        "to the file system its name is the same as \(printable(other)), which exists"
+      }
+    }
   }
 
   let tree: RootedDirectory
   /// Directories that were made writable. The caller removes them when it has set their modes again.
   var opened: Set<[UInt8]> = []
-  private(set) var hasUnsyncedMetadata = false
   private var written = WrittenFileSystems()
 
   init(_ tree: RootedDirectory) { self.tree = tree }
@@ -29,13 +36,11 @@ final class WritableTree {
   /// Includes a change of metadata, which the caller makes, in the next `sync`.
   func noteChange(of path: [UInt8]) throws(FileError) {
     _ = try parent(of: path)
-    hasUnsyncedMetadata = true
   }
 
   /// Makes every change so far durable.
   func sync() throws(FileError) {
     try written.sync(path: tree.name)
-    hasUnsyncedMetadata = false
   }
 
   /// Gives a temporary file its final name.
@@ -115,6 +120,17 @@ final class WritableTree {
       guard result >= 0 else { throw .system("create", path: tree.display(path)) }
     }
     return result
+  }
+
+  /// Gives the file at `path` the further name `spare`. On a file system without hard links it loses its old name.
+  func addName(_ spare: [UInt8], to path: [UInt8]) throws(FileError) {
+    let (directory, name) = try parent(of: path)
+    _ = try make(beside: spare, named: Array(DirectoryKey.name(of: spare))) { parent, new in
+      withCString(name) { old in
+        linkat(directory.descriptor, old, parent, new, 0) == 0
+          ? 0 : renameat(directory.descriptor, old, parent, new)
+      }
+    }
   }
 
   /// Removes the file, link or empty directory at `path`, unless it is gone or has become something else.

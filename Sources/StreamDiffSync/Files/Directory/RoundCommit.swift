@@ -1,0 +1,183 @@
+import StreamDiffCore
+
+/// Makes all `StagedChanges` visible, in an order in which renamed content has a name at every moment.
+///
+/// An old file is replaced or removed only after its content has its new name. If that name cannot be written, the old
+/// file stays. Where changes wait for each other, as in a swap, one file has a `SpareName` meanwhile.
+struct RoundCommit {
+  /// Files and links that were removed.
+  private(set) var deleted: [[UInt8]] = []
+  /// Originals that have a new name, and still their old mode and attributes.
+  private(set) var moved: [DirectoryEntry] = []
+
+  private let staged: StagedChanges
+  /// Paths that the next round writes.
+  private let postponed: Set<[UInt8]>
+  /// The changes to try next, last first.
+  private var ready: [[UInt8]] = []
+  /// By content key, the changes that would destroy needed content.
+  private var waiting: [Int: [[UInt8]]] = [:]
+  /// Files whose name is taken by an entry that is still to be removed.
+  private var blocked: [(path: [UInt8], obstacle: [UInt8])] = []
+  private var needingMetadata: Set<[UInt8]> = []
+
+  init(_ staged: StagedChanges, postponed: Set<[UInt8]>) {
+    self.staged = staged
+    self.postponed = postponed
+  }
+
+  mutating func run() throws {
+    staged.clearBatch()
+    let paths = staged.files.keys.sorted { KeyOrder.precedes($0, $1) }
+    for path in paths { try makeTemporaryFile(for: path) }
+    staged.originals.endRound()
+    if !staged.files.isEmpty { try staged.disk.sync() }
+    for key in Array(staged.newNames.keys)
+    where staged.originals.keepsContent(key, isLeaving: staged.isLeaving) {
+      staged.newNames[key] = nil
+    }
+    // An old name goes right after its new name has come, and other removals go last.
+    let removals = staged.removals.keys.filter { !DirectoryKey.isDirectory($0) }
+    for path in removals.sorted(by: { KeyOrder.precedes($1, $0) }) where !postpone(path) {
+      ready.append(path)
+    }
+    ready += paths.reversed()
+    repeat {
+      try makeReadyChanges()
+      try removeDirectories()
+    } while try unblock() || keepUnrenamedFiles() || breakCycles()
+    try staged.removeSpares()
+  }
+
+  private mutating func makeTemporaryFile(for path: [UInt8]) throws {
+    guard let file = staged.files[path] else { return }
+    var temporary: UInt64?
+    switch file.source {
+    case .temporary: return
+    case .original:
+      let reuse = try staged.originals.reuse(
+        for: file.entry, replaces: file.old != nil, isLeaving: staged.isLeaving)
+      temporary = reuse?.temporary
+      if reuse?.needsMetadata == true { needingMetadata.insert(path) }
+      if reuse == nil, staged.originals.donor(for: file.entry.record) == nil {
+        staged.cancelExpectation(of: file.entry.contentKey, at: path)
+      }
+    case .hardLink(let first):
+      if staged.files[first]?.entry.contentKey == file.entry.contentKey,
+        let location = staged.location(of: first)
+      {
+        temporary = try? staged.partialFiles.link(location, beside: path)
+      }
+    }
+    if let temporary { return staged.setTemporary(temporary, of: path) }
+    staged.withdraw(path)
+    staged.setbacks.append(.needsContent(file))
+  }
+
+  /// Lets the change of `path` wait if it would destroy needed content.
+  private mutating func postpone(_ path: [UInt8]) -> Bool {
+    guard !staged.newNames.isEmpty,
+      let key = staged.files[path]?.destroyedKey ?? staged.removals[path]?.contentKey, staged.isNeeded(key)
+    else { return false }
+    waiting[key, default: []].append(path)
+    return true
+  }
+
+  private mutating func makeReadyChanges() throws(FileError) {
+    while let path = ready.popLast() {
+      if postpone(path) { continue }
+      if let file = staged.files[path] { try name(file.entry) } else { try remove(path) }
+    }
+  }
+
+  private mutating func name(_ entry: DirectoryEntry) throws(FileError) {
+    let path = entry.path
+    let setbacks = staged.setbacks.count
+    if let obstacle = try staged.name(path) {
+      let name = if case .sameName(let other) = obstacle { other } else { Array(DirectoryKey.name(of: path)) }
+      guard let removal = staged.removal(named: name, beside: path) else {
+        return staged.skip(path, obstacle.reason)
+      }
+      return blocked.append((path, removal))
+    }
+    guard staged.setbacks.count == setbacks else { return }
+    if needingMetadata.contains(path) { moved.append(entry) }
+    if !waiting.isEmpty, let key = entry.contentKey { ready += waiting.removeValue(forKey: key) ?? [] }
+  }
+
+  private mutating func remove(_ path: [UInt8]) throws(FileError) {
+    guard let entry = staged.removals.removeValue(forKey: path) else { return }
+    do throws(FileError) {
+      try staged.disk.remove(path)
+      if !DirectoryKey.isDirectory(path) { deleted.append(path) }
+    } catch {
+      guard error.concernsOneEntry(path) else { throw error }
+      staged.setbacks.append(.notRemoved(entry, reason: error.detail))
+    }
+  }
+
+  /// Removes the directories in which no removal waits.
+  private mutating func removeDirectories() throws(FileError) {
+    var occupied: Set<[UInt8]> = []
+    for path in waiting.values.joined() {
+      var directory = DirectoryKey.directory(of: path)
+      while occupied.insert(directory).inserted { directory = DirectoryKey.directory(of: directory) }
+    }
+    let directories = staged.removals.keys.filter { DirectoryKey.isDirectory($0) && !occupied.contains($0) }
+    // In reverse key order: what a directory holds before the directory.
+    for path in directories.sorted(by: { KeyOrder.precedes($1, $0) }) { try remove(path) }
+  }
+
+  /// - Returns: whether a change has become ready.
+  private mutating func unblock() -> Bool {
+    let removals = staged.removals
+    ready += blocked.filter { removals[$0.obstacle] == nil }.map(\.path).reversed()
+    blocked.removeAll { removals[$0.obstacle] == nil }
+    return !ready.isEmpty
+  }
+
+  /// Gives up the changes that wait for names which were skipped.
+  ///
+  /// - Returns: whether there were any.
+  private mutating func keepUnrenamedFiles() -> Bool {
+    let count = waiting.count
+    var keys = Array(waiting.keys)
+    while let key = keys.popLast() {
+      guard waiting[key] != nil, let names = staged.newNames[key],
+        let name = names.min(by: { KeyOrder.precedes($0, $1) }),
+        !names.contains(where: { staged.files[$0] != nil || postponed.contains($0) })
+      else { continue }
+      for path in waiting.removeValue(forKey: key) ?? [] {
+        if let next = staged.files[path]?.entry.contentKey { keys.append(next) }
+        keep(path, "its content stays here until it has its new name, \(printable(name))")
+      }
+    }
+    return waiting.count < count
+  }
+
+  private func keep(_ path: [UInt8], _ reason: String) {
+    guard let entry = staged.removals.removeValue(forKey: path) else { return staged.skip(path, reason) }
+    staged.setbacks.append(.notRemoved(entry, reason: reason))
+  }
+
+  /// Sets aside the content that changes still wait for.
+  ///
+  /// - Returns: whether there was any.
+  private mutating func breakCycles() throws(FileError) -> Bool {
+    let keys = Array(waiting.keys)
+    for key in keys {
+      guard let paths = waiting.removeValue(forKey: key),
+        let old = staged.files[paths[0]]?.old ?? staged.removals[paths[0]]
+      else { continue }
+      do throws(FileError) {
+        try staged.setAside(old)
+        ready += paths
+      } catch {
+        guard error.concernsOneEntry(old.path) else { throw error }
+        for path in paths { keep(path, error.detail) }
+      }
+      try makeReadyChanges()
+    }
+    return !keys.isEmpty
+  }
+}

@@ -1,0 +1,216 @@
+import StreamDiffCore
+
+/// The changes that a pull has received and not yet made visible: complete files that lack their names, and removals.
+///
+/// Operations arrive in key order, so the new name of a renamed file may come long after the old name's replacement.
+/// A file therefore gets its name early, in a batch, only if it destroys no content that another path may need. All
+/// other changes wait for a `RoundCommit`, also across broken connections.
+final class StagedChanges {
+  enum Source {
+    /// The number in a temporary name.
+    case temporary(UInt64)
+    /// One of the `OriginalFiles`.
+    case original
+    /// The staged file at this path, which has no temporary name yet.
+    case hardLink([UInt8])
+  }
+
+  struct File {
+    let entry: DirectoryEntry
+    /// The entry that the path has on disk.
+    let old: DirectoryEntry?
+    var source: Source
+
+    /// The key of the content that the file destroys when it gets its name.
+    var destroyedKey: Int? { old?.contentKey.flatMap { $0 == entry.contentKey ? nil : $0 } }
+  }
+
+  /// A change that was not made.
+  enum Setback {
+    case skipped(File, reason: String)
+    /// The file's local source proved unusable, so the peer must send its content.
+    case needsContent(File)
+    case notRemoved(DirectoryEntry, reason: String)
+  }
+
+  let disk: WritableTree
+  let partialFiles: PartialFiles
+  let originals: OriginalFiles
+  /// Old files whose content no other path needs.
+  var expendable: Set<[UInt8]> = []
+  private(set) var files: [[UInt8]: File] = [:]
+  var removals: [[UInt8]: DirectoryEntry] = [:]
+  /// By content key, the paths that are to get the content of an original. The first one to get it ends the entry.
+  var newNames: [Int: Set<[UInt8]>] = [:]
+  /// By content key, originals under a `SpareName`.
+  private(set) var spares: [Int: DirectoryEntry] = [:]
+  /// The caller removes them when it has handled them.
+  var setbacks: [Setback] = []
+  private var batch: [[UInt8]] = []
+  private var batchBytes: UInt64 = 0
+
+  init(_ disk: WritableTree, _ partialFiles: PartialFiles, _ originals: OriginalFiles) {
+    self.disk = disk
+    self.partialFiles = partialFiles
+    self.originals = originals
+  }
+
+  func isLeaving(_ path: [UInt8]) -> Bool { files[path] != nil || removals[path] != nil }
+
+  /// Whether destroying this content would leave it under no name, although the keyspace has it.
+  func isNeeded(_ key: Int) -> Bool { newNames[key] != nil && spares[key] == nil }
+
+  /// The path under which the newest content of `path` can be read; `nil` if it has none yet.
+  func location(of path: [UInt8]) -> [UInt8]? {
+    guard let source = files[path]?.source else { return path }
+    guard case .temporary(let number) = source else { return nil }
+    return DirectoryKey.directory(of: path) + TemporaryName.make(number)
+  }
+
+  /// The path of the entry `name` in the directory of `path`, if it is still to be removed.
+  func removal(named name: [UInt8], beside path: [UInt8]) -> [UInt8]? {
+    let other = DirectoryKey.directory(of: path) + name
+    return [other, other + [UInt8(ascii: "/")]].first { removals[$0] != nil }
+  }
+
+  // MARK: Staging
+
+  /// Notes that the keyspace has `content` at `path`, whether or not the pull can write it there.
+  func expect(_ content: DirectoryRecord.Content, at path: [UInt8]) {
+    guard let key = content.key, originals.hasContent(key) else { return }
+    newNames[key, default: []].insert(path)
+  }
+
+  func cancelExpectation(of key: Int?, at path: [UInt8]) {
+    guard let key, newNames[key]?.remove(path) != nil, newNames[key]?.isEmpty == true else { return }
+    newNames[key] = nil
+  }
+
+  /// Forgets the new names that a new session sends again.
+  func cancelUnstagedExpectations() {
+    newNames = newNames.mapValues { $0.filter { files[$0] != nil } }.filter { !$0.value.isEmpty }
+  }
+
+  /// Finds a local source for a file: an earlier name of its inode, or an original with its content.
+  ///
+  /// - Parameter refetched: paths for which no original is to be tried.
+  /// - Returns: `nil` if the file must be written.
+  func reuse(_ record: DirectoryRecord, at path: [UInt8], in content: PendingContent, refetched: Set<[UInt8]>)
+    -> (entry: DirectoryEntry, source: Source)?
+  {
+    if let name = record.attributes?.firstName, let first = content[name], first.isFirstName(of: record) {
+      let entry = DirectoryEntry(path, record, content: first.content)
+      guard let location = location(of: name) else { return (entry, .hardLink(name)) }
+      guard let temporary = try? partialFiles.link(location, beside: path) else { return nil }
+      return (entry, .temporary(temporary))
+    }
+    guard let donor = originals.donor(for: record), !refetched.contains(path),
+      content[path]?.file?.listing != record.content
+    else { return nil }
+    return (DirectoryEntry(path, record, content: donor.content), .original)
+  }
+
+  func stage(_ file: File) throws(FileError) {
+    let path = file.entry.path
+    if let earlier = withdraw(path), earlier.entry.contentKey != file.entry.contentKey {
+      cancelExpectation(of: earlier.entry.contentKey, at: path)
+    }
+    files[path] = file
+    guard case .temporary = file.source, mayGoEarly(file) else { return }
+    batch.append(path)
+    batchBytes += file.entry.file?.size ?? 0
+    if batch.count >= SessionLimits.unsyncedFiles.files || batchBytes >= SessionLimits.unsyncedFiles.bytes {
+      try nameBatch()
+      try compactJournal(onlyIfLong: true)
+    }
+  }
+
+  private func mayGoEarly(_ file: File) -> Bool {
+    guard let key = file.destroyedKey else { return true }
+    return expendable.contains(file.entry.path) && newNames[key] == nil
+  }
+
+  func setTemporary(_ number: UInt64, of path: [UInt8]) { files[path]?.source = .temporary(number) }
+
+  /// Cancels the change of a path, and removes its temporary file.
+  @discardableResult
+  func withdraw(_ path: [UInt8]) -> File? {
+    removals[path] = nil
+    guard let file = files.removeValue(forKey: path) else { return nil }
+    if case .temporary(let number) = file.source { partialFiles.remove(number, of: path) }
+    return file
+  }
+
+  func skip(_ path: [UInt8], _ reason: String) {
+    if let file = withdraw(path) { setbacks.append(.skipped(file, reason: reason)) }
+  }
+
+  /// Drops the journal entries of files that have their names.
+  func compactJournal(onlyIfLong: Bool) throws(FileError) {
+    try partialFiles.compactJournal(onlyIfLong: onlyIfLong) {
+      files.values.compactMap { file in
+        guard case .temporary(let number) = file.source, let pieces = file.entry.file?.pieces, !pieces.isEmpty
+        else { return nil }
+        return PullJournal.Entry(path: file.entry.path, temporary: number, pieces: pieces.map(\.item))
+      }
+    }
+  }
+
+  // MARK: Final names
+
+  /// Gives the files of the batch their names. One whose name is taken stays staged.
+  func nameBatch() throws(FileError) {
+    guard !batch.isEmpty else { return }
+    try disk.sync()
+    batchBytes = 0
+    // In the order of arrival: of two paths that are the same to the file system, the first is written.
+    for path in exchange(&batch, with: []) where files[path].map(mayGoEarly) == true { _ = try name(path) }
+  }
+
+  /// Leaves the files of the batch to a `RoundCommit`.
+  func clearBatch() { (batch, batchBytes) = ([], 0) }
+
+  /// Gives a synced file its name. Skips the path when only this file cannot be renamed.
+  ///
+  /// - Returns: what has the name, and keeps the file from getting it.
+  func name(_ path: [UInt8]) throws(FileError) -> WritableTree.Obstacle? {
+    guard let file = files[path], case .temporary(let number) = file.source else { return nil }
+    do throws(FileError) {
+      if let obstacle = try disk.rename(TemporaryName.make(number), to: path, isNew: file.old == nil) {
+        return obstacle
+      }
+    } catch {
+      guard error.concernsOneEntry(path) else { throw error }
+      skip(path, error.detail)
+      return nil
+    }
+    // A rename between two names of one inode leaves both.
+    if file.old?.stamp?.links ?? 0 > 1 { partialFiles.remove(number, of: path) }
+    files[path] = nil
+    if !newNames.isEmpty, let key = file.entry.contentKey { newNames[key] = nil }
+    return nil
+  }
+
+  /// Gives an old file a spare name in the nearest directory that stays, unless its content has one.
+  func setAside(_ old: DirectoryEntry) throws(FileError) {
+    guard let key = old.contentKey, spares[key] == nil else { return }
+    var directory = DirectoryKey.directory(of: old.path)
+    while removals[directory] != nil { directory = DirectoryKey.directory(of: directory) }
+    let spare = directory + SpareName.random()
+    try disk.addName(spare, to: old.path)
+    spares[key] = DirectoryEntry(spare, old.record, content: old.content)
+    originals.note(old.path, isSetAsideAs: spare)
+  }
+
+  /// Removes the spare names of content that has its new name, or needs none.
+  func removeSpares() throws(FileError) {
+    for (key, spare) in spares where newNames[key] == nil {
+      do throws(FileError) {
+        try disk.remove(spare.path)
+        spares[key] = nil
+      } catch {
+        guard error.concernsOneEntry(spare.path) else { throw error }
+      }
+    }
+  }
+}
