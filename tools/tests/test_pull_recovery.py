@@ -1,0 +1,78 @@
+"""After a full disk, a wrong scan cache or a skipped file, the next pull needs no help."""
+
+import mmap
+import os
+import random
+import shutil
+
+import pytest
+
+from background_command import BackgroundCommand
+from local_files import wait_until_cacheable, write_tree
+from streamdiff_tools import run, run_json
+
+pytestmark = pytest.mark.idle
+
+
+def test_a_failed_pull_does_not_leave_the_disk_full(server, tmp_path, small_disk):
+    disk = small_disk(2)
+    source = write_tree(tmp_path / "source", {"a": b"small", "core": random.Random(1).randbytes(3 << 20)})
+    run("push", source, server=server)
+    assert "No space" in run("pull", disk / "dest", server=server, codes=(1,)).stderr
+    assert os.listdir(disk / "dest") == ["a"]
+
+
+@pytest.mark.parametrize("name", ["core", "zcore"])
+def test_the_partial_file_of_a_killed_pull_yields_its_space(server, tmp_path, small_disk, name):
+    disk = small_disk(2)
+    dest = disk / "dest"
+    source = write_tree(tmp_path / "source", {name: random.Random(1).randbytes(3 << 20)})
+    run("push", source, server=server)
+    with BackgroundCommand(tmp_path, "pull", dest, "--rate-max", "300KiB/s", server=server) as pull:
+        pull.wait_until(lambda: shutil.disk_usage(disk).used > 200_000, "a partial file")
+    with pytest.raises(OSError, match="No space"):
+        (disk / "filler").write_bytes(b"x" * (2 << 20))
+    (source / name).unlink()
+    run("push", write_tree(source, {"small": b"s" * 10_000}), "--delete-anyway", server=server)
+    run("pull", dest, server=server)
+    assert os.listdir(dest) == ["small"]
+    run("verify", dest, server=server)
+
+
+@pytest.fixture
+def rotting(tmp_path, small_disk, monkeypatch):
+    """A cacheable directory with `file`, and a memory mapping through which it changes without a new stamp."""
+    monkeypatch.setenv("STREAMDIFF_CACHE_DIR", str(tmp_path / "cache"))
+    root = write_tree(small_disk(4) / "tree", {"file": random.Random(2).randbytes(100_000), "other": b"other"})
+    with open(root / "file", "r+b") as file, mmap.mmap(file.fileno(), 0) as mapped:
+        mapped[:1] = b"1"
+        wait_until_cacheable()
+        yield root, mapped
+
+
+def rot(root, mapped):
+    before = (root / "file").stat()
+    mapped[:1] = b"2"
+    if (root / "file").stat().st_ctime_ns != before.st_ctime_ns:
+        pytest.skip("this kernel notes every write to a mapped page")
+
+
+@pytest.mark.parametrize("name", ["file", "renamed"])
+def test_a_pull_repairs_a_file_that_the_cache_is_wrong_about(server, tmp_path, rotting, name):
+    dest, mapped = rotting
+    run("push", dest, server=server)
+    content = bytes(mapped) + (b"more" if name == "file" else b"")
+    run("push", write_tree(tmp_path / "source", {name: content, "other": b"other"}), server=server)
+    rot(dest, mapped)
+    run("pull", dest, server=server)
+    assert (dest / name).read_bytes() == content
+    run("verify", dest, server=server)
+
+
+def test_a_push_forgets_a_wrong_cache_entry(server, rotting):
+    source, mapped = rotting
+    run("push", source, "--keyspace", "first", server=server)
+    rot(source, mapped)
+    run("push", source, server=server)
+    run("verify", source, server=server)
+    assert run_json("push", source, "--dry-run", server=server)["mode"] == "equal"
