@@ -13,8 +13,8 @@ struct Push: AsyncParsableCommand {
 
       Deletions come last, after SOURCE has been read. A push that would delete more than half of the files \
       (entries) in the keyspace, more than half of its records and pieces, or anything because SOURCE is empty, \
-      changes nothing and exits with 5. Files of SOURCE that cannot be read, or that keep changing, are listed, and all \
-      others are sent; then what SOURCE lacks is kept, and the exit code is 1.
+      changes nothing and exits with 5; renamed files do not count. Files of SOURCE that cannot be read, or that keep \
+      changing, are listed, and all others are sent; then what SOURCE lacks is kept, and the exit code is 1.
 
       --exclude skips matching paths on both sides: they are not read, sent or deleted. A pattern without "/" \
       matches any name in a path, one with "/" the path relative to SOURCE; everything below a matching directory \
