@@ -41,7 +41,7 @@ struct MigrationControl {
     }
     // The lag includes the time since copying stopped, in which the store may have acknowledged writes.
     var lag = Duration.zero
-    if let progress, progress.state.withLock({ $0.lastRound > .zero }) {
+    if let progress, progress.current.hasCompletedRound {
       lag = progress.status(of: record).lag
     }
     try await host.paused(keyspace.name) {
@@ -72,7 +72,7 @@ struct MigrationControl {
   private func changeOwner(to side: MigrationSide) async throws -> MigrationStatus {
     let record = try runningRecord()
     if record.owner != side, let progress {
-      progress.state.withLock { $0.limits = request.limits }
+      progress.report { $0.limitsRequested(request.limits) }
       if progress.status(of: record).gates.allSatisfy(\.isOpen) { await progress.requestOwner(side) }
     }
     return try await status()
@@ -92,11 +92,8 @@ struct MigrationControl {
     status.notes = []
     try await host.paused(keyspace.name) {
       let epoch = try await keyspace.commit(.claim, epoch: runningRecord().epoch)
-      // The claim ends any cutover, but one may have switched since the checks above.
-      guard keyspace.record?.owner == record.owner else {
-        throw GRPCStatus(
-          .failedPrecondition,
-          "a cutover changed the owner meanwhile: check `migrate status`, then finish again")
+      if let obstacle = try keyspace.existingRecord().obstacleToFinish(checked: record) {
+        throw GRPCStatus(.failedPrecondition, obstacle)
       }
       if try await !finishInStore(epoch: epoch) {
         if keyspace.record?.isFinished == false { try await keyspace.commit(.finish, epoch: epoch) }
@@ -137,9 +134,7 @@ struct MigrationControl {
     }
     if record.owner == .store {
       if let cause = record.suspension { throw refusal("the store would keep ownership, although \(cause)") }
-      if let last = progress?.state.withLock({ $0.lastCall }),
-        keyspace.replica.now - last < request.limits.window
-      {
+      if let last = progress?.current.lastCall, keyspace.replica.now - last < request.limits.window {
         throw refusal(
           "a client used the keyspace, or the leader changed, \(CutoverEvidence.text(keyspace.replica.now - last)) ago: move all "
             + "clients to \(record.plan.store), and wait for the --window of \(TimeSpan(request.limits.window))"

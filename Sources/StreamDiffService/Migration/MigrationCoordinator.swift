@@ -84,7 +84,7 @@ final class MigrationCoordinator: Sendable {
 
   /// Offers the link to clients' calls until its epoch ends. They go on while the copier fails.
   private func serve(_ link: StoreLink, _ index: inout StoreIndex?) async throws {
-    progress.state.update { $0.link = link }
+    progress.link = link
     keyspace.environment.routesChanged()
     // Not child tasks, which would share the copier's thread.
     let helpers = [
@@ -108,7 +108,7 @@ final class MigrationCoordinator: Sendable {
       }
     } catch {
       link.end(because: error)
-      progress.state.update { $0.link = nil }
+      progress.link = nil
       await link.drain()
       for helper in helpers { helper.cancel() }
       for helper in helpers { await helper.value }
@@ -119,7 +119,9 @@ final class MigrationCoordinator: Sendable {
 
   private func copy(over link: StoreLink, _ kept: inout StoreIndex?) async throws {
     let description = try await link.store.preflight()
-    progress.state.withLock { $0.store = description }
+    progress.report {
+      $0.storeDescribed(estimatedKeys: description.estimatedKeys, revocation: description.revocation)
+    }
     let index = try kept ?? StoreIndex(in: keyspace.environment.scratchDirectory)
     kept = index
     let feed = try await link.store.openFeed()

@@ -28,10 +28,8 @@ final class MigrationCopier {
   private var compared: LogIndex?
   private var lastBarrier = Duration.zero
   private var hasDirectDeletions = false
-  /// Changes in the store that this coordinator did not make.
-  private(set) var directWrites = 0
 
-  private var now: Duration { keyspace.replica.now }
+  var now: Duration { keyspace.replica.now }
   private var store: any ExternalStore { link.store }
 
   init(
@@ -54,17 +52,13 @@ final class MigrationCopier {
       baseline = nil
       try await synchronize(toBarrier: true)
     }
-    progress.state.update { state in
-      state.status.problem = nil
-      state.isFollowing = true
-      state.quietSince = now
-    }
+    progress.report { $0.beganFollowing(now: now) }
     while true {
       try await advance()
       try await synchronize(toBarrier: false)
-      if let side = progress.state.withLock({ $0.wantedOwner }) {
+      if let side = progress.current.wantedOwner {
         try await changeOwner(to: side)
-        progress.state.update { $0.wantedOwner = nil }
+        progress.report { $0.ownerRequestAnswered() }
       }
       if feed.pending < Self.batchKeys { try await Task.sleep(for: Self.period) }
     }
@@ -83,27 +77,27 @@ final class MigrationCopier {
 
   /// Moves through the phases that need no operator.
   private func advance() async throws {
-    if try link.check().stage != .shadow || progress.state.withLock({ $0.needsVerification }) {
+    if try link.check().stage != .shadow || progress.current.needsVerification {
       try await link.commit(.advance(.tail))
-      progress.state.withLock { $0.shadow = nil }
+      progress.report { $0.beganVerification() }
       try await task(.verification) { try await readAll { try await synchronize(toBarrier: false) } }
-      progress.state.withLock { $0.needsVerification = false }
+      progress.report { $0.endedVerification() }
       try await link.commit(.advance(.shadow))
       keyspace.log(.notice, "the copy of \(index.count) keys is verified")
     }
-    let isShadowing = try link.check().phase == .shadow
-    progress.state.update { $0.shadow = isShadowing ? $0.shadow ?? ShadowWindow(now: now) : nil }
+    let phase = try link.check().phase
+    progress.report { $0.sawPhase(phase, now: now) }
   }
 
   // MARK: Reading the store
 
   private func readAll(betweenPages: () async throws -> Void) async throws {
     index.pass += 1
-    let expected = max(1, index.count, progress.state.withLock { $0.store?.estimatedKeys ?? 0 })
+    let expected = max(1, index.count, progress.current.estimatedKeys)
     var scanned = 0
     var next: StoreCursor? = .start
     while let cursor = next {
-      progress.state.withLock { $0.status.progress = min(0.99, Double(scanned) / Double(expected)) }
+      progress.report { $0.passAdvanced(to: min(0.99, Double(scanned) / Double(expected))) }
       let page = try await store.scan(from: cursor)
       try await observe(page.records)
       progress.count(.scanned, page.records.count)
@@ -118,7 +112,7 @@ final class MigrationCopier {
       start = missed.next
     }
     index.isComplete = true
-    progress.state.withLock { $0.status.progress = 1 }
+    progress.report { $0.passAdvanced(to: 1) }
   }
 
   private func readAgain(_ keys: [[UInt8]]) async throws {
@@ -152,15 +146,14 @@ final class MigrationCopier {
     let direct = changes.filter { !$0.isSupported || !isOurs($0) }
     if !changes.isEmpty { compared = nil }
     if !direct.isEmpty {
-      directWrites += direct.count
       hasDirectDeletions = hasDirectDeletions || direct.contains { $0.new == nil }
-      progress.state.withLock { $0.quietSince = now }
+      progress.report { $0.sawDirectWrites(direct.count, now: now) }
     }
     // Saved first: a value can be overwritten as soon as the index has it.
     if owner == .group { try await saveStrays(direct.filter(\.isSupported)) }
     try index.adopt(observations)
     progress.count(.skipped, changes.count { !$0.isSupported })
-    progress.state.withLock { $0.status.storeEntries = index.count }
+    progress.report { $0.indexed(entries: index.count) }
     guard owner == .store else { return }
     // Direct deletions wait for the comparison, which sees how many there are.
     let wanted = observations.filter { $0.digest != nil || ($0.new == nil && isOurs($0)) }
@@ -186,7 +179,7 @@ final class MigrationCopier {
   private func saveStrays(_ direct: [StoreIndex.Observation]) async throws {
     let strays = try baseline.map { try differing(direct, from: $0) } ?? direct
     guard !strays.isEmpty else { return }
-    progress.state.withLock { $0.shadow?.mismatched() }
+    progress.report { $0.sawStrays() }
     try await StrayKeyspace(of: keyspace).save(
       strays.map { ($0.new == nil ? .delete : baseline == nil ? .put : .uncertain, $0.record) })
     progress.count(.stray, strays.count)
@@ -196,13 +189,9 @@ final class MigrationCopier {
 
   /// Runs one round. After one to a barrier, the published roots cover all that was acknowledged before the call.
   func synchronize(toBarrier: Bool) async throws {
-    let start = now
-    let (ticket, isAwaited) = progress.state.withLock { state in
-      state.roundStart = state.roundStart ?? start
-      return (state.barriersWanted, state.barriersWanted > state.barriersPassed)
-    }
+    let round = progress.report { $0.beganRound(now: now) }
     let period = progress.ledger.withLock { $0.isEmpty } ? Self.idleBarrierPeriod : Self.busyBarrierPeriod
-    if toBarrier || isAwaited || start - lastBarrier > period {
+    if toBarrier || round.isAwaited || round.start - lastBarrier > period {
       try await readToBarrier()
     } else {
       try await readFeed(feed.pending)
@@ -210,11 +199,7 @@ final class MigrationCopier {
     // The first deletions of a wipe must be judged together with the rest.
     for _ in 0..<3 where exchange(&hasDirectDeletions, with: false) { try await readToBarrier() }
     if compared != keyspace.replica.store.appliedIndex { try await copyDifferences() }
-    progress.state.update { state in
-      state.barriersPassed = ticket
-      state.lastRound = now - start
-      state.roundStart = nil
-    }
+    progress.report { $0.endedRound(round, now: now) }
   }
 
   private func copyDifferences() async throws {
@@ -236,9 +221,8 @@ final class MigrationCopier {
       if record.owner == .group {
         try await copyToStore(wanted, of: group)
         if record.stage == .copy {
-          progress.state.withLock {
-            $0.status.progress = min(1, Double(index.count) / Double(max(1, group.tree.count)))
-          }
+          let share = min(1, Double(index.count) / Double(max(1, group.tree.count)))
+          progress.report { $0.passAdvanced(to: share) }
         }
       } else {
         try await copyToGroup(wanted.filter { $0.store == nil }.map { Operation($0.key, nil) })
@@ -265,16 +249,13 @@ final class MigrationCopier {
     let excluded = index.scratch.excludedCount
     var skipped = outside.map { MigrationStatus.ListedKey($0, reason: "is outside the prefix, or reserved") }
     if excluded > 0 { skipped += try index.listExclusions() }
-    let cacheBytes = index.scratch.cacheBytes
-    progress.state.withLock { state in
-      state.status.groupRoot = group.tree.root
-      state.status.storeRoot = tree.root
-      state.status.groupEntries = max(0, group.tree.count - index.leftOut)
-      state.status.skipped = Array(skipped.prefix(MigrationStatus.listLimit))
-      state.unsupportedKeys = excluded + outside.count
-      state.tree = tree
-      state.indexCacheBytes = cacheBytes
-    }
+    var comparison = CoordinatorState.Comparison(groupRoot: group.tree.root, storeRoot: tree.root)
+    comparison.groupEntries = max(0, group.tree.count - index.leftOut)
+    comparison.unsupportedKeys = excluded + outside.count
+    comparison.skipped = skipped
+    comparison.storeTree = tree
+    comparison.indexCacheBytes = index.scratch.cacheBytes
+    progress.report { $0.compared(comparison) }
   }
 
   // MARK: Writing the copy

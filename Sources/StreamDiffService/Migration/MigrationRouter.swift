@@ -213,7 +213,7 @@ final class MigrationRouter: Sendable {
       case .wait, .suspended, .moved: obstacle = "a cutover is running"
       case .store:
         guard let progress = host.coordinator(of: name)?.progress else { break }
-        if delaysFinish { progress.state.withLock { $0.lastCall = replica.now } }
+        if delaysFinish { progress.forwardedCall() }
         obstacle = progress.problem ?? "the leader is still reading the store"
         do {
           if let link = progress.link, let value = try await store(link, progress) { return value }

@@ -41,9 +41,7 @@ final class ShadowReader: Sendable {
   func run(over link: StoreLink) async {
     while !Task.isCancelled {
       do {
-        let hasEnough = try await progress.state.waitUnlessCancelled { state in
-          state.shadow.map { [wanted = state.limits.matches] in $0.matches >= wanted }
-        }
+        let hasEnough = try await progress.wait { $0.hasEnoughMatches }
         let reads = queue.withLock { queue in (0..<Self.batchKeys).compactMap { _ in queue.popFirst() } }
         // Reads of keys that change all the time count neither way, so they must not crowd out the probes.
         try await compare(reads, probes: hasEnough ? 1 : Self.batchKeys, link)
@@ -56,11 +54,11 @@ final class ShadowReader: Sendable {
 
   /// Runs until its task is cancelled.
   func measureMemory() async {
-    while let indexCache = try? await progress.state.waitUnlessCancelled({
-      $0.shadow == nil ? nil : $0.indexCacheBytes
+    while let indexCache = try? await progress.wait(for: {
+      $0.isShadowing ? $0.comparison?.indexCacheBytes ?? 0 : nil
     }), !Task.isCancelled {
       let memory = Allocator.bytesInUse - keyspace.replica.store.cacheBytes - indexCache
-      progress.state.withLock { $0.shadow?.measured(memory: memory, now: now) }
+      progress.report { $0.measured(memory: memory, now: now) }
       try? await Task.sleep(for: .milliseconds(250))
     }
   }
@@ -89,13 +87,8 @@ final class ShadowReader: Sendable {
     }
     progress.count(.matched, matches)
     progress.count(.mismatched, suspects.count)
-    guard !suspects.isEmpty else {
-      return progress.state.withLock { for _ in 0..<matches { $0.shadow?.matched() } }
-    }
-    progress.state.withLock { state in
-      state.shadow = nil
-      state.needsVerification = true
-    }
+    guard !suspects.isEmpty else { return progress.report { $0.shadowMatched(matches) } }
+    progress.report { $0.shadowMismatched() }
     keyspace.log(.warning, "the two sides differ in a key that was read; verifying the copy again")
   }
 
@@ -108,8 +101,8 @@ final class ShadowReader: Sendable {
     let middle = now
     let copy = try? await read(key, on: plan.origin.other, link)
     let end = now
-    progress.state.withLock {
-      $0.shadow?.read(
+    progress.report {
+      $0.shadowRead(
         origin: middle - start, destination: copy == nil ? nil : end - middle, isProbe: isProbe, now: end)
     }
     return (original, copy)
@@ -124,7 +117,7 @@ final class ShadowReader: Sendable {
 
   /// - Returns: a key that probably does not exist if the chosen part of the keyspace has none in scope.
   private func randomKey(in scope: StoreScope) async throws -> [UInt8] {
-    let tree = progress.state.withLock { $0.tree }
+    let tree = progress.current.comparison?.storeTree ?? MerkleTree()
     let range = tree.leafRange(ofEntry: .random(in: 0..<max(1, tree.count)))
     let key = try await keyspace.environment.pool.run { [keyspace] in
       let view = try keyspace.replica.view()

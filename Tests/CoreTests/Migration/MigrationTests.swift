@@ -8,13 +8,25 @@ struct MigrationSafetyTests {
     let seeds: UInt64 = testSize(300, debug: 30)
     var switches = 0
     var writes = 0
+    var aborts: Set<String> = []
+    var finishes = (inFreeze: 0, afterSwitch: 0)
     for seed in 0..<seeds {
       let run = MigrationSimulation(seed: seed)
       #expect(run.violation == nil, "seed \(seed)")
       switches += run.switches
       writes += run.acknowledgedWrites
+      aborts.formUnion(run.aborts)
+      finishes.inFreeze += run.finishesInFreeze
+      finishes.afterSwitch += run.finishesAfterSwitch
     }
     #expect(switches > 5 * seeds && writes > 30 * seeds)
+    #expect(finishes.inFreeze > 0 && finishes.afterSwitch > 0)
+    for reason in [
+      "before the freeze", "is unknown", "--freeze", "--align", "not ready", "roots differ",
+      "before the switch",
+    ] {
+      #expect(aborts.contains { $0.contains(reason) }, "no cutover was aborted with: \(reason)")
+    }
   }
 
   @Test("without any one rule, some schedule does", arguments: MigrationSimulation.Rule.allCases)
