@@ -3,6 +3,7 @@
 import contextlib
 import socket
 import threading
+import time
 
 
 class StoreLink:
@@ -13,6 +14,8 @@ class StoreLink:
         self.listener = socket.create_server(("127.0.0.1", 0))
         self.port: int = self.listener.getsockname()[1]
         self.is_cut = False
+        # Seconds for which each request is held back.
+        self.delay = 0.0
         self.sockets: set[socket.socket] = set()
         self.lock = threading.Lock()
         self.trap: Trap | None = None
@@ -59,6 +62,8 @@ class StoreLink:
 
     def _forward_requests(self, client: socket.socket, store: socket.socket, replies: threading.Thread) -> None:
         while data := client.recv(1 << 20):
+            if self.delay:
+                time.sleep(self.delay)
             trap = self.trap
             if not (trap and trap.catches(data)):
                 store.sendall(data)
