@@ -1,14 +1,16 @@
-"""tools/bench mutations [WORD…]: breaks one rule at a time, by one changed line of the real source, and lets a simulation find
-it within 2000 seeds. A rule that it does not miss is a rule that nothing checks.
+"""tools/bench mutations [--debug] [WORD…]: breaks one rule at a time, by one changed line of the real source, and lets a test or
+a simulation of 2000 seeds find it. A rule that it does not miss is a rule that nothing checks.
 
 The rules of the Raft core are broken in the core's own simulation (CoreTests/Raft/Simulation), which builds in seconds; those of
-the replica around it in the simulation of groups. Words choose the mutations whose names contain one of them. The sources are
-copied; nothing in the tree changes.
+the replica around it in the simulation of groups; those of cutovers, mirrors and deltas in a debug build of their unit tests.
+Words choose the mutations whose names contain one of them. The sources are copied to .build/mutations, where later runs build
+incrementally; nothing in the tree changes.
 """
 
+import argparse
+import fcntl
 import pathlib
 import re
-import shutil
 import subprocess
 import sys
 import tempfile
@@ -173,41 +175,109 @@ GROUP_MUTATIONS = [
 ]  # fmt: skip
 
 
+CUTOVER = f"{CORE}/Migration/Cutover.swift"
+DECODER = f"{CORE}/Delta/DeltaDecoder.swift"
+SIMULATION = "MigrationSafetyTests/safety"
+
+# The last item is the filter of the tests that must fail.
+UNIT_MUTATIONS = [
+    (
+        "cutover: forwarded writes are not drained",
+        CUTOVER, "phase = .draining(freeze: index)", "phase = .aligning(freeze: index)", SIMULATION,
+    ),
+    (
+        "cutover: the rest is not copied",
+        CUTOVER, "proceed(to: .aligning(freeze: freeze),", "proceed(to: .checkingStore(freeze: freeze),", SIMULATION,
+    ),
+    ("cutover: the roots are not compared", CUTOVER, "guard state.areSidesEqual else", "guard true else", SIMULATION),
+    (
+        "cutover: an abort leaves writes frozen",
+        CUTOVER, "obstacle.map { .thawing(freeze: freeze, Abort($0)) }", "obstacle.map { .ended(.failure(Abort($0))) }", SIMULATION,
+    ),
+    (
+        "cutover: a switch takes effect after its thaw",
+        f"{CORE}/Migration/MigrationRecord.swift",
+        "guard freeze == frozen else", "guard freeze == frozen || action == .switchOwner(freeze: frozen) else", SIMULATION,
+    ),
+    ("cutover: finish overlooks a switch", CUTOVER, "guard owner != checked.owner else", "guard false else", SIMULATION),
+    ("cutover: a write in doubt is ignored", CUTOVER, "unless: doubt ?? overrun", "unless: overrun", "CutoverTests"),
+    ("cutover: a direct write is ignored", CUTOVER, "state.directWrites == knownDirectWrites", "true", "CutoverTests"),
+    (
+        "mirror: the position stays behind its batch",
+        f"{CORE}/Mirror/StateMachine+Mirror.swift", "record.position = position", "", "MirrorPositionTests",
+    ),
+    (
+        "mirror: a refused batch moves the position",
+        f"{CORE}/State/StateMachine+Sessions.swift",
+        "guard case .admitted(var record, let skipped) = admission else {",
+        "guard case .admitted(var record, let skipped) = admission else {\ntransaction.advanceMirror(by: batch)",
+        "MirrorPositionTests",
+    ),
+    (
+        "mirror: a source behind the position is followed",
+        f"{CORE}/Mirror/MirrorOrigin.swift", "guard index < record.position.index", "guard index < .zero", "MirrorPositionTests",
+    ),
+    (
+        "mirror: the position passes a change after the round's end",
+        f"{CORE}/Mirror/MirrorBacklog.swift", "keys.filter { $0.value > end }", "[:]", "MirrorPositionTests",
+    ),
+    ("delta: rebuilt values are not verified", DECODER, "try decoder.verify()", "", "DeltaDecoderTests"),
+    (
+        "delta: only values outside pieces are verified",
+        DECODER, "guard rebuilt.finish() == digest else",
+        "guard rebuilt.finish() == digest || entries.contains(where: { $0.action == .putContent }) else", "DeltaDecoderTests",
+    ),
+    ("delta: an ambiguous short key is accepted", DECODER, "guard found.count == 1,", "guard found.count >= 1,", "DeltaDecoderTests"),
+]  # fmt: skip
+
+
 class Simulation:
     """Copies what a simulation needs into a folder of its own, where one line at a time is changed."""
 
     mutations = []
     copied = []
-    package = ""
+    # Path -> text, for files that the tree does not have.
+    generated = {}
     build_options = []
 
-    def __init__(self, folder):
+    def __init__(self, folder, configuration):
         self.folder = folder
-        for name in self.copied:
-            source, target = ROOT / name, folder / name
-            target.parent.mkdir(parents=True, exist_ok=True)
-            if source.is_dir():
-                shutil.copytree(source, target)
-            else:
-                shutil.copy(source, target)
-        (folder / "Package.swift").write_text(self.package)
+        self.configuration = configuration
+        self.programs = folder / ".build" / configuration
 
-    def build(self, file, line, broken):
-        """Builds with the changed line, and puts the old one back."""
-        path = self.folder / file
-        text = path.read_text()
-        if text.count(line) != 1:
-            sys.exit(f"{file} has this {text.count(line)} times: {line}")
-        path.write_text(text.replace(line, broken))
-        command = ["swift", "build", "-c", "release", "-j", "2", "--package-path", str(self.folder), *self.build_options]
+    @classmethod
+    def files(cls) -> dict[str, bytes]:
+        """The contents of the unchanged package, by path."""
+        files = {name: text.encode() for name, text in cls.generated.items()}
+        for name in cls.copied:
+            source = ROOT / name
+            for path in [each for each in source.rglob("*") if each.is_file()] if source.is_dir() else [source]:
+                files[str(path.relative_to(ROOT))] = path.read_bytes()
+        return files
+
+    def build(self, changed: dict[str, bytes]) -> None:
+        """Builds the package with the changed files. It writes only files that differ, so that the build is incremental."""
+        files = self.files() | changed
+        for path in [*self.folder.glob("Sources/**/*"), *self.folder.glob("Tests/**/*")]:
+            if path.is_file() and str(path.relative_to(self.folder)) not in files:
+                path.unlink()
+        for name, content in files.items():
+            path = self.folder / name
+            if not path.exists() or path.read_bytes() != content:
+                path.parent.mkdir(parents=True, exist_ok=True)
+                path.write_bytes(content)
+        command = ["swift", "build", "-c", self.configuration, "-j", "2", "--package-path", str(self.folder), *self.build_options]
+        command += ["-debug-info-format", "none"]
         done = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
-        path.write_text(text)
         if done.returncode != 0:
             sys.exit(done.stdout)
 
-    def find(self):
+    def prepare(self, chosen: list[tuple[str, ...]]) -> None:
+        """Runs once before the chosen mutations."""
+
+    def find(self, *tests):
         """- Returns: what the simulation says about the first run that goes wrong; None if all go well."""
-        command = ["timeout", str(SECONDS), *self.command()]
+        command = ["timeout", str(SECONDS), *self.command(*tests)]
         environment = {"STREAMDIFF_SEEDS": str(SEEDS)}
         process = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, env=environment)
         with process:
@@ -221,7 +291,7 @@ class Simulation:
 
 class CoreSimulation(Simulation):
     mutations = [(name, f"{CORE}/Raft/{file}.swift", line, broken) for name, file, line, broken in CORE_MUTATIONS]
-    # Of the rest of StreamDiffCore, the Raft core needs a few files and two payloads.
+    # Of the rest of StreamDiffCore, the Raft core needs a few files, two payloads, and two types that it only passes on.
     package = """// swift-tools-version: 6.2
 import PackageDescription
 let package = Package(name: "mutant", targets: [
@@ -230,13 +300,15 @@ let package = Package(name: "mutant", targets: [
 ])
 """
     copied = [f"{CORE}/Raft", f"{CORE}/Integrity/Digest.swift"]
-    copied += [f"{CORE}/Units/{name}.swift" for name in ("Bytes", "Identifiers", "Limits", "SplitMix64")]
+    copied += [f"{CORE}/Units/{name}.swift" for name in ("Bytes", "Identifiers", "Limits", "SplitMix64", "Time")]
     copied += [
         f"{CORE}/Group/{name}.swift" for name in ("GroupMembers", "GroupMembersCoding", "GroupOutlook", "MemberChange", "PeerHello")
     ]
     copied += ["Tests/CoreTests/Raft/Simulation", "Tests/CoreTests/SeededBytes.swift", "Tests/CoreTests/TestSize.swift"]
     build_options = ["--build-tests"]
     command_source = """
+package struct EntryTrace: Hashable, Sendable {}
+public struct ZoneName: Hashable, Sendable {}
 public enum Command {
   case noop, members(GroupMembers)
   public static let newestKind: UInt8 = 0
@@ -246,13 +318,10 @@ public enum Command {
   }
 }
 """
-
-    def __init__(self, folder):
-        super().__init__(folder)
-        (folder / CORE / "Command.swift").write_text(self.command_source)
+    generated = {"Package.swift": package, f"{CORE}/Command.swift": command_source}
 
     def command(self):
-        program = self.folder / ".build/release/mutantPackageTests.xctest"
+        program = self.programs / "mutantPackageTests.xctest"
         return [str(program), "--testing-library", "swift-testing", "--filter", "RaftSimulationTests/faults"]
 
     def found(self, line):
@@ -292,34 +361,128 @@ let package = Package(
       path: "Tests/SimulationDriver", exclude: ["Fleet"], swiftSettings: settings),
   ])
 """.replace("CHECKOUTS", str(ROOT / ".build/checkouts"))
+    generated = {"Package.swift": package}
     copied = [f"Sources/{name}" for name in ("CZstd", "CSnappy", "CRocksDB", "CRocksDBShims", "CISAL", "CCrypto", "CJemalloc", "CLinux")]
     copied += [CORE, "Sources/StreamDiffStorage", REPLICA, "Tests/Simulator", "Tests/SimulationDriver"]
     build_options = ["--product", "simulate"]
 
     def command(self):
-        return [str(self.folder / ".build/release/simulate"), "groups", "--seeds", str(SEEDS)]
+        return [str(self.programs / "simulate"), "groups", "--seeds", str(SEEDS)]
 
     def found(self, line):
         return re.search(r"^seed \d+, .*", line)
 
 
-def main(words):
+class UnitTests(Simulation):
+    mutations = UNIT_MUTATIONS
+    package = """// swift-tools-version: 6.2
+import PackageDescription
+func system(_ name: String, _ library: String) -> Target { .systemLibrary(name: name, pkgConfig: library) }
+let package = Package(
+  name: "mutant",
+  dependencies: [.package(path: "CHECKOUTS/swift-collections")],
+  targets: [
+    system("CZstd", "libzstd"), system("CISAL", "libisal"), system("CCrypto", "libcrypto"), system("CSnappy", "snappy"),
+    .target(
+      name: "StreamDiffCore",
+      dependencies: ["CISAL", "CCrypto", "CZstd", "CSnappy", .product(name: "DequeModule", package: "swift-collections")],
+      swiftSettings: [.enableUpcomingFeature("InternalImportsByDefault")]),
+    .testTarget(name: "CoreTests", dependencies: ["StreamDiffCore"]),
+  ])
+""".replace("CHECKOUTS", str(ROOT / ".build/checkouts"))
+    generated = {"Package.swift": package}
+    copied = [CORE, *(f"Sources/{name}" for name in ("CZstd", "CSnappy", "CISAL", "CCrypto"))]
+    copied += [
+        f"Tests/CoreTests/Migration/{name}.swift"
+        for name in ("CutoverTests", "MigratingState", "MigrationSimulation", "MigrationTests", "OpenGates")
+    ]
+    copied += [
+        f"Tests/CoreTests/{name}.swift"
+        for name in ("Delta/DeltaDecoderTests", "Mirror/MirrorPositionTests", "State/MemoryStore", "Merkle/Reference")
+    ]
+    copied += ["Tests/CoreTests/SeededBytes.swift", "Tests/CoreTests/TestSize.swift"]
+    build_options = ["--build-tests"]
+
+    def __init__(self, folder: pathlib.Path, configuration: str) -> None:
+        super().__init__(folder, "debug")
+
+    def prepare(self, chosen: list[tuple[str, ...]]) -> None:
+        """A test that fails without a mutation would seem to find each of them."""
+        self.build({})
+        if failure := self.find("|".join(sorted({each[-1] for each in chosen}))):
+            sys.exit(f"a test fails without a mutation: {failure}")
+
+    def command(self, tests: str) -> list[str]:
+        return [str(self.programs / "mutantPackageTests.xctest"), "--testing-library", "swift-testing", "--filter", tests]
+
+    def found(self, line: str) -> re.Match[str] | None:
+        return re.search(r"Test .* recorded an issue.*", line)
+
+
+SIMULATIONS = (CoreSimulation, GroupSimulation, UnitTests)
+
+
+def stale_patterns(mutations: list[tuple[str, ...]]) -> list[str]:
+    """A line for each mutation whose text is not in its file exactly once."""
+    faults = []
+    for name, file, line, *_ in mutations:
+        count = (ROOT / file).read_text().count(line) if (ROOT / file).exists() else 0
+        if count != 1:
+            faults.append(f"{file} has the text of the mutation '{name}' {count} times; update tools/benches/mutations.py: {line}")
+    return faults
+
+
+def check() -> list[str]:
+    """Finds what would stop a run, without a build: a stale pattern, a missing file, or a gap in the Raft core's file list."""
+    faults = [fault for each in SIMULATIONS for fault in stale_patterns(each.mutations)]
+    missing = [name for each in SIMULATIONS for name in each.copied if not (ROOT / name).exists()]
+    if missing:
+        return faults + [f"tools/benches/mutations.py copies {name}, which does not exist" for name in missing]
+    with tempfile.TemporaryDirectory() as scratch:
+        # Sources and tests are checked as one module, which saves compiling the sources.
+        for name, content in CoreSimulation.files().items():
+            if name != "Package.swift":
+                pathlib.Path(scratch, name.replace("/", "-")).write_bytes(content)
+        command = ["swiftc", "-typecheck", "-wmo", "-swift-version", "6", "-module-name", "StreamDiffCore", "-package-name", "mutant"]
+        done = subprocess.run([*command, *pathlib.Path(scratch).iterdir()], capture_output=True, text=True)
+    if done.returncode != 0:
+        faults.append("the files that tools/benches/mutations.py copies for the Raft core do not compile:")
+        faults += [line.removeprefix(f"{scratch}/") for line in done.stderr.splitlines() if re.match(r"\S*:? ?error: ", line)][:10]
+    return faults
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("words", nargs="*", metavar="WORD")
+    parser.add_argument("--debug", action="store_true", help="build simulations without optimization: quicker to build, slower to run")
+    parser.add_argument("--check", action="store_true", help="only check that the patterns and file lists fit the sources")
+    options = parser.parse_args()
+    if options.check:
+        return "\n".join(check()) or 0
     (count, missed) = (0, 0)
-    for simulation in (CoreSimulation, GroupSimulation):
-        chosen = [each for each in simulation.mutations if not words or any(word in each[0] for word in words)]
+    for simulation in SIMULATIONS:
+        chosen = [each for each in simulation.mutations if not options.words or any(word in each[0] for word in options.words)]
         if not chosen:
             continue
-        with tempfile.TemporaryDirectory(prefix="streamdiff-mutations-") as scratch:
-            copy = simulation(pathlib.Path(scratch))
-            for name, *change in chosen:
-                copy.build(*change)
+        if faults := stale_patterns(chosen):
+            return "\n".join(faults)
+        folder = ROOT / ".build/mutations" / simulation.__name__
+        folder.mkdir(parents=True, exist_ok=True)
+        with open(folder / "lock", "w") as lock:
+            fcntl.flock(lock, fcntl.LOCK_EX)
+            copy = simulation(folder, "debug" if options.debug else "release")
+            copy.prepare(chosen)
+            for name, file, line, broken, *tests in chosen:
+                copy.build({file: (ROOT / file).read_text().replace(line, broken).encode()})
                 start = time.monotonic()
-                said = copy.find()
+                said = copy.find(*tests)
                 (count, missed) = (count + 1, missed + (said is None))
                 print(f"{'found ' if said else 'MISSED'} {time.monotonic() - start:4.0f} s  {name}\n       {said or ''}", flush=True)
+    if count == 0:
+        return "no mutation has such a name; the names are:\n" + "\n".join(each[0] for kind in SIMULATIONS for each in kind.mutations)
     print(f"{count - missed} of {count} found")
     return missed > 0
 
 
 if __name__ == "__main__":
-    sys.exit(main(sys.argv[1:]))
+    sys.exit(main())

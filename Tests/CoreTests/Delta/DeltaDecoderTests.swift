@@ -55,6 +55,21 @@ import Testing
     }
   }
 
+  @Test("a piece is verified through the digest in its key")
+  func changedPiece() throws {
+    // Put a piece under 7 and its digest: block 3.
+    let program: [UInt8] = [0b11_11, 0, 1, 7, 0b1_010, 6, 0]
+    let key = [7] + SHA256.digest([UInt8](repeating: 0, count: 1024)).bytes
+    #expect(try rebuild(program, digested: [key]).map(\.key) == [key])
+
+    var flipped = Base()
+    flipped.value[3500] = 1
+    let error = #expect(throws: SyncProtocolError.self) {
+      try rebuild(program, digested: [key], base: flipped)
+    }
+    #expect(error?.code == .dataLoss)
+  }
+
   private static let malformed: [(instructions: [UInt8], message: String)] = [
     ([0b1_010, 1, 0], "blocks -1..<0 are not among the 100"),
     ([0b1_010, 200, 1, 0], "blocks 100..<101 are not among the 100"),
