@@ -3,8 +3,10 @@
 #include <rocksdb/convenience.h>
 #include <rocksdb/db.h>
 #include <rocksdb/file_system.h>
+#include <rocksdb/table.h>
 #include <rocksdb/utilities/options_util.h>
 
+#include <algorithm>
 #include <cstring>
 
 #include "DiscardingLogger.h"
@@ -31,6 +33,14 @@ struct UnwritableFileSystem final : FileSystemWrapper {
   IOStatus CreateDir(Path, const IOOptions &, IODebugContext *) override { return refuse(); }
   IOStatus CreateDirIfMissing(Path, const IOOptions &, IODebugContext *) override { return refuse(); }
   IOStatus DeleteDir(Path, const IOOptions &, IODebugContext *) override { return refuse(); }
+
+  // RocksDB reads the MANIFEST and the WAL files sequentially, on the calling thread.
+  std::vector<std::string> replayed_logs;
+  IOStatus NewSequentialFile(Path path, const FileOptions &options, std::unique_ptr<FSSequentialFile> *file,
+                             IODebugContext *debug) override {
+    if (Slice(path).ends_with(".log")) replayed_logs.push_back(path);
+    return target()->NewSequentialFile(path, options, file, debug);
+  }
 };
 
 char *message(const Status &status) { return status.ok() ? nullptr : strdup(status.ToString().c_str()); }
@@ -44,19 +54,47 @@ bool contains_numbered_file(Env &env, const std::string &path, const std::string
   }
   return false;
 }
+
+// Takes over the options that decide how the files are read. The comparator stays the default one, which makes RocksDB
+// refuse a database whose keys are in another order.
+Status adopt(const ColumnFamilyDescriptor &stored, bool is_read, ColumnFamilyOptions &options) {
+  options.merge_operator = stored.options.merge_operator;
+  options.num_levels = std::max(options.num_levels, stored.options.num_levels);
+  const auto &tables = stored.options.table_factory;
+  if (!tables || tables->IsInstanceOf(TableFactory::kBlockBasedTableName())) return Status::OK();
+  if (is_read) return Status::NotSupported("column family " + stored.name + " has the table type " + tables->Name());
+  options.table_factory = tables;
+  options.prefix_extractor = stored.options.prefix_extractor;
+  return Status::OK();
+}
+
+// An open checks the table files, but not the blob files.
+Status check_blob_files(Env &env, const std::string &path, const ColumnFamilyMetaData &family) {
+  for (const auto &blob : family.blob_files) {
+    uint64_t size = 0;
+    Status status = env.GetFileSize(path + blob.blob_file_name, &size);
+    if (status.IsPathNotFound()) return Status::Corruption("Blob file is missing", path + blob.blob_file_name);
+    if (!status.ok()) return status;
+    if (size != blob.blob_file_size) return Status::Corruption("Blob file size mismatch", path + blob.blob_file_name);
+  }
+  return Status::OK();
+}
 }  // namespace
 
 // Members are destroyed in reverse order, as RocksDB requires.
 struct streamdiff_secondary {
-  std::unique_ptr<Env> env = NewCompositeEnv(std::make_shared<UnwritableFileSystem>());
+  std::shared_ptr<UnwritableFileSystem> files = std::make_shared<UnwritableFileSystem>();
+  std::unique_ptr<Env> env = NewCompositeEnv(files);
   std::unique_ptr<DB> db;
   // The last one is the column family that is read.
   std::vector<std::unique_ptr<ColumnFamilyHandle>> handles;
   std::string other_families;
   std::string wal_directory;
+  std::string tables;
+  bool can_follow = false;
 };
 
-char *streamdiff_secondary_open(const char *path, const char *family, streamdiff_secondary **result) {
+char *streamdiff_secondary_open(const char *path, const char *family, bool follows, streamdiff_secondary **result) {
   auto secondary = std::make_unique<streamdiff_secondary>();
   ConfigOptions config;
   config.ignore_unknown_options = true;
@@ -68,6 +106,11 @@ char *streamdiff_secondary_open(const char *path, const char *family, streamdiff
   if (!has_own_wal && !loaded.ok() && !loaded.IsNotFound()) return message(loaded);
   secondary->wal_directory = has_own_wal || stored.wal_dir.empty() ? path : stored.wal_dir;
 
+  // A secondary of RocksDB 7.8 crashes when it reads a blob, and never returns from the old records in a recycled WAL.
+  secondary->can_follow =
+      loaded.ok() && stored.recycle_log_file_num == 0 && !contains_numbered_file(*secondary->env, path, ".blob");
+  if (follows && !secondary->can_follow) return message(Status::TryAgain("the database cannot be followed"));
+
   DBOptions options;
   options.env = secondary->env.get();
   options.info_log = std::make_shared<DiscardingLogger>();
@@ -75,31 +118,39 @@ char *streamdiff_secondary_open(const char *path, const char *family, streamdiff
   options.allow_2pc = stored.allow_2pc;
   options.max_open_files = -1;  // Open tables stay readable after the primary deletes them.
   options.max_file_opening_threads = 2;
+  // The default mode stops at a corrupt record, and returns the older state with status OK.
+  options.wal_recovery_mode = WALRecoveryMode::kTolerateCorruptedTailRecords;
+  // Without this, a read-only open aborts the process if the MANIFEST lists WAL files.
+  options.track_and_verify_wals_in_manifest = true;
 
-  // The default comparator makes RocksDB refuse a database whose keys are in another order.
   std::vector<ColumnFamilyDescriptor> families(1);
   if (family != kDefaultColumnFamilyName) families.emplace_back(family, ColumnFamilyOptions());
   for (const auto &each : stored_families) {
     for (auto &opened : families) {
-      if (opened.name == each.name) opened.options.merge_operator = each.options.merge_operator;
+      Status adopted = opened.name == each.name ? adopt(each, each.name == family, opened.options) : Status::OK();
+      if (!adopted.ok()) return message(adopted);
     }
     if (each.name != family) secondary->other_families += (secondary->other_families.empty() ? "" : ", ") + each.name;
   }
 
   DB *db = nullptr;
   std::vector<ColumnFamilyHandle *> handles;
-  // A secondary of RocksDB 7.8 keeps a dangling reference to its id, and crashes when it reads a blob. A read-only
-  // instance takes its place. That cannot catch up, so the caller opens it again after each change.
-  bool has_blobs = contains_numbered_file(*secondary->env, path, ".blob");
   // The secondary's own path would only hold its LOG file.
-  Status status = has_blobs ? DB::OpenForReadOnly(options, path, families, &handles, &db)
-                            : DB::OpenAsSecondary(options, path, "", families, &handles, &db);
-  if (!status.ok()) return message(status);
+  Status status = follows ? DB::OpenAsSecondary(options, path, "", families, &handles, &db)
+                          : DB::OpenForReadOnly(options, path, families, &handles, &db);
+  const auto &logs = secondary->files->replayed_logs;
+  // RocksDB does not say which WAL file it could not replay.
+  if (!status.ok()) return strdup((status.ToString() + (logs.empty() ? "" : " in " + logs.back())).c_str());
   secondary->db.reset(db);
   for (auto *handle : handles) secondary->handles.emplace_back(handle);
-  uint64_t blobs = 0;
-  if (!has_blobs && db->GetIntProperty(handles.back(), DB::Properties::kNumBlobFiles, &blobs) && blobs > 0) {
-    return message(Status::TryAgain("the first blob file appeared while the database was opened"));
+
+  ColumnFamilyMetaData contents;
+  db->GetColumnFamilyMetaData(handles.back(), &contents);
+  if (follows && !contents.blob_files.empty()) return message(Status::TryAgain("the first blob file has appeared"));
+  status = check_blob_files(*secondary->env, path, contents);
+  if (!status.ok()) return message(status);
+  for (const auto &level : contents.levels) {
+    for (const auto &table : level.files) secondary->tables += table.name;
   }
   *result = secondary.release();
   return nullptr;
@@ -127,6 +178,15 @@ const char *streamdiff_secondary_wal_directory(const streamdiff_secondary *secon
   return secondary->wal_directory.c_str();
 }
 
+const char *streamdiff_secondary_tables(const streamdiff_secondary *secondary) { return secondary->tables.c_str(); }
+
+const char *streamdiff_secondary_replayed_log(const streamdiff_secondary *secondary, size_t index) {
+  const auto &logs = secondary->files->replayed_logs;
+  return index < logs.size() ? logs[index].c_str() : nullptr;
+}
+
+bool streamdiff_secondary_can_follow(const streamdiff_secondary *secondary) { return secondary->can_follow; }
+
 char *streamdiff_secondary_scan(const streamdiff_secondary *secondary, const void *lower, size_t lower_size,
                                 const void *upper, size_t upper_size, void *context,
                                 bool (*visit)(void *, const void *, size_t, const void *, size_t)) {
@@ -138,6 +198,10 @@ char *streamdiff_secondary_scan(const streamdiff_secondary *secondary, const voi
   entries->Seek(lower_size > 0 ? Slice(static_cast<const char *>(lower), lower_size) : Slice());
   for (; entries->Valid(); entries->Next()) {
     Slice key = entries->key(), value = entries->value();
+    const auto &columns = entries->columns();
+    if (columns.size() > 1 || (columns.size() == 1 && !columns[0].name().empty())) {
+      return message(Status::NotSupported("an entry has wide columns"));
+    }
     if (!visit(context, key.data(), key.size(), value.data(), value.size())) break;
   }
   return message(entries->status());

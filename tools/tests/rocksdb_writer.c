@@ -1,4 +1,4 @@
-// Another program's RocksDB: rocksdb_writer DIR OPTIONS. Runs one command for each line of input, and answers with "ok".
+// Another program's RocksDB: rocksdb_writer DIR OPTIONS FAMILIES. Runs one command for each line of input, and answers with "ok".
 //   put KEY VALUE, merge KEY VALUE, delete KEY, range FROM TO   add to the batch
 //   other KEY VALUE                                             adds a put in the column family "other"
 //   write, unlogged                                             commit the batch, with or without the WAL
@@ -27,7 +27,8 @@ static void ingest(rocksdb_t *db, rocksdb_options_t *options, const char *key, c
 }
 
 int main(int count, char **arguments) {
-  if (count != 3) return 64;
+  if (count != 4) return 64;
+  int family_count = atoi(arguments[3]);
   rocksdb_options_t *options = rocksdb_options_create();
   rocksdb_get_options_from_string(rocksdb_options_create(), arguments[2], options, &error);
   check();
@@ -36,7 +37,7 @@ int main(int count, char **arguments) {
   const char *names[] = {"default", "other"};
   const rocksdb_options_t *family_options[] = {options, options};
   rocksdb_column_family_handle_t *families[2];
-  rocksdb_t *db = rocksdb_open_column_families(options, arguments[1], 2, names, family_options, families, &error);
+  rocksdb_t *db = rocksdb_open_column_families(options, arguments[1], family_count, names, family_options, families, &error);
   check();
 
   rocksdb_writebatch_t *batch = rocksdb_writebatch_create();
@@ -62,7 +63,7 @@ int main(int count, char **arguments) {
       rocksdb_write(db, writing, batch, &error);
       rocksdb_writebatch_clear(batch);
     } else if (!strcmp(command, "flush")) {
-      for (int each = 0; each < 2; each++) rocksdb_flush_cf(db, flushing, families[each], &error);
+      for (int each = 0; each < family_count; each++) rocksdb_flush_cf(db, flushing, families[each], &error);
     } else if (!strcmp(command, "compact")) {
       rocksdb_compact_range(db, NULL, 0, NULL, 0);
     } else if (!strcmp(command, "ingest") && key && value) {

@@ -1,6 +1,8 @@
 """`push rocksdb:DIR` against a real RocksDB that another process writes."""
 
+import os
 import random
+import shutil
 import signal
 import subprocess
 
@@ -10,6 +12,8 @@ from background_command import BackgroundCommand
 from streamdiff_tools import ROOT, run, run_json
 
 GAP = "has a gap"
+# RocksDB 7.8 recycles WAL files only in this mode, and then crashes if it has a second column family.
+RECYCLING = "recycle_log_file_num=2;wal_recovery_mode=kSkipAnyCorruptedRecords"
 
 
 class Writer:
@@ -22,8 +26,8 @@ class Writer:
         self.content = {}
         self.process = None
 
-    def start(self, options=""):
-        command = [self.program, self.path, f"merge_operator=stringappend;{options}"]
+    def start(self, options="", families=2):
+        command = [self.program, self.path, f"merge_operator=stringappend;{options}", str(families)]
         self.process = subprocess.Popen(
             command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, cwd=self.path.parent
         )
@@ -49,6 +53,9 @@ class Writer:
 
     def fill(self, count):
         self(*(f"put {number:04d} first" for number in range(count)), "write")
+
+    def newest(self, pattern):
+        return max(self.path.glob(pattern))
 
     def churn(self, numbers, batches):
         for _ in range(batches):
@@ -175,3 +182,173 @@ def test_unusable_sources_are_refused(writer, server, tmp_path):
         ["pull", writer.source],
     ):
         run(*arguments, server=server, codes=(64,))
+
+
+def overwrite(path, offset, data):
+    with path.open("r+b") as file:
+        file.seek(offset, os.SEEK_END if offset < 0 else os.SEEK_SET)
+        file.write(data)
+
+
+def write_history(writer, options=""):
+    """Leaves an old table, a newer one and a WAL of three blocks. Losing any of them reverts some keys."""
+    writer.start(options, families=1)
+    writer.fill(100)
+    writer("flush", *(f"put {number:04d} {'second' * 9}" for number in range(80, 130)), "write")
+    manifest_size = writer.newest("MANIFEST-*").stat().st_size
+    writer("flush")
+    for number in range(90):
+        writer(f"put {number:04d} {'third' * 200}", "write")
+    writer.stop()
+    return manifest_size
+
+
+def split_wal(writer):
+    """Moves the second half of the WAL into a later file, as after a switch of memtables. Returns the first file."""
+    first = writer.newest("*.log")
+    data = first.read_bytes()
+    record = 7 + int.from_bytes(data[4:6], "little")
+    first.with_name("000900.log").write_bytes(data[10 * record : 20 * record])
+    first.write_bytes(data[: 10 * record])
+    return first
+
+
+# name: owner's options, damaged file, damage, exit code, part of the message
+FAULTS = {
+    "missing table": ("", "*.sst", os.remove, 3, "is missing"),
+    "short table": ("", "*.sst", lambda path: os.truncate(path, 100), 3, "too short"),
+    "corrupt block": ("", "*.sst", lambda path: overwrite(path, 10, b"xxxx"), 3, "checksum mismatch"),
+    "corrupt footer": ("", "*.sst", lambda path: overwrite(path, -8, b"xxxx"), 3, "magic number"),
+    "newer format": ("", "*.sst", lambda path: overwrite(path, -12, b"\6"), 5, "format_version=5"),
+    "missing blob file": ("enable_blob_files=true", "*.blob", os.remove, 3, "is missing"),
+    "corrupt record": ("", "*.log", lambda path: overwrite(path, 5000, b"xxxx"), 3, "checksum mismatch"),
+    "zeroed block": ("", "*.log", lambda path: overwrite(path, 0, bytes(65536)), 3, "restore"),
+    "wrong length": ("", "*.log", lambda path: overwrite(path, 65536 + 4, b"\xf0\x7f"), 3, "record is corrupt"),
+    "corrupt recycled record": (RECYCLING, "*.log", lambda path: overwrite(path, 5000, b"xxxx"), 3, "is corrupt"),
+}
+
+
+def assert_refused(writer, server, code, *parts):
+    for command in (["push"], ["push", "--follow"], ["verify"]):
+        message = run(*command, writer.source, server=server, codes=(code,)).stderr
+        assert all(part in message for part in parts), message
+    assert scan(server) == writer.content
+
+
+@pytest.mark.parametrize("fault", FAULTS)
+def test_a_damaged_file_fails_the_push_before_any_change(writer, server, fault):
+    options, pattern, damage, code, cause = FAULTS[fault]
+    write_history(writer, options)
+    run("push", writer.source, server=server)
+    path = writer.newest(pattern)
+    damage(path)
+    assert_refused(writer, server, code, path.name, cause)
+
+
+def test_lost_wal_files_and_a_stale_manifest_fail_the_push(writer, server, tmp_path):
+    manifest_size = write_history(writer)
+    run("push", writer.source, server=server)
+    intact = shutil.copytree(writer.path, tmp_path / "intact")
+
+    def restore():
+        shutil.rmtree(writer.path)
+        shutil.copytree(intact, writer.path)
+
+    os.truncate(writer.newest("MANIFEST-*"), manifest_size)
+    assert_refused(writer, server, 3, "MANIFEST-", writer.newest("*.sst").name)
+    restore()
+    writer.newest("*.log").unlink()
+    assert_refused(writer, server, 3, "WAL file", "is missing")
+    restore()
+    first = split_wal(writer)
+    os.truncate(first, first.stat().st_size - 1500)
+    assert_refused(writer, server, 3, first.name, "cut short")
+    first.unlink()
+    assert_refused(writer, server, 3, "000900.log", "before this one is missing")
+
+
+def test_a_torn_last_record_and_a_checkpoint_are_read(writer, server):
+    writer.start()
+    writer.fill(50)
+    writer("flush")
+    flushed = dict(writer.content)
+    writer("put logged 1", "write", "put torn " + "x" * 100_000, "write")
+    writer.stop()
+    os.truncate(writer.newest("*.log"), 70_000)
+    run("push", writer.source, server=server)
+    assert scan(server) == {**flushed, "logged": "1"}
+    for path in [*writer.path.glob("*.log"), writer.path / "LOCK", writer.path / "IDENTITY"]:
+        path.unlink()
+    run("push", writer.source, server=server)
+    assert scan(server) == flushed
+
+
+@pytest.mark.parametrize(
+    "options",
+    [
+        RECYCLING,
+        "num_levels=12;level_compaction_dynamic_level_bytes=true",
+        "track_and_verify_wals_in_manifest=true;wal_compression=kZSTD",
+    ],
+    ids=["recycled WAL", "many levels", "tracked and compressed WAL"],
+)
+def test_follows_a_database_with_other_options(writer, server, tmp_path, options):
+    writer.start(options, families=1 if options == RECYCLING else 2)
+    for step in range(3):
+        writer(*(f"put {number:04d} {step:0100d}" for number in range(600)), "write", "flush", "compact")
+    writer("put short 1", "write")
+    if options == RECYCLING:
+        assert writer.newest("*.log").stat().st_size > 60_000, "old records follow the new one"
+    with BackgroundCommand(tmp_path, "push", writer.source, "--follow", server=server) as push:
+        for step in range(3):
+            await_equal(push, writer, server)
+            writer(f"put short {step}0", "write")
+        await_equal(push, writer, server)
+
+
+def test_another_table_type_is_refused_by_name(writer, server):
+    writer.start("plain_table_factory={user_key_len=0;hash_table_ratio=0};allow_mmap_reads=true")
+    writer.fill(3)
+    writer("flush")
+    assert "PlainTable" in run("push", writer.source, server=server, codes=(5,)).stderr
+
+
+@pytest.mark.parametrize(
+    ("fault", "code", "cause"),
+    [("lost table", 3, "is missing"), ("restored", 5, "went back"), ("replaced", 5, "has replaced")],
+)
+def test_following_ends_when_the_database_loses_writes(writer, server, tmp_path, fault, code, cause):
+    writer.start()
+    writer.fill(100)
+    older = shutil.copytree(writer.path, tmp_path / "older")
+    with BackgroundCommand(tmp_path, "push", writer.source, "--follow", server=server) as push:
+        writer("flush", "put 0001 second", "write")
+        await_equal(push, writer, server)
+        push.process.send_signal(signal.SIGSTOP)
+        writer("flush")
+        writer.stop()
+        if fault == "lost table":
+            writer.newest("*.sst").unlink()
+        else:
+            shutil.rmtree(writer.path)
+            older.rename(writer.path)
+        if fault == "replaced":
+            (writer.path / "IDENTITY").write_text("another")
+        push.process.send_signal(signal.SIGCONT)
+        assert push.process.wait(90) == code
+        assert cause in push.stderr.read_text()
+    assert scan(server) == writer.content
+
+
+def test_a_link_to_the_database_is_resolved_once(writer, server, tmp_path):
+    writer.start()
+    writer.fill(10)
+    shutil.copytree(writer.path, tmp_path / "older")
+    link = tmp_path / "current"
+    link.symlink_to(writer.path)
+    with BackgroundCommand(tmp_path, "push", f"rocksdb:{link}", "--follow", server=server) as push:
+        await_equal(push, writer, server)
+        link.unlink()
+        link.symlink_to(tmp_path / "older")
+        writer("put 0001 second", "write", "flush")
+        await_equal(push, writer, server)

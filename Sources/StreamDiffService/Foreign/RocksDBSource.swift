@@ -64,6 +64,7 @@ package final class RocksDBSource: ExternalSource {
         outage.succeeded()
         repeat { try await Task.sleep(for: Self.pollInterval) } while try await !hasChanged()
       } catch {
+        if (error as? StorageError)?.code == .damaged { throw error }
         var failure = ClientFailure(error)
         // The primary may have removed a file, or changed entries outside the WAL.
         if failure.kind == .verification || failure.reason == .sourceChanged

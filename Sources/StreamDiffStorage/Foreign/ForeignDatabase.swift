@@ -18,74 +18,145 @@ package struct ForeignDatabase {
     var logs: Set<UInt64>
   }
 
+  private struct State {
+    let database: SecondaryDatabase
+    let files: Files
+    let sequence: UInt64
+
+    init(_ database: SecondaryDatabase, _ files: Files) {
+      self.database = database
+      self.files = files
+      sequence = database.sequence
+    }
+  }
+
   /// An open fails if the primary deletes a file meanwhile.
   private static let openAttempts = 20
+  /// How many opens must find the same damage.
+  private static let damageConfirmations = 4
 
   private let path: String
   private let family: String
   private var walDirectory: String
-  private var current: (database: SecondaryDatabase, files: Files, sequence: UInt64)?
+  private var current: State?
+  /// The last state that was returned. Unlike `current`, it outlasts errors.
+  private var latest: (files: Files, sequence: UInt64)?
   /// Size and modification time of the WAL files before the last advance.
   private var logStamps: [UInt64: [Int]] = [:]
+  private var repeatedStamps = 0
   private var tail = ForeignWALTail()
 
+  /// Resolves the links in `path` now, so that a link that is switched later cannot mix two databases.
   package init(path: String, family: String) {
-    self.path = path
+    let resolved = realpath(path, nil)
+    defer { free(resolved) }
+    self.path = resolved.map { String(cString: $0) } ?? path
     self.family = family
-    walDirectory = path
+    walDirectory = self.path
   }
 
   /// Blocks. The previous state must no longer be in use. After an error, the next advance is not complete.
   package mutating func advance(_ visit: (ForeignBatch) -> Void) throws(StorageError) -> Advance {
     let previous = current.take()
     tail.openNewFiles(in: walDirectory)
-    let stamps = ForeignWALTail.list(walDirectory).mapValues(Self.stamp)
-    let isIdle = stamps == logStamps
-    logStamps = stamps
-    let state: (database: SecondaryDatabase, files: Files)
-    // A secondary that catches up across a flush keeps its old memtable, which can bring deleted keys back.
-    // An instance that cannot catch up is kept while nothing is written.
-    if let previous, try files() == previous.files, (try? previous.database.catchUp()) != nil || isIdle,
-      try files() == previous.files
-    {
-      state = (previous.database, previous.files)
+    let isIdle = noteLogStamps()
+    var state: State
+    if let previous, let continued = try catchUp(previous, isIdle: isIdle) {
+      state = continued
     } else {
       state = try open()
     }
-    let database = state.database
-    current = (database, state.files, database.sequence)
-    guard let previous, previous.files.identity == state.files.identity,
-      previous.sequence <= database.sequence,
-      previous.database.familyID == database.familyID
-    else {
+    var isComplete = false
+    if let previous, previous.files.identity == state.files.identity, previous.sequence <= state.sequence,
+      previous.database.familyID == state.database.familyID
+    {
+      tail.openNewFiles(in: walDirectory)
+      isComplete = tail.read(
+        previous.sequence + 1..<state.sequence + 1, family: state.database.familyID, visit)
+    } else {
       tail = ForeignWALTail()
       tail.openNewFiles(in: walDirectory)
-      return Advance(database: database, isComplete: false, hasNewFiles: true)
     }
-    tail.openNewFiles(in: walDirectory)
-    let isComplete = tail.read(
-      previous.sequence + 1..<database.sequence + 1, family: database.familyID, visit)
-    return Advance(database: database, isComplete: isComplete, hasNewFiles: state.files != previous.files)
+    // A secondary instance skips some corrupt WAL records, which look like any other gap.
+    if !isComplete, state.database.follows { state = try open() }
+    try requireSameHistory(state)
+    current = state
+    latest = (state.files, state.sequence)
+    return Advance(
+      database: state.database, isComplete: isComplete, hasNewFiles: state.files != previous?.files)
   }
 
+  /// - Returns: whether no WAL file has changed since the last call.
+  private mutating func noteLogStamps() -> Bool {
+    let stamps = ForeignWALTail.list(walDirectory).mapValues(Self.stamp)
+    defer { logStamps = stamps }
+    // A write into a recycled file keeps its size, and can fall into the same clock tick as the write before it.
+    repeatedStamps = stamps == logStamps ? repeatedStamps + 1 : 0
+    return repeatedStamps > 1
+  }
+
+  /// - Returns: `nil` if the database has to be opened again.
+  private func catchUp(_ previous: State, isIdle: Bool) throws(StorageError) -> State? {
+    // A secondary that catches up across a flush keeps its old memtable, which can bring deleted keys back.
+    guard try files() == previous.files else { return nil }
+    var database = previous.database
+    if database.follows {
+      guard (try? database.catchUp()) != nil else { return nil }
+    } else if !isIdle {
+      // A secondary leaves out the tables that it cannot read, so it must have those of the read-only instance.
+      guard database.canFollow, let secondary = try? SecondaryDatabase(path, family: family, follows: true),
+        secondary.tables == database.tables, secondary.sequence >= previous.sequence
+      else { return nil }
+      database = secondary
+    }
+    return try files() == previous.files ? State(database, previous.files) : nil
+  }
+
+  /// Opens a read-only instance, and checks that it has all of the database.
+  ///
   /// RocksDB reads the manifest and then the WAL files. If a flush retires one in between, its writes are missing with status OK.
-  private mutating func open() throws(StorageError) -> (database: SecondaryDatabase, files: Files) {
+  private mutating func open() throws(StorageError) -> State {
     var failure = StorageError(.io, path: path, "the database flushes faster than it can be opened")
+    var damage: (error: StorageError, count: Int)?
     for _ in 0..<Self.openAttempts {
       let before = try files()
       do throws(StorageError) {
-        let database = try SecondaryDatabase(path, family: family)
-        if database.walDirectory == walDirectory, before.logs.isSubset(of: try files().logs) {
-          return (database, before)
+        let database = try SecondaryDatabase(path, family: family, follows: false)
+        if database.walDirectory == walDirectory {
+          try ForeignFileCheck(database, manifest: before.manifest).run()
+          if before.logs.isSubset(of: try files().logs) { return State(database, before) }
         }
         walDirectory = database.walDirectory
       } catch {
-        guard error.code == .io else { throw error }
-        failure = error
-        usleep(10_000)
+        guard [.io, .notFound, .damaged].contains(error.code) else { throw error }
+        // Files that a running owner replaces look damaged too, but only for a moment.
+        if error.code == .damaged {
+          damage = (error, damage?.error == error ? (damage?.count ?? 0) + 1 : 1)
+          if damage?.count == Self.damageConfirmations { throw error }
+        }
+        failure = StorageError(.io, path: error.path, offset: error.offset, error.detail)
+        usleep(error.code == .damaged ? 50_000 : 10_000)
       }
     }
     throw failure
+  }
+
+  /// Refuses a database that was restored or replaced since the last advance.
+  private func requireSameHistory(_ state: State) throws(StorageError) {
+    guard let latest else { return }
+    let remedy = "the keyspace may have the only copy of later writes. To overwrite it, run the command again"
+    if let old = latest.files.identity, let new = state.files.identity, old != new {
+      throw StorageError(.foreign, path: path, "another database has replaced this one; \(remedy)")
+    }
+    // A flush can lower the sequence number, because it drops a put together with its single delete.
+    let hasFlushed =
+      state.files.manifest == latest.files.manifest
+      && state.files.manifestStamp.first ?? 0 > latest.files.manifestStamp.first ?? 0
+    guard state.sequence < latest.sequence, !hasFlushed else { return }
+    throw StorageError(
+      .foreign, path: path,
+      "the database went back from sequence number \(latest.sequence) to \(state.sequence), as after a restore; "
+        + remedy)
   }
 
   private static func stamp(of path: String) -> [Int] {

@@ -98,15 +98,17 @@ package struct ForeignBatch: Sendable {
 }
 
 extension LittleEndianReader {
-  fileprivate mutating func varint() -> Int? {
-    var value = 0
-    for shift in stride(from: 0, to: 35, by: 7) {
+  mutating func varint64() -> UInt64? {
+    var value: UInt64 = 0
+    for shift in stride(from: 0, to: 64, by: 7) {
       guard let byte = u8() else { return nil }
-      value |= Int(byte & 0x7f) << shift
+      value |= UInt64(byte & 0x7f) << shift
       if byte < 0x80 { return value }
     }
     return nil
   }
+
+  fileprivate mutating func varint() -> Int? { varint64().flatMap { $0 <= UInt32.max ? Int($0) : nil } }
 
   fileprivate mutating func string() -> ArraySlice<UInt8>? {
     guard let count = varint() else { return nil }

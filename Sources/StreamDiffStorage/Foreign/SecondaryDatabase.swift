@@ -6,12 +6,15 @@ package final class SecondaryDatabase: @unchecked Sendable {  // RocksDB instanc
   private typealias Visitor = (UnsafeRawBufferPointer, UnsafeRawBufferPointer) -> Bool
 
   package let path: String
+  /// Whether this is a secondary instance, which can catch up. Only a read-only instance reports unreadable tables.
+  let follows: Bool
   private let handle: OpaquePointer?
 
-  init(_ path: String, family: String) throws(StorageError) {
+  init(_ path: String, family: String, follows: Bool) throws(StorageError) {
     var opened: OpaquePointer?
-    try Self.check(streamdiff_secondary_open(path, family, &opened), path)
+    try Self.check(streamdiff_secondary_open(path, family, follows, &opened), path)
     self.path = path
+    self.follows = follows
     handle = opened
   }
 
@@ -21,6 +24,17 @@ package final class SecondaryDatabase: @unchecked Sendable {  // RocksDB instanc
   var sequence: UInt64 { streamdiff_secondary_sequence(handle) }
   var familyID: UInt32 { streamdiff_secondary_family_id(handle) }
   var walDirectory: String { String(cString: streamdiff_secondary_wal_directory(handle)) }
+  var canFollow: Bool { streamdiff_secondary_can_follow(handle) }
+  /// The names of the table files at the time of the open, joined.
+  var tables: String { String(cString: streamdiff_secondary_tables(handle)) }
+  /// The paths of the WAL files that this instance has read, oldest first.
+  var replayedLogs: [String] {
+    var paths: [String] = []
+    while let path = streamdiff_secondary_replayed_log(handle, paths.count) {
+      paths.append(String(cString: path))
+    }
+    return paths
+  }
   /// The names of the column families that are not read, as text.
   package var otherFamilies: String { String(cString: streamdiff_secondary_other_families(handle)) }
 
@@ -47,16 +61,9 @@ package final class SecondaryDatabase: @unchecked Sendable {  // RocksDB instanc
     try Self.check(error, path)
   }
 
-  /// - Throws: `.foreign` for a database that this program cannot read, `.io` if another attempt may succeed.
   private static func check(_ error: UnsafeMutablePointer<CChar>?, _ path: String) throws(StorageError) {
     guard let error else { return }
     defer { free(error) }
-    let text = String(cString: error)
-    guard text.hasPrefix("Invalid argument") || text.hasPrefix("Not implemented") else {
-      throw StorageError(.io, path: path, text)
-    }
-    throw StorageError(
-      .foreign, path: path,
-      "\(text); the column family must exist, and use the default comparator and no custom merge operator")
+    throw StorageError(foreignStatus: String(cString: error), database: path)
   }
 }

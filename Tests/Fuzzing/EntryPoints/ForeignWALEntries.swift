@@ -27,6 +27,23 @@ extension EntryPoints {
       batch.keys.count + batch.deletedRanges.count <= batch.sequences.count,
       "more operations than sequence numbers")
   }
+
+  /// The checks of a whole WAL file and of a MANIFEST.
+  static let rocksDBFile = EntryPoint(
+    "rocksdb-file", shape: .bytes, seeds: { ForeignWALSamples.records + [ForeignWALSamples.manifest] }
+  ) { input, seen in
+    seen.note("\(ForeignManifest(parsing: input).nextFileNumber > 0)")
+    func verdict(_ block: [UInt8]) -> ForeignWALCheck.Verdict {
+      var check = ForeignWALCheck(fileNumber: 7)
+      check.add(block: block)
+      return check.verdict
+    }
+    let start = Array(input.prefix(ForeignWALCheck.blockBytes / 2))
+    seen.note("\(verdict(start) == .complete)")
+    // Type 0 is invalid, and the record at the end belongs to this file whether it is recycled or not.
+    let followed = verdict([UInt8](repeating: 0, count: 7) + start + ForeignWALSamples.records[1])
+    try require(followed == .damaged(offset: 0), "a valid record after an invalid one is \(followed)")
+  }
 }
 
 private enum ForeignWALSamples {
@@ -39,6 +56,9 @@ private enum ForeignWALSamples {
     fragment(1, batch), fragment(5, batch), [0, 0, 0] + fragment(1, []),
     fragment(2, [1, 2]) + fragment(3, batch) + fragment(4, [3]),
   ]
+
+  /// A comparator, the next file number and the last sequence number.
+  static let manifest = fragment(1, [1, 1, 97, 3, 9, 4, 0x80, 1])
 
   private static func fragment(_ type: UInt8, _ payload: [UInt8]) -> [UInt8] {
     let head: [UInt8] = type > 4 ? [type, 7, 0, 0, 0] : [type]

@@ -1,0 +1,104 @@
+import StreamDiffCore
+
+/// Finds the losses that RocksDB does not report when it opens another program's database.
+struct ForeignFileCheck {
+  private static let maximumManifestBytes = 1280 << 20
+  private static let remedy =
+    "restore it, or let the owner open the database to accept the loss of these writes"
+
+  let database: SecondaryDatabase
+  /// The name of the current MANIFEST.
+  let manifest: String
+  private let system = PosixFileSystem()
+
+  init(_ database: SecondaryDatabase, manifest: String) {
+    self.database = database
+    self.manifest = manifest
+  }
+
+  /// - Throws: `.damaged`. A running owner can cause that too, but not again in the same way.
+  func run() throws(StorageError) {
+    try checkNoFileIsMissing()
+    var hasLaterWrites = false
+    for path in database.replayedLogs.reversed() {
+      let (verdict, size) = try inspect(log: path)
+      switch verdict {
+      case .damaged(let offset):
+        throw StorageError(
+          .damaged, path: path, offset: UInt64(offset), "a WAL record is corrupt; \(Self.remedy)")
+      case .torn(let offset) where hasLaterWrites:
+        throw StorageError(
+          .damaged, path: path, offset: UInt64(offset),
+          "this WAL file is cut short, and a later one has writes; \(Self.remedy)")
+      case .torn, .complete: hasLaterWrites = hasLaterWrites || size > 0
+      }
+    }
+  }
+
+  /// The owner deletes a WAL file only after the MANIFEST names the table that replaces it. So the WAL file that was in use at the
+  /// MANIFEST's last record still exists, except in a checkpoint or a restored backup. Those have no later files and no `LOCK`.
+  private func checkNoFileIsMissing() throws(StorageError) {
+    let names = try system.list(database.path)
+    let oldest = ForeignWALTail.list(database.walDirectory).min { $0.key < $1.key }
+    let path = "\(database.path)/\(manifest)"
+    let counters = ForeignManifest(parsing: try system.readFile(path, limit: Self.maximumManifestBytes) ?? [])
+    let next = counters.nextFileNumber
+    if let oldest, oldest.key < next { return }
+    let laterTable = names.filter { $0.hasSuffix(".sst") && Self.number(of: $0) >= next }.min()
+    var hasGap = false
+    if let oldest, let first = try firstSequence(in: oldest.value) {
+      hasGap = first > 0 && first - 1 > counters.lastSequence
+    }
+    // Older versions create their first WAL file just after that record, and then an OPTIONS file. A flush creates a WAL file and
+    // then a table.
+    let mayBeFirstLog = oldest?.key == next
+    if let laterTable, !mayBeFirstLog || hasGap || Self.number(of: laterTable) - next == 1 {
+      throw StorageError(
+        .damaged, path: path,
+        "this file is cut short or older than the table \(laterTable); restore the database from a checkpoint")
+    }
+    if let oldest, hasGap, !mayBeFirstLog {
+      throw StorageError(
+        .damaged, path: oldest.value,
+        "the WAL file before this one is missing, with the writes after sequence number \(counters.lastSequence); "
+          + Self.remedy)
+    }
+    if oldest == nil, names.contains("LOCK") {
+      throw StorageError(
+        .damaged, path: database.walDirectory,
+        "the WAL file (NUMBER.log) with the latest writes is missing; \(Self.remedy)")
+    }
+  }
+
+  /// - Returns: `nil` for an empty or compressed file.
+  private func firstSequence(in log: String) throws(StorageError) -> UInt64? {
+    let start = try read(try system.open(log, .read), at: 0)
+    guard start.count > 11, (1...8).contains(start[6]) else { return nil }
+    var batch = LittleEndianReader(start[(start[6] > 4 ? 11 : 7)...])
+    return batch.u64()
+  }
+
+  private func inspect(log path: String) throws(StorageError) -> (ForeignWALCheck.Verdict, size: Int) {
+    let file = try system.open(path, .read)
+    var check = ForeignWALCheck(fileNumber: Self.number(of: path))
+    var size = 0
+    while true {
+      let block = try read(file, at: size)
+      check.add(block: block)
+      size += block.count
+      if block.count < ForeignWALCheck.blockBytes { return (check.verdict, size) }
+    }
+  }
+
+  private func read(_ file: any File, at offset: Int) throws(StorageError) -> [UInt8] {
+    try [UInt8](unsafeUninitializedCapacity: ForeignWALCheck.blockBytes) {
+      buffer, count throws(StorageError) in
+      let block = UnsafeMutableRawBufferPointer(start: buffer.baseAddress, count: ForeignWALCheck.blockBytes)
+      count = try file.read(into: block, at: UInt64(offset))
+    }
+  }
+
+  private static func number(of path: String) -> UInt64 {
+    UInt64(path.split(separator: "/").last?.prefix { $0 != "." } ?? "") ?? 0
+  }
+}
