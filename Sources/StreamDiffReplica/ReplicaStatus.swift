@@ -372,22 +372,43 @@ public final class ReplicaCounters: Sendable {
     leaderChanges.add(1)
   }
 
-  /// All counters by the names that `Group.Status` reports.
-  public var snapshot: [(name: String, value: UInt64)] {
-    [
-      ("proposals", proposals.value), ("proposals_refused", refusedProposals.value),
-      ("log_syncs", syncs.value), ("log_bytes", loggedBytes.value), ("log_truncations", truncations.value),
-      ("entries_applied", appliedEntries.value), ("operations_applied", appliedOperations.value),
-      ("operations_conflicting", conflicts.value), ("operations_skipped", skippedOperations.value),
-      ("copies_advised", advisedCopies.value), ("leader_changes", leaderChanges.value),
-      ("leadership_transfers", transfers.value),
-      ("sessions_opened", openedSessions.value), ("sessions_forgotten", forgottenSessions.value),
-      ("sessions_refused_expired", expiredRefusals.value),
-      ("sessions_refused_superseded", supersededRefusals.value),
-      ("state_batches", batches.value),
-      ("state_flushes", flushes.value), ("reads_damaged", damagedReads.value),
-      ("scrubbed_bytes", scrubbedBytes.value), ("scrubs", scrubs.value),
-      ("merkle_records_read", merkleRecords.value), ("merkle_nodes_hashed", merkleNodes.value),
-    ]
+  package func report(to report: inout StatusReport) {
+    report.add(.counter("proposals", "Commands proposed for the log."), proposals.value)
+    report.add(
+      .counter("proposals_refused", "Commands refused before they reached the log."), refusedProposals.value)
+    report.add(.counter("log_syncs", "Syncs of the log."), syncs.value)
+    report.add(.counter("log_bytes", "Payload written to the log."), loggedBytes.value)
+    report.add(
+      .counter("log_truncations", "Times that a new leader replaced the end of the log."), truncations.value)
+    report.add(.counter("entries_applied", "Log entries applied to the state."), appliedEntries.value)
+    report.add(.counter("operations_applied", "Operations applied to the state."), appliedOperations.value)
+    report.add(.counter("operations_conflicting", "Operations whose condition failed."), conflicts.value)
+    report.add(
+      .counter("operations_skipped", "Retried operations that were not applied again."),
+      skippedOperations.value)
+    report.add(
+      .counter("copies_advised", "Times that this leader chose a repair instead of sending the log."),
+      advisedCopies.value)
+    report.add(
+      .counter("leader_changes", "Terms in which this replica has seen a leader."), leaderChanges.value)
+    report.add(
+      .counter("leadership_transfers", "Completed leadership transfers away from this replica."),
+      transfers.value)
+    report.add(.counter("sessions_opened", "Write sessions opened or resumed."), openedSessions.value)
+    report.add(.counter("sessions_forgotten", "Write sessions removed."), forgottenSessions.value)
+    report.add(
+      .counter("sessions_refused_expired", "Commands of an expired or unknown session."),
+      expiredRefusals.value)
+    report.add(
+      .counter("sessions_refused_superseded", "Commands from an older connection, or after a gap."),
+      supersededRefusals.value)
+    report.add(.counter("state_batches", "RocksDB write batches."), batches.value)
+    report.add(.counter("state_flushes", "RocksDB flushes."), flushes.value)
+    report.add(.counter("reads_damaged", "Reads that found corrupt data."), damagedReads.value)
+    report.add(.counter("scrubbed_bytes", "Bytes checked by scrubs."), scrubbedBytes.value)
+    report.add(.counter("scrubs", "Completed scrub passes."), scrubs.value)
+    report.add(
+      .counter("merkle_records_read", "Digest records read to refresh Merkle trees."), merkleRecords.value)
+    report.add(.counter("merkle_nodes_hashed", "Merkle nodes hashed."), merkleNodes.value)
   }
 }

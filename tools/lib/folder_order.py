@@ -10,7 +10,7 @@ import re
 # Target -> its folders in order.
 FOLDERS = {
     "Sources/StreamDiffSync": ["Platform", "Layout", "Sync", "Files", "Client", "Transfer"],
-    "Sources/StreamDiffService": ["Replica", "Peers", "Repair", "Snapshots", "Foreign", "Trace", "Mirror", "Migration", "Handlers", "HTTP", "Server"],
+    "Sources/StreamDiffService": ["Replica", "Peers", "Repair", "Snapshots", "Foreign", "Trace", "Mirror", "Migration", "Status", "Handlers", "HTTP", "Server"],
 }
 
 TYPE = re.compile(r"(?<!import )\b(?:class|struct|enum|actor|protocol|typealias)\s+([A-Z]\w*)")

@@ -35,7 +35,7 @@ def promtool(*arguments, stdin=None):
 
 def assert_lint_free(text):
     promtool("check", "metrics", stdin=text)
-    assert re.findall(r"# TYPE (\w+) untyped", text) == [], "describe these in NamedCounters.swift"
+    assert re.findall(r"# TYPE (\w+) untyped", text) == []
 
 
 def test_rule_tests_fire_every_alert():

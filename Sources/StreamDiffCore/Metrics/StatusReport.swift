@@ -1,6 +1,6 @@
 /// The name, type and description of a metric family.
 package struct Metric: Hashable, Sendable {
-  package enum Kind: String, Sendable { case counter, gauge, histogram, untyped }
+  package enum Kind: String, Sendable { case counter, gauge, histogram }
 
   /// Snake case, with seconds or bytes as the unit. Prometheus sees `streamdiff_NAME`, and `_total` after a counter.
   package let name: String
@@ -15,9 +15,6 @@ package struct Metric: Hashable, Sendable {
   }
   package static func histogram(_ name: String, _ help: String) -> Self {
     Self(name: name, kind: .histogram, help: help)
-  }
-  package static func untyped(_ name: String) -> Self {
-    Self(name: name, kind: .untyped, help: "The status counter \(name).")
   }
 }
 

@@ -38,7 +38,8 @@ struct HTTPEndpoints: Sendable {
     // The replica may have closed during the wait.
     if let group = current()?.group {
       let report = sources.report(on: group.replica)
-      return StatusSnapshot(group.status(with: keyspaces ?? []), report, of: group.replica, for: rights)
+      return StatusSnapshot(
+        group.builder.status(with: keyspaces ?? []), report, of: group.replica, for: rights)
     }
     var status = StatusResponse()
     status.role = "starting"

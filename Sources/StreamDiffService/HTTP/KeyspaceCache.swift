@@ -40,7 +40,7 @@ final class KeyspaceCache: Sendable {
       return
     }
     group.replica.refreshedView(of: nil) { [group, state] view in
-      let keyspaces = (try? view.get()).map { group.keyspaces($0, roots: true) }
+      let keyspaces = (try? view.get()).map { group.builder.keyspaces($0, roots: true) }
       let pause = min((start.duration(to: .now) - Self.cheapRefresh) * Self.pauseFactor, Self.longestPause)
       state.update { state in
         state.keyspaces = keyspaces

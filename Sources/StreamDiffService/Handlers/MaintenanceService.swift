@@ -21,14 +21,7 @@ struct MaintenanceService: Sendable {
   // MARK: Drop
 
   @Sendable private func dropKeyspace(_ call: UnaryCall) {
-    Task {
-      do {
-        call.respond(try await drop(DropKeyspaceRequest(decoding: call.request)).encode())
-      } catch {
-        let failure = RPCError(mapping: error)
-        call.fail(failure.status, trailers: failure.trailers)
-      }
-    }
+    call.respondLater { try await drop(DropKeyspaceRequest(decoding: call.request)) }
   }
 
   private func drop(_ request: DropKeyspaceRequest) async throws -> DropKeyspaceResponse {

@@ -23,16 +23,10 @@ struct MemberService: Sendable {
   var router: RPCRouter { RPCRouter([Self.path: .unary(change)]) }
 
   @Sendable private func change(_ call: UnaryCall) {
-    Task {
-      do {
-        let request = try ChangeMembersRequest(decoding: call.request)
-        let (replica, network) = try await member(request)
-        try await carryOut(request, replica, network)
-        call.respond(ByteBuffer())
-      } catch {
-        let failure = RPCError(mapping: error)
-        call.fail(failure.status, trailers: failure.trailers)
-      }
+    call.acknowledgeLater {
+      let request = try ChangeMembersRequest(decoding: call.request)
+      let (replica, network) = try await member(request)
+      try await carryOut(request, replica, network)
     }
   }
 

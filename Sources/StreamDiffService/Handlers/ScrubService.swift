@@ -39,7 +39,7 @@ struct ScrubService: Sendable {
   }
 
   private func run(_ stream: ServerStream) async throws {
-    if let reason = replica.failure ?? replica.withdrawal { throw reason }
+    if let reason = replica.health.readRefusal { throw reason }
     var response = ScrubResponse()
     response.nodeID = replica.raft.id
     try await stream.send(response.encode())

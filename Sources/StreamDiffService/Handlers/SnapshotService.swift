@@ -118,15 +118,3 @@ extension SnapshotResponse {
     return response
   }
 }
-
-extension UnaryCall {
-  /// Answers from a new task, with the result or the error of `body`.
-  func respondLater<Response: WireMessage>(_ body: @escaping @Sendable () async throws -> Response) {
-    Task {
-      do { respond(try await body().encode()) } catch {
-        let failure = RPCError(mapping: error)
-        fail(failure.status, trailers: failure.trailers)
-      }
-    }
-  }
-}

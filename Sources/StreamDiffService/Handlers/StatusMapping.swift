@@ -1,3 +1,4 @@
+import NIOCore
 import StreamDiffCore
 import StreamDiffReplica
 import StreamDiffStorage
@@ -96,5 +97,32 @@ extension ReplicaError {
     if let group { fields.append(HeaderField(Redirect.groupField, group)) }
     if code == .readOnly { fields.append(RPCError.noRetry) }
     return Metadata(fields: fields)
+  }
+}
+
+extension UnaryCall {
+  /// Ends the call with the status and trailers for `error`.
+  func fail(mapping error: any Error) {
+    let failure = RPCError(mapping: error)
+    fail(failure.status, trailers: failure.trailers)
+  }
+
+  /// Answers from a new task, with the result or the error of `body`.
+  func respondLater<Response: WireMessage>(_ body: @escaping @Sendable () async throws -> Response) {
+    Task {
+      do { respond(try await body().encode()) } catch { fail(mapping: error) }
+    }
+  }
+
+  /// Answers from a new task, with an empty message or the error of `body`.
+  func acknowledgeLater(_ body: @escaping @Sendable () async throws -> Void) {
+    Task {
+      do {
+        try await body()
+        respond(ByteBuffer())
+      } catch {
+        fail(mapping: error)
+      }
+    }
   }
 }

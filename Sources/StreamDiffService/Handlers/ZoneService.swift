@@ -14,15 +14,7 @@ struct ZoneService: Sendable {
   var router: RPCRouter { RPCRouter(["/streamdiff.v1.Zones/Drain": .unary(drain)]) }
 
   @Sendable private func drain(_ call: UnaryCall) {
-    Task {
-      do {
-        try await commit(DrainRequest(decoding: call.request))
-        call.respond(ByteBuffer())
-      } catch {
-        let failure = RPCError(mapping: error)
-        call.fail(failure.status, trailers: failure.trailers)
-      }
-    }
+    call.acknowledgeLater { try await commit(DrainRequest(decoding: call.request)) }
   }
 
   private func commit(_ request: DrainRequest) async throws {

@@ -95,7 +95,7 @@ final class MigrationHost: Sendable {
 
   var isLeading: Bool {
     let replica = environment.replica
-    return replica.refusalToLead == nil && replica.withdrawal == nil && replica.failure == nil
+    return replica.refusalToLead == nil && replica.health.readRefusal == nil
   }
 
   /// - Returns: whether to go on.

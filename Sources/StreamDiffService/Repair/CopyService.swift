@@ -48,7 +48,7 @@ struct CopyService: Sendable {
   private func target() async throws -> (marked: MarkedViews.Marked, isJudged: Bool) {
     // A leader that cannot commit anything, since too many members wait for a copy, does not serve: but it has one.
     if replica.outlook.canCommit || replica.raft.role != .leader { try await replica.waitForLeader() }
-    if let withdrawal = replica.withdrawal { throw withdrawal }
+    if let reason = replica.health.readRefusal { throw reason }
     guard replica.canMark else {
       throw GRPCStatus(
         .failedPrecondition, "a member of this group runs a release that cannot compare whole states")

@@ -110,7 +110,7 @@ public final class Replica: Sendable {
     if parts.groupTime(at: .zero) == nil, !parts.hasPeers {
       _ = try? await withDeadline(.now + Self.patience) { [status] in try await status.waitForLeader() }
     }
-    if let reason = status.failure ?? status.withdrawal { throw reason }
+    if let reason = health.readRefusal { throw reason }
     if let refusalToLead { throw refusalToLead }
   }
 
@@ -391,6 +391,9 @@ public final class Replica: Sendable {
 
   /// Why the replica accepts no writes although it serves reads; `nil` while it accepts them.
   public var readOnly: ReplicaError? { parts.readOnly }
+
+  /// What the replica can still do. Cheap enough for every request.
+  var health: ReplicaHealth { ReplicaHealth(status) }
 
   /// Why this process applies no more entries; `nil` while it does.
   var halt: ReplicaError? { status.halt }

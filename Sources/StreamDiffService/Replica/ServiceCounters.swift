@@ -25,16 +25,25 @@ public final class ServiceCounters: Sendable {
 
   public init() {}
 
-  /// The counters with their names in `Group.Status`.
-  public var snapshot: [(name: String, value: UInt64)] {
-    [
-      ("requests_ok_get", get.value), ("requests_ok_put", put.value), ("requests_ok_delete", delete.value),
-      ("requests_ok_scan", scan.value), ("requests_ok_status", status.value),
-      ("requests_ok_push", push.value), ("requests_ok_pull", pull.value),
-      ("copies_taken", copies.value), ("copy_bytes", copyBytes.value),
-      ("watch_events", watchEvents.value), ("watch_collapses", watchCollapses.value),
-      ("watches_out_of_range", watchesOutOfRange.value),
-      ("follower_reads", followerReads.value), ("follower_reads_declined", declinedFollowerReads.value),
+  func report(to report: inout StatusReport) {
+    let calls = [
+      ("get", get), ("put", put), ("delete", delete), ("scan", scan), ("status", status), ("push", push),
+      ("pull", pull),
     ]
+    for (method, count) in calls {
+      report.add(.counter("requests_ok_\(method)", "Successful \(method) calls."), count.value)
+    }
+    report.add(.counter("copies_taken", "Completed repairs of this replica."), copies.value)
+    report.add(.counter("copy_bytes", "Traffic of completed repairs, in both directions."), copyBytes.value)
+    report.add(.counter("watch_events", "Events sent to watchers."), watchEvents.value)
+    report.add(
+      .counter("watch_collapses", "Net effects sent to watchers in place of single events."),
+      watchCollapses.value)
+    report.add(
+      .counter("watches_out_of_range", "Watches that ended with OUT_OF_RANGE."), watchesOutOfRange.value)
+    report.add(.counter("follower_reads", "Linearizable reads served as a follower."), followerReads.value)
+    report.add(
+      .counter("follower_reads_declined", "Linearizable reads that this follower left to the leader."),
+      declinedFollowerReads.value)
   }
 }

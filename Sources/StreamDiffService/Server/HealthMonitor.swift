@@ -95,7 +95,7 @@ final class HealthMonitor: Sendable {
         logger.notice("the disk of the log responds again")
       }
     }
-    guard !state.isStalled, replica.failure == nil else { return false }
+    guard !state.isStalled, !replica.health.hasFailed else { return false }
     // A single server is its own quorum, and still serves reads after its writes have ended.
     guard replica.members != nil else { return true }
     let raft = replica.raft
@@ -108,6 +108,6 @@ final class HealthMonitor: Sendable {
     case .regained: logger.notice("regained the quorum in term \(raft.term.rawValue)")
     case nil: break
     }
-    return state.quorum.hasQuorum && replica.withdrawal == nil && replica.halt == nil
+    return state.quorum.hasQuorum && replica.health.problem == nil
   }
 }

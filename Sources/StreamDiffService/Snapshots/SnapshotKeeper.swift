@@ -99,8 +99,10 @@ final class SnapshotKeeper: Sendable {
     return status
   }
 
-  var counters: [(name: String, value: UInt64)] {
-    [("snapshots_created", createdCount.value), ("snapshots_failed", failedCount.value)]
+  func reportCounters(to report: inout StatusReport) {
+    report.add(
+      .counter("snapshots_created", "Snapshots that this replica has published."), createdCount.value)
+    report.add(.counter("snapshots_failed", "Snapshots that this replica had to undo."), failedCount.value)
   }
 
   /// Why the breaker allows no snapshot now.

@@ -1,4 +1,5 @@
 import Logging
+import StreamDiffCore
 import Synchronization
 
 /// Logs and counts refusals. Anyone who reaches the port can cause them, so the number of lines is limited.
@@ -44,11 +45,14 @@ final class AccessLog: Sendable {
 
   func countCleartextCall() { cleartextCalls.add(1, ordering: .relaxed) }
 
-  var counters: [(name: String, value: UInt64)] {
+  func report(to report: inout StatusReport) {
     let totals = windows.withLock { $0.mapValues(\.total) }
-    return [
-      ("tls_connections_refused", totals[.connection] ?? 0), ("tls_calls_denied", totals[.call] ?? 0),
-      ("tls_cleartext_calls", cleartextCalls.load(ordering: .relaxed)),
-    ]
+    report.add(
+      .counter("tls_connections_refused", "Connections refused or closed by a TLS check."),
+      totals[.connection] ?? 0)
+    report.add(.counter("tls_calls_denied", "Calls that lacked a role."), totals[.call] ?? 0)
+    report.add(
+      .counter("tls_cleartext_calls", "Cleartext calls while TLS is optional."),
+      cleartextCalls.load(ordering: .relaxed))
   }
 }

@@ -1,7 +1,7 @@
 import Glibc
 package import Logging
 import NIOPosix
-import StreamDiffCore
+package import StreamDiffCore
 import Synchronization
 
 /// The current certificate, CAs and roles of a client or a server. The object follows its files as long as it lives.
@@ -153,15 +153,19 @@ package final class TLSCredentials: Sendable {
     return warnings
   }
 
-  package var counters: [(name: String, value: UInt64)] {
+  package func report(to report: inout StatusReport) {
     func secondsLeft(_ certificates: [Certificate]) -> UInt64 {
       UInt64(clamping: certificates.map(\.secondsLeft).min() ?? 0)
     }
-    return [
-      ("tls_certificate_seconds_left", secondsLeft(contexts.chain)),
-      ("tls_ca_seconds_left", secondsLeft(contexts.authorities.certificates)),
-      ("tls_reloads", state.withLock { $0.reloads }),
-    ] + log.counters
+    report.add(
+      .gauge("tls_certificate_seconds_left", "Time until the server's certificate expires."),
+      secondsLeft(contexts.chain))
+    report.add(
+      .gauge("tls_ca_seconds_left", "Time until the first trusted CA expires."),
+      secondsLeft(contexts.authorities.certificates))
+    let reloads = state.withLock { $0.reloads }
+    report.add(.counter("tls_reloads", "Successful reloads of the TLS files."), reloads)
+    log.report(to: &report)
   }
 }
 

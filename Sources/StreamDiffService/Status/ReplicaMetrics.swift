@@ -21,7 +21,7 @@ struct ReplicaMetrics {
     report.add(.gauge("applied_index", "The last applied log entry."), status.applied.rawValue)
     report.add(.gauge("read_only", "1 while this replica refuses writes."), replica.readOnly != nil)
     report.add(
-      .gauge("repairing", "1 while this replica's state is being repaired."), replica.withdrawal != nil)
+      .gauge("repairing", "1 while this replica's state is being repaired."), replica.health.isWithdrawn)
     report.add(
       .gauge("roots_differ", "1 if the last comparison found members with different states."), rootsDiffer)
     report.add(.gauge("sessions_remembered", "Stored write sessions."), replica.store.sessions.records)

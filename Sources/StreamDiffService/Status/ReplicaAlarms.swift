@@ -35,18 +35,19 @@ struct ReplicaAlarms {
       report.alarm(
         .critical, "the disk of the log does not respond", remedy: "Check the device and the kernel log.")
     }
+    let health = replica.health
     if let alarm = replica.alarm {
       report.alarm(
         .critical, alarm,
-        remedy: replica.withdrawal == nil
+        remedy: !health.isWithdrawn
           ? "Compare the members with `streamdiff verify --group`, and list damage with `streamdiff verify --deep`."
           : "Remove the cause. The member keeps trying to repair itself.")
     }
-    if replica.withdrawal != nil {
+    if health.isWithdrawn {
       report.alarm(
         .warning, "node \(status.nodeID.rawValue) is repairing its state and serves no clients",
         remedy: "Keep the other members running until the repair ends.")
-    } else if let reason = replica.failure ?? replica.halt {
+    } else if let reason = health.problem {
       report.alarm(
         .critical, reason.detail, remedy: "Stop the server and run `streamdiff check` on its data directory.")
     } else if let reason = replica.readOnly {

@@ -1,3 +1,4 @@
+import CLinux
 import Glibc
 import StreamDiffCore
 import StreamDiffReplica
@@ -17,7 +18,9 @@ struct ServerMetrics: Sendable {
   private let startTime = time(nil)
 
   func report(to report: inout StatusReport, rpc: RPCServer?, network: PeerNetwork?) {
-    report.add(service.snapshot + replica.snapshot + snapshots.counters)
+    service.report(to: &report)
+    replica.report(to: &report)
+    snapshots.reportCounters(to: &report)
     addProcess(to: &report)
     addTransfers(to: &report)
     addSnapshots(to: &report)
@@ -109,7 +112,7 @@ struct ServerMetrics: Sendable {
   }
 
   private func add(_ tls: TLSCredentials, to report: inout StatusReport) {
-    report.add(tls.counters)
+    tls.report(to: &report)
     for warning in tls.warnings {
       report.alarm(
         .warning, warning,

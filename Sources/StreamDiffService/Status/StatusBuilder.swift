@@ -1,0 +1,117 @@
+import StreamDiffCore
+import StreamDiffReplica
+import StreamDiffStorage
+import StreamDiffWire
+
+/// Describes an open replica, its group and its keyspaces, for `Group.Status` and the HTTP endpoints.
+struct StatusBuilder: Sendable {
+  let replica: Replica
+  /// `nil` for a single server.
+  let zones: ZoneMonitor?
+  /// `nil` for a single server.
+  let replication: ReplicationSessions?
+  let snapshots: SnapshotKeeper
+  let lagClock: LagClock
+  let version: String
+  /// The address that the server listens on.
+  let address: @Sendable () -> String
+  /// The open sessions of clients.
+  let sessions: @Sendable () -> [StatusResponse.SessionStatus]
+
+  var routes: RoutingTable {
+    let alone = MemberWeight(zone: replica.configuration.zone, value: 1)
+    return zones?.table(of: replica)
+      ?? RoutingTable([RoutingTable.Entry(node: replica.raft.id, votes: true, weight: alone)])
+  }
+
+  /// The status without counters and tables. Does not block.
+  func status(with keyspaces: [StatusResponse.KeyspaceStatus]) -> StatusResponse {
+    let raft = replica.raft
+    var response = StatusResponse()
+    response.nodeID = raft.id
+    let isLearner = replica.members?[raft.id]?.votes == false
+    response.role =
+      replica.health.hasFailed ? "failed" : isLearner ? GroupMember.Role.learner.name : "\(raft.role)"
+    response.leader = raft.leader
+    response.term = raft.term
+    response.commit = raft.commit
+    response.applied = replica.applied
+    response.version = version
+    response.group = replica.members.map { "\($0.group)" } ?? ""
+    response.lastTransfer = replica.lastTransfer
+    response.snapshots = snapshots.status
+    response.readOnly = (replica.withdrawal ?? replica.readOnly)?.detail ?? ""
+    response.alarm = replica.alarm ?? (replica.isStalled ? "the disk of the log does not respond" : "")
+    response.keyspaces = keyspaces
+    response.members = members(raft)
+    response.sessions = sessions()
+    if raft.role == .leader, let replication { response.sessions += replication.statuses }
+    let comparison = replica.agreement.withLock { $0 }.lastComparison
+    response.comparedIndex = comparison.index
+    for (index, member) in response.members.enumerated() {
+      response.members[index].agreement = comparison.members[member.nodeID]?.rawValue ?? ""
+    }
+    return response
+  }
+
+  func members(_ raft: RaftCore.Status) -> [StatusResponse.MemberStatus] {
+    let (peers, now) = (raft.role == .leader ? replica.peers : [], replica.now)
+    let group =
+      replica.members?.members.map { (node: $0.node, address: $0.address, role: $0.role.name) } ?? [
+        (node: raft.id, address: address(), role: GroupMember.Role.voter.name)
+      ]
+    let routes = routes
+    let disconnected = replica.disconnectedMembers
+    let timeout = replica.configuration.timers.election * 2
+    return group.map { each in
+      var member = StatusResponse.MemberStatus()
+      (member.nodeID, member.address, member.role) = (each.node, each.address, each.role)
+      member.weight = routes[each.node] ?? MemberWeight()
+      member.isUnreachable = disconnected.contains(each.node)
+      if each.node == raft.id {
+        let condition = replica.health.isWithdrawn ? PeerStatus.Condition.needsCopy.rawValue : "\(raft.role)"
+        (member.match, member.state) = (raft.commit, condition)
+      } else if let peer = peers.first(where: { $0.id == each.node }) {
+        member.match = peer.match
+        member.lag = raft.lastIndex > peer.match ? raft.lastIndex - peer.match : 0
+        // Since the start if it never answered.
+        member.contact = now - (peer.lastContact ?? .zero)
+        member.state = peer.condition(now: now).rawValue
+        member.lagTime = lagClock.lag(behind: peer.match, now: now)
+        if member.contact > timeout { member.isUnreachable = true }
+      }
+      return member
+    }
+  }
+
+  func keyspaces(_ view: StateView, roots: Bool) -> [StatusResponse.KeyspaceStatus] {
+    view.keyspaces.map { keyspace in
+      var status = StatusResponse.KeyspaceStatus()
+      var position: KeyspacePosition?
+      do {
+        if let refusal = replica.refusal(of: keyspace.name) { throw refusal }
+        position = try view.position(of: keyspace)
+      } catch {
+        status.damage = "\(error)"
+      }
+      status.name = keyspace.name.description
+      status.kind = keyspace.kind
+      status.root = roots ? position?.root : nil
+      status.entries = position?.entries ?? 0
+      status.bytes = position?.bytes ?? 0
+      status.index = view.index
+      return status
+    }
+  }
+}
+
+extension GroupMember.Role {
+  /// The role's name in `Group.Status`. Voters that leave when the change under way ends are voters until then.
+  fileprivate var name: String {
+    switch self {
+    case .learner: "learner"
+    case .voter, .stayingVoter: "voter"
+    case .nextVoter: "joining"
+    }
+  }
+}
