@@ -30,12 +30,12 @@ def test_a_thousand_peers_lose_no_write():
 
 
 def test_pushback_cuts_the_peak_of_a_reconnect_storm_to_a_third():
-    storm = ("--peers", 3000, "--storm", 100, "--seconds", 61)
+    storm = ("--peers", 5000, "--storm", 100, "--seconds", 61)
     paced, unpaced = json.loads(fleet(*storm)), json.loads(fleet(*storm, "--no-pushback"))
     assert paced["peak_attempts_per_second"] * 3 <= unpaced["peak_attempts_per_second"]
     assert paced["failed"] <= unpaced["failed"]
-    # In virtual time, the crowd is served at most one longest delay later.
-    assert paced["storm_ms"] <= unpaced["storm_ms"] + 600
+    # In virtual time, a peer loses one longest delay while it waits for the leader, and one for a free transfer.
+    assert paced["storm_ms"] <= unpaced["storm_ms"] + 1200
 
 
 def pushbacks(server, connections, calls):
