@@ -47,7 +47,8 @@ struct AutomaticSnapshots {
     guard replica.readOnly == nil else { return "the replica takes no writes" }
     guard retention(context).allowsAnother else { return SnapshotRetention.Reason.diskSpace.rawValue }
     var reading = SnapshotTrigger.Reading()
-    reading.entries = applied - min(applied, last.index)
+    // A restored log begins far above zero.
+    reading.entries = applied - min(applied, max(last.index, replica.state.base.index))
     reading.loggedBytes = logged - last.loggedBytes
     reading.appliedGap = max(replica.raft.commit, applied) - applied
     reading.stateBytes = files.totalBytes + files.bufferedBytes
