@@ -44,6 +44,7 @@ struct Scan: AsyncParsableCommand {
     let isJSON: Bool
     let isDirectory: Bool
     private var index: LogIndex = .zero
+    private var history: HistoryID?
     private var count = 0
 
     init(isJSON: Bool, isDirectory: Bool) {
@@ -65,6 +66,7 @@ struct Scan: AsyncParsableCommand {
         if !isJSON { text.append(0x0a) }
       }
       index = page.index
+      history = page.history
       Output.write(text)
     }
 
@@ -74,7 +76,9 @@ struct Scan: AsyncParsableCommand {
     }
 
     func finish() {
-      if isJSON { Output.write(Array("],\"count\":\(count),\"index\":\(index.rawValue)}\n".utf8)) }
+      guard isJSON else { return }
+      let origin = history.map { ",\"group_id\":\"\($0.group)\",\"history\":\"\($0)\"" } ?? ""
+      Output.write(Array("],\"count\":\(count),\"index\":\(index.rawValue)\(origin)}\n".utf8))
     }
   }
 }

@@ -11,9 +11,9 @@ struct Watch: AsyncParsableCommand {
 
       The watch reconnects by itself and never skips a change. After --after, a reconnect or slow reading, it prints each \
       changed key once with its latest value and "collapsed":true. It exits with 1 if the keyspace is dropped, or if the \
-      servers no longer have the changes: then run `scan --json`, and watch after its index.
+      servers no longer have the changes or have another history: then run `scan --json`, and watch after its index and history.
 
-      Several lines can have the same index. To resume later, save the index of a --progress line.
+      Several lines can have the same index. To resume later, save the index and the history of a --progress line.
 
       Examples:
         streamdiff watch user/
@@ -27,10 +27,28 @@ struct Watch: AsyncParsableCommand {
   @Option(
     help: ArgumentHelp("Report the changes after this log index. Default: from now on.", valueName: "index"))
   var after: UInt64?
-  @Flag(help: "Also print {\"index\":…,\"progress\":true} at the start, after changes and every second.")
+  @Option(
+    help: ArgumentHelp(
+      "The history that --after belongs to, from `scan --json` or a --progress line, or only a group id. "
+        + "A server that was restored or rolled back then refuses the index.", valueName: "id"),
+    transform: { text in
+      guard let history = HistoryID(text) else {
+        throw ValidationError("it takes GROUP-EPOCH or GROUP, each with 32 hexadecimal digits")
+      }
+      return history
+    })
+  var history: HistoryID?
+  @Flag(
+    help:
+      "Also print {\"index\":…,\"progress\":true,\"history\":…} at the start, after changes and every second."
+  )
   var progress = false
   @Flag(help: "Leave out the values.") var keysOnly = false
   @Argument(help: "Only keys that begin with this.") var prefix = ""
+
+  func validate() throws {
+    guard history == nil || after != nil else { throw ValidationError("--history needs --after") }
+  }
 
   func run() async throws {
     do {
@@ -38,7 +56,7 @@ struct Watch: AsyncParsableCommand {
       try await server.connect(.local).closing { client in
         var kind = try await client.get([0], in: keyspace.name).kind
         try await client.watch(
-          prefix: prefix, in: keyspace.name, after: after.map { LogIndex($0) },
+          prefix: prefix, in: keyspace.name, after: after.map { LogIndex($0) }, history: history,
           keysOnly: keysOnly || kind == .directory
         ) { update in
           kind = update.kind ?? kind
@@ -64,7 +82,10 @@ struct Watch: AsyncParsableCommand {
       if update.isCollapsed { text += ",\"collapsed\":true".utf8 }
       text += "}\n".utf8
     }
-    if progress, !update.hasMore { text += "{\"index\":\(update.index.rawValue),\"progress\":true}\n".utf8 }
+    if progress, !update.hasMore {
+      let origin = update.history.map { ",\"history\":\"\($0)\"" } ?? ""
+      text += "{\"index\":\(update.index.rawValue),\"progress\":true\(origin)}\n".utf8
+    }
     return text
   }
 }

@@ -30,6 +30,13 @@ public struct WatchUpdate: Hashable, Sendable {
   public var kind: KeyspaceKind?
   /// The group whose log the indexes refer to. A server that was never in a group reports the id of its data directory.
   public var group: GroupID?
+  /// The epoch of `reachedIndex`.
+  package var epoch: EpochID?
+
+  /// Save it with `index`, and pass both to a later watch.
+  public var history: HistoryID? { group.map { HistoryID(group: $0, epoch: epoch) } }
+  /// The highest index in the update. While more follows, events are ahead of `index`.
+  package var reachedIndex: LogIndex { max(index, events.last?.index ?? .zero) }
 
   public init(index: LogIndex, events: [WatchEvent] = [], isCollapsed: Bool = false, hasMore: Bool = false) {
     self.index = index

@@ -82,9 +82,11 @@ struct ExportService: Sendable {
       }
       manifest.keyspaces = [keyspace]
     }
+    let writer = ExportWriter(
+      view: view, manifest: manifest, group: await replica.groupID(pool: pool), filter: chosen,
+      pool: background)
     try await withTaskExecutorPreference(background) {
-      try await ExportWriter(view: view, manifest: manifest, filter: chosen, pool: background).write {
-        response in
+      try await writer.write { response in
         // A view of the live state would keep the replica from reopening, after a repair or the first `member add`.
         guard all.kind != .export || StateFiles(of: replica.store) != nil else {
           throw GRPCStatus(.unavailable, "the replica is reopening its state: try again")

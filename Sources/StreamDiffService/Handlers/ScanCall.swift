@@ -28,6 +28,7 @@ struct ScanCall: Sendable {
   private let request: ScanRequest
   private let keyspace: KeyspaceName
   private let read: ReadCall
+  private let group: GroupID?
   private let timeout = IdleTimeout()
 
   private var replica: Replica { service.replica }
@@ -46,6 +47,7 @@ struct ScanCall: Sendable {
     guard request.prefix.count <= Limits.keyBytes, request.after.count <= Limits.keyBytes else {
       throw GRPCStatus(.invalidArgument, "prefix and after are keys of at most \(Limits.keyBytes) bytes")
     }
+    group = await service.replica.groupID(pool: service.pool)
     self.service = service
     self.stream = stream
     self.request = request
@@ -199,6 +201,7 @@ struct ScanCall: Sendable {
   {
     var response = ScanResponse(entries: entries, index: index, kind: kind)
     response.root = root
+    response.history = group.map { HistoryID(group: $0, epoch: replica.store.epoch(at: index)) }
     return response.encode()
   }
 }

@@ -57,9 +57,7 @@ struct WatchService: Sendable {
         "the scan read a migration's store while the group was not following it: scan again when the gate `copy` in "
           + "`streamdiff migrate status` is open")
     }
-    try await checkGroup(request.group)
-    // Zero would not be a position to resume from.
-    try await reach(max(request.after, request.minimumIndex, LogIndex(1)), for: read)
+    try await checkPosition(of: request, for: read)
     let filter = WatchFilter(keyspace: keyspace, prefix: request.prefix, keysOnly: request.keysOnly)
     let watch = ReplicaWatch(replica, filter, pool: background)
     watch.reportsEveryIndex = false
@@ -70,6 +68,31 @@ struct WatchService: Sendable {
       if update.isCollapsed, !update.hasMore { counters.watchCollapses.add(1) }
       try await stream.send(update.encode())
     }
+  }
+
+  /// Checks that the watcher's index is in this replica's past. An epoch proves that on every member; otherwise the group id decides.
+  private func checkPosition(of request: WatchRequest, for read: ReadCall) async throws {
+    if request.epoch == nil { try await checkGroup(request.group) }
+    do {
+      // Zero would not be a position to resume from.
+      try await reach(max(request.reachedIndex, LogIndex(1)), for: read)
+    } catch let status as GRPCStatus where status.code == .outOfRange {
+      try await checkGroup(request.group)
+      throw status
+    }
+    let cause: String
+    switch replica.store.ancestry(of: request.reachedIndex, in: request.epoch) {
+    case .shared: return
+    case .unknown: return try await checkGroup(request.group)
+    case .diverged, .ahead:
+      try await checkGroup(request.group)
+      cause = "is from another history, as after the data directories were put back from an older copy"
+    case .forgotten:
+      cause = "is more than \(EpochHistory.capacity) elections old, so its history cannot be checked"
+    }
+    throw GRPCStatus(
+      .outOfRange,
+      "index \(request.reachedIndex.rawValue) \(cause): scan, then watch after the index of the scan")
   }
 
   /// A single server that has since become a group still accepts the id that it reported before.

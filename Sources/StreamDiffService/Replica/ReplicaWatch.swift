@@ -14,6 +14,12 @@ extension Replica {
     try await ReplicaWatch(self, filter, pool: pool).run(after: index, visit)
   }
 
+  /// The id by which clients know this replica's log.
+  func groupID(pool: ReadPool) async -> GroupID? {
+    if let group = members?.group { return group }
+    return await soleGroupID(pool: pool)
+  }
+
   /// The id that stands for the group of a server that was never in one; `nil` if it cannot be stored.
   func soleGroupID(pool: ReadPool) async -> GroupID? {
     if let known = watches.directoryID.withLock({ $0 }) { return known }
@@ -67,8 +73,7 @@ final class ReplicaWatch {
     defer { hub.unsubscribe(subscription) }
     let applied = replica.store.appliedIndex
     cursor = WatchCursor(after: index ?? applied)
-    group = replica.members?.group
-    if group == nil { group = await replica.soleGroupID(pool: pool) }
+    group = await replica.groupID(pool: pool)
     try checkHealth()
     let isResuming = cursor.index < applied
     if isResuming {
@@ -127,6 +132,7 @@ final class ReplicaWatch {
     var update = update
     update.kind = replica.store.keyspace(named: filter.keyspace)?.kind
     update.group = group
+    update.epoch = replica.store.epoch(at: update.reachedIndex)
     try await visit(update)
     hasReserved = false
     lastSent = replica.now

@@ -12,7 +12,7 @@ struct ExportWriter {
   let view: StateView
   /// The keyspaces to export, as they are in `view`.
   let manifest: SnapshotManifest
-  var group: GroupID?
+  let group: GroupID?
   let filter: ExportFilter?
   let pool: ReadPool
 

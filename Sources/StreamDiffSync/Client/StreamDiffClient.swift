@@ -138,6 +138,8 @@ public final class StreamDiffClient: Sendable {
     public let kind: KeyspaceKind?
     /// The applied index of the view, the same on every page.
     public let index: LogIndex
+    /// Pass it to `watch` with `index`. It is `nil` if the server's release does not report it.
+    public let history: HistoryID?
   }
 
   /// Reads all entries with `prefix`, and hands them to `visit` page by page.
@@ -155,7 +157,8 @@ public final class StreamDiffClient: Sendable {
       try await reader.run { response in
         try checkSnapshot(of: response.index)
         let entries = response.entries.map { (key: $0.key, value: $0.value) }
-        try visit(Page(entries: entries, kind: response.kind, index: response.index))
+        try visit(
+          Page(entries: entries, kind: response.kind, index: response.index, history: response.history))
       }
     } catch {
       throw ClientFailure(error)
@@ -196,7 +199,10 @@ public final class StreamDiffClient: Sendable {
       return try await connection.run(
         progress: { options.resumeState.progress },
         classify: { ServerFailure($0) ?? (ClientFailure($0).isTransient ? .broken : nil) }
-      ) { rpc in try await run(SyncClient(rpc, pool: pool)) }
+      ) { rpc in
+        try await FollowedHistory.current?.check(on: rpc)
+        return try await run(SyncClient(rpc, pool: pool))
+      }
     } catch {
       throw ClientFailure(error)
     }

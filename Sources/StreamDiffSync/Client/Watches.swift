@@ -14,10 +14,31 @@ extension StreamDiffClient {
     prefix: [UInt8] = [], in keyspace: KeyspaceName = .default, after index: LogIndex? = nil,
     keysOnly: Bool = false, _ visit: nonisolated(nonsending) (WatchUpdate) async throws -> Void
   ) async throws(ClientFailure) {
+    try await watch(prefix: prefix, in: keyspace, after: index, history: nil, keysOnly: keysOnly, visit)
+  }
+
+  /// Watches after an index that belongs to `history`. A server that was restored or rolled back to before that index refuses.
+  /// - Parameter history: of the page or the update that `index` came from. It has no effect without an index.
+  /// - Throws: the reason `.historyLost` if the caller has to scan again, or `.keyspaceDropped`.
+  public nonisolated(nonsending) func watch(
+    prefix: [UInt8] = [], in keyspace: KeyspaceName = .default, after index: LogIndex?, history: HistoryID?,
+    keysOnly: Bool = false, _ visit: nonisolated(nonsending) (WatchUpdate) async throws -> Void
+  ) async throws(ClientFailure) {
     // Zero means "now" on the wire. The first entry of a log never changes a key.
     var request = WatchRequest(
       keyspace: keyspace.description, prefix: prefix, after: index.map { max($0, LogIndex(1)) } ?? .zero,
       keysOnly: keysOnly)
+    if index != nil {
+      request.group = history?.group
+      request.epoch = history?.epoch
+    }
+    try await watch(request, visit)
+  }
+
+  nonisolated(nonsending) func watch(
+    _ start: WatchRequest, _ visit: nonisolated(nonsending) (WatchUpdate) async throws -> Void
+  ) async throws(ClientFailure) {
+    var request = start
     var hasBegun = false
     var backoff = Backoff.resume
     while true {
@@ -33,9 +54,7 @@ extension StreamDiffClient {
           try Task.checkCancellation()
           try await visit(update)
           isVisiting = false
-          request.after = update.index
-          request.group = update.group ?? request.group
-          request.minimumIndex = max(request.minimumIndex, update.events.last?.index ?? .zero)
+          request.advance(past: update)
           update = try await Self.nextUpdate(of: stream)
         }
       } catch {
@@ -58,12 +77,16 @@ extension StreamDiffClient {
       alternatives -= 1
       return alternatives >= 0 ? .unavailable : nil
     }
-    return try await connection.run(classify: classify) { rpc in
-      let stream = try await rpc.open(Self.path("KeyValue/Watch"))
-      // If the call has already ended, `next` throws the reason.
-      try? await stream.sendLast(request.encode())
-      return (stream, try await IdleTimeout.run(on: stream) { try await Self.nextUpdate(of: stream) })
-    }
+    return try await connection.run(classify: classify) { try await Self.openWatch(request, on: $0) }
+  }
+
+  static func openWatch(_ request: WatchRequest, on rpc: RPCClient) async throws -> (
+    ClientStream, WatchUpdate
+  ) {
+    let stream = try await rpc.open(path("KeyValue/Watch"))
+    // If the call has already ended, `next` throws the reason.
+    try? await stream.sendLast(request.encode())
+    return (stream, try await IdleTimeout.run(on: stream) { try await nextUpdate(of: stream) })
   }
 
   /// Has no timeout, because computing a net effect may take long. The connection's keepalive detects a lost server.

@@ -4,7 +4,8 @@ import StreamDiffTransport
 extension StreamDiffClient {
   /// Pulls now and after every change of the keyspace, until the task is cancelled. Once the first round has succeeded, it waits
   /// for unreachable servers. The deletion guard applies to each round.
-  /// - Throws: the errors of `pull`, or the reason `.keyspaceDropped`.
+  /// - Throws: the errors of `pull`, the reason `.keyspaceDropped`, or the reason `.historyLost` if the server was restored
+  ///   or rolled back. Calling it again accepts the server's content.
   public func follow(
     _ keyspace: KeyspaceName = .default, to destination: String, options: PullOptions = PullOptions(),
     onWarning: @escaping @Sendable (String) -> Void = { _ in },
@@ -23,8 +24,8 @@ package struct PullFollower: Sendable {
   private static let longestDelay = Duration.milliseconds(500)
 
   private let client: StreamDiffClient
-  private let keyspace: KeyspaceName
   private let warn: @Sendable (String) -> Void
+  private let history: FollowedHistory
   /// Counts the reasons for a round.
   private let changes = AsyncCondition(0)
 
@@ -32,7 +33,7 @@ package struct PullFollower: Sendable {
     _ client: StreamDiffClient, _ keyspace: KeyspaceName, warn: @escaping @Sendable (String) -> Void
   ) {
     self.client = client
-    self.keyspace = keyspace
+    history = FollowedHistory(of: keyspace)
     self.warn = warn
   }
 
@@ -42,7 +43,7 @@ package struct PullFollower: Sendable {
       try await withThrowingTaskGroup(of: Void.self) { group in
         defer { group.cancelAll() }
         group.addTask { try await watch() }
-        group.addTask { try await pull(round) }
+        group.addTask { try await FollowedHistory.$current.withValue(history) { try await pull(round) } }
         try await group.next()
       }
     } catch {
@@ -56,7 +57,8 @@ package struct PullFollower: Sendable {
     while true {
       var isFirst = true
       do throws(ClientFailure) {
-        try await client.watch(in: keyspace, keysOnly: true) { update in
+        try await client.watch(history.request) { update in
+          history.note(update)
           // Pieces arrive before the record that makes them visible.
           if isFirst
             || update.events.contains(where: { update.kind != .directory || DirectoryKey.isRecord($0.key) })
@@ -67,6 +69,7 @@ package struct PullFollower: Sendable {
           outage.succeeded()
         }
       } catch {
+        if error.reason == .historyLost, isFirst { throw history.refusal }
         if error.reason != .historyLost { try await outage.wait(after: error) }
       }
     }

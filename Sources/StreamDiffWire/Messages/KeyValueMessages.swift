@@ -267,6 +267,8 @@ public struct ScanResponse: WireMessage {
   public var kind: KeyspaceKind?
   /// The root of the entire keyspace in the read view; `nil` if the scan cannot be resumed.
   package var root: Digest?
+  /// The history that `index` belongs to.
+  package var history: HistoryID?
 
   public init(entries: [Entry], index: LogIndex, kind: KeyspaceKind?) {
     (self.entries, self.index, self.kind) = (entries, index, kind)
@@ -284,6 +286,12 @@ public struct ScanResponse: WireMessage {
         },
         index: LogIndex(message.index), kind: KeyspaceKind(message.kind))
       response.root = try ProtoCoding.digest(message.root, "root")
+      if message.group_id.len > 0 {
+        response.history = HistoryID(group: try ProtoCoding.randomID(message.group_id, "group_id"))
+      }
+      if message.epoch.len > 0 {
+        response.history?.epoch = try ProtoCoding.randomID(message.epoch, "epoch") as EpochID
+      }
       return response
     }
   }
@@ -298,6 +306,8 @@ public struct ScanResponse: WireMessage {
       $0.index = index.rawValue
       $0.kind = .init(kind)
       $0.root = $1.bytes(root?.bytes ?? [])
+      $0.group_id = $1.bytes(history?.group.bytes ?? [])
+      $0.epoch = $1.bytes(history?.epoch?.bytes ?? [])
     }
   }
 }

@@ -14,12 +14,26 @@ public struct WatchRequest: WireMessage {
   public var group: GroupID?
   /// The member must have applied this entry, so that the watcher never sees an older value after a newer one.
   public var minimumIndex = LogIndex.zero
+  /// The epoch of `reachedIndex`; `nil` accepts any.
+  package var epoch: EpochID?
+
+  /// The highest index that the watcher has seen.
+  package var reachedIndex: LogIndex { max(after, minimumIndex) }
 
   public init(keyspace: String = "", prefix: [UInt8] = [], after: LogIndex = .zero, keysOnly: Bool = false) {
     self.keyspace = keyspace
     self.prefix = prefix
     self.after = after
     self.keysOnly = keysOnly
+  }
+
+  /// Makes the request resume after an update.
+  package mutating func advance(past update: WatchUpdate) {
+    // A resumed watch starts below the events that it has already reported, possibly in an earlier epoch.
+    if update.reachedIndex >= reachedIndex { epoch = update.epoch }
+    group = update.group ?? group
+    after = update.index
+    minimumIndex = max(minimumIndex, update.reachedIndex)
   }
 
   public init(decoding bytes: ByteBuffer) throws(WireError) {
@@ -29,6 +43,7 @@ public struct WatchRequest: WireMessage {
         after: try ProtoCoding.index(message.after_index, "after_index"), keysOnly: message.keys_only != 0)
       request.minimumIndex = try ProtoCoding.index(message.min_index, "min_index")
       if message.group_id.len > 0 { request.group = try ProtoCoding.randomID(message.group_id, "group_id") }
+      if message.epoch.len > 0 { request.epoch = try ProtoCoding.randomID(message.epoch, "epoch") }
       return request
     }
   }
@@ -41,6 +56,7 @@ public struct WatchRequest: WireMessage {
       $0.keys_only = keysOnly ? 1 : 0
       $0.group_id = $1.bytes(group?.bytes ?? [])
       $0.min_index = minimumIndex.rawValue
+      $0.epoch = $1.bytes(epoch?.bytes ?? [])
     }
   }
 }
@@ -63,6 +79,7 @@ extension WatchUpdate: WireMessage {
       }
       update.kind = KeyspaceKind(message.kind)
       if message.group_id.len > 0 { update.group = try ProtoCoding.randomID(message.group_id, "group_id") }
+      if message.epoch.len > 0 { update.epoch = try ProtoCoding.randomID(message.epoch, "epoch") }
       return update
     }
   }
@@ -80,6 +97,7 @@ extension WatchUpdate: WireMessage {
       $0.collapsed = isCollapsed ? 1 : 0
       $0.more = hasMore ? 1 : 0
       $0.kind = .init(kind)
+      $0.epoch = $1.bytes(epoch?.bytes ?? [])
       $0.group_id = $1.bytes(group?.bytes ?? [])
     }
   }

@@ -1075,7 +1075,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__scan_request__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__scan_request__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__scan_response__field_descriptors[4] =
+static const ProtobufCFieldDescriptor streamdiff__v1__scan_response__field_descriptors[6] =
 {
   {
     "entries",
@@ -1125,9 +1125,35 @@ static const ProtobufCFieldDescriptor streamdiff__v1__scan_response__field_descr
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "group_id",
+    5,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BYTES,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__ScanResponse, group_id),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "epoch",
+    6,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BYTES,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__ScanResponse, epoch),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__scan_response__field_indices_by_name[] = {
   0,   /* field[0] = entries */
+  5,   /* field[5] = epoch */
+  4,   /* field[4] = group_id */
   1,   /* field[1] = index */
   2,   /* field[2] = kind */
   3,   /* field[3] = root */
@@ -1135,7 +1161,7 @@ static const unsigned streamdiff__v1__scan_response__field_indices_by_name[] = {
 static const ProtobufCIntRange streamdiff__v1__scan_response__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 4 }
+  { 0, 6 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__scan_response__descriptor =
 {
@@ -1145,7 +1171,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__scan_response__descriptor =
   "Streamdiff__V1__ScanResponse",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__ScanResponse),
-  4,
+  6,
   streamdiff__v1__scan_response__field_descriptors,
   streamdiff__v1__scan_response__field_indices_by_name,
   1,  streamdiff__v1__scan_response__number_ranges,
@@ -1203,7 +1229,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__scan_entry__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__scan_entry__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__watch_request__field_descriptors[6] =
+static const ProtobufCFieldDescriptor streamdiff__v1__watch_request__field_descriptors[7] =
 {
   {
     "keyspace",
@@ -1277,9 +1303,22 @@ static const ProtobufCFieldDescriptor streamdiff__v1__watch_request__field_descr
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "epoch",
+    7,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BYTES,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__WatchRequest, epoch),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__watch_request__field_indices_by_name[] = {
   2,   /* field[2] = after_index */
+  6,   /* field[6] = epoch */
   4,   /* field[4] = group_id */
   3,   /* field[3] = keys_only */
   0,   /* field[0] = keyspace */
@@ -1289,7 +1328,7 @@ static const unsigned streamdiff__v1__watch_request__field_indices_by_name[] = {
 static const ProtobufCIntRange streamdiff__v1__watch_request__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 6 }
+  { 0, 7 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__watch_request__descriptor =
 {
@@ -1299,14 +1338,14 @@ const ProtobufCMessageDescriptor streamdiff__v1__watch_request__descriptor =
   "Streamdiff__V1__WatchRequest",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__WatchRequest),
-  6,
+  7,
   streamdiff__v1__watch_request__field_descriptors,
   streamdiff__v1__watch_request__field_indices_by_name,
   1,  streamdiff__v1__watch_request__number_ranges,
   (ProtobufCMessageInit) streamdiff__v1__watch_request__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__watch_response__field_descriptors[6] =
+static const ProtobufCFieldDescriptor streamdiff__v1__watch_response__field_descriptors[7] =
 {
   {
     "index",
@@ -1380,9 +1419,22 @@ static const ProtobufCFieldDescriptor streamdiff__v1__watch_response__field_desc
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "epoch",
+    7,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BYTES,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__WatchResponse, epoch),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__watch_response__field_indices_by_name[] = {
   2,   /* field[2] = collapsed */
+  6,   /* field[6] = epoch */
   1,   /* field[1] = events */
   5,   /* field[5] = group_id */
   0,   /* field[0] = index */
@@ -1392,7 +1444,7 @@ static const unsigned streamdiff__v1__watch_response__field_indices_by_name[] = 
 static const ProtobufCIntRange streamdiff__v1__watch_response__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 6 }
+  { 0, 7 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__watch_response__descriptor =
 {
@@ -1402,7 +1454,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__watch_response__descriptor =
   "Streamdiff__V1__WatchResponse",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__WatchResponse),
-  6,
+  7,
   streamdiff__v1__watch_response__field_descriptors,
   streamdiff__v1__watch_response__field_indices_by_name,
   1,  streamdiff__v1__watch_response__number_ranges,

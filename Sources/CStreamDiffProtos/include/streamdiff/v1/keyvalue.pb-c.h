@@ -209,10 +209,15 @@ struct  Streamdiff__V1__ScanResponse
    * of the entire keyspace in the view (32 bytes), the same on every page
    */
   ProtobufCBinaryData root;
+  /*
+   * as in WatchResponse; send both with `index` in a WatchRequest
+   */
+  ProtobufCBinaryData group_id;
+  ProtobufCBinaryData epoch;
 };
 #define STREAMDIFF__V1__SCAN_RESPONSE__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__scan_response__descriptor) \
-    , 0,NULL, 0, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED, {0,NULL} }
+    , 0,NULL, 0, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED, {0,NULL}, {0,NULL}, {0,NULL} }
 
 
 struct  Streamdiff__V1__ScanEntry
@@ -231,7 +236,8 @@ struct  Streamdiff__V1__ScanEntry
  * starting index; further ones without events report progress about once a second. A watch ends with:
  *   UNAVAILABLE, CANCELLED,  resume on any member after the index of the last response
  *   RESOURCE_EXHAUSTED
- *   OUT_OF_RANGE             the changes are no longer known: scan, then watch after the index of the scan
+ *   OUT_OF_RANGE             the changes are no longer known, or the index is from another history: scan, then
+ *                            watch after the index of the scan
  *   NOT_FOUND                the keyspace was dropped
  */
 struct  Streamdiff__V1__WatchRequest
@@ -248,17 +254,21 @@ struct  Streamdiff__V1__WatchRequest
   uint64_t after_index;
   protobuf_c_boolean keys_only;
   /*
-   * of an earlier response; another group answers OUT_OF_RANGE
+   * of that scan or response; another group answers OUT_OF_RANGE
    */
   ProtobufCBinaryData group_id;
   /*
    * of the last event received, so that a lagging member sends no older value
    */
   uint64_t min_index;
+  /*
+   * of the response with the higher of the two indexes; a rolled-back group answers OUT_OF_RANGE
+   */
+  ProtobufCBinaryData epoch;
 };
 #define STREAMDIFF__V1__WATCH_REQUEST__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__watch_request__descriptor) \
-    , (char *)protobuf_c_empty_string, {0,NULL}, 0, 0, {0,NULL}, 0 }
+    , (char *)protobuf_c_empty_string, {0,NULL}, 0, 0, {0,NULL}, 0, {0,NULL} }
 
 
 /*
@@ -286,10 +296,14 @@ struct  Streamdiff__V1__WatchResponse
    * 16 bytes that identify the log which the indexes refer to
    */
   ProtobufCBinaryData group_id;
+  /*
+   * 16 bytes that identify the leadership at the highest index in this response; may be empty
+   */
+  ProtobufCBinaryData epoch;
 };
 #define STREAMDIFF__V1__WATCH_RESPONSE__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__watch_response__descriptor) \
-    , 0, 0,NULL, 0, 0, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED, {0,NULL} }
+    , 0, 0,NULL, 0, 0, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED, {0,NULL}, {0,NULL} }
 
 
 struct  Streamdiff__V1__WatchEvent

@@ -1,0 +1,46 @@
+import StreamDiffCore
+import StreamDiffTransport
+import StreamDiffWire
+import Synchronization
+
+/// The latest index and history that a continuous pull has seen. The pull stops at a server that does not have them in its past,
+/// because the destination may then be the only copy of what that server has lost.
+final class FollowedHistory: Sendable {
+  /// Sync sessions of this task check each connection first. The watch alone may notice too late, since it reconnects separately.
+  @TaskLocal static var current: FollowedHistory?
+
+  private let seen: Mutex<WatchRequest>
+
+  init(of keyspace: KeyspaceName) {
+    seen = Mutex(WatchRequest(keyspace: keyspace.description, keysOnly: true))
+  }
+
+  /// A watch from now on. It needs no log, so a server answers OUT_OF_RANGE only if it cannot confirm the history.
+  var request: WatchRequest {
+    var request = seen.withLock { $0 }
+    request.after = .zero
+    return request
+  }
+
+  func note(_ update: WatchUpdate) { seen.withLock { $0.advance(past: update) } }
+
+  func check(on rpc: RPCClient) async throws {
+    do {
+      let (stream, update) = try await StreamDiffClient.openWatch(request, on: rpc)
+      stream.cancel()
+      note(update)
+    } catch RPCError.status(let status, _) where status.code == .outOfRange {
+      throw refusal
+    } catch RPCError.status(let status, _) where status.code == .unimplemented {
+      // A member of release 0.1.0 serves pulls but no watches.
+    }
+  }
+
+  var refusal: ClientFailure {
+    ClientFailure(
+      .refused,
+      "the server does not continue the history that this pull has followed to index \(request.minimumIndex.rawValue): "
+        + "it may have been restored, rolled back or replaced. The destination may hold newer data and stays as it is: "
+        + "save or push that, then start the pull again to accept the server's content", reason: .historyLost)
+  }
+}
