@@ -224,7 +224,7 @@ final class ReplicaWatch {
   /// A replica that no longer follows its group ends its watches, since progress messages would hide that.
   private func checkHealth() throws {
     try Task.checkCancellation()
-    if let reason = replica.failure ?? replica.withdrawal ?? replica.halt {
+    if let reason = replica.health.problem {
       throw GRPCStatus(.unavailable, reason.detail)
     }
     guard replica.hasOtherVoters else { return }

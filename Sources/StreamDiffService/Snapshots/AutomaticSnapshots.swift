@@ -122,7 +122,7 @@ struct AutomaticSnapshots {
   /// Refreshing the trees has a cost, so it happens only after a start and after a compaction of deleted entries.
   private mutating func measureKeyspaces(of replica: Replica) {
     // The state of a replica under repair says nothing about what the group has deleted.
-    guard replica.withdrawal == nil else {
+    guard !replica.health.isWithdrawn else {
       compactions = nil
       return
     }
