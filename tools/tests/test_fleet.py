@@ -18,7 +18,8 @@ def fleet(*flags, code=0):
 
 
 def test_a_thousand_peers_lose_no_write():
-    report = json.loads(fleet("--peers", 1000, "--writers", 50, "--storm", 100))
+    # With pushback, so few peers would not reach the limit of transfers.
+    report = json.loads(fleet("--peers", 1000, "--writers", 50, "--storm", 100, "--no-pushback"))
     # A client gives up after 30 s of silence, so a peer that connects as its partition begins may fail.
     assert report["failed"] <= 3
     assert report["pushes"] + report["pulls"] + report["handshakes_fuzzed"] + report["failed"] == 2000
@@ -34,6 +35,7 @@ def test_pushback_cuts_the_peak_of_a_reconnect_storm_to_a_third():
     paced, unpaced = json.loads(fleet(*storm)), json.loads(fleet(*storm, "--no-pushback"))
     assert paced["peak_attempts_per_second"] * 3 <= unpaced["peak_attempts_per_second"]
     assert paced["failed"] <= unpaced["failed"]
+    assert paced["attempts_over_limit"] > 0 and paced["writes_verified"] == paced["pushes"] > 0
     # In virtual time, a peer loses one longest delay while it waits for the leader, and one for a free transfer.
     assert paced["storm_ms"] <= unpaced["storm_ms"] + 1200
 
