@@ -35,7 +35,7 @@ struct FollowerReadGate: Sendable {
   }
 
   private func canServe(_ read: ReadCall?) -> Bool {
-    guard replica.failure == nil, replica.halt == nil, replica.withdrawal == nil else { return false }
+    guard replica.health.problem == nil else { return false }
     guard let read else { return true }
     return read.route(on: .follower, read.migration(in: replica.store.controls)) != .leader
   }

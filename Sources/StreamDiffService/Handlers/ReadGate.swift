@@ -101,7 +101,7 @@ final class ReadGate: Sendable {
     let view: StateView = try await withCheckedThrowingContinuation { continuation in
       replica.refreshedView(of: read.keyspace) { continuation.resume(with: $0) }
     }
-    if let reason = replica.withdrawal { throw reason }
+    if let reason = replica.health.readRefusal { throw reason }
     return view
   }
 
@@ -117,7 +117,7 @@ final class ReadGate: Sendable {
   }
 
   private var unconfirmedState: ReadPolicy.ReplicaState {
-    replica.withdrawal == nil ? .unconfirmed : .withdrawn
+    replica.health.readRefusal == nil ? .unconfirmed : .withdrawn
   }
 
   private func decide(
@@ -144,7 +144,8 @@ final class ReadGate: Sendable {
       let remedy = read.kind == .watch ? "watch after its index" : "pull it"
       return GRPCStatus(.invalidArgument, "a snapshot does not change: \(remedy) instead")
     case .withdrawn:
-      return replica.withdrawal ?? ReplicaError(.unavailable, "this member needs a repair: try another one")
+      return replica.health.readRefusal
+        ?? ReplicaError(.unavailable, "this member needs a repair: try another one")
     case .suspended, .moved:
       let name = read.keyspace ?? .default
       return migration?.refusal(ofCallsTo: name) ?? RPCError(suspendedCopyOf: name)

@@ -395,9 +395,6 @@ public final class Replica: Sendable {
   /// What the replica can still do. Cheap enough for every request.
   var health: ReplicaHealth { ReplicaHealth(status) }
 
-  /// Why this process applies no more entries; `nil` while it does.
-  var halt: ReplicaError? { status.halt }
-
   /// Why the replica no longer serves; `nil` while it does.
   public var failure: ReplicaError? { status.failure }
   public func whenFailed(_ listener: @escaping @Sendable (ReplicaError) -> Void) {
