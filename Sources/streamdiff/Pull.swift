@@ -52,6 +52,7 @@ struct Pull: AsyncParsableCommand {
     @Flag(help: "Allow deletion of more than half of DEST.") var deleteAnyway = false
     @Flag(help: "Only list what would be written and deleted.") var dryRun = false
     @Flag(help: "Keep running, and pull again after every change.") var follow = false
+    @OptionGroup var massDeletion: MassDeletionOptions
     @Option(
       parsing: .singleValue,
       help: ArgumentHelp("Skip paths that match. Repeatable.", valueName: "glob"))
@@ -66,6 +67,7 @@ struct Pull: AsyncParsableCommand {
       throw ValidationError(
         "--follow cannot be used with --dry-run, --at or standard output; see `streamdiff watch`")
     }
+    try flags.massDeletion.validate(follows: flags.follow, deletesAnyway: flags.deleteAnyway)
     guard flags.trace == nil else {
       throw ValidationError(
         "--trace: in a pull the server decides; use its `serve --trace DIR`")
@@ -86,6 +88,7 @@ struct Pull: AsyncParsableCommand {
       options.keyField = flags.output.key
       options.cache.readsEverything = flags.checksum
       options.requestedSettings = tunables.given
+      if flags.follow { options.deletionTally = flags.massDeletion.makeTally() }
       let location = try store.location(dest, server)
       let observer = TerminalObserver(showsProgress: !server.json, handlesSignals: !flags.follow)
       let pull = { @Sendable [options] (client: StreamDiffClient) in

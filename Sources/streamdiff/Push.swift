@@ -64,6 +64,7 @@ struct Push: AsyncParsableCommand {
     var wait = TimeSpan(.seconds(600))
     @Flag(help: "Only report what would be sent and deleted.") var dryRun = false
     @Flag(help: "With rocksdb:DIR, keep running and send every change.") var follow = false
+    @OptionGroup var massDeletion: MassDeletionOptions
     @Option(
       parsing: .singleValue,
       help: ArgumentHelp("Skip paths that match, on both sides. Repeatable.", valueName: "glob"))
@@ -79,6 +80,7 @@ struct Push: AsyncParsableCommand {
     if flags.follow, flags.dryRun || source.rocksDBDirectory == nil {
       throw ValidationError("--follow needs the SOURCE rocksdb:DIR, and cannot be used with --dry-run")
     }
+    try flags.massDeletion.validate(follows: flags.follow, deletesAnyway: flags.deleteAnyway)
     if let name = flags.fromKeyspace, KeyspaceName(name) == nil {
       throw ValidationError("'\(name)' is not a keyspace name")
     }
@@ -122,6 +124,7 @@ struct Push: AsyncParsableCommand {
     options.wait = flags.wait.duration
     options.settings = try tunables.settings()
     options.trace = trace
+    if flags.follow { options.deletionTally = flags.massDeletion.makeTally() }
     let followed = try (flags.follow ? source.rocksDBDirectory : nil).map(store.rocksDB)
     let location = try followed.map { TransferLocation.external($0) } ?? store.location(source, server)
     return try await server.client().closing {

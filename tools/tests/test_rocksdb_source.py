@@ -146,6 +146,23 @@ def test_writes_that_the_wal_lacks_arrive_and_deletions_stay_guarded(writer, ser
         assert scan(server) == before
 
 
+@pytest.mark.parametrize("flags", [(), ("--stop-on-mass-deletion",)], ids=["warns", "stops"])
+def test_follow_counts_deletions_across_rounds(writer, server, tmp_path, flags):
+    writer.start()
+    writer.fill(40)
+    with BackgroundCommand(tmp_path, "push", writer.source, "--follow", *flags, server=server) as push:
+        for first_kept in (8, 16, 24):
+            await_equal(push, writer, server)
+            before = dict(writer.content)
+            writer(f"range 0000 {first_kept:04d}", "write")
+        if flags:
+            assert push.process.wait(90) == 5
+            assert scan(server) == before
+        else:
+            await_equal(push, writer, server)
+    assert "lost 24 of 40 entries" in push.stderr.read_text()
+
+
 def test_one_push_selects_keys_lists_large_ones_and_leaves_the_directory_alone(writer, server):
     writer.start()
     writer("put a/1 flushed", "write", "flush", "put a/2 logged", "put a/x 1", "put b 1", "other o 1")

@@ -1,24 +1,42 @@
-/// Stops a migration from copying a wipe that spared its guard key, such as `etcdctl del --prefix`.
+/// Detects a wipe that reaches a migration or a continuous copy in many small steps, such as a script that deletes key by key.
 package struct MassDeletionGuard: Sendable {
-  /// Deletions within this time add up, since a script deletes keys in many requests.
-  private static let window = Duration.seconds(60)
+  package struct Loss: Hashable, Sendable {
+    package let deleted: Int
+    /// The most entries that there were within the window.
+    package let peak: Int
+  }
 
-  private var start: Duration?
-  private var deleted = 0
-  private var peak = 0
+  private struct Interval {
+    let start: Duration
+    var deleted = 0
+    var peak = 0
+  }
 
-  package init() {}
+  /// The window slides in this many steps, which bounds the memory.
+  private static let steps = 60
 
-  /// Refuses when direct deletions have taken more than half of the keys: ten or more, or all of at least two.
-  /// Keys that are created at the same rate, as in a queue, make up for them.
+  /// Deletions within this time add up.
+  package let window: Duration
+  private var intervals: [Interval] = []
+
+  package init(window: Duration = .seconds(60)) { self.window = window }
+
   package mutating func allows(deleting count: Int, leaving remaining: Int, now: Duration) -> Bool {
-    if start.map({ now - $0 > Self.window }) ?? true {
-      self = Self()
-      start = now
-    }
-    deleted += count
-    peak = max(peak, count + remaining)
-    let lost = min(deleted, peak - remaining)
-    return lost <= remaining || lost < (remaining == 0 ? 2 : 10)
+    loss(deleting: count, leaving: remaining, now: now) == nil
+  }
+
+  /// Counts deletions, and reports when they have taken more than half of the entries: ten or more, or all of at least two.
+  /// Entries that are created at the same rate, as in a queue, make up for them.
+  package mutating func loss(deleting count: Int, leaving remaining: Int, now: Duration) -> Loss? {
+    let step = window / Self.steps
+    let oldest = now - window - step
+    intervals.removeAll { $0.start <= oldest }
+    if intervals.last.map({ now - $0.start >= step }) ?? true { intervals.append(Interval(start: now)) }
+    let last = intervals.count - 1
+    intervals[last].deleted += count
+    intervals[last].peak = max(intervals[last].peak, count + remaining)
+    let peak = intervals.reduce(0) { max($0, $1.peak) }
+    let lost = min(intervals.reduce(0) { $0 + $1.deleted }, peak - remaining)
+    return lost <= remaining || lost < (remaining == 0 ? 2 : 10) ? nil : Loss(deleted: lost, peak: peak)
   }
 }

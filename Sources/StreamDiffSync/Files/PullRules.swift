@@ -11,6 +11,7 @@ public struct PullRules: Sendable {
 
   /// The destination is only compared, so nothing in it may change.
   var isDryRun = false
+  var deletionTally: DeletionTally?
   var cache = ScanCache(directory: nil)
   /// Whether the keyspace is an archive, and whether to restore owners, set-id bits, privileged attributes and devices.
   var isArchive = false

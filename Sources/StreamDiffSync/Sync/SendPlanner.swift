@@ -155,6 +155,9 @@ struct SendPlanner<Source: SyncSource>: Sendable {
     deletions.discount(round.renames.moves)
     try options.deletionGuard.pass(
       deletions, entries: entries, source: (source.tree.count, source.countedEntries))
+    try options.deletionTally?.count(
+      from: source.countedEntries - deletions.added + deletions.files.count, to: source.countedEntries,
+      noun: deletions.fileNoun)
   }
 
   /// Sends the operations that waited for the end of the comparison. The records of renamed files come after the others,

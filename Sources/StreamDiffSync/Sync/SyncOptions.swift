@@ -46,6 +46,8 @@ public struct SyncOptions: Sendable {
   public var sparesOthers = false
   /// One for all sessions of a push.
   public var deletionGuard = DeletionGuard()
+  /// One for all pushes of a continuous copy.
+  var deletionTally: DeletionTally?
   public var order = Order.contentFirst
   /// Paths that are left as they are at the receiver; the source lacks them.
   public var exclusions = Exclusions.none

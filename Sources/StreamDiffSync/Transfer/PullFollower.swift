@@ -3,7 +3,7 @@ import StreamDiffTransport
 
 extension StreamDiffClient {
   /// Pulls now and after every change of the keyspace, until the task is cancelled. Once the first round has succeeded, it waits
-  /// for unreachable servers. The deletion guard applies to each round.
+  /// for unreachable servers. The deletion guard applies to each round, and `stopsOnMassDeletion` to their sum.
   /// - Throws: the errors of `pull`, the reason `.keyspaceDropped`, or the reason `.historyLost` if the server was restored
   ///   or rolled back. Calling it again accepts the server's content.
   public func follow(
@@ -11,7 +11,9 @@ extension StreamDiffClient {
     onWarning: @escaping @Sendable (String) -> Void = { _ in },
     onRound: @escaping @Sendable (PullResult) -> Void = { _ in }
   ) async throws(ClientFailure) {
-    try await PullFollower(self, keyspace, warn: onWarning).run {
+    var options = options
+    options.deletionTally = DeletionTally(stops: options.stopsOnMassDeletion, warn: onWarning)
+    try await PullFollower(self, keyspace, warn: onWarning).run { [options] in
       onRound(try await self.pull(keyspace, to: destination, options: options, onWarning: onWarning))
     }
   }

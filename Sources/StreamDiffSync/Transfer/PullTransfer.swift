@@ -13,7 +13,11 @@ public struct PullOptions: Sendable {
   /// The field by which the records of `.values` were pushed; `nil` infers it from the keyspace.
   public var keyField: String?
   public var cache = ScanCache.standard
+  /// Makes `follow` fail before the guarded deletions of the last hour exceed half of the destination. Otherwise it warns.
+  public var stopsOnMassDeletion = false
   package var requestedSettings: [Setting] = []
+  /// Shared by the rounds of a continuous pull. It counts only guarded deletions.
+  package var deletionTally: DeletionTally?
 
   public init(deletions: SyncOptions.Deletions = .guarded, exclude: [String] = [], isDryRun: Bool = false) {
     self.deletions = deletions
@@ -110,6 +114,7 @@ struct PullTransfer {
     }
     rules.keepsOthers = options.deletions == .none
     rules.isGuarded = options.deletions == .guarded
+    if rules.isGuarded { rules.deletionTally = options.deletionTally }
     rules.isDryRun = options.isDryRun
     rules.cache = options.cache
     rules.dropsCutLine = true

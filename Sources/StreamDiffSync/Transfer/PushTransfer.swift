@@ -18,6 +18,8 @@ public struct PushOptions: Sendable {
   public var cache = ScanCache.standard
   package var settings = AdaptationSettings()
   package var trace: AdaptationTrace?
+  /// Shared by the rounds of a continuous push. It counts only guarded deletions.
+  package var deletionTally: DeletionTally?
 
   public init(deletions: SyncOptions.Deletions = .guarded, exclude: [String] = [], isDryRun: Bool = false) {
     self.deletions = deletions
@@ -135,6 +137,7 @@ struct PushTransfer {
     var session = SyncOptions(keyspace: keyspace, kind: kind, session: .random())
     session.isCompareOnly = options.isDryRun
     session.deletions = options.deletions
+    session.deletionTally = options.deletionTally
     session.overwrites = options.overwrites
     session.writer = WriterQueue.name
     session.exclusions = exclusions

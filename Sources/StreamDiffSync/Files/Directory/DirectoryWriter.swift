@@ -69,7 +69,7 @@ final class DirectoryWriter {
     unread = Set(scan.unread.map(\.path))
     busy = Set(scan.unread.filter { $0.error.code == .changed }.map(\.path))
     let content = scan.content
-    removalGuard = RemovalGuard(content, isGuarded: rules.isGuarded)
+    removalGuard = RemovalGuard(content, isGuarded: rules.isGuarded, tally: rules.deletionTally)
     self.partialFiles = PartialFiles(disk, partialFiles, seed: seed)
     metadata = MetadataWriter(disk, self.partialFiles, withPrivileges: rules.restoresPrivileged)
     let originals = OriginalFiles(content.entries, tree, self.partialFiles, metadata, suspects)

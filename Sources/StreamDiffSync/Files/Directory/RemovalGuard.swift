@@ -4,8 +4,10 @@ struct RemovalGuard {
   /// The number of removed files and links whose content has a new name.
   private(set) var renamedFiles = 0
   private var limit: DeletionLimit?
+  private let tally: DeletionTally?
 
-  init(_ content: DirectoryContent, isGuarded: Bool) {
+  init(_ content: DirectoryContent, isGuarded: Bool, tally: DeletionTally?) {
+    self.tally = tally
     if isGuarded { limit = DeletionLimit(files: content.files, records: content.tree.count) }
   }
 
@@ -36,6 +38,10 @@ struct RemovalGuard {
     try limit?.check(
       files: deleted.count { $0.kind != .directory }, records: deleted.reduce(0) { $0 + $1.recordCount },
       noun: "files")
+    guard let tally else { return }
+    let paths = changed.union(reported.content.entries.lazy.map(\.path))
+    try tally.count(
+      removing: removed, from: reported.content.files, leaving: paths.compactMap { reported[$0] })
   }
 
   private static func key(of entry: DirectoryEntry) -> Int {

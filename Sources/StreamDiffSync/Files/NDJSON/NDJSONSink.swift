@@ -242,5 +242,8 @@ public final class NDJSONSink: SyncSink {
     }
     try rules.lines.check(state.fileEntries)
     try valuesGuard?.check(state.reported, deletions: state.deletions)
+    try rules.deletionTally?.count(
+      from: before.tree.count + (valuesGuard?.keylessLines ?? 0),
+      to: state.reported.tree.count, noun: "entries")
   }
 }

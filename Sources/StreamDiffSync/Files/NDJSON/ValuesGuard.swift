@@ -18,6 +18,9 @@ struct ValuesGuard: Sendable {
 
   var isKeyless: Bool { format.keyFields.isEmpty }
 
+  /// Lines that the comparison does not see, because they have no keys.
+  var keylessLines: Int { isKeyless ? old.lines : 0 }
+
   /// Lines that a later line with the same key replaces.
   var repeatedLines: Int { isKeyless ? 0 : old.lines - old.entries.tree.count }
 

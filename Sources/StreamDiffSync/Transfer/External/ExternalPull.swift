@@ -31,6 +31,9 @@ struct ExternalPull {
       result.refusal = refusal
     } else {
       if let refusal { throw refusal }
+      if options.deletions == .guarded {
+        try options.deletionTally?.count(from: before.tree.count, to: plan.tree.count, noun: "entries")
+      }
       let changes = EntryChanges(from: before, to: after)
       let refusedPuts = plan.written == 0 ? 0 : try await write(changes, deletions: false, skipped: &skipped)
       let kept = plan.deleted == 0 ? 0 : try await write(changes, deletions: true, skipped: &skipped)

@@ -1,0 +1,38 @@
+import StreamDiffCore
+import Synchronization
+
+/// Adds up the deletions of a continuous copy across its rounds, and warns or stops when they amount to a wipe.
+package final class DeletionTally: Sendable {
+  private static let window = Duration.seconds(3600)
+
+  private let stops: Bool
+  private let warn: @Sendable (String) -> Void
+  private let began = ContinuousClock.now
+  private let recent = Mutex(MassDeletionGuard(window: window))
+
+  package init(stops: Bool, warn: @escaping @Sendable (String) -> Void) {
+    self.stops = stops
+    self.warn = warn
+  }
+
+  /// Counts a round before its first deletion. Only the net loss counts, so a rename within the round does not.
+  /// - Parameter noun: what is counted, in the plural.
+  /// - Throws: `.tooManyDeletions` if the copy must stop.
+  func count(from before: Int, to after: Int, noun: String) throws(SyncLocalError) {
+    guard after < before else { return }
+    let now = began.duration(to: .now)
+    guard let loss = recent.withLock({ $0.loss(deleting: before - after, leaving: after, now: now) }) else {
+      return
+    }
+    let finding =
+      "the source has lost \(loss.deleted) of \(loss.peak) \(noun) within \(TimeSpan(Self.window))"
+    guard !stops else {
+      throw SyncLocalError(
+        .tooManyDeletions(count: loss.deleted, of: loss.peak),
+        "\(finding), so --stop-on-mass-deletion keeps the \(before) that the copy still has")
+    }
+    // The next warning needs another loss of more than half.
+    recent.withLock { $0 = MassDeletionGuard(window: Self.window) }
+    warn("\(finding), and the copy follows it; --stop-on-mass-deletion would stop here")
+  }
+}
