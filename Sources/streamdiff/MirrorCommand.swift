@@ -11,8 +11,9 @@ struct MirrorCommand: AsyncParsableCommand {
       Only what differs is sent, deletions included. The target stores its position, so the same command resumes from \
       any machine. The target keyspace refuses other writers and `drop` until --detach.
 
-      The mirror stops with exit code 5 if the source has another identity or a lower index, if it would form a loop, \
-      or if a comparison would delete more than half of the target. `status` on the target shows the lag.
+      The mirror stops with exit code 5 if it would erase writes that the source never received: those of a detached \
+      target, of a former source, or of a source that was rolled back or replaced. It also stops at a loop, and if a \
+      comparison would delete more than half of the target. `status` on the target shows the lag.
 
       Examples:
         streamdiff mirror --from a1,a2,a3 --to b1,b2,b3 --keyspace users --follow
@@ -27,6 +28,9 @@ struct MirrorCommand: AsyncParsableCommand {
   @Flag(help: "Keep copying changes until interrupted.") var follow = false
   @Flag(help: "Make the target writable and stop its mirror. Does not contact the source.") var detach = false
   @Flag(help: "Allow a comparison to delete more than half of the target.") var deleteAnyway = false
+  @Flag(help: "Take a snapshot of the target, then overwrite writes that the source never received.")
+  var acceptLoss = false
+  @OptionGroup var massDeletion: MassDeletionOptions
   @Flag(help: "Allow unencrypted connections to other machines.") var insecure = false
   @Flag(help: "Print the result as JSON; with --follow, one line per round that changed something.")
   var json = false
@@ -49,9 +53,10 @@ struct MirrorCommand: AsyncParsableCommand {
 
   func validate() throws {
     guard detach || from != nil else { throw ValidationError("name the source with --from") }
-    guard !detach || !(follow || deleteAnyway) else {
-      throw ValidationError("--detach copies nothing: leave out --follow and --delete-anyway")
+    guard !detach || !(follow || deleteAnyway || acceptLoss) else {
+      throw ValidationError("--detach copies nothing: leave out --follow, --delete-anyway and --accept-loss")
     }
+    try massDeletion.validate(follows: follow, deletesAnyway: deleteAnyway)
     if !detach { _ = try endpoint(.from) }
     _ = try endpoint(.to)
     _ = try tunables.requested()
@@ -61,7 +66,9 @@ struct MirrorCommand: AsyncParsableCommand {
     tunables.warnWithoutEffect(isRequest: true)
     do {
       try await client(.to).closing { target in
-        if detach { return report(detachedAt: try await target.detachMirror(keyspace.name)) }
+        if detach {
+          return report(detachedAt: try await target.detachMirror(keyspace.name) { Output.complain($0) })
+        }
         try await client(.from).closing { try await copy(from: $0, to: target) }
       }
     } catch {
@@ -71,6 +78,8 @@ struct MirrorCommand: AsyncParsableCommand {
 
   private func copy(from source: StreamDiffClient, to target: StreamDiffClient) async throws {
     var options = MirrorOptions(follows: follow, deletesAnyway: deleteAnyway)
+    options.acceptsLoss = acceptLoss
+    options.stopsOnMassDeletion = massDeletion.stopOnMassDeletion
     options.requestedSettings = tunables.given
     options.onWarning = { Output.complain($0) }
     let rounds = Count()
@@ -132,6 +141,7 @@ struct MirrorCommand: AsyncParsableCommand {
         ("bytes_logical", .number(round.bytesLogical)), ("bytes_sent", .number(round.bytesSent)),
         ("bytes_received", .number(round.bytesReceived)), ("bytes_reused", .number(round.bytesReused)),
         ("seconds", .decimal(round.seconds)), ("root", .string(round.root.description)),
+        ("snapshot", round.snapshot.map { .number($0.rawValue) } ?? .null),
       ]).text)
   }
 

@@ -27,9 +27,12 @@ class FollowingMirror:
         self.output = directory / f"mirror-{id(self)}.out"
         self.errors = self.output.with_suffix(".err")
 
-    def __enter__(self) -> "FollowingMirror":
+    def start(self) -> None:
         with self.output.open("w") as output, self.errors.open("a") as errors:
             self.process = subprocess.Popen(self.command, stdout=output, stderr=errors)
+
+    def __enter__(self) -> "FollowingMirror":
+        self.start()
         try:
             self.reach(0)
         except BaseException:

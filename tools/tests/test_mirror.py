@@ -200,11 +200,10 @@ def test_source_restored_from_an_older_copy(tmp_path, server, target):
     mirror(server, target)
     with Server(tmp_path / "copy") as restored:
         assert "lower than" in refusal(restored, target)
-        # Once its index has passed the position, only the roots show that its history is another.
         while put(restored, "new") < position + 3:
             pass
-        assert "root differs" in run(*mirror_command(restored, target)).stderr
-        assert root(target) == root(restored)
+        assert "another history" in refusal(restored, target)
+        assert root(target) == root(server)
 
 
 def test_deletion_guard_after_a_gap(tmp_path, target):

@@ -35,6 +35,17 @@ package struct MirrorOrigin: Hashable, Sendable {
   /// Whether the round compares Merkle trees instead of sending known changes.
   package var compares = false
 
+  // A source of release 0.2.0 sends none of the following, and a client of that release drops them from the first origin.
+
+  package var root: Digest?
+  package var epoch: EpochID?
+  /// Set until the first round of a call has begun.
+  package var past: MirrorPast?
+  /// Set like `past`, if the source keyspace is a former target.
+  package var history: MirrorHistory?
+  /// The entries, or the files and links of a directory; `nil` unless the client counts deletions.
+  package var count: Int?
+
   package init(_ identity: MirrorIdentity, keyspaceID: UInt32, kind: KeyspaceKind, index: LogIndex) {
     self.identity = identity
     self.keyspaceID = keyspaceID
@@ -42,7 +53,7 @@ package struct MirrorOrigin: Hashable, Sendable {
     self.index = index
   }
 
-  /// Why a target must not copy from this source; `nil` if it may.
+  /// Why a target must not copy this round; `nil` if it may.
   /// - Parameter record: the target's record, if it is attached.
   package func refusal(by target: MirrorIdentity, record: MirrorRecord?) -> String? {
     if target.matches(identity.group) { return "source and target are the same group, which would be a loop" }
@@ -51,18 +62,24 @@ package struct MirrorOrigin: Hashable, Sendable {
         "the source is a mirror of the target, which would be a loop: run `mirror --detach` on the source first"
     }
     if upstream.count >= Self.longestChain { return "a chain has at most \(Self.longestChain) mirrors" }
-    guard let record else { return nil }
-    let remedy = "to overwrite the target from this source, run `mirror --detach` first"
+    return record.flatMap(mismatch(with:)).map(Self.refusal(ofLoss:))
+  }
+
+  /// Adds the remedy to the description of a loss.
+  package static func refusal(ofLoss loss: String) -> String {
+    "\(loss); check the direction and the addresses, or pass --accept-loss to snapshot the target and overwrite it"
+  }
+
+  /// Why this is not the source that the record follows.
+  func mismatch(with record: MirrorRecord) -> String? {
     if !identity.matches(record.source) {
       return
-        "the source has another identity: the target mirrors group \(record.source), not \(identity.group); \(remedy)"
+        "the source has another identity: the target mirrors group \(record.source), not \(identity.group)"
     }
-    if keyspaceID != record.keyspaceID {
-      return "the source keyspace was dropped and created again; \(remedy)"
-    }
+    if keyspaceID != record.keyspaceID { return "the source keyspace was dropped and created again" }
     guard index < record.position.index else { return nil }
     return
       "the source is at index \(index.rawValue), lower than the mirrored index \(record.position.index.rawValue), "
-      + "as after a restore; \(remedy)"
+      + "as after a restore"
   }
 }

@@ -3,6 +3,7 @@ public struct ControlKey: Hashable, Comparable, Sendable {
   public enum Kind: UInt8, CaseIterable, Sendable {
     case mirror = 1
     case migration = 2
+    /// Without a keyspace, the drained zones. With one, a `MirrorHistoryPage`.
     case zones = 3
   }
 

@@ -1,3 +1,4 @@
+import Logging
 import NIOCore
 import StreamDiffCore
 import StreamDiffStorage
@@ -14,6 +15,14 @@ struct MirrorService: Sendable {
   let registry: SyncRegistry
   let tuning: ServerTuning
   let governor: SendGovernor
+  let snapshots: SnapshotService
+  let logger: Logger
+
+  private var host: MirrorHost {
+    MirrorHost(replica: replica, pool: pool, logger: logger) { [snapshots] in
+      try await snapshots.create().snapshots[0].manifest.index
+    }
+  }
 
   var router: RPCRouter {
     RPCRouter([
@@ -42,9 +51,7 @@ struct MirrorService: Sendable {
 
   @Sendable private func receive(_ call: ServerStream) async throws {
     try await serve(call, isSending: false) { start, stream, options in
-      guard case .origin(let origin) = try await stream.next() else { throw MirrorStream.outOfTurn }
-      let attachment = try await MirrorAttachment(start, of: origin, on: replica, pool: pool)
-      try await MirrorTarget(attachment, stream: stream).run(options, pool: pool)
+      try await MirrorHandshake(host: host, start: start, stream: stream).run().run(options, pool: pool)
     }
   }
 
@@ -88,23 +95,10 @@ struct MirrorService: Sendable {
   }
 
   @Sendable private func detach(_ call: UnaryCall) {
-    Task {
-      do {
-        let request = try MirrorMessage.Start(opening: call.request)
-        try await replica.waitForLeader()
-        try await replica.waitUntilCurrent()
-        let last = try await replica.changeMirror(of: request.keyspace) {
-          request.resumes && $0?.client != request.client ? $0 : nil
-        }
-        guard last != nil || replica.store.keyspace(named: request.keyspace) != nil else {
-          throw GRPCStatus(.notFound, "there is no keyspace \(request.keyspace)")
-        }
-        call.respond(
-          MirrorMessage.progress(MirrorMessage.Progress(index: last?.position.index ?? .zero)).encode())
-      } catch {
-        let failure = RPCError(mapping: error)
-        call.fail(failure.status, trailers: failure.trailers)
-      }
+    call.respondLater {
+      let request = try MirrorMessage.Start(opening: call.request)
+      return MirrorMessage.progress(
+        try await MirrorDetachment(host: host, request: request, peer: call.peer).run())
     }
   }
 }

@@ -1,57 +1,109 @@
+import Logging
 import StreamDiffCore
-import StreamDiffReplica
 import StreamDiffStorage
 import StreamDiffWire
 
-/// One call's hold on a mirror's target keyspace, and the changes of its control record.
+/// One call's hold on a mirror's target keyspace.
 struct MirrorAttachment: Sendable {
-  let replica: Replica
-  let keyspace: KeyspaceName
+  let host: MirrorHost
   let kind: KeyspaceKind
   let session = SessionID.random()
   private(set) var fence = LogIndex.zero
-  private let client: SessionID
+  /// The loss that the client accepted, and the snapshot that preceded it.
+  private(set) var report = MirrorMessage.Attached()
+  private let start: MirrorMessage.Start
   private let identity: MirrorIdentity
 
+  var keyspace: KeyspaceName { start.keyspace }
+
   /// Makes the keyspace a mirror of `origin`, or takes an existing mirror over.
-  init(_ start: MirrorMessage.Start, of origin: MirrorOrigin, on replica: Replica, pool: ReadPool)
-    async throws
+  init(_ start: MirrorMessage.Start, of origin: MirrorOrigin, on host: MirrorHost, peer: String) async throws
   {
-    self.replica = replica
-    keyspace = start.keyspace
+    self.host = host
+    self.start = start
     kind = origin.kind
-    client = start.client
-    identity = try await replica.mirrorIdentity(on: pool)
-    try await replica.waitUntilCurrent()
-    // A refused mirror must not raise the feature level.
-    try check(origin, against: replica.store.controls.mirror(of: keyspace), resumes: start.resumes)
-    try await replica.commit(.createKeyspace(keyspace, kind))
-    try await replica.require(.control)
+    var state = try await host.state(of: start.keyspace)
+    identity = state.identity
+    // A refused mirror must neither raise the feature level nor make the target read-only.
+    _ = try acceptedLoss(of: state, copying: origin)
+    try await host.commit(.createKeyspace(keyspace, kind))
+    try await host.replica.require(.control)
     // The session opens first, so that it cannot undo its revocation by a detach.
-    fence = try await replica.commit(.openSession(SessionOpening(session)))
-    try await replica.changeMirror(of: keyspace) { [self] record in
-      try check(origin, against: record, resumes: start.resumes)
-      let position = record?.position ?? MirrorPosition(index: .zero, time: MirrorStatus.now)
-      return MirrorRecord(of: origin, client: client, session: session, position: position)
+    fence = try await host.commit(.openSession(SessionOpening(session)))
+    if let record = host.record(of: keyspace),
+      let history = MirrorHistory.current(host.history(of: keyspace), record: record),
+      try await !host.store(history, of: keyspace)
+    {
+      host.warnOfMissingHistory(of: keyspace)
     }
+    let previous = try await host.changeRecord(of: keyspace) { [self] record in
+      state.record = record
+      state.history = host.history(of: keyspace)
+      let kept = try acceptedLoss(of: state, copying: origin) == nil ? record?.position : nil
+      let position = kept ?? MirrorPosition(index: .zero, time: MirrorStatus.now)
+      return MirrorRecord(of: origin, client: start.client, session: session, position: position)
+    }
+    try await confirm(origin, replacing: previous)
+    log(origin, isNew: previous == nil, peer: peer)
+  }
+
+  /// Checks again, because clients could write until the record made the keyspace read-only, and takes the snapshot.
+  private mutating func confirm(_ origin: MirrorOrigin, replacing previous: MirrorRecord?) async throws {
+    do {
+      var state = try await host.state(of: keyspace)
+      state.record = previous
+      guard let loss = try acceptedLoss(of: state, copying: origin) else { return }
+      report.loss = loss
+      do { report.snapshot = try await host.snapshot() } catch {
+        throw SyncProtocolError(
+          .refused, "--accept-loss needs a snapshot of the target, which failed: \(ClientFailure(error))")
+      }
+    } catch {
+      // If this fails too, the next attach finds a mirror that has copied nothing, and makes the same checks.
+      _ = try? await host.changeRecord(of: keyspace) { [session] in $0?.session == session ? previous : $0 }
+      throw error
+    }
+  }
+
+  private func log(_ origin: MirrorOrigin, isNew: Bool, peer: String) {
+    let metadata: Logger.Metadata = ["client": "\(peer)", "source index": "\(origin.index.rawValue)"]
+    let source = origin.identity.group
+    if isNew {
+      host.logger.notice("attached keyspace \(keyspace) as a mirror of group \(source)", metadata: metadata)
+    } else {
+      host.logger.info("resumed the mirror of keyspace \(keyspace) from group \(source)", metadata: metadata)
+    }
+    guard report.snapshot > .zero else { return }
+    host.logger.warning(
+      "accepted a loss in keyspace \(keyspace): \(report.loss); snapshot \(report.snapshot.rawValue) keeps its content",
+      metadata: metadata)
   }
 
   /// The current record.
   /// - Throws: why this call no longer holds the keyspace.
   func record() throws -> MirrorRecord {
-    let record = try owned(replica.store.controls.mirror(of: keyspace))
+    let record = try start.owned(host.record(of: keyspace))
     guard record.session == session else { throw SyncProtocolError(StateMachine.Refusal.superseded) }
     return record
   }
 
   /// Checks the source of a round, and stores its upstream groups if they have changed.
   func accept(_ origin: MirrorOrigin) async throws {
-    try await replica.changeMirror(of: keyspace) { _ in
+    try await host.changeRecord(of: keyspace) { _ in
       var record = try record()
-      try check(origin, against: record, resumes: true)
+      if let reason = origin.refusal(by: identity, record: record) {
+        throw SyncProtocolError(.refused, reason)
+      }
       record.upstream = origin.upstream
       return record
     }
+  }
+
+  /// Stores the source's epoch. Call it before a round first changes the keyspace or the position, and no earlier: a first copy
+  /// that the deletion guard refuses must leave the former history.
+  func willReceive(_ origin: MirrorOrigin) async throws {
+    let history = MirrorHistory.receiving(origin, by: try record(), stored: host.history(of: keyspace))
+    try await host.store(history, of: keyspace)
   }
 
   /// Ends a round whose last chunk had no operations.
@@ -59,47 +111,31 @@ struct MirrorAttachment: Sendable {
     var batch = OperationBatch(
       keyspace: keyspace, kind: kind, session: session, fence: fence, operations: .none)
     batch.mirrorPosition = position
-    try await replica.commit(.operations(batch))
+    try await host.commit(.operations(batch))
   }
 
-  private func check(_ origin: MirrorOrigin, against record: MirrorRecord?, resumes: Bool) throws {
+  /// - Returns: `nil` if the copy loses nothing.
+  /// - Throws: why the target refuses the source.
+  private func acceptedLoss(of state: MirrorTargetState, copying origin: MirrorOrigin) throws -> String? {
     // A reconnect must not overwrite a target that an operator has promoted in the meantime.
-    if resumes { _ = try owned(record) }
-    if let reason = origin.refusal(by: identity, record: record) { throw SyncProtocolError(.refused, reason) }
+    if start.resumes { _ = try start.owned(state.record) }
+    if let loop = origin.refusal(by: identity, record: nil) { throw SyncProtocolError(.refused, loop) }
+    let source = start.acceptsLoss ? origin : state.updated(origin)
+    guard let loss = state.loss(copying: source, rootsDiffered: start.compares) else { return nil }
+    guard start.acceptsLoss else { throw SyncProtocolError(.refused, MirrorOrigin.refusal(ofLoss: loss)) }
+    return loss
   }
+}
 
-  private func owned(_ record: MirrorRecord?) throws -> MirrorRecord {
-    guard let record else { throw SyncProtocolError(.refused, "keyspace \(keyspace) was detached") }
+extension MirrorMessage.Start {
+  /// - Throws: why this client no longer holds the keyspace.
+  func owned(_ record: MirrorRecord?) throws -> MirrorRecord {
+    guard let record, record.client != MirrorDetachment.client else {
+      throw SyncProtocolError(.refused, "keyspace \(keyspace) was detached")
+    }
     guard record.client == client else {
       throw SyncProtocolError(.refused, "another mirror process has taken over keyspace \(keyspace)")
     }
     return record
-  }
-}
-
-extension Replica {
-  /// Replaces a keyspace's mirror record by compare-and-set. A running mirror changes it in every round, so this retries.
-  /// - Returns: the previous record.
-  @discardableResult
-  func changeMirror(of keyspace: KeyspaceName, _ change: (MirrorRecord?) throws -> MirrorRecord?) async throws
-    -> MirrorRecord?
-  {
-    for _ in 0..<100 {
-      let old = store.controls.mirror(of: keyspace)
-      let new = try change(old)
-      guard new != old else { return old }
-      let update = ControlUpdate(
-        key: ControlKey(kind: .mirror, keyspace: keyspace), expected: old?.encode(), value: new?.encode())
-      guard case .refused(let refusal) = try await propose(.control(update)).outcome else { return old }
-      guard refusal == .controlChanged else { throw SyncProtocolError(refusal) }
-    }
-    throw GRPCStatus(.unavailable, "\(StateMachine.Refusal.controlChanged)")
-  }
-
-  @discardableResult
-  fileprivate func commit(_ command: Command) async throws -> LogIndex {
-    let applied = try await propose(command)
-    if case .refused(let refusal) = applied.outcome { throw SyncProtocolError(refusal) }
-    return applied.index
   }
 }

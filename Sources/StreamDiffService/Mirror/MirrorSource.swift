@@ -20,7 +20,7 @@ struct MirrorSource: Sendable {
   /// Runs rounds until the call fails or is cancelled.
   func run(_ options: SyncOptions) async throws {
     let identity = try await replica.mirrorIdentity(on: pool)
-    try await stream.send(.origin(try origin(of: try await currentView(), identity)))
+    try await stream.send(.origin(try origin(of: try await currentView(), identity, withPast: true)))
     guard case .progress(let target) = try await stream.next() else { throw MirrorStream.outOfTurn }
     let position = start.compares ? .zero : target.index
     let feed = MirrorFeed()
@@ -42,11 +42,14 @@ struct MirrorSource: Sendable {
     // If the watch has to start anew, the first view must not precede that start.
     try await feed.reach(replica.store.appliedIndex)
     var base: StateView?
+    var counter = MirrorCounter()
     while true {
       let began = ContinuousClock.now
+      let wasPushing = try await isCountingDuringPush()
       let view = try await currentView()
+      counter.isDuringPush = try await isCountingDuringPush() || wasPushing
       let round = try await feed.takeRound(after: base?.index ?? position, through: view.index)
-      try await send(round, from: base, to: view, identity, series.next())
+      try await send(round, from: base, to: view, identity, series.next(), &counter)
       base = view
       try await series.idle {
         try await Task.sleep(until: began + Self.shortestRound)
@@ -64,12 +67,19 @@ struct MirrorSource: Sendable {
     }
   }
 
+  private func isCountingDuringPush() async throws -> Bool {
+    guard start.counts, replica.store.keyspace(named: start.keyspace)?.kind == .directory else {
+      return false
+    }
+    return try await pool.run { try replica.writer(of: start.keyspace) } != nil
+  }
+
   /// - Parameter base: the view that the target equals; `nil` in the first round of a call.
   private func send(
     _ round: MirrorBacklog.Round, from base: StateView?, to view: StateView, _ identity: MirrorIdentity,
-    _ options: SyncOptions
+    _ options: SyncOptions, _ counter: inout MirrorCounter
   ) async throws {
-    var origin = try origin(of: view, identity)
+    var origin = try origin(of: view, identity, withPast: base == nil)
     var options = options
     options.kind = origin.kind
     options.overwrites = true
@@ -79,8 +89,12 @@ struct MirrorSource: Sendable {
       options.knownChanges = try await netEffect(on: keys, from: base, to: view)
     }
     origin.compares = options.knownChanges == nil
-    var content = MirroredContent(try ReplicaContent(view, keyspace: start.keyspace))
-    if options.deletions == .guarded, origin.kind == .directory { try await content.countFiles(on: pool) }
+    let entries = try ReplicaContent(view, keyspace: start.keyspace)
+    var content = MirroredContent(entries)
+    if start.counts || options.deletions == .guarded {
+      content.countedEntries = try await counter.count(entries, changes: options.knownChanges, on: pool)
+    }
+    if start.counts { origin.count = counter.report(content.countedEntries) }
     try await stream.send(.origin(origin))
     let transport = RoundTransport(stream: stream, origin: origin, settings: start.settings)
     _ = try await SyncSession.runSender(source: content, over: transport, options: options, pool: pool)
@@ -110,10 +124,15 @@ struct MirrorSource: Sendable {
     return record
   }
 
-  private func origin(of view: StateView, _ identity: MirrorIdentity) throws -> MirrorOrigin {
+  private func origin(of view: StateView, _ identity: MirrorIdentity, withPast: Bool) throws -> MirrorOrigin {
     let keyspace = try keyspace(in: view)
     var origin = MirrorOrigin(identity, keyspaceID: keyspace.id, kind: keyspace.kind, index: view.index)
     origin.upstream = view.controls.mirror(of: keyspace.name).map { [$0.source] + $0.upstream } ?? []
+    origin.root = try view.tree(of: keyspace).root
+    origin.epoch = view.epoch(at: view.index)
+    guard withPast else { return origin }
+    origin.past = MirrorPast(view.epochs, term: view.term)
+    if origin.upstream.isEmpty { origin.history = view.controls.mirrorHistory(of: keyspace) }
     return origin
   }
 }
@@ -153,7 +172,7 @@ private struct RoundTransport: SyncTransport {
 /// A keyspace that is sent in the order of a push.
 private struct MirroredContent: SyncSource {
   private let content: ReplicaContent
-  private(set) var countedEntries: Int
+  var countedEntries: Int
 
   init(_ content: ReplicaContent) {
     self.content = content
@@ -175,24 +194,5 @@ private struct MirroredContent: SyncSource {
 
   func sorter(_ options: SyncOptions) -> any OperationSorter {
     options.kind == .directory ? DirectorySorter(content, options) : content.sorter(options)
-  }
-
-  /// Counts the files and links of a directory, for the deletion guard.
-  mutating func countFiles(on pool: ReadPool) async throws {
-    countedEntries = 0
-    var next: [UInt8]? = []
-    while let lower = next {
-      try Task.checkCancellation()
-      let page = try await pool.run { [content] in
-        var page: [DigestRecord] = []
-        try content.readRecords(from: lower, to: nil, limit: SyncLimits.recordsPerRead, into: &page)
-        return page
-      }
-      countedEntries += page.compactMap { DirectoryListing.path(ofRecord: $0.key) }.count {
-        $0.last != UInt8(ascii: "/")
-      }
-      // Skips the remaining pieces of the last file.
-      next = page.last.map { DirectoryListing.path(of: $0.key) + [1] }
-    }
   }
 }

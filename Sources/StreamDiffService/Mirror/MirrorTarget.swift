@@ -10,6 +10,7 @@ final class MirrorTarget: Sendable {
   private struct Round {
     let origin: MirrorOrigin
     let position: MirrorPosition
+    var isInHistory = false
     var isCommitted = false
     var seals = 0
     var sourceRoot: Digest?
@@ -21,18 +22,20 @@ final class MirrorTarget: Sendable {
   private let lastOrdinal = Mutex(Ordinal.zero)
   /// `nil` between rounds.
   private let round = Mutex<Round?>(nil)
+  private let unread: Mutex<[MirrorMessage]>
 
-  init(_ attachment: MirrorAttachment, stream: MirrorStream) {
+  /// - Parameter unread: messages of the first round that the handshake has taken from the stream.
+  init(_ attachment: MirrorAttachment, stream: MirrorStream, unread: [MirrorMessage] = []) {
     self.attachment = attachment
     self.stream = stream
+    self.unread = Mutex(unread)
     sink = ReplicaSink(
-      replica: attachment.replica, keyspace: attachment.keyspace, kind: attachment.kind,
+      replica: attachment.host.replica, keyspace: attachment.keyspace, kind: attachment.kind,
       session: attachment.session)
   }
 
   /// Receives rounds until the call fails or is cancelled.
   func run(_ options: SyncOptions, pool: ReadPool) async throws {
-    try await stream.send(.progress(MirrorMessage.Progress(index: try attachment.record().position.index)))
     var options = options
     options.kind = attachment.kind
     do {
@@ -47,6 +50,7 @@ final class MirrorTarget: Sendable {
   private func receiveRound(_ options: SyncOptions, pool: ReadPool) async throws -> MirrorMessage.Progress {
     let reused = options.meter.reusedBytes.value
     let report = try await SyncSession.runReceiver(sink: self, over: self, options: options, pool: pool)
+    try await addRoundToHistory()
     guard let round = round.withLock({ $0.take() }) else { throw MirrorStream.outOfTurn }
     if !round.isCommitted {
       try await attachment.commit(round.position)
@@ -56,6 +60,17 @@ final class MirrorTarget: Sendable {
     progress.changed = report.operations
     progress.bytesReused = options.meter.reusedBytes.value - reused
     return progress
+  }
+
+  private func addRoundToHistory() async throws {
+    guard let current = round.withLock({ $0 }), !current.isInHistory else { return }
+    try await attachment.willReceive(current.origin)
+    round.withLock { $0?.isInHistory = true }
+  }
+
+  private func next() async throws -> MirrorMessage {
+    if let message = unread.withLock({ $0.isEmpty ? nil : $0.removeFirst() }) { return message }
+    return try await stream.next()
   }
 }
 
@@ -68,13 +83,13 @@ extension MirrorTarget: SyncTransport {
 
   func receive() async throws -> SyncMessage? {
     if round.withLock({ $0 == nil }) {
-      guard case .origin(let origin) = try await stream.next() else { throw MirrorStream.outOfTurn }
+      guard case .origin(let origin) = try await next() else { throw MirrorStream.outOfTurn }
       let position = MirrorPosition(index: origin.index, time: MirrorStatus.now)
       try await attachment.accept(origin)
       round.withLock { $0 = Round(origin: origin, position: position) }
       sink.beginMirrorRound(to: position, fence: attachment.fence)
     }
-    guard case .sync(let bytes) = try await stream.next() else { throw MirrorStream.outOfTurn }
+    guard case .sync(let bytes) = try await next() else { throw MirrorStream.outOfTurn }
     let message = try SyncMessage(arriving: bytes)
     if case .hello(let hello) = message { round.withLock { $0?.sourceRoot = hello.root } }
     return message
@@ -89,6 +104,7 @@ extension MirrorTarget: SyncSink {
   }
 
   func apply(_ run: OperationRun, done: @escaping ReplicaSink.Done) async throws {
+    try await addRoundToHistory()
     lastOrdinal.withLock { $0 = run.lastOrdinal }
     round.withLock { $0?.isCommitted = run.endsPatch }
     try await sink.apply(run, done: done)

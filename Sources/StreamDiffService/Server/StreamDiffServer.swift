@@ -322,7 +322,7 @@ public final class StreamDiffServer: Sendable {
     router.merge(
       MirrorService(
         replica: replica, reads: keyValue.reads, pool: pool, registry: registry, tuning: tuning,
-        governor: governor
+        governor: governor, snapshots: snapshotService, logger: logger
       ).router)
     router.merge(TuningService(tuning: tuning, pool: pool).router)
     router = router.guarded { replica.refusal(ofCallWith: $0) }

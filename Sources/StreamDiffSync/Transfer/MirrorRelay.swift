@@ -9,6 +9,9 @@ import Synchronization
 final class MirrorRelay: Sendable {
   /// The source index that the target had when the calls began.
   let position: LogIndex
+  /// `nil` if the target, or the source, runs release 0.2.0.
+  let attached: MirrorMessage.Attached?
+  private let deletions: MirrorDeletions?
   private let source: MirrorCall
   private let target: MirrorCall
   private let meter: SyncMeter
@@ -17,16 +20,21 @@ final class MirrorRelay: Sendable {
   private let failure = Mutex<(any Error)?>(nil)
 
   /// Opens both calls, which attaches the target.
-  init(_ start: MirrorMessage.Start, from: StreamDiffClient, to: StreamDiffClient, meter: SyncMeter)
-    async throws
-  {
+  init(
+    _ start: MirrorMessage.Start, from: StreamDiffClient, to: StreamDiffClient, meter: SyncMeter,
+    deletions: MirrorDeletions?
+  ) async throws {
     let source = try await MirrorCall("Send", on: from, side: "source", opening: [.start(start)])
+    if case .origin(let origin) = source.greeting { try deletions?.check(origin) }
     let target = try await MirrorCall(
       "Receive", on: to, side: "target", opening: [.start(start), source.greeting])
     guard case .progress(let progress) = target.greeting else {
       throw ClientFailure(.failed, "target: the server did not report its position")
     }
     position = progress.index
+    attached = progress.attached
+    deletions?.begin(at: progress.attached?.count)
+    self.deletions = deletions
     self.source = source
     self.target = target
     self.meter = meter
@@ -72,7 +80,10 @@ final class MirrorRelay: Sendable {
         let (bytes, message) = try await source.next()
         meter.messages.add(1)
         meter.plainBytes.add(bytes.readableBytes)
-        if case .origin(let origin) = message { isComparing.store(origin.compares, ordering: .relaxed) }
+        if case .origin(let origin) = message {
+          isComparing.store(origin.compares, ordering: .relaxed)
+          try deletions?.check(origin)
+        }
         try await target.send(bytes)
       }
     } catch {
@@ -110,7 +121,10 @@ private final class MirrorCall: Sendable {
     heartbeat = StreamHeartbeat.begin(on: opened.stream)
   }
 
-  deinit { heartbeat.cancel() }
+  deinit {
+    heartbeat.cancel()
+    stream.cancel()
+  }
 
   func send(_ bytes: ByteBuffer) async throws {
     do { try await stream.send(bytes) } catch { throw Self.failure(error, of: side) }

@@ -8,11 +8,16 @@ public struct MirrorOptions: Sendable {
   public var follows: Bool
   /// Lets a comparison delete more than half of the target.
   public var deletesAnyway: Bool
+  /// Takes a snapshot of the target, then overwrites writes that the source never received. It ends with the first complete round.
+  public var acceptsLoss = false
+  /// With `follows`, fails before the deletions of the last hour exceed half of the target. Otherwise they cause a warning.
+  /// `deletesAnyway` turns both off.
+  public var stopsOnMassDeletion = false
   /// Tunables to request from the source.
   public var requestedSettings: [Setting] = []
   /// Called after each round; at least once a second while both groups are available and the mirror keeps up.
   public var onRound: @Sendable (MirrorResult) -> Void = { _ in }
-  /// Called with a problem that the mirror handles by trying again.
+  /// Called with a problem that the mirror handles by trying again, with an accepted loss, and with a mass deletion.
   public var onWarning: @Sendable (String) -> Void = { _ in }
 
   public init(follows: Bool = false, deletesAnyway: Bool = false) {
@@ -39,6 +44,8 @@ public struct MirrorResult: Sendable {
   public let bytesReceived: UInt64
   /// The time since the mirror started.
   public let seconds: Double
+  /// The target's snapshot from before an accepted loss.
+  public let snapshot: LogIndex?
 }
 
 extension StreamDiffClient {
@@ -46,8 +53,8 @@ extension StreamDiffClient {
   /// then on, until `detachMirror`.
   ///
   /// With `follows`, this ends only by throwing: once attached, it waits for unavailable groups without a time limit.
-  /// - Throws: `.refused` for a loop, a source with another identity or a lower index, too many deletions, or a target that
-  ///   was detached or taken over.
+  /// - Throws: `.refused` for a loop, a target with writes that the source never received, too many deletions, or a target
+  ///   that was detached or taken over.
   @discardableResult
   public func mirror(
     _ keyspace: KeyspaceName = .default, to target: StreamDiffClient, options: MirrorOptions = MirrorOptions()
@@ -68,13 +75,25 @@ extension StreamDiffClient {
   /// - Returns: the source index of the last complete round; `nil` if there was none, or the keyspace is not a mirror.
   @discardableResult
   public func detachMirror(_ keyspace: KeyspaceName = .default) async throws(ClientFailure) -> LogIndex? {
-    try await detach(MirrorMessage.Start(keyspace, client: .random()))
+    try await detachMirror(keyspace) { _ in }
   }
 
-  fileprivate func detach(_ request: MirrorMessage.Start) async throws(ClientFailure) -> LogIndex? {
-    let response: MirrorMessage = try await call("Mirror/Detach", MirrorMessage.start(request))
-    guard case .progress(let progress) = response, progress.index > .zero else { return nil }
-    return progress.index
+  /// - Parameter onWarning: called if the first copy was not complete.
+  @discardableResult
+  public func detachMirror(_ keyspace: KeyspaceName = .default, onWarning: (String) -> Void)
+    async throws(ClientFailure) -> LogIndex?
+  {
+    guard case .progress(let progress) = try await detach(MirrorMessage.Start(keyspace, client: .random()))
+    else { return nil }
+    if progress.isUnfinished {
+      onWarning(
+        "the first copy of \(keyspace) was not complete: it may lack entries of the source, or keep old ones")
+    }
+    return progress.index > .zero ? progress.index : nil
+  }
+
+  fileprivate func detach(_ request: MirrorMessage.Start) async throws(ClientFailure) -> MirrorMessage {
+    try await call("Mirror/Detach", MirrorMessage.start(request))
   }
 }
 
@@ -90,7 +109,9 @@ private struct MirrorTransfer {
   private let began = ContinuousClock.now
   private let sentBefore: UInt64
   private let receivedBefore: UInt64
+  private let deletions: MirrorDeletions?
   private var start: MirrorMessage.Start
+  private var snapshot: LogIndex?
   /// The source index that the target last reported.
   private var position = LogIndex.zero
   private var failures = 0
@@ -110,6 +131,10 @@ private struct MirrorTransfer {
     receivedBefore = target.bytesReceived
     start = MirrorMessage.Start(keyspace, client: .random())
     start.deletesAnyway = options.deletesAnyway
+    start.acceptsLoss = options.acceptsLoss
+    start.counts = options.follows && !options.deletesAnyway
+    deletions =
+      start.counts ? MirrorDeletions(stops: options.stopsOnMassDeletion, warn: options.onWarning) : nil
   }
 
   mutating func run() async throws -> MirrorResult {
@@ -131,11 +156,13 @@ private struct MirrorTransfer {
       start.settings.removeAll { $0.name == Tunable.delta.rawValue }
       start.settings.append(Setting(name: Tunable.delta.rawValue, value: "never"))
     }
-    let relay = try await MirrorRelay(start, from: source, to: target, meter: meter)
+    let relay = try await MirrorRelay(start, from: source, to: target, meter: meter, deletions: deletions)
     start.resumes = true
     position = relay.position
+    if start.acceptsLoss { try await reportLoss(relay.attached) }
     return try await relay.run { progress, content, compared in
       position = progress.index
+      start.acceptsLoss = false
       failures = 0
       mismatches = 0
       if lastWarning.take() != nil {
@@ -145,10 +172,27 @@ private struct MirrorTransfer {
         sourceIndex: progress.index, root: content.root, compared: compared, entriesTotal: content.entries,
         entriesChanged: progress.changed, bytesLogical: content.bytes, bytesReused: progress.bytesReused,
         bytesSent: target.bytesSent - sentBefore, bytesReceived: target.bytesReceived - receivedBefore,
-        seconds: began.duration(to: .now).seconds)
+        seconds: began.duration(to: .now).seconds, snapshot: snapshot)
       options.onRound(result)
       return options.follows ? nil : result
     }
+  }
+
+  /// Names the snapshot. A target that knows no `acceptsLoss` has taken none, and must not be overwritten.
+  private mutating func reportLoss(_ attached: MirrorMessage.Attached?) async throws {
+    guard let attached else {
+      if position == .zero { _ = try await target.detach(start) }
+      throw ClientFailure(
+        .refused,
+        "target: its release takes no snapshot for --accept-loss: upgrade it, or run `snapshot create` there and "
+          + "leave the flag out")
+    }
+    guard attached.snapshot > .zero else { return }
+    snapshot = snapshot ?? attached.snapshot
+    let index = attached.snapshot.rawValue
+    options.onWarning(
+      "accepted a loss: \(printable(attached.loss.utf8)); snapshot \(index) of the target keeps its content, "
+        + "and `pull --at \(index)` reads it")
   }
 
   /// Waits before the next attempt, or throws `failure` if there is none.

@@ -19,6 +19,8 @@ package enum MirrorMessage: WireMessage {
     package var deletesAnyway = false
     package var compares = false
     package var settings: [Setting] = []
+    package var acceptsLoss = false
+    package var counts = false
 
     package init(_ keyspace: KeyspaceName, client: SessionID) {
       self.keyspace = keyspace
@@ -32,8 +34,18 @@ package enum MirrorMessage: WireMessage {
     package var content: KeyspacePosition?
     package var changed = 0
     package var bytesReused: UInt64 = 0
+    package var attached: Attached?
+    package var isUnfinished = false
 
     package init(index: LogIndex) { self.index = index }
+  }
+
+  package struct Attached: Hashable, Sendable {
+    package var loss = ""
+    package var snapshot = LogIndex.zero
+    package var count: Int?
+
+    package init() {}
   }
 
   package init(decoding bytes: ByteBuffer) throws(WireError) {
@@ -97,6 +109,8 @@ extension MirrorMessage.Start {
     deletesAnyway = message.delete_anyway != 0
     compares = message.compares != 0
     settings = try [Setting](message.settings, message.n_settings)
+    acceptsLoss = message.accepts_loss != 0
+    counts = message.counts != 0
   }
 
   fileprivate func fill(_ message: inout Streamdiff__V1__MirrorStart, _ arena: inout MessageArena) {
@@ -105,6 +119,8 @@ extension MirrorMessage.Start {
     message.resumes = resumes ? 1 : 0
     message.delete_anyway = deletesAnyway ? 1 : 0
     message.compares = compares ? 1 : 0
+    message.accepts_loss = acceptsLoss ? 1 : 0
+    message.counts = counts ? 1 : 0
     message.n_settings = settings.count
     message.settings = arena.messages(settings, streamdiff__v1__setting__init) { $1.fill(&$0, &$2) }
   }
@@ -127,6 +143,22 @@ extension MirrorOrigin {
       index: try ProtoCoding.index(message.index, "index"))
     upstream = Array(groups.dropFirst())
     compares = message.compares != 0
+    root = try ProtoCoding.digest(message.root, "root")
+    epoch = try Self.decode(message.epoch, "epoch") { EpochID(bytes: $0) }
+    past = try Self.decode(message.past, "past") { MirrorPast(decoding: $0) }
+    history = try Self.decode(message.history, "history") { MirrorHistory(decoding: $0) }
+    count = try decodeCount(message.count)
+  }
+
+  /// - Returns: `nil` for an empty field.
+  private static func decode<Value>(
+    _ field: ProtobufCBinaryData, _ name: StaticString, _ parse: ([UInt8]) -> Value?
+  ) throws(WireError) -> Value? {
+    guard field.len > 0 else { return nil }
+    guard let value = parse([UInt8](field)) else {
+      throw WireError(.malformed, "the \(name) of an origin cannot be read")
+    }
+    return value
   }
 
   fileprivate func fill(_ message: inout Streamdiff__V1__MirrorOrigin, _ arena: inout MessageArena) {
@@ -136,6 +168,11 @@ extension MirrorOrigin {
     message.kind = .init(kind)
     message.index = index.rawValue
     message.compares = compares ? 1 : 0
+    message.root = arena.bytes(root?.bytes ?? [])
+    message.epoch = arena.bytes(epoch?.bytes ?? [])
+    message.past = arena.bytes(past?.encode() ?? [])
+    message.history = arena.bytes(history?.encode() ?? [])
+    message.count = encodeCount(count, &arena)
   }
 }
 
@@ -144,6 +181,8 @@ extension MirrorMessage.Progress {
     self.init(index: try ProtoCoding.index(message.index, "index"))
     changed = try ProtoCoding.count(message.changed, "changed")
     bytesReused = message.bytes_reused
+    isUnfinished = message.unfinished != 0
+    if let fields = message.attached?.pointee { attached = try MirrorMessage.Attached(fields) }
     guard let root = try ProtoCoding.digest(message.root, "root") else { return }
     content = KeyspacePosition(
       root: root, entries: try ProtoCoding.count(message.entries, "entries"),
@@ -157,5 +196,39 @@ extension MirrorMessage.Progress {
     message.bytes = UInt64(content?.bytes ?? 0)
     message.changed = UInt64(changed)
     message.bytes_reused = bytesReused
+    message.unfinished = isUnfinished ? 1 : 0
+    guard let attached else { return }
+    message.attached = arena.message(streamdiff__v1__mirror_attached__init) { attached.fill(&$0, &$1) }
   }
+}
+
+extension MirrorMessage.Attached {
+  fileprivate init(_ message: Streamdiff__V1__MirrorAttached) throws(WireError) {
+    self.init()
+    loss = try ProtoCoding.string(message.loss, "loss")
+    snapshot = try ProtoCoding.index(message.snapshot, "snapshot")
+    count = try decodeCount(message.count)
+  }
+
+  fileprivate func fill(_ message: inout Streamdiff__V1__MirrorAttached, _ arena: inout MessageArena) {
+    message.loss = arena.string(loss)
+    message.snapshot = snapshot.rawValue
+    message.count = encodeCount(count, &arena)
+  }
+}
+
+private func decodeCount(_ message: UnsafeMutablePointer<Streamdiff__V1__MirrorCount>?) throws(WireError)
+  -> Int?
+{
+  guard let entries = message?.pointee.entries else { return nil }
+  // The client adds counts up, which must not overflow.
+  guard entries < 1 << 40 else { throw WireError(.malformed, "count is \(entries), which is too large") }
+  return Int(entries)
+}
+
+private func encodeCount(_ count: Int?, _ arena: inout MessageArena) -> UnsafeMutablePointer<
+  Streamdiff__V1__MirrorCount
+>? {
+  guard let count else { return nil }
+  return arena.message(streamdiff__v1__mirror_count__init) { message, _ in message.entries = UInt64(count) }
 }

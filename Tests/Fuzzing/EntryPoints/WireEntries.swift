@@ -18,9 +18,7 @@ extension EntryPoints {
 
   private static let mirrorMessages: [MirrorMessage] = [
     .start(MirrorMessage.Start(.default, client: SessionID(high: 1, low: 2))),
-    .origin(
-      MirrorOrigin(
-        MirrorIdentity(DirectoryID(high: 3, low: 4)), keyspaceID: 5, kind: .plain, index: LogIndex(6))),
+    .origin(mirrorOrigin),
     .progress(MirrorMessage.Progress(index: LogIndex(6))), .sync(ByteBuffer(bytes: [16, 1])),
   ]
 

@@ -142,6 +142,51 @@ void   streamdiff__v1__mirror_origin__free_unpacked
   assert(message->base.descriptor == &streamdiff__v1__mirror_origin__descriptor);
   protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
 }
+void   streamdiff__v1__mirror_count__init
+                     (Streamdiff__V1__MirrorCount         *message)
+{
+  static const Streamdiff__V1__MirrorCount init_value = STREAMDIFF__V1__MIRROR_COUNT__INIT;
+  *message = init_value;
+}
+size_t streamdiff__v1__mirror_count__get_packed_size
+                     (const Streamdiff__V1__MirrorCount *message)
+{
+  assert(message->base.descriptor == &streamdiff__v1__mirror_count__descriptor);
+  return protobuf_c_message_get_packed_size ((const ProtobufCMessage*)(message));
+}
+size_t streamdiff__v1__mirror_count__pack
+                     (const Streamdiff__V1__MirrorCount *message,
+                      uint8_t       *out)
+{
+  assert(message->base.descriptor == &streamdiff__v1__mirror_count__descriptor);
+  return protobuf_c_message_pack ((const ProtobufCMessage*)message, out);
+}
+size_t streamdiff__v1__mirror_count__pack_to_buffer
+                     (const Streamdiff__V1__MirrorCount *message,
+                      ProtobufCBuffer *buffer)
+{
+  assert(message->base.descriptor == &streamdiff__v1__mirror_count__descriptor);
+  return protobuf_c_message_pack_to_buffer ((const ProtobufCMessage*)message, buffer);
+}
+Streamdiff__V1__MirrorCount *
+       streamdiff__v1__mirror_count__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data)
+{
+  return (Streamdiff__V1__MirrorCount *)
+     protobuf_c_message_unpack (&streamdiff__v1__mirror_count__descriptor,
+                                allocator, len, data);
+}
+void   streamdiff__v1__mirror_count__free_unpacked
+                     (Streamdiff__V1__MirrorCount *message,
+                      ProtobufCAllocator *allocator)
+{
+  if(!message)
+    return;
+  assert(message->base.descriptor == &streamdiff__v1__mirror_count__descriptor);
+  protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
+}
 void   streamdiff__v1__mirror_progress__init
                      (Streamdiff__V1__MirrorProgress         *message)
 {
@@ -185,6 +230,51 @@ void   streamdiff__v1__mirror_progress__free_unpacked
   if(!message)
     return;
   assert(message->base.descriptor == &streamdiff__v1__mirror_progress__descriptor);
+  protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
+}
+void   streamdiff__v1__mirror_attached__init
+                     (Streamdiff__V1__MirrorAttached         *message)
+{
+  static const Streamdiff__V1__MirrorAttached init_value = STREAMDIFF__V1__MIRROR_ATTACHED__INIT;
+  *message = init_value;
+}
+size_t streamdiff__v1__mirror_attached__get_packed_size
+                     (const Streamdiff__V1__MirrorAttached *message)
+{
+  assert(message->base.descriptor == &streamdiff__v1__mirror_attached__descriptor);
+  return protobuf_c_message_get_packed_size ((const ProtobufCMessage*)(message));
+}
+size_t streamdiff__v1__mirror_attached__pack
+                     (const Streamdiff__V1__MirrorAttached *message,
+                      uint8_t       *out)
+{
+  assert(message->base.descriptor == &streamdiff__v1__mirror_attached__descriptor);
+  return protobuf_c_message_pack ((const ProtobufCMessage*)message, out);
+}
+size_t streamdiff__v1__mirror_attached__pack_to_buffer
+                     (const Streamdiff__V1__MirrorAttached *message,
+                      ProtobufCBuffer *buffer)
+{
+  assert(message->base.descriptor == &streamdiff__v1__mirror_attached__descriptor);
+  return protobuf_c_message_pack_to_buffer ((const ProtobufCMessage*)message, buffer);
+}
+Streamdiff__V1__MirrorAttached *
+       streamdiff__v1__mirror_attached__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data)
+{
+  return (Streamdiff__V1__MirrorAttached *)
+     protobuf_c_message_unpack (&streamdiff__v1__mirror_attached__descriptor,
+                                allocator, len, data);
+}
+void   streamdiff__v1__mirror_attached__free_unpacked
+                     (Streamdiff__V1__MirrorAttached *message,
+                      ProtobufCAllocator *allocator)
+{
+  if(!message)
+    return;
+  assert(message->base.descriptor == &streamdiff__v1__mirror_attached__descriptor);
   protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
 }
 static const ProtobufCFieldDescriptor streamdiff__v1__mirror_message__field_descriptors[4] =
@@ -264,7 +354,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__mirror_message__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__mirror_message__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__mirror_start__field_descriptors[6] =
+static const ProtobufCFieldDescriptor streamdiff__v1__mirror_start__field_descriptors[8] =
 {
   {
     "keyspace",
@@ -338,10 +428,36 @@ static const ProtobufCFieldDescriptor streamdiff__v1__mirror_start__field_descri
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "accepts_loss",
+    7,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MirrorStart, accepts_loss),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "counts",
+    8,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MirrorStart, counts),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__mirror_start__field_indices_by_name[] = {
+  6,   /* field[6] = accepts_loss */
   1,   /* field[1] = client */
   4,   /* field[4] = compares */
+  7,   /* field[7] = counts */
   3,   /* field[3] = delete_anyway */
   0,   /* field[0] = keyspace */
   2,   /* field[2] = resumes */
@@ -350,7 +466,7 @@ static const unsigned streamdiff__v1__mirror_start__field_indices_by_name[] = {
 static const ProtobufCIntRange streamdiff__v1__mirror_start__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 6 }
+  { 0, 8 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__mirror_start__descriptor =
 {
@@ -360,14 +476,14 @@ const ProtobufCMessageDescriptor streamdiff__v1__mirror_start__descriptor =
   "Streamdiff__V1__MirrorStart",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__MirrorStart),
-  6,
+  8,
   streamdiff__v1__mirror_start__field_descriptors,
   streamdiff__v1__mirror_start__field_indices_by_name,
   1,  streamdiff__v1__mirror_start__number_ranges,
   (ProtobufCMessageInit) streamdiff__v1__mirror_start__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__mirror_origin__field_descriptors[6] =
+static const ProtobufCFieldDescriptor streamdiff__v1__mirror_origin__field_descriptors[11] =
 {
   {
     "groups",
@@ -441,19 +557,84 @@ static const ProtobufCFieldDescriptor streamdiff__v1__mirror_origin__field_descr
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "root",
+    7,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BYTES,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MirrorOrigin, root),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "epoch",
+    8,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BYTES,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MirrorOrigin, epoch),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "past",
+    9,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BYTES,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MirrorOrigin, past),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "history",
+    10,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BYTES,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MirrorOrigin, history),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "count",
+    11,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_MESSAGE,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MirrorOrigin, count),
+    &streamdiff__v1__mirror_count__descriptor,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__mirror_origin__field_indices_by_name[] = {
   1,   /* field[1] = aliases */
   5,   /* field[5] = compares */
+  10,   /* field[10] = count */
+  7,   /* field[7] = epoch */
   0,   /* field[0] = groups */
+  9,   /* field[9] = history */
   4,   /* field[4] = index */
   2,   /* field[2] = keyspace_id */
   3,   /* field[3] = kind */
+  8,   /* field[8] = past */
+  6,   /* field[6] = root */
 };
 static const ProtobufCIntRange streamdiff__v1__mirror_origin__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 6 }
+  { 0, 11 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__mirror_origin__descriptor =
 {
@@ -463,14 +644,52 @@ const ProtobufCMessageDescriptor streamdiff__v1__mirror_origin__descriptor =
   "Streamdiff__V1__MirrorOrigin",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__MirrorOrigin),
-  6,
+  11,
   streamdiff__v1__mirror_origin__field_descriptors,
   streamdiff__v1__mirror_origin__field_indices_by_name,
   1,  streamdiff__v1__mirror_origin__number_ranges,
   (ProtobufCMessageInit) streamdiff__v1__mirror_origin__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__mirror_progress__field_descriptors[6] =
+static const ProtobufCFieldDescriptor streamdiff__v1__mirror_count__field_descriptors[1] =
+{
+  {
+    "entries",
+    1,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MirrorCount, entries),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+};
+static const unsigned streamdiff__v1__mirror_count__field_indices_by_name[] = {
+  0,   /* field[0] = entries */
+};
+static const ProtobufCIntRange streamdiff__v1__mirror_count__number_ranges[1 + 1] =
+{
+  { 1, 0 },
+  { 0, 1 }
+};
+const ProtobufCMessageDescriptor streamdiff__v1__mirror_count__descriptor =
+{
+  PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.MirrorCount",
+  "MirrorCount",
+  "Streamdiff__V1__MirrorCount",
+  "streamdiff.v1",
+  sizeof(Streamdiff__V1__MirrorCount),
+  1,
+  streamdiff__v1__mirror_count__field_descriptors,
+  streamdiff__v1__mirror_count__field_indices_by_name,
+  1,  streamdiff__v1__mirror_count__number_ranges,
+  (ProtobufCMessageInit) streamdiff__v1__mirror_count__init,
+  NULL,NULL,NULL    /* reserved[123] */
+};
+static const ProtobufCFieldDescriptor streamdiff__v1__mirror_progress__field_descriptors[8] =
 {
   {
     "index",
@@ -544,19 +763,45 @@ static const ProtobufCFieldDescriptor streamdiff__v1__mirror_progress__field_des
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "attached",
+    7,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_MESSAGE,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MirrorProgress, attached),
+    &streamdiff__v1__mirror_attached__descriptor,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "unfinished",
+    8,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MirrorProgress, unfinished),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__mirror_progress__field_indices_by_name[] = {
+  6,   /* field[6] = attached */
   3,   /* field[3] = bytes */
   5,   /* field[5] = bytes_reused */
   4,   /* field[4] = changed */
   2,   /* field[2] = entries */
   0,   /* field[0] = index */
   1,   /* field[1] = root */
+  7,   /* field[7] = unfinished */
 };
 static const ProtobufCIntRange streamdiff__v1__mirror_progress__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 6 }
+  { 0, 8 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__mirror_progress__descriptor =
 {
@@ -566,11 +811,75 @@ const ProtobufCMessageDescriptor streamdiff__v1__mirror_progress__descriptor =
   "Streamdiff__V1__MirrorProgress",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__MirrorProgress),
-  6,
+  8,
   streamdiff__v1__mirror_progress__field_descriptors,
   streamdiff__v1__mirror_progress__field_indices_by_name,
   1,  streamdiff__v1__mirror_progress__number_ranges,
   (ProtobufCMessageInit) streamdiff__v1__mirror_progress__init,
+  NULL,NULL,NULL    /* reserved[123] */
+};
+static const ProtobufCFieldDescriptor streamdiff__v1__mirror_attached__field_descriptors[3] =
+{
+  {
+    "loss",
+    1,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_STRING,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MirrorAttached, loss),
+    NULL,
+    &protobuf_c_empty_string,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "snapshot",
+    2,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MirrorAttached, snapshot),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "count",
+    3,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_MESSAGE,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MirrorAttached, count),
+    &streamdiff__v1__mirror_count__descriptor,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+};
+static const unsigned streamdiff__v1__mirror_attached__field_indices_by_name[] = {
+  2,   /* field[2] = count */
+  0,   /* field[0] = loss */
+  1,   /* field[1] = snapshot */
+};
+static const ProtobufCIntRange streamdiff__v1__mirror_attached__number_ranges[1 + 1] =
+{
+  { 1, 0 },
+  { 0, 3 }
+};
+const ProtobufCMessageDescriptor streamdiff__v1__mirror_attached__descriptor =
+{
+  PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.MirrorAttached",
+  "MirrorAttached",
+  "Streamdiff__V1__MirrorAttached",
+  "streamdiff.v1",
+  sizeof(Streamdiff__V1__MirrorAttached),
+  3,
+  streamdiff__v1__mirror_attached__field_descriptors,
+  streamdiff__v1__mirror_attached__field_indices_by_name,
+  1,  streamdiff__v1__mirror_attached__number_ranges,
+  (ProtobufCMessageInit) streamdiff__v1__mirror_attached__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
 static const ProtobufCMethodDescriptor streamdiff__v1__mirror__method_descriptors[3] =

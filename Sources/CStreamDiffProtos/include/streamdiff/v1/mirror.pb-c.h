@@ -19,7 +19,9 @@ PROTOBUF_C__BEGIN_DECLS
 typedef struct Streamdiff__V1__MirrorMessage Streamdiff__V1__MirrorMessage;
 typedef struct Streamdiff__V1__MirrorStart Streamdiff__V1__MirrorStart;
 typedef struct Streamdiff__V1__MirrorOrigin Streamdiff__V1__MirrorOrigin;
+typedef struct Streamdiff__V1__MirrorCount Streamdiff__V1__MirrorCount;
 typedef struct Streamdiff__V1__MirrorProgress Streamdiff__V1__MirrorProgress;
+typedef struct Streamdiff__V1__MirrorAttached Streamdiff__V1__MirrorAttached;
 
 
 /* --- enums --- */
@@ -80,10 +82,18 @@ struct  Streamdiff__V1__MirrorStart
    */
   size_t n_settings;
   Streamdiff__V1__Setting **settings;
+  /*
+   * take a snapshot, then overwrite writes that the source never received
+   */
+  protobuf_c_boolean accepts_loss;
+  /*
+   * request `count` from both sides
+   */
+  protobuf_c_boolean counts;
 };
 #define STREAMDIFF__V1__MIRROR_START__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__mirror_start__descriptor) \
-    , (char *)protobuf_c_empty_string, {0,NULL}, 0, 0, 0, 0,NULL }
+    , (char *)protobuf_c_empty_string, {0,NULL}, 0, 0, 0, 0,NULL, 0, 0 }
 
 
 struct  Streamdiff__V1__MirrorOrigin
@@ -110,10 +120,43 @@ struct  Streamdiff__V1__MirrorOrigin
    * this round compares Merkle trees
    */
   protobuf_c_boolean compares;
+  /*
+   * of the view. Release 0.2.0 sends neither this nor the following fields.
+   */
+  ProtobufCBinaryData root;
+  /*
+   * 16 bytes: the leadership that the index belongs to
+   */
+  ProtobufCBinaryData epoch;
+  /*
+   * opaque: the source's epochs. Only in the first two origins of a call.
+   */
+  ProtobufCBinaryData past;
+  /*
+   * opaque: what the source received as a former target. Sent with `past`.
+   */
+  ProtobufCBinaryData history;
+  /*
+   * does not include the growth from a directory push that is still running
+   */
+  Streamdiff__V1__MirrorCount *count;
 };
 #define STREAMDIFF__V1__MIRROR_ORIGIN__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__mirror_origin__descriptor) \
-    , {0,NULL}, {0,NULL}, 0, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED, 0, 0 }
+    , {0,NULL}, {0,NULL}, 0, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED, 0, 0, {0,NULL}, {0,NULL}, {0,NULL}, {0,NULL}, NULL }
+
+
+struct  Streamdiff__V1__MirrorCount
+{
+  ProtobufCMessage base;
+  /*
+   * in a directory keyspace: files and links
+   */
+  uint64_t entries;
+};
+#define STREAMDIFF__V1__MIRROR_COUNT__INIT \
+ { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__mirror_count__descriptor) \
+    , 0 }
 
 
 struct  Streamdiff__V1__MirrorProgress
@@ -137,10 +180,39 @@ struct  Streamdiff__V1__MirrorProgress
    * taken from the target's old values
    */
   uint64_t bytes_reused;
+  /*
+   * only in the first progress of a call; release 0.2.0 does not send it
+   */
+  Streamdiff__V1__MirrorAttached *attached;
+  /*
+   * only from Detach: the first copy was not complete
+   */
+  protobuf_c_boolean unfinished;
 };
 #define STREAMDIFF__V1__MIRROR_PROGRESS__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__mirror_progress__descriptor) \
-    , 0, {0,NULL}, 0, 0, 0, 0 }
+    , 0, {0,NULL}, 0, 0, 0, 0, NULL, 0 }
+
+
+struct  Streamdiff__V1__MirrorAttached
+{
+  ProtobufCMessage base;
+  /*
+   * the loss that `accepts_loss` allowed; empty if there is none
+   */
+  char *loss;
+  /*
+   * with a loss: the snapshot that keeps the target's former content
+   */
+  uint64_t snapshot;
+  /*
+   * absent before the first complete round
+   */
+  Streamdiff__V1__MirrorCount *count;
+};
+#define STREAMDIFF__V1__MIRROR_ATTACHED__INIT \
+ { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__mirror_attached__descriptor) \
+    , (char *)protobuf_c_empty_string, 0, NULL }
 
 
 /* Streamdiff__V1__MirrorMessage methods */
@@ -200,6 +272,25 @@ Streamdiff__V1__MirrorOrigin *
 void   streamdiff__v1__mirror_origin__free_unpacked
                      (Streamdiff__V1__MirrorOrigin *message,
                       ProtobufCAllocator *allocator);
+/* Streamdiff__V1__MirrorCount methods */
+void   streamdiff__v1__mirror_count__init
+                     (Streamdiff__V1__MirrorCount         *message);
+size_t streamdiff__v1__mirror_count__get_packed_size
+                     (const Streamdiff__V1__MirrorCount   *message);
+size_t streamdiff__v1__mirror_count__pack
+                     (const Streamdiff__V1__MirrorCount   *message,
+                      uint8_t             *out);
+size_t streamdiff__v1__mirror_count__pack_to_buffer
+                     (const Streamdiff__V1__MirrorCount   *message,
+                      ProtobufCBuffer     *buffer);
+Streamdiff__V1__MirrorCount *
+       streamdiff__v1__mirror_count__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data);
+void   streamdiff__v1__mirror_count__free_unpacked
+                     (Streamdiff__V1__MirrorCount *message,
+                      ProtobufCAllocator *allocator);
 /* Streamdiff__V1__MirrorProgress methods */
 void   streamdiff__v1__mirror_progress__init
                      (Streamdiff__V1__MirrorProgress         *message);
@@ -219,6 +310,25 @@ Streamdiff__V1__MirrorProgress *
 void   streamdiff__v1__mirror_progress__free_unpacked
                      (Streamdiff__V1__MirrorProgress *message,
                       ProtobufCAllocator *allocator);
+/* Streamdiff__V1__MirrorAttached methods */
+void   streamdiff__v1__mirror_attached__init
+                     (Streamdiff__V1__MirrorAttached         *message);
+size_t streamdiff__v1__mirror_attached__get_packed_size
+                     (const Streamdiff__V1__MirrorAttached   *message);
+size_t streamdiff__v1__mirror_attached__pack
+                     (const Streamdiff__V1__MirrorAttached   *message,
+                      uint8_t             *out);
+size_t streamdiff__v1__mirror_attached__pack_to_buffer
+                     (const Streamdiff__V1__MirrorAttached   *message,
+                      ProtobufCBuffer     *buffer);
+Streamdiff__V1__MirrorAttached *
+       streamdiff__v1__mirror_attached__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data);
+void   streamdiff__v1__mirror_attached__free_unpacked
+                     (Streamdiff__V1__MirrorAttached *message,
+                      ProtobufCAllocator *allocator);
 /* --- per-message closures --- */
 
 typedef void (*Streamdiff__V1__MirrorMessage_Closure)
@@ -230,8 +340,14 @@ typedef void (*Streamdiff__V1__MirrorStart_Closure)
 typedef void (*Streamdiff__V1__MirrorOrigin_Closure)
                  (const Streamdiff__V1__MirrorOrigin *message,
                   void *closure_data);
+typedef void (*Streamdiff__V1__MirrorCount_Closure)
+                 (const Streamdiff__V1__MirrorCount *message,
+                  void *closure_data);
 typedef void (*Streamdiff__V1__MirrorProgress_Closure)
                  (const Streamdiff__V1__MirrorProgress *message,
+                  void *closure_data);
+typedef void (*Streamdiff__V1__MirrorAttached_Closure)
+                 (const Streamdiff__V1__MirrorAttached *message,
                   void *closure_data);
 
 /* --- services --- */
@@ -281,7 +397,9 @@ void streamdiff__v1__mirror__detach(ProtobufCService *service,
 extern const ProtobufCMessageDescriptor streamdiff__v1__mirror_message__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__mirror_start__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__mirror_origin__descriptor;
+extern const ProtobufCMessageDescriptor streamdiff__v1__mirror_count__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__mirror_progress__descriptor;
+extern const ProtobufCMessageDescriptor streamdiff__v1__mirror_attached__descriptor;
 extern const ProtobufCServiceDescriptor streamdiff__v1__mirror__descriptor;
 
 PROTOBUF_C__END_DECLS

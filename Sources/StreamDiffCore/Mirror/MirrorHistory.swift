@@ -1,0 +1,117 @@
+/// What a keyspace has received from its latest mirror. It remains after a detach, until the keyspace is dropped.
+///
+///     flags u8 | index u64 LE | [1: anchor index u64 LE, epoch 16] | [2: session 16] | [4: root 32, index u64 LE]
+///     | sources, 16 each
+package struct MirrorHistory: Hashable, Sendable {
+  /// An entry of the source's log that the target has received.
+  package struct Anchor: Hashable, Sendable {
+    package var index: LogIndex
+    package var epoch: EpochID
+  }
+
+  /// The source group, then the groups that it mirrored in turn. Never empty.
+  package private(set) var sources: [GroupID]
+  /// The target may hold the source's writes up to this index.
+  package private(set) var index: LogIndex
+  /// `nil` if the source's release records no epochs.
+  package private(set) var anchor: Anchor?
+  /// While the mirror record has this session, its position lies in the anchor's epoch. A round therefore needs no second commit.
+  private var session: SessionID?
+  /// The keyspace's root at the detach. It is `nil` while the mirror is attached, and if release 0.2.0 detached it.
+  package private(set) var detachedRoot: Digest?
+  /// The index of `detachedRoot` in the target's own log.
+  private(set) var detachedAt = LogIndex.zero
+
+  package var source: GroupID { sources[0] }
+
+  package mutating func detach(with root: Digest, at index: LogIndex) {
+    detachedRoot = root
+    detachedAt = index
+  }
+
+  /// The history to store before a round first changes the target.
+  /// - Parameter stored: the present history, which is returned if it already covers the round.
+  package static func receiving(_ origin: MirrorOrigin, by record: MirrorRecord, stored: Self?) -> Self {
+    let sources = [record.source] + record.upstream
+    guard let epoch = origin.epoch else {
+      // The record has the index. An earlier anchor stays true, unless this is a new first copy.
+      let continues = record.position.index > .zero && stored?.source == record.source
+      return Self(sources: sources, index: .zero, anchor: continues ? stored?.anchor : nil)
+    }
+    if let stored, stored.session == record.session, stored.anchor?.epoch == epoch, stored.sources == sources
+    {
+      return stored
+    }
+    return Self(
+      sources: sources, index: origin.index, anchor: Anchor(index: origin.index, epoch: epoch),
+      session: record.session)
+  }
+
+  /// The history as of a mirror record, in a form that stays valid when the record is replaced or removed.
+  /// - Returns: `nil` if no mirror has changed the keyspace.
+  package static func current(_ stored: Self?, record: MirrorRecord?) -> Self? {
+    var history = stored
+    history?.session = nil
+    guard let record, record.position.index > .zero else { return history }
+    let position = record.position.index
+    var result = Self(attaching: record)
+    // A leader of release 0.2.0 may have attached another source.
+    guard let stored, stored.source == record.source else { return result }
+    result.anchor = stored.anchor
+    guard stored.session == record.session, let anchor = stored.anchor else { return result }
+    result.index = max(position, anchor.index)
+    result.anchor?.index = result.index
+    return result
+  }
+}
+
+extension MirrorHistory {
+  /// What the mirror record alone tells.
+  package init(attaching record: MirrorRecord) {
+    self.init(sources: [record.source] + record.upstream, index: record.position.index)
+  }
+
+  package func encode() -> [UInt8] {
+    let anchorFlag: UInt8 = anchor == nil ? 0 : 1
+    let sessionFlag: UInt8 = session == nil ? 0 : 2
+    let rootFlag: UInt8 = detachedRoot == nil ? 0 : 4
+    var bytes = [anchorFlag | sessionFlag | rootFlag]
+    bytes.append(littleEndian: index.rawValue)
+    if let anchor {
+      bytes.append(littleEndian: anchor.index.rawValue)
+      bytes += anchor.epoch.bytes
+    }
+    if let session { bytes += session.bytes }
+    if let detachedRoot {
+      detachedRoot.append(to: &bytes)
+      bytes.append(littleEndian: detachedAt.rawValue)
+    }
+    for group in sources { bytes += group.bytes }
+    return bytes
+  }
+
+  /// - Returns: `nil` unless `encode` produces exactly these bytes.
+  package init?(decoding bytes: [UInt8]) {
+    var reader = LittleEndianReader(bytes)
+    guard let flags = reader.u8(), let index = reader.u64() else { return nil }
+    var anchor: Anchor?
+    if flags & 1 != 0, let index = reader.u64(), let epoch = reader.id(EpochID.self) {
+      anchor = Anchor(index: LogIndex(index), epoch: epoch)
+    }
+    let session = flags & 2 == 0 ? nil : reader.id(SessionID.self)
+    let root = flags & 4 == 0 ? nil : reader.digest()
+    let detachedAt = flags & 4 == 0 ? nil : reader.u64()
+    guard let sources = [GroupID](joined: bytes.suffix(reader.remaining)),
+      1...MirrorOrigin.longestChain ~= sources.count
+    else { return nil }
+    self.init(sources: sources, index: LogIndex(index), anchor: anchor, session: session)
+    if let root, let detachedAt { detach(with: root, at: LogIndex(detachedAt)) }
+    guard encode() == bytes else { return nil }
+  }
+}
+
+extension LittleEndianReader {
+  mutating func id<ID: RandomID>(_ type: ID.Type) -> ID? {
+    take(ID.byteCount).flatMap { ID(bytes: Array($0)) }
+  }
+}

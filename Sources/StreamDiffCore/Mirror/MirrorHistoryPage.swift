@@ -1,0 +1,68 @@
+/// The control record that holds the mirror histories of a range of keyspace ids.
+///
+/// Release 0.2.0 cannot decode a new kind of control record, and takes every record of the kind `mirror` for an attached
+/// mirror. It stores a `zones` record that names a keyspace, includes it in the group root and copies it in repairs, but never
+/// reads it. Keyspaces share a page, so that detached ones do not fill the control table. Ids are never reused, so a keyspace
+/// that is dropped and created again has no history.
+///
+///     version u8 = 1 | by ascending id: keyspace id u32 LE | length u16 LE | history
+package struct MirrorHistoryPage: Hashable, Sendable {
+  private static let version: UInt8 = 1
+  private static let count: UInt32 = 16
+  private static let consecutiveIDs: UInt32 = 64
+
+  private var histories: [UInt32: MirrorHistory] = [:]
+
+  package init() {}
+
+  package static func key(of id: UInt32) -> ControlKey {
+    ControlKey(kind: .zones, keyspace: KeyspaceName(".mirror-history.\(id / consecutiveIDs % count)"))
+  }
+
+  package subscript(id: UInt32) -> MirrorHistory? { histories[id] }
+
+  /// Stores a history, and removes those of dropped keyspaces. A full page also forgets its oldest keyspaces, detached ones first.
+  /// - Returns: the ids of the existing keyspaces that it forgot.
+  package mutating func store(_ history: MirrorHistory, for id: UInt32, existing: Set<UInt32>) -> [UInt32] {
+    histories = histories.filter { existing.contains($0.key) }
+    histories[id] = history
+    let others = histories.filter { $0.key != id }.sorted { $0.key < $1.key }
+    let detached = others.filter { $0.value.detachedRoot != nil }
+    var forgotten: [UInt32] = []
+    for (other, _) in detached + others.filter({ $0.value.detachedRoot == nil }) {
+      guard encode().count > ControlTable.valueBytes else { break }
+      histories[other] = nil
+      forgotten.append(other)
+    }
+    return forgotten
+  }
+
+  package func encode() -> [UInt8] {
+    var bytes = [Self.version]
+    for (id, history) in histories.sorted(by: { $0.key < $1.key }) {
+      let encoded = history.encode()
+      bytes.append(littleEndian: id)
+      bytes.append(littleEndian: UInt16(encoded.count))
+      bytes += encoded
+    }
+    return bytes
+  }
+
+  package init?(decoding bytes: [UInt8]) {
+    var reader = LittleEndianReader(bytes)
+    guard reader.u8() == Self.version else { return nil }
+    while reader.remaining > 0 {
+      guard let id = reader.u32(), let length = reader.u16(), let encoded = reader.take(Int(length)),
+        let history = MirrorHistory(decoding: Array(encoded))
+      else { return nil }
+      histories[id] = history
+    }
+  }
+}
+
+extension ControlTable {
+  package func mirrorHistory(of keyspace: KeyspaceRecord?) -> MirrorHistory? {
+    guard let id = keyspace?.id, let bytes = self[MirrorHistoryPage.key(of: id)] else { return nil }
+    return MirrorHistoryPage(decoding: bytes)?[id]
+  }
+}

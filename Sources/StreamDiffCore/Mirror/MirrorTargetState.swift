@@ -1,0 +1,125 @@
+/// Decides whether a mirror would erase writes of its target that the source does not have.
+package struct MirrorTargetState: Sendable {
+  package let identity: MirrorIdentity
+  package let epochs: EpochHistory
+  package var record: MirrorRecord?
+  /// The history as it is stored.
+  package var history: MirrorHistory?
+  /// The present root of the keyspace.
+  package var root: Digest
+
+  package init(
+    _ identity: MirrorIdentity, epochs: EpochHistory, record: MirrorRecord?, history: MirrorHistory?,
+    root: Digest
+  ) {
+    self.identity = identity
+    self.epochs = epochs
+    self.record = record
+    self.history = history
+    self.root = root
+  }
+
+  /// Why copying from `origin` would lose writes; `nil` if nothing shows that it would.
+  /// - Parameter rootsDiffered: whether the previous round ended with different roots.
+  package func loss(copying origin: MirrorOrigin, rootsDiffered: Bool = false) -> String? {
+    let history = MirrorHistory.current(self.history, record: record)
+    if let record {
+      if let mismatch = origin.mismatch(with: record) { return mismatch }
+      if let history, history.source == record.source, history.detachedRoot == nil {
+        if let rollback = origin.rollback(since: history) { return rollback }
+        guard rootsDiffered, record.position.index > .zero, origin.ancestry(of: history) != .shared else {
+          return nil
+        }
+        return "the target differs from the source although it has all of the source's changes, as after a "
+          + "rollback of the source"
+      }
+      // This mirror has not changed the keyspace yet, so the checks of a first copy still apply.
+    }
+    if root == origin.root || wasReceived(by: origin) { return nil }
+    guard let history else { return lossOfFormerSource(copying: origin) }
+    guard let detachedRoot = history.detachedRoot else {
+      return
+        "the target was a mirror of group \(history.source), and has no record of its content at the detach, "
+        + "so it may have writes that the source never received"
+    }
+    guard root == detachedRoot else {
+      return
+        "the target was written after it was detached from group \(history.source), and the source never "
+        + "received these writes"
+    }
+    if origin.isSource(of: history) { return origin.rollback(since: history) }
+    return lossOfFormerSource(copying: origin) ?? Self.loss(ofUnchangedCopy: history, copying: origin)
+  }
+
+  /// Advances the first origin of a call to what a running mirror has copied from the same leader since the source sent it.
+  /// Each round checks its index again.
+  package func updated(_ origin: MirrorOrigin) -> MirrorOrigin {
+    guard let record, record.position.index > .zero,
+      let history = MirrorHistory.current(history, record: record),
+      let epoch = origin.epoch, epoch == history.anchor?.epoch
+    else { return origin }
+    var updated = origin
+    updated.index = max(origin.index, history.index)
+    return updated
+  }
+
+  /// Whether the source had the target's present content when its own mirror was detached.
+  private func wasReceived(by origin: MirrorOrigin) -> Bool {
+    guard let theirs = origin.history, theirs.detachedRoot == root else { return false }
+    // If the target was detached after that copy, its later writes only happen to restore the older content.
+    return !identity.matches(theirs.source) || theirs.index >= history?.detachedAt ?? .zero
+  }
+
+  /// Checks a failback: the source was a mirror of the target, directly or through other groups.
+  private func lossOfFormerSource(copying origin: MirrorOrigin) -> String? {
+    guard let theirs = origin.history, root != KeyspacePosition.empty.root,
+      theirs.sources.contains(where: identity.matches) || epochs.contains(theirs.anchor?.epoch)
+    else { return nil }
+    let writes = theirs.detachedRoot == nil ? "may have" : "has"
+    return
+      "the source was a mirror of the target until it was detached, and the target \(writes) writes that it "
+      + "never received"
+  }
+
+  /// Checks a new source for a former target that has no writes of its own.
+  private static func loss(ofUnchangedCopy history: MirrorHistory, copying origin: MirrorOrigin) -> String? {
+    if let theirs = origin.history, theirs.source == history.source {
+      guard theirs.index < history.index else { return nil }
+      return
+        "the target mirrored group \(history.source) up to index \(history.index.rawValue), and the source only "
+        + "up to index \(theirs.index.rawValue)"
+    }
+    let isRelated = history.sources.contains { origin.identity.matches($0) || origin.upstream.contains($0) }
+    guard !isRelated, origin.index.followsRestore else { return nil }
+    return "the source was restored from a backup, and may lack writes that the target received from group "
+      + "\(history.source)"
+  }
+}
+
+extension MirrorOrigin {
+  fileprivate func isSource(of history: MirrorHistory) -> Bool {
+    identity.matches(history.source) || past?.epochs.contains(history.anchor?.epoch) == true
+  }
+
+  fileprivate func ancestry(of history: MirrorHistory) -> Ancestry {
+    guard let past, let anchor = history.anchor else { return .unknown }
+    return past.epochs.ancestry(of: anchor.index, in: anchor.epoch, applied: EntryID(index, term: past.term))
+  }
+
+  /// Why the source may lack writes that the target received from it.
+  fileprivate func rollback(since history: MirrorHistory) -> String? {
+    let mirrored = "the mirrored index \(history.index.rawValue)"
+    switch index < history.index ? .ahead : ancestry(of: history) {
+    case .shared, .unknown: return nil
+    case .ahead: return "the source is at index \(index.rawValue), lower than \(mirrored), as after a restore"
+    case .diverged:
+      return
+        "the source has another history: it was rolled back to before \(mirrored), and the target may hold "
+        + "the only copy of later writes"
+    case .forgotten:
+      return
+        "the source has had more than \(EpochHistory.capacity) leaders since \(mirrored), and cannot show "
+        + "that it was not rolled back"
+    }
+  }
+}

@@ -1,0 +1,50 @@
+import StreamDiffCore
+import StreamDiffTransport
+import StreamDiffWire
+
+/// Begins the target's side of a call: reads the source's description, attaches, and reports the position.
+struct MirrorHandshake {
+  let host: MirrorHost
+  let start: MirrorMessage.Start
+  let stream: MirrorStream
+
+  func run() async throws -> MirrorTarget {
+    let origin = try await nextOrigin()
+    guard origin.root != nil || start.acceptsLoss else { return try await attachAtFirstRound(after: origin) }
+    let attachment = try await MirrorAttachment(start, of: origin, on: host, peer: stream.call.peer)
+    var progress = MirrorMessage.Progress(index: try attachment.record().position.index)
+    var attached = attachment.report
+    if start.counts, progress.index > .zero {
+      let view = try await host.replica.refreshedView(of: start.keyspace)
+      attached.count = try await ReplicaContent(view, keyspace: start.keyspace).userEntries(on: host.pool)
+    }
+    progress.attached = attached
+    try await stream.send(.progress(progress))
+    return MirrorTarget(attachment, stream: stream)
+  }
+
+  /// Serves a client or a source of release 0.2.0. Such a client drops the source's root and history from the first origin,
+  /// but relays those of a round unchanged. Such a source reveals its root only in the hello of a round.
+  private func attachAtFirstRound(after first: MirrorOrigin) async throws -> MirrorTarget {
+    let state = try await host.state(of: start.keyspace)
+    if start.resumes { _ = try start.owned(state.record) }
+    if let reason = first.refusal(by: state.identity, record: state.record) {
+      throw SyncProtocolError(.refused, reason)
+    }
+    try await stream.send(.progress(MirrorMessage.Progress(index: state.record?.position.index ?? .zero)))
+    var origin = try await nextOrigin()
+    let unread = [MirrorMessage.origin(origin), try await stream.next()]
+    // The origin of a round has no aliases.
+    origin.identity = first.identity
+    if case .sync(let bytes) = unread[1], case .hello(let hello) = try SyncMessage(arriving: bytes) {
+      origin.root = hello.root
+    }
+    let attachment = try await MirrorAttachment(start, of: origin, on: host, peer: stream.call.peer)
+    return MirrorTarget(attachment, stream: stream, unread: unread)
+  }
+
+  private func nextOrigin() async throws -> MirrorOrigin {
+    guard case .origin(let origin) = try await stream.next() else { throw MirrorStream.outOfTurn }
+    return origin
+  }
+}

@@ -1,0 +1,41 @@
+import StreamDiffCore
+
+extension EntryPoints {
+  /// An origin with every field, as a former target sends it.
+  static var mirrorOrigin: MirrorOrigin {
+    let epoch = EpochID(high: 7, low: 8)
+    var origin = MirrorOrigin(
+      MirrorIdentity(DirectoryID(high: 3, low: 4)), keyspaceID: 5, kind: .plain, index: LogIndex(6))
+    origin.root = KeyspacePosition.empty.root
+    origin.epoch = epoch
+    let number: [UInt8] = [2, 0, 0, 0, 0, 0, 0, 0]
+    origin.past = MirrorPast(
+      decoding: Array([number, [1, 0, 0, 0], epoch.bytes, number, number, number].joined()))
+    origin.count = 9
+    let session = SessionID(high: 1, low: 2)
+    let record = MirrorRecord(
+      of: origin, client: session, session: session, position: MirrorPosition(index: LogIndex(1), time: 0))
+    var history = MirrorHistory.receiving(origin, by: record, stored: nil)
+    history.detach(with: KeyspacePosition.empty.root, at: LogIndex(3))
+    origin.history = history
+    return origin
+  }
+
+  static let mirrorHistory = EntryPoint("mirror-history", seeds: { mirrorHistorySeeds }) { input, seen in
+    if let page = MirrorHistoryPage(decoding: input) {
+      seen.note(count: page.encode().count)
+      try require(MirrorHistoryPage(decoding: page.encode()) == page, "a page changes when it is encoded")
+    }
+    if let past = MirrorPast(decoding: input) {
+      seen.note(count: past.epochs.epochs.count)
+      try require(past.encode() == input, "epochs change when they are encoded")
+    }
+  }
+
+  private static var mirrorHistorySeeds: [[UInt8]] {
+    let origin = mirrorOrigin
+    var page = MirrorHistoryPage()
+    if let history = origin.history { _ = page.store(history, for: 1, existing: []) }
+    return [page.encode(), origin.past?.encode() ?? []]
+  }
+}
