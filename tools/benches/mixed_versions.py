@@ -8,9 +8,11 @@ from collections.abc import Callable
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "lib"))
+import mixed_mirrors
 import snapshots
 from altered_state import Alteration
 from load import Load
+from mixed_history import check_history
 from replica_group import Group
 from streamdiff_tools import BINARY, Server, main, ndjson, require, run, scratch, wait_until
 from upgrades import Writer, signal_upgrade
@@ -181,6 +183,11 @@ def check_all() -> None:
         checks += [
             ("SIGUSR2 handover of a single server", check_handover, (old, BINARY, 1)),
             ("SIGUSR2 handover of a group", check_handover, (old, BINARY, 3)),
+            ("histories with old members", check_history, (old,)),
+            ("mirror: a detach on record under an old leader", mixed_mirrors.check_detach_record, (old, BINARY)),
+            ("mirror: attached and detached by an old leader", mixed_mirrors.check_old_leader, (old, BINARY)),
+            ("mirror: old client", mixed_mirrors.check_old_client, (old,)),
+            ("mirror: old source", mixed_mirrors.check_old_source, (old, BINARY)),
             ("interrupted scan, one old member", check_interrupted_scan, (old, BINARY, BINARY)),
             ("interrupted scan, two old members", check_interrupted_scan, (old, BINARY, old)),
         ]

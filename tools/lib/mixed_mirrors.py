@@ -1,0 +1,116 @@
+"""Checks for `tools/bench mixed_versions`: mirror histories together with the former release."""
+
+import json
+import shutil
+from pathlib import Path
+
+from altered_state import Alteration
+from mirrors import Addressed, mirror_command
+from replica_group import Group
+from stores import Redis
+from streamdiff_tools import Server, require, run, run_json
+from versions import mixed_group, repair, wait_for_success
+
+
+def detach(target: Addressed, binary: Path, *flags: str) -> None:
+    run("mirror", "--detach", "--to", target.address, *flags, binary=binary)
+
+
+def require_refusal(source: Addressed, target: Server | Group, client: Path, reason: str) -> None:
+    before = run("pull", "-", server=target).stdout
+    message = run(*mirror_command(source, target), codes=(5,), binary=client).stderr
+    require(reason in message, f"expected {reason!r}, not: {message}")
+    require(run("pull", "-", server=target).stdout == before, "a refused mirror changed the target")
+
+
+def fill(server: Server) -> None:
+    run("push", "-", stdin="".join(json.dumps({"key": key, "value": "old"}) + "\n" for key in "abcd"), server=server)
+
+
+def check_detach_record(work: Path, old: Path, new: Path) -> None:
+    """With a detach on record, leadership passes to an old member and back, and the group roots stay equal."""
+    with Server(work / "source") as source, mixed_group(work, [new, new, old]) as group, Redis(work) as store:
+        fill(source)
+        run("put", "key", "value", "--keyspace", "migrated", server=source)
+        wait_for_success(group, "transfer-leader", 1)
+        for name in ("default", "migrated"):
+            run(*mirror_command(source, group, "--keyspace", name))
+            detach(group, new, "--keyspace", name)
+        wait_for_success(group, "transfer-leader", 3)
+        run("put", "a", "new", server=group, binary=old)
+        run("migrate", "start", "--to", store.url, "--keyspace", "migrated", server=group, binary=old)
+        wait_for_success(group, "verify", "--group")
+        repair(group, group.replicas[1], lambda member: Alteration(work).alter_value(member, b"a"))
+        wait_for_success(group, "transfer-leader", 2)
+        wait_for_success(group, "verify", "--group")
+        require_refusal(source, group, new, "was written after it was detached")
+        repair(group, group.replicas[2], lambda member: Alteration(work).alter_value(member, b"a"))
+        run("drop", "default", "--yes", server=group)
+        wait_for_success(group, "verify", "--group")
+
+
+def check_old_leader(work: Path, old: Path, new: Path) -> None:
+    """An old leader attaches, continues and detaches mirrors between those of a new leader."""
+    with Server(work / "source") as source, mixed_group(work, [new, new, old]) as group:
+        fill(source)
+        for leader in (3, 1, 3, 2):
+            wait_for_success(group, "transfer-leader", leader)
+            # Each restart begins an epoch, which the old leader does not record.
+            source.stop()
+            source.start()
+            run("put", "a", leader, server=source)
+            run(*mirror_command(source, group))
+        wait_for_success(group, "transfer-leader", 3)
+        message = run(*mirror_command(source, group, "--accept-loss"), codes=(5,)).stderr
+        require("takes no snapshot" in message, f"an old leader accepted a loss: {message}")
+        detach(group, old)
+        run("put", "b", "new", server=group)
+        wait_for_success(group, "transfer-leader", 1)
+        require_refusal(source, group, new, "no record of its content")
+        run(*mirror_command(source, group, "--accept-loss"))
+        require(run("get", "b", server=group).stdout == "old", "--accept-loss did not overwrite the target")
+        wait_for_success(group, "verify", "--group")
+
+
+def check_old_client(work: Path, old: Path) -> None:
+    """New servers protect their data from an old `mirror` command, and let it fail back and return."""
+    with Server(work / "east") as east, Server(work / "west") as west:
+        fill(east)
+        for source, target in [(east, west), (west, east), (east, west)]:
+            run(*mirror_command(source, target), binary=old)
+            detach(target, old)
+            run("put", "a", f"from {source.address}", server=target)
+        require_refusal(east, west, old, "was written after it was detached")
+        run("put", "unsent", "value", server=east)
+        require_refusal(west, east, old, "never received")
+        run("put", "still", "writable", server=east)
+        east.stop()
+        shutil.copytree(east.data_dir, work / "copy")
+        east.start()
+        run(*mirror_command(east, west, "--accept-loss"))
+        position = run_json("put", "lost", "value", server=east)["index"]
+        run(*mirror_command(east, west), binary=old)
+        with Server(work / "copy") as restored:
+            while run_json("put", "a", "new", server=restored)["index"] <= position + 2:
+                pass
+            require_refusal(restored, west, old, "another history")
+
+
+def check_old_source(work: Path, old: Path, new: Path) -> None:
+    """A new target protects its writes from an old source, which can neither prove its history nor count deletions."""
+    with Server(work / "source", binary=old) as source, Server(work / "target") as target:
+        fill(source)
+        flags = ("--follow", "--stop-on-mass-deletion")
+        message = run(*mirror_command(source, target, *flags), codes=(5,), timeout=60).stderr
+        require("cannot count deletions" in message, f"the flag was ignored: {message}")
+        run(*mirror_command(source, target))
+        detach(target, new)
+        run("put", "a", "new", server=target)
+        require_refusal(source, target, new, "was written after it was detached")
+        run(*mirror_command(target, source))
+        detach(source, new)
+        run(*mirror_command(source, target))
+        detach(target, new)
+        run("put", "a", "newer", server=target)
+        run(*mirror_command(source, target, "--accept-loss"))
+        require(run("get", "a", server=target).stdout == "new", "--accept-loss did not overwrite the target")
