@@ -21,7 +21,7 @@ def _resume(work: Path, server: Server, position: tuple[object, ...]) -> None:
 
 
 def check_history(work: Path, old: Path) -> None:
-    """An old leader causes no false alarm, and old members pass epochs on in a repair. The old release reads a new export."""
+    """An old leader causes no false alarm, old members pass epochs on in a repair, and they read a new export."""
     with mixed_group(work, [BINARY, old, old]) as group:
         new = group.replicas[0]
         wait_for_success(group, "transfer-leader", new.number)
