@@ -1,6 +1,8 @@
 """Reads of a keyspace whose data is in etcd or Redis are current and consistent, or they are refused."""
 
 import json
+import os
+import signal
 
 import grpc
 import pytest
@@ -101,6 +103,24 @@ def test_a_watch_reports_the_writes_that_a_scan_has_missed(server, store, client
     run("put", "app/end", "", server=server)
     client.apply_changes(cache, index, until=b"app/end")
     assert cache == store.dump()
+
+
+def test_a_watch_reports_keys_that_changed_back_before_they_were_copied(server, store, client):
+    store.load(SMALL)
+    start(server, store)
+    _, index = content(list(client.scan()))
+    os.kill(server.pid, signal.SIGSTOP)
+    try:
+        store.load({b"app/0001": b"for a moment", b"app/lock": b"held"})
+        # What a scan at this revision has.
+        cache = store.dump()
+        store.put(b"app/0001", SMALL[b"app/0001"])
+        store.delete(b"app/lock")
+    finally:
+        os.kill(server.pid, signal.SIGCONT)
+    run("put", "app/end", "", server=server)
+    client.apply_changes(cache, index, until=b"app/end")
+    assert cache == SMALL | {b"app/end": b""}
 
 
 @pytest.mark.parametrize("commands", [[CUTOVER], [CUTOVER, ROLLBACK]], ids=["cutover", "rollback"])

@@ -125,7 +125,7 @@ final class MigrationCopier {
       // Also for an empty queue, to learn of a gap.
       let records = try await feed.take(atMost: Self.batchKeys)
       if records.isEmpty { return }
-      try await observe(records)
+      try await observe(records, areFromFeed: true)
       left -= records.count
     } while left > 0
   }
@@ -138,7 +138,7 @@ final class MigrationCopier {
   }
 
   /// Takes in records that were just read from the store.
-  private func observe(_ records: [StoreRecord]) async throws {
+  private func observe(_ records: [StoreRecord], areFromFeed: Bool = false) async throws {
     let owner = try link.check().owner
     guard !records.isEmpty else { return }
     let observations = try index.compare(records)
@@ -155,10 +155,19 @@ final class MigrationCopier {
     progress.count(.skipped, changes.count { !$0.isSupported })
     progress.report { $0.indexed(entries: index.count) }
     guard owner == .store else { return }
+    if areFromFeed, store.address.kind == .etcd { try await rewriteUnchanged(observations) }
     // Direct deletions wait for the comparison, which sees how many there are.
     let wanted = observations.filter { $0.digest != nil || ($0.new == nil && isOurs($0)) }
     try await copyToGroup(
       differing(wanted, from: keyspace.replica.view()).map { Operation($0.record.key, $0.record.value) })
+  }
+
+  /// Gives watchers an event for each key that changed and changed back. A scan of etcd may have seen the value between.
+  private func rewriteUnchanged(_ observations: [StoreIndex.Observation]) async throws {
+    let changed = Set(try differing(observations, from: keyspace.replica.view()).map(\.record.key))
+    let operations = observations.filter { $0.isSupported && !changed.contains($0.record.key) }
+      .map { Operation($0.record.key, $0.record.value) }
+    for part in try operations.logEntries() { try await link.commit(.copy(part)) }
   }
 
   private func isOurs(_ observation: StoreIndex.Observation) -> Bool {
