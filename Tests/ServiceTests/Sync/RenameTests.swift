@@ -116,7 +116,8 @@ import Testing
       }
       try await transfer(source, into: sink)
       #expect(try contents().isSuperset(of: kept), replay)
-      #expect(try await sink.summary().skipped.isEmpty == (obstacle == nil), replay)
+      let skipped = try await sink.summary().skipped.map { "\(printable($0.path)): \($0.reason)" }
+      #expect(skipped.isEmpty == (obstacle == nil), "\(skipped); \(replay)")
       await sink.close()
       if let obstacle {
         try FileManager.default.removeItem(atPath: obstacle)
@@ -124,7 +125,9 @@ import Testing
         try await transfer(source, into: sink)
         await sink.close()
       }
-      try #require(try TreeFixture.read(dest) == editor.tree, replay)
+      let (found, wanted) = (try TreeFixture.read(dest), editor.tree)
+      let differing = Set(found.keys).union(wanted.keys).filter { found[$0] != wanted[$0] }
+      try #require(differing.isEmpty, "\(differing); \(replay)")
     }
   }
 

@@ -306,7 +306,9 @@ final class DirectoryWriter {
         return try stage(entry, source)
       }
       let found = partialFiles.files(of: path)
-      let old = reported[path]?.file.map { (content: $0, path: staged.location(of: path) ?? path) }
+      let old = reported[path].flatMap { old in
+        old.file.map { (content: $0, path: staged.readablePath(of: old)) }
+      }
       current = try FileAssembly(
         path, record: record, old: old, partialFiles: found, tree: tree
       ) { [partialFiles] items throws(FileError) in try partialFiles.open(path, items, found) }

@@ -60,7 +60,7 @@ final class OriginalFiles {
 
   func note(_ path: [UInt8], isSetAsideAs spare: [UInt8]) { spareNames[path] = spare }
 
-  private func location(of file: DirectoryEntry) -> [UInt8] { spareNames[file.path] ?? file.path }
+  func location(of file: DirectoryEntry) -> [UInt8] { spareNames[file.path] ?? file.path }
 
   /// - Returns: `nil` if the file is gone or was written to since the scan.
   func status(of file: DirectoryEntry) -> stat? {

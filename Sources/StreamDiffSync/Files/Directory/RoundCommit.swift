@@ -31,6 +31,7 @@ struct RoundCommit {
     let paths = staged.files.keys.sorted { KeyOrder.precedes($0, $1) }
     for path in paths { try makeTemporaryFile(for: path) }
     staged.originals.endRound()
+    try staged.evacuateSpares()
     if !staged.files.isEmpty { try staged.disk.sync() }
     for key in Array(staged.newNames.keys)
     where staged.originals.keepsContent(key, isLeaving: staged.isLeaving) {

@@ -60,7 +60,12 @@ final class StagedChanges {
   /// Whether destroying this content would leave it under no name, although the keyspace has it.
   func isNeeded(_ key: Int) -> Bool { newNames[key] != nil && spares[key] == nil }
 
-  /// The path under which the newest content of `path` can be read; `nil` if it has none yet.
+  /// A path under which the content of a reported file can be read.
+  func readablePath(of entry: DirectoryEntry) -> [UInt8] {
+    location(of: entry.path) ?? originals.donor(for: entry.record).map(originals.location) ?? entry.path
+  }
+
+  /// The name that the newest version of `path` has on disk; `nil` if it has none yet.
   func location(of path: [UInt8]) -> [UInt8]? {
     guard let source = files[path]?.source else { return path }
     guard case .temporary(let number) = source else { return nil }
@@ -185,7 +190,7 @@ final class StagedChanges {
       return nil
     }
     // A rename between two names of one inode leaves both.
-    if file.old?.stamp?.links ?? 0 > 1 { partialFiles.remove(number, of: path) }
+    if file.old != nil, file.destroyedKey == nil { partialFiles.remove(number, of: path) }
     files[path] = nil
     if !newNames.isEmpty, let key = file.entry.contentKey { newNames[key] = nil }
     return nil
@@ -200,6 +205,15 @@ final class StagedChanges {
     try disk.addName(spare, to: old.path)
     spares[key] = DirectoryEntry(spare, old.record, content: old.content)
     originals.note(old.path, isSetAsideAs: spare)
+  }
+
+  /// Moves spare names out of the directories that a later connection has found deleted.
+  func evacuateSpares() throws(FileError) {
+    for (key, spare) in spares where removals[DirectoryKey.directory(of: spare.path)] != nil {
+      spares[key] = nil
+      try setAside(spare)
+      try disk.remove(spare.path)
+    }
   }
 
   /// Removes the spare names of content that has its new name, or needs none.
