@@ -126,6 +126,8 @@ package final class SteppedReplica: @unchecked Sendable {  // each part is used 
     flush = FlushWorker(
       store: store, node: inbox, threshold: limits.unflushedBytes, disk: disk, status: status
     ) { call(.flush) }
+    // A stop flushes the state but does not trim the log, so short runs would let the log grow without bound.
+    if log.retainedBytes > UInt64(limits.unflushedBytes + 2 * limits.segmentBytes) { flush.hurry() }
     compaction = CompactionWorker(
       store: store, node: inbox, flush: flush, disk: disk, marked: marked, status: status, logger: logger
     ) { call(.compaction) }

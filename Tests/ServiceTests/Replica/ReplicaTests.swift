@@ -92,6 +92,26 @@ import Testing
     try replica.stop()
   }
 
+  @Test("the log is trimmed although no run logs enough for a flush")
+  func shortRuns() async throws {
+    let directory = ReplicaDirectory()
+    var configuration = ReplicaConfiguration.test(directory)
+    configuration.limits.unflushedBytes = 4 << 20
+    configuration.limits.segmentBytes = 1 << 20
+    let value = String(repeating: "x", count: 50_000)
+    for run in 0..<10 {
+      let replica = try await Replica.test(configuration)
+      for number in 0..<40 { try await replica.write("key \(run) \(number)", value) }
+      try replica.stop()
+    }
+    let log = try WriteAheadLog(opening: configuration.directory + "/wal")
+    #expect(log.firstIndex > LogIndex(1))
+    log.close()
+    let replica = try await Replica.test(configuration)
+    for run in 0..<10 { #expect(try replica.read("key \(run) 39") == value) }
+    try replica.stop()
+  }
+
   @Test("a failed sync is final: nothing more is acknowledged or accepted, and the errors tell why")
   func failedSync() async throws {
     let disk = VirtualDisk()
