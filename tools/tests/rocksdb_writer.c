@@ -2,7 +2,7 @@
 //   put KEY VALUE, merge KEY VALUE, delete KEY, range FROM TO   add to the batch
 //   other KEY VALUE                                             adds a put in the column family "other"
 //   write, unlogged                                             commit the batch, with or without the WAL
-//   flush, compact, ingest KEY VALUE
+//   flush, flush-other, compact, ingest KEY VALUE
 #include <rocksdb/c.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -64,6 +64,8 @@ int main(int count, char **arguments) {
       rocksdb_writebatch_clear(batch);
     } else if (!strcmp(command, "flush")) {
       for (int each = 0; each < family_count; each++) rocksdb_flush_cf(db, flushing, families[each], &error);
+    } else if (!strcmp(command, "flush-other")) {
+      rocksdb_flush_cf(db, flushing, families[1], &error);
     } else if (!strcmp(command, "compact")) {
       rocksdb_compact_range(db, NULL, 0, NULL, 0);
     } else if (!strcmp(command, "ingest") && key && value) {

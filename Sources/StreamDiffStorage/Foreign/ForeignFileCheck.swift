@@ -7,18 +7,23 @@ struct ForeignFileCheck {
     "restore it, or let the owner open the database to accept the loss of these writes"
 
   let database: SecondaryDatabase
-  /// The name of the current MANIFEST.
-  let manifest: String
+  private let manifestPath: String
   private let system = PosixFileSystem()
 
+  /// - Parameter manifest: the name of the current MANIFEST.
   init(_ database: SecondaryDatabase, manifest: String) {
     self.database = database
-    self.manifest = manifest
+    manifestPath = "\(database.path)/\(manifest)"
   }
 
   /// - Throws: `.damaged`. A running owner can cause that too, but not again in the same way.
   func run() throws(StorageError) {
-    try checkNoFileIsMissing()
+    let names = try system.list(database.path)
+    let logs = ForeignWALTail.list(database.walDirectory)
+    let counters = ForeignManifest(
+      parsing: try system.readFile(manifestPath, limit: Self.maximumManifestBytes) ?? [])
+    try checkOldestLog(of: logs, names: names, counters)
+    try checkLogsOfFlushes(Set(logs.keys), wasOpened: names.contains("LOCK"), counters)
     var hasLaterWrites = false
     for path in database.replayedLogs.reversed() {
       let (verdict, size) = try inspect(log: path)
@@ -37,11 +42,10 @@ struct ForeignFileCheck {
 
   /// The owner deletes a WAL file only after the MANIFEST names the table that replaces it. So the WAL file that was in use at the
   /// MANIFEST's last record still exists, except in a checkpoint or a restored backup. Those have no later files and no `LOCK`.
-  private func checkNoFileIsMissing() throws(StorageError) {
-    let names = try system.list(database.path)
-    let oldest = ForeignWALTail.list(database.walDirectory).min { $0.key < $1.key }
-    let path = "\(database.path)/\(manifest)"
-    let counters = ForeignManifest(parsing: try system.readFile(path, limit: Self.maximumManifestBytes) ?? [])
+  private func checkOldestLog(of logs: [UInt64: String], names: [String], _ counters: ForeignManifest)
+    throws(StorageError)
+  {
+    let oldest = logs.min { $0.key < $1.key }
     let next = counters.nextFileNumber
     if let oldest, oldest.key < next { return }
     let laterTable = names.filter { $0.hasSuffix(".sst") && Self.number(of: $0) >= next }.min()
@@ -54,7 +58,7 @@ struct ForeignFileCheck {
     let mayBeFirstLog = oldest?.key == next
     if let laterTable, !mayBeFirstLog || hasGap || Self.number(of: laterTable) - next == 1 {
       throw StorageError(
-        .damaged, path: path,
+        .damaged, path: manifestPath,
         "this file is cut short or older than the table \(laterTable); restore the database from a checkpoint")
     }
     if let oldest, hasGap, !mayBeFirstLog {
@@ -67,6 +71,26 @@ struct ForeignFileCheck {
       throw StorageError(
         .damaged, path: database.walDirectory,
         "the WAL file (NUMBER.log) with the latest writes is missing; \(Self.remedy)")
+    }
+  }
+
+  /// With several column families, the WAL files of earlier flushes stay until all families have been flushed.
+  /// - Parameter wasOpened: `false` for a checkpoint, which leaves out the last WAL file if that is empty.
+  private func checkLogsOfFlushes(_ logs: Set<UInt64>, wasOpened: Bool, _ counters: ForeignManifest)
+    throws(StorageError)
+  {
+    guard let first = counters.oldestLogToKeep ?? database.replayedLogs.first.map(Self.number) else { return }
+    func missing(_ file: String) -> StorageError {
+      StorageError(.damaged, path: database.walDirectory, "\(file) is missing; \(Self.remedy)")
+    }
+    for number in counters.logsOfFlushes.filter({ $0 >= first }).sorted() {
+      if !logs.contains(number), wasOpened || logs.contains(where: { $0 > number }) {
+        throw missing("WAL file number \(number)")
+      }
+      // A flush starts a new WAL file only if the one before it has writes.
+      if number > first, logs.contains(number), !logs.contains(where: (first..<number).contains) {
+        throw missing("the WAL file before number \(number)")
+      }
     }
   }
 
