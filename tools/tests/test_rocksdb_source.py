@@ -284,6 +284,25 @@ def test_lost_wal_files_and_a_stale_manifest_fail_the_push(writer, server, tmp_p
     assert_refused(writer, server, 3, "000900.log", "before this one is missing")
 
 
+@pytest.mark.parametrize("was_flushed", [False, True])
+def test_each_wal_file_of_several_column_families_is_needed(writer, server, tmp_path, was_flushed):
+    writer.start("disable_auto_compactions=true")
+    writer.fill(100)
+    if was_flushed:
+        writer("flush")
+    for step in range(3):
+        writer(f"put {step:04d} second", f"other {step} 1", "write", *["flush-other"] * (step < 2))
+    writer.stop()
+    run("push", writer.source, server=server)
+    logs = sorted(writer.path.glob("*.log"))
+    assert len(logs) == 3
+    for log in logs:
+        aside = log.rename(tmp_path / "aside")
+        assert_refused(writer, server, 3, "WAL file", "is missing")
+        aside.rename(log)
+    run("verify", writer.source, server=server)
+
+
 def test_a_torn_last_record_and_a_checkpoint_are_read(writer, server):
     writer.start()
     writer.fill(50)
