@@ -1,4 +1,5 @@
 import Simulator
+import StreamDiffCore
 import StreamDiffStorage
 import Testing
 
@@ -17,6 +18,21 @@ struct HistoryTests {
         return
       }
     }
+  }
+
+  @Test("power cuts meet drained zones, mirrors, and migrations that are frozen or have switched")
+  func controls() throws {
+    var missing: Set = ["zones", "mirror", "cutover", "switched"]
+    for number in 0..<3000 as Range<UInt64> where !missing.isEmpty {
+      var history = ReplicaHistory(seed: Seed(number))
+      try history.run(lives: 5)
+      for controls in history.controlsAfterPowerCuts {
+        missing.subtract(controls.migrations.map(\.record.phase.rawValue))
+        if !controls.records(of: .mirror).isEmpty { missing.remove("mirror") }
+        if !controls.records(of: .zones).isEmpty { missing.remove("zones") }
+      }
+    }
+    #expect(missing.isEmpty)
   }
 
   @Test("each sync is needed: without it some run loses data, or waits", arguments: SyncPoint.allCases)

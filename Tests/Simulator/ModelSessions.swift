@@ -54,11 +54,14 @@ struct ModelSessions: Equatable {
     return record
   }
 
-  mutating func open(_ opening: SessionOpening, at index: LogIndex) -> StateMachine.Outcome {
+  /// - Parameter intoMirror: whether the keyspace that the session wants to write is a mirror.
+  mutating func open(_ opening: SessionOpening, at index: LogIndex, intoMirror: Bool) -> StateMachine.Outcome
+  {
     table.clock = max(table.clock, opening.time)
     let known = records[opening.id]
     if let known, isExpired(known) { return .refused(.sessionExpired) }
     if known == nil && opening.resumes { return .refused(.sessionUnknown) }
+    if intoMirror { return .refused(.byControlRecord) }
     if let request = opening.writes {
       if let writer = writers[request.keyspace], writer.session != opening.id,
         let record = records[writer.session],
@@ -91,6 +94,29 @@ struct ModelSessions: Equatable {
   mutating func drop(_ name: KeyspaceName, at index: LogIndex) {
     writers[name] = nil
     drops[name] = index
+  }
+
+  /// Revokes the keyspace's writer and the session of its previous mirror.
+  mutating func changeMirror(of name: KeyspaceName, from previous: SessionID?) {
+    if let record = previous.flatMap({ records[$0] }) { revoke(record) }
+    if let writer = writers[name] {
+      _ = leave(WriterLeave(name, session: writer.session, fence: writer.fence))
+    }
+  }
+
+  /// Records the outcome of a write that a migration forwarded. A refusal does not even move the clock.
+  mutating func settle(_ write: OperationBatch, of id: SessionID, isConflict: Bool, at index: LogIndex)
+    -> StateMachine.Outcome
+  {
+    var next = self
+    switch next.admit(write, of: id, at: index) {
+    case .refused(let refusal): return .refused(refusal)
+    case .admitted(let record, let skipped):
+      _ = next.decided(
+        record, count: 1 - skipped, conflicts: isConflict ? [write.firstOrdinal] : [], at: index)
+      self = next
+      return .none
+    }
   }
 
   private mutating func revoke(_ record: SessionRecord) {

@@ -10,6 +10,7 @@ struct ModelState: Equatable {
   }
 
   private(set) var keyspaces: [KeyspaceName: Keyspace] = [:]
+  private(set) var controls = ControlTable()
   private var created: UInt32 = 0
 
   /// The result that a command must have.
@@ -18,6 +19,7 @@ struct ModelState: Equatable {
     case advanced(SessionRecord, operations: Int, conflicts: [Ordinal], skipped: Int)
 
     func matches(_ outcome: StateMachine.Outcome) -> Bool {
+      if case .refused(.control) = outcome { return self == .plain(.refused(.byControlRecord)) }
       guard case .advanced(let advance) = outcome else { return self == .plain(outcome) }
       return self
         == .advanced(
@@ -42,19 +44,27 @@ struct ModelState: Equatable {
       }
       create(name, kind)
       return .plain(.none)
-    case .seal, .members, .mark, .verdict, .featureLevel, .control, .migration: return .plain(.none)
+    case .seal, .members, .mark, .verdict, .featureLevel: return .plain(.none)
+    case .control(let update): return .plain(apply(update))
+    case .migration(let step): return .plain(apply(step, at: index))
     case .dropKeyspace(let name, let id):
       if keyspaces[name]?.id == id {
+        guard controls.mirror(of: name) == nil, controls.migration(of: name)?.isFinished != false else {
+          return .plain(.refused(.byControlRecord))
+        }
+        controls[ControlKey(kind: .migration, keyspace: name)] = nil
         keyspaces[name] = nil
         sessions.drop(name, at: index)
       }
       return .plain(.none)
-    case .openSession(let opening): return .plain(sessions.open(opening, at: index))
+    case .openSession(let opening):
+      let mirror = opening.writes.flatMap { controls.mirror(of: $0.keyspace) }
+      return .plain(sessions.open(opening, at: index, intoMirror: mirror != nil))
     case .leave(let leave): return .plain(sessions.leave(leave))
     case .expireSessions(let expiry): return .plain(sessions.expire(expiry, at: index))
     case .operations(let batch):
       guard let session = batch.session else {
-        switch decide(batch, skipping: 0) {
+        switch decide(ofClient: batch, skipping: 0) {
         case .refused(let refusal): return .plain(.refused(refusal))
         case .decided(let conflicts):
           return .plain(.applied(operations: batch.operations.count, conflicts: conflicts))
@@ -66,15 +76,79 @@ struct ModelState: Equatable {
         let count = batch.operations.count - skipped
         var conflicts: [Ordinal] = []
         if count > 0 {
-          switch decide(batch, skipping: skipped) {
+          switch decide(ofClient: batch, skipping: skipped) {
           case .refused(let refusal): return .plain(.refused(refusal))
           case .decided(let found): conflicts = found
           }
+        }
+        if let position = batch.mirrorPosition, var mirror = controls.mirror(of: batch.keyspace),
+          mirror.session == session
+        {
+          mirror.position = position
+          controls[ControlKey(kind: .mirror, keyspace: batch.keyspace)] = mirror.encode()
         }
         let after = sessions.decided(record, count: count, conflicts: conflicts, at: index)
         return .advanced(after, operations: count, conflicts: conflicts, skipped: skipped)
       }
     }
+  }
+
+  private mutating func apply(_ update: ControlUpdate) -> StateMachine.Outcome {
+    let mirrored = update.key.kind == .mirror ? update.key.keyspace : nil
+    if let mirrored, update.value != nil, controls.migration(of: mirrored) != nil {
+      return .refused(.byControlRecord)
+    }
+    guard controls[update.key] == update.expected else { return .refused(.controlChanged) }
+    let previous = mirrored.flatMap { controls.mirror(of: $0)?.session }
+    controls[update.key] = update.value
+    if let mirrored, controls.mirror(of: mirrored)?.session != previous {
+      sessions.changeMirror(of: mirrored, from: previous)
+    }
+    return .none
+  }
+
+  /// The transitions of the record are the real ones, which CoreTests checks. Their effects on the state are modelled.
+  private mutating func apply(_ step: MigrationCommand, at index: LogIndex) -> StateMachine.Outcome {
+    let name = step.keyspace
+    let key = ControlKey(kind: .migration, keyspace: name)
+    if case .start(let record) = step.action {
+      guard controls[key] == nil else { return .refused(.controlChanged) }
+      guard controls.mirror(of: name) == nil else { return .refused(.byControlRecord) }
+      if keyspaces[name] == nil { create(name, .plain) }
+      guard keyspaces[name]?.kind == .plain else { return .refused(.wrongKind(name, is: .directory)) }
+      controls[key] = record.applying(.claim, of: record.epoch, at: index)?.encode()
+      return .none
+    }
+    guard let next = controls.migration(of: name)?.applying(step.action, of: step.epoch, at: index) else {
+      return .refused(.controlChanged)
+    }
+    switch step.action {
+    case .copy(let operations):
+      _ = decide(OperationBatch(keyspace: name, kind: .plain, operations: operations), skipping: 0)
+      return .applied(operations: operations.count, conflicts: [])
+    case .settle(let session, let ordinal, let isConflict):
+      var write = OperationBatch(
+        keyspace: name, kind: .plain, firstOrdinal: ordinal, operations: Self.oneWrite)
+      write.time = step.time
+      return sessions.settle(write, of: session, isConflict: isConflict, at: index)
+    default:
+      controls[key] = next.isFinished && next.owner == .group ? nil : next.encode()
+      return .none
+    }
+  }
+
+  private static let oneWrite = try! EncodedOperations([Operation(key: [0], change: .delete)])
+
+  private mutating func decide(ofClient batch: OperationBatch, skipping skipped: Int) -> Decision {
+    if let mirror = controls.mirror(of: batch.keyspace), mirror.session != batch.session {
+      return .refused(.byControlRecord)
+    }
+    if let migration = controls.migration(of: batch.keyspace),
+      migration.owner == .store || migration.freeze != nil
+    {
+      return .refused(.migrating(batch.keyspace))
+    }
+    return decide(batch, skipping: skipped)
   }
 
   /// Applies all operations but the first ones.
@@ -136,4 +210,9 @@ struct ModelState: Equatable {
     let value = layout.kind == .put ? Array(bytes[layout.value]) : nil
     return (Array(bytes[layout.key]), layout.expectation, value)
   }
+}
+
+extension StateMachine.Refusal {
+  /// Stands for any refusal by a control record, since the model does not repeat their texts.
+  static let byControlRecord = Self.control("")
 }

@@ -16,7 +16,7 @@ struct RandomCommands {
     let name = names[random.below(names.count)]
     let session = Self.sessions[random.below(Self.sessions.count)]
     let known = model.sessions.records[session]
-    switch random.below(19) {
+    switch random.below(24) {
     case 0: return .seal(name)
     case 1: return .createKeyspace(name, random.oneIn(2) ? .plain : .directory)
     case 2:
@@ -33,6 +33,9 @@ struct RandomCommands {
       guard level >= .drop else { return .featureLevel(.drop) }
       // Sometimes with an id that is out of date.
       return .dropKeyspace(name, id: random.oneIn(4) ? 1 : model.keyspaces[name]?.id ?? 1)
+    case 19...:
+      return try RandomControls(keyspace: names[2], sessions: Self.sessions).next(
+        after: model.controls, level: level, using: &random)
     default: break
     }
     let operations = try EncodedOperations(
@@ -43,10 +46,13 @@ struct RandomCommands {
     // Operations that were sent before, completely or in part; the next ones; or, rarely, some after a gap.
     let next = (known?.lastOrdinal.rawValue ?? 0) + 2
     let first = max(1, next - min(next, UInt64(random.below(6))))
-    return .operations(
-      OperationBatch(
-        keyspace: name, kind: .plain, session: session, firstOrdinal: Ordinal(first),
-        fence: known?.fence ?? .zero, operations: operations))
+    var batch = OperationBatch(
+      keyspace: name, kind: .plain, session: session, firstOrdinal: Ordinal(first),
+      fence: known?.fence ?? .zero, operations: operations)
+    if level >= .control, model.controls.mirror(of: name) != nil {
+      batch.mirrorPosition = MirrorPosition(index: LogIndex(UInt64(count)), time: 0)
+    }
+    return .operations(batch)
   }
 
   private func operations(on stored: [[UInt8]: [UInt8]], using random: inout SeededRandom) -> [Operation] {

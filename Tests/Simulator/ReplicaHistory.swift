@@ -1,4 +1,4 @@
-import StreamDiffCore
+package import StreamDiffCore
 import StreamDiffReplica
 import StreamDiffStorage
 import Synchronization
@@ -34,6 +34,8 @@ package struct ReplicaHistory {
   /// How often the end of the log was replaced.
   package private(set) var truncations = 0
   package private(set) var acknowledged = 0
+  /// The control records of each state that was recovered after a power cut.
+  package private(set) var controlsAfterPowerCuts: [ControlTable] = []
 
   package var digest: RunDigest {
     var digest = simulation.digest
@@ -246,21 +248,24 @@ package struct ReplicaHistory {
   /// Ends the process or the machine, and checks the state alone.
   private mutating func crash() throws {
     _ = results.take()
-    if Bool.random(using: &random) { disk.kill() } else { disk.losePower() }
+    let losesPower = !Bool.random(using: &random)
+    if losesPower { disk.losePower() } else { disk.kill() }
     let waited = disk.largestSync(of: .logSegmentHeader)
     guard waited <= 4096 else { throw Broken("the sync of a segment's header had to write \(waited) bytes") }
-    try checkState()
+    if let controls = try checkState(), losesPower { controlsAfterPowerCuts.append(controls) }
     try checkMissingSegment()
   }
 
   /// Checks the state without a replay: index, keyspaces, entries, digest records and Merkle leaves must agree.
-  private func checkState() throws {
-    guard let store = try stateAlone() else { return }
+  /// - Returns: its control records; `nil` if there is no state.
+  private func checkState() throws -> ControlTable? {
+    guard let store = try stateAlone() else { return nil }
     guard Int(store.recoveredIndex.rawValue) < models.count else {
       throw Broken("the state is at \(store.recoveredIndex.rawValue), the log had \(entries.count) entries")
     }
     try check(store.view(), at: store.recoveredIndex)
     try checkSessions(of: store, at: store.recoveredIndex)
+    return store.controls
   }
 
   /// The state as it is on disk, without the log; `nil` if there is none.
@@ -284,6 +289,7 @@ package struct ReplicaHistory {
   private func check(_ view: StateView, at index: LogIndex) throws {
     let model = models[Int(index.rawValue)]
     guard view.index == index else { throw Broken("a view of \(view.index.rawValue), not \(index.rawValue)") }
+    guard view.controls == model.controls else { throw Broken("control records at \(index.rawValue)") }
     let expected = model.keyspaces.map { KeyspaceRecord(id: $1.id, name: $0, kind: $1.kind) }
     guard view.keyspaces == expected.sorted(by: { $0.name < $1.name }) else {
       throw Broken("keyspaces \(view.keyspaces) at \(index.rawValue)")

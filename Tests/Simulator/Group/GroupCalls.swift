@@ -14,6 +14,7 @@ extension VirtualGroup {
     }
     if random.oneIn(40) { openSessions(1, at: process) }
     if random.oneIn(15) { try fillOrDrop(at: process) }
+    if random.oneIn(6) { try changeControls(at: process) }
     // Clients stay with the leader for their writes, so some reads go to any member.
     if random.oneIn(5), let other = members[random.below(members.count)].process {
       let key = clients.key(using: &random)
@@ -44,6 +45,15 @@ extension VirtualGroup {
       command = .operations(
         OperationBatch(keyspace: name, kind: .plain, operations: try EncodedOperations([put])))
     }
+    try? process.replica.submit(command, now: process.time(at: simulation.now)) { _ in }
+  }
+
+  /// Drains zones, and mirrors or migrates a third keyspace. The members' states must agree on that too.
+  private mutating func changeControls(at process: VirtualProcess) throws {
+    guard let name = KeyspaceName("moving") else { return }
+    let store = process.replica.store
+    let command = try RandomControls(keyspace: name, sessions: RandomCommands.sessions).next(
+      after: store.controls, level: store.featureLevel, using: &random)
     try? process.replica.submit(command, now: process.time(at: simulation.now)) { _ in }
   }
 

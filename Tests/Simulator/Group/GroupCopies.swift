@@ -119,6 +119,8 @@ extension VirtualGroup {
     let path = "\(Self.directory)/state-\(copy.number)"
     members[position].disk.plantState(image, in: path)
     count(members[position].isAltered ? .repair : isJudged ? .copy : .unjudgedCopy)
+    if view.controls.hasZonesOrMirror { count(.copyWithControl) }
+    if !view.controls.migrations.isEmpty { count(.copyInMigration) }
     // An entry that no digest knows stays where it is: nobody asks for it.
     let isRight = try states[base.index].map { $0 == image.content } ?? !Self.hasAlteredEntry(image)
     if !isRight {
@@ -157,6 +159,7 @@ extension VirtualGroup {
       }
       try store.commit(transaction, appliedIndex: base.index, term: base.term)
       guard try store.finishCopy(of: view.groupRoot()) else { throw Broken("a copy differs from its source") }
+      guard store.controls == view.controls else { throw Broken("a copy has other control records") }
       return base
     } catch let error as StorageError {
       throw Broken("a state cannot be copied: \(error)")

@@ -37,6 +37,11 @@ package enum GroupEvent: String, CaseIterable, Sendable {
   case removedMember = "a removed member told so"
   case dispute = "a group without a majority of equal states"
   case repair = "a copy taken by a member whose state was altered"
+  case powerCutWithControl = "a power cut of a member with a drained zone or a mirror"
+  case powerCutInMigration = "a power cut of a member with a migration"
+  case powerCutInFreeze = "a power cut of a member during a cutover"
+  case copyWithControl = "a copy of a state with a drained zone or a mirror"
+  case copyInMigration = "a copy of a state with a migration"
   case noRoom = "a write refused since no majority can take it"
 
   // Other files in the place of a member's own.

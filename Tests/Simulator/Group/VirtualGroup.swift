@@ -219,6 +219,12 @@ package struct VirtualGroup {
 
   mutating func end(_ position: Int, losesPower: Bool) {
     tally(position)
+    if losesPower, let controls = members[position].process?.replica.store.controls {
+      if controls.hasZonesOrMirror { count(.powerCutWithControl) }
+      for (_, record) in controls.migrations {
+        count(record.freeze == nil ? .powerCutInMigration : .powerCutInFreeze)
+      }
+    }
     members[position].process?.kill()
     (members[position].process, members[position].links, members[position].peers) = (nil, nil, nil)
     if losesPower { members[position].disk.losePower() } else { members[position].disk.kill() }
