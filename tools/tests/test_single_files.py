@@ -167,7 +167,10 @@ def test_a_replaced_file_keeps_its_permissions(server, tmp_path, flags):
     content = push_version(server, tmp_path, flags, "new")
     for dest in (shared, private):
         before = permissions(dest)
-        run("pull", dest, *flags, server=server)
+        if flags == ["--file"]:
+            (tmp_path / "source").chmod(before[2])
+            run("push", tmp_path / "source", "--file", server=server)
+        assert run("pull", dest, *flags, server=server).stderr == ""
         assert dest.read_text() == content
         assert permissions(dest) == before
 
@@ -187,17 +190,29 @@ def test_a_file_whose_owner_cannot_be_kept_stays(server, tmp_path, flags, code):
     assert os.listdir(dest.parent) == ["copy"]
 
 
-def test_one_file_keeps_its_mode_and_still_verifies(server, tmp_path):
+def test_one_file_takes_the_keyspaces_mode_with_a_warning(server, tmp_path):
     content = push_version(server, tmp_path, ["--file"], "new")
     dest = tmp_path / "copy"
-    dest.touch(0o600)
-    for changed in (1, 0):
-        assert run_json("pull", dest, "--file", "--dry-run", server=server)["entries_changed"] == changed
-        assert "mode 600" in run("pull", dest, "--file", server=server).stderr
-        assert (dest.read_text(), permissions(dest)[2]) == (content, 0o600)
-    assert "644 in the keyspace" in run("verify", dest, "--file", server=server).stderr
-    dest.write_text("other")
-    run("verify", dest, "--file", server=server, codes=(3,))
+    dest.touch()
+    # The first pull replaces the file, and the second only changes its mode.
+    for mode in (0o600, 0o755):
+        dest.chmod(mode)
+        run("verify", dest, "--file", server=server, codes=(3,))
+        assert run_json("pull", dest, "--file", "--dry-run", server=server)["entries_changed"] == 1
+        assert f"changed from {mode:o} to 644" in run("pull", dest, "--file", server=server).stderr
+        assert (dest.read_text(), permissions(dest)[2]) == (content, 0o644)
+        run("verify", dest, "--file", server=server)
+    assert run("pull", dest, "--file", server=server).stderr == ""
+
+
+def test_a_new_mode_gives_the_group_nothing_that_the_acl_denies(server, tmp_path):
+    push_version(server, tmp_path, ["--file"], "new")
+    dest = write_tree(tmp_path, {"copy": b"old"}) / "copy"
+    os.setxattr(dest, ACL_NAME, ACL)
+    assert "changed from 660 to 644" in run("pull", dest, "--file", server=server).stderr
+    entries = list(struct.iter_unpack("<HHi", os.getxattr(dest, ACL_NAME)[4:]))
+    assert entries == [(1, 6, -1), (2, 6, 7), (4, 0, -1), (16, 4, -1), (32, 4, -1)]
+    run("verify", dest, "--file", server=server)
 
 
 def test_persisted_tunables_keep_their_acl(tmp_path):

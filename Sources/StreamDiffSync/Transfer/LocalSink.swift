@@ -100,6 +100,11 @@ enum LocalSink {
     }
   }
 
+  /// The present mode of the destination of `--file`, which takes the keyspace's mode.
+  func fileMode() async -> UInt16? {
+    if case .directory(let sink) = self { await sink.fileMode() } else { nil }
+  }
+
   var summary: PullSummary {
     get async throws {
       switch self {

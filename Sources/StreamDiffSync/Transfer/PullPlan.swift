@@ -156,8 +156,6 @@ struct PullPlan {
       bytes &+= record.size
       let old = before.record(of: path)?.restorable(withPrivileges: rules.restoresPrivileged)
       if old == record.restorable(withPrivileges: rules.restoresPrivileged) { unchanged.insert(path) }
-      // A single file keeps its own mode.
-      if rules.singleFile != nil, old?.content == record.content { unchanged.insert(path) }
     }
     changes.removeAll { unchanged.contains($0.path) }
     return bytes

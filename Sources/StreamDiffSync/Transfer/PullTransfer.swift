@@ -171,9 +171,6 @@ struct PullTransfer {
     let wasEmpty = sink.before.tree.count == 0
     var isRefused = false
     do {
-      if let name = rules.singleFile, let mode = sink.before.record(of: name)?.mode {
-        try await SingleFileMode.compare(mode, of: dest, with: name, in: keyspace, client, observer)
-      }
       if options.isDryRun {
         var result = try await preview(sink.before, sink.kind, rules, client)
         if result.refusal == nil {
@@ -184,6 +181,7 @@ struct PullTransfer {
         await sink.close(keepingPartialFiles: true)
         return result
       }
+      let oldFileMode = await sink.fileMode()
       let meter = SyncMeter()
       var mode = TransferSummary.Mode.equal
       if !wasEmpty, rules.isGuarded || sink.kind == .directory {
@@ -204,6 +202,10 @@ struct PullTransfer {
       }
       let there = try await sink.summary
       observer.warn(ofRights: there.setIDFiles)
+      if let old = oldFileMode, let new = await sink.fileMode(), new != old {
+        observer.warn(
+          "\(dest.name): the mode has changed from \(String(old, radix: 8)) to \(String(new, radix: 8))")
+      }
       if rules.isArchive, !rules.restoresPrivileged, there.changed > 0 {
         observer.warn(
           "\(keyspace) is an archive: only --archive restores owners, set-id bits and privileged attributes")

@@ -47,15 +47,9 @@ struct Verification {
     if kind == .directory, format == .automatic, case .tree = opened, try await client.isArchive(keyspace) {
       format = .archive
     }
-    var local = try await LocalSource.scan(
+    let local = try await LocalSource.scan(
       opened, keyspace: keyspace, as: format, isComplete: true, observer: observer)
     local.warnOfOmissions(observer)
-    if let fileName, case .directory(let file) = local, let own = file.mode(of: fileName),
-      let mode = try await SingleFileMode.compare(
-        own, of: location, with: fileName, in: keyspace, client, observer)
-    {
-      local = .directory(file.withMode(mode, of: fileName))
-    }
     let found = Differences(local, onFound: onFound)
     var options = SyncOptions(keyspace: keyspace, kind: local.kind, session: .random())
     options.isCompareOnly = true

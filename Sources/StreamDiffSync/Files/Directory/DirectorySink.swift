@@ -191,6 +191,15 @@ public final class DirectorySink: SyncSink {
     }
   }
 
+  /// The present mode of a destination that is one file; `nil` for a directory, or if the file does not exist.
+  func fileMode() async -> UInt16? {
+    guard let name = location.file?.name else { return nil }
+    return await FileThreads.run {
+      let status = try? RootedDirectory(root: self.lock.root, at: self.location).status(of: name)
+      return status.map { UInt16($0.st_mode & 0o7777) }
+    }
+  }
+
   /// The number of received pieces that belong to no file in the keyspace: a push is still running, or ended early.
   public var orphanedPieces: Int {
     get async throws {

@@ -48,20 +48,6 @@ public struct DirectorySource: SyncSource {
   /// The size of all files together.
   public var fileBytes: UInt64 { content.fileBytes }
 
-  func mode(of path: [UInt8]) -> UInt16? { content.entry(path)?.mode }
-
-  /// The same content as if the file at `path` had this mode.
-  func withMode(_ mode: UInt16, of path: [UInt8]) -> DirectorySource {
-    var changed = self
-    changed.content = DirectoryContent(
-      content.entries.map { entry in
-        var entry = entry
-        if entry.path == path { entry.mode = mode }
-        return entry
-      })
-    return changed
-  }
-
   /// The paths of the entries whose ACLs are not transferred.
   var accessListPaths: [[UInt8]] { content.entries.filter { $0.accessListBits != nil }.map(\.path) }
 

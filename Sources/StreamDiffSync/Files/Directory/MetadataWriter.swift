@@ -45,8 +45,7 @@ final class MetadataWriter {
         return .needsRewrite
       }
     }
-    // A single file keeps its own mode.
-    if tree.singleFile != nil || isCurrent(old, for: record) { return .unchanged }
+    if isCurrent(old, for: record) { return .unchanged }
     guard let file = try? record.attributes == nil ? tree.file(old.path) : tree.handle(old.path) else {
       return .needsRewrite
     }
@@ -95,7 +94,7 @@ final class MetadataWriter {
     var lost: [String] = []
     if replaces, !withPrivileges, let old = try permissions(of: path) {
       let oldMode = old.mode & ~DirectoryRecord.setIDBits
-      if tree.singleFile != nil || old.accessList?.narrowing(oldMode) == mode { mode = oldMode }
+      if old.accessList?.narrowing(oldMode) == mode { mode = oldMode }
       lost = try old.apply(to: file, mode: mode, path: tree.display(path))
       if tree.singleFile != nil, !lost.isEmpty {
         var error = FileError(
