@@ -99,6 +99,14 @@ def test_unrelated_files_are_not_overwritten_by_records(server, tmp_path):
     assert dest.read_text() == lines(orders)
 
 
+def test_an_unrelated_file_is_found_although_its_first_keys_are_not_shared(server, tmp_path):
+    push_records(server, [{"id": n, "total": -n, "sku": "x"} for n in range(200, 1500)])
+    dest = tmp_path / "users"
+    dest.write_text(lines({"id": n, "name": "a", "mail": "b"} for n in range(1, 1001)))
+    for flags in ([], ["--no-delete"]):
+        assert_refused(server, dest, *flags, words="other fields")
+
+
 def test_values_without_keys_replace_only_their_own_file(server, tmp_path):
     dest = tmp_path / "out"
     push_values(server, ["a", "b", "c"])

@@ -101,22 +101,22 @@ struct ValuesGuard: Sendable {
     try checkLoss(of: lost.tree.count, among: old.entries.tree.count)
   }
 
-  /// Serial numbers are common keys, so unrelated files often share them. The file counts as unrelated if most of its
-  /// first records would be replaced by records that lack most of their fields.
+  /// Serial numbers are common keys, so unrelated files often share them. The file counts as unrelated if, among the first
+  /// keys that both sides have, most records would lose most of their fields.
   private func holdsOtherRecords(than fetched: SortedEntries) throws -> Bool {
-    var sample: [DigestRecord] = []
-    try old.entries.readRecords(from: [], to: nil, limit: ValuesFormat.sampledEntries, into: &sample)
+    var ours = RecordCursor(entries: old.entries)
+    var theirs = RecordCursor(entries: fetched)
+    var shared = 0
     var unrelated = 0
-    for record in sample {
-      var found: [DigestRecord] = []
-      try fetched.readRecords(from: record.key, to: record.key + [0], limit: 1, into: &found)
-      guard let new = found.first else { continue }
-      guard new.digest != record.digest else { return false }
-      let before = try otherFields(of: record.key, in: old.entries)
-      let lost = before.subtracting(try otherFields(of: record.key, in: fetched))
+    while shared < ValuesFormat.sampledEntries, let pair = try ours.merge(&theirs) {
+      guard pair.left != nil, pair.right != nil else { continue }
+      shared += 1
+      guard pair.differs else { continue }
+      let before = try otherFields(of: pair.key, in: old.entries)
+      let lost = before.subtracting(try otherFields(of: pair.key, in: fetched))
       if 2 * lost.count > before.count { unrelated += 1 }
     }
-    return 2 * unrelated > sample.count
+    return 2 * unrelated > shared
   }
 
   private func otherFields(of key: [UInt8], in entries: SortedEntries) throws -> Set<[UInt8]> {

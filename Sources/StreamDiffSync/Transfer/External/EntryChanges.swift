@@ -5,40 +5,22 @@ struct EntryChanges: Sendable {
   private static let batchOperations = 2048
   private static let batchBytes = 4 << 20
 
-  private struct Reader {
-    let entries: SortedEntries
-    var page: ArraySlice<DigestRecord> = []
-    var nextPage: [UInt8]? = []
-
-    /// Reads the next page once this one is used up.
-    mutating func fill() throws {
-      if page.isEmpty, let start = nextPage {
-        var records: [DigestRecord] = []
-        try entries.readRecords(from: start, to: nil, limit: SyncLimits.recordsPerRead, into: &records)
-        page = records[...]
-        nextPage = records.last.map { $0.key + [0] }
-      }
-    }
-  }
-
   private let before: ExternalContent
-  private var old: Reader
-  private var new: Reader
+  private var old: RecordCursor
+  private var new: RecordCursor
 
   init(from before: ExternalContent, to after: SortedEntries) {
     self.before = before
-    old = Reader(entries: before.entries)
-    new = Reader(entries: after)
+    old = RecordCursor(entries: before.entries)
+    new = RecordCursor(entries: after)
   }
 
   /// - Returns: the old record on the left, and the new one on the right.
   mutating func next() throws -> DigestPair? {
-    while true {
-      try old.fill()
-      try new.fill()
-      guard let pair = DigestPair(takingFrom: &old.page, &new.page) else { return nil }
+    while let pair = try old.merge(&new) {
       if before.covers(pair.key) { return pair }
     }
+    return nil
   }
 
   /// The next puts or deletions, each expecting the old entry; empty at the end.
