@@ -55,7 +55,7 @@ def until_damage_is_met(group, member, read):
 
 
 def paused_scan(address, meanwhile):
-    """Runs `meanwhile` while the command is blocked on printing its first page. Returns exit code, output and errors."""
+    """Runs `meanwhile` while the command is blocked on its first page. Returns exit code, output and errors."""
     command = [BINARY, "scan", "--server", address]
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, bufsize=0) as process:
         try:

@@ -1,6 +1,7 @@
 """Watches, followers and exports when a server comes back with another history."""
 
 import json
+import os
 import shutil
 import signal
 from pathlib import Path
@@ -240,3 +241,18 @@ def test_an_export_keeps_every_file_that_it_does_not_supersede(server, tmp_path)
 
     path.write_bytes(path.read_bytes()[:-1])
     assert "cannot be read" in export(server, path)[1]
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="needs the right to change a file's owner")
+def test_an_export_keeps_the_owner_and_mode_of_the_one_it_replaces(server, tmp_path):
+    path = tmp_path / "backup.sdx"
+    path.touch(0o644)
+    put(server, "a")
+    run("snapshot", "export", path, server=server)
+    assert path.stat().st_mode & 0o777 == 0o600
+    os.chown(path, 1234, 2345)
+    path.chmod(0o640)
+    put(server, "b", "new")
+    run("snapshot", "export", path, server=server)
+    assert (path.stat().st_uid, path.stat().st_gid, path.stat().st_mode & 0o777) == (1234, 2345, 0o640)
+    assert value_in(path, tmp_path, "b") == "new"

@@ -66,6 +66,12 @@ extension StreamDiffClient {
         let summary = try await FileThreads.run { () throws in
           try reader.verifyChecksums()
           var summary = ExportSummary(reader)
+          let lost = try pending.inheritPermissions()
+          if !lost.isEmpty {
+            observer.warn(
+              "\(printable(path.utf8)) now has mode 0600, because it cannot keep its \(lost.joined(separator: ", "))"
+            )
+          }
           try pending.publish { () throws(FileError) in
             summary.kept = try KeptExport.keep(pending.path, unlessSupersededBy: reader.content)
           }

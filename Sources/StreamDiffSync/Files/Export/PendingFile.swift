@@ -1,7 +1,7 @@
 import CLinux
 import Glibc
 
-/// A file that appears at its path complete and durable, or not at all. Only its owner can read it.
+/// A file that appears at its path complete and durable, or not at all. Only its owner can read it at first.
 ///
 /// Where the file system supports O_TMPFILE it has no name while it is written, so even a killed process leaves nothing.
 final class PendingFile: Sendable {
@@ -41,6 +41,20 @@ final class PendingFile: Sendable {
   deinit { abandon() }
 
   func abandon() { unlink(temporary) }
+
+  /// Takes over the owner and the permissions of the destination, unless that is missing or empty.
+  /// - Returns: what the system refused.
+  func inheritPermissions() throws(FileError) -> [String] {
+    let descriptor = open(path, O_RDONLY | O_CLOEXEC)
+    guard descriptor >= 0 else { return [] }
+    let former = OpenFile(owning: descriptor)
+    guard try former.status(path: path).st_size > 0 else { return [] }
+    let permissions = try Permissions(of: former, path: path)
+    let lost = try permissions.apply(to: file, mode: permissions.mode & 0o777, path: path)
+    // With another group, the same mode would admit other users.
+    if !lost.isEmpty { _ = try file.setMode(0o600, path: path) }
+    return lost
+  }
 
   /// - Parameter keepFormer: called when the content is durable, just before it replaces the destination.
   func publish(after keepFormer: () throws(FileError) -> Void = {}) throws(FileError) {
