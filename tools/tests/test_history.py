@@ -231,8 +231,10 @@ def test_an_export_keeps_every_file_that_it_does_not_supersede(server, tmp_path)
     assert "higher" in export(server, path, "--at", snapshot)[1]
     assert taken.read_text() == "another file"
 
+    run("delete", "k", "--keyspace", "users", server=server)
+    assert "users, which is now empty" in export(server, path)[1]
     run("drop", "users", "--yes", server=server)
-    assert "keyspace users" in export(server, path)[1]
+    assert "users, which the new export lacks" in export(server, path)[1]
 
     index = run_json("snapshot", "verify", path)["index"]
     roll_back(server)

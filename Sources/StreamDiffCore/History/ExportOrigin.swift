@@ -54,8 +54,11 @@ package struct ExportContent: Sendable {
     if former.manifest.index > manifest.index {
       return "its index \(former.manifest.index.rawValue) is higher than \(manifest.index.rawValue)"
     }
-    let lost = former.manifest.keyspaces.first { manifest[$0.name] == nil }
-    return lost.map { "it has keyspace \($0.name), which the new export lacks" }
+    if let lost = former.manifest.keyspaces.first(where: { manifest[$0.name] == nil }) {
+      return "it has keyspace \(lost.name), which the new export lacks"
+    }
+    let emptied = former.manifest.keyspaces.first { $0.entries > 0 && manifest[$0.name]?.entries == 0 }
+    return emptied.map { "it has entries in keyspace \($0.name), which is now empty" }
   }
 
   private func reasonInHistory(toKeep former: ExportContent) -> String? {

@@ -254,7 +254,7 @@ final class ReplicaWatch {
   private var historyLost: GRPCStatus {
     GRPCStatus(
       .outOfRange,
-      "the changes after index \(cursor.index.rawValue) are beyond this member's --watch-history: scan, then watch "
-        + "after the index of the scan")
+      "the changes after index \(cursor.index.rawValue) are beyond this member's --watch-history, or from "
+        + "before a restore: scan, then watch after the index of the scan")
   }
 }
