@@ -104,11 +104,39 @@ def test_failback_keeps_writes_that_the_mirror_never_sent(tmp_path, server, targ
     with Server(tmp_path / "third") as third:
         mirror(target, third)
         write(server, {"unsent": "value"})
+        detach(target)
+        write(target, {"a": "new"})
+        mirror(target, third)
+        assert_refused(third, server, "has writes that it never received")
+        detach(third)
         for promoted in (target, third):
-            detach(promoted)
-            write(promoted, {"a": "new"})
             assert_refused(promoted, server, "has writes that it never received")
     accept_loss(target, server)
+
+
+def test_planned_rotation_over_three_groups_needs_no_flag(tmp_path, server, target):
+    write(server, OLD)
+    with Server(tmp_path / "third") as third:
+        for step, (old, new) in enumerate([(server, target), (target, third), (third, server), (server, target)]):
+            mirror(old, new)
+            detach(new)
+            write(new, {f"step/{step}": "new"})
+    assert content(target) == OLD | {f"step/{step}": "new" for step in range(4)}
+
+
+def test_stale_sibling_does_not_revert_the_promoted_copy(tmp_path, server, target):
+    write(server, OLD)
+    with Server(tmp_path / "sibling") as sibling:
+        mirror(server, sibling)
+        latest = {"a": "new", "d": "only"}
+        write(server, latest)
+        mirror(server, target)
+        detach(target)
+        assert_refused(sibling, target, "the source only up to index")
+        detach(sibling)
+        assert_refused(sibling, target, "the source only up to index")
+        mirror(target, sibling)
+        assert content(sibling) == OLD | latest
 
 
 @pytest.mark.parametrize("is_detached", [False, True], ids=["attached", "detached"])
@@ -143,6 +171,24 @@ def test_source_restored_from_an_export(tmp_path, server, target):
         detach(target)
         assert_refused(restored, target, "restored from a backup")
         accept_loss(restored, target)
+
+
+def test_source_forced_from_a_lagging_survivor(group, target):
+    write(group, OLD)
+    group.agreed()
+    leader = group.leader()
+    survivor = next(replica for replica in group.replicas if replica is not leader)
+    lost_group = run_json("scan", server=group)["group_id"]
+    survivor.kill()
+    write(group, {"lost": "value"})
+    mirror(group, target)
+    for replica in group.replicas:
+        replica.kill()
+    detach(target)
+    survivor.arguments = (*survivor.arguments, "--force-new-group", lost_group)
+    survivor.start()
+    assert content(survivor) == OLD
+    assert_refused(survivor, target, "forced into a new group")
 
 
 def test_guard_still_applies_and_its_refusal_keeps_the_history(server, target):

@@ -1,7 +1,7 @@
 /// What a keyspace has received from its latest mirror. It remains after a detach, until the keyspace is dropped.
 ///
 ///     flags u8 | index u64 LE | [1: anchor index u64 LE, epoch 16] | [2: session 16] | [4: root 32, index u64 LE]
-///     | sources, 16 each
+///     | [8: count u8, handovers] | sources, 16 each
 package struct MirrorHistory: Hashable, Sendable {
   /// An entry of the source's log that the target has received.
   package struct Anchor: Hashable, Sendable {
@@ -21,6 +21,8 @@ package struct MirrorHistory: Hashable, Sendable {
   package private(set) var detachedRoot: Digest?
   /// The index of `detachedRoot` in the target's own log.
   private(set) var detachedAt = LogIndex.zero
+  /// The former sources of `sources`, the latest first.
+  private(set) var handovers: [MirrorHandover] = []
 
   package var source: GroupID { sources[0] }
 
@@ -32,19 +34,26 @@ package struct MirrorHistory: Hashable, Sendable {
   /// The history to store before a round first changes the target.
   /// - Parameter stored: the present history, which is returned if it already covers the round.
   package static func receiving(_ origin: MirrorOrigin, by record: MirrorRecord, stored: Self?) -> Self {
-    let sources = [record.source] + record.upstream
+    var history = Self(sources: [record.source] + record.upstream, index: .zero)
+    let former = origin.handovers.filter { !history.sources.contains($0.group) }
+    history.handovers = Array(former.prefix(MirrorHandover.capacity))
     guard let epoch = origin.epoch else {
-      // The record has the index. An earlier anchor stays true, unless this is a new first copy.
-      let continues = record.position.index > .zero && stored?.source == record.source
-      return Self(sources: sources, index: .zero, anchor: continues ? stored?.anchor : nil)
+      // The record has the index. What is stored stays true, unless this is a new first copy.
+      if record.position.index > .zero, let stored, stored.source == record.source {
+        history.anchor = stored.anchor
+        history.handovers = stored.handovers
+      }
+      return history
     }
-    if let stored, stored.session == record.session, stored.anchor?.epoch == epoch, stored.sources == sources
+    if let stored, stored.session == record.session, stored.anchor?.epoch == epoch,
+      stored.sources == history.sources, stored.handovers == history.handovers
     {
       return stored
     }
-    return Self(
-      sources: sources, index: origin.index, anchor: Anchor(index: origin.index, epoch: epoch),
-      session: record.session)
+    history.index = origin.index
+    history.anchor = Anchor(index: origin.index, epoch: epoch)
+    history.session = record.session
+    return history
   }
 
   /// The history as of a mirror record, in a form that stays valid when the record is replaced or removed.
@@ -58,6 +67,7 @@ package struct MirrorHistory: Hashable, Sendable {
     // A leader of release 0.2.0 may have attached another source.
     guard let stored, stored.source == record.source else { return result }
     result.anchor = stored.anchor
+    result.handovers = stored.handovers
     guard stored.session == record.session, let anchor = stored.anchor else { return result }
     result.index = max(position, anchor.index)
     result.anchor?.index = result.index
@@ -75,7 +85,8 @@ extension MirrorHistory {
     let anchorFlag: UInt8 = anchor == nil ? 0 : 1
     let sessionFlag: UInt8 = session == nil ? 0 : 2
     let rootFlag: UInt8 = detachedRoot == nil ? 0 : 4
-    var bytes = [anchorFlag | sessionFlag | rootFlag]
+    let handoverFlag: UInt8 = handovers.isEmpty ? 0 : 8
+    var bytes = [anchorFlag | sessionFlag | rootFlag | handoverFlag]
     bytes.append(littleEndian: index.rawValue)
     if let anchor {
       bytes.append(littleEndian: anchor.index.rawValue)
@@ -86,6 +97,7 @@ extension MirrorHistory {
       detachedRoot.append(to: &bytes)
       bytes.append(littleEndian: detachedAt.rawValue)
     }
+    if !handovers.isEmpty { bytes += [UInt8(handovers.count)] + handovers.flatMap { $0.encode() } }
     for group in sources { bytes += group.bytes }
     return bytes
   }
@@ -101,11 +113,14 @@ extension MirrorHistory {
     let session = flags & 2 == 0 ? nil : reader.id(SessionID.self)
     let root = flags & 4 == 0 ? nil : reader.digest()
     let detachedAt = flags & 4 == 0 ? nil : reader.u64()
+    let count = flags & 8 == 0 ? 0 : min(Int(reader.u8() ?? 0), MirrorHandover.capacity)
+    let handovers = (0..<count).compactMap { _ in MirrorHandover(reading: &reader) }
     guard let sources = [GroupID](joined: bytes.suffix(reader.remaining)),
       1...MirrorOrigin.longestChain ~= sources.count
     else { return nil }
     self.init(sources: sources, index: LogIndex(index), anchor: anchor, session: session)
     if let root, let detachedAt { detach(with: root, at: LogIndex(detachedAt)) }
+    self.handovers = handovers
     guard encode() == bytes else { return nil }
   }
 }

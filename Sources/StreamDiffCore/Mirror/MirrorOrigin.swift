@@ -41,7 +41,7 @@ package struct MirrorOrigin: Hashable, Sendable {
   package var epoch: EpochID?
   /// Set until the first round of a call has begun.
   package var past: MirrorPast?
-  /// Set like `past`, if the source keyspace is a former target.
+  /// Set if the source keyspace is a target too, or was one.
   package var history: MirrorHistory?
   /// The entries, or the files and links of a directory; `nil` unless the client counts deletions.
   package var count: Int?

@@ -48,6 +48,12 @@ package struct MirrorTargetState: Sendable {
         + "received these writes"
     }
     if origin.isSource(of: history) { return origin.rollback(since: history) }
+    if let theirs = origin.history, theirs.source == history.source {
+      guard theirs.index < history.index else { return nil }
+      return
+        "the target mirrored group \(history.source) up to index \(history.index.rawValue), and the source only "
+        + "up to index \(theirs.index.rawValue)"
+    }
     return lossOfFormerSource(copying: origin) ?? Self.loss(ofUnchangedCopy: history, copying: origin)
   }
 
@@ -63,32 +69,33 @@ package struct MirrorTargetState: Sendable {
     return updated
   }
 
-  /// Whether the source had the target's present content when its own mirror was detached.
+  /// Whether the target's present content was handed over to the source, directly or through other groups.
   private func wasReceived(by origin: MirrorOrigin) -> Bool {
-    guard let theirs = origin.history, theirs.detachedRoot == root else { return false }
     // If the target was detached after that copy, its later writes only happen to restore the older content.
-    return !identity.matches(theirs.source) || theirs.index >= history?.detachedAt ?? .zero
+    let detachedAt = history?.detachedAt ?? .zero
+    if let theirs = origin.history, theirs.detachedRoot == root {
+      return !identity.matches(theirs.source) || theirs.index >= detachedAt
+    }
+    return origin.handovers.contains {
+      identity.matches($0.group) && $0.root == root && $0.index >= detachedAt
+    }
   }
 
   /// Checks a failback: the source was a mirror of the target, directly or through other groups.
   private func lossOfFormerSource(copying origin: MirrorOrigin) -> String? {
-    guard let theirs = origin.history, root != KeyspacePosition.empty.root,
-      theirs.sources.contains(where: identity.matches) || epochs.contains(theirs.anchor?.epoch)
+    let handover = origin.handovers.first { identity.matches($0.group) }
+    // An operator can drop the keyspace to discard these writes.
+    guard root != KeyspacePosition.empty.root,
+      handover != nil || epochs.contains(origin.history?.anchor?.epoch)
     else { return nil }
-    let writes = theirs.detachedRoot == nil ? "may have" : "has"
+    let writes = (handover?.root ?? origin.history?.detachedRoot) == nil ? "may have" : "has"
     return
-      "the source was a mirror of the target until it was detached, and the target \(writes) writes that it "
+      "the source descends from a detached mirror of the target, and the target \(writes) writes that it "
       + "never received"
   }
 
   /// Checks a new source for a former target that has no writes of its own.
   private static func loss(ofUnchangedCopy history: MirrorHistory, copying origin: MirrorOrigin) -> String? {
-    if let theirs = origin.history, theirs.source == history.source {
-      guard theirs.index < history.index else { return nil }
-      return
-        "the target mirrored group \(history.source) up to index \(history.index.rawValue), and the source only "
-        + "up to index \(theirs.index.rawValue)"
-    }
     let isRelated = history.sources.contains { origin.identity.matches($0) || origin.upstream.contains($0) }
     guard !isRelated, origin.index.followsRestore else { return nil }
     return "the source was restored from a backup, and may lack writes that the target received from group "
@@ -110,7 +117,13 @@ extension MirrorOrigin {
   fileprivate func rollback(since history: MirrorHistory) -> String? {
     let mirrored = "the mirrored index \(history.index.rawValue)"
     switch index < history.index ? .ahead : ancestry(of: history) {
-    case .shared, .unknown: return nil
+    case .shared: return nil
+    case .unknown:
+      // The index of a forced group skips ahead, so it no longer shows what the survivor lacked.
+      let hasSkipped = index.followsRestore && !history.index.followsRestore
+      guard hasSkipped || !identity.matches(history.source) else { return nil }
+      return
+        "the source was forced into a new group, and cannot show that it has all writes up to \(mirrored)"
     case .ahead: return "the source is at index \(index.rawValue), lower than \(mirrored), as after a restore"
     case .diverged:
       return

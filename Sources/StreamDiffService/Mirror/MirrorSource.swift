@@ -130,9 +130,9 @@ struct MirrorSource: Sendable {
     origin.upstream = view.controls.mirror(of: keyspace.name).map { [$0.source] + $0.upstream } ?? []
     origin.root = try view.tree(of: keyspace).root
     origin.epoch = view.epoch(at: view.index)
-    guard withPast else { return origin }
-    origin.past = MirrorPast(view.epochs, term: view.term)
-    if origin.upstream.isEmpty { origin.history = view.controls.mirrorHistory(of: keyspace) }
+    origin.history = MirrorHistory.current(
+      view.controls.mirrorHistory(of: keyspace), record: view.controls.mirror(of: keyspace.name))
+    if withPast { origin.past = MirrorPast(view.epochs, term: view.term) }
     return origin
   }
 }

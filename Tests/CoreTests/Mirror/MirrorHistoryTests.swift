@@ -83,7 +83,14 @@ import Testing
     let promoted = origin(2, at: 9, history: detached())
     let claimed = target(
       2, holding: "written", record: record(of: origin(1, at: 60), at: 0), history: detached())
+    var forced = origin(3, at: 1 << 52, epochs: [(1, 1), (7, 1 << 51)])
+    forced.past = MirrorPast(epochs([(1, 1)]), term: Term(2))
+    let second = MirrorHistory.receiving(promoted, by: record(of: promoted, at: 0), stored: nil)
+    let descendant = origin(3, at: 9, history: MirrorHistory(decoding: second.encode()))
     return [
+      Case("forced source that cannot show its end", unchanged, forced, "forced"),
+      Case("planned failback after two handovers", target(1, holding: "copied"), descendant, nil),
+      Case("unsent writes after two handovers", target(1, holding: "unsent"), descendant, "has writes"),
       Case("unrelated groups", target(2, holding: "own"), origin(1, at: 60), nil),
       Case("restart without writes", unchanged, origin(1, at: 60), nil),
       Case("restart after writes", written, origin(1, at: 60), "was written"),

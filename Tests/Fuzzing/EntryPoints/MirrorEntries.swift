@@ -15,6 +15,10 @@ extension EntryPoints {
     let session = SessionID(high: 1, low: 2)
     let record = MirrorRecord(
       of: origin, client: session, session: session, position: MirrorPosition(index: LogIndex(1), time: 0))
+    var former = origin
+    former.identity = MirrorIdentity(DirectoryID(high: 5, low: 6))
+    origin.history = MirrorHistory(
+      attaching: MirrorRecord(of: former, client: session, session: session, position: record.position))
     var history = MirrorHistory.receiving(origin, by: record, stored: nil)
     history.detach(with: KeyspacePosition.empty.root, at: LogIndex(3))
     origin.history = history

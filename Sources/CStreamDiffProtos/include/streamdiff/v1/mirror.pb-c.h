@@ -133,7 +133,7 @@ struct  Streamdiff__V1__MirrorOrigin
    */
   ProtobufCBinaryData past;
   /*
-   * opaque: what the source received as a former target. Sent with `past`.
+   * opaque: what the source has received as the target of another mirror
    */
   ProtobufCBinaryData history;
   /*
