@@ -126,7 +126,11 @@ struct Pull: AsyncParsableCommand {
   {
     try await server.client().closing { client in
       let follower = PullFollower(client, flags.keyspace.name) { Output.complain($0) }
-      try await follower.run { report(try await pull(client)) }
+      try await follower.run {
+        let result = try await pull(client)
+        report(result)
+        return result
+      }
     }
   }
 

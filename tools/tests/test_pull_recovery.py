@@ -76,3 +76,31 @@ def test_a_push_forgets_a_wrong_cache_entry(server, rotting):
     run("push", source, server=server)
     run("verify", source, server=server)
     assert run_json("push", source, "--dry-run", server=server)["mode"] == "equal"
+
+
+def test_follow_retries_a_skipped_file(server, tmp_path):
+    run("push", write_tree(tmp_path / "source", {"file": b"content", "same": b"same"}), server=server)
+    dest = write_tree(tmp_path / "dest", {"same": b"same"})
+    (dest / "file").mkdir()
+    os.mkfifo(dest / "file/pipe")
+    with BackgroundCommand(tmp_path, "pull", dest, "--follow", "--json", server=server) as follower:
+        follower.wait_until(follower.lines, "the first round")
+        assert follower.lines()[0]["entries_skipped"] > 0
+        (dest / "file/pipe").unlink()
+        follower.wait_until(lambda: follower.lines()[-1]["entries_skipped"] == 0, "a round without skipped files")
+    assert (dest / "file").read_bytes() == b"content"
+
+
+def test_follow_outlasts_a_full_disk(server, tmp_path, small_disk):
+    disk = small_disk(2)
+    source = write_tree(tmp_path / "source", {"a": b"small"})
+    run("push", source, server=server)
+    (disk / "filler").write_bytes(b"x" * 1_500_000)
+    content = random.Random(1).randbytes(1_000_000)
+    with BackgroundCommand(tmp_path, "pull", disk / "dest", "--follow", "--json", server=server) as follower:
+        follower.wait_until(follower.lines, "the first round")
+        run("push", write_tree(source, {"large": content}), server=server)
+        follower.wait_until(lambda: "No space" in follower.stderr.read_text(), "a full disk")
+        (disk / "filler").unlink()
+        follower.wait_until((disk / "dest/large").exists, "the file")
+    assert (disk / "dest/large").read_bytes() == content

@@ -42,6 +42,8 @@ public struct ClientFailure: Error, Hashable, Sendable, CustomStringConvertible 
   /// Whether a continuous transfer (a watch, a mirror or `--follow`) tries again. Besides transient failures, it outlasts
   /// those that last too long for a single command to wait, such as a server's full disk.
   package private(set) var isResumable: Bool
+  /// Whether a disk of this machine is full.
+  private(set) var isOutOfSpace = false
 
   /// A full disk or queue passes, a server or proxy may reset a stream, and the next attempt has a new session.
   private static let resumableCodes: Set<GRPCStatusCode> = [
@@ -66,6 +68,7 @@ public struct ClientFailure: Error, Hashable, Sendable, CustomStringConvertible 
     case let error as FileError:
       let isRefusal = error.code == .tooLarge || error.code == .refused
       self.init(isRefusal ? .refused : .failed, "\(error)")
+      isOutOfSpace = error.code == .noSpace
     case let error as SyncLocalError: self.init(sync: error)
     case let error as SyncProtocolError: self.init(sync: error)
     case let error as any ClientFailureConvertible: self = error.clientFailure

@@ -14,16 +14,21 @@ extension StreamDiffClient {
     var options = options
     options.deletionTally = DeletionTally(stops: options.stopsOnMassDeletion, warn: onWarning)
     try await PullFollower(self, keyspace, warn: onWarning).run { [options] in
-      onRound(try await self.pull(keyspace, to: destination, options: options, onWarning: onWarning))
+      let result = try await self.pull(keyspace, to: destination, options: options, onWarning: onWarning)
+      onRound(result)
+      return result
     }
   }
 }
 
-/// Repeats a pull whenever a watch reports changes. Each round compares Merkle trees, so no position has to be stored.
+/// Repeats a pull whenever a watch reports changes, and from time to time while the destination is incomplete. Each round
+/// compares Merkle trees, so no position has to be stored.
 package struct PullFollower: Sendable {
   /// A round waits for this long a pause in the changes, so that it usually sees a complete push.
   private static let quietTime = Duration.milliseconds(50)
   private static let longestDelay = Duration.milliseconds(500)
+  /// For skipped files and a full disk. Each round scans the destination, and the cause may be permanent.
+  private static let incompleteBackoff = Backoff(from: .seconds(1), to: .seconds(60))
 
   private let client: StreamDiffClient
   private let warn: @Sendable (String) -> Void
@@ -39,7 +44,7 @@ package struct PullFollower: Sendable {
     self.warn = warn
   }
 
-  package func run(_ round: @escaping @Sendable () async throws -> Void) async throws(ClientFailure) {
+  package func run(_ round: @escaping @Sendable () async throws -> PullResult) async throws(ClientFailure) {
     do {
       try await client.open()
       try await withThrowingTaskGroup(of: Void.self) { group in
@@ -77,24 +82,39 @@ package struct PullFollower: Sendable {
     }
   }
 
-  private func pull(_ round: () async throws -> Void) async throws {
+  private func pull(_ round: () async throws -> PullResult) async throws {
     var outage = FollowOutage(warn: warn)
     var pulled = 0
+    var isIncomplete = false
+    var backoff = Self.incompleteBackoff
     while true {
-      var seen = try await changes.waitUnlessCancelled { [pulled] in $0 > pulled ? $0 : nil }
+      if !isIncomplete { backoff.reset() }
+      try await waitForChange(after: pulled, atMost: isIncomplete ? backoff.next() : nil)
+      var seen: Int
       let deadline = ContinuousClock.now + Self.longestDelay
       repeat {
         seen = changes.withLock { $0 }
         try await Task.sleep(for: Self.quietTime)
       } while changes.withLock({ $0 }) > seen && .now < deadline
       do {
-        try await round()
+        isIncomplete = try await round().hasSkippedFiles
         pulled = seen
         outage.succeeded()
+      } catch let failure as ClientFailure where failure.isOutOfSpace && pulled > 0 {
+        warn("\(failure.detail); trying again later")
+        isIncomplete = true
+        pulled = seen
       } catch {
         try await outage.wait(after: ClientFailure(error))
       }
     }
+  }
+
+  private func waitForChange(after count: Int, atMost limit: Duration?) async throws {
+    let wait: @Sendable () async throws -> Int = {
+      try await changes.waitUnlessCancelled { $0 > count ? $0 : nil }
+    }
+    if let limit { try await withDeadline(.now + limit, wait) } else { _ = try await wait() }
   }
 }
 

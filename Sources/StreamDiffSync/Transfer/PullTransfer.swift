@@ -41,6 +41,8 @@ public struct PullResult: Sendable {
   package internal(set) var renamed = 0
   public internal(set) var skipped: [SkippedEntry] = []
   public internal(set) var skippedCount = 0
+  /// Whether `skipped` lists files, which a later pull may be able to write. Skipped keys of a store stay unsupported.
+  var hasSkippedFiles = false
   public internal(set) var isDryRun = false
   /// Planned changes; only in a dry run.
   public internal(set) var changes: [Change] = []
@@ -211,7 +213,7 @@ struct PullTransfer {
           "\(keyspace) is an archive: only --archive restores owners, set-id bits and privileged attributes")
       }
       for entry in there.altered.listed {
-        observer.warn("\(printable(entry.path)): the new file does not keep the old one's \(entry.reason)")
+        observer.warn("\(printable(entry.path)): the pull did not keep its \(entry.reason)")
       }
       if there.withoutMode > 0 {
         observer.warn(
@@ -223,7 +225,7 @@ struct PullTransfer {
         bytesLogical: there.bytes, bytesReused: meter.reusedBytes.value, root: there.root)
       return PullResult(
         summary: summary, deleted: there.deleted, renamed: there.renamed, skipped: there.skipped,
-        skippedCount: there.skippedCount)
+        skippedCount: there.skippedCount, hasSkippedFiles: there.skippedCount > 0)
     } catch {
       // The next pull continues partial files, for example when the server is reachable again.
       let kind = ClientFailure(error).kind
