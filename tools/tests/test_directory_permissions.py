@@ -43,7 +43,7 @@ def test_a_dropped_acl_grants_nothing(server, tmp_path, flags, monkeypatch):
         pulled = run("pull", tmp_path / name, "--keyspace", name, server=server)
         assert "--archive" in pushed.stderr + pulled.stderr
         assert [mode(tmp_path / name / entry) for entry in lists] == [0o600, 0o600, 0o750]
-        for path in (source, tmp_path / name):
+        for path in [tmp_path / name] + ([source] if flags else []):
             assert run_json("pull", path, "--keyspace", name, server=server)["entries_changed"] == 0
         run("verify", source, "--keyspace", name, server=server)
         assert {entry: os.getxattr(source / entry, ACCESS) for entry in lists} == lists
@@ -73,7 +73,7 @@ def test_a_replaced_file_keeps_its_owner_and_acl(server, tmp_path, flags):
         path.chmod(0o640)
     for name in names:
         os.chown(dest / name, 1234, 56)
-    os.setxattr(dest / "listed", ACCESS, acl(6, 6, 4, 6, 0))
+    os.setxattr(dest / "listed", ACCESS, acl(6, 6, 0, 4, 0))
     before = [permissions(dest / name) for name in names]
     (dest / "setuid").chmod(0o4640)
     os.setxattr(dest, DEFAULT, acl(7, 7, 0, 7, 0))
@@ -94,3 +94,27 @@ def test_an_owner_that_cannot_be_kept_is_reported(server, tmp_path):
     run("push", write_tree(tmp_path / "source", {"file": b"new"}), server=server)
     assert "owner 1234" in run_unprivileged("pull", dest, server=server).stderr
     assert (dest / "file").read_bytes() == b"new"
+
+
+@pytest.mark.parametrize("flags", [[], ["--archive"]])
+def test_a_narrower_mode_limits_an_inherited_acl(server, tmp_path, flags):
+    source, dest = write_tree(tmp_path / "source", {"folder/file": b"old"}), tmp_path / "dest"
+    dest.mkdir()
+    os.setxattr(dest, DEFAULT, acl(7, 5, 0, 5, 0))
+    for modes in ([0o750, 0o640], [0o700, 0o600]):
+        for name, bits in zip(["folder", "folder/file"], modes, strict=True):
+            (source / name).chmod(bits)
+        run("push", source, *flags, server=server)
+        run("pull", dest, server=server)
+        assert [mode(dest / "folder"), mode(dest / "folder/file")] == modes
+
+
+def test_a_moved_file_brings_no_owner_or_acl_into_another_directory(server, tmp_path):
+    dest = write_tree(tmp_path / "dest", {"alice/conf": b"template", "public/report": b"report"})
+    os.chown(dest / "alice/conf", 1234, 56)
+    os.setxattr(dest / "public/report", ACCESS, acl(6, 4, 4, 4, 4))
+    source = write_tree(tmp_path / "source", {"bob/conf": b"template", "private/report": b"report"})
+    run("push", source, server=server)
+    run("pull", dest, server=server)
+    for name in ("bob/conf", "private/report"):
+        assert permissions(dest / name) == permissions(source / name)

@@ -74,7 +74,7 @@ struct Inode {
     failures += restore(wanted.extended, mode: status.st_mode, withPrivileges: withPrivileges)
     status = try file.status(path: name)
     // Under another owner, set-id bits would lend out that owner's rights.
-    let exact = try safeMode(for: record, status, withPrivileges: withPrivileges)
+    let exact = try safeMode(for: record)
     let mode = hasOwner || record.content == .directory ? exact : exact & ~DirectoryRecord.setIDBits
     if status.st_mode & S_IFMT != S_IFLNK, status.st_mode & 0o7777 != exact {
       if status.st_mode & 0o7777 != mode, chmod(link, mode_t(mode)) != 0 {
@@ -93,19 +93,11 @@ struct Inode {
     return failures
   }
 
-  /// The record's mode, narrowed if the inode lacks the record's ACL. An inode with an ACL of its own keeps a mode that
-  /// narrows to the same.
-  private func safeMode(for record: DirectoryRecord, _ status: stat, withPrivileges: Bool) throws(FileError)
-    -> UInt16
-  {
-    guard status.st_mode & S_IFMT != S_IFLNK, record.accessList != nil || !withPrivileges else {
-      return record.mode
-    }
-    let present = try file.accessList(path: name)
-    if present?.encoded(mode: record.mode) == record.accessList { return record.mode }
-    let current = UInt16(status.st_mode & 0o7777)
-    let narrowed = record.modeWithoutAccessList
-    return present?.narrowing(current) == narrowed ? current : narrowed
+  /// The record's mode, narrowed if the inode lacks the record's ACL.
+  private func safeMode(for record: DirectoryRecord) throws(FileError) -> UInt16 {
+    guard let wanted = record.accessList else { return record.mode }
+    let isRestored = try file.accessList(path: name)?.encoded(mode: record.mode) == wanted
+    return isRestored ? record.mode : record.modeWithoutAccessList
   }
 
   private func restore(_ all: [FileAttributes.Extended], mode: mode_t, withPrivileges: Bool) -> [String] {

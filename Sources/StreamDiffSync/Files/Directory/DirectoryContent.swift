@@ -277,6 +277,14 @@ struct DirectoryContent: SyncContent {
     if (try? tree.refresh(reading: &reader)) == nil { self = DirectoryContent(entries) }
   }
 
+  /// The content with the modes that are on disk. A pull compares these, so that no ACL's mask exceeds the keyspace's mode.
+  var withAccessListBits: DirectoryContent {
+    guard entries.contains(where: { $0.accessListBits ?? 0 != 0 }) else { return self }
+    var entries = entries
+    for index in entries.indices { entries[index].mode |= entries[index].accessListBits ?? 0 }
+    return DirectoryContent(entries)
+  }
+
   /// The size of all files together.
   var fileBytes: UInt64 { entries.reduce(0) { $0 + ($1.file?.size ?? 0) } }
 

@@ -76,6 +76,7 @@ public final class DirectorySink: SyncSink {
     return try await FileThreads.run { () throws(FileError) in
       let tree = RootedDirectory(root: lock.root, at: location)
       var scan = found
+      scan.content = found.content.withAccessListBits
       // A file that vanished during the scan is simply absent.
       scan.unread.removeAll { $0.error.code == .changed && (try? tree.status(of: $0.path)) == nil }
       // The record of the top directory alone does not count as content.

@@ -15,6 +15,7 @@ final class MetadataWriter {
   private let withPrivileges: Bool
   private var tree: RootedDirectory { disk.tree }
   private var storesModes: [dev_t: Bool] = [:]
+  private var lastProbe: (directory: [UInt8], permissions: Permissions)?
 
   /// Files and directories whose mode the file system does not keep.
   var withoutMode: Set<[UInt8]> = []
@@ -62,6 +63,7 @@ final class MetadataWriter {
       _ = try file.setMode(mode, path: inode.name)
       let now = try file.status(path: inode.name).st_mode
       if now & 0o7777 != mode { withoutMode.insert(old.path) }
+      if old.accessListBits != nil, (now ^ status.st_mode) & 0o70 != 0 { altered.add(old.path, "ACL mask") }
       return now == status.st_mode ? .unchanged : .changed
     }
     try restore(record, of: old.path, on: file)
@@ -77,12 +79,11 @@ final class MetadataWriter {
     let wanted = record.restorable(withPrivileges: withPrivileges)
     var present = entry.record
     present.attributes?.firstName = record.attributes?.firstName
-    if present.restorable(withPrivileges: withPrivileges) == wanted { return true }
-    guard !withPrivileges else { return false }
-    // The destination may have ACLs of its own, such as inherited ones. The record's mode is then the one on disk.
-    present.mode |= entry.accessListBits ?? 0
-    present.attributes?.extended.removeAll(where: \.isPrivileged)
-    return present.restorable(withPrivileges: false) == wanted
+    // An ACL of the destination's own, such as an inherited one, does not excuse a wider mode.
+    if !withPrivileges, present.accessList != record.accessList {
+      present.attributes?.extended.removeAll(where: \.isPrivileged)
+    }
+    return present.restorable(withPrivileges: withPrivileges) == wanted
   }
 
   /// Sets the mode and attributes of a complete file. Unless the pull restores owners, the file takes over the
@@ -90,11 +91,10 @@ final class MetadataWriter {
   func finish(file assembly: FileAssembly, replaces: Bool) throws(FileError) {
     guard let file = assembly.target?.file else { preconditionFailure("a finished file is open") }
     let (path, record) = (assembly.path, assembly.record)
-    var mode = record.restorable(withPrivileges: false).mode
+    let mode = record.restorable(withPrivileges: false).mode
     var lost: [String] = []
     if replaces, !withPrivileges, let old = try permissions(of: path) {
       let oldMode = old.mode & ~DirectoryRecord.setIDBits
-      if old.accessList?.narrowing(oldMode) == mode { mode = oldMode }
       lost = try old.apply(to: file, mode: mode, path: tree.display(path))
       if tree.singleFile != nil, !lost.isEmpty {
         var error = FileError(
@@ -103,7 +103,10 @@ final class MetadataWriter {
         error.errorNumber = EPERM
         throw error
       }
-      let all = lost + (oldMode == old.mode ? [] : ["set-id bits"])
+      var all = lost + (oldMode == old.mode ? [] : ["set-id bits"])
+      if old.accessList != nil, record.accessList == nil, (old.mode ^ mode) & 0o70 != 0 {
+        all.append("ACL mask")
+      }
       if !all.isEmpty { altered.add(path, all.joined(separator: ", ")) }
     }
     if lost.isEmpty, try !file.setMode(mode, path: tree.display(path)) { withoutMode.insert(path) }
@@ -122,13 +125,31 @@ final class MetadataWriter {
     guard !withPrivileges else { return true }
     guard status.st_mode & mode_t(DirectoryRecord.setIDBits) == 0 else { return false }
     do {
-      guard replaces, var replaced = try permissions(of: entry.path) else { return true }
       guard let moved = try permissions(of: location) else { return false }
+      guard replaces, var replaced = try permissions(of: entry.path) else {
+        if DirectoryKey.directory(of: location) == DirectoryKey.directory(of: entry.path) { return true }
+        let new = try permissionsOfNewFile(beside: entry.path)
+        return (new.owner, new.group) == (moved.owner, moved.group)
+          && new.accessList?.encoded(mode: 0) == moved.accessList?.encoded(mode: 0)
+      }
       replaced.mode = moved.mode | replaced.mode & DirectoryRecord.setIDBits
       return replaced == moved
     } catch {
       return false
     }
+  }
+
+  /// Tries a new file, once for each run of paths in one directory.
+  private func permissionsOfNewFile(beside path: [UInt8]) throws(FileError) -> Permissions {
+    let directory = DirectoryKey.directory(of: path)
+    if let lastProbe, lastProbe.directory == directory { return lastProbe.permissions }
+    let probe = try partialFiles.make(beside: path) {
+      openat($0, $1, O_RDWR | O_CREAT | O_EXCL | O_CLOEXEC, 0o600)
+    }
+    defer { partialFiles.remove(probe.number, of: path) }
+    let permissions = try Permissions(of: OpenFile(owning: probe.result), path: tree.display(path))
+    lastProbe = (directory, permissions)
+    return permissions
   }
 
   /// Sets the mode and attributes of an old file that has got the name of `entry`.
@@ -188,8 +209,7 @@ final class MetadataWriter {
   /// Sets the mode and attributes of a directory whose entries are final.
   func finish(directory entry: DirectoryEntry) throws(FileError) {
     guard entry.attributes != nil else {
-      let mode = entry.mode | (entry.accessListBits ?? 0)
-      if try !disk.setMode(mode, of: entry.path) { withoutMode.insert(entry.path) }
+      if try !disk.setMode(entry.mode, of: entry.path) { withoutMode.insert(entry.path) }
       return
     }
     try disk.noteChange(of: entry.path)

@@ -42,7 +42,9 @@ struct RoundCommit {
     for path in removals.sorted(by: { KeyOrder.precedes($1, $0) }) where !postpone(path) {
       ready.append(path)
     }
-    ready += paths.reversed()
+    // A log that has grown before its rotation is no rename. New paths come first, and `log.1` is replaced before `log`.
+    ready += paths.filter { staged.files[$0]?.old != nil }
+    ready += paths.filter { staged.files[$0].map { $0.old == nil } == true }.reversed()
     repeat {
       try makeReadyChanges()
       try removeDirectories()

@@ -46,6 +46,7 @@ final class StagedChanges {
   private(set) var spares: [Int: DirectoryEntry] = [:]
   /// The caller removes them when it has handled them.
   var setbacks: [Setback] = []
+  private var spareDirectories: Set<[UInt8]> = []
   private var batch: [[UInt8]] = []
   private var batchBytes: UInt64 = 0
 
@@ -196,11 +197,17 @@ final class StagedChanges {
     return nil
   }
 
-  /// Gives an old file a spare name in the nearest directory that stays, unless its content has one.
+  /// Gives an old file a spare name, unless its content has one. If the file's directory is removed, the name is in a new,
+  /// private directory in the nearest one that stays.
   func setAside(_ old: DirectoryEntry) throws(FileError) {
     guard let key = old.contentKey, spares[key] == nil else { return }
     var directory = DirectoryKey.directory(of: old.path)
     while removals[directory] != nil { directory = DirectoryKey.directory(of: directory) }
+    if directory != DirectoryKey.directory(of: old.path) {
+      directory += SpareName.random() + [UInt8(ascii: "/")]
+      _ = try disk.makeDirectory(directory, isNew: true)
+      spareDirectories.insert(directory)
+    }
     let spare = directory + SpareName.random()
     try disk.addName(spare, to: old.path)
     spares[key] = DirectoryEntry(spare, old.record, content: old.content)
@@ -222,6 +229,9 @@ final class StagedChanges {
       do throws(FileError) {
         try disk.remove(spare.path)
         spares[key] = nil
+        if let directory = spareDirectories.remove(DirectoryKey.directory(of: spare.path)) {
+          try disk.remove(directory)
+        }
       } catch {
         guard error.concernsOneEntry(spare.path) else { throw error }
       }

@@ -29,6 +29,9 @@ struct SpareCopy: Sendable {
       if isComplete {
         var record = try DirectoryRecord(decoding: value, path: path)
         record.attributes?.firstName = nil
+        // The copy lacks the protection of the file's directories.
+        record.mode &= 0o700
+        record.attributes?.extended = []
         value = record.encode()
       }
       operations.append(Operation(key: name + keys[index].dropFirst(path.count), change: .put(value: value)))
