@@ -149,7 +149,7 @@ struct MirrorCommand: AsyncParsableCommand {
     guard json else {
       return Output.print(
         index.map { "detached \(keyspace.name) at source index \($0.rawValue); it is writable now" }
-          ?? "\(keyspace.name) is writable; it was not a mirror, or its first copy was incomplete")
+          ?? "\(keyspace.name) is writable; no complete mirror was attached")
     }
     Output.print(
       JSON.object([

@@ -172,6 +172,8 @@ def test_newer_process_takes_over_and_a_drop_ends_it(tmp_path, server, target):
         assert new.ending()[0] == 1
     put(server, "key")
     assert "dropped and created again" in refusal(server, target)
+    detach(target)
+    assert "dropped and created again" in refusal(server, target, "--delete-anyway")
     assert keyspace(target)["entries"] == 2
 
 

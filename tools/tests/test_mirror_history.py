@@ -112,6 +112,8 @@ def test_failback_keeps_writes_that_the_mirror_never_sent(tmp_path, server, targ
         for promoted in (target, third):
             assert_refused(promoted, server, "has writes that it never received")
     accept_loss(target, server)
+    detach(server)
+    assert mirror(server, target)["mode"] == "equal"
 
 
 def test_planned_rotation_over_three_groups_needs_no_flag(tmp_path, server, target):

@@ -1,6 +1,7 @@
 /// What a keyspace has received from its latest mirror. It remains after a detach, until the keyspace is dropped.
 ///
-///     flags u8 | index u64 LE | [1: anchor index u64 LE, epoch 16] | [2: session 16] | [4: root 32, index u64 LE]
+///     flags u8 | index u64 LE | keyspace id u32 LE
+///     | [1: anchor index u64 LE, epoch 16] | [2: session 16] | [4: root 32, index u64 LE]
 ///     | [8: count u8, handovers] | sources, 16 each
 package struct MirrorHistory: Hashable, Sendable {
   /// An entry of the source's log that the target has received.
@@ -11,6 +12,8 @@ package struct MirrorHistory: Hashable, Sendable {
 
   /// The source group, then the groups that it mirrored in turn. Never empty.
   package private(set) var sources: [GroupID]
+  /// The id of the keyspace in the source group.
+  let keyspaceID: UInt32
   /// The target may hold the source's writes up to this index.
   package private(set) var index: LogIndex
   /// `nil` if the source's release records no epochs.
@@ -34,7 +37,8 @@ package struct MirrorHistory: Hashable, Sendable {
   /// The history to store before a round first changes the target.
   /// - Parameter stored: the present history, which is returned if it already covers the round.
   package static func receiving(_ origin: MirrorOrigin, by record: MirrorRecord, stored: Self?) -> Self {
-    var history = Self(sources: [record.source] + record.upstream, index: .zero)
+    var history = Self(
+      sources: [record.source] + record.upstream, keyspaceID: record.keyspaceID, index: .zero)
     let former = origin.handovers.filter { !history.sources.contains($0.group) }
     history.handovers = Array(former.prefix(MirrorHandover.capacity))
     guard let epoch = origin.epoch else {
@@ -78,7 +82,8 @@ package struct MirrorHistory: Hashable, Sendable {
 extension MirrorHistory {
   /// What the mirror record alone tells.
   package init(attaching record: MirrorRecord) {
-    self.init(sources: [record.source] + record.upstream, index: record.position.index)
+    self.init(
+      sources: [record.source] + record.upstream, keyspaceID: record.keyspaceID, index: record.position.index)
   }
 
   package func encode() -> [UInt8] {
@@ -88,6 +93,7 @@ extension MirrorHistory {
     let handoverFlag: UInt8 = handovers.isEmpty ? 0 : 8
     var bytes = [anchorFlag | sessionFlag | rootFlag | handoverFlag]
     bytes.append(littleEndian: index.rawValue)
+    bytes.append(littleEndian: keyspaceID)
     if let anchor {
       bytes.append(littleEndian: anchor.index.rawValue)
       bytes += anchor.epoch.bytes
@@ -105,7 +111,7 @@ extension MirrorHistory {
   /// - Returns: `nil` unless `encode` produces exactly these bytes.
   package init?(decoding bytes: [UInt8]) {
     var reader = LittleEndianReader(bytes)
-    guard let flags = reader.u8(), let index = reader.u64() else { return nil }
+    guard let flags = reader.u8(), let index = reader.u64(), let keyspaceID = reader.u32() else { return nil }
     var anchor: Anchor?
     if flags & 1 != 0, let index = reader.u64(), let epoch = reader.id(EpochID.self) {
       anchor = Anchor(index: LogIndex(index), epoch: epoch)
@@ -118,7 +124,8 @@ extension MirrorHistory {
     guard let sources = [GroupID](joined: bytes.suffix(reader.remaining)),
       1...MirrorOrigin.longestChain ~= sources.count
     else { return nil }
-    self.init(sources: sources, index: LogIndex(index), anchor: anchor, session: session)
+    self.init(
+      sources: sources, keyspaceID: keyspaceID, index: LogIndex(index), anchor: anchor, session: session)
     if let root, let detachedAt { detach(with: root, at: LogIndex(detachedAt)) }
     self.handovers = handovers
     guard encode() == bytes else { return nil }

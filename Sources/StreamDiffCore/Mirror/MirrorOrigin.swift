@@ -25,6 +25,7 @@ package struct MirrorIdentity: Hashable, Sendable {
 package struct MirrorOrigin: Hashable, Sendable {
   /// The most mirrors in a row.
   package static let longestChain = 16
+  static let recreation = "the source keyspace was dropped and created again"
 
   package var identity: MirrorIdentity
   /// The groups that the source mirrors in turn, nearest first.
@@ -76,7 +77,7 @@ package struct MirrorOrigin: Hashable, Sendable {
       return
         "the source has another identity: the target mirrors group \(record.source), not \(identity.group)"
     }
-    if keyspaceID != record.keyspaceID { return "the source keyspace was dropped and created again" }
+    if keyspaceID != record.keyspaceID { return Self.recreation }
     guard index < record.position.index else { return nil }
     return
       "the source is at index \(index.rawValue), lower than the mirrored index \(record.position.index.rawValue), "

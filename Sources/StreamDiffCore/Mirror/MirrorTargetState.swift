@@ -47,7 +47,10 @@ package struct MirrorTargetState: Sendable {
         "the target was written after it was detached from group \(history.source), and the source never "
         + "received these writes"
     }
-    if origin.isSource(of: history) { return origin.rollback(since: history) }
+    if origin.isSource(of: history) {
+      guard origin.keyspaceID == history.keyspaceID else { return MirrorOrigin.recreation }
+      return origin.rollback(since: history)
+    }
     if let theirs = origin.history, theirs.source == history.source {
       guard theirs.index < history.index else { return nil }
       return

@@ -75,7 +75,7 @@ struct MirrorAttachment: Sendable {
     }
     guard report.snapshot > .zero else { return }
     host.logger.warning(
-      "accepted a loss in keyspace \(keyspace): \(report.loss); snapshot \(report.snapshot.rawValue) keeps its content",
+      "--accept-loss may overwrite keyspace \(keyspace): \(report.loss); snapshot \(report.snapshot.rawValue) keeps its content",
       metadata: metadata)
   }
 

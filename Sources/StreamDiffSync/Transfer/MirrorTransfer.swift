@@ -191,8 +191,8 @@ private struct MirrorTransfer {
     snapshot = snapshot ?? attached.snapshot
     let index = attached.snapshot.rawValue
     options.onWarning(
-      "accepted a loss: \(printable(attached.loss.utf8)); snapshot \(index) of the target keeps its content, "
-        + "and `pull --at \(index)` reads it")
+      "snapshot \(index) of the target was taken before overwriting it, and `pull --at \(index)` reads it: "
+        + printable(attached.loss.utf8))
   }
 
   /// Waits before the next attempt, or throws `failure` if there is none.

@@ -189,7 +189,8 @@ import Testing
     #expect(page.store(Self.detached(), for: 65, existing: [65]).isEmpty)
     let index: [UInt8] = [50, 0, 0, 0, 0, 0, 0, 0]
     let parts: [[UInt8]] = [
-      [1, 65, 0, 0, 0, 89, 0, 5], index, index, Self.epoch(1).bytes, Self.root("copied").bytes, index,
+      [1, 65, 0, 0, 0, 93, 0, 5], index, [1, 0, 0, 0], index, Self.epoch(1).bytes, Self.root("copied").bytes,
+      index,
       Self.group(1).bytes,
     ]
     #expect(page.encode() == Array(parts.joined()))
@@ -206,7 +207,7 @@ import Testing
     _ = page.store(Self.detached(holding: nil), for: 1, existing: [1, 2])
     let forgotten = (UInt32(3)...120).flatMap { page.store(Self.detached(), for: $0, existing: existing) }
     #expect(page.encode().count <= ControlTable.valueBytes)
-    #expect(forgotten == Array(UInt32(3)...35))
-    #expect(page[1] != nil && page[2] == nil && page[36] != nil)
+    #expect(forgotten == Array(UInt32(3)...38))
+    #expect(page[1] != nil && page[2] == nil && page[39] != nil)
   }
 }
