@@ -21,7 +21,8 @@ extension StorageError {
     } else if has("unknown record type") {
       self.init(
         .foreign, path: database,
-        "\(cause); a newer RocksDB wrote this WAL record. If the owner sets track_and_verify_wals, turn it off")
+        "\(cause); a newer RocksDB wrote this WAL record. If the owner sets track_and_verify_wals, turn it off"
+      )
     } else if has("wide columns") {
       self.init(.foreign, path: database, "\(cause); push an NDJSON export instead")
     } else if has("more levels than") {

@@ -59,7 +59,8 @@ struct ForeignFileCheck {
     if let laterTable, !mayBeFirstLog || hasGap || Self.number(of: laterTable) - next == 1 {
       throw StorageError(
         .damaged, path: manifestPath,
-        "this file is cut short or older than the table \(laterTable); restore the database from a checkpoint")
+        "this file is cut short or older than the table \(laterTable); restore the database from a checkpoint"
+      )
     }
     if let oldest, hasGap, !mayBeFirstLog {
       throw StorageError(
