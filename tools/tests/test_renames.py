@@ -140,6 +140,21 @@ def test_old_names_stay_until_the_new_ones_can_be_written(server, tmp_path):
     assert read(dest) == new
 
 
+@pytest.mark.parametrize(("size", "name"), [(100, "app.log.1"), (100, "app-2026-01-31.log"), (200_000, "previous")])
+def test_a_log_that_grew_stays_until_its_new_name_can_be_written(server, tmp_path, size, name):
+    old, new = {"app.log": noise(1, size)}, {"app.log": b"new", name: noise(1, size) + b"more"}
+    dest = write_tree(tmp_path / "dest", old)
+    run("push", write_tree(tmp_path / "source", new), server=server)
+    (dest / name).mkdir()
+    os.mkfifo(dest / name / "pipe")
+    skipped = {entry["path"] for entry in run_json("pull", dest, server=server, codes=(2,))["skipped"]}
+    assert {"app.log", name} <= skipped
+    assert read(dest) == old
+    shutil.rmtree(dest / name)
+    run("pull", dest, server=server)
+    assert read(dest) == new
+
+
 def test_a_large_rotation_overwrites_nothing_early(server, tmp_path):
     """The pull names files in batches of 64 MiB. The new name of `a` comes after the first batch, and fails."""
     dest = write_tree(tmp_path / "dest", {"a": b"old a", "b": b"old b", "c": b"old c"})

@@ -78,6 +78,36 @@ import Testing
     #expect(cuts > 0 || takesDeltas && delta == .always)
   }
 
+  @Test(
+    "a log that grew before its rotation is written before its old name is replaced",
+    arguments: [(100, "log.1"), (100, "log-2026-01-31"), (200_000, "z/archived")], [false, true])
+  func grownLog(file: (bytes: Int, name: String), replacesOlderLog: Bool) async throws {
+    var random = SplitMix64(seed: 1)
+    let grown = (0..<file.bytes + 50).map { _ in UInt8.random(in: 0...255, using: &random) }
+    let old = Array(grown.prefix(file.bytes))
+    func version(_ files: [String: [UInt8]]) async throws -> DirectorySource {
+      let path = scratch.sub(UUID().uuidString)
+      var tree = files.mapValues { TreeFixture.Node.file($0, mode: 0o644) }
+      tree["z"] = .directory(mode: 0o755)
+      try TreeFixture.write(tree, at: path)
+      return try await DirectorySource.scan(path)
+    }
+    let first = WatchedKeyspace([:], keeping: [], takesDeltas: false, cutAfter: .max)
+    let before = try await version(replacesOlderLog ? ["log": old, file.name: [1]] : ["log": old])
+    try await push(before, to: first, delta: .never)
+    let after = try await version(["log": [2], file.name: grown])
+    for limit in 0... {
+      let keyspace = WatchedKeyspace(first.entries, keeping: [], takesDeltas: false, cutAfter: limit)
+      var wasCut = false
+      do { try await push(after, to: keyspace, delta: .never) } catch is WatchedKeyspace.Cut { wasCut = true }
+      let contents = try WatchedKeyspace.contents(of: keyspace.entries)
+      #expect(contents.contains(old) || contents.contains(grown), "after \(limit) operations")
+      guard !wasCut else { continue }
+      #expect(limit > 2 && contents == [[2], grown])
+      return
+    }
+  }
+
   // MARK: Pull
 
   private func contents() throws -> Set<[UInt8]> {

@@ -181,6 +181,7 @@ final class DirectoryWriter {
     guard reported[key.path] != nil else { return }
     let entry = onDisk(key.path)
     staged.cancelExpectation(of: staged.withdraw(key.path)?.entry.contentKey, at: key.path)
+    staged.releasePredecessors(of: key.path)
     reported[key.path] = nil
     guard !key.path.isEmpty, !rules.keepsOthers, !directoriesWithExclusions.contains(key.path) else {
       kept[key.path] = entry

@@ -25,6 +25,15 @@ final class OriginalFiles {
   private lazy var index: [(key: Int, entry: Int)] = entries.indices.compactMap { entry in
     entries[entry].contentKey.map { (key: $0, entry: entry) }
   }.sorted { ($0.key, $0.entry) < ($1.key, $1.entry) }
+  /// The content keys of the expected leavers, by their paths and by their first pieces or pages.
+  private lazy var leavers: (byPath: [[UInt8]: Int], byBeginning: [Digest: Int]) = {
+    var (byPath, byBeginning): ([[UInt8]: Int], [Digest: Int]) = ([:], [:])
+    for entry in entries where leaving?.contains(entry.path) ?? true {
+      guard let key = entry.contentKey, let first = entry.file?.listing.beginning else { continue }
+      (byPath[entry.path], byBeginning[first]) = (key, key)
+    }
+    return (byPath, byBeginning)
+  }()
   /// By content key, the expected leavers that have not been found changed.
   private var donors: [Int: [DirectoryEntry]] = [:]
   /// By their old paths, the spare names of files that were set aside.
@@ -52,6 +61,13 @@ final class OriginalFiles {
   private func files(with key: Int) -> [DirectoryEntry] { holders(of: key).map { entries[$0.entry] } }
 
   func hasContent(_ key: Int) -> Bool { !holders(of: key).isEmpty }
+
+  /// The content keys of files under other paths that may have grown into `content` before they were rotated to `path`.
+  func predecessors(of content: DirectoryRecord.Content, at path: [UInt8]) -> [Int] {
+    guard !entries.isEmpty, let first = content.beginning else { return [] }
+    let keys = [leavers.byBeginning[first]] + RotatedName.origins(of: path).map { leavers.byPath[$0] }
+    return keys.compactMap(\.self).filter { $0 != leavers.byPath[path] }
+  }
 
   /// Whether the content stays under one of its old names.
   func keepsContent(_ key: Int, isLeaving: ([UInt8]) -> Bool) -> Bool {
@@ -163,6 +179,14 @@ final class SuspectFiles: Sendable {
 
   func note(_ path: [UInt8]) { paths.withLock { _ = $0.insert(path) } }
   func contains(_ path: [UInt8]) -> Bool { paths.withLock { $0.contains(path) } }
+}
+
+extension DirectoryRecord.Content {
+  /// The digest of a file's first piece or page.
+  fileprivate var beginning: Digest? {
+    guard case .file(_, _, let items) = self else { return nil }
+    return items.first?.digest
+  }
 }
 
 extension DirectoryEntry {

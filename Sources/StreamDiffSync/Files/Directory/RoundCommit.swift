@@ -42,7 +42,7 @@ struct RoundCommit {
     for path in removals.sorted(by: { KeyOrder.precedes($1, $0) }) where !postpone(path) {
       ready.append(path)
     }
-    // A log that has grown before its rotation is no rename. New paths come first, and `log.1` is replaced before `log`.
+    // New paths come first, in case they continue a replaced file in a way that was not recognized.
     ready += paths.filter { staged.files[$0]?.old != nil }
     ready += paths.filter { staged.files[$0].map { $0.old == nil } == true }.reversed()
     repeat {
@@ -96,6 +96,7 @@ struct RoundCommit {
   private mutating func name(_ entry: DirectoryEntry) throws(FileError) {
     let path = entry.path
     let setbacks = staged.setbacks.count
+    let predecessors = staged.predecessors[path] ?? []
     if let obstacle = try staged.name(path) {
       let name = if case .sameName(let other) = obstacle { other } else { Array(DirectoryKey.name(of: path)) }
       guard let removal = staged.removal(named: name, beside: path) else {
@@ -105,7 +106,8 @@ struct RoundCommit {
     }
     guard staged.setbacks.count == setbacks else { return }
     if needingMetadata.contains(path) { moved.append(entry) }
-    if !waiting.isEmpty, let key = entry.contentKey { ready += waiting.removeValue(forKey: key) ?? [] }
+    guard !waiting.isEmpty, let key = entry.contentKey else { return }
+    for released in [key] + predecessors { ready += waiting.removeValue(forKey: released) ?? [] }
   }
 
   private mutating func remove(_ path: [UInt8]) throws(FileError) {

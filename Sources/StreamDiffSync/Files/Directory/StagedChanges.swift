@@ -42,6 +42,8 @@ final class StagedChanges {
   var removals: [[UInt8]: DirectoryEntry] = [:]
   /// By content key, the paths that are to get the content of an original. The first one to get it ends the entry.
   var newNames: [Int: Set<[UInt8]>] = [:]
+  /// For a path, the content keys of the originals that it may continue, as a log that grew before its rotation does.
+  private(set) var predecessors: [[UInt8]: [Int]] = [:]
   /// By content key, originals under a `SpareName`.
   private(set) var spares: [Int: DirectoryEntry] = [:]
   /// The caller removes them when it has handled them.
@@ -83,8 +85,21 @@ final class StagedChanges {
 
   /// Notes that the keyspace has `content` at `path`, whether or not the pull can write it there.
   func expect(_ content: DirectoryRecord.Content, at path: [UInt8]) {
-    guard let key = content.key, originals.hasContent(key) else { return }
-    newNames[key, default: []].insert(path)
+    releasePredecessors(of: path)
+    guard let key = content.key else { return }
+    if originals.hasContent(key) {
+      newNames[key, default: []].insert(path)
+      return
+    }
+    for earlier in originals.predecessors(of: content, at: path) {
+      newNames[earlier, default: []].insert(path)
+      predecessors[path, default: []].append(earlier)
+    }
+  }
+
+  func releasePredecessors(of path: [UInt8]) {
+    guard !predecessors.isEmpty else { return }
+    for key in predecessors.removeValue(forKey: path) ?? [] { cancelExpectation(of: key, at: path) }
   }
 
   func cancelExpectation(of key: Int?, at path: [UInt8]) {
@@ -193,6 +208,7 @@ final class StagedChanges {
     // A rename between two names of one inode leaves both.
     if file.old != nil, file.destroyedKey == nil { partialFiles.remove(number, of: path) }
     files[path] = nil
+    releasePredecessors(of: path)
     if !newNames.isEmpty, let key = file.entry.contentKey { newNames[key] = nil }
     return nil
   }

@@ -2,7 +2,7 @@ import StreamDiffCore
 
 /// Content that one side of a comparison has under one path, and the other side under another.
 struct Renames: Sendable {
-  /// The peer's file `remote` has all pieces of this side's file `local`.
+  /// The peer's file `remote` has all pieces of this side's file `local`, or one of them may have grown out of the other.
   struct Link: Sendable {
     let local: [UInt8]
     let remote: [UInt8]
@@ -30,6 +30,9 @@ struct Renames: Sendable {
 /// The comparison shows which pieces only the peer has under a path, but not the peer's records. A local file therefore
 /// matches a path of the peer that has all of its pieces, or for a large file all of its pages. Links and empty files
 /// have no pieces, and match by their last name.
+///
+/// A log usually grows before it is rotated. Such a file is matched by its first piece or by its `RotatedName`. This orders
+/// the writes, but does not exempt a deletion from the guard.
 struct RenameFinder: Sendable {
   enum Side: Sendable {
     case local
@@ -65,6 +68,8 @@ struct RenameFinder: Sendable {
     var contentOfFile: [Int: Int] = [:]
     /// Each content under one of its IDs.
     var anchors: [ContentID: [Int]] = [:]
+    /// For an ID, the first content that begins with it.
+    var beginnings: [ContentID: Int] = [:]
     /// Files without pieces that the peer lacks, by their last name.
     var withoutPieces: [ArraySlice<UInt8>: [Int]] = [:]
   }
@@ -116,6 +121,7 @@ struct RenameFinder: Sendable {
     for index in changes.indices where changes[index].onlySide != .local {
       match(index, in: &local, &renames)
     }
+    linkRotatedFiles(local, &renames)
     for content in local.contents where content.isShared {
       renames.sharedFiles.formUnion(content.files.map { changes[$0].path })
     }
@@ -142,6 +148,8 @@ struct RenameFinder: Sendable {
           // Many files may share a piece, such as one of zeros.
           let anchor = ids.first { local.anchors[$0] == nil } ?? ids[0]
           local.anchors[anchor, default: []].append(number)
+          let first = ContentID(items[0].digest, isPage: depth > 0)
+          if local.beginnings[first] == nil { local.beginnings[first] = number }
         }
         local.contentOfFile[file] = number
         local.contents[number].files.append(file)
@@ -151,6 +159,30 @@ struct RenameFinder: Sendable {
       }
     }
     return local
+  }
+
+  /// Links each replaced file to the changed files that may continue its old content.
+  private func linkRotatedFiles(_ local: LocalFiles, _ renames: inout Renames) {
+    var replaced: [[UInt8]: Int] = [:]
+    for (index, change) in changes.enumerated() where change.onlySide == nil { replaced[change.path] = index }
+    guard !replaced.isEmpty else { return }
+    func link(old: Int, new: Int) {
+      guard old != new, changes[old].onlySide == nil, changes[new].onlySide != deletingSide else { return }
+      if deletingSide == .local {
+        renames.sharedFiles.insert(changes[old].path)
+      } else if let content = local.contentOfFile[new], !local.contents[content].isShared {
+        renames.links.append(Renames.Link(local: changes[new].path, remote: changes[old].path))
+      }
+    }
+    for (index, change) in changes.enumerated() {
+      for origin in RotatedName.origins(of: change.path) {
+        if let old = replaced[origin] { link(old: old, new: index) }
+      }
+      for id in ids[change.remoteIDs] {
+        guard let file = local.beginnings[id].map({ local.contents[$0].files[0] }) else { continue }
+        if deletingSide == .local { link(old: file, new: index) } else { link(old: index, new: file) }
+      }
+    }
   }
 
   /// Finds the local files whose content the peer has under the path of one change.
