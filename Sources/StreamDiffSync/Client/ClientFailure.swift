@@ -57,6 +57,16 @@ public struct ClientFailure: Error, Hashable, Sendable, CustomStringConvertible 
 
   public var description: String { detail }
 
+  /// Compares the public properties only, so that a caller can construct the failure that it expects.
+  public static func == (lhs: Self, rhs: Self) -> Bool {
+    (lhs.kind, lhs.detail, lhs.isTransient, lhs.reason) == (rhs.kind, rhs.detail, rhs.isTransient, rhs.reason)
+  }
+
+  public func hash(into hasher: inout Hasher) {
+    hasher.combine(kind)
+    hasher.combine(detail)
+  }
+
   /// Classifies any error that this module throws.
   public init(_ error: any Error) {
     switch error {
