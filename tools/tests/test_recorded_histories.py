@@ -1,0 +1,52 @@
+"""Recorded epochs, a mirror's history and an export's origin keep their meaning.
+
+Running this file records the fixture.
+"""
+
+import json
+import tarfile
+from pathlib import Path
+
+from mirrors import mirror_command
+from streamdiff_tools import ROOT, Server, run, run_json, scratch
+
+FIXTURE = ROOT / "Tests/Fixtures/histories/data.tar.xz"
+
+
+def test_recorded_histories_still_protect_their_data(tmp_path):
+    with tarfile.open(FIXTURE) as archive:
+        archive.extractall(tmp_path, filter="data")
+    recorded = json.loads((tmp_path / "export.json").read_text())
+    export = tmp_path / "source.sdx"
+    assert run_json("snapshot", "verify", export)["history"] == recorded["history"]
+    with Server(tmp_path / "source") as source, Server(tmp_path / "target") as target:
+        assert "written after it was detached" in run(*mirror_command(source, target), codes=(5,)).stderr
+        assert run("get", "key", server=target).stdout == "after the detach"
+        # The source still knows the export's epoch, and the target never had it.
+        assert "kept" not in run_json("snapshot", "export", export, server=source)
+        run("put", "key", "later", server=target)
+        assert "another history" in run_json("snapshot", "export", export, server=target)["kept"]["reason"]
+
+
+def record(work):
+    with Server(work / "source") as source, Server(work / "target") as target:
+        run("put", "key", "mirrored", server=source)
+        run(*mirror_command(source, target))
+        run("mirror", "--detach", "--to", target.address)
+        run("put", "key", "after the detach", server=target)
+        export = run_json("snapshot", "export", work / "source.sdx", server=source)
+        (work / "export.json").write_text(json.dumps({"history": export["history"]}))
+        source.stop()
+        target.stop()
+    paths = [work / "source.sdx", work / "export.json"]
+    for pattern in ("format", "mode", "identity", "state", "wal/log-*"):
+        paths += sorted(work.glob(f"*/{pattern}"))
+    FIXTURE.parent.mkdir(exist_ok=True)
+    with tarfile.open(FIXTURE, "w:xz") as archive:
+        for path in paths:
+            archive.add(path, path.relative_to(work))
+
+
+if __name__ == "__main__":
+    with scratch() as directory:
+        record(Path(directory))
