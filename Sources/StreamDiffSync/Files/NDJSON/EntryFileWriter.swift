@@ -8,7 +8,7 @@ struct EntryFileWriter: Sendable {
   private let directory: OpenFile
   private let location: TreeLocation
   private let name: [CChar]
-  /// The same for each pull of this file, so that the next one finds the temporary file of a killed pull.
+  /// Every pull of this file uses this name, so that the next one finds the temporary file of a killed pull.
   private let temporary: [CChar]
   private let temporaryPath: String
 

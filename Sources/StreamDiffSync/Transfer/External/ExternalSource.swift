@@ -12,7 +12,7 @@ package protocol ExternalSource: Sendable {
   /// Hands every covered entry to the collector, in any order.
   func read(into collector: EntryCollector) async throws
 
-  /// The same database for a pull; `nil` if it can only be read.
+  /// This database as the destination of a pull; `nil` if it can only be read.
   var destination: (any ExternalDestination)? { get }
 }
 
