@@ -13,6 +13,8 @@ package struct StoreCredentials: Sendable {
   package struct Login: Equatable, Sendable, CustomStringConvertible {
     package var user: String?
     package var password: String?
+    package var sentinelUser: String?
+    package var sentinelPassword: String?
     package var ca: String?
     package var certificate: String?
     package var key: String?
@@ -58,7 +60,8 @@ package struct StoreCredentials: Sendable {
   /// A section applies only if it lists every endpoint of the address, so that its password goes to no other host.
   package func login(for address: StoreAddress) -> Login {
     let section = sections.first {
-      $0.address.kind == address.kind && Set($0.address.endpoints).isSuperset(of: address.endpoints)
+      $0.address.kind == address.kind && $0.address.service == address.service
+        && Set($0.address.endpoints).isSuperset(of: address.endpoints)
         && (address.usesTLS || !$0.address.usesTLS || $0.login.ca != nil)
     }
     var login = section?.login ?? fallback
@@ -89,7 +92,7 @@ package struct StoreCredentials: Sendable {
     if isQuoted {
       value = String(value.dropFirst().dropLast())
     } else if zip(value, value.dropFirst()).contains(where: { $0.isWhitespace && $1 == "#" }),
-      name != "password"
+      !name.hasSuffix("password")
     {
       throw StoreError(.unsuitable, "put a comment on a line of its own, or double quotes around the value")
     }
@@ -99,6 +102,8 @@ package struct StoreCredentials: Sendable {
     switch name {
     case "user": login.user = value
     case "password": login.password = value
+    case "sentinel-user": login.sentinelUser = value
+    case "sentinel-password": login.sentinelPassword = value
     case "ca": login.ca = path
     case "cert": login.certificate = path
     case "key": login.key = path
@@ -106,7 +111,9 @@ package struct StoreCredentials: Sendable {
       login.allowsCleartext = value.lowercased() == "true"
     default:
       throw StoreError(
-        .unsuitable, "the settings are user, password, ca, cert, key and insecure (true or false)")
+        .unsuitable,
+        "the settings are user, password, ca, cert, key and insecure (true or false), sentinel-user and sentinel-password"
+      )
     }
     if sections.isEmpty { fallback = login } else { sections[sections.count - 1].login = login }
   }

@@ -7,6 +7,15 @@ struct StoreDialer: Sendable {
   let address: StoreAddress
   let login: StoreCredentials.Login
   let timeout: Duration
+  var cluster = ClusterMemory()
+  var dialsSentinels = false
+
+  /// Sentinels share the TLS settings of their service, but never receive its password.
+  var forSentinels: Self {
+    var login = login
+    (login.user, login.password) = (login.sentinelUser, login.sentinelPassword)
+    return Self(address: address, login: login, timeout: timeout, dialsSentinels: true)
+  }
 
   var connectTimeout: Duration { min(timeout, .seconds(5)) }
   private var usesTLS: Bool { address.usesTLS || login.ca != nil || login.certificate != nil }
@@ -15,8 +24,22 @@ struct StoreDialer: Sendable {
     guard !usesTLS, !login.allowsCleartext, !endpoint.isLoopback else { return }
     throw StoreError(
       .denied,
-      "\(endpoint) is another machine, and the connection would not be encrypted: use \(address.kind.rawValue)s://, "
+      "\(endpoint) is another machine, and the connection would not be encrypted: use \(address.scheme(usingTLS: true))://, "
         + "or allow it with --insecure, or with `insecure = true` in the file of --store-credentials")
+  }
+
+  /// - Parameter mode: from the server's reply to HELLO.
+  func check(mode: String?, of endpoint: ServerAddress) throws(StoreError) {
+    guard mode == nil || (mode == "sentinel") != dialsSentinels else { return }
+    let fault =
+      if dialsSentinels {
+        "is not a Sentinel; list the Sentinels, or use redis://"
+      } else if mode == nil {
+        "is a proxy; give the address of the primary"
+      } else {
+        "is a Sentinel; use redis+sentinel://\(endpoint)/SERVICE"
+      }
+    throw StoreError(.unsuitable, "\(endpoint) \(fault)")
   }
 
   /// Runs `open`, which connects and makes a first request, and explains its failure. Certificates are read each time.
@@ -47,10 +70,11 @@ struct StoreDialer: Sendable {
 
   /// The store's own reason for a refusal, with the remedy.
   func denial(_ reason: String) -> StoreError {
+    let setting = dialsSentinels ? "sentinel-password" : "password"
     let remedy =
       login.password == nil
-      ? "no password is set for this address; see --store-credentials"
-      : "check the user, its password and its rights"
+      ? "no \(setting) is set for this address; see --store-credentials"
+      : "check the user, its \(setting) and its rights"
     return StoreError(.denied, "\(address) refused access: \(reason) (\(remedy))")
   }
 }

@@ -1,6 +1,7 @@
 package import StreamDiffSync
 
-/// `etcd://HOST:PORT[,…]` or `redis://HOST:PORT[,…]`; `etcds` and `rediss` require TLS. It never holds a password.
+/// `etcd://HOST:PORT[,…]`, `redis://HOST:PORT[,…]` or `redis+sentinel://HOST:PORT[,…]/SERVICE`; `etcds` and `rediss`
+/// require TLS. It never holds a password.
 package struct StoreAddress: Hashable, Sendable, CustomStringConvertible {
   package enum Kind: String, Sendable {
     case etcd, redis
@@ -13,9 +14,14 @@ package struct StoreAddress: Hashable, Sendable, CustomStringConvertible {
     "valkey": (.redis, false), "valkeys": (.redis, true),
   ]
 
+  private static let sentinelSuffix = "+sentinel"
+  private static let sentinelPort = 26379
+
   package let kind: Kind
   package let usesTLS: Bool
   package let endpoints: [ServerAddress]
+  /// The name under which the endpoints, which are then Sentinels, monitor the primary.
+  package let service: String?
 
   /// Whether the text has the form of a URL, so that a misspelled scheme is not taken for a file's path.
   package static func isURL(_ text: String) -> Bool {
@@ -26,9 +32,15 @@ package struct StoreAddress: Hashable, Sendable, CustomStringConvertible {
   /// - Throws: `.unsuitable`. The message does not quote the text, which may contain a password.
   package init(_ text: String) throws(StoreError) {
     let name = text.prefix { $0 != ":" }
-    guard Self.isURL(text), let scheme = Self.schemes[name.lowercased()] else {
+    let hasSentinels = name.lowercased().hasSuffix(Self.sentinelSuffix)
+    let base = name.dropLast(hasSentinels ? Self.sentinelSuffix.count : 0)
+    guard Self.isURL(text), let scheme = Self.schemes[base.lowercased()],
+      !hasSentinels || scheme.kind == .redis
+    else {
       throw StoreError(
-        .unsuitable, "a store's address starts with etcd:// or redis://, or for TLS etcds:// or rediss://")
+        .unsuitable,
+        "a store's address starts with etcd:// or redis://, or for TLS etcds:// or rediss://; for Sentinel with redis+sentinel:// or rediss+sentinel://"
+      )
     }
     guard !text.contains("@"), !text.contains("?") else {
       throw StoreError(
@@ -37,14 +49,16 @@ package struct StoreAddress: Hashable, Sendable, CustomStringConvertible {
     }
     let hosts = text.dropFirst(name.count + 3).prefix { $0 != "/" }
     let path = text[hosts.endIndex...]
-    guard path.count <= 1 || (scheme.kind == .redis && path == "/0") else {
+    service = hasSentinels ? try Self.service(in: path) : nil
+    guard hasSentinels || path.count <= 1 || (scheme.kind == .redis && path == "/0") else {
       let databases = scheme.kind == .redis ? ", and only database 0 is supported" : ""
       throw StoreError(.unsuitable, "a store's address has no path\(databases); select keys with --prefix")
     }
+    let defaultPort = hasSentinels ? Self.sentinelPort : scheme.kind.defaultPort
     var endpoints: [ServerAddress] = []
     for host in hosts.split(separator: ",", omittingEmptySubsequences: false) {
       let hasPort = host.contains(":") && !host.hasSuffix("]")
-      guard let endpoint = ServerAddress(hasPort ? "\(host)" : "\(host):\(scheme.kind.defaultPort)"),
+      guard let endpoint = ServerAddress(hasPort ? "\(host)" : "\(host):\(defaultPort)"),
         endpoint.port > 0
       else {
         throw StoreError(.unsuitable, "a store's address has the form \(name)://HOST:PORT[,HOST:PORT…]")
@@ -56,20 +70,53 @@ package struct StoreAddress: Hashable, Sendable, CustomStringConvertible {
     self.endpoints = endpoints
   }
 
+  private static func service(in path: Substring) throws(StoreError) -> String {
+    let parts = path.split(separator: "/")
+    guard let name = parts.first, name.utf8.allSatisfy({ 0x21...0x7e ~= $0 }),
+      parts.count == 1 || parts[1...] == ["0"]
+    else {
+      throw StoreError(
+        .unsuitable,
+        "an address of Sentinels has the form redis+sentinel://HOST:PORT[,HOST:PORT…]/SERVICE, and only database 0 is supported"
+      )
+    }
+    return String(name)
+  }
+
+  func scheme(usingTLS: Bool) -> String {
+    kind.rawValue + (usingTLS ? "s" : "") + (service == nil ? "" : Self.sentinelSuffix)
+  }
+
   package var description: String {
-    "\(kind.rawValue)\(usesTLS ? "s" : "")://\(endpoints.map(\.description).joined(separator: ","))"
+    let hosts = endpoints.map(\.description).joined(separator: ",")
+    return "\(scheme(usingTLS: usesTLS))://\(hosts)\(service.map { "/\($0)" } ?? "")"
   }
 
   /// Makes a driver, which connects at its first use.
   /// - Parameter timeout: the limit for each request.
   package func open(
-    scope: StoreScope, credentials: StoreCredentials, timeout: Duration = .seconds(5)
+    scope: StoreScope, credentials: StoreCredentials, timeout: Duration = .seconds(5),
+    cluster: ClusterMemory = ClusterMemory()
   ) throws(StoreError) -> any ExternalStore {
-    let dialer = StoreDialer(address: self, login: credentials.login(for: self), timeout: timeout)
+    let dialer = StoreDialer(
+      address: self, login: credentials.login(for: self), timeout: timeout, cluster: cluster)
     for endpoint in endpoints { try dialer.check(endpoint) }
     switch kind {
     case .etcd: return EtcdStore(dialer, scope: scope)
     case .redis: return RedisStore(dialer, scope: scope)
+    }
+  }
+
+  /// Opens new connections to a member of etcd, or to every primary of Redis, and closes them. It touches no key.
+  package func probe(credentials: StoreCredentials, timeout: Duration, cluster: ClusterMemory) async throws {
+    let dialer = StoreDialer(
+      address: self, login: credentials.login(for: self), timeout: timeout, cluster: cluster)
+    switch kind {
+    case .etcd: _ = try await EtcdClient(dialer).connect()
+    case .redis:
+      let router = RedisRouter(dialer)
+      defer { router.close() }
+      _ = try await router.freshMap().primaries.concurrentMap { try await router.connection(to: $0) }
     }
   }
 }

@@ -107,9 +107,8 @@ final class RedisConnection: StoreConnection {
     if !login.isEmpty, replies[0].errorCode != nil { throw dialer.denial("authentication failed") }
     if let failure = failure(reply, of: hello) { throw failure }
     let fields = Dictionary(reply.pairs.map { ($0.name.text, $0.value.text) }) { first, _ in first }
-    guard let mode = fields["mode"], mode != "sentinel" else {
-      throw StoreError(.unsuitable, "\(endpoint) is a Sentinel or a proxy; give the address of the primary")
-    }
+    let mode = fields["mode"]
+    try dialer.check(mode: mode, of: endpoint)
     let product = [fields["server"], fields["version"]].compactMap { $0 }.joined(separator: " ")
     var server = Server(product: printable(product.utf8), isCluster: mode == "cluster")
     if let name {

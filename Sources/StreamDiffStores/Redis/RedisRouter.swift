@@ -10,6 +10,8 @@ final class RedisRouter: Sendable {
     var connections: [ServerAddress: SharedConnection<RedisConnection>] = [:]
     var map: SlotMap?
     var isMapStale = false
+    /// When the Sentinels are asked again.
+    var mapExpiry = ContinuousClock.now
     var name: String?
     var isClosed = false
   }
@@ -25,12 +27,24 @@ final class RedisRouter: Sendable {
     var redirected: [Routed] = []
   }
 
+  /// After a failover by Sentinel, the former primary may accept writes for seconds, and later discards them.
+  private static let sentinelPeriod = Duration.milliseconds(100)
+
   let dialer: StoreDialer
+  private let sentinels: RedisSentinels?
+  private let nodes: Mutex<ClusterNodes>
   private let state = Mutex(State())
 
-  init(_ dialer: StoreDialer) { self.dialer = dialer }
+  init(_ dialer: StoreDialer) {
+    self.dialer = dialer
+    sentinels = dialer.address.service.map { RedisSentinels(of: $0, dialer) }
+    nodes = Mutex(dialer.cluster.remembered)
+  }
 
-  func close() { state.withLock { $0 = State(isClosed: true) } }
+  func close() {
+    state.withLock { $0 = State(isClosed: true) }
+    sentinels?.close()
+  }
 
   /// Replaces all connections with ones that have this name in CLIENT LIST.
   func reconnect(as name: String) { state.withLock { $0 = State(name: name, isClosed: $0.isClosed) } }
@@ -61,26 +75,71 @@ final class RedisRouter: Sendable {
   // MARK: Topology
 
   func map() async throws -> SlotMap {
-    if let map = state.withLock({ $0.isMapStale ? nil : $0.map }) { return map }
+    let current: SlotMap? = state.withLock { state in
+      guard sentinels != nil, state.mapExpiry < .now else { return state.isMapStale ? nil : state.map }
+      // Only this caller waits for the Sentinels.
+      state.mapExpiry = .now + Self.sentinelPeriod
+      return nil
+    }
+    if let current { return current }
     return try await freshMap()
   }
 
   func freshMap() async throws -> SlotMap {
-    let known = state.withLock { $0.map?.primaries ?? [] }
+    let map = if let sentinels { try await map(from: sentinels) } else { try await mapFromNodes() }
+    state.withLock { state in
+      state.map = map
+      state.isMapStale = false
+    }
+    return map
+  }
+
+  private func map(from sentinels: RedisSentinels) async throws -> SlotMap {
+    let primary = try await sentinels.primary()
+    do {
+      // Unlike ROLE and INFO, HELLO needs no right.
+      let greeting = try await connection(to: primary).call(RedisCommand("HELLO", "2"))
+      guard greeting.pairs.contains(where: { $0.name.text == "role" && $0.value.text == "master" }) else {
+        throw StoreError(
+          .unavailable,
+          "the Sentinels of \(dialer.address) name \(primary), which is a replica; try again after the failover"
+        )
+      }
+      return SlotMap(standalone: primary)
+    } catch {
+      sentinels.forget()
+      state.withLock { $0.isMapStale = true }
+      throw error
+    }
+  }
+
+  /// Asks the last primaries, then the nodes of the address, then all others that the cluster has announced.
+  private func mapFromNodes() async throws -> SlotMap {
+    let primaries = state.withLock { $0.map?.primaries ?? [] }
+    let listed = primaries + dialer.address.endpoints.filter { !primaries.contains($0) }
     var failure = StoreError.closed
-    for node in known + dialer.address.endpoints.filter({ !known.contains($0) }) {
-      do {
-        let map = try await map(of: connection(to: node))
-        state.withLock { state in
-          state.map = map
-          state.isMapStale = false
-        }
-        return map
-      } catch let error as StoreError where error.code == .unavailable {
+    for node in listed {
+      do { return try await map(of: connection(to: node)) } catch let error as StoreError
+        where error.code == .unavailable
+      {
         failure = error
       }
     }
+    let known = nodes.withLock { $0 }
+    for node in known.addresses where !listed.contains(node) {
+      guard let reply = try? await connection(to: node).call(RedisCommand("CLUSTER", "SLOTS")),
+        ClusterNodes(reply, from: node).sharesNode(with: known), let map = try? map(in: reply, from: node)
+      else { continue }
+      return map
+    }
     throw failure
+  }
+
+  private func map(in reply: RedisReply, from node: ServerAddress) throws -> SlotMap {
+    let map = try SlotMap(reply, from: node)
+    let announced = ClusterNodes(reply, from: node)
+    if nodes.withLock({ exchange(&$0, with: announced) }) != announced { dialer.cluster.remember(announced) }
+    return map
   }
 
   /// A fresh map on which all primaries agree, with no slot on its way from one to another.
@@ -100,7 +159,7 @@ final class RedisRouter: Sendable {
 
   private func map(of connection: RedisConnection) async throws -> SlotMap {
     if connection.server.isCluster {
-      return try SlotMap(await connection.call(RedisCommand("CLUSTER", "SLOTS")), from: connection.endpoint)
+      return try map(in: await connection.call(RedisCommand("CLUSTER", "SLOTS")), from: connection.endpoint)
     }
     guard dialer.address.endpoints.count == 1 else {
       throw StoreError(

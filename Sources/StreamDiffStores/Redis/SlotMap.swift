@@ -92,7 +92,7 @@ package struct SlotMap: Equatable, Sendable {
   }
 
   /// An empty host stands for the host of the node that replied.
-  private static func address(host: String, port: Int?, from node: ServerAddress) -> ServerAddress? {
+  static func address(host: String, port: Int?, from node: ServerAddress) -> ServerAddress? {
     port.flatMap { ServerAddress(ServerAddress(host: host.isEmpty ? node.host : host, port: $0).description) }
   }
 }
