@@ -4,6 +4,7 @@ import StreamDiffStorage
 import StreamDiffStores
 import StreamDiffSync
 import StreamDiffTransport
+import Synchronization
 
 /// Runs one migration for one term of leadership: epoch after epoch, and within each the copier and the shadow reader.
 final class MigrationCoordinator: Sendable {
@@ -17,6 +18,7 @@ final class MigrationCoordinator: Sendable {
   private let keyspace: MigratingKeyspace
   private let initial: MigrationRecord
   private let term: Term
+  private let hasLostCopy = Atomic(false)
 
   init(_ keyspace: MigratingKeyspace, _ record: MigrationRecord) {
     self.keyspace = keyspace
@@ -61,11 +63,25 @@ final class MigrationCoordinator: Sendable {
         throw MigrationRecord.Suspension.clone
       }
       try await keyspace.environment.withStore(record.plan) { store in
-        try await serve(StoreLink(fencing: store, record, epoch: epoch, in: keyspace), &index)
+        // `start` has just compared the two sides of a migration that it resumed.
+        let isResumed =
+          record.generation > 0 && record.stage == .copy && !hasLostCopy.load(ordering: .relaxed)
+        if record.owner == .group, record.storeIdentity.isEmpty, !isResumed {
+          try await keyspace.checkIsNotForeign(store, record, ledger: progress.ledger)
+        }
+        let link = try await StoreLink(
+          fencing: store, record, epoch: epoch, after: previous.epoch, in: keyspace)
+        do { try await serve(link, &index) } catch let error as StoreError
+          where error.isFailover && keyspace.record?.owner == .store
+        {
+          // The next epoch judges the new primaries.
+          throw StoreError(.gap, error.detail)
+        }
       }
     } catch let error as StoreError where error.code == .replaced && keyspace.record?.owner == .group {
       // The store was only a copy, and the next epoch fills it again.
       index = nil
+      hasLostCopy.store(true, ordering: .relaxed)
       try await keyspace.commit(.identify(""), epoch: epoch)
       throw error
     } catch let error as StoreError where error.code == .replaced || error.code == .fenced {
@@ -89,7 +105,7 @@ final class MigrationCoordinator: Sendable {
     // Not child tasks, which would share the copier's thread.
     let helpers = [
       Task { await shadow.run(over: link) }, Task { await shadow.measureMemory() },
-      Task { await link.removeReceiptsPeriodically() },
+      Task { await link.removeReceiptsPeriodically() }, Task { await link.checkStorePeriodically() },
       Task { while (try? await Task.sleep(for: .seconds(1))) != nil { await recordIdentities(link) } },
     ]
     do {

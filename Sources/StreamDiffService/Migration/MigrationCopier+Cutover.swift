@@ -70,10 +70,14 @@ extension MigrationCopier {
   }
 
   private func checkStore(within timeout: Duration) async throws {
-    do { try await link.store.prepareSwitch(within: timeout) } catch let error as StoreError
-      where error.code == .unavailable
-    {
+    do {
+      try await link.prover.prove()
+      try await link.store.prepareSwitch(within: timeout)
+    } catch let error as StoreError where error.code == .unavailable {
       throw Cutover.Abort(error.detail)
+    }
+    if link.prover.mayEvict, try link.check().owner == .group {
+      throw Cutover.Abort("\(link.store.address) evicts keys: set its maxmemory-policy to noeviction")
     }
   }
 }

@@ -167,7 +167,7 @@ final class MigrationCopier {
     let changed = Set(try differing(observations, from: keyspace.replica.view()).map(\.record.key))
     let operations = observations.filter { $0.isSupported && !changed.contains($0.record.key) }
       .map { Operation($0.record.key, $0.record.value) }
-    for part in try operations.logEntries() { try await link.commit(.copy(part)) }
+    try await link.copy(operations)
   }
 
   private func isOurs(_ observation: StoreIndex.Observation) -> Bool {
@@ -215,7 +215,7 @@ final class MigrationCopier {
     let record = try link.check()
     var group = try await keyspace.content()
     compared = group.index
-    if record.owner == .store, !record.acceptsLoss { try checkDeletions(from: group) }
+    if record.owner == .store, !record.acceptsLoss { try await checkDeletions(from: group) }
     var pages = try DifferencePages(group, index)
     var outside: [[UInt8]] = []
     var hasCopied = false
@@ -242,12 +242,14 @@ final class MigrationCopier {
     try publish(group, outside: outside)
   }
 
-  private func checkDeletions(from group: ReplicaContent) throws {
+  private func checkDeletions(from group: ReplicaContent) async throws {
     var pages = try DifferencePages(group, index)
     var count = 0
     while let page = try pages.next() {
       count += page.count { $0.store == nil && store.scope.contains($0.key) }
     }
+    // A store that has lost or evicted the keys is reported as such.
+    if count > 0 { try await link.prover.check() }
     guard count == 0 || deletionGuard.allows(deleting: count, leaving: index.count, now: now) else {
       throw MigrationRecord.Suspension.massDeletion
     }
@@ -271,7 +273,7 @@ final class MigrationCopier {
 
   private func copyToGroup(_ operations: [Operation]) async throws {
     do {
-      for part in try operations.logEntries() { try await link.commit(.copy(part)) }
+      try await link.copy(operations)
     } catch {
       progress.count(.failed, operations.count)
       throw error

@@ -21,31 +21,42 @@ final class StoreLink: Sendable {
 
   /// Receipts that wait for their removal. The next epoch removes any beyond these.
   private static let maximumSettled = 1 << 16
+  private static let checkPeriod = Duration.milliseconds(500)
 
   let store: any ExternalStore
   let epoch: LogIndex
+  let prover: StoreProver
   private let keyspace: MigratingKeyspace
   private let state: AsyncCondition<State>
 
-  /// - Parameter epoch: the index of a claim that followed `record`.
+  /// - Parameters:
+  ///   - epoch: the index of the claim that led to `record`.
+  ///   - previous: the epoch before that claim.
   init(
     fencing store: any ExternalStore, _ record: MigrationRecord, epoch: LogIndex,
+    after previous: LogIndex? = nil,
     in keyspace: MigratingKeyspace
   ) async throws {
+    guard record.epoch == epoch else { throw MigrationSuperseded() }
+    let prover = try await StoreProver(store, record, after: previous, in: keyspace)
     let identity = try await store.fence(
-      StoreClaim(migration: "\(record.id)", epoch: record.fencingToken(for: epoch)),
+      prover.claim,
       expecting: record.storeIdentity.isEmpty ? nil : StoreIdentity(record.storeIdentity))
+    // The first judgment also fixes the branch of the store's history from which the receipts are read.
+    try await record.owner == .store ? prover.prove() : prover.check()
     if identity.text != record.storeIdentity {
       try await keyspace.commit(.identify(identity.text), epoch: epoch)
     }
     let receipts = try await store.receipts()
     if record.owner == .store {
+      if !receipts.isEmpty { try await prover.prove() }
       try await Self.settle(receipts, epoch: epoch, in: keyspace)
     } else if !receipts.isEmpty {
       // They may prove writes that `--accept-loss` gave up.
       try await store.remove(receipts)
     }
     self.store = store
+    self.prover = prover
     self.epoch = epoch
     self.keyspace = keyspace
     state = AsyncCondition(
@@ -74,7 +85,7 @@ final class StoreLink: Sendable {
   @discardableResult
   func check() throws -> MigrationRecord {
     try Task.checkCancellation()
-    if let failure = state.withLock({ $0.failure }) { throw failure }
+    if let failure = prover.failure ?? state.withLock({ $0.failure }) { throw failure }
     guard let record = keyspace.record, record.epoch == epoch else { throw MigrationSuperseded() }
     return record
   }
@@ -101,6 +112,20 @@ final class StoreLink: Sendable {
     }
   }
 
+  /// Commits entries that were read from the owning store, once the store has proved that it lost nothing before.
+  func copy(_ operations: [Operation]) async throws {
+    guard !operations.isEmpty else { return }
+    try await prover.prove()
+    for part in try operations.logEntries() { try await commit(.copy(part)) }
+  }
+
+  /// Notices a demotion or an eviction while nothing is copied.
+  func checkStorePeriodically() async {
+    while (try? await Task.sleep(for: Self.checkPeriod)) != nil {
+      do { try await prover.check() } catch { if !Task.isCancelled { note(error) } }
+    }
+  }
+
   /// Waits for the forwarded writes in flight, each of which has a timeout.
   /// - Returns: whether all outcomes are known.
   @discardableResult
@@ -117,6 +142,7 @@ final class StoreLink: Sendable {
   // MARK: Clients' calls
 
   func read(_ key: [UInt8]) async throws -> StoreContent {
+    guard prover.failure == nil else { throw StoreError(.unavailable, "the store has changed") }
     do { return try await store.read([key])[0].content } catch {
       note(error)
       throw error
@@ -129,13 +155,18 @@ final class StoreLink: Sendable {
   func forward(_ operation: Operation, receipt: StoreReceipt?, ledger: SharedLedger) async throws
     -> WriteResult?
   {
-    guard state.withLock({ $0.failure == nil && $0.writes.begin(under: keyspace.record) }) else { return nil }
+    guard prover.failure == nil,
+      state.withLock({ $0.failure == nil && $0.writes.begin(under: keyspace.record) })
+    else { return nil }
     var isSettled = true
     defer { state.update { $0.writes.end(isSettled: isSettled) } }
     do {
       if let receipt, let answer = try await recordedAnswer(to: receipt) { return answer }
       let outcome = try await ledger.noting([operation]) { try await send(operation, receipt) }
       if case .unsupported(let reason) = outcome { throw GRPCStatus(unsupported: operation.key, reason) }
+      if outcome == .applied {
+        do { try await prover.prove() } catch { throw WriteInDoubt(cause: error) }
+      }
       let index = try await settle(receipt, isConflict: outcome != .applied)
       return (
         index, .applied(operations: 1, conflicts: outcome == .applied ? [] : [receipt?.ordinal ?? Ordinal(1)])

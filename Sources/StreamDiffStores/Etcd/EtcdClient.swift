@@ -32,8 +32,12 @@ final class EtcdClient: Sendable {
   let dialer: StoreDialer
   private let shared = SharedConnection<EtcdConnection>()
   private let preferredMember = Atomic(0)
+  private let failedRequests = Atomic(0)
 
   init(_ dialer: StoreDialer) { self.dialer = dialer }
+
+  /// Rises before a connection is replaced, unless only its token has expired.
+  var interruptions: Int { failedRequests.load(ordering: .acquiring) }
 
   func close() { shared.close() }
 
@@ -57,6 +61,7 @@ final class EtcdClient: Sendable {
         guard !Task.isCancelled, isTokenStale || [.unavailable, .unknownOutcome].contains(failure.code) else {
           throw failure
         }
+        if !isTokenStale { failedRequests.add(1, ordering: .releasing) }
         connection.retire()
         preferredMember.store(connection.member + 1, ordering: .relaxed)
         guard retries > 0, failure.code != .unknownOutcome, status.code != .deadlineExceeded else {

@@ -39,6 +39,12 @@ package protocol ExternalStore: Sendable {
   /// - Throws: `.fenced` if a later epoch came first, `.replaced` if the store does not match `identity`.
   func fence(_ claim: StoreClaim, expecting identity: StoreIdentity?) async throws -> StoreIdentity
 
+  /// Reads the migration's marks, and then the servers' state. Only raising the marks needs `fence`.
+  func observe(_ claim: StoreClaim, raising step: StoreMarkStep?) async throws -> StoreObservation
+
+  /// Whether the migration has ever fenced this store, as far as the store remembers.
+  func holdsGuard(of claim: StoreClaim) async throws -> Bool
+
   /// All receipts of the migration, by rising ordinal.
   func receipts() async throws -> [StoreReceipt]
 
@@ -52,7 +58,7 @@ package protocol ExternalStore: Sendable {
   /// - Throws: `.unavailable` while slots move or replicas lag.
   func prepareSwitch(within timeout: Duration) async throws
 
-  /// Removes the guard key and the receipts, and no user data. It needs `fence`; later writes fail.
+  /// Removes the guard key, the marks and the receipts, and no user data. It needs `fence`; later writes fail.
   func cleanUp() async throws
 
   func close() async

@@ -121,6 +121,8 @@ package struct StoreClaim: Hashable, Sendable {
   /// Identifies the group and the migration, in letters, digits and "-".
   package let migration: String
   package let epoch: UInt64
+  /// Whether `fence` accepts other primaries than the expected ones. The caller then judges them by their marks.
+  package var allowsFailover = false
 
   package init(migration: String, epoch: UInt64) {
     self.migration = migration
@@ -138,6 +140,23 @@ package struct StoreClaim: Hashable, Sendable {
       throw StoreError(.fenced, "a later epoch than \(epoch) has taken over \(store)")
     }
     throw StoreError(.replaced, "\(store) has gone back to an earlier state")
+  }
+}
+
+/// A compare-and-swap of each shard's mark.
+package struct StoreMarkStep: Sendable {
+  /// A shard with a lower mark keeps it.
+  let least: StoreMark?
+  let next: StoreMark
+
+  package init(least: StoreMark?, next: StoreMark) {
+    self.least = least
+    self.next = next
+  }
+
+  func replaces(_ held: StoreMark?) -> Bool {
+    guard let held else { return least == nil }
+    return held >= least ?? held && held < next
   }
 }
 
@@ -182,6 +201,8 @@ package struct StoreError: Error, Hashable, Sendable, CustomStringConvertible {
   package let code: Code
   /// Never contains a password.
   package let detail: String
+  /// With `.replaced`: only the primaries have changed, and the new ones may have all the data.
+  package var isFailover = false
 
   package init(_ code: Code, _ detail: String) {
     self.code = code
@@ -193,6 +214,13 @@ package struct StoreError: Error, Hashable, Sendable, CustomStringConvertible {
   static let closed = StoreError(.unavailable, "the connection to the store was closed")
   static let cancelled = StoreError(.unavailable, "interrupted")
   static let unfenced = StoreError(.unsuitable, "the store has not been fenced")
+
+  package static func replica(_ server: String) -> StoreError {
+    StoreError(
+      .unavailable,
+      "\(server) is a replica: make it the primary again, or repeat `streamdiff migrate start` with the primary's address"
+    )
+  }
 
   static func wiped(_ store: StoreAddress) -> StoreError {
     StoreError(.replaced, "\(store) has lost the migration's guard key: it was wiped or replaced")

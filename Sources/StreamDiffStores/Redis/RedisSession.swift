@@ -4,7 +4,7 @@ import Synchronization
 /// A migration's hold on a Redis server or cluster.
 struct RedisFence: Sendable {
   let claim: StoreClaim
-  let runIDs: Set<String>
+  var runIDs: Set<String>
   /// The slots of the guard keys: slot 0, and several on each primary, so that a flush of any shard removes one even
   /// after some slots have moved.
   let guardSlots: [Int]
@@ -31,8 +31,10 @@ struct RedisFence: Sendable {
   }
 
   var guardKeys: [[UInt8]] { guardSlots.map(guardKey) }
+  var markKeys: [[UInt8]] { guardSlots.map(markKey) }
 
   func guardKey(in slot: Int) -> [UInt8] { key("guard", slot) }
+  func markKey(in slot: Int) -> [UInt8] { key("mark", slot) }
   /// A hash with the receipts for the keys of a slot: a script can only write keys of one slot.
   func receiptsKey(in slot: Int) -> [UInt8] { key("receipts", slot) }
 
@@ -104,9 +106,15 @@ final class RedisSession: Sendable {
     let connections = try await map.primaries.concurrentMap { try await self.router.connection(to: $0) }
     let runIDs = Set(connections.map(\.server.runID))
     let expected = identity.map { RedisFence(claim, identity: $0, map: map) }
-    guard let fence = expected ?? RedisFence(claim, runIDs: runIDs, map: map), fence.runIDs == runIDs else {
-      throw otherPrimaries
+    for connection in connections {
+      // A replica may be in the middle of a synchronization, so it is not judged by its data.
+      let role = try await connection.call(RedisCommand("INFO", "replication")).info("role")
+      guard role == "master" else { throw StoreError.replica("\(connection.endpoint)") }
     }
+    guard var fence = expected ?? RedisFence(claim, runIDs: runIDs, map: map),
+      fence.runIDs == runIDs || claim.allowsFailover
+    else { throw otherPrimaries }
+    fence.runIDs = runIDs
     current.withLock { $0 = fence }
     let creates = Array((identity == nil ? "1" : "0").utf8)
     let commands = fence.guardKeys.map {
@@ -115,6 +123,7 @@ final class RedisSession: Sendable {
     for reply in try await router.run(commands, isWrite: true, admit: { try self.checkRunID(of: $0) }) {
       try claim.check(guardValue: reply.bytes, of: address)
     }
+    guard Set(fence.guardSlots.map(map.primary)).count == map.primaries.count else { throw otherPrimaries }
     _ = try await connections.concurrentMap { try await Self.kill(family, before: claim.epoch, on: $0) }
     return fence.identity
   }
@@ -123,7 +132,8 @@ final class RedisSession: Sendable {
   func removeGuards() async throws {
     try await checkGuard()
     defer { router.close() }
-    let commands = try requireFence().guardKeys.map { RedisCommand("DEL", arguments: [$0]) }
+    let fence = try requireFence()
+    let commands = (fence.markKeys + fence.guardKeys).map { RedisCommand("DEL", arguments: [$0]) }
     _ = try await router.run(commands, isWrite: true) { try self.checkRunID(of: $0) }
   }
 
@@ -142,7 +152,9 @@ final class RedisSession: Sendable {
   }
 
   private var otherPrimaries: StoreError {
-    StoreError(
+    var error = StoreError(
       .replaced, "a primary of \(address) was restarted, replaced, added or removed, so writes may be lost")
+    error.isFailover = true
+    return error
   }
 }

@@ -24,7 +24,7 @@ struct RedisStore: ExternalStore {
     return 1
     """
 
-  private let session: RedisSession
+  let session: RedisSession
   private let reader: RedisReader
 
   init(_ dialer: StoreDialer, scope: StoreScope) {
@@ -113,6 +113,14 @@ struct RedisStore: ExternalStore {
 
   func fence(_ claim: StoreClaim, expecting identity: StoreIdentity?) async throws -> StoreIdentity {
     try await session.raise(claim, expecting: identity)
+  }
+
+  func observe(_ claim: StoreClaim, raising step: StoreMarkStep?) async throws -> StoreObservation {
+    try await RedisMarks(session: session).observe(claim, raising: step)
+  }
+
+  func holdsGuard(of claim: StoreClaim) async throws -> Bool {
+    try await RedisMarks(session: session).holdsGuard(of: claim)
   }
 
   func receipts() async throws -> [StoreReceipt] {
