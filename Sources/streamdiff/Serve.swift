@@ -60,7 +60,8 @@ struct Serve: AsyncParsableCommand {
     @Flag(
       help: """
         With an empty directory: wait until a group takes this replica in (`streamdiff member add`). Needs --node-id, a number \
-        that the group does not have. Later it has no effect.
+        that the group does not have. With --peers: form the group if it does not exist yet and --peers lists this replica, \
+        otherwise wait. Later it has no effect.
         """)
     var join = false
 
@@ -201,9 +202,6 @@ struct Serve: AsyncParsableCommand {
     if let group = flags.forceNewGroup, GroupID(group) == nil {
       throw ValidationError(
         "--force-new-group \(group): a group's id has 32 hexadecimal digits, as `streamdiff check` prints it")
-    }
-    guard !flags.join || peers.isEmpty else {
-      throw ValidationError("--join and --peers: a replica joins a group, or forms one with others")
     }
     guard !flags.join || flags.nodeID != nil else {
       throw ValidationError("--join needs --node-id, a number that the group does not have yet")

@@ -1,6 +1,6 @@
 /// How replicas with new directories become a group. All of `--peers` have to meet and to name the same
 /// members; then the one with the lowest number draws the group's id, and the others take its list. One without `--peers` waits
-/// until a group has it in its list.
+/// until a group has it in its list. With both `--peers` and `--join`, a replica forms the group unless it learns that one exists.
 ///
 /// Each writes the list down, durably, before it says hello with it and before its first vote.
 public struct GroupFormation: Hashable, Sendable {
@@ -14,14 +14,33 @@ public struct GroupFormation: Hashable, Sendable {
   }
 
   /// What this replica says of itself, without a group. `GroupStart` has checked its `peers`.
-  public let own: PeerHello
+  public private(set) var own: PeerHello
   /// The last hello of each replica that is connected, by ascending number.
   private var met: [PeerHello] = []
   private var formed: GroupMembers?
+  /// Whether an existing group makes this replica wait to be added, instead of stopping it.
+  package let waitsIfGroupExists: Bool
+  /// This replica's entry in `--peers`, for the commands that `waiting` suggests.
+  private let listedAddress: String?
+  /// The newest member list heard of that lacks this replica's directory.
+  package private(set) var existingGroup: GroupMembers?
 
-  public init(_ own: PeerHello) {
+  public init(_ own: PeerHello) { self.init(own, waitsIfGroupExists: false) }
+
+  package init(_ own: PeerHello, waitsIfGroupExists: Bool) {
     precondition(own.group == nil, "node \(own.node.rawValue) has a group")
     self.own = own
+    self.waitsIfGroupExists = waitsIfGroupExists || own.peers.isEmpty
+    listedAddress = own.peers.first { $0.node == own.node }?.address
+  }
+
+  /// Takes note of a group that exists without this replica. A replica that may wait then stops forming a group: it no longer names
+  /// any peers, so that no other replica forms one with it and a leader of any release can add it.
+  package mutating func notice(_ group: GroupMembers) {
+    guard waitsIfGroupExists, group[own.directory] == nil else { return }
+    own.peers = []
+    if let known = existingGroup, known.group == group.group, known.version > group.version { return }
+    existingGroup = group
   }
 
   /// - Throws: why this replica can never belong to the sender's group. It should stop.
@@ -29,14 +48,19 @@ public struct GroupFormation: Hashable, Sendable {
     _ hello: PeerHello, using random: inout some RandomNumberGenerator
   ) throws(PeerRefusal) -> Step {
     if let group = hello.group {
-      guard !joins || group[own.directory] != nil else { return .wait }
+      notice(group)
+      guard !waitsIfGroupExists || group[own.directory] != nil else { return .wait }
+      // Other empty replicas formed this group before they heard of the one that has the data.
+      if listedAddress != nil, existingGroup != nil, group.version == 0 { return .wait }
       _ = try group.recognizes(own)
       return .join(group)
     }
-    met.removeAll { $0.directory == hello.directory && $0.node == hello.node }
+    // A volume can also be replaced before the group has formed.
+    met.removeAll { $0.node == hello.node && ($0.directory == hello.directory || waitsIfGroupExists) }
     met.append(hello)
     met.sort { ($0.node, $0.process) < ($1.node, $1.process) }
     guard missing.isEmpty, disagreements.isEmpty, own.node == own.peers.first?.node else { return .wait }
+    if waitsIfGroupExists, formed?.members != own.peers.map(member) { formed = nil }
     let members = formed ?? GroupMembers(group: GroupID(using: &random), members: own.peers.map(member))
     formed = members
     return .form(members)
@@ -62,12 +86,7 @@ public struct GroupFormation: Hashable, Sendable {
 
   /// Why there is no group yet, for `status` and for the answers to calls.
   public var waiting: String {
-    if joins {
-      let node = own.node.rawValue
-      return
-        "node \(node) waits for a group: add it there by `streamdiff member add \(node)=HOST:PORT`, with this "
-        + "replica's address"
-    }
+    if joins { return waitingToBeAdded }
     var reasons = disagreements
     if !missing.isEmpty {
       reasons.append("waiting for " + missing.map { "node \($0.flag)" }.joined(separator: ", "))
@@ -76,6 +95,23 @@ public struct GroupFormation: Hashable, Sendable {
       reasons = ["waiting for node \(first.flag) to form it"]
     }
     return "the group has not formed yet: " + reasons.joined(separator: "; ")
+  }
+
+  private var waitingToBeAdded: String {
+    let node = own.node.rawValue
+    guard let group = existingGroup else {
+      return
+        "node \(node) waits for a group: add it there by `streamdiff member add \(node)=HOST:PORT`, with this "
+        + "replica's address"
+    }
+    let address = group[own.node]?.address ?? listedAddress ?? "HOST:PORT"
+    let add = "`streamdiff member add \(node)=\(address) --promote`"
+    guard let former = group[own.node] else {
+      return "node \(node) waits to be added to group \(group.group): run \(add)"
+    }
+    return
+      "node \(node) of group \(group.group) is directory \(former.directory), but this directory is new, so this replica "
+      + "does not vote: put the files back, or replace the member with `streamdiff member remove \(node)` and \(add)"
   }
 
   private var missing: [PeerAddress] {
@@ -106,6 +142,9 @@ public struct GroupFormation: Hashable, Sendable {
         + "give one another --node-id"
     }
     guard hello.peers != own.peers else { return nil }
+    if waitsIfGroupExists, hello.peers.isEmpty {
+      return "\(node) waits to be added to an existing group: its status says which"
+    }
     func list(_ peers: [PeerAddress]) -> String { peers.map(\.flag).joined(separator: ",") }
     return "\(node) was started with --peers \(list(hello.peers)), and node \(own.node.rawValue) with "
       + "\(list(own.peers)): give all the same"

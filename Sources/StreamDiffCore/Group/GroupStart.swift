@@ -72,9 +72,21 @@ public enum GroupStart: Hashable, Sendable {
           code: .alone,
           description:
             "directory \(directory) has always been a group of one, and cannot join another: start it without "
-            + "--join, or with an empty directory")
+            + (peers.isEmpty ? "--join" : "--peers and --join") + ", or with an empty directory")
       }
-      self = .join(node)
+      guard peers.contains(where: { $0.node == node }) else {
+        try Self.checkEntries(of: peers)
+        self = .join(node)
+        return
+      }
+      guard peers.count > 1 else {
+        throw Refusal(
+          code: .peers,
+          description:
+            "--peers names only this replica, so with --join it has no other replica to ask whether the group exists: "
+            + "list all founding members, or leave out one of the two options")
+      }
+      self = .form(try Self.check(peers, node: node))
       return
     }
     let others = peers.filter { $0.node != node ?? NodeID(1) }
@@ -98,6 +110,16 @@ public enum GroupStart: Hashable, Sendable {
   static func check(_ peers: [PeerAddress], node: NodeID?) throws(Refusal) -> NodeID {
     func refuse(_ text: String) -> Refusal { Refusal(code: .peers, description: text) }
     guard let node else { throw refuse("--peers needs --node-id, to tell which of them is this replica") }
+    try checkEntries(of: peers)
+    guard peers.contains(where: { $0.node == node }) else {
+      throw refuse(
+        "--peers does not name this replica, node \(node.rawValue): give all replicas the same list")
+    }
+    return node
+  }
+
+  private static func checkEntries(of peers: [PeerAddress]) throws(Refusal) {
+    func refuse(_ text: String) -> Refusal { Refusal(code: .peers, description: text) }
     guard peers.count <= GroupMembers.maximumCount else {
       throw refuse("--peers names \(peers.count) replicas; the limit is \(GroupMembers.maximumCount)")
     }
@@ -117,10 +139,5 @@ public enum GroupStart: Hashable, Sendable {
         }
       }
     }
-    guard peers.contains(where: { $0.node == node }) else {
-      throw refuse(
-        "--peers does not name this replica, node \(node.rawValue): give all replicas the same list")
-    }
-    return node
   }
 }

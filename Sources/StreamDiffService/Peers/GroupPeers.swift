@@ -41,8 +41,9 @@ final class GroupPeers: Sendable {
   private let logger: Logger
 
   /// - Parameter hello: without a group in a new directory, which will form one.
-  init(_ hello: PeerHello, logger: Logger) {
-    let formation = hello.group == nil ? GroupFormation(hello) : nil
+  /// - Parameter joins: whether `--join` was given.
+  init(_ hello: PeerHello, joins: Bool = false, logger: Logger) {
+    let formation = hello.group == nil ? GroupFormation(hello, waitsIfGroupExists: joins) : nil
     state = Mutex(State(hello: hello, formation: formation, roster: PeerRoster(hello)))
     self.logger = logger
   }
@@ -50,6 +51,14 @@ final class GroupPeers: Sendable {
   /// Returns when the group has formed. Then this replica writes the members down and calls `join`.
   /// - Throws: `PeerRefusal` if this replica can never belong to it.
   func group() async throws -> Formed { try await formed.waitUnlessCancelled { $0 }.get() }
+
+  /// Whether this replica still means to form a group of these members. With `--join`, a later hello can change that.
+  func proposes(_ members: GroupMembers) -> Bool {
+    formed.withLock { (try? $0?.get())?.members == members }
+  }
+
+  /// Passes the answer to `PeerNetwork.identify` to the formation.
+  func identified(_ hello: PeerHello) { _ = try? admit(hello) }
 
   /// Why there is no group yet; `nil` when there is.
   var waiting: String? { state.withLock { state in state.formation.map { state.obstacle ?? $0.waiting } } }
@@ -110,6 +119,9 @@ final class GroupPeers: Sendable {
       newestKind: { self.state.withLock { $0.roster.newestKind } },
       delivered: { self.replica?.delivered(to: $0) }, changed: { self.follow($0) })
     handlers.memberKind = { node in self.state.withLock { $0.roster.newestKind(of: node) } }
+    handlers.willAnswer = { hello in
+      if let group = hello.group { self.state.withLock { $0.formation?.notice(group) } }
+    }
     handlers.refusedByStranger = { self.log($0, by: $1) }
     if Tracer.shared != nil { handlers.traces = { self.replica?.traces?.traces(of: $0) ?? [] } }
     return handlers
@@ -134,6 +146,7 @@ final class GroupPeers: Sendable {
     return state.withLock { state in
       var hello = state.hello
       hello.readsChunks = true
+      if let formation = state.formation { hello.peers = formation.own.peers }
       (hello.held, hello.heard) = (held ?? hello.held, state.roster.heard)
       return hello
     }
@@ -151,9 +164,11 @@ final class GroupPeers: Sendable {
         try state.formation?.receive(hello, using: &random)
       }
       switch step {
-      case .form(let members): formed.update { $0 = $0 ?? .success(Formed(members: members, isNew: true)) }
-      case .join(let members): formed.update { $0 = $0 ?? .success(Formed(members: members, isNew: false)) }
-      case .wait: logWaiting()
+      case .form(let members): decide(Formed(members: members, isNew: true))
+      case .join(let members): decide(Formed(members: members, isNew: false))
+      case .wait:
+        decide(nil)
+        logWaiting()
       case nil:
         if let removal = state.withLock({ $0.roster.removal(knownBy: hello) }) {
           refused(removal, by: hello.node)
@@ -171,6 +186,15 @@ final class GroupPeers: Sendable {
     return false
   }
 
+  /// Keeps the first decision. Only a replica with `--join` withdraws a group that exists in its memory alone.
+  private func decide(_ group: Formed?) {
+    let mayWithdraw = state.withLock { $0.formation?.waitsIfGroupExists == true }
+    formed.update { decision in
+      if mayWithdraw, case .success(let earlier) = decision, earlier.isNew { decision = nil }
+      decision = decision ?? group.map { .success($0) }
+    }
+  }
+
   private func log(_ refusal: PeerRefusal, by sender: NodeID) {
     let isNew = state.withLock {
       $0.logged.count < Self.loggedTexts && $0.logged.insert(refusal.detail).inserted
@@ -179,11 +203,13 @@ final class GroupPeers: Sendable {
   }
 
   private func refused(_ refusal: PeerRefusal, by sender: NodeID) {
+    let formation = state.withLock { $0.formation }
+    // A group refuses every replica that it has not added yet, and `waiting` has the better advice.
+    if formation?.existingGroup != nil, refusal.code == .foreign { return logWaiting() }
     log(refusal, by: sender)
-    if waiting != nil {
+    if let formation {
       // One that joins is told by whoever takes it in. Others may know a former replica of that number.
-      let joins = state.withLock { $0.hello.peers.isEmpty }
-      return joins ? () : formed.update { $0 = $0 ?? .failure(refusal) }
+      return formation.waitsIfGroupExists ? () : formed.update { $0 = $0 ?? .failure(refusal) }
     }
     switch refusal.code {
     case .foreign: break  // Perhaps an address leads to a stranger.

@@ -85,6 +85,8 @@ final class MemberAddresses: Sendable {
     let hasMoved = configuration.peers.contains { peer in
       addresses.contains { $0.node == peer.node && $0 != peer }
     }
+    // With --join, one command line is meant to outlive the first member list.
+    guard hasMoved || !configuration.joins else { return }
     logger.warning(
       "--peers has no effect: the group's members are \(Self.text(addresses))\(hasMoved ? remedy : "")")
   }

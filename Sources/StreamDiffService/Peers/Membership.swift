@@ -25,7 +25,7 @@ struct Membership: Sendable {
     var hello = hello
     hello.supportsRouting = true
     hello.zone = configuration.zone
-    peers = GroupPeers(hello, logger: logger)
+    peers = GroupPeers(hello, joins: configuration.joins, logger: logger)
     network = PeerNetwork(node: hello.node, handlers: peers.handlers, start: start, dialer: dialer)
     addresses = MemberAddresses(peers: peers, network: network, configuration: configuration, logger: logger)
     zones = ZoneMonitor(zone: configuration.zone, peers: peers, network: network, logger: logger)
@@ -81,8 +81,9 @@ struct Membership: Sendable {
       switch role {
       case .alone, .member: break
       case .form(let node), .join(let node):
+        let founders = role == .join(node) ? [] : configuration.peers
         var hello = PeerHello(
-          node: node, directory: id, process: process, group: nil, peers: configuration.peers, held: .none)
+          node: node, directory: id, process: process, group: nil, peers: founders, held: .none)
         hello.address = configuration.advertisedAddress ?? ""
         return (
           nil,
@@ -111,7 +112,7 @@ struct Membership: Sendable {
   /// Begins to connect with the others.
   func connect(listeningOn listener: ServerAddress) {
     if isForced { addresses.chooseForNewGroup(listeningOn: listener) }
-    let current = peers.members.map { network.readdressed($0).addresses } ?? configuration.peers
+    let current = peers.members.map { network.readdressed($0).addresses } ?? founders
     network.setPeers(current)
     peers.logWaiting()
     addresses.warnOfMismatches(with: current, port: listener.port)
@@ -119,12 +120,30 @@ struct Membership: Sendable {
     zones.start()
   }
 
+  /// The replicas that a new directory calls. One that `--peers` does not list calls none: its hello would hold up the formation.
+  private var founders: [PeerAddress] {
+    configuration.peers.contains { $0.node == network.node } ? configuration.peers : []
+  }
+
+  /// How long a replica with `--peers` and `--join` listens for an existing group before it forms one. The members that were added
+  /// later may have survived all those in `--peers`, and they call several times a second.
+  private static let discoveryTime = Duration.seconds(2)
+
+  /// Returns the group that lists this replica, or a new one whose members all answer.
+  private func agreedMembers() async throws -> GroupMembers {
+    while true {
+      let group = try await peers.group()
+      guard group.isNew else { return group.members }
+      if configuration.joins { try await Task.sleep(for: Self.discoveryTime) }
+      try await reach(group.members)
+      if peers.proposes(group.members) { return group.members }
+    }
+  }
+
   /// Waits until the group has formed, writes its members down, and opens the replica.
   /// - Throws: also `PeerRefusal` if this replica can never belong to it.
   func form() async throws -> Replica {
-    let group = try await peers.group()
-    let members = group.members
-    if group.isNew { try await reach(members) }
+    let members = try await agreedMembers()
     let (configuration, logger, start, network) = (configuration, logger, start, network)
     let replica = try await NIOThreadPool.singleton.runIfActive {
       let directory = try DataDirectory(configuration.directory, fileSystem: configuration.fileSystem)
@@ -193,9 +212,10 @@ struct Membership: Sendable {
   private func reach(_ members: GroupMembers) async throws {
     for member in members.members where member.node != network.node {
       let address = PeerAddress(node: member.node, address: member.address)
-      while true {
+      while peers.proposes(members) {
         do {
           let found = try await network.identify(address)
+          if configuration.joins, found.node == member.node { peers.identified(found) }
           if found.node == member.node, found.directory == member.directory { break }
           peers.note(
             "\(member.address) is node \(found.node.rawValue), not \(member.node.rawValue): correct --peers")

@@ -65,6 +65,7 @@ extension PeerNetwork {
   func serve(_ stream: ServerStream) async throws {
     do {
       guard let (hello, lane) = try await greeting(on: stream) else { return }
+      handlers.willAnswer(hello)
       let own = handlers.ownHello()
       try await stream.send(PeerMessage.hello(own, lane).encode())
       do { try await exchange(on: stream, with: hello, after: own, lane) } catch {

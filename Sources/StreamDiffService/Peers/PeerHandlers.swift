@@ -27,6 +27,8 @@ public struct PeerHandlers: Sendable {
   var memberKind: @Sendable (NodeID) -> UInt8 = { _ in Command.newestKind }
   /// The traces to send with these entries.
   var traces: @Sendable ([LogEntry]) -> [EntryTrace] = { _ in [] }
+  /// Reports a caller's hello before this replica answers with its own.
+  var willAnswer: @Sendable (PeerHello) -> Void = { _ in }
   /// Reports a refusal by a replica of another group, or by a clone. It must not stop this replica.
   var refusedByStranger: @Sendable (PeerRefusal, _ by: NodeID) -> Void = { _, _ in }
 

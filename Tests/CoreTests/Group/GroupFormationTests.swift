@@ -45,6 +45,48 @@ struct GroupFormationTests {
     #expect(try twin.receive(Group.hello(1, group: Group.members(1, 4)), using: &random) == .wait)
   }
 
+  private static func formsOrWaits(_ node: UInt64, directory: UInt64? = nil) -> GroupFormation {
+    GroupFormation(Group.hello(node, directory: directory), waitsIfGroupExists: true)
+  }
+
+  @Test("with --peers and --join, an emptied member waits and forms no second group")
+  func emptied() throws {
+    var random = SplitMix64(seed: 1)
+    var first = Self.formsOrWaits(1, directory: 9)
+    #expect(try first.receive(Group.hello(2, directory: 8), using: &random) == .wait)
+    #expect(try first.receive(Group.hello(4, group: Group.members(1, 2, 3, 4)), using: &random) == .wait)
+    #expect(try first.receive(Group.hello(3, directory: 7), using: &random) == .wait)
+    #expect(first.own.peers.isEmpty)
+    #expect(first.waiting.contains("`streamdiff member remove 1` and `streamdiff member add 1=host-1:7400"))
+  }
+
+  @Test("a replica that knows of a group keeps out of one that other emptied members form")
+  func secondGroup() throws {
+    var random = SplitMix64(seed: 1)
+    var (first, second) = (Self.formsOrWaits(1, directory: 9), Self.formsOrWaits(2, directory: 8))
+    _ = try first.receive(second.own, using: &random)
+    guard case .form(let empty) = try first.receive(Group.hello(3, directory: 7), using: &random) else {
+      Issue.record("no group has formed")
+      return
+    }
+    second.notice(Group.members(1, 2, 3, 4))
+    #expect(try second.receive(Group.hello(1, directory: 9, group: empty), using: &random) == .wait)
+    #expect(try first.receive(second.own, using: &random) == .wait)
+    #expect(first.waiting.contains("node 2 waits to be added"))
+  }
+
+  @Test("with --peers and --join, a volume may be replaced before the group has formed")
+  func replacedEarly() throws {
+    var random = SplitMix64(seed: 1)
+    var first = Self.formsOrWaits(1)
+    for node in [2, 3] as [UInt64] { _ = try first.receive(Group.hello(node), using: &random) }
+    guard case .form(let members) = try first.receive(Group.hello(2, directory: 9), using: &random) else {
+      Issue.record("no group has formed")
+      return
+    }
+    #expect(members[NodeID(2)]?.directory == Group.directory(9))
+  }
+
   @Test("who has gone has to come back before the group forms")
   func gone() throws {
     var random = SplitMix64(seed: 1)

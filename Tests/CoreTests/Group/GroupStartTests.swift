@@ -32,6 +32,17 @@ struct GroupStartTests {
         .form(NodeID(2))
       ),
       (Start(testDescription: "new, joins", node: 4, joins: true, isNew: true), .join(NodeID(4))),
+      (
+        Start(
+          testDescription: "new, joins, listed", node: 2, peers: Group.peers(1, 2), joins: true, isNew: true),
+        .form(NodeID(2))
+      ),
+      (
+        Start(
+          testDescription: "new, joins, not listed", node: 4, peers: Group.peers(1, 2), joins: true,
+          isNew: true),
+        .join(NodeID(4))
+      ),
       (Start(testDescription: "old, no flags"), .alone(NodeID(1))),
       (
         Start(testDescription: "member, joins", node: 2, joins: true, members: Group.members(1, 2)),
