@@ -1,4 +1,4 @@
-# A group of three. Install.md in the manual explains the image and the secret, and says what has been tested.
+# A group of three. Kubernetes.md in the manual explains the secret, how to replace a volume and how to add members.
 apiVersion: v1
 kind: Service
 metadata:
@@ -11,6 +11,16 @@ spec:
   ports:
     - {name: grpc, port: 7400}
     - {name: http, port: 7401}
+---
+# For clients: it leaves out members that are not ready, such as one that waits to be added.
+apiVersion: v1
+kind: Service
+metadata:
+  name: streamdiff-client
+spec:
+  selector: {app: streamdiff}
+  ports:
+    - {name: grpc, port: 7400}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -52,14 +62,19 @@ spec:
         - name: streamdiff
           image: streamdiff:0.2.0
           command: [/bin/sh, -c]
-          # The data is in a subdirectory, because the root of a volume may contain lost+found.
+          # --peers lists the founding members only. Keep it as it is when the group grows.
           args:
             - >-
               exec streamdiff serve --data-dir /data/streamdiff
               --listen 0.0.0.0:7400 --http 0.0.0.0:7401
               --node-id `expr ${HOSTNAME##*-} + 1`
               --peers 1=streamdiff-0.streamdiff:7400,2=streamdiff-1.streamdiff:7400,3=streamdiff-2.streamdiff:7400
-              --tls-cert /tls/node.crt --tls-key /tls/node.key --tls-ca /tls/ca.crt
+              --join
+          # The server reads these, and so does `kubectl exec POD -- streamdiff status`.
+          env:
+            - {name: STREAMDIFF_TLS_CERT, value: /tls/node.crt}
+            - {name: STREAMDIFF_TLS_KEY, value: /tls/node.key}
+            - {name: STREAMDIFF_TLS_CA, value: /tls/ca.crt}
           ports:
             - {name: grpc, containerPort: 7400}
             - {name: http, containerPort: 7401}
@@ -92,3 +107,37 @@ spec:
         accessModes: [ReadWriteOnce]
         resources:
           requests: {storage: 20Gi}
+---
+# An idle pod for operator commands. The members do not hold an operator's key, and only a pod can reach the leader by its name.
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: streamdiff-admin
+spec:
+  selector:
+    matchLabels: {app: streamdiff-admin}
+  template:
+    metadata:
+      labels: {app: streamdiff-admin}
+    spec:
+      terminationGracePeriodSeconds: 1
+      automountServiceAccountToken: false
+      enableServiceLinks: false
+      securityContext: {runAsNonRoot: true, runAsUser: 65532, runAsGroup: 65532, fsGroup: 65532}
+      containers:
+        - name: admin
+          image: streamdiff:0.2.0
+          command: [sleep, infinity]
+          env:
+            - {name: STREAMDIFF_SERVER, value: "streamdiff-client:7400"}
+            - {name: STREAMDIFF_TLS_CERT, value: /tls/admin.crt}
+            - {name: STREAMDIFF_TLS_KEY, value: /tls/admin.key}
+            - {name: STREAMDIFF_TLS_CA, value: /tls/ca.crt}
+          securityContext:
+            allowPrivilegeEscalation: false
+            capabilities: {drop: [ALL]}
+          volumeMounts:
+            - {name: tls, mountPath: /tls, readOnly: true}
+      volumes:
+        - name: tls
+          secret: {secretName: streamdiff-admin, defaultMode: 0440}

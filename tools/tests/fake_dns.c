@@ -1,4 +1,4 @@
-// Resolves names that end in ".test" from files, for LD_PRELOAD. No query leaves the process.
+// Resolves names from files, for LD_PRELOAD. No query leaves the process.
 //
 // The file $FAKE_DNS/NAME contains "ADDRESS MILLISECONDS": the answer and its delay. A name without a file is unknown.
 #define _GNU_SOURCE
@@ -6,21 +6,19 @@
 #include <netdb.h>
 #include <stdio.h>
 #include <stdlib.h>
-#include <string.h>
 #include <time.h>
 
 int getaddrinfo(const char *name, const char *service, const struct addrinfo *hints, struct addrinfo **result) {
   __typeof__(&getaddrinfo) real = dlsym(RTLD_NEXT, "getaddrinfo");
   struct addrinfo numeric = hints ? *hints : (struct addrinfo){0};
   numeric.ai_flags |= AI_NUMERICHOST;
-  const char *suffix = name ? strrchr(name, '.') : NULL;
-  if (suffix == NULL || strcmp(suffix, ".test") != 0) return real(name, service, &numeric, result);
+  if (name == NULL) return real(name, service, &numeric, result);
 
   char path[4096], address[64];
   long delay = 0;
   snprintf(path, sizeof path, "%s/%s", getenv("FAKE_DNS"), name);
   FILE *file = fopen(path, "r");
-  if (file == NULL) return EAI_NONAME;
+  if (file == NULL) return real(name, service, &numeric, result);
   int fields = fscanf(file, "%63s %ld", address, &delay);
   fclose(file);
   if (fields != 2) return EAI_AGAIN;
