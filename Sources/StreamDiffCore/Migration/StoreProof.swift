@@ -13,7 +13,7 @@ package struct StoreProof: Hashable, Sendable {
     package var description: String {
       switch self {
       case .lostWrites:
-        "has lost writes that the group copied or acknowledged: it failed over or was restored"
+        "has lost writes that the group copied or acknowledged: it failed over, or was wiped, restored or replaced"
       case .evicted: "has evicted keys: set its maxmemory-policy to noeviction"
       }
     }

@@ -55,8 +55,18 @@ final class MigrationHost: Sendable {
   }
 
   func status(of name: KeyspaceName, _ record: MigrationRecord) -> MigrationStatus {
-    (record.suspension == nil ? coordinator(of: name)?.progress.status(of: record) : nil)
+    var status =
+      (record.suspension == nil ? coordinator(of: name)?.progress.status(of: record) : nil)
       ?? MigrationStatus(of: name, record)
+    guard record.phase == .suspended, record.suspension == .storeReplaced else { return status }
+    if record.owner == .group {
+      status.problem = "the store was replaced by one with entries that the group did not write"
+    } else if let proof = environment.replica.store.controls.storeProof(of: name), proof.belongs(to: record),
+      let breach = proof.breach
+    {
+      status.problem = "the store \(breach)"
+    }
+    return status
   }
 
   /// Runs operators' commands for a keyspace one at a time.

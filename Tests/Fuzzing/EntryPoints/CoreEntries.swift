@@ -3,7 +3,9 @@ import StreamDiffCore
 
 extension EntryPoints {
   /// Parsers of Core: operations, commands, names, and content to cut.
-  static let core = [operations, command, stateMachine, leafRecord, fastCDC, names, addresses, mirrorHistory]
+  static let core = [
+    operations, command, stateMachine, leafRecord, fastCDC, names, addresses, mirrorHistory, storeProof,
+  ]
 
   /// The input gets a valid checksum, so that mutations reach the parser.
   static let addresses = EntryPoint(
