@@ -1,9 +1,12 @@
-/// Decides when a leader hands over because it is degraded or its zone is drained. Leadership never moves back by itself.
+/// Decides when a leader hands over because it is degraded, its zone is drained, or it is cut off from a migration's store.
+/// Leadership never moves back by itself.
 package struct LeaderPlacement: Sendable {
   /// The shortest time between two transfers away from degraded leaders, for the whole group.
   private static let cooldown = Duration.seconds(60)
   /// How long a better member must exist. When all links degrade at once, the others' reports arrive within this time.
   private static let confirmation = Duration.seconds(1)
+  /// The same for a member that reaches a store. When a store returns, the leader's own probe succeeds within this time.
+  private static let storeConfirmation = Duration.seconds(4)
   /// A leader that still leads so long after the end of a transfer tries again.
   private static let retryPause = Duration.seconds(2)
 
@@ -29,14 +32,17 @@ package struct LeaderPlacement: Sendable {
   /// - Parameters:
   ///   - term: the term that this member leads; `nil` if it does not lead.
   ///   - able: the voters that could take over now.
+  ///   - stores: what each member, this one included, has lately reported.
   /// - Returns: the member to transfer leadership to.
   package mutating func successor(
-    leading term: Term?, able: Set<NodeID>, table: RoutingTable, thresholds: WeightThresholds, now: Duration
+    leading term: Term?, able: Set<NodeID>, table: RoutingTable, thresholds: WeightThresholds,
+    stores: [NodeID: StoreReach] = [:], now: Duration
   ) -> NodeID? {
     let isRetry = term != nil && attempt?.term == term
     if isRetry, now - (attempt?.end ?? now) < Self.retryPause { return nil }
-    guard let term, table.namesZones, let own = table[node],
-      let best = Self.best(toReplace: own, able: able, table, thresholds)
+    let byZone =
+      table.namesZones ? table[node].flatMap { Self.best(toReplace: $0, able: able, table, thresholds) } : nil
+    guard let term, let own = table[node], let best = byZone ?? bestConnected(able: able, table, stores)
     else {
       betterSince = nil
       return nil
@@ -47,11 +53,21 @@ package struct LeaderPlacement: Sendable {
       let isCoolingDown = transfers.contains {
         now - $0.value < Self.cooldown && !(isRetry && $0.key == node)
       }
-      guard now - since >= Self.confirmation, !isCoolingDown else { return nil }
+      let confirmation = byZone == nil ? Self.storeConfirmation : Self.confirmation
+      guard now - since >= confirmation, !isCoolingDown else { return nil }
       transfers[node] = now
     }
     attempt = (term, nil)
     return best
+  }
+
+  /// Drained and degraded members are no candidates, because they would hand leadership on.
+  private func bestConnected(able: Set<NodeID>, _ table: RoutingTable, _ stores: [NodeID: StoreReach])
+    -> NodeID?
+  {
+    guard let own = stores[node] else { return nil }
+    return table.readers.map(\.node).filter { able.contains($0) && stores[$0]?.improves(on: own) == true }
+      .max { stores[$0]?.reached.count ?? 0 < stores[$1]?.reached.count ?? 0 }
   }
 
   private static func best(

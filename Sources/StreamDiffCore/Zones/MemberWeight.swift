@@ -24,8 +24,12 @@ public struct WeightReport: Hashable, Sendable {
   package var linkLoss: Double
   /// Time since the sender gave up its leadership because it was degraded; `nil` if it has not.
   package var sinceTransfer: Duration?
+  package var stores: StoreReach
 
-  package init(weight: MemberWeight, linkLoss: Double, sinceTransfer: Duration?) {
+  package init(
+    weight: MemberWeight, linkLoss: Double, sinceTransfer: Duration?, stores: StoreReach = StoreReach()
+  ) {
+    self.stores = stores
     self.weight = weight
     self.linkLoss = linkLoss
     self.sinceTransfer = sinceTransfer

@@ -5,7 +5,7 @@ import StreamDiffStores
 import StreamDiffSync
 import StreamDiffWire
 
-/// `migrate start`: begins a migration, adds skipped prefixes to it, or resumes it.
+/// `migrate start`: begins a migration, adds skipped prefixes to it, changes its store's address, or resumes it.
 struct MigrationStart {
   /// Each takes a thread, about 30 descriptors and up to 100 MiB on the leader.
   private static let maximumRunning = 4
@@ -28,13 +28,18 @@ struct MigrationStart {
       let description = try await store.preflight()
       var notes = description.warnings
       if record == nil { try await checkNew(plan, store) }
+      let newAddress = try await addressChange(of: record, to: plan, store)
       if request.isDryRun {
         let survey = try await StoreSurvey(of: store, keyspace)
         var status = survey.status(for: plan, record)
         status.notes = ["Dry run against \(description.product): \(survey). Nothing was changed."] + notes
         return status
       }
-      if let record { notes += try await change(record, to: plan, store) } else { try await begin(plan) }
+      if let record {
+        notes += try await change(record, to: plan, newAddress, store)
+      } else {
+        try await begin(plan)
+      }
       // Missing write rights show at the first fence.
       let deadline = ContinuousClock.now + .seconds(3)
       while let progress = host.coordinator(of: keyspace.name)?.progress, progress.link == nil,
@@ -51,7 +56,8 @@ struct MigrationStart {
   /// The requested plan, with the address in its usual spelling and the prefixes that are already skipped.
   private func checkedPlan() throws -> MigrationPlan {
     guard var plan = request.plan else { throw GRPCStatus(.invalidArgument, "a migration needs a plan") }
-    plan.store = try StoreAddress(plan.store).description
+    let address = try StoreAddress(plan.store)
+    plan.store = address.description
     guard plan.skipped.allSatisfy({ $0.count > plan.prefix.count || !plan.prefix.starts(with: $0) }) else {
       throw GRPCStatus(.invalidArgument, "--skip leaves out every key of the prefix")
     }
@@ -59,7 +65,7 @@ struct MigrationStart {
       guard !record.isFinished else {
         throw refusal("has moved to \(record.plan.store): drop it before you migrate into it again")
       }
-      guard plan.store == record.plan.store, plan.origin == record.plan.origin,
+      guard (try? StoreAddress(record.plan.store))?.kind == address.kind, plan.origin == record.plan.origin,
         plan.prefix == record.plan.prefix
       else {
         throw refusal(
@@ -83,10 +89,7 @@ struct MigrationStart {
     guard running.count < Self.maximumRunning else {
       throw refusal("has to wait: a group runs at most \(Self.maximumRunning) migrations at once")
     }
-    if let other = running.first(where: { Self.sharesKeys($0.record.plan, plan) }) {
-      throw refusal(
-        "would share keys of the store with the migration of \(other.keyspace): choose another --prefix")
-    }
+    try checkSharesNoKeys(plan)
     let kind = keyspace.replica.store.keyspace(named: keyspace.name)?.kind
     guard kind != .directory else { throw refusal("holds a directory, and only plain keyspaces can migrate") }
     guard kind != nil || plan.origin == .store else {
@@ -106,10 +109,26 @@ struct MigrationStart {
     }
   }
 
-  /// Addresses with a common endpoint name the same store.
+  private func addressChange(of record: MigrationRecord?, to plan: MigrationPlan, _ store: any ExternalStore)
+    async throws -> StoreAddressChange?
+  {
+    guard let record, plan.store != record.plan.store else { return nil }
+    try checkSharesNoKeys(plan)
+    return try await StoreAddressChange(
+      to: store, of: record, in: keyspace, acceptsLoss: request.acceptsLoss || request.isDryRun)
+  }
+
+  private func checkSharesNoKeys(_ plan: MigrationPlan) throws {
+    for (other, record) in keyspace.replica.store.controls.migrations
+    where other != keyspace.name && !record.isFinished && Self.sharesKeys(record.plan, plan) {
+      throw refusal("would share keys of the store with the migration of \(other): choose another --prefix")
+    }
+  }
+
+  /// Addresses with a common endpoint name the same store, unless they name two services of the same Sentinels.
   private static func sharesKeys(_ running: MigrationPlan, _ new: MigrationPlan) -> Bool {
     guard let first = try? StoreAddress(running.store), let second = try? StoreAddress(new.store),
-      !Set(first.endpoints).isDisjoint(with: second.endpoints)
+      first.service == second.service, !Set(first.endpoints).isDisjoint(with: second.endpoints)
     else { return false }
     var new = new
     new.store = running.store
@@ -155,10 +174,21 @@ struct MigrationStart {
   }
 
   /// - Returns: notes for the operator.
-  private func change(_ record: MigrationRecord, to plan: MigrationPlan, _ store: any ExternalStore)
+  private func change(
+    _ record: MigrationRecord, to plan: MigrationPlan, _ newAddress: StoreAddressChange?,
+    _ store: any ExternalStore
+  )
     async throws -> [String]
   {
     var notes: [String] = []
+    var record = record
+    if newAddress?.losesWrites == true {
+      // Only a resume gives up the proof, and it takes a snapshot first.
+      try await host.paused(keyspace.name) {
+        try await keyspace.commit(.suspend(.storeReplaced), epoch: keyspace.existingRecord().epoch)
+      }
+      record = try keyspace.existingRecord()
+    }
     if record.suspension != nil, record.owner == .store {
       let survey = try await StoreSurvey(of: store, keyspace)
       guard request.acceptsLoss || survey.onlyInGroup + survey.different == 0 else {
@@ -178,8 +208,11 @@ struct MigrationStart {
       }
     }
     try await host.paused(keyspace.name) {
+      try await newAddress?.commit()
       var epoch = try keyspace.existingRecord().epoch
-      if plan != record.plan { epoch = try await keyspace.commit(.skip(plan.skipped), epoch: epoch) }
+      if plan.skipped != record.plan.skipped {
+        epoch = try await keyspace.commit(.skip(plan.skipped), epoch: epoch)
+      }
       guard record.suspension != nil else { return }
       try await keyspace.commit(
         .resume(host.environment.home, acceptsLoss: request.acceptsLoss), epoch: epoch)

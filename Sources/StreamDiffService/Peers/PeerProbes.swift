@@ -20,10 +20,10 @@ extension PeerLink {
     queue.add(PeerQueue.Element(message: .probe(number)))
   }
 
-  func send(_ weight: MemberWeight, sinceTransfer: Duration?) {
+  func send(_ weight: MemberWeight, sinceTransfer: Duration?, stores: StoreReach) {
     guard hello.supportsRouting else { return }
     let loss = probes.withLock { $0.meter.quality?.loss ?? 0 }
-    let report = WeightReport(weight: weight, linkLoss: loss, sinceTransfer: sinceTransfer)
+    let report = WeightReport(weight: weight, linkLoss: loss, sinceTransfer: sinceTransfer, stores: stores)
     queue.add(PeerQueue.Element(message: .weight(report)))
   }
 

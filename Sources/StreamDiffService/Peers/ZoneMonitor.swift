@@ -13,6 +13,7 @@ final class ZoneMonitor: Sendable {
     var own = MemberWeight()
     /// The zones that peers have reported. They outlast a connection.
     var zones: [NodeID: ZoneName] = [:]
+    var stores = StoreReach()
     var namesZones = false
     var servesReads = true
     var task: Task<Void, Never>?
@@ -42,6 +43,20 @@ final class ZoneMonitor: Sendable {
   var servesReads: Bool { state.withLock { $0.servesReads } }
 
   func use(_ thresholds: WeightThresholds) { state.withLock { $0.thresholds = thresholds } }
+
+  /// Sets what this member tells the others about the stores of migrations.
+  func report(_ stores: StoreReach) { state.withLock { $0.stores = stores } }
+
+  var leaderMissesStore: Bool { reportedStores.values.contains { !$0.missed.isEmpty } }
+
+  private var reportedStores: [NodeID: StoreReach] {
+    network.controlLinks.reduce(into: [:]) { stores, link in
+      guard let report = link.probes.withLock({ $0.report }),
+        network.now - report.received < Self.reportLifetime
+      else { return }
+      stores[link.key.node] = report.content.stores
+    }
+  }
 
   func start() { state.withLock { $0.task = Task { await run() } } }
 
@@ -99,19 +114,27 @@ final class ZoneMonitor: Sendable {
     let table = table(of: replica)
     let raft = replica.raft
     let able = Set(replica.peers.filter { $0.isVoter && $0.condition(now: now) == .follower }.map(\.id))
+    let ownStores = state.withLock { $0.stores }
+    let stores = reportedStores.merging([raft.id: ownStores]) { $1 }
     let successor = state.withLock { state in
       state.namesZones = table.namesZones
       state.servesReads = own.isUnreachable || table.readers.contains { $0.node == raft.id }
       return state.placement.successor(
         leading: raft.role == .leader ? raft.term : nil, able: able, table: table,
-        thresholds: state.thresholds,
-        now: now)
+        thresholds: state.thresholds, stores: stores, now: now)
     }
     // The report goes first, so that the next leader knows of the cooldown.
     let sinceTransfer = state.withLock { $0.placement.sinceTransfer(now: now) }
-    for link in links { link.send(own, sinceTransfer: sinceTransfer) }
+    for link in links { link.send(own, sinceTransfer: sinceTransfer, stores: ownStores) }
     guard let successor else { return }
-    let reason = table[raft.id]?.isDrained == true ? "this zone is drained" : "this member is degraded"
+    let reason =
+      if table[raft.id]?.isDrained == true {
+        "this zone is drained"
+      } else if ownStores.missed.isEmpty {
+        "this member is degraded"
+      } else {
+        "this member cannot reach the store of a migration"
+      }
     logger.notice("transferring leadership to node \(successor.rawValue): \(reason)")
     replica.transferLeadership(to: successor) { [self] failure in
       state.withLock { $0.placement.transferEnded(now: network.now) }

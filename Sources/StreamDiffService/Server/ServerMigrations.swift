@@ -18,13 +18,16 @@ final class ServerMigrations: Sendable {
     StoreIndex.removeAll(in: MigrationEnvironment.scratchDirectory(of: configuration.replica))
   }
 
-  func host(for replica: Replica, pool: ReadPool, sessions: SyncRegistry) -> MigrationHost {
+  func host(for replica: Replica, pool: ReadPool, sessions: SyncRegistry, zones: ZoneMonitor? = nil)
+    -> MigrationHost
+  {
     let host = MigrationHost(
       MigrationEnvironment(
         replica: replica, pool: pool, metrics: metrics, logger: logger,
         credentials: { [configuration] in try configuration.readStoreCredentials() },
         pushes: { sessions.pushes(to: $0).count }))
     current.withLock { exchange(&$0, with: host) }?.cancel()
+    Task.detached { await StoreMonitor(host: host, zones: zones).run() }
     return host
   }
 

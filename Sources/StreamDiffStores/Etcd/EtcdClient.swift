@@ -74,21 +74,23 @@ final class EtcdClient: Sendable {
     }
   }
 
-  /// Opens a new connection to the first member that responds.
+  /// Opens a new connection to the first member that accepts it. A wrong certificate or another program on one
+  /// member's port says nothing about the others.
+  /// - Throws: a refusal in preference to a member that was unreachable.
   func connect() async throws -> EtcdConnection {
     let endpoints = dialer.address.endpoints
     let first = preferredMember.load(ordering: .relaxed)
-    var failure = StoreError.closed
+    var failure: StoreError?
     for member in endpoints.indices.map({ ($0 + first) % endpoints.count }) {
       do {
         let rpc = try await dialer.dial(endpoints[member]) { try await open(endpoints[member], tls: $0) }
         preferredMember.store(member, ordering: .relaxed)
         return EtcdConnection(rpc, member: member)
-      } catch let error as StoreError where error.code == .unavailable {
-        failure = error
+      } catch let error as StoreError {
+        if failure == nil || failure?.code == .unavailable { failure = error }
       }
     }
-    throw failure
+    throw failure ?? .closed
   }
 
   private func open(_ endpoint: ServerAddress, tls: ForeignTLS?) async throws -> RPCClient {

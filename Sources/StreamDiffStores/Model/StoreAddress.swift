@@ -1,4 +1,5 @@
 package import StreamDiffSync
+import StreamDiffWire
 
 /// `etcd://HOST:PORT[,…]`, `redis://HOST:PORT[,…]` or `redis+sentinel://HOST:PORT[,…]/SERVICE`; `etcds` and `rediss`
 /// require TLS. It never holds a password.
@@ -107,12 +108,19 @@ package struct StoreAddress: Hashable, Sendable, CustomStringConvertible {
     }
   }
 
-  /// Opens new connections to a member of etcd, or to every primary of Redis, and closes them. It touches no key.
-  package func probe(credentials: StoreCredentials, timeout: Duration, cluster: ClusterMemory) async throws {
+  /// Checks with new connections that a member of etcd serves reads, or that every primary of Redis accepts the login.
+  package func probe(
+    scope: StoreScope, credentials: StoreCredentials, timeout: Duration, cluster: ClusterMemory
+  ) async throws {
     let dialer = StoreDialer(
       address: self, login: credentials.login(for: self), timeout: timeout, cluster: cluster)
     switch kind {
-    case .etcd: _ = try await EtcdClient(dialer).connect()
+    case .etcd:
+      let client = EtcdClient(dialer)
+      defer { client.close() }
+      // A member without a quorum accepts connections, too.
+      let range = EtcdRange(key: scope.prefix + StoreScope.marker)
+      try await client.call("KV/Range", range.encode(), isWrite: false) { _ in }
     case .redis:
       let router = RedisRouter(dialer)
       defer { router.close() }

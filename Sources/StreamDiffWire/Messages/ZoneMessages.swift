@@ -99,7 +99,10 @@ extension WeightReport {
   init(_ message: Streamdiff__V1__WeightReport) throws(WireError) {
     self.init(
       weight: try MemberWeight(message.weight), linkLoss: share(message.link_loss_ppm),
-      sinceTransfer: message.has_transferred != 0 ? duration(message.since_transfer_us) : nil)
+      sinceTransfer: message.has_transferred != 0 ? duration(message.since_transfer_us) : nil,
+      stores: StoreReach(
+        reached: Set(Array(message.reached_stores, count: message.n_reached_stores)),
+        missed: Set(Array(message.missed_stores, count: message.n_missed_stores))))
   }
 
   func fill(_ message: inout Streamdiff__V1__WeightReport, _ arena: inout MessageArena) {
@@ -107,6 +110,10 @@ extension WeightReport {
     message.link_loss_ppm = perMillion(linkLoss)
     message.has_transferred = sinceTransfer == nil ? 0 : 1
     message.since_transfer_us = sinceTransfer?.microseconds ?? 0
+    message.n_reached_stores = stores.reached.count
+    message.reached_stores = arena.array(copying: stores.reached.sorted())
+    message.n_missed_stores = stores.missed.count
+    message.missed_stores = arena.array(copying: stores.missed.sorted())
   }
 }
 

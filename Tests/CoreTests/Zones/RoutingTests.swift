@@ -37,9 +37,12 @@ struct RoutingTests {
 
   /// Runs a group for five minutes, in steps of a second, with the first member as its first leader.
   /// - Parameter failures: how many transfers fail before one succeeds.
+  /// - Parameter reached: from each second on, which of the stores 1 and 2 each member reaches.
   /// - Returns: the seconds at which leadership moved.
-  private func transfers(failures: Int = 0, _ table: (_ second: Int, _ leader: Int) -> RoutingTable) -> [Int]
-  {
+  private func transfers(
+    failures: Int = 0, reached: [Int: [Set<UInt64>]] = [:],
+    _ table: (_ second: Int, _ leader: Int) -> RoutingTable
+  ) -> [Int] {
     var placements = Self.nodes.map { LeaderPlacement(of: $0) }
     var leader = 0
     var attempts = 0
@@ -47,11 +50,19 @@ struct RoutingTests {
     for second in 0..<300 {
       let now = Duration.seconds(second)
       var successor: NodeID?
+      let stores = zip(Self.nodes, reached.filter { $0.key <= second }.max { $0.key < $1.key }?.value ?? [])
+        .map { node, reached in
+          (
+            node,
+            StoreReach(
+              reached: reached, missed: node == Self.nodes[leader] ? Set([1, 2]).subtracting(reached) : [])
+          )
+        }
       for (position, node) in Self.nodes.enumerated() {
         let choice = placements[position].successor(
           leading: position == leader ? Term(UInt64(moves.count) + 1) : nil,
           able: Set(Self.nodes).subtracting([node]), table: table(second, leader),
-          thresholds: WeightThresholds(), now: now)
+          thresholds: WeightThresholds(), stores: Dictionary(uniqueKeysWithValues: stores), now: now)
         successor = successor ?? choice
         let report = WeightReport(
           weight: MemberWeight(), linkLoss: 0, sinceTransfer: placements[position].sinceTransfer(now: now))
@@ -80,6 +91,27 @@ struct RoutingTests {
     #expect(
       transfers { _, leader in Self.table((0..<3).map { $0 == leader ? 200 : 1 }) } == [1, 61, 121, 181, 241])
     #expect(transfers { second, _ in Self.table([200, 1, 2], drained: second < 10 ? nil : "b") } == [1, 10])
+  }
+
+  @Test(
+    "a leader hands over only to a member that reaches more stores, also without zones",
+    arguments: [
+      ([[], [1, 2], [1, 2]], [4]), ([[], [1], [1, 2]], [4]), ([[], [1], [2]], [4]), ([[], [], []], []),
+      ([[1], [2], [2]], []), ([[1], [1], [1]], []), ([[1, 2], [], []], []),
+    ] as [([Set<UInt64>], [Int])])
+  func storeReach(reached: [Set<UInt64>], moves: [Int]) {
+    #expect(
+      transfers(reached: [0: reached]) { _, _ in Self.table([1, 1, 1], zones: ["", "", ""]) } == moves)
+  }
+
+  @Test(
+    "leadership stays if the store returns for the leader a little later, or only a drained zone reaches it")
+  func storeReturns() {
+    let late = transfers(reached: [
+      0: [[], [], []], 10: [[], [1, 2], [1, 2]], 13: [[1, 2], [1, 2], [1, 2]],
+    ]) { _, _ in Self.table([1, 1, 1]) }
+    let drained = transfers(reached: [0: [[], [1, 2], []]]) { _, _ in Self.table([1, 1, 1], drained: "b") }
+    #expect(late.isEmpty && drained.isEmpty)
   }
 
   @Test("leadership stays without zones, and without a clearly better member outside the drained zones")

@@ -4,13 +4,16 @@ extension EntryPoints {
   /// The file of `--store-credentials`, and the store addresses in it.
   static let storeCredentials = EntryPoint(
     "store-credentials", shape: .lines,
-    dictionary: ["[", "]", "etcds://", "redis://", ",", ":", "/0", "@", "=", "\"", "#", "cert", "key"].map {
+    dictionary: [
+      "[", "]", "etcds://", "redis://", ",", ":", "/0", "@", "=", "\"", "#", "cert", "key", "+sentinel",
+    ].map {
       Array($0.utf8)
     },
     seeds: {
       [
         "user = a\npassword = \" b \"\n", "[etcd://a,[::1]:1]\nca = ca\ncert = /c\nkey = k\n",
         "# comment\n[rediss://a/0]\ninsecure = true\n",
+        "[redis+sentinel://a,b:1/main/0]\nsentinel-password = s\n",
       ].map { Array($0.utf8) }
     }
   ) { input, seen in

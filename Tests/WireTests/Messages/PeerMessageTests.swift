@@ -78,7 +78,7 @@ enum PeerSamples {
         WeightReport(
           weight: MemberWeight(
             zone: ZoneName("a"), value: 0, quality: LinkQuality(latency: .milliseconds(200), loss: 0.03)),
-          linkLoss: 0.25, sinceTransfer: .zero)),
+          linkLoss: 0.25, sinceTransfer: .zero, stores: StoreReach(reached: [1, .max], missed: [2]))),
     ] + raft.map { .raft($0) }
 }
 

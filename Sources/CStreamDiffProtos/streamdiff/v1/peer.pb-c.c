@@ -2649,7 +2649,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__append_refusal__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__append_refusal__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__weight_report__field_descriptors[4] =
+static const ProtobufCFieldDescriptor streamdiff__v1__weight_report__field_descriptors[6] =
 {
   {
     "weight",
@@ -2699,17 +2699,43 @@ static const ProtobufCFieldDescriptor streamdiff__v1__weight_report__field_descr
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "reached_stores",
+    5,
+    PROTOBUF_C_LABEL_REPEATED,
+    PROTOBUF_C_TYPE_FIXED64,
+    offsetof(Streamdiff__V1__WeightReport, n_reached_stores),
+    offsetof(Streamdiff__V1__WeightReport, reached_stores),
+    NULL,
+    NULL,
+    0 | PROTOBUF_C_FIELD_FLAG_PACKED,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "missed_stores",
+    6,
+    PROTOBUF_C_LABEL_REPEATED,
+    PROTOBUF_C_TYPE_FIXED64,
+    offsetof(Streamdiff__V1__WeightReport, n_missed_stores),
+    offsetof(Streamdiff__V1__WeightReport, missed_stores),
+    NULL,
+    NULL,
+    0 | PROTOBUF_C_FIELD_FLAG_PACKED,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__weight_report__field_indices_by_name[] = {
   2,   /* field[2] = has_transferred */
   1,   /* field[1] = link_loss_ppm */
+  5,   /* field[5] = missed_stores */
+  4,   /* field[4] = reached_stores */
   3,   /* field[3] = since_transfer_us */
   0,   /* field[0] = weight */
 };
 static const ProtobufCIntRange streamdiff__v1__weight_report__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 4 }
+  { 0, 6 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__weight_report__descriptor =
 {
@@ -2719,7 +2745,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__weight_report__descriptor =
   "Streamdiff__V1__WeightReport",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__WeightReport),
-  4,
+  6,
   streamdiff__v1__weight_report__field_descriptors,
   streamdiff__v1__weight_report__field_indices_by_name,
   1,  streamdiff__v1__weight_report__number_ranges,

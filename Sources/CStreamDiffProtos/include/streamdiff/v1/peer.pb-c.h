@@ -569,10 +569,17 @@ struct  Streamdiff__V1__WeightReport
    */
   protobuf_c_boolean has_transferred;
   uint64_t since_transfer_us;
+  /*
+   * Migrations, by the low half of their ids. A member probes their stores while its leader reports a missed one.
+   */
+  size_t n_reached_stores;
+  uint64_t *reached_stores;
+  size_t n_missed_stores;
+  uint64_t *missed_stores;
 };
 #define STREAMDIFF__V1__WEIGHT_REPORT__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__weight_report__descriptor) \
-    , NULL, 0, 0, 0 }
+    , NULL, 0, 0, 0, 0,NULL, 0,NULL }
 
 
 /* Streamdiff__V1__PeerMessage methods */

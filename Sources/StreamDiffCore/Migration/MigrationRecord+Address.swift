@@ -1,0 +1,10 @@
+extension MigrationRecord {
+  /// The entry that changes only the store's address. Release 0.2.0 has no migration step for that, but applies a control
+  /// update to any record. The epoch stays, so the `StoreProof` remains in force.
+  package func update(of keyspace: KeyspaceName, toStore address: String) -> ControlUpdate {
+    var next = self
+    next.plan.store = address
+    return ControlUpdate(
+      key: ControlKey(kind: .migration, keyspace: keyspace), expected: encode(), value: next.encode())
+  }
+}
