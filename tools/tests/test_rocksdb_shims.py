@@ -1,11 +1,11 @@
-"""The CRC32C that replaces RocksDB's own for the whole process."""
+"""The CRC32C that replaces RocksDB's own for the whole process, and the format of the tables."""
 
 import ctypes
 import ctypes.util
 import random
 import subprocess
 
-from streamdiff_tools import BINARY, ROOT
+from streamdiff_tools import BINARY, ROOT, Server, run
 
 EXTEND = "_ZN7rocksdb6crc32c6ExtendEjPKcm"  # rocksdb::crc32c::Extend(uint32_t, const char *, size_t)
 
@@ -38,3 +38,12 @@ def test_the_replacement_agrees_with_rocksdb(tmp_path):
 
 def test_the_program_exports_the_replacement():
     assert EXTEND in subprocess.check_output(["nm", "--dynamic", "--defined-only", BINARY], text=True)
+
+
+def test_tables_have_a_format_that_the_released_rocksdb_reads(tmp_path):
+    with Server(tmp_path / "data") as server:
+        run("put", "k", "v", server=server)
+        run("compact", server=server)
+    # The footer begins with the checksum type (4 is XXH3), and has the format version before the magic number.
+    footers = [path.read_bytes()[-53:] for path in tmp_path.rglob("*.sst")]
+    assert {(footer[0], int.from_bytes(footer[-12:-8], "little")) for footer in footers} == {(4, 5)}

@@ -118,6 +118,8 @@ package final class Database: StateEngine, @unchecked Sendable {
 
   /// `kBlockCacheTier` of `rocksdb::ReadTier`.
   private static let blockCacheTier: CInt = 1
+  /// `kXXH3` of `rocksdb::ChecksumType`.
+  private static let xxh3Checksum: CChar = 4
 
   private static func options(
     _ configuration: Configuration, _ sizes: TableSizes, _ path: String
@@ -173,7 +175,9 @@ package final class Database: StateEngine, @unchecked Sendable {
     rocksdb_block_based_options_set_metadata_block_size(table, 16 << 10)
     rocksdb_block_based_options_set_pin_top_level_index_and_filter(table, 1)
     rocksdb_block_based_options_set_filter_policy(table, rocksdb_filterpolicy_create_bloom_full(10))
+    // Newer versions of RocksDB have other defaults. With these, version 7.8 reads the tables that they write.
     rocksdb_block_based_options_set_format_version(table, 5)
+    rocksdb_block_based_options_set_checksum(table, xxh3Checksum)
     rocksdb_block_based_options_set_data_block_index_type(
       table, CInt(rocksdb_block_based_table_data_block_index_type_binary_search_and_hash))
     rocksdb_block_based_options_set_data_block_hash_ratio(table, 0.75)
