@@ -28,6 +28,7 @@ package final class EntryTraces: Sendable {
   package init(tracer: Tracer, node: NodeID) {
     self.tracer = tracer
     self.node = node
+    tracer.add(node)
   }
 
   func proposed(_ proposals: [Proposal], at first: EntryID) {

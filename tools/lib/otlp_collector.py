@@ -4,11 +4,13 @@ import dataclasses
 import http.server
 import ssl
 import threading
+import time
 from collections.abc import Iterable
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 import grpc
+from google.protobuf import any_pb2, duration_pb2
 from opentelemetry.proto.collector.trace.v1 import trace_service_pb2 as messages
 from opentelemetry.proto.collector.trace.v1 import trace_service_pb2_grpc as service
 
@@ -24,6 +26,25 @@ class Span:
     # Those of the span and of its resource.
     attributes: dict[str, Any]
     message: Any
+    resource: dict[str, Any]
+
+
+@dataclasses.dataclass
+class Refusal:
+    """The answer to one export, for each protocol. `delay` is in seconds."""
+
+    http: int
+    code: grpc.StatusCode
+    delay: int | None = None
+
+    def trailers(self) -> list[tuple[str, bytes]]:
+        """A google.rpc.Status with a RetryInfo. The stubs do not include these two messages."""
+        if self.delay is None:
+            return []
+        delay = duration_pb2.Duration(seconds=self.delay).SerializeToString()
+        name = "type.googleapis.com/google.rpc.RetryInfo"
+        detail = any_pb2.Any(type_url=name, value=bytes([0x0A, len(delay)]) + delay).SerializeToString()
+        return [("grpc-status-details-bin", bytes([0x08, self.code.value[0], 0x1A, len(detail)]) + detail)]
 
 
 def values(attributes: Iterable[Any]) -> dict[str, Any]:
@@ -37,6 +58,9 @@ class Collector(service.TraceServiceServicer):
         self.spans: list[Span] = []
         self.headers: dict[str, str] = {}
         self.rejects = False
+        # The answers to the next exports, and the times at which exports arrived.
+        self.refusals: list[Refusal] = []
+        self.attempts: list[float] = []
         self.scheme = "https" if identity else "http"
         self.grpc = grpc.server(ThreadPoolExecutor(2))
         service.add_TraceServiceServicer_to_server(self, self.grpc)
@@ -74,7 +98,14 @@ class Collector(service.TraceServiceServicer):
         return [span for span in self.spans if span.name == name and trace in (None, span.trace)]
 
     def Export(self, request: Any, context: Any) -> Any:
+        if refusal := self._next_refusal():
+            context.set_trailing_metadata(refusal.trailers())
+            context.abort(refusal.code, "refused")
         return self._receive(request, context.invocation_metadata())
+
+    def _next_refusal(self) -> Refusal | None:
+        self.attempts.append(time.monotonic())
+        return self.refusals.pop(0) if self.refusals else None
 
     def _receive(self, request: Any, headers: Iterable[tuple[str, str]]) -> Any:
         self.headers = dict(headers)
@@ -85,17 +116,24 @@ class Collector(service.TraceServiceServicer):
                     response.partial_success.rejected_spans += 1
                     continue
                 ids = (span.trace_id.hex(), span.span_id.hex(), span.parent_span_id.hex())
-                self.spans.append(Span(span.name, *ids, values([*group.resource.attributes, *span.attributes]), span))
+                resource = values(group.resource.attributes)
+                self.spans.append(Span(span.name, *ids, resource | values(span.attributes), span, resource))
         return response
 
     def _handler(self) -> type[http.server.BaseHTTPRequestHandler]:
-        receive = self._receive
+        receive, next_refusal = self._receive, self._next_refusal
 
         class Handler(http.server.BaseHTTPRequestHandler):
             def do_POST(self) -> None:
                 body = self.rfile.read(int(self.headers["content-length"]))
                 if (self.path, self.headers["content-type"]) != ("/v1/traces", "application/x-protobuf"):
                     return self.send_error(404)
+                if refusal := next_refusal():
+                    self.send_response_only(refusal.http)
+                    if refusal.delay is not None:
+                        self.send_header("retry-after", str(refusal.delay))
+                    self.send_header("content-length", "0")
+                    return self.end_headers()
                 response = receive(messages.ExportTraceServiceRequest.FromString(body), self.headers.items())
                 self.send_response_only(200)
                 self.send_header("content-length", str(response.ByteSize()))

@@ -4,10 +4,11 @@ import socket
 import time
 
 import pytest
+from grpc import StatusCode
 
 from certificates import Authority
 from group_client import GroupClient
-from otlp_collector import Collector
+from otlp_collector import Collector, Refusal
 from replica_group import Group
 from streamdiff_tools import Server, free_port, ndjson, run, run_json, status, wait_until
 
@@ -76,6 +77,10 @@ def test_one_trace_reaches_from_the_client_to_every_member(tmp_path, collector, 
         succeeded = [span.message for span in collector.named(method) if not span.message.status.code]
         assert {span.kind for span in succeeded} == {root.message.SPAN_KIND_CLIENT, root.message.SPAN_KIND_SERVER}
     assert collector.headers["k"] == "a b"
+    assert {span.resource["host.name"] for span in collector.spans} == {socket.gethostname()}
+    assert "streamdiff.node" not in root.resource
+    for span in collector.named("state.apply"):
+        assert span.resource["streamdiff.node"] == span.attributes["streamdiff.node"]
     for span in collector.spans:
         assert began < span.message.start_time_unix_nano <= span.message.end_time_unix_nano < time.time_ns()
         assert b"secret" not in span.message.SerializeToString()
@@ -149,9 +154,57 @@ def test_a_bad_collector_costs_only_counted_spans(tmp_path, collector, modules, 
             client.metadata = [("traceparent", f"00-{TRACE}-{PARENT}-01")]
             for _ in range(20):
                 client.put(b"k", b"v", timeout=30)
-            wait_until(lambda: status(server)["counters"]["spans_dropped"] == 20 * 4, 30, "four spans a put", 0.1)
+            # A put has four spans. The queue keeps the first ones while their export is retried.
+            dropped = 20 * 4 - (0 if fault == "rejecting" else 8)
+            wait_until(lambda: status(server)["counters"]["spans_dropped"] == dropped, 30, "dropped spans", 0.1)
             assert status(server)["counters"]["spans_exported"] == 0
+            if fault != "rejecting":
+                wait_until(lambda: "dropping spans" in server.log_text(), 30, "the warning")
             assert server.log_text().count("dropping spans") == (fault != "rejecting")
+
+
+@both_protocols
+def test_a_temporary_refusal_is_retried_after_the_collectors_delay(tmp_path, collector, protocol):
+    collector.refusals = [Refusal(503, StatusCode.UNAVAILABLE), Refusal(429, StatusCode.RESOURCE_EXHAUSTED, delay=1)]
+    with Server(tmp_path / "data", environment=collector.environment(protocol)) as server:
+        run("put", "k", "v", server=server)
+        wait_until(lambda: collector.named(PUT) and collector.named("state.apply"), 30, "the spans")
+        assert status(server)["counters"]["spans_dropped"] == 0
+    assert collector.attempts[2] - collector.attempts[1] >= 1
+    assert len({span.id for span in collector.spans}) == len(collector.spans)
+
+
+@both_protocols
+@pytest.mark.parametrize(
+    ("refusal", "attempts"),
+    [
+        (Refusal(502, StatusCode.ABORTED), 2),
+        (Refusal(400, StatusCode.INVALID_ARGUMENT, delay=0), 1),
+        (Refusal(500, StatusCode.RESOURCE_EXHAUSTED), 1),
+    ],
+)
+def test_a_command_retries_only_what_the_specification_allows(server, collector, export, protocol, refusal, attempts):
+    collector.refusals = [refusal]
+    export(collector.environment(protocol), OTEL_BSP_SCHEDULE_DELAY=600000)
+    assert "dropping spans" in run("put", "k", "v", server=server).stderr
+    assert (len(collector.attempts), len(collector.named("streamdiff put"))) == (attempts, attempts - 1)
+
+
+def test_a_redirect_is_not_an_error(tmp_path, collector, export):
+    export(collector.environment())
+    ndjson(tmp_path / "lines.ndjson", 10)
+    with Group(tmp_path, arguments=["--election", "1s"]) as group:
+        follower = group.replicas[group.leader().number % 3]
+        run("put", "first", "v", server=group)
+        group.agreed()
+        run("push", tmp_path / "lines.ndjson", "--keyspace", "pushed", server=follower)
+
+        def redirects():
+            code = StatusCode.FAILED_PRECONDITION.value[0]
+            return [span.message for span in collector.named(SYNC) if span.attributes["rpc.grpc.status_code"] == code]
+
+        wait_until(lambda: len({span.kind for span in redirects()}) == 2, 30, "the redirect at both ends")
+    assert [span.status.code for span in redirects()] == [0] * len(redirects())
 
 
 def test_an_invalid_variable_is_named_and_stops_nothing(server, collector, export):

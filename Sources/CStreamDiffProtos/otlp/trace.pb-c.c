@@ -502,6 +502,186 @@ void   otlp__partial_success__free_unpacked
   assert(message->base.descriptor == &otlp__partial_success__descriptor);
   protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
 }
+void   otlp__failure__init
+                     (Otlp__Failure         *message)
+{
+  static const Otlp__Failure init_value = OTLP__FAILURE__INIT;
+  *message = init_value;
+}
+size_t otlp__failure__get_packed_size
+                     (const Otlp__Failure *message)
+{
+  assert(message->base.descriptor == &otlp__failure__descriptor);
+  return protobuf_c_message_get_packed_size ((const ProtobufCMessage*)(message));
+}
+size_t otlp__failure__pack
+                     (const Otlp__Failure *message,
+                      uint8_t       *out)
+{
+  assert(message->base.descriptor == &otlp__failure__descriptor);
+  return protobuf_c_message_pack ((const ProtobufCMessage*)message, out);
+}
+size_t otlp__failure__pack_to_buffer
+                     (const Otlp__Failure *message,
+                      ProtobufCBuffer *buffer)
+{
+  assert(message->base.descriptor == &otlp__failure__descriptor);
+  return protobuf_c_message_pack_to_buffer ((const ProtobufCMessage*)message, buffer);
+}
+Otlp__Failure *
+       otlp__failure__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data)
+{
+  return (Otlp__Failure *)
+     protobuf_c_message_unpack (&otlp__failure__descriptor,
+                                allocator, len, data);
+}
+void   otlp__failure__free_unpacked
+                     (Otlp__Failure *message,
+                      ProtobufCAllocator *allocator)
+{
+  if(!message)
+    return;
+  assert(message->base.descriptor == &otlp__failure__descriptor);
+  protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
+}
+void   otlp__failure_detail__init
+                     (Otlp__FailureDetail         *message)
+{
+  static const Otlp__FailureDetail init_value = OTLP__FAILURE_DETAIL__INIT;
+  *message = init_value;
+}
+size_t otlp__failure_detail__get_packed_size
+                     (const Otlp__FailureDetail *message)
+{
+  assert(message->base.descriptor == &otlp__failure_detail__descriptor);
+  return protobuf_c_message_get_packed_size ((const ProtobufCMessage*)(message));
+}
+size_t otlp__failure_detail__pack
+                     (const Otlp__FailureDetail *message,
+                      uint8_t       *out)
+{
+  assert(message->base.descriptor == &otlp__failure_detail__descriptor);
+  return protobuf_c_message_pack ((const ProtobufCMessage*)message, out);
+}
+size_t otlp__failure_detail__pack_to_buffer
+                     (const Otlp__FailureDetail *message,
+                      ProtobufCBuffer *buffer)
+{
+  assert(message->base.descriptor == &otlp__failure_detail__descriptor);
+  return protobuf_c_message_pack_to_buffer ((const ProtobufCMessage*)message, buffer);
+}
+Otlp__FailureDetail *
+       otlp__failure_detail__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data)
+{
+  return (Otlp__FailureDetail *)
+     protobuf_c_message_unpack (&otlp__failure_detail__descriptor,
+                                allocator, len, data);
+}
+void   otlp__failure_detail__free_unpacked
+                     (Otlp__FailureDetail *message,
+                      ProtobufCAllocator *allocator)
+{
+  if(!message)
+    return;
+  assert(message->base.descriptor == &otlp__failure_detail__descriptor);
+  protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
+}
+void   otlp__retry_info__init
+                     (Otlp__RetryInfo         *message)
+{
+  static const Otlp__RetryInfo init_value = OTLP__RETRY_INFO__INIT;
+  *message = init_value;
+}
+size_t otlp__retry_info__get_packed_size
+                     (const Otlp__RetryInfo *message)
+{
+  assert(message->base.descriptor == &otlp__retry_info__descriptor);
+  return protobuf_c_message_get_packed_size ((const ProtobufCMessage*)(message));
+}
+size_t otlp__retry_info__pack
+                     (const Otlp__RetryInfo *message,
+                      uint8_t       *out)
+{
+  assert(message->base.descriptor == &otlp__retry_info__descriptor);
+  return protobuf_c_message_pack ((const ProtobufCMessage*)message, out);
+}
+size_t otlp__retry_info__pack_to_buffer
+                     (const Otlp__RetryInfo *message,
+                      ProtobufCBuffer *buffer)
+{
+  assert(message->base.descriptor == &otlp__retry_info__descriptor);
+  return protobuf_c_message_pack_to_buffer ((const ProtobufCMessage*)message, buffer);
+}
+Otlp__RetryInfo *
+       otlp__retry_info__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data)
+{
+  return (Otlp__RetryInfo *)
+     protobuf_c_message_unpack (&otlp__retry_info__descriptor,
+                                allocator, len, data);
+}
+void   otlp__retry_info__free_unpacked
+                     (Otlp__RetryInfo *message,
+                      ProtobufCAllocator *allocator)
+{
+  if(!message)
+    return;
+  assert(message->base.descriptor == &otlp__retry_info__descriptor);
+  protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
+}
+void   otlp__delay__init
+                     (Otlp__Delay         *message)
+{
+  static const Otlp__Delay init_value = OTLP__DELAY__INIT;
+  *message = init_value;
+}
+size_t otlp__delay__get_packed_size
+                     (const Otlp__Delay *message)
+{
+  assert(message->base.descriptor == &otlp__delay__descriptor);
+  return protobuf_c_message_get_packed_size ((const ProtobufCMessage*)(message));
+}
+size_t otlp__delay__pack
+                     (const Otlp__Delay *message,
+                      uint8_t       *out)
+{
+  assert(message->base.descriptor == &otlp__delay__descriptor);
+  return protobuf_c_message_pack ((const ProtobufCMessage*)message, out);
+}
+size_t otlp__delay__pack_to_buffer
+                     (const Otlp__Delay *message,
+                      ProtobufCBuffer *buffer)
+{
+  assert(message->base.descriptor == &otlp__delay__descriptor);
+  return protobuf_c_message_pack_to_buffer ((const ProtobufCMessage*)message, buffer);
+}
+Otlp__Delay *
+       otlp__delay__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data)
+{
+  return (Otlp__Delay *)
+     protobuf_c_message_unpack (&otlp__delay__descriptor,
+                                allocator, len, data);
+}
+void   otlp__delay__free_unpacked
+                     (Otlp__Delay *message,
+                      ProtobufCAllocator *allocator)
+{
+  if(!message)
+    return;
+  assert(message->base.descriptor == &otlp__delay__descriptor);
+  protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
+}
 static const ProtobufCFieldDescriptor otlp__export_request__field_descriptors[1] =
 {
   {
@@ -1102,5 +1282,183 @@ const ProtobufCMessageDescriptor otlp__partial_success__descriptor =
   otlp__partial_success__field_indices_by_name,
   1,  otlp__partial_success__number_ranges,
   (ProtobufCMessageInit) otlp__partial_success__init,
+  NULL,NULL,NULL    /* reserved[123] */
+};
+static const ProtobufCFieldDescriptor otlp__failure__field_descriptors[1] =
+{
+  {
+    "details",
+    3,
+    PROTOBUF_C_LABEL_REPEATED,
+    PROTOBUF_C_TYPE_MESSAGE,
+    offsetof(Otlp__Failure, n_details),
+    offsetof(Otlp__Failure, details),
+    &otlp__failure_detail__descriptor,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+};
+static const unsigned otlp__failure__field_indices_by_name[] = {
+  0,   /* field[0] = details */
+};
+static const ProtobufCIntRange otlp__failure__number_ranges[1 + 1] =
+{
+  { 3, 0 },
+  { 0, 1 }
+};
+const ProtobufCMessageDescriptor otlp__failure__descriptor =
+{
+  PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
+  "otlp.Failure",
+  "Failure",
+  "Otlp__Failure",
+  "otlp",
+  sizeof(Otlp__Failure),
+  1,
+  otlp__failure__field_descriptors,
+  otlp__failure__field_indices_by_name,
+  1,  otlp__failure__number_ranges,
+  (ProtobufCMessageInit) otlp__failure__init,
+  NULL,NULL,NULL    /* reserved[123] */
+};
+static const ProtobufCFieldDescriptor otlp__failure_detail__field_descriptors[2] =
+{
+  {
+    "type_url",
+    1,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_STRING,
+    0,   /* quantifier_offset */
+    offsetof(Otlp__FailureDetail, type_url),
+    NULL,
+    &protobuf_c_empty_string,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "value",
+    2,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BYTES,
+    0,   /* quantifier_offset */
+    offsetof(Otlp__FailureDetail, value),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+};
+static const unsigned otlp__failure_detail__field_indices_by_name[] = {
+  0,   /* field[0] = type_url */
+  1,   /* field[1] = value */
+};
+static const ProtobufCIntRange otlp__failure_detail__number_ranges[1 + 1] =
+{
+  { 1, 0 },
+  { 0, 2 }
+};
+const ProtobufCMessageDescriptor otlp__failure_detail__descriptor =
+{
+  PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
+  "otlp.FailureDetail",
+  "FailureDetail",
+  "Otlp__FailureDetail",
+  "otlp",
+  sizeof(Otlp__FailureDetail),
+  2,
+  otlp__failure_detail__field_descriptors,
+  otlp__failure_detail__field_indices_by_name,
+  1,  otlp__failure_detail__number_ranges,
+  (ProtobufCMessageInit) otlp__failure_detail__init,
+  NULL,NULL,NULL    /* reserved[123] */
+};
+static const ProtobufCFieldDescriptor otlp__retry_info__field_descriptors[1] =
+{
+  {
+    "retry_delay",
+    1,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_MESSAGE,
+    0,   /* quantifier_offset */
+    offsetof(Otlp__RetryInfo, retry_delay),
+    &otlp__delay__descriptor,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+};
+static const unsigned otlp__retry_info__field_indices_by_name[] = {
+  0,   /* field[0] = retry_delay */
+};
+static const ProtobufCIntRange otlp__retry_info__number_ranges[1 + 1] =
+{
+  { 1, 0 },
+  { 0, 1 }
+};
+const ProtobufCMessageDescriptor otlp__retry_info__descriptor =
+{
+  PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
+  "otlp.RetryInfo",
+  "RetryInfo",
+  "Otlp__RetryInfo",
+  "otlp",
+  sizeof(Otlp__RetryInfo),
+  1,
+  otlp__retry_info__field_descriptors,
+  otlp__retry_info__field_indices_by_name,
+  1,  otlp__retry_info__number_ranges,
+  (ProtobufCMessageInit) otlp__retry_info__init,
+  NULL,NULL,NULL    /* reserved[123] */
+};
+static const ProtobufCFieldDescriptor otlp__delay__field_descriptors[2] =
+{
+  {
+    "seconds",
+    1,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_INT64,
+    0,   /* quantifier_offset */
+    offsetof(Otlp__Delay, seconds),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "nanos",
+    2,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_INT32,
+    0,   /* quantifier_offset */
+    offsetof(Otlp__Delay, nanos),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+};
+static const unsigned otlp__delay__field_indices_by_name[] = {
+  1,   /* field[1] = nanos */
+  0,   /* field[0] = seconds */
+};
+static const ProtobufCIntRange otlp__delay__number_ranges[1 + 1] =
+{
+  { 1, 0 },
+  { 0, 2 }
+};
+const ProtobufCMessageDescriptor otlp__delay__descriptor =
+{
+  PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
+  "otlp.Delay",
+  "Delay",
+  "Otlp__Delay",
+  "otlp",
+  sizeof(Otlp__Delay),
+  2,
+  otlp__delay__field_descriptors,
+  otlp__delay__field_indices_by_name,
+  1,  otlp__delay__number_ranges,
+  (ProtobufCMessageInit) otlp__delay__init,
   NULL,NULL,NULL    /* reserved[123] */
 };

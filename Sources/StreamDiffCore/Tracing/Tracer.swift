@@ -13,6 +13,8 @@ package final class Tracer: Sendable {
     var overflowed = 0
     /// Spans up to this count leave without waiting for a full batch.
     var due = 0
+    /// Export attempts that got no response.
+    var unanswered = 0
 
     var settled: Int { exported + failed }
   }
@@ -27,6 +29,7 @@ package final class Tracer: Sendable {
   /// The system's generator would cost a system call per request.
   private let random: Mutex<SplitMix64>
   private let queue = AsyncCondition(Queue())
+  private let nodes = Mutex<Set<NodeID>>([])
 
   package init(_ settings: TracingSettings, seed: UInt64, now: @escaping @Sendable () -> UInt64) {
     self.settings = settings
@@ -36,6 +39,18 @@ package final class Tracer: Sendable {
 
   /// - Returns: `false` if the process already has a tracer.
   package func install() -> Bool { Self.installed.storeIfNil(self) === self }
+
+  /// Records that this process runs a replica.
+  package func add(_ node: NodeID) { nodes.withLock { _ = $0.insert(node) } }
+
+  /// The attributes that describe this process. They name its replica, unless it runs several.
+  package var resource: [String: SpanValue] {
+    var resource = settings.resource.mapValues(SpanValue.string)
+    if let node = nodes.withLock({ $0.count == 1 ? $0.first : nil }), resource["streamdiff.node"] == nil {
+      resource["streamdiff.node"] = .number(node.rawValue)
+    }
+    return resource
+  }
 
   package var exportedSpans: UInt64 { UInt64(queue.withLock { $0.exported }) }
   package var droppedSpans: UInt64 { UInt64(queue.withLock { $0.failed + $0.overflowed }) }
@@ -68,7 +83,8 @@ package final class Tracer: Sendable {
 
   func enqueue(_ span: SpanRecord) {
     queue.update { queue in
-      guard queue.spans.count < settings.queueSize else { return queue.overflowed += 1 }
+      // The batch that the exporter holds counts too.
+      guard queue.accepted - queue.settled < settings.queueSize else { return queue.overflowed += 1 }
       queue.spans.append(span)
       queue.accepted += 1
     }
@@ -91,12 +107,15 @@ package final class Tracer: Sendable {
     }
   }
 
-  /// Returns when the exporter has dealt with all spans that have ended so far, or the task is cancelled.
+  package func attemptWentUnanswered() { queue.update { $0.unanswered += 1 } }
+
+  /// Returns when the exporter has dealt with all spans that have ended so far, or the task is cancelled. It also returns
+  /// after two attempts without a response, so that an absent collector does not delay the end of every command.
   package func flush() async {
-    let due = queue.update { queue in
+    let (due, unanswered) = queue.update { queue in
       queue.due = queue.accepted
-      return queue.due
+      return (queue.due, queue.unanswered + 2)
     }
-    _ = try? await queue.waitUnlessCancelled { $0.settled >= due ? true : nil }
+    _ = try? await queue.waitUnlessCancelled { $0.settled >= due || $0.unanswered >= unanswered ? true : nil }
   }
 }

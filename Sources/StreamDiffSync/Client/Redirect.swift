@@ -3,7 +3,7 @@ package import StreamDiffWire
 
 /// A follower's answer to a call that only the leader can serve. `keyvalue.proto` specifies the metadata.
 package struct Redirect: Hashable, Sendable {
-  package static let leaderField = "streamdiff-leader"
+  package static let leaderField = RPCError.leaderField
   package static let groupField = "streamdiff-group"
   /// Asks a follower to redirect a call instead of forwarding it.
   package static let request = HeaderField("streamdiff-redirect", "yes")

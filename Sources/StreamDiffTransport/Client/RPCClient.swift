@@ -225,10 +225,10 @@ public final class ClientStream: Sendable {
   public func next() async throws(RPCError) -> ByteBuffer? {
     do {
       let message = try await pipe.next()
-      if message == nil { span?.end(.ok) }
+      if message == nil { span?.end(.ok, isError: false) }
       return message
     } catch {
-      span?.end(error.status.code)
+      span?.end(after: error)
       throw error
     }
   }
@@ -236,13 +236,23 @@ public final class ClientStream: Sendable {
   /// Queues a message, and waits while over `RPCLimits.sendQueueBytes` are unsent.
   /// - Throws: how the call ended. (The server may end it while messages from it are still to be taken.)
   public func send(_ message: ByteBuffer) async throws(RPCError) {
-    try await pipe.send(message)
+    try await send(message, isLast: false)
   }
 
   /// Queues the only or the last message, and ends this side of the call behind it.
   /// - Throws: as `send` does.
   public func sendLast(_ message: ByteBuffer) async throws(RPCError) {
-    try await pipe.send(message, isLast: true)
+    try await send(message, isLast: true)
+  }
+
+  private func send(_ message: ByteBuffer, isLast: Bool) async throws(RPCError) {
+    do {
+      try await pipe.send(message, isLast: isLast)
+    } catch {
+      // The caller may leave without reading, which would count as a cancellation.
+      if error.isRedirect { span?.end(after: error) }
+      throw error
+    }
   }
 
   /// Queues a message if there is room, without waiting.
@@ -254,7 +264,7 @@ public final class ClientStream: Sendable {
 
   /// Ends the call at once, at both ends; `next` throws CANCELLED.
   public func cancel() {
-    span?.end(.cancelled)
+    span?.end(.cancelled, isError: true)
     pipe.end(.cancel)
   }
 

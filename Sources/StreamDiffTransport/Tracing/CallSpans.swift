@@ -31,10 +31,22 @@ extension TraceSpan {
     return Metadata(fields: metadata.fields + fields.filter { !$0.value.isEmpty })
   }
 
-  /// Leaves out the status message, which may quote a user's keys.
+  /// Ends a server's span. A code that blames the request, or sends it to the leader, is no error of the server.
   func end(_ code: GRPCStatusCode) {
+    switch code {
+    case .unknown, .deadlineExceeded, .unimplemented, .internal, .unavailable, .dataLoss:
+      end(code, isError: true)
+    default: end(code, isError: false)
+    }
+  }
+
+  /// Ends a client's span. The client follows a redirect, so that is no error.
+  func end(after error: RPCError) { end(error.status.code, isError: !error.isRedirect) }
+
+  /// Leaves out the status message, which may quote a user's keys.
+  func end(_ code: GRPCStatusCode, isError: Bool) {
     set("rpc.grpc.status_code", .number(UInt64(code.rawValue)))
-    end(failure: code == .ok ? nil : "\(code)")
+    end(failure: isError ? "\(code)" : nil)
   }
 
   /// Health checks would be noise, and a connection between members lasts as long as they run.
@@ -49,4 +61,11 @@ extension TraceSpan {
       set(key, .string(String(decoding: name, as: UTF8.self)))
     }
   }
+}
+
+extension RPCError {
+  /// The trailer in which a follower names the leader.
+  package static let leaderField = "streamdiff-leader"
+
+  var isRedirect: Bool { status.code == .failedPrecondition && trailers[Self.leaderField] != nil }
 }

@@ -21,15 +21,36 @@ struct CollectorClient: Sendable {
   }
 
   /// - Returns: how many of the spans the collector rejected.
-  func export(_ spans: [SpanRecord]) async throws -> Int {
-    let request = OTLP.request(spans, resource: settings.resource)
-    let response = try await settings.usesGRPC ? call(request) : post(request)
-    // Some receivers acknowledge with JSON or plain text.
-    return (try? OTLP.rejectedSpans(in: response)) ?? 0
+  func export(_ spans: [SpanRecord], resource: [String: SpanValue]) async throws(ExportFailure) -> Int {
+    let request = OTLP.request(spans, resource: resource)
+    do {
+      let response = try await settings.usesGRPC ? call(request) : post(request)
+      // Some receivers acknowledge with JSON or plain text.
+      return (try? OTLP.rejectedSpans(in: response)) ?? 0
+    } catch {
+      throw failure(for: error)
+    }
   }
 
-  /// Why a TLS handshake has failed, if one has. The error of the export only says that the connection closed.
-  var refusal: TLSError? { tls?.refusal }
+  private func failure(for error: any Error) -> ExportFailure {
+    if let failure = error as? ExportFailure { return failure }
+    switch error as? RPCError {
+    case .refused(let status): return ExportFailure(.permanent, "\(status)")
+    case .status(let status, let trailers):
+      let delay = OTLP.retryDelay(in: trailers)
+      let isTemporary =
+        switch status.code {
+        case .cancelled, .deadlineExceeded, .aborted, .outOfRange, .unavailable, .dataLoss: true
+        case .resourceExhausted: delay != nil
+        default: false
+        }
+      return ExportFailure(isTemporary ? .temporary(delay: delay) : .permanent, "\(status)")
+    case .unreachable, .lost, nil:
+      // After a failed handshake, the error only says that the connection closed.
+      let refusal = tls?.refusal.map { "TLS: \($0) (a cleartext endpoint begins with http://)" }
+      return ExportFailure(.unanswered, refusal ?? "\(error)")
+    }
+  }
 
   private func call(_ request: ByteBuffer) async throws -> ByteBuffer {
     let client = try await RPCClient.connect(
@@ -69,7 +90,8 @@ struct CollectorClient: Sendable {
     channel.writeAndFlush(HTTPClientRequestPart.end(nil), promise: nil)
     let response = try await answer.futureResult.get()
     guard (200..<300).contains(response.head.status.code) else {
-      throw GRPCStatus(httpStatus: "\(response.head.status.code)")
+      throw ExportFailure(
+        httpStatus: response.head.status.code, retryAfter: response.head.headers.first(name: "retry-after"))
     }
     return response.body ?? ByteBuffer()
   }

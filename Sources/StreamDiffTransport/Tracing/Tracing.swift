@@ -4,8 +4,6 @@ import StreamDiffCore
 
 /// Exports OpenTelemetry traces of the clients and servers in this process.
 public enum Tracing {
-  private static let retryPause = Duration.seconds(1)
-
   /// Starts the exporter if the `OTEL_*` environment variables name a collector. Call it once, before a server starts.
   /// - Parameters:
   ///   - service: the default of `service.name`.
@@ -20,11 +18,15 @@ public enum Tracing {
       var random = SystemRandomNumberGenerator()
       var defaults = ["service.name": service, "service.instance.id": "\(TraceID(using: &random))"]
       defaults["service.version"] = version
+      defaults["host.name"] = hostName
       settings.resource.merge(defaults) { given, _ in given }
       let collector = try CollectorClient(settings)
       let tracer = Tracer(settings, seed: random.next()) { UInt64(clamping: streamdiff_wall_nanoseconds()) }
       guard tracer.install() else { return }
-      Task.detached { await export(from: tracer, to: collector, warn: warn) }
+      Task.detached {
+        var exporter = SpanExporter(tracer: tracer, collector: collector, warn: warn)
+        await exporter.run()
+      }
       Task.detached { [delay = settings.delay] in
         while (try? await Task.sleep(for: delay)) != nil { await tracer.flush() }
       }
@@ -48,26 +50,9 @@ public enum Tracing {
     _ = try? await withDeadline(.now + timeout) { await tracer.flush() }
   }
 
-  private static func export(from tracer: Tracer, to collector: CollectorClient, warn: (String) -> Void) async
-  {
-    var isFailing = false
-    while true {
-      let batch = await tracer.nextBatch()
-      do {
-        let rejected = min(try await collector.export(batch), batch.count)
-        tracer.finished(exported: batch.count - rejected, failed: rejected)
-        isFailing = false
-      } catch {
-        if !isFailing {
-          let reason = printable(
-            (collector.refusal.map { "TLS: \($0) (a cleartext endpoint begins with http://)" } ?? "\(error)")
-              .utf8.prefix(500))
-          warn("dropping spans: the export to \(collector.settings.endpoint.authority) failed: \(reason)")
-        }
-        isFailing = true
-        tracer.finished(exported: 0, failed: batch.count)
-        try? await Task.sleep(for: retryPause)
-      }
-    }
+  private static var hostName: String {
+    var system = utsname()
+    uname(&system)
+    return withUnsafeBytes(of: system.nodename) { String(decoding: $0.prefix { $0 != 0 }, as: UTF8.self) }
   }
 }

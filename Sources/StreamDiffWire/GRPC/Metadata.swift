@@ -70,9 +70,11 @@ public struct Metadata: Hashable, Sendable {
     }
   }
 
-  /// `grpc-retry-pushback-ms` is for the application to set (gRPC proposal A6).
+  /// `grpc-retry-pushback-ms` (gRPC proposal A6) and `grpc-status-details-bin` are for the application to set.
   private static func isReserved(_ name: String) -> Bool {
-    name.hasPrefix(":") || name.hasPrefix("grpc-") && name != "grpc-retry-pushback-ms"
+    name.hasPrefix(":")
+      || name.hasPrefix("grpc-") && name != "grpc-retry-pushback-ms"
+        && name != "grpc-status-details-bin"
       || name == "content-type" || name == "te"
   }
 }

@@ -4,13 +4,13 @@ package import StreamDiffCore
 
 /// The messages of an OTLP trace export, which are the same over gRPC and HTTP.
 package enum OTLP {
-  package static func request(_ spans: [SpanRecord], resource: [String: String]) -> ByteBuffer {
+  package static func request(_ spans: [SpanRecord], resource: [String: SpanValue]) -> ByteBuffer {
     var buffer = ByteBuffer()
     ProtoCoding.encode(into: &buffer, Otlp__ExportRequest(), otlp__export_request__init) { request, arena in
       request.resource_spans = arena.message(otlp__resource_spans__init) { message, arena in
         message.resource = arena.message(otlp__resource__init) { message, arena in
           message.n_attributes = resource.count
-          message.attributes = attributes(resource.sorted(by: <).map { ($0.key, .string($0.value)) }, &arena)
+          message.attributes = attributes(resource.sorted { $0.key < $1.key }, &arena)
         }
         message.scope_spans = arena.message(otlp__scope_spans__init) { message, arena in
           message.scope = arena.message(otlp__scope__init) { $0.name = $1.string("streamdiff") }
@@ -25,6 +25,21 @@ package enum OTLP {
   package static func rejectedSpans(in response: ByteBuffer) throws(WireError) -> Int {
     try ProtoCoding.decode(response, otlp__export_response__unpack) { message in
       max(0, Int(message.partial_success?.pointee.rejected_spans ?? 0))
+    }
+  }
+
+  /// The delay of the `RetryInfo` among the status details of a gRPC response. Malformed details count as absent.
+  package static func retryDelay(in trailers: Metadata) -> Duration? {
+    guard let details = trailers.binary("grpc-status-details-bin") else { return nil }
+    let info: [UInt8]? = try? ProtoCoding.decode(ByteBuffer(bytes: details), otlp__failure__unpack) {
+      message in
+      (0..<message.n_details).compactMap { message.details[$0]?.pointee }
+        .first { String(cString: $0.type_url).hasSuffix("/google.rpc.RetryInfo") }.map { [UInt8]($0.value) }
+    }
+    guard let info else { return nil }
+    return try? ProtoCoding.decode(ByteBuffer(bytes: info), otlp__retry_info__unpack) { message -> Duration in
+      guard let delay = message.retry_delay?.pointee else { return .zero }
+      return .seconds(UInt32(clamping: delay.seconds)) + .nanoseconds(max(0, delay.nanos))
     }
   }
 

@@ -51,6 +51,38 @@ import Testing
     #expect([tracer.exportedSpans, tracer.droppedSpans] == [2, 3])
   }
 
+  @Test("a batch that the exporter holds counts against the queue's limit")
+  func heldBatch() async throws {
+    let tracer = Tracer(try #require(try settings(["BSP_MAX_QUEUE_SIZE": "2"])), seed: 1) { 0 }
+    for name in ["a", "b"] { tracer.start(name, parent: nil).end() }
+    #expect(await tracer.nextBatch().count == 2)
+    tracer.start("c", parent: nil).end()
+    #expect(tracer.droppedSpans == 1)
+  }
+
+  @Test("the resource names the replica only if the process has exactly one")
+  func resource() throws {
+    let tracer = Tracer(try #require(try settings([:])), seed: 1) { 0 }
+    tracer.add(NodeID(7))
+    #expect(tracer.resource["streamdiff.node"] == .number(7))
+    tracer.add(NodeID(8))
+    #expect(tracer.resource["streamdiff.node"] == nil)
+  }
+
+  @Test(
+    "a retry waits as long as the collector asks, within the limit",
+    arguments: [
+      (503, "7", 0, 7), (429, "4000000000", 0, 300), (502, "soon", 0, 0), (504, "-1", 299, 0),
+      (503, "7", 300, nil), (400, "7", 0, nil), (500, "7", 0, nil),
+    ] as [(UInt, String, Int, Int64?)])
+  func retry(status: UInt, header: String, elapsed: Int, seconds: Int64?) {
+    var retry = ExportRetry()
+    var random = SplitMix64(seed: 1)
+    let failure = ExportFailure(httpStatus: status, retryAfter: header)
+    let pause = retry.pause(after: failure, elapsed: .seconds(elapsed), using: &random)
+    #expect(pause?.components.seconds == seconds)
+  }
+
   @Test(
     "only the general endpoint gets the path of traces",
     arguments: [

@@ -1,8 +1,24 @@
 import StreamDiffCore
+import StreamDiffWire
 
 extension EntryPoints {
-  /// The header that callers send, and the variables that operators set.
-  static let tracing = [traceparent, tracingVariables]
+  /// The header that callers send, the variables that operators set, and the details of a collector's refusal.
+  static let tracing = [traceparent, tracingVariables, retryInfo]
+
+  static let retryInfo = EntryPoint(
+    "otlp-retry-info", shape: .protobuf, dictionary: [[0x0a], [0x12], [0x1a], [0xff, 0xff, 0xff, 0xff]],
+    seeds: {
+      let type = Array("type.googleapis.com/google.rpc.RetryInfo".utf8)
+      let detail: [UInt8] = [0x0a, UInt8(type.count)] + type + [0x12, 4, 0x0a, 2, 0x08, 3]
+      return [[0x1a, UInt8(detail.count)] + detail, [0x08, 14]]
+    }
+  ) { input, seen in
+    var trailers = Metadata()
+    try trailers.add("grpc-status-details-bin", binary: Array(input))
+    guard let delay = OTLP.retryDelay(in: trailers) else { return seen.note("none") }
+    seen.note("\(delay == .zero)")
+    try require(delay >= .zero, "the delay is negative")
+  }
 
   static let traceparent = EntryPoint(
     "traceparent", shape: .lines, dictionary: ["-", "00", "ff"].map { Array($0.utf8) },

@@ -26,6 +26,10 @@ typedef struct Otlp__Attribute Otlp__Attribute;
 typedef struct Otlp__Value Otlp__Value;
 typedef struct Otlp__ExportResponse Otlp__ExportResponse;
 typedef struct Otlp__PartialSuccess Otlp__PartialSuccess;
+typedef struct Otlp__Failure Otlp__Failure;
+typedef struct Otlp__FailureDetail Otlp__FailureDetail;
+typedef struct Otlp__RetryInfo Otlp__RetryInfo;
+typedef struct Otlp__Delay Otlp__Delay;
 
 
 /* --- enums --- */
@@ -180,6 +184,61 @@ struct  Otlp__PartialSuccess
 #define OTLP__PARTIAL_SUCCESS__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&otlp__partial_success__descriptor) \
     , 0 }
+
+
+/*
+ * google.rpc.Status, which a gRPC collector may send in the trailer grpc-status-details-bin.
+ */
+struct  Otlp__Failure
+{
+  ProtobufCMessage base;
+  size_t n_details;
+  Otlp__FailureDetail **details;
+};
+#define OTLP__FAILURE__INIT \
+ { PROTOBUF_C_MESSAGE_INIT (&otlp__failure__descriptor) \
+    , 0,NULL }
+
+
+/*
+ * google.protobuf.Any
+ */
+struct  Otlp__FailureDetail
+{
+  ProtobufCMessage base;
+  char *type_url;
+  ProtobufCBinaryData value;
+};
+#define OTLP__FAILURE_DETAIL__INIT \
+ { PROTOBUF_C_MESSAGE_INIT (&otlp__failure_detail__descriptor) \
+    , (char *)protobuf_c_empty_string, {0,NULL} }
+
+
+/*
+ * google.rpc.RetryInfo
+ */
+struct  Otlp__RetryInfo
+{
+  ProtobufCMessage base;
+  Otlp__Delay *retry_delay;
+};
+#define OTLP__RETRY_INFO__INIT \
+ { PROTOBUF_C_MESSAGE_INIT (&otlp__retry_info__descriptor) \
+    , NULL }
+
+
+/*
+ * google.protobuf.Duration
+ */
+struct  Otlp__Delay
+{
+  ProtobufCMessage base;
+  int64_t seconds;
+  int32_t nanos;
+};
+#define OTLP__DELAY__INIT \
+ { PROTOBUF_C_MESSAGE_INIT (&otlp__delay__descriptor) \
+    , 0, 0 }
 
 
 /* Otlp__ExportRequest methods */
@@ -391,6 +450,82 @@ Otlp__PartialSuccess *
 void   otlp__partial_success__free_unpacked
                      (Otlp__PartialSuccess *message,
                       ProtobufCAllocator *allocator);
+/* Otlp__Failure methods */
+void   otlp__failure__init
+                     (Otlp__Failure         *message);
+size_t otlp__failure__get_packed_size
+                     (const Otlp__Failure   *message);
+size_t otlp__failure__pack
+                     (const Otlp__Failure   *message,
+                      uint8_t             *out);
+size_t otlp__failure__pack_to_buffer
+                     (const Otlp__Failure   *message,
+                      ProtobufCBuffer     *buffer);
+Otlp__Failure *
+       otlp__failure__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data);
+void   otlp__failure__free_unpacked
+                     (Otlp__Failure *message,
+                      ProtobufCAllocator *allocator);
+/* Otlp__FailureDetail methods */
+void   otlp__failure_detail__init
+                     (Otlp__FailureDetail         *message);
+size_t otlp__failure_detail__get_packed_size
+                     (const Otlp__FailureDetail   *message);
+size_t otlp__failure_detail__pack
+                     (const Otlp__FailureDetail   *message,
+                      uint8_t             *out);
+size_t otlp__failure_detail__pack_to_buffer
+                     (const Otlp__FailureDetail   *message,
+                      ProtobufCBuffer     *buffer);
+Otlp__FailureDetail *
+       otlp__failure_detail__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data);
+void   otlp__failure_detail__free_unpacked
+                     (Otlp__FailureDetail *message,
+                      ProtobufCAllocator *allocator);
+/* Otlp__RetryInfo methods */
+void   otlp__retry_info__init
+                     (Otlp__RetryInfo         *message);
+size_t otlp__retry_info__get_packed_size
+                     (const Otlp__RetryInfo   *message);
+size_t otlp__retry_info__pack
+                     (const Otlp__RetryInfo   *message,
+                      uint8_t             *out);
+size_t otlp__retry_info__pack_to_buffer
+                     (const Otlp__RetryInfo   *message,
+                      ProtobufCBuffer     *buffer);
+Otlp__RetryInfo *
+       otlp__retry_info__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data);
+void   otlp__retry_info__free_unpacked
+                     (Otlp__RetryInfo *message,
+                      ProtobufCAllocator *allocator);
+/* Otlp__Delay methods */
+void   otlp__delay__init
+                     (Otlp__Delay         *message);
+size_t otlp__delay__get_packed_size
+                     (const Otlp__Delay   *message);
+size_t otlp__delay__pack
+                     (const Otlp__Delay   *message,
+                      uint8_t             *out);
+size_t otlp__delay__pack_to_buffer
+                     (const Otlp__Delay   *message,
+                      ProtobufCBuffer     *buffer);
+Otlp__Delay *
+       otlp__delay__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data);
+void   otlp__delay__free_unpacked
+                     (Otlp__Delay *message,
+                      ProtobufCAllocator *allocator);
 /* --- per-message closures --- */
 
 typedef void (*Otlp__ExportRequest_Closure)
@@ -426,6 +561,18 @@ typedef void (*Otlp__ExportResponse_Closure)
 typedef void (*Otlp__PartialSuccess_Closure)
                  (const Otlp__PartialSuccess *message,
                   void *closure_data);
+typedef void (*Otlp__Failure_Closure)
+                 (const Otlp__Failure *message,
+                  void *closure_data);
+typedef void (*Otlp__FailureDetail_Closure)
+                 (const Otlp__FailureDetail *message,
+                  void *closure_data);
+typedef void (*Otlp__RetryInfo_Closure)
+                 (const Otlp__RetryInfo *message,
+                  void *closure_data);
+typedef void (*Otlp__Delay_Closure)
+                 (const Otlp__Delay *message,
+                  void *closure_data);
 
 /* --- services --- */
 
@@ -443,6 +590,10 @@ extern const ProtobufCMessageDescriptor otlp__attribute__descriptor;
 extern const ProtobufCMessageDescriptor otlp__value__descriptor;
 extern const ProtobufCMessageDescriptor otlp__export_response__descriptor;
 extern const ProtobufCMessageDescriptor otlp__partial_success__descriptor;
+extern const ProtobufCMessageDescriptor otlp__failure__descriptor;
+extern const ProtobufCMessageDescriptor otlp__failure_detail__descriptor;
+extern const ProtobufCMessageDescriptor otlp__retry_info__descriptor;
+extern const ProtobufCMessageDescriptor otlp__delay__descriptor;
 
 PROTOBUF_C__END_DECLS
 
