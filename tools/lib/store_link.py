@@ -4,6 +4,8 @@ import contextlib
 import socket
 import threading
 import time
+from collections import Counter
+from pathlib import Path
 
 
 class StoreLink:
@@ -14,6 +16,9 @@ class StoreLink:
         self.listener = socket.create_server(("127.0.0.1", 0))
         self.port: int = self.listener.getsockname()[1]
         self.is_cut = False
+        self.barred: set[int] = set()
+        # The number of connections that each barred process has tried.
+        self.refusals: Counter[int] = Counter()
         # Seconds for which each request is held back.
         self.delay = 0.0
         self.sockets: set[socket.socket] = set()
@@ -31,6 +36,12 @@ class StoreLink:
     def heal(self) -> None:
         self.is_cut = False
 
+    def bar(self, pids: set[int]) -> None:
+        """Ends all connections, and from now on those of these processes."""
+        self.barred = pids
+        self.cut()
+        self.heal()
+
     def close(self) -> None:
         self.cut()
         if self.trap:
@@ -46,7 +57,9 @@ class StoreLink:
     def _serve(self, client: socket.socket) -> None:
         with contextlib.suppress(OSError), client, socket.create_connection(("127.0.0.1", self.target)) as store:
             with self.lock:
-                if self.is_cut:
+                barred = [pid for pid in self.barred if _has_connected(pid, client)]
+                self.refusals.update(barred)
+                if self.is_cut or barred:
                     return
                 self.sockets |= {client, store}
             replies = threading.Thread(target=self._forward_replies, args=(store, client), daemon=True)
@@ -102,6 +115,18 @@ class Trap:
             return False
         self.caught.set()
         return True
+
+
+def _has_connected(pid: int, accepted: socket.socket) -> bool:
+    """Whether the process holds the other end of a loopback connection."""
+    ports = [f"{address[1]:04X}" for address in (accepted.getpeername(), accepted.getsockname())]
+    rows = [line.split() for line in Path("/proc/net/tcp").read_text().splitlines()[1:]]
+    sockets = {f"socket:[{row[9]}]" for row in rows if [row[1][-4:], row[2][-4:]] == ports}
+    for descriptor in Path(f"/proc/{pid}/fd").iterdir():
+        with contextlib.suppress(FileNotFoundError):
+            if str(descriptor.readlink()) in sockets:
+                return True
+    return False
 
 
 def _shut(connection: socket.socket) -> None:

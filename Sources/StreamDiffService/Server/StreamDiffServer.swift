@@ -292,7 +292,7 @@ public final class StreamDiffServer: Sendable {
       version: configuration.version, sources: statusSources, lagClock: LagClock(replica)
     ) { [weak self] in self?.address.description ?? "" }
     monitoring.follow(group)
-    let migrationHost = migrations.host(for: replica, pool: pool, sessions: registry)
+    let migrationHost = migrations.host(for: replica, pool: pool, sessions: registry, zones: zones)
     let keyValue = KeyValueService(
       replica: replica, pool: pool, counters: counters, governor: governor, forwarding: forwarding,
       followerReads: followerReads, migrations: MigrationRouter(migrationHost), snapshots: snapshots)
