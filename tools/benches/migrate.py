@@ -103,7 +103,8 @@ def await_outcome(group: Group, primary: Redis, writers: Writers) -> bool:
     def has_resumed() -> bool:
         return any(primary.get(key) for key in list(writers.acknowledged)[earlier:][-1:])
 
-    return bool(status_when(group, lambda status: status["phase"] == "suspended" or has_resumed())["phase"] == "suspended")
+    phase: str = status_when(group, lambda status: status["phase"] == "suspended" or has_resumed())["phase"]
+    return phase == "suspended"
 
 
 def failovers(work: Path, options: argparse.Namespace) -> None:

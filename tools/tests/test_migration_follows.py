@@ -1,4 +1,4 @@
-"""A migration follows its store: new addresses, Sentinel, a cluster's nodes, etcd's members, and a leader's handover."""
+"""A migration follows its store: new addresses, Sentinel, a cluster's nodes, etcd's members, and handovers."""
 
 import signal
 

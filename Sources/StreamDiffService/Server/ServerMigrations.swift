@@ -18,7 +18,7 @@ final class ServerMigrations: Sendable {
     StoreIndex.removeAll(in: MigrationEnvironment.scratchDirectory(of: configuration.replica))
   }
 
-  func host(for replica: Replica, pool: ReadPool, sessions: SyncRegistry, zones: ZoneMonitor? = nil)
+  func host(for replica: Replica, pool: ReadPool, sessions: SyncRegistry, zones: ZoneMonitor?)
     -> MigrationHost
   {
     let host = MigrationHost(

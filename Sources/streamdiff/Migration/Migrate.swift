@@ -22,10 +22,10 @@ struct Migrate: AsyncParsableCommand {
 
   struct Start: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
-      abstract: "Begin to copy, or resume a suspended migration.",
+      abstract: "Begin to copy, resume a suspended migration, or change its store's address.",
       discussion: """
-        STORE is etcd://HOST:PORT[,…] or redis://HOST:PORT[,…], as every member reaches it. Passwords and certificates \
-        come from `serve --store-credentials`. The destination must be empty.
+        STORE is etcd://HOST:PORT[,…], redis://HOST:PORT[,…] or redis+sentinel://HOST:PORT[,…]/SERVICE, as every member \
+        reaches it. Passwords and certificates come from `serve --store-credentials`. The destination must be empty.
 
         Examples:
           streamdiff migrate start --from etcd://127.0.0.1:2379 --prefix /app/ --skip /app/locks/

@@ -1,6 +1,16 @@
 import StreamDiffStores
 
 extension EntryPoints {
+  /// The control record with the nodes of a Redis Cluster.
+  static let clusterNodes = EntryPoint(
+    "cluster-nodes", shape: .lines, dictionary: [" ", ":", "[", "]"].map { Array($0.utf8) },
+    seeds: { [Array("07c3 10.0.0.1:6379\n67ed [::1]:7000\n".utf8)] }
+  ) { input, seen in
+    let nodes = ClusterNodes(decoding: input)
+    seen.note(count: nodes.addresses.count)
+    try require(ClusterNodes(decoding: nodes.encode()) == nodes, "the nodes are not read back")
+  }
+
   /// The file of `--store-credentials`, and the store addresses in it.
   static let storeCredentials = EntryPoint(
     "store-credentials", shape: .lines,
