@@ -28,14 +28,18 @@ package struct WriteLedger: Sendable {
 
   private var entries: [Write: Entry] = [:]
   private var round = 0
+  /// The number of keys with a remembered deletion.
+  package private(set) var deletions = 0
 
   package init() {}
 
   package var isEmpty: Bool { entries.isEmpty }
+  package var isFull: Bool { entries.count >= Self.capacity }
   package func contains(_ write: Write) -> Bool { entries[write] != nil }
 
   package mutating func begin(_ write: Write) {
-    guard entries.count < Self.capacity || contains(write) else { return }
+    guard !isFull || contains(write) else { return }
+    if case .delete = write, !contains(write) { deletions += 1 }
     entries[write, default: Entry()].inFlight += 1
   }
 
@@ -49,5 +53,6 @@ package struct WriteLedger: Sendable {
   /// Forgets the writes that ended before `beginBarrier`. Call it once the feed is read up to that barrier.
   package mutating func endBarrier() {
     entries = entries.filter { $0.value.inFlight > 0 || $0.value.endedInRound == round }
+    deletions = entries.keys.count { if case .delete = $0 { true } else { false } }
   }
 }

@@ -6,6 +6,8 @@ package struct SnapshotRetention: Sendable {
     package var pinned: [UInt64: UInt64]
     package var deletedBytes: UInt64 = 0
     package var isLeased = false
+    /// A migration keeps it as the way back from deletions. Only the budget and a shortage of disk space release it.
+    package var isHeld = false
 
     package init(index: LogIndex, pinned: [UInt64: UInt64]) {
       self.index = index
@@ -45,14 +47,15 @@ package struct SnapshotRetention: Sendable {
   /// The next snapshot to release. A lease protects one from everything but a shortage of disk space.
   /// - Parameter candidates: the oldest first.
   package func next(of candidates: [Candidate]) -> (index: LogIndex, reason: Reason)? {
-    let idle = candidates.filter { !$0.isLeased }
+    let rotating = candidates.filter { !$0.isHeld }
+    let idle = (rotating + candidates.filter(\.isHeld)).filter { !$0.isLeased }
     if headroom < margin, let oldest = idle.first ?? candidates.first(where: { !$0.pinned.isEmpty }) {
       return (oldest.index, .diskSpace)
     }
-    if let surplus = candidates.dropLast(keep).first(where: { !$0.isLeased }) {
+    if let surplus = rotating.dropLast(keep).first(where: { !$0.isLeased }) {
       return (surplus.index, .count)
     }
-    for candidate in idle where !keepsDeletedData {
+    for candidate in idle where !keepsDeletedData && !candidate.isHeld {
       let pinned = candidate.pinned.values.reduce(0, +)
       if pinned > 0, candidate.deletedBytes >= max(Self.negligibleBytes, pinned / 2) {
         return (candidate.index, .deletedData)

@@ -26,8 +26,14 @@ struct MigrationService: Sendable {
         ]))
     }
     add("Start") {
-      try await MigrationStart(host: host, keyspace: $0.keyspace, request: $0.request, snapshot: snapshot)
-        .run()
+      var status = try await MigrationStart(
+        host: host, keyspace: $0.keyspace, request: $0.request, snapshot: snapshot
+      )
+      .run()
+      if !status.id.isEmpty {
+        status.notes += try await StaleCopies(keyspace: $0.keyspace, status: status).notes()
+      }
+      return status
     }
     add("Status", isExclusive: false) { try await $0.status() }
     add("Cutover") { try await $0.cutover() }
@@ -43,7 +49,8 @@ struct MigrationService: Sendable {
     if let fault = request.limits.fault { throw GRPCStatus(.invalidArgument, fault) }
     try await host.environment.replica.waitForLeader()
     try await host.environment.replica.waitUntilCurrent()
-    let control = MigrationControl(host: host, keyspace: host[name], request: request)
+    let control = MigrationControl(
+      host: host, keyspace: host[name], request: request, snapshots: snapshots.keeper)
     do {
       return try await isExclusive ? host.exclusively(name) { try await body(control) } : body(control)
     } catch let error as StoreError {

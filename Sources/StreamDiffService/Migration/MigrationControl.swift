@@ -9,6 +9,7 @@ struct MigrationControl {
   let host: MigrationHost
   let keyspace: MigratingKeyspace
   let request: MigrationRequest
+  let snapshots: SnapshotKeeper
 
   private var progress: MigrationProgress? { host.coordinator(of: keyspace.name)?.progress }
 
@@ -21,6 +22,7 @@ struct MigrationControl {
       status.notes.append("Keyspace \(strays.name) keeps the strays. Review them, then drop it.")
     }
     if record.phase == .suspended {
+      status.notes += try await keyspace.notesOnDeletions(record, snapshots)
       status.notes.append(
         record.owner == .store
           ? "Repeat `streamdiff migrate start` to follow the store again, or keep the group's copy with `streamdiff migrate rollback --accept-loss`."
@@ -89,7 +91,7 @@ struct MigrationControl {
     status.phase = .finished
     status.problem = nil
     status.gates = []
-    status.notes = []
+    status.notes = try await StaleCopies(keyspace: keyspace, status: status).notes()
     try await host.paused(keyspace.name) {
       let epoch = try await keyspace.commit(.claim, epoch: runningRecord().epoch)
       if let obstacle = try keyspace.existingRecord().obstacleToFinish(checked: record) {
@@ -100,6 +102,10 @@ struct MigrationControl {
         status.notes.append(
           "The store may still have keys that contain '!streamdiff-migration/' and the id \(record.id).")
       }
+    }
+    let journal = MigrationJournal(of: keyspace, record)
+    do { try await journal.remove(using: host.environment.pool) } catch {
+      status.notes.append("Keyspace \(journal.name) is no longer needed: drop it.")
     }
     if record.owner == .store {
       status.notes.append("`streamdiff drop \(keyspace.name)` removes the group's copy.")

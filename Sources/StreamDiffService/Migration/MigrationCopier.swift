@@ -21,7 +21,8 @@ final class MigrationCopier {
   let progress: MigrationProgress
   private let index: StoreIndex
   private let feed: any StoreFeed
-  private var deletionGuard = MassDeletionGuard()
+  private let deletions: DeletionWatch
+  private let strays: StrayCollector
   /// The group as it was when the first pass began.
   private var baseline: StateView?
   /// The applied index at the last comparison; `nil` if the index has changed since.
@@ -35,7 +36,10 @@ final class MigrationCopier {
   init(
     _ keyspace: MigratingKeyspace, _ link: StoreLink, _ progress: MigrationProgress, index: StoreIndex,
     feed: any StoreFeed
-  ) {
+  ) throws {
+    let record = try link.check()
+    deletions = try DeletionWatch(keyspace, record, ledger: progress.ledger)
+    strays = try StrayCollector(keyspace, record, progress, index: index)
     self.keyspace = keyspace
     self.link = link
     self.progress = progress
@@ -50,14 +54,17 @@ final class MigrationCopier {
       if !index.isComplete { baseline = try keyspace.replica.view() }
       try await readAll { try await readFeed(feed.pending) }
       baseline = nil
+      if try link.check().owner == .group { try await strays.endPass(over: store) }
       try await synchronize(toBarrier: true)
     }
     progress.report { $0.beganFollowing(now: now) }
     while true {
       try await advance()
       try await synchronize(toBarrier: false)
+      try await deletions.tidy()
       if let side = progress.current.wantedOwner {
         try await changeOwner(to: side)
+        if keyspace.record?.owner == .group { try await strays.announce([]) }
         progress.report { $0.ownerRequestAnswered() }
       }
       if feed.pending < Self.batchKeys { try await Task.sleep(for: Self.period) }
@@ -150,7 +157,9 @@ final class MigrationCopier {
       progress.report { $0.sawDirectWrites(direct.count, now: now) }
     }
     // Saved first: a value can be overwritten as soon as the index has it.
-    if owner == .group { try await saveStrays(direct.filter(\.isSupported)) }
+    if owner == .group {
+      try await saveStrays(direct.filter(\.isSupported), areFromFeed: areFromFeed)
+    }
     try index.adopt(observations)
     progress.count(.skipped, changes.count { !$0.isSupported })
     progress.report { $0.indexed(entries: index.count) }
@@ -185,13 +194,9 @@ final class MigrationCopier {
     }
   }
 
-  private func saveStrays(_ direct: [StoreIndex.Observation]) async throws {
-    let strays = try baseline.map { try differing(direct, from: $0) } ?? direct
-    guard !strays.isEmpty else { return }
-    progress.report { $0.sawStrays() }
-    try await StrayKeyspace(of: keyspace).save(
-      strays.map { ($0.new == nil ? .delete : baseline == nil ? .put : .uncertain, $0.record) })
-    progress.count(.stray, strays.count)
+  private func saveStrays(_ direct: [StoreIndex.Observation], areFromFeed: Bool) async throws {
+    guard let baseline else { return try await strays.save(direct) }
+    try await strays.suspect(differing(direct, from: baseline), areFromFeed: areFromFeed)
   }
 
   // MARK: Rounds
@@ -215,7 +220,9 @@ final class MigrationCopier {
     let record = try link.check()
     var group = try await keyspace.content()
     compared = group.index
-    if record.owner == .store, !record.acceptsLoss { try await checkDeletions(from: group) }
+    if record.owner == .store, !record.acceptsLoss {
+      try await deletions.check(group, against: index, over: link)
+    }
     var pages = try DifferencePages(group, index)
     var outside: [[UInt8]] = []
     var hasCopied = false
@@ -240,19 +247,6 @@ final class MigrationCopier {
     }
     if hasCopied, record.owner == .store { group = try await keyspace.content() }
     try publish(group, outside: outside)
-  }
-
-  private func checkDeletions(from group: ReplicaContent) async throws {
-    var pages = try DifferencePages(group, index)
-    var count = 0
-    while let page = try pages.next() {
-      count += page.count { $0.store == nil && store.scope.contains($0.key) }
-    }
-    // A store that has lost or evicted the keys is reported as such.
-    if count > 0 { try await link.prover.check() }
-    guard count == 0 || deletionGuard.allows(deleting: count, leaving: index.count, now: now) else {
-      throw MigrationRecord.Suspension.massDeletion
-    }
   }
 
   private func publish(_ group: ReplicaContent, outside: [[UInt8]]) throws {
@@ -291,6 +285,7 @@ final class MigrationCopier {
     try group.readValues(of: puts.map { differences[$0].key }) { position, value in
       operations[puts[position]].change = .put(value: value.withUnsafeBytes { Array($0) })
     }
+    try await strays.announce(differences)
     let outcomes: [StoreOutcome]
     do { outcomes = try await progress.ledger.noting(operations) { try await store.write(operations) } } catch
     {

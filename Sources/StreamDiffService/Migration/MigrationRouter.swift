@@ -178,9 +178,11 @@ final class MigrationRouter: Sendable {
           ? nil : (applied.index, applied.outcome)
       } store: { link, progress in
         if let record = record(of: batch.keyspace) { try Self.check(operation.key, record) }
-        do { return try await link.forward(operation, receipt: receipt, ledger: progress.ledger) } catch let
-          error as WriteInDoubt
-        {
+        do {
+          return try await host[batch.keyspace].forwarding(operation, progress) {
+            try await link.forward(operation, receipt: receipt, ledger: progress.ledger)
+          }
+        } catch let error as WriteInDoubt {
           doubt = error
           if receipt == nil { throw error }
           return nil

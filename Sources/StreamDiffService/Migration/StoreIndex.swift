@@ -19,6 +19,15 @@ final class StoreIndex {
     var isSupported: Bool { if case .unsupported = record.content { false } else { true } }
   }
 
+  /// The comparison of the first pass with what the previous leader knew of the store.
+  struct Audit {
+    let recorded: StoreFingerprint
+    var found: StoreFingerprint
+    /// Keys whose values differ from the group's, and are not saved yet.
+    var suspects: [[UInt8]] = []
+    var suspectBytes = 0
+  }
+
   /// Removes the files when it is released, which is after the database that is declared before it.
   private final class Directory {
     let path: String
@@ -36,6 +45,9 @@ final class StoreIndex {
   private(set) var count = 0
   /// The group's keys under skipped prefixes.
   private(set) var leftOut = 0
+  private(set) var fingerprint = StoreFingerprint()
+  /// Set before the first pass, and cleared when its suspects are saved.
+  var audit: Audit?
 
   init(in parent: String) throws {
     try? PosixFileSystem().createDirectory(parent)
@@ -65,8 +77,12 @@ final class StoreIndex {
   func adopt(_ observations: [Observation]) throws {
     try scratch.update(observations.map { ($0.record.key, $0.old, $0.new) }, pass: pass)
     for observation in observations {
-      if case .value = observation.old { count -= 1 }
+      let old: Digest? = if case .value(let digest, _) = observation.old { digest } else { nil }
+      if old != nil { count -= 1 }
       if observation.digest != nil { count += 1 }
+      guard old != observation.digest else { continue }
+      fingerprint.replace(old, with: observation.digest, for: observation.record.key)
+      audit?.found.replace(old, with: observation.digest, for: observation.record.key)
     }
   }
 

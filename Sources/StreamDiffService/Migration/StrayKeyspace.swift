@@ -17,19 +17,13 @@ struct StrayKeyspace: Sendable {
   private let replica: Replica
 
   init(of keyspace: MigratingKeyspace) {
-    let suffix = ".strays"
-    guard
-      let name = KeyspaceName(
-        String(keyspace.name.description.prefix(KeyspaceName.maximumBytes - suffix.count)) + suffix)
-    else { preconditionFailure("\(keyspace.name) has no valid keyspace for strays") }
-    self.name = name
+    name = keyspace.name.appending(".strays")
     replica = keyspace.replica
   }
 
   func save(_ strays: [(kind: Kind, record: StoreRecord)]) async throws {
     let operations = strays.map { kind, record in
-      let key = Array("\(kind.rawValue)/".utf8) + record.key
-      return Operation(key: Array(key.prefix(Limits.keyBytes)), change: .put(value: record.value ?? []))
+      Operation(key: Self.key(of: record, kind), change: .put(value: record.value ?? []))
     }
     for part in try operations.logEntries() {
       let applied = try await replica.propose(
@@ -38,6 +32,17 @@ struct StrayKeyspace: Sendable {
         throw GRPCStatus(.failedPrecondition, "direct writes to the store cannot be saved: \(refusal)")
       }
     }
+  }
+
+  /// Whether this value is saved already. Blocks.
+  func holds(_ stray: StoreRecord, as kind: Kind) throws -> Bool {
+    let view = try replica.view()
+    return try view.keyspace(named: name).flatMap { try view.get(Self.key(of: stray, kind), in: $0) }
+      == stray.value
+  }
+
+  private static func key(of stray: StoreRecord, _ kind: Kind) -> [UInt8] {
+    Array((Array("\(kind.rawValue)/".utf8) + stray.key).prefix(Limits.keyBytes))
   }
 
   /// Blocks.

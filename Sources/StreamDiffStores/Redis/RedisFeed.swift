@@ -1,20 +1,34 @@
 import StreamDiffSync
+import Synchronization
 
 /// Follows each primary with client tracking in broadcast mode, which needs no change to the server's configuration.
 struct RedisFeed: StoreFeed {
   static let channel = "__redis__:invalidate"
 
+  /// Set when a primary reports a flush, which it does for every database and without saying which.
+  private final class FlushNotice: Sendable {
+    let isPending = Atomic(false)
+  }
+
   private let reader: RedisReader
   private let queue: ChangeQueue
   private let map: SlotMap
   private let connections: [RedisConnection]
+  private let flush: FlushNotice
+  /// The replication ids of the primaries when the feed began.
+  private let histories: [String?]
 
   init(_ reader: RedisReader) async throws {
     let queue = ChangeQueue()
     self.reader = reader
+    let flush = FlushNotice()
     self.queue = queue
+    self.flush = flush
     map = try await reader.session.router.freshMap()
-    connections = try await map.primaries.concurrentMap { try await Self.subscribe(to: $0, reader, queue) }
+    histories = try await Self.histories(of: map, reader)
+    connections = try await map.primaries.concurrentMap {
+      try await Self.subscribe(to: $0, reader, queue, flush)
+    }
     try await reader.session.checkGuard()
   }
 
@@ -24,7 +38,9 @@ struct RedisFeed: StoreFeed {
   func wait(atMost timeout: Duration) async { await queue.wait(atMost: timeout) }
 
   func take(atMost limit: Int) async throws -> [StoreRecord] {
-    try await queue.take(atMost: limit) { try await reader.readSome($0) }
+    let records = try await queue.take(atMost: limit) { try await reader.readSome($0) }
+    try await checkFlush()
+    return records
   }
 
   func barrier() async throws -> Int {
@@ -37,6 +53,7 @@ struct RedisFeed: StoreFeed {
     if try await reader.session.router.freshMap() != map {
       queue.fail(StoreError(.gap, "slots of \(reader.session.address) have moved"))
     }
+    try await checkFlush()
     // Tracking does not report SWAPDB.
     try await reader.session.checkGuard()
     try queue.check()
@@ -48,14 +65,31 @@ struct RedisFeed: StoreFeed {
     for connection in connections { connection.close() }
   }
 
-  private static func subscribe(to primary: ServerAddress, _ reader: RedisReader, _ queue: ChangeQueue)
-    async throws -> RedisConnection
-  {
+  /// A flush of database 0 removes a guard key. A full resynchronization, which is reported like a flush, may bring the guard
+  /// back, but it changes the replication id. Any other flush was of another database, and leaves no gap.
+  private func checkFlush() async throws {
+    guard flush.isPending.exchange(false, ordering: .acquiringAndReleasing) else { return }
+    try await reader.session.checkGuard()
+    guard try await Self.histories(of: map, reader) == histories else {
+      throw StoreError(.gap, "a primary of \(reader.session.address) has loaded other data")
+    }
+  }
+
+  private static func histories(of map: SlotMap, _ reader: RedisReader) async throws -> [String?] {
+    try await map.primaries.concurrentMap {
+      try await reader.session.router.connection(to: $0).call(RedisCommand("INFO", "replication"))
+        .info("master_replid").map { String($0) }
+    }
+  }
+
+  private static func subscribe(
+    to primary: ServerAddress, _ reader: RedisReader, _ queue: ChangeQueue, _ flush: FlushNotice
+  ) async throws -> RedisConnection {
     let scope = reader.scope
     let connection = try await reader.session.router.exclusiveConnection(to: primary) { message in
       switch message {
       case .success(.array(let keys)): queue.add(keys.compactMap(\.bytes).filter(scope.contains))
-      case .success: queue.fail(StoreError(.gap, "a database of \(primary) was flushed"))
+      case .success: flush.isPending.store(true, ordering: .releasing)
       case .failure(let error): queue.fail(StoreError(.gap, "the change feed ended: \(error)"))
       }
     }

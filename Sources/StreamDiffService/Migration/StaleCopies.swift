@@ -1,0 +1,72 @@
+import StreamDiffCore
+import StreamDiffReplica
+import StreamDiffStorage
+import StreamDiffStores
+
+/// Finds the copies of keys that a migration has copied and now skips. It removes none, since a copy may be the only one.
+struct StaleCopies {
+  let keyspace: MigratingKeyspace
+  let status: MigrationStatus
+
+  /// The notes for `start` and `finish`.
+  func notes() async throws -> [String] {
+    let plan = status.plan
+    let (underSkip, unsupported) = try await keyspace.environment.pool.run { try keysOfGroup() }
+    var inGroup = status.owner == .store ? unsupported : []
+    var notes: [String] = []
+    if plan.origin == .store {
+      // The keyspace was empty at the start, so these keys were once part of the migration.
+      inGroup += underSkip.joined()
+    } else if !underSkip.isEmpty {
+      do {
+        notes += Self.note("The store", try await keysOfStore(among: Array(underSkip.joined())))
+      } catch let error as StoreError {
+        notes.append(
+          "The store may keep stale copies of the keys under --skip, and cannot be read: \(error).")
+      }
+    }
+    return Self.note("Keyspace \(keyspace.name)", inGroup) + notes
+  }
+
+  /// Blocks.
+  /// - Returns: the first keys under each skipped prefix, and those that the store now holds in a form that is not copied.
+  private func keysOfGroup() throws -> (underSkip: [[[UInt8]]], unsupported: [[UInt8]]) {
+    let view = try keyspace.replica.view()
+    guard let record = view.keyspace(named: keyspace.name) else { return ([], []) }
+    let plan = status.plan
+    let underSkip = try plan.skipped.filter { $0.starts(with: plan.prefix) }.map {
+      try view.digests(
+        in: record, ranges: [($0, StoreScope(prefix: $0).end)], limit: MigrationStatus.listLimit + 1
+      )
+      .map(\.key)
+    }
+    let listed = status.skipped.map(\.key).filter { plan.contains($0) }.sorted(by: KeyOrder.precedes)
+    let unsupported = try view.digests(in: record, ranges: listed.map { ($0, $0 + [0]) }).map(\.key)
+    return (underSkip.filter { !$0.isEmpty }, unsupported)
+  }
+
+  private func keysOfStore(among keys: [[UInt8]]) async throws -> [[UInt8]] {
+    // A clone must not touch the store.
+    guard keyspace.record?.suspension != .clone else { return [] }
+    return try await keyspace.environment.withStore(status.plan) { store in
+      var found: [[UInt8]] = []
+      var rest = keys[...]
+      while !rest.isEmpty, found.count <= MigrationStatus.listLimit {
+        found += try await store.read(Array(rest.prefix(16))).filter { $0.content != .absent }.map(\.key)
+        rest = rest.dropFirst(16)
+      }
+      return found
+    }
+  }
+
+  private static func note(_ holder: String, _ keys: [[UInt8]]) -> [String] {
+    let keys = Set(keys).sorted(by: KeyOrder.precedes)
+    guard !keys.isEmpty else { return [] }
+    let list = keys.prefix(MigrationStatus.listLimit).map { printable($0.prefix(200)) }.joined(
+      separator: ", ")
+    return [
+      "\(holder) keeps stale copies of skipped keys, which the migration neither updates nor removes: \(list)"
+        + (keys.count > MigrationStatus.listLimit ? ", and more" : "")
+    ]
+  }
+}
