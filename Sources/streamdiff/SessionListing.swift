@@ -33,8 +33,8 @@ enum SessionListing {
     ]
   }
 
-  /// Formats a time in milliseconds; zero means unknown.
+  /// Zero means unknown.
   private static func time(_ time: Duration) -> String {
-    time > .zero ? "\(fixed(time.seconds * 1000, digits: 1)) ms" : "-"
+    time > .zero ? readable(seconds: time.seconds) : "-"
   }
 }

@@ -70,8 +70,14 @@ struct Status: AsyncParsableCommand {
         + "applied \(status.applied)\(status.isSyncing ? ", syncing" : "")",
       "version  \(status.version)",
     ]
-    if let readOnly = status.readOnly { lines.append(readOnly) }
-    if let alarm = status.alarm { lines.append("alarm    \(alarm)") }
+    if let readOnly = status.readOnly, status.alarms?.contains(where: { $0.problem == readOnly }) != true {
+      lines.append(readOnly)
+    }
+    if let alarms = status.alarms {
+      lines += alarms.flatMap { $0.lines() }
+    } else if let alarm = status.alarm {
+      lines.append("alarm    \(alarm)")
+    }
     for keyspace in status.keyspaces {
       if let damage = keyspace.damage {
         lines.append(
@@ -85,11 +91,16 @@ struct Status: AsyncParsableCommand {
     for member in status.members {
       var parts = [member.address, member.state.isEmpty ? "known to the leader alone" : member.state]
       if member.role == "learner" { parts.insert("learner", at: 1) }
-      if member.state == "silent" { parts[parts.count - 1] += " for \(Int(member.contact.seconds)) s" }
+      if member.state == "silent" {
+        parts[parts.count - 1] +=
+          member.hasProgress
+          ? " for \(readable(seconds: member.contact.seconds))" : " since this server started"
+      }
       if member.isUnreachable, member.state != "silent" { parts.append("unreachable") }
       // Only the leader knows how long the log is.
       if status.role == "leader" {
-        parts += ["match \(member.match)", "lag \(member.knownLag?.description ?? "unknown")"]
+        if member.hasProgress { parts.append("match \(member.match)") }
+        parts.append("lag \(member.knownLag?.description ?? "unknown")")
       }
       lines.append("member \(member.nodeID)   \(parts.joined(separator: ", "))")
     }
@@ -145,11 +156,14 @@ extension StatusRow.Field {
   }
 
   fileprivate var text: String {
-    let unit = name.hasSuffix("_seconds") ? " s" : ""
+    let isTime = name.hasSuffix("_seconds")
     return switch value {
     case .text(let text): text
-    case .integer(let integer): name.hasSuffix("_bytes") ? readable(bytes: integer) : "\(integer)\(unit)"
-    case .number(let number): fixed(number, digits: 1) + unit
+    case .integer(let integer) where isTime: readable(seconds: Double(integer))
+    case .integer(let integer): name.hasSuffix("_bytes") ? readable(bytes: integer) : "\(integer)"
+    case .number(let number) where isTime: readable(seconds: number)
+    case .number(let share) where name == "loss": "\(fixed(share * 100, digits: 2)) %"
+    case .number(let number): fixed(number, digits: 2)
     case .flag(let flag): flag ? "yes" : "no"
     case .unknown: "unknown"
     }

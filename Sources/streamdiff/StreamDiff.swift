@@ -37,7 +37,7 @@ struct StreamDiff: AsyncParsableCommand {
     subcommands: [
       Serve.self, Push.self, Pull.self, MirrorCommand.self, Verify.self, Get.self, Put.self, Delete.self,
       Scan.self, Watch.self,
-      Status.self,
+      Status.self, Health.self,
       Snapshot.self, Drop.self, Compact.self, Tune.self, Member.self, TransferLeader.self, Check.self,
       Certs.self, Migrate.self,
     ])

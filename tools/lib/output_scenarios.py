@@ -212,6 +212,8 @@ def _members(outputs: Outputs, group: Group, work: Path) -> None:
     outputs.poll("status", group.leader(), _is_measured)
     outputs.scrape(group.leader(), "member_rtt_seconds")
     outputs.run("member list", server=group)
+    wait_until(lambda: run("health", server=group, codes=None).returncode == 0, 60, "a healthy group", pause=0.1)
+    outputs.add("health", json.loads(run("health", "--json", server=group, codes=(0, 1)).stdout))
     wait_for_success(group, "transfer-leader", 1)
     outputs.run("transfer-leader", 1, server=group)
     wait_for_success(group, "verify", "--group")

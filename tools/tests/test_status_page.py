@@ -53,6 +53,14 @@ def slow_push(group, source):
             push.kill()
 
 
+def assert_fits_a_phone(page):
+    """Nothing reaches beyond 390 px, not even inside a box that scrolls."""
+    page.set_viewport_size({"width": 390, "height": 844})
+    wider = "all => all.filter(each => each.getBoundingClientRect().right > 390).map(each => each.outerHTML)"
+    assert page.eval_on_selector_all("body *", wider) == []
+    assert page.evaluate("document.documentElement.scrollWidth") == 390
+
+
 def test_group_with_a_member_down_and_a_transfer(browser, tmp_path):
     # A starting browser must not cause an election.
     with Group(tmp_path, arguments=[*HTTP_FLAGS, "--election", "2s"]) as group:
@@ -75,6 +83,8 @@ def test_group_with_a_member_down_and_a_transfer(browser, tmp_path):
                 expect(transfer.locator("figure b")).to_have_text([re.compile(each) for each in values])
                 for line in transfer.locator("polyline").all():
                     expect(line).to_have_attribute("points", re.compile(r"^[\d.,]+( [\d.,]+)+$"))
+                expect(transfer).to_contain_text("The rate-max setting limits the speed.")
+                assert_fits_a_phone(page)
             assert problems == []
         with opened(browser, follower) as (page, problems):
             expect(page.locator("#members tr", has_text=leader.address).locator(".unknown").first).to_have_text(
@@ -113,4 +123,5 @@ def test_alarms_and_tables_of_features_stay_text(browser, tmp_path):
             page.route("**/api/status", lambda route: route.fulfill(json=status))
             expect(page.locator("#jobs td")).to_have_text([MARKUP, "1.5 min", "unknown"])
             assert page.locator("img").count() == 0
+            assert_fits_a_phone(page)
             assert problems == []

@@ -8,7 +8,9 @@ package struct PrometheusText {
     for family in report.families {
       let metric = family.metric
       let needsSuffix = metric.kind == .counter && !metric.name.hasSuffix("_total")
-      let name = "streamdiff_\(metric.name)\(needsSuffix ? "_total" : "")"
+      // Generic dashboards and alerts expect the standard names of the process metrics.
+      let prefix = metric.name.hasPrefix("process_") ? "" : "streamdiff_"
+      let name = "\(prefix)\(metric.name)\(needsSuffix ? "_total" : "")"
       text +=
         "# HELP \(name) \(Self.escaped(metric.help, isQuoted: false))\n# TYPE \(name) \(metric.kind.rawValue)\n"
       for series in family.series {

@@ -22,8 +22,9 @@ struct HTTPEndpoints: Sendable {
     case "/livez", "/healthz": return HTTPResponse(200, "ok\n")
     case "/readyz": return isReady() ? HTTPResponse(200, "ok\n") : HTTPResponse(503, "not ready\n")
     case "/metrics" where rights.allows(Permission(.reader)):
-      return HTTPResponse(
-        200, PrometheusText(await snapshot(for: rights).report).text, type: PrometheusText.contentType)
+      var report = await snapshot(for: rights).report
+      ProcessMetrics.report(to: &report)
+      return HTTPResponse(200, PrometheusText(report).text, type: PrometheusText.contentType)
     case "/api/status" where isReader:
       return HTTPResponse(
         200, ServerStatus(await snapshot(for: rights).response).json.text + "\n", type: "application/json")

@@ -108,5 +108,21 @@ enum StatusPage {
     figure svg { display: block; width: 100%; height: 36px; margin-top: 4px; border-bottom: 1px solid var(--line); }
     polyline { fill: none; stroke: var(--accent); stroke-width: 1.5; stroke-linejoin: round; vector-effect: non-scaling-stroke; }
     polygon { fill: var(--accent); opacity: .1; }
+
+    @media (max-width: 720px) {
+      body { padding: 0 10px 10px; }
+      header span { order: 1; flex-basis: 100%; overflow-wrap: anywhere; }
+      h1, h2, .row, #overview figure { padding-inline: 12px; }
+      .charts { grid-template-columns: 1fr 1fr; column-gap: 16px; }
+      table, tr { display: block; }
+      tr { padding: 8px 12px; border-top: 1px solid var(--line); }
+      tr.headings { display: none; }
+      td {
+        display: flex; justify-content: space-between; align-items: baseline; gap: 16px; padding: 2px 0; border: 0;
+        text-align: right; white-space: normal; overflow-wrap: anywhere;
+      }
+      td::before { content: attr(data-label); flex: none; color: var(--muted); font-size: 12px; }
+      .prose { min-width: 0; }
+    }
     """
 }

@@ -63,9 +63,15 @@ extension StatusPage {
     }
 
     function table(headings, rows) {
-      const row = (tag, cells) => element("tr", cells.map(cell => element(tag, cell)));
-      const body = rows.slice(0, MAX_ROWS).map(cells => row("td", cells));
-      return element("div.scroll", element("table", row("th", headings), body), overflow(rows, MAX_ROWS));
+      // A narrow screen hides the headings, and shows each cell's label beside its value.
+      const labelled = (cell, column) => {
+        const node = element("td", cell);
+        node.dataset.label = headings[column];
+        return node;
+      };
+      const head = element("tr.headings", headings.map(each => element("th", each)));
+      const body = rows.slice(0, MAX_ROWS).map(cells => element("tr", cells.map(labelled)));
+      return element("div.scroll", element("table", head, body), overflow(rows, MAX_ROWS));
     }
 
     // Each update carries over only the series that it uses, which forgets ended sessions.
@@ -174,7 +180,7 @@ extension StatusPage {
           chart(key, "Round trip", session.rtt_ms || null, each => duration(each / 1000)),
           chart(key, "Chunk size", session.chunk, each => bytes(each, 1024, ["B", "KiB", "MiB"])),
           chart(key, "Compression", session.level, level => session.codec === "zstd" ? `zstd ${level}` : session.codec)),
-        element("p.muted", `Controller: ${session.reason || "no decision reported"}`));
+        element("p.muted", `Controller: ${session.explanation || "no decision reported"}`));
     }
 
     function connections(status) {

@@ -201,6 +201,7 @@ extension PeerNetwork {
         guard let whole = try chunks.receive(chunk) else { continue }
         received = try PeerMessage(known: ByteBuffer(bytes: whole))
       }
+      link.note(received)
       switch received {
       case nil, .hello: break
       case .chunk: throw WireError(.malformed, "a chunk contains another chunk")

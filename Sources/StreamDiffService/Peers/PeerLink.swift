@@ -20,7 +20,7 @@ final class PeerLink: Sendable {
   let queue: PeerQueue
   let connection: ConnectionLink
   let probes = Mutex(PeerProbes())
-  private let heard: Mutex<Duration>
+  private let heard: Mutex<PeerSighting>
   private let isOver = AsyncCondition(false)
 
   init(
@@ -31,13 +31,23 @@ final class PeerLink: Sendable {
     self.queue = queue
     self.connection = connection
     since = now
-    heard = Mutex(now)
+    heard = Mutex(PeerSighting(time: now, held: hello.held))
   }
 
   /// When the last message came.
-  var lastHeard: Duration { heard.withLock { $0 } }
+  var lastHeard: Duration { heard.withLock { $0.time } }
+  var sighting: PeerSighting { heard.withLock { $0 } }
 
-  func heard(now: Duration) { heard.withLock { $0 = now } }
+  func heard(now: Duration) { heard.withLock { $0.time = now } }
+
+  /// Notes what a message reveals about the peer's log.
+  func note(_ message: PeerMessage?) {
+    switch message {
+    case .promise(let promise): heard.withLock { $0.note(promise) }
+    case .raft(let message): heard.withLock { $0.note(message) }
+    default: break
+    }
+  }
 
   /// Has the connection end, whatever its tasks wait for.
   func end() { isOver.update { $0 = true } }

@@ -24,6 +24,8 @@ public final class PeerNetwork: PeerLinks {
     var links: [PeerLink.Key: PeerLink] = [:]
     /// Why the last connection ended, or why none can be made.
     var failures: [PeerLink.Key: String] = [:]
+    /// What the connections that have ended last heard from each peer.
+    var sightings: [NodeID: PeerSighting] = [:]
     var dialers: [PeerAddress: [Task<Void, Never>]] = [:]
     var promises: Task<Void, Never>?
     var isStopped = false
@@ -85,6 +87,7 @@ public final class PeerNetwork: PeerLinks {
     let (tasks, links) = state.update { state -> ([Task<Void, Never>], [PeerLink]) in
       guard !state.isStopped else { return ([], []) }
       state.peers = others
+      state.sightings = state.sightings.filter { node, _ in others.contains { $0.node == node } }
       let left = state.dialers.keys.filter { !others.contains($0) }
       let tasks = left.flatMap { state.dialers.removeValue(forKey: $0) ?? [] }
       for peer in others where state.dialers[peer] == nil && peer.address != AddressOverride.unknownAddress {
@@ -179,8 +182,19 @@ public final class PeerNetwork: PeerLinks {
       guard state.links[link.key] === link else { return }
       state.links[link.key] = nil
       state.failures[link.key] = reason
+      guard link.isMember, state.peers.contains(where: { $0.node == link.key.node }) else { return }
+      state.sightings[link.key.node, default: link.sighting].merge(link.sighting)
     }
     link.end()
+  }
+
+  /// `nil` if this process has never heard from the member.
+  func lastSighting(of member: NodeID) -> PeerSighting? {
+    state.withLock { state in
+      let open = state.links.values.filter { $0.key.node == member && $0.isMember }.map(\.sighting)
+      guard let first = open.first else { return state.sightings[member] }
+      return open.reduce(into: first) { $0.merge($1) }
+    }
   }
 
   private func endAll(of node: NodeID, _ reason: String) {

@@ -15,7 +15,7 @@ struct ReplicaAlarms {
     if status.leader == .none {
       report.alarm(
         .critical, "node \(status.nodeID.rawValue) has no leader and cannot accept writes",
-        remedy: "If this outlasts an election, start or reconnect a majority of the voters.")
+        remedy: Alarm.quorumRemedy)
     }
     for member in status.members where member.nodeID != status.nodeID { add(member, to: &report) }
     for keyspace in status.keyspaces where !keyspace.damage.isEmpty {
@@ -56,14 +56,17 @@ struct ReplicaAlarms {
     }
   }
 
+  /// A leader keeps its role for an election timeout after it has lost its majority, so the role alone proves nothing.
+  private var hasQuorum: Bool {
+    let voters = status.members.filter { $0.role != "learner" }
+    return status.leader != .none && voters.count { !$0.isUnreachable } * 2 > voters.count
+  }
+
   private func add(_ member: StatusResponse.MemberStatus, to report: inout StatusReport) {
     let number = member.nodeID.rawValue
     let condition = PeerStatus.Condition(rawValue: member.state)
     if member.isUnreachable {
-      report.alarm(
-        .warning, "node \(number) at \(member.address) is unreachable",
-        remedy:
-          "Start it or check the network. If it is lost for good, run `streamdiff member remove \(number)`.")
+      report.alarm(.unreachable(member.nodeID, at: member.address, hasQuorum: hasQuorum))
     } else if condition == .full {
       report.alarm(
         .warning, "node \(number) is out of disk space", remedy: "Add disk space on \(member.address).")

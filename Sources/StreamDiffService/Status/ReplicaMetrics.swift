@@ -45,8 +45,8 @@ struct ReplicaMetrics {
     let labels = ["member": "\(member.nodeID.rawValue)"]
     report.add(
       .gauge("member_up", "1 if this replica is in contact with the member."), !member.isUnreachable, labels)
-    // Only the leader knows the rest.
-    guard !member.state.isEmpty else { return }
+    // Only the leader knows the rest, and only if it has ever heard the member.
+    guard member.contact > .zero else { return }
     report.add(
       .gauge("member_lag_entries", "Log entries that the member has not acknowledged."), member.lag, labels)
     report.add(

@@ -72,16 +72,25 @@ struct StatusBuilder: Sendable {
         let condition = replica.health.isWithdrawn ? PeerStatus.Condition.needsCopy.rawValue : "\(raft.role)"
         (member.match, member.state) = (raft.commit, condition)
       } else if let peer = peers.first(where: { $0.id == each.node }) {
-        member.match = peer.match
-        member.lag = raft.lastIndex > peer.match ? raft.lastIndex - peer.match : 0
-        // Since the start if it never answered.
-        member.contact = now - (peer.lastContact ?? .zero)
         member.state = peer.condition(now: now).rawValue
-        member.lagTime = lagClock.lag(behind: peer.match, now: now)
-        if member.contact > timeout { member.isUnreachable = true }
+        if now - (peer.lastContact ?? .zero) > timeout { member.isUnreachable = true }
+        addProgress(of: peer, to: &member, lastIndex: raft.lastIndex, now: now)
       }
       return member
     }
+  }
+
+  /// A new leader starts without answers, so it falls back on what it heard before its election. If it has never heard the
+  /// member, contact and lag stay zero, which means unknown for a silent member.
+  private func addProgress(
+    of peer: PeerStatus, to member: inout StatusResponse.MemberStatus, lastIndex: LogIndex, now: Duration
+  ) {
+    let sighting = peer.match == .zero ? zones?.network.lastSighting(of: peer.id) : nil
+    guard let contact = peer.lastContact ?? sighting?.time else { return }
+    member.contact = max(now - contact, .milliseconds(1))
+    member.match = sighting?.match(below: lastIndex) ?? peer.match
+    member.lag = lastIndex > member.match ? lastIndex - member.match : 0
+    member.lagTime = lagClock.lag(behind: member.match, now: now)
   }
 
   func keyspaces(_ view: StateView, roots: Bool) -> [StatusResponse.KeyspaceStatus] {

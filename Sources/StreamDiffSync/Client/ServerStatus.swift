@@ -23,7 +23,7 @@ public struct ServerStatus: Sendable {
     public let lag: UInt64
     /// Empty where only the leader knows it.
     public let state: String
-    /// Time since its last answer to the leader.
+    /// Time since the leader last heard it; zero for the leader itself, and if that is unknown.
     public let contact: Duration
     /// voter, learner, or joining; empty from earlier releases.
     public let role: String
@@ -39,6 +39,9 @@ public struct ServerStatus: Sendable {
     package var knownLag: UInt64? {
       state.isEmpty || (isUnreachable || state == "silent") && lag == 0 ? nil : lag
     }
+
+    /// Whether `match` and `contact` are known. A leader knows neither for a member that it has never heard.
+    package var hasProgress: Bool { !state.isEmpty && (state != "silent" || contact > .zero) }
   }
 
   public struct Session: Sendable {
@@ -79,17 +82,21 @@ public struct ServerStatus: Sendable {
   /// The log entry at which the members last compared their roots; 0 if none is known.
   public let comparedIndex: UInt64
   package let tables: [StatusTable]
+  /// The group's id; empty for a single server.
+  package let group: String
+
+  /// Critical ones first; `nil` from a release that does not list them.
+  package var alarms: [Alarm]? { tables.first { $0.name == StatusTable.alarms }?.rows.map { Alarm($0) } }
 
   /// The server's condition in one sentence.
   package var health: (level: HealthLevel, summary: String) {
-    guard let alarms = tables.first(where: { $0.name == StatusTable.alarms })?.rows else {
+    guard let alarms else {
       return (.unknown, "the server's release does not report its health")
     }
     if let worst = alarms.first {
-      let problem =
-        (worst.text("problem") ?? "") + (alarms.count > 1 ? " (and \(alarms.count - 1) more)" : "")
-      let isServing = worst.health != .critical && role == "leader" && readOnly == nil
-      return (worst.health, isServing ? "node \(nodeID) leads, but \(problem)" : problem)
+      let problem = worst.problem + (alarms.count > 1 ? " (and \(alarms.count - 1) more)" : "")
+      let isServing = worst.level != .critical && role == "leader" && readOnly == nil
+      return (worst.level, isServing ? "node \(nodeID) leads, but \(problem)" : problem)
     }
     if members.count == 1 { return (.ok, "this server is healthy and accepts writes") }
     if role == "leader" { return (.ok, "all \(members.count) members are healthy") }
@@ -99,6 +106,7 @@ public struct ServerStatus: Sendable {
   package init(_ response: StatusResponse) {
     comparedIndex = response.comparedIndex.rawValue
     tables = response.tables
+    group = response.group
     nodeID = response.nodeID.rawValue
     role = response.role
     leader = response.leader.rawValue

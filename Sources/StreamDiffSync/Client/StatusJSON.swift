@@ -38,9 +38,9 @@ extension ServerStatus.Member {
     let isKnown = !state.isEmpty
     let fields: [(String, JSON)] = [
       ("node_id", .number(nodeID)), ("address", .string(address)), ("role", .string(role)),
-      ("match", isKnown ? .number(match) : .null), ("lag", knownLag.map { .number($0) } ?? .null),
+      ("match", hasProgress ? .number(match) : .null), ("lag", knownLag.map { .number($0) } ?? .null),
       ("state", isKnown ? .string(state) : .null),
-      ("contact_ms", isKnown ? .number(UInt64(contact.seconds * 1000)) : .null),
+      ("contact_ms", hasProgress ? .number(UInt64(contact.seconds * 1000)) : .null),
       ("lag_seconds", knownLag == nil ? .null : .decimal(lagTime.seconds)),
       ("unreachable", .bool(isUnreachable || state == "silent")), ("agreement", .optional(agreement)),
     ]
@@ -63,6 +63,7 @@ extension ServerStatus.Session {
       ("codec", .string("\(report.encoding.codec)")), ("level", .number(Int(report.encoding.level))),
       ("in_flight_max", .number(report.bytesInFlight)), ("policy", .string(report.policy)),
       ("congestion", .string(report.congestion)), ("reason", .string(report.reason)),
+      ("explanation", .string(ReasonExplanation.text(of: report.reason))),
     ]
     return .object(own + reported)
   }

@@ -1,0 +1,39 @@
+/// A problem that needs an operator, and what to do about it.
+package struct Alarm: Hashable, Sendable {
+  package let level: HealthLevel
+  package let problem: String
+  /// A sentence, with commands in backticks.
+  package let remedy: String
+
+  package init(_ level: HealthLevel, _ problem: String, remedy: String) {
+    self.level = level
+    self.problem = problem
+    self.remedy = remedy
+  }
+
+  /// Reads a row of the table `StatusTable.alarms`.
+  package init(_ row: StatusRow) {
+    self.init(row.health, row.text("problem") ?? "", remedy: row.text("remedy") ?? "")
+  }
+
+  /// The remedy for a group that cannot elect a leader.
+  package static let quorumRemedy = """
+    If this outlasts an election, start or reconnect a majority of the voters. If a majority is permanently lost, \
+    follow "Recovering from a lost quorum" in the manual, which uses `streamdiff serve --force-new-group`.
+    """
+
+  /// - Parameter hasQuorum: whether the group can commit the member's removal.
+  package static func unreachable(_ node: NodeID, at address: String, hasQuorum: Bool) -> Alarm {
+    let otherwise =
+      hasQuorum
+      ? "If it is permanently lost, run `streamdiff member remove \(node.rawValue)`."
+      : "The group cannot remove a member until it has a quorum again."
+    return Alarm(
+      .warning, "node \(node.rawValue) at \(address) is unreachable",
+      remedy: "Start it or check the network. \(otherwise)")
+  }
+}
+
+extension StatusReport {
+  package mutating func alarm(_ raised: Alarm) { alarm(raised.level, raised.problem, remedy: raised.remedy) }
+}

@@ -1,0 +1,181 @@
+/// Judges a group by what each of its members reports. `streamdiff health` prints the result.
+package struct GroupHealth: Sendable {
+  /// A member as some server lists it.
+  package struct Member: Hashable, Sendable {
+    package var node: NodeID
+    package var address: String
+    package var votes: Bool
+    /// Whether the listing server has lost contact with the member.
+    package var isUnreachable: Bool
+    /// Entries behind the leader; `nil` if unknown.
+    package var lag: UInt64?
+
+    package init(node: NodeID, address: String, votes: Bool, isUnreachable: Bool, lag: UInt64?) {
+      (self.node, self.address, self.votes) = (node, address, votes)
+      (self.isUnreachable, self.lag) = (isUnreachable, lag)
+    }
+  }
+
+  /// What one server says about itself and its group.
+  package struct Report: Hashable, Sendable {
+    package var node: NodeID
+    /// Empty for a single server.
+    package var group = ""
+    package var role = ""
+    package var leader = NodeID.none
+    package var term: UInt64 = 0
+    package var applied: UInt64 = 0
+    package var version = ""
+    package var members: [Member] = []
+    /// `nil` from a release that does not report alarms.
+    package var alarms: [Alarm]?
+
+    package init(node: NodeID) { self.node = node }
+
+    fileprivate var leads: Bool { role == "leader" }
+  }
+
+  package enum Answer: Hashable, Sendable {
+    case report(Report)
+    case failure(String)
+  }
+
+  package struct Row: Sendable {
+    package let member: Member
+    /// `nil` if the member did not answer.
+    package let report: Report?
+    /// Why there is no report.
+    package let failure: String?
+    package fileprivate(set) var level = HealthLevel.ok
+  }
+
+  /// An alarm, and the members that raised it. If there are none, the comparison of their answers raised it.
+  package struct Finding: Sendable {
+    package let alarm: Alarm
+    package fileprivate(set) var reporters: [NodeID]
+  }
+
+  package private(set) var rows: [Row]
+  /// The most severe come first.
+  package private(set) var findings: [Finding] = []
+  /// The report whose member list counts: the newest leader's, or else that of the member with the newest state.
+  private let reference: Report
+
+  /// - Parameter answers: by the address that was asked, in the order of the user's list.
+  /// - Returns: `nil` if no server has reported.
+  package init?(_ answers: [(address: String, answer: Answer)]) {
+    let all = answers.compactMap { each -> (address: String, report: Report)? in
+      if case .report(let report) = each.answer { (each.address, report) } else { nil }
+    }
+    guard let first = all.first else { return nil }
+    // Single servers have no group id, so only the address tells them apart.
+    func belongs(_ each: (address: String, report: Report)) -> Bool {
+      each.report.group == first.report.group
+        && (!each.report.group.isEmpty || each.address == first.address)
+    }
+    let reports = all.filter(belongs).map(\.report)
+    let newest = reports.max {
+      ($0.term, $0.leads ? 1 : 0, $0.applied) < ($1.term, $1.leads ? 1 : 0, $1.applied)
+    }
+    reference = newest ?? first.report
+    rows = reference.members.map { member in
+      if let report = reports.first(where: { $0.node == member.node }) {
+        return Row(member: member, report: report, failure: nil)
+      }
+      let failure =
+        switch answers.first(where: { $0.address == member.address })?.answer {
+        case .failure(let reason): reason
+        case .report: "another server answers at this address"
+        case nil: "not asked"
+        }
+      return Row(member: member, report: nil, failure: failure)
+    }
+    judgeContact()
+    collectAlarms()
+    for stranger in all where !belongs(stranger) {
+      add(
+        Alarm(
+          .warning, "the server at \(stranger.address) is not in the group of \(first.address)",
+          remedy: "Name the members of one group in `--server`, and check their addresses."))
+    }
+    if leader == nil, findings.isEmpty {
+      add(Alarm(.critical, "no member leads the group", remedy: Alarm.quorumRemedy))
+    }
+    findings.sort { $0.alarm.level.severity > $1.alarm.level.severity }
+  }
+
+  /// `nil` unless the leader has answered.
+  package var leader: NodeID? { reference.leads ? reference.node : nil }
+
+  package var level: HealthLevel { findings.first?.alarm.level ?? .ok }
+
+  package var summary: String {
+    guard let worst = findings.first else {
+      return rows.count == 1 ? "the server is healthy" : "all \(rows.count) members are healthy"
+    }
+    return worst.alarm.problem + (findings.count > 1 ? " (and \(findings.count - 1) more)" : "")
+  }
+
+  /// Tells members that the group has lost from those that only this client cannot reach.
+  private mutating func judgeContact() {
+    let voters = rows.filter(\.member.votes)
+    let present = voters.count { $0.report != nil || !$0.member.isUnreachable }
+    let hasMajority = present * 2 > voters.count
+    if !hasMajority {
+      add(
+        Alarm(
+          .critical, "the group has no quorum: only \(present) of \(voters.count) voters can be reached",
+          remedy: Alarm.quorumRemedy))
+    }
+    let hasQuorum = hasMajority && reference.leader != .none
+    for row in rows {
+      let member = row.member
+      if let failure = row.failure, !member.isUnreachable {
+        add(
+          Alarm(
+            .unknown, "node \(member.node.rawValue) does not answer this client: \(failure)",
+            remedy:
+              "Its group still has contact with it. Check the address, the network and the certificates."),
+          about: member.node)
+      } else if row.failure != nil {
+        add(.unreachable(member.node, at: member.address, hasQuorum: hasQuorum), about: member.node)
+      }
+    }
+  }
+
+  private mutating func collectAlarms() {
+    for report in rows.compactMap(\.report) {
+      let unreported = Alarm(
+        .unknown, "node \(report.node.rawValue) runs a release that does not report its health",
+        remedy: "Upgrade it.")
+      for alarm in report.alarms ?? [unreported] {
+        // An alarm about another member begins with that member's name, in every release.
+        let subject = rows.first { alarm.problem.hasPrefix("node \($0.member.node.rawValue) ") }
+        add(alarm, about: subject?.member.node ?? report.node, by: report.node)
+      }
+    }
+  }
+
+  /// A repeated problem keeps its first remedy, so the advice that knows all answers replaces that of a single member.
+  private mutating func add(_ alarm: Alarm, about subject: NodeID? = nil, by reporter: NodeID? = nil) {
+    let reporters = reporter.map { [$0] } ?? []
+    if let known = findings.firstIndex(where: { $0.alarm.problem == alarm.problem }) {
+      findings[known].reporters += reporters
+    } else {
+      findings.append(Finding(alarm: alarm, reporters: reporters))
+    }
+    guard let row = rows.firstIndex(where: { $0.member.node == subject }) else { return }
+    if alarm.level.severity > rows[row].level.severity { rows[row].level = alarm.level }
+  }
+}
+
+extension HealthLevel {
+  fileprivate var severity: Int {
+    switch self {
+    case .ok: 0
+    case .unknown: 1
+    case .warning: 2
+    case .critical: 3
+    }
+  }
+}

@@ -1,0 +1,88 @@
+package import StreamDiffCore
+import StreamDiffTransport
+
+extension StreamDiffClient {
+  /// Asks this client's servers, and then every other member that they list, for its own status. Needs no quorum.
+  /// - Parameter timeout: the time that each server has to answer. Servers are asked in parallel.
+  /// - Throws: if no server answers.
+  package func groupHealth(timeout: Duration) async throws(ClientFailure) -> GroupHealth {
+    var answers: [(address: String, answer: GroupHealth.Answer)] = []
+    var failures: [ClientFailure] = []
+    var pending = connection.servers.map(\.description)
+    while true {
+      for (address, result) in await ask(pending, timeout: timeout) {
+        switch result {
+        case .success(let status): answers.append((address, .report(status.healthReport)))
+        case .failure(let failure):
+          let detail = failure.detail.contains(address) ? failure.detail : "\(address): \(failure.detail)"
+          failures.append(ClientFailure(failure.kind, detail))
+          answers.append((address, .failure(failure.detail)))
+        }
+      }
+      guard let health = GroupHealth(answers) else {
+        let kind = failures.first { $0.kind != .unreachable }?.kind ?? .unreachable
+        throw ClientFailure(kind, failures.map(\.detail).joined(separator: "; "))
+      }
+      // A member that was asked last may know a newer member list.
+      pending = health.rows.filter { $0.report == nil }.map(\.member.address).filter { address in
+        !answers.contains { $0.address == address }
+      }
+      if pending.isEmpty { return health }
+    }
+  }
+
+  /// - Returns: the results in the order of `addresses`.
+  private func ask(
+    _ addresses: [String], timeout: Duration
+  ) async -> [(String, Result<ServerStatus, ClientFailure>)] {
+    await withTaskGroup(of: (position: Int, result: Result<ServerStatus, ClientFailure>).self) { group in
+      for (position, address) in addresses.enumerated() {
+        group.addTask {
+          do {
+            return (position, .success(try await self.status(at: address, timeout: timeout)))
+          } catch {
+            return (position, .failure(ClientFailure(error)))
+          }
+        }
+      }
+      var results: [(position: Int, result: Result<ServerStatus, ClientFailure>)] = []
+      for await each in group { results.append(each) }
+      return results.sorted { $0.position < $1.position }.map { (addresses[$0.position], $0.result) }
+    }
+  }
+
+  private func status(at address: String, timeout: Duration) async throws -> ServerStatus {
+    guard let server = ServerAddress(address) else {
+      throw ClientFailure(.failed, "its address is unknown")
+    }
+    let client = try StreamDiffClient(
+      [server], dialer: connection.dialer, isPatient: false, readsLocally: false, notify: { _ in })
+    let status = try await client.closing { client in
+      try await withDeadline(.now + timeout) { try await client.status(roots: false) }
+    }
+    guard let status else {
+      throw ClientFailure(
+        .unreachable, "\(server) did not answer within \(readable(seconds: timeout.seconds))")
+    }
+    return status
+  }
+}
+
+extension ServerStatus {
+  fileprivate var healthReport: GroupHealth.Report {
+    var report = GroupHealth.Report(node: NodeID(nodeID))
+    report.group = group
+    report.role = role
+    report.leader = NodeID(leader)
+    report.term = term
+    report.applied = applied
+    report.version = version
+    report.alarms = alarms
+    report.members = members.map {
+      GroupHealth.Member(
+        node: NodeID($0.nodeID), address: $0.address, votes: $0.role != "learner",
+        isUnreachable: $0.isUnreachable || $0.state == "silent", lag: role == "leader" ? $0.knownLag : nil)
+    }
+    return report
+  }
+}
