@@ -1,0 +1,46 @@
+"""Finds the shared libraries that tools/package ships with the program, and their licenses."""
+
+import re
+import subprocess
+from pathlib import Path
+
+from streamdiff_tools import Failure
+
+# Every Linux system with glibc has these, and their ABI only grows.
+BASE_SYSTEM = ("ld-linux", "libc.", "libm.", "libpthread.", "libdl.", "librt.", "libstdc++.", "libgcc_s.")
+# These keep their ABI between Debian releases. The package depends on them, so they get Debian's security updates.
+STABLE = ("libcrypto.", "libnghttp2.", "libz.", "libbz2.", "liblz4.", "libzstd.")
+
+
+def needed_libraries(binary: Path) -> dict[str, Path]:
+    """The libraries that the program loads, directly or not, except those of the base system. The key is the soname."""
+    listing = subprocess.check_output(["ldd", binary], text=True)
+    if missing := re.findall(r"(\S+) => not found", listing):
+        raise Failure(f"{binary} needs {', '.join(missing)}; package it on the machine that built it")
+    found = re.findall(r"(\S+) => (/.*) \(0x", listing)
+    return {name: Path(path) for name, path in found if not name.startswith(BASE_SYSTEM)}
+
+
+def is_swift_runtime(library: Path) -> bool:
+    return (library.parent / "libswiftCore.so").exists()
+
+
+def debian_package(library: Path) -> str:
+    # dpkg knows a file either under /lib or under /usr/lib.
+    pattern = "*" + str(library.resolve()).removeprefix("/usr")
+    owner = subprocess.run(["dpkg-query", "--search", pattern], capture_output=True, text=True)
+    if owner.returncode != 0:
+        raise Failure(f"the license of {library} is unknown, because no Debian package contains it")
+    return owner.stdout.split(":")[0]
+
+
+def library_licenses(libraries: list[Path]) -> dict[str, str]:
+    """Debian's copyright file for each library, with the license texts that it refers to, by file name."""
+    licenses = {}
+    for package in sorted({debian_package(library) for library in libraries if not is_swift_runtime(library)}):
+        version = subprocess.check_output(["dpkg-query", "--show", "--showformat=${Version}", package], text=True)
+        text = Path("/usr/share/doc", package, "copyright").read_text()
+        licenses[package] = f"From the Debian package {package} {version}.\n\n{text}"
+        for path in map(Path, re.findall(r"/usr/share/common-licenses/[\w.-]*\w", text)):
+            licenses[f"common/{path.name}"] = path.read_text()
+    return licenses

@@ -1,0 +1,13 @@
+# tools/package writes this file beside the package. Install.md in the manual shows how to build and run the image.
+FROM debian:13-slim
+COPY streamdiff_*.deb /tmp/
+RUN apt-get -qq update \
+  && apt-get -qq install --no-install-recommends ca-certificates /tmp/streamdiff_*.deb \
+  && rm -rf /var/lib/apt/lists/* /tmp/*.deb \
+  && install -d -m 0700 -o 65532 -g 65532 /data
+USER 65532:65532
+VOLUME /data
+EXPOSE 7400
+ENTRYPOINT ["streamdiff"]
+# The server refuses this address without certificates. Name them in STREAMDIFF_TLS_CERT, _KEY and _CA.
+CMD ["serve", "--data-dir", "/data/streamdiff", "--listen", "0.0.0.0:7400"]
