@@ -158,6 +158,7 @@ final class MigrationCopier {
     }
     // Saved first: a value can be overwritten as soon as the index has it.
     if owner == .group {
+      try await strays.saveExpiring(observations)
       try await saveStrays(direct.filter(\.isSupported), areFromFeed: areFromFeed)
     }
     try index.adopt(observations)

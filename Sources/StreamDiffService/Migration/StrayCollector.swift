@@ -32,7 +32,7 @@ final class StrayCollector {
 
   /// - Parameter direct: changes that this leader did not make.
   func save(_ direct: [StoreIndex.Observation]) async throws {
-    try await save(direct.map { ($0.new == nil ? .delete : .put, $0.record) })
+    try await save(direct.filter { !$0.hasExpired }.map { ($0.new == nil ? .delete : .put, $0.record) })
   }
 
   /// - Parameter found: values that differ from the group's when the first pass began.
@@ -47,6 +47,14 @@ final class StrayCollector {
       }
     }
     try await save(uncertain)
+  }
+
+  /// Saves values with a TTL or a lease. The group writes none, and it restores its own value when they expire.
+  func saveExpiring(_ observations: [StoreIndex.Observation]) async throws {
+    let records = observations.compactMap { observation in
+      observation.record.expiringValue.map { StoreRecord(key: observation.record.key, content: .value($0)) }
+    }
+    try await save(records.filter { try $0.value != nil && !strays.holds($0, as: .put) }.map { (.put, $0) })
   }
 
   /// Saves the suspects that the recorded fingerprint does not explain. Call it after each pass that precedes a round.
@@ -78,5 +86,12 @@ final class StrayCollector {
     progress.report { $0.sawStrays() }
     try await strays.save(found)
     progress.count(.stray, found.count)
+  }
+}
+
+extension StoreIndex.Observation {
+  /// Whether a key with a TTL or a lease is gone. Its value was saved, and no client deleted the group's.
+  fileprivate var hasExpired: Bool {
+    new == nil && [UnsupportedReason.ttl, .lease].contains { old == .excluded(reason: "\($0)") }
   }
 }

@@ -105,6 +105,8 @@ struct AutomaticSnapshots {
     let automatic = manifests.filter { $0.kind == .automatic }
     if !automatic.isEmpty { measureKeyspaces(of: replica) }
     let leased = Set(catalog.leases.map(\.index))
+    // A replica that cannot read which snapshots a migration holds keeps all of them within the budget.
+    let held = replica.health.isWithdrawn ? nil : try? MigrationJournal.heldSnapshots(in: replica)
     return automatic.map { manifest in
       let pinned = tables[manifest.index, default: [:]].filter {
         live[$0.key] == nil && !manual.contains($0.key)
@@ -115,6 +117,7 @@ struct AutomaticSnapshots {
           in: manifest, fileBytes: tables[manifest.index]?.values.reduce(0, +) ?? 0, live: measured.bytes)
       }
       candidate.isLeased = leased.contains(manifest.index)
+      candidate.isHeld = held?.contains(manifest.index) ?? true
       return candidate
     }
   }

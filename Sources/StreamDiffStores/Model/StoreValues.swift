@@ -24,9 +24,12 @@ package enum UnsupportedReason: String, Hashable, Sendable, CustomStringConverti
 package struct StoreRecord: Hashable, Sendable {
   package let key: [UInt8]
   package let content: StoreContent
+  /// The value of an entry with a TTL or a lease.
+  package let expiringValue: [UInt8]?
 
-  package init(key: [UInt8], content: StoreContent) {
+  package init(key: [UInt8], content: StoreContent, expiringValue: [UInt8]? = nil) {
     self.key = key
+    self.expiringValue = expiringValue
     if case .value(let value) = content,
       value.count > Limits.valueBytes || !(1...Limits.keyBytes).contains(key.count)
     {

@@ -66,7 +66,8 @@ struct RedisReader: Sendable {
         case (.string, _): .unsupported(.ttl)
         default: .unsupported(.type)
         }
-      return StoreRecord(key: key, content: content)
+      let expiring = content == .unsupported(.ttl) ? replies[2 * index].bytes : nil
+      return StoreRecord(key: key, content: content, expiringValue: expiring)
     }
   }
 
