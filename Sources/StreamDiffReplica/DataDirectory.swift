@@ -12,6 +12,7 @@ public import StreamDiffStorage
 ///     wal/     the log, see WriteAheadLog
 ///     state/   the state, see StateStore; state-N/ after copies of other members' states have taken its place N times
 ///     snapshots/   see SnapshotDirectory; earlier releases ignore it
+///     last-backup   optional, see BackupMonitor; earlier releases ignore it
 ///     tunables.conf   optional, written by the operator, even before the first start
 public struct DataDirectory: Sendable {
   /// The format of a new directory, and of a group of one that was never formed. Earlier releases read it.
@@ -25,8 +26,8 @@ public struct DataDirectory: Sendable {
   private static let formatPrefix = "streamdiff data "
   public static let tunablesName = "tunables.conf"
 
-  /// Files that a new data directory may contain: those of an interrupted first start, and the operator's.
-  private static let preparations: Set = ["LOCK", "format.new", tunablesName]
+  /// Files that a new data directory may contain: those of an interrupted first start, the operator's and the volume's.
+  private static let preparations: Set = ["LOCK", "format.new", tunablesName, Volume.lostAndFound]
 
   package let path: String
   /// `nil` in an inspected directory that was never served.

@@ -1,3 +1,5 @@
+import StreamDiffCore
+
 /// Every call that makes something durable, by name. Each name is used in one call only. Tests leave out each call in
 /// turn and see that something is lost, and fail each call and see that the replica stops.
 public enum SyncPoint: String, CaseIterable, Hashable, Sendable {
@@ -146,10 +148,10 @@ extension FileSystem {
     }
   }
 
-  /// Names in a directory; empty if the directory does not exist.
+  /// Names in a directory, without a volume's `lost+found`; empty if the directory does not exist.
   public func names(in directory: String) throws(StorageError) -> [String] {
     do throws(StorageError) {
-      return try list(directory)
+      return try list(directory).filter { $0 != Volume.lostAndFound }
     } catch  where error.code == .notFound {
       return []
     }

@@ -79,8 +79,12 @@ public final class DirectorySink: SyncSink {
       scan.content = found.content.withAccessListBits
       // A file that vanished during the scan is simply absent.
       scan.unread.removeAll { $0.error.code == .changed && (try? tree.status(of: $0.path)) == nil }
-      // The record of the top directory alone does not count as content.
-      if scan.content.entries.allSatisfy(\.path.isEmpty) { scan.content = DirectoryContent([]) }
+      // The top directory and the `lost+found` of a new volume alone do not count as content.
+      let lostAndFound = Array("\(Volume.lostAndFound)/".utf8)
+      if scan.content.entries.allSatisfy({ $0.path.isEmpty || $0.path == lostAndFound }) {
+        scan.content = DirectoryContent([])
+        scan.unread.removeAll { $0.path == lostAndFound }
+      }
       // A temporary file belongs to one journal entry at most, and the journal itself to none: or a file would be
       // removed that another entry needs.
       var used = Set(PullJournal(tree).names)
