@@ -19,9 +19,16 @@ public enum DirectoryRestore {
   public static func run(
     _ file: String, into directory: String, meter: ScanMeter = ScanMeter()
   ) async throws(ClientFailure) -> ExportSummary {
+    try await run(into: directory, meter: meter) { try ExportReader(path: file) }
+  }
+
+  /// - Parameter open: may block.
+  package static func run(
+    into directory: String, meter: ScanMeter, from open: @escaping @Sendable () throws -> ExportReader
+  ) async throws(ClientFailure) -> ExportSummary {
     do {
       return try await FileThreads.run { () throws in
-        let reader = try ExportReader(path: file)
+        let reader = try open()
         try restore(reader, into: directory, meter)
         return ExportSummary(reader)
       }

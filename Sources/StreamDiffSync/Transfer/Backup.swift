@@ -2,6 +2,7 @@ import Glibc
 public import StreamDiffCore
 import StreamDiffTransport
 import StreamDiffWire
+import Synchronization
 
 /// The content and size of an export file.
 public struct ExportSummary: Sendable {
@@ -21,9 +22,16 @@ public struct ExportSummary: Sendable {
   /// Reads a whole export file, and checks its checksums and roots. It needs no server.
   /// - Throws: `.verification` if the file is damaged or truncated.
   public init(verifying path: String, meter: ScanMeter = ScanMeter()) async throws(ClientFailure) {
+    try await self.init(meter: meter) { try ExportReader(path: path) }
+  }
+
+  /// - Parameter open: may block.
+  package init(meter: ScanMeter, verifying open: @escaping @Sendable () throws -> ExportReader)
+    async throws(ClientFailure)
+  {
     do {
       self = try await FileThreads.run { () throws in
-        let reader = try ExportReader(path: path)
+        let reader = try open()
         meter.expect(UInt64(clamping: reader.manifest.bytes))
         for keyspace in reader.manifest.keyspaces { try reader.read(keyspace, meter: meter) { _, _, _ in } }
         return ExportSummary(reader)
@@ -87,6 +95,30 @@ extension StreamDiffClient {
     }
   }
 
+  /// Passes an export to `observer.output` as it arrives. After the first byte, a broken call cannot start again.
+  package func export(toOutputOf observer: any TransferObserver) async throws(ClientFailure) -> ExportSummary
+  {
+    let export = Mutex(ExportStream(path: "the server's answer"))
+    var hasBegun: Bool { export.withLock { $0.released > 0 } }
+    do {
+      try await connection.run(classify: { hasBegun ? nil : ServerFailure($0) }) { rpc in
+        export.withLock { $0 = ExportStream(path: "the server's answer") }
+        try await Self.receive(ExportRequest(isLocal: readsLocally), from: rpc, observer) { bytes, _ in
+          observer.output(try export.withLock { try $0.receive(bytes) })
+        }
+      }
+      return try await FileThreads.run { () throws in
+        let (rest, reader) = try export.withLock { $0 }.finish()
+        observer.output(rest)
+        return ExportSummary(reader)
+      }
+    } catch {
+      let failure = Self.failure(error, of: "snapshots")
+      guard hasBegun else { throw failure }
+      throw ClientFailure(failure.kind, "\(failure.detail); the output is incomplete: export again")
+    }
+  }
+
   /// The keyspace passes through a temporary file, so any member can supply the snapshot and the leader may change.
   package func rollback(
     _ keyspace: KeyspaceName, to index: LogIndex, options: PushOptions, observer: any TransferObserver
@@ -111,19 +143,31 @@ extension StreamDiffClient {
       try await FileThreads.run { () throws in
         guard ftruncate(file.descriptor, 0) == 0 else { throw FileError.system("truncate", path: path) }
       }
-      let meter = ScanMeter()
-      let stream = try await rpc.open(Self.path("Snapshots/Export"))
-      try await observer.show(.scan(meter)) {
-        try await Self.receive(request, from: stream, into: file, path, meter)
+      try await Self.receive(request, from: rpc, observer) { bytes, offset in
+        try bytes.withUnsafeBytes { try file.write($0, at: UInt64(offset), path: path) }
+        // Starts the write-back, so that the final sync is short and does not stall other users of the disk.
+        _ = posix_fadvise(file.descriptor, offset, bytes.count, POSIX_FADV_DONTNEED)
       }
     }
     return try await FileThreads.run { () throws in try ExportReader(MappedFile(file, path: path), path: path)
     }
   }
 
+  /// Takes the next bytes of an export. It may block.
+  private typealias ExportOutput = @Sendable (_ bytes: [UInt8], _ offset: Int) throws -> Void
+
   private static func receive(
-    _ request: ExportRequest, from stream: ClientStream, into file: OpenFile, _ path: String,
-    _ meter: ScanMeter
+    _ request: ExportRequest, from rpc: RPCClient, _ observer: any TransferObserver,
+    into write: @escaping ExportOutput
+  ) async throws {
+    let meter = ScanMeter()
+    let stream = try await rpc.open(path("Snapshots/Export"))
+    try await observer.show(.scan(meter)) { try await receive(request, from: stream, meter, into: write) }
+  }
+
+  private static func receive(
+    _ request: ExportRequest, from stream: ClientStream, _ meter: ScanMeter,
+    into write: @escaping ExportOutput
   ) async throws {
     let messages = Count()
     try await IdleTimeout.run(on: stream, progress: { messages.value }, isBusy: { FileThreads.isBusy }) {
@@ -135,11 +179,7 @@ extension StreamDiffClient {
         messages.add(1)
         meter.expect(response.bytesTotal &- meter.bytes.total)
         meter.advance(response.bytesRead &- meter.bytes.done)
-        try await FileThreads.run { [offset] () throws in
-          try response.data.withUnsafeBytes { try file.write($0, at: UInt64(offset), path: path) }
-          // Starts the write-back, so that the final sync is short and does not stall other users of the disk.
-          _ = posix_fadvise(file.descriptor, offset, response.data.count, POSIX_FADV_DONTNEED)
-        }
+        try await FileThreads.run { [offset] () throws in try write(response.data, offset) }
         offset += response.data.count
       }
     }

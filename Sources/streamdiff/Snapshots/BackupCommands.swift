@@ -1,4 +1,5 @@
 import ArgumentParser
+import Glibc
 import StreamDiffCore
 import StreamDiffService
 
@@ -13,19 +14,46 @@ extension Snapshot {
     @OptionGroup var server: ServerOptions
     @OptionGroup var snapshot: SnapshotReadOptions
     @OptionGroup var reading: ConsistencyOptions
-    @Argument(help: "The file to write.") var file: String
+    @Argument(help: "The file to write, or - for standard output; the result then goes to standard error.")
+    var file: String
 
     func validate() throws {
-      guard file != StandardStream.name else {
-        throw ValidationError("an export needs a file, not standard output")
+      guard file != StandardStream.name || isatty(STDOUT_FILENO) == 0 else {
+        throw ValidationError("standard output is a terminal: redirect it, or name a file")
       }
     }
 
     func execute() async throws {
+      guard file != StandardStream.name else { return try await exportToOutput() }
       let summary = try await snapshot.withClient(server, reading.consistency) {
         try await $0.export(to: file, observer: server.observer)
       }
       summary.print("exported \(file)", isJSON: server.json)
+    }
+
+    private func exportToOutput() async throws {
+      let summary = try await snapshot.withClient(server, reading.consistency) {
+        try await $0.export(toOutputOf: server.observer)
+      }
+      // Pipes and sockets cannot be synced.
+      guard fsync(STDOUT_FILENO) == 0 || [EINVAL, EROFS, ENOTSUP].contains(errno) else {
+        throw ClientFailure(.failed, "syncing standard output: \(String(cString: strerror(errno)))")
+      }
+      summary.print("exported to standard output", isJSON: server.json) { Output.note($0 + "\n") }
+    }
+  }
+
+  /// The argument that names an export to read.
+  struct ExportArgument: ParsableArguments {
+    @Argument(help: "An export file, or - for standard input, which passes through a file in TMPDIR.")
+    var file: String
+
+    var name: String { file == StandardStream.name ? "standard input" : file }
+
+    func validate() throws {
+      guard file != StandardStream.name || isatty(STDIN_FILENO) == 0 else {
+        throw ValidationError("standard input is a terminal: redirect it, or name a file")
+      }
     }
   }
 
@@ -35,15 +63,15 @@ extension Snapshot {
       "Checks every checksum and recomputes every root. Exits with 3 on damage.",
       example: "verify backup.sdx")
 
-    @Argument(help: "An export file.") var file: String
+    @OptionGroup var export: ExportArgument
     @Flag(help: "Print the result as one JSON object.") var json = false
 
     func execute() async throws {
       let meter = ScanMeter()
       let summary = try await TerminalObserver(showsProgress: !json).show(.scan(meter)) {
-        try await ExportSummary(verifying: file, meter: meter)
+        try await ExportSummary(meter: meter) { [file = export.file] in try ExportReader(argument: file) }
       }
-      summary.print("verified \(file)", isJSON: json)
+      summary.print("verified \(export.name)", isJSON: json)
     }
   }
 
@@ -54,7 +82,7 @@ extension Snapshot {
         + "To restore one keyspace into a running group, use `push FILE --keyspace K`.",
       example: "restore backup.sdx --data-dir ./restored")
 
-    @Argument(help: "An export file.") var file: String
+    @OptionGroup var export: ExportArgument
     @Option(help: ArgumentHelp("A directory that is missing or empty.", valueName: "dir")) var dataDir: String
     @Flag(help: "Print the result as one JSON object.") var json = false
 
@@ -63,9 +91,11 @@ extension Snapshot {
     func execute() async throws {
       let meter = ScanMeter()
       let summary = try await TerminalObserver(showsProgress: !json).show(.scan(meter)) {
-        try await DirectoryRestore.run(file, into: dataDir, meter: meter)
+        try await DirectoryRestore.run(into: dataDir, meter: meter) { [file = export.file] in
+          try ExportReader(argument: file)
+        }
       }
-      summary.print("restored \(dataDir) from \(file)", isJSON: json)
+      summary.print("restored \(dataDir) from \(export.name)", isJSON: json)
     }
   }
 

@@ -81,7 +81,7 @@ extension SnapshotStatus {
 }
 
 extension ExportSummary {
-  func print(_ action: String, isJSON: Bool) {
+  func print(_ action: String, isJSON: Bool, to write: (String) -> Void = Output.print) {
     let isPartial = manifest.kind == .partialExport
     if isPartial { Output.complain("this export is partial: the server's hook has filtered it") }
     var own: [(String, JSON)] = [("partial", .bool(isPartial)), ("file_bytes", .number(fileBytes))]
@@ -91,7 +91,7 @@ extension ExportSummary {
     }
     let headline =
       "\(action): index \(manifest.index.rawValue) of \(manifest.timestamp), \(readable(bytes: fileBytes))"
-    Output.print(isJSON ? JSON.object(manifest.json + own).text : manifest.text(headline))
+    write(isJSON ? JSON.object(manifest.json + own).text : manifest.text(headline))
   }
 }
 

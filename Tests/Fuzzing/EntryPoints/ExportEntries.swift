@@ -9,6 +9,11 @@ extension EntryPoints {
     {
       input, seen in try ExportSample.read(input, &seen)
     },
+    EntryPoint(
+      "export-stream", maximumBytes: 20 << 10, cost: 2, seeds: { [(try? ExportSample.file()) ?? []] }
+    ) {
+      input, seen in try ExportSample.stream(input, &seen)
+    },
     EntryPoint("export-block", maximumBytes: 2048, cost: 2, seeds: { [ExportSample.block] }) {
       input, seen in try ExportSample.read(ExportSample.file(block: input), &seen)
     },
@@ -69,6 +74,17 @@ private enum ExportSample {
   static func file(block: [UInt8] = block, index: [UInt8] = index) throws -> [UInt8] {
     let body = try ExportFormat.header + ExportFormat.block(block)
     return body + ExportFormat.tail(index: index, at: body.count)
+  }
+
+  static func stream(_ file: [UInt8], _ seen: inout Observation) throws {
+    var stream = ExportStream(path: "export")
+    var output: [UInt8] = []
+    for start in stride(from: 0, to: file.count, by: 1367) {
+      output += try stream.receive(Array(file[start...].prefix(1367)))
+    }
+    output += try stream.finish().rest
+    try require(output == file, "the stream changed an export")
+    try read(output, &seen)
   }
 
   static func read(_ file: [UInt8], _ seen: inout Observation) throws {

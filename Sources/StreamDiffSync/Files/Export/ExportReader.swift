@@ -52,6 +52,16 @@ package struct ExportReader: Sendable {
 
   package init(path: String) throws { try self.init(MappedFile(path), path: path) }
 
+  /// Standard input is first copied to a temporary file, because the index comes last.
+  package init(argument: String) throws {
+    guard argument == StandardStream.name else {
+      try self.init(path: argument)
+      return
+    }
+    let name = "standard input"
+    try self.init(MappedFile(StandardStream.readInput(), path: name), path: name)
+  }
+
   package init(_ bytes: any ExportBytes, path: String) throws {
     let index = try Self.findIndex(in: bytes, path)
     let malformed = ExportDamage(path: path, offset: index.lowerBound, detail: "the index is malformed")
@@ -115,6 +125,13 @@ package struct ExportReader: Sendable {
           path: path, offset: range.lowerBound, detail: "the checksum of \(range.count) bytes is wrong")
       }
       return try body(content)
+    }
+  }
+
+  /// Checks one part that is not in a file.
+  static func checkPart(_ bytes: [UInt8], at offset: Int, _ path: String) throws {
+    do { try part(bytes.indices, of: bytes, path) { _ in } } catch let damage as ExportDamage {
+      throw ExportDamage(path: path, offset: offset, detail: damage.detail)
     }
   }
 
