@@ -148,6 +148,8 @@ struct Push: AsyncParsableCommand {
   private func follow(_ database: RocksDBSource, _ options: PushOptions, _ client: StreamDiffClient)
     async throws
   {
+    let outages = Task { try await client.reportOutages(to: Output.complain) }
+    defer { outages.cancel() }
     var skipped: Int?
     try await database.follow {
       let result = try await client.push(

@@ -57,7 +57,7 @@ struct Watch: AsyncParsableCommand {
         var kind = try await client.get([0], in: keyspace.name).kind
         try await client.watch(
           prefix: prefix, in: keyspace.name, after: after.map { LogIndex($0) }, history: history,
-          keysOnly: keysOnly || kind == .directory
+          keysOnly: keysOnly || kind == .directory, warn: Output.complain
         ) { update in
           kind = update.kind ?? kind
           Output.write(lines(of: update, isDirectory: kind == .directory))

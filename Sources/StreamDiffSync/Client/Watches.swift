@@ -24,6 +24,15 @@ extension StreamDiffClient {
     prefix: [UInt8] = [], in keyspace: KeyspaceName = .default, after index: LogIndex?, history: HistoryID?,
     keysOnly: Bool = false, _ visit: nonisolated(nonsending) (WatchUpdate) async throws -> Void
   ) async throws(ClientFailure) {
+    try await watch(
+      prefix: prefix, in: keyspace, after: index, history: history, keysOnly: keysOnly, warn: { _ in }, visit)
+  }
+
+  /// - Parameter warn: called once when the server is lost, and once when the watch continues.
+  package nonisolated(nonsending) func watch(
+    prefix: [UInt8], in keyspace: KeyspaceName, after index: LogIndex?, history: HistoryID?, keysOnly: Bool,
+    warn: (String) -> Void, _ visit: nonisolated(nonsending) (WatchUpdate) async throws -> Void
+  ) async throws(ClientFailure) {
     // Zero means "now" on the wire. The first entry of a log never changes a key.
     var request = WatchRequest(
       keyspace: keyspace.description, prefix: prefix, after: index.map { max($0, LogIndex(1)) } ?? .zero,
@@ -32,14 +41,16 @@ extension StreamDiffClient {
       request.group = history?.group
       request.epoch = history?.epoch
     }
-    try await watch(request, visit)
+    try await watch(request, warn: warn, visit)
   }
 
   nonisolated(nonsending) func watch(
-    _ start: WatchRequest, _ visit: nonisolated(nonsending) (WatchUpdate) async throws -> Void
+    _ start: WatchRequest, warn: (String) -> Void = { _ in },
+    _ visit: nonisolated(nonsending) (WatchUpdate) async throws -> Void
   ) async throws(ClientFailure) {
     var request = start
     var hasBegun = false
+    var outages = OutageReports()
     var backoff = Backoff.resume
     while true {
       var isVisiting = false
@@ -47,6 +58,7 @@ extension StreamDiffClient {
         let (stream, first) = try await openWatch(request)
         defer { stream.cancel() }
         hasBegun = true
+        outages.connected(warn)
         backoff.reset()
         var update = first
         while true {
@@ -62,6 +74,7 @@ extension StreamDiffClient {
         guard Task.isCancelled || hasBegun && Self.canResume(after: error) else {
           throw Self.watchFailure(error)
         }
+        outages.lost(ClientFailure(error), warn)
       }
       do { try await backoff.wait() } catch { throw ClientFailure(error) }
     }
@@ -95,7 +108,7 @@ extension StreamDiffClient {
     return try WatchUpdate(decoding: bytes)
   }
 
-  /// A watch has no way to warn its caller, so it reports damaged data instead of trying again.
+  /// The library's watch has no way to warn its caller, so a watch reports damaged data instead of trying again.
   private static func canResume(after error: any Error) -> Bool {
     let failure = ClientFailure(error)
     return failure.isResumable && failure.kind != .verification

@@ -64,7 +64,7 @@ package struct PullFollower: Sendable {
     while true {
       var isFirst = true
       do throws(ClientFailure) {
-        try await client.watch(history.request) { update in
+        try await client.watch(history.request, warn: warn) { update in
           history.note(update)
           // Pieces arrive before the record that makes them visible.
           if isFirst
@@ -129,7 +129,7 @@ package struct FollowOutage {
 
   package mutating func succeeded() {
     hasWorked = true
-    lastWarning = nil
+    if lastWarning.take() != nil { warn("the transfer works again") }
     backoff.reset()
   }
 
