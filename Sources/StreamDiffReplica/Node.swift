@@ -159,7 +159,7 @@ final class Node {
   /// over. No restart forgets it.
   private func withdraw(_ withdrawal: Withdrawal) throws {
     guard !raft.needsCopy else { return }
-    status.withdraw(withdrawal.reason)
+    status.withdraw(withdrawal.reason, isFault: withdrawal.condition != .leftBehind)
     (raft.needsCopy, raft.yieldsLeadership) = (true, true)
     // From here on somebody may fetch a copy.
     try note { if !$0.needsCopy { $0.condition = withdrawal.condition } }

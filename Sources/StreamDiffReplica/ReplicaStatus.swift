@@ -222,14 +222,15 @@ package final class ReplicaStatus: Sendable {
     return content.withLock { $0.withdrawal }
   }
 
-  func withdraw(_ reason: ReplicaError) {
+  /// - Parameter isFault: false for a replica that is only new, or far behind.
+  func withdraw(_ reason: ReplicaError, isFault: Bool) {
     let isFirst = content.withLock { state in
       guard state.withdrawal == nil else { return false }
       state.withdrawal = reason
       return true
     }
     hasWithdrawn.store(true, ordering: .releasing)
-    if isFirst { logger.critical("\(reason.detail)") }
+    if isFirst { logger.log(level: isFault ? .critical : .notice, "\(reason.detail)") }
   }
 
   /// Which state the log names, and whether that needs a copy. Tasks wait here for it.

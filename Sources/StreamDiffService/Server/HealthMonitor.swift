@@ -14,6 +14,7 @@ final class HealthMonitor: Sendable {
     var replica: Replica?
     var services: Set<String>
     var quorum: QuorumWatch
+    var groupLog: GroupLog
     var isStalled = false
     /// What the named services report.
     var isReady = false
@@ -31,7 +32,10 @@ final class HealthMonitor: Sendable {
   private let logger: Logger
 
   init(timers: RaftTimers, logger: Logger) {
-    state = Mutex(State(services: Set(Self.services), quorum: QuorumWatch(timers: timers)))
+    state = Mutex(
+      State(
+        services: Set(Self.services), quorum: QuorumWatch(timers: timers),
+        groupLog: GroupLog(timers: timers, logger: logger)))
     self.timers = timers
     self.logger = logger
     for service in Self.services { health.set(service, isServing: false) }
@@ -98,6 +102,7 @@ final class HealthMonitor: Sendable {
     guard !state.isStalled, !replica.health.hasFailed else { return false }
     // A single server is its own quorum, and still serves reads after its writes have ended.
     guard replica.members != nil else { return true }
+    state.groupLog.observe(replica)
     let raft = replica.raft
     let now = replica.now
     switch state.quorum.observe(contact: raft.role == .leader ? now : replica.lastHeartbeat, now: now) {

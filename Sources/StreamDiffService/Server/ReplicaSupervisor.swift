@@ -72,6 +72,7 @@ final class ReplicaSupervisor: Sendable {
         while true {
           let next =
             if let open { try await exchange(open, membership) } else { try await membership.form() }
+          if open == nil { logGroup(of: next, isFounder: next.members?.version == 0) }
           announce(next)
           take(next)
           open = next
@@ -116,6 +117,7 @@ final class ReplicaSupervisor: Sendable {
     do {
       let (next, membership) = try await Membership.open(replica, in: group, dialer: dialer, logger: logger)
       state.withLock { $0.membership = membership }
+      logGroup(of: next, isFounder: true)
       announce(next)
       take(next)
       membership.connect(listeningOn: address)
@@ -125,6 +127,14 @@ final class ReplicaSupervisor: Sendable {
       fail(error)
       throw error
     }
+  }
+
+  private func logGroup(of replica: Replica, isFounder: Bool) {
+    guard let group = replica.members else { return }
+    let members = group.members.map { "\($0.node.rawValue)=\(printable($0.address.utf8))" }
+    logger.notice(
+      "\(isFounder ? "formed" : "joined") group \(group.group) with the members \(members.joined(separator: ","))"
+    )
   }
 
   private func take(_ replica: Replica) {
