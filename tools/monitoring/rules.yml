@@ -103,6 +103,20 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has been repairing its state for 30 minutes."
           description: streamdiff status shows an alarm if the repair makes no progress.
+      - alert: StreamDiffBackupOverdue
+        expr: min by (job) (streamdiff_backup_age_seconds) > 2 * max by (job) (streamdiff_backup_interval_seconds)
+        for: 15m
+        labels: {severity: critical}
+        annotations:
+          summary: "No member of {{ $labels.job }} has made a backup for two intervals."
+          description: streamdiff status gives the reason. streamdiff snapshot create makes a backup now.
+      - alert: StreamDiffBackupFailing
+        expr: streamdiff_backup_failing == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The snapshot hook of {{ $labels.instance }} has failed."
+          description: The server's log has the hook's output. Remove the cause, then run streamdiff snapshot create.
       - alert: StreamDiffSnapshotsFailing
         expr: streamdiff_snapshot_breaker_state{state="closed"} == 0
         for: 10m

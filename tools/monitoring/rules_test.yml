@@ -237,3 +237,25 @@ tests:
       - expr: count(ALERTS{alertname="StreamDiffCriticalAlarm",alertstate="firing"})
         eval_time: 150m
         exp_samples: [{labels: "{}", value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'streamdiff_backup_age_seconds{instance="a",job="streamdiff"}', values: 0+60x150}
+      - {series: 'streamdiff_backup_age_seconds{instance="b",job="streamdiff"}', values: 9000+60x150}
+      - {series: 'streamdiff_backup_interval_seconds{instance="a",job="streamdiff"}', values: 1800x150}
+    alert_rule_test:
+      - {alertname: StreamDiffBackupOverdue, eval_time: 1h, exp_alerts: []}
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="StreamDiffBackupOverdue",alertstate="firing"})
+        eval_time: 150m
+        exp_samples: [{labels: "{}", value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'streamdiff_backup_failing{instance="a",job="streamdiff"}', values: 0x60 1x90}
+    alert_rule_test:
+      - {alertname: StreamDiffBackupFailing, eval_time: 1h, exp_alerts: []}
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="StreamDiffBackupFailing",alertstate="firing"})
+        eval_time: 150m
+        exp_samples: [{labels: "{}", value: 1}]

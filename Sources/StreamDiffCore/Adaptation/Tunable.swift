@@ -183,7 +183,9 @@ extension AdaptationSettings {
     case .snapshotEntries: snapshots.entries = text == "auto" ? nil : try count(1...1_000_000_000)
     case .snapshotGap: snapshots.gap = text == "auto" ? nil : try count(1...1_000_000_000)
     case .snapshotUnflushed: snapshots.unflushed = UInt64(try bytes(1 << 20...512 << 20))
-    case .snapshotInterval: snapshots.interval = try time(.seconds(1) ... .seconds(31 * 86_400))
+    case .snapshotInterval:
+      snapshots.interval = try time(.seconds(1) ... .seconds(31 * 86_400))
+      snapshots.isIntervalChosen = true
     case .snapshotKeep: snapshots.keep = Int(try count(1...1000))
     case .snapshotBudget: snapshots.budget = text == "auto" ? nil : UInt64(try bytes(0...Int.max))
     case .rateMax:

@@ -11,6 +11,8 @@ package struct SnapshotSettings: Hashable, Sendable {
   package var unflushed: UInt64 = 64 << 20
   /// The shortest time between two snapshots.
   package var interval = Duration.seconds(10)
+  /// Whether the operator has set `interval`.
+  package var isIntervalChosen = false
   /// The automatic snapshots that the operator wants to keep; `nil` if that is not set.
   package var keep: Int?
   /// Disk space that automatic snapshots may pin; a tenth of the disk by default.
@@ -19,6 +21,12 @@ package struct SnapshotSettings: Hashable, Sendable {
   package init() {}
 
   package var keptCount: Int { keep ?? 3 }
+
+  /// The time between the backups of a server with a snapshot hook; `nil` if the operator has set no interval, or has
+  /// chosen another trigger.
+  package var backupInterval: Duration? {
+    isIntervalChosen && entries == nil && profile == .default ? interval : nil
+  }
 
   /// Log entries since the last snapshot that make the next one due.
   package var dueEntries: UInt64 {

@@ -9,6 +9,8 @@ package struct SnapshotTrigger: Sendable {
     package var appliedGap: UInt64 = 0
     package var stateBytes: UInt64 = 0
     package var isUnderLoad = false
+    /// Whether the snapshot hook needs a snapshot, however little has changed.
+    package var isBackupDue = false
 
     package init() {}
   }
@@ -54,6 +56,7 @@ package struct SnapshotTrigger: Sendable {
 
   private func reasonNotDue(_ reading: Reading, _ settings: SnapshotSettings, _ now: Duration) -> String? {
     guard settings.profile != .off else { return "snapshot-profile is off" }
+    if reading.isBackupDue { return nil }
     var dueBytes = min(settings.unflushed, max(reading.stateBytes, Self.minimumBytes))
     if reading.entries >= settings.dueEntries {
       let isChosen = settings.entries != nil || settings.profile != .default

@@ -18,6 +18,7 @@ struct ExportService: Sendable {
   let keeper: SnapshotKeeper
   let pool: ReadPool
   let background: ReadPool
+  let backups: BackupMonitor
   let filter: @Sendable (SnapshotManifest) async throws -> ExportFilter?
   private let exports = AsyncCondition(0)
 
@@ -95,6 +96,7 @@ struct ExportService: Sendable {
         timeout.touch()
       }
     }
+    if request.rollback.isEmpty { await backups.exportSent(manifest) }
   }
 
   private func prove(_ call: UnaryCall) async throws -> ProveResponse {

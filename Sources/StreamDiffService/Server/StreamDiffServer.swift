@@ -20,6 +20,7 @@ public final class StreamDiffServer: Sendable {
   private let background: ReadPool
   private let tuning: ServerTuning
   private let snapshots: SnapshotKeeper
+  private let backups: BackupMonitor
   private let migrations: ServerMigrations
   /// Runs `onSnapshotSave`; `nil` until the start has succeeded, and after the stop.
   private let hookTask = Mutex<Task<Void, Never>?>(nil)
@@ -42,6 +43,17 @@ public final class StreamDiffServer: Sendable {
   /// The address of the status page and the metrics; `nil` without `ServerConfiguration.http`.
   public var httpAddress: ServerAddress? { monitoring.address }
 
+  /// An address at which a hook reaches this server, and for which the server's certificate is valid.
+  package var localAddress: ServerAddress {
+    let stored = replica.flatMap { $0.members?[$0.raft.id]?.address }
+    return address.forLocalClients(
+      advertised: [configuration.replica.advertisedAddress, stored].compactMap {
+        $0.flatMap { ServerAddress($0) }
+      },
+      certifiedHosts: tls?.certifiedHosts ?? []
+    ) { tls?.isCertified(for: $0) ?? true }
+  }
+
   private init(
     _ configuration: ServerConfiguration, tuning: ServerTuning, traces: TraceDirectory?,
     snapshots: SnapshotKeeper, monitoring: ServerMonitoring, membership: Membership?, dialer: Dialer,
@@ -50,6 +62,10 @@ public final class StreamDiffServer: Sendable {
     (self.configuration, self.tuning, self.traces) = (configuration, tuning, traces)
     self.logger = logger
     self.snapshots = snapshots
+    backups = BackupMonitor(
+      directory: configuration.replica.directory, files: configuration.replica.fileSystem,
+      hookTimeout: configuration.hooks.onSnapshotSave == nil ? nil : configuration.hooks.timeout,
+      logger: logger)
     migrations = ServerMigrations(configuration, logger: logger)
     self.monitoring = monitoring
     health = HealthMonitor(timers: configuration.replica.timers, logger: logger)
@@ -112,6 +128,7 @@ public final class StreamDiffServer: Sendable {
       configuration, tuning: tuning, traces: traces, snapshots: snapshots, monitoring: monitoring,
       membership: membership,
       dialer: dialer, logger: logger)
+    try? await NIOThreadPool.singleton.runIfActive { server.backups.load() }
     server.reportStatus()
     do {
       let bound = try await RPCServer.bind(
@@ -153,6 +170,9 @@ public final class StreamDiffServer: Sendable {
     statusSources.add { report, replica in
       if let replica { MirrorStatus.report(replica, to: &report) }
     }
+    statusSources.add { [backups, tuning] report, _ in
+      backups.report(tuning.table.settings(for: nil).snapshots, to: &report)
+    }
     statusSources.add { [migrations] report, _ in migrations.report(to: &report) }
     statusSources.add { [weak self, health, supervisor] report, _ in
       metrics.report(
@@ -163,11 +183,11 @@ public final class StreamDiffServer: Sendable {
   }
 
   private func startSnapshots() {
-    snapshots.start { [supervisor, tuning, governor] in
+    snapshots.start { [supervisor, tuning, governor, backups] in
       supervisor.replica.map {
         AutomaticSnapshots.Context(
           replica: $0, settings: tuning.table.settings(for: nil).snapshots,
-          areCommitsLate: governor.areCommitsLate)
+          areCommitsLate: governor.areCommitsLate, backups: backups)
       }
     }
   }
@@ -179,11 +199,9 @@ public final class StreamDiffServer: Sendable {
       _ = await Task { try await stop() }.result
       throw error
     }
-    let task = Task { [snapshots, logger] in
+    let task = Task { [snapshots, backups] in
       for await manifest in snapshots.saved.stream where !Task.isCancelled {
-        do { _ = try await hooks.saving(manifest) } catch {
-          logger.warning("snapshot \(manifest.index.rawValue): \(error)")
-        }
+        await backups.runHook(for: manifest) { _ = try await hooks.saving(manifest) }
       }
     }
     hookTask.withLock { $0 = task }
@@ -317,7 +335,7 @@ public final class StreamDiffServer: Sendable {
     router.merge(
       ExportService(
         replica: replica, reads: keyValue.reads, keeper: snapshots, pool: pool, background: background,
-        filter: configuration.hooks.saving
+        backups: backups, filter: configuration.hooks.saving
       ).router)
     router.merge(
       MirrorService(

@@ -8,6 +8,7 @@ struct AutomaticSnapshots {
     let replica: Replica
     let settings: SnapshotSettings
     let areCommitsLate: Bool
+    let backups: BackupMonitor
   }
 
   /// Time between two listings of the state's files, while disk space is plentiful.
@@ -53,10 +54,12 @@ struct AutomaticSnapshots {
     reading.appliedGap = max(replica.raft.commit, applied) - applied
     reading.stateBytes = files.totalBytes + files.bufferedBytes
     reading.isUnderLoad = context.areCommitsLate || files.isBusy
+    reading.isBackupDue = context.backups.isDue(context.settings, hasData: !replica.store.keyspaces.isEmpty)
     var random = SystemRandomNumberGenerator()
     if case .wait(let reason) = trigger.decide(reading, context.settings, now: catalog.now, using: &random) {
       return reason
     }
+    context.backups.snapshotRequested()
     do { try replica.submit(SnapshotMark.automatic.command) { _ in } } catch { return error.detail }
     return "a snapshot is being taken"
   }

@@ -12,7 +12,11 @@ struct HookOptions: ParsableArguments {
   var hookStop: String?
 
   @Option(
-    help: ArgumentHelp("Run after each snapshot, with STREAMDIFF_SNAPSHOT_INDEX set.", valueName: "command"))
+    help: ArgumentHelp(
+      """
+      Run after each snapshot, with STREAMDIFF_SNAPSHOT_INDEX set. With --snapshot-interval it runs that often, also on \
+      a quiet server. A failure raises an alarm.
+      """, valueName: "command"))
   var hookSnapshot: String?
 
   @Option(
@@ -25,18 +29,18 @@ struct HookOptions: ParsableArguments {
     }
   }
 
-  /// - Parameter address: where the server listens, once that is known.
-  func hooks(directory: String, address: AsyncCondition<ServerAddress?>) -> ServerHooks {
+  /// - Parameter started: the server, once its start has succeeded.
+  func hooks(directory: String, started: AsyncCondition<StreamDiffServer?>) -> ServerHooks {
     @Sendable func run(
-      _ hook: String, _ command: String, at known: ServerAddress? = nil, _ values: [String] = []
+      _ hook: String, _ command: String, on known: StreamDiffServer? = nil, _ values: [String] = []
     ) async throws {
-      let server: ServerAddress = try await address.waitUnlessCancelled { known ?? $0 }
-      let all = ["HOOK=\(hook)", "DATA_DIR=\(directory)", "SERVER=\(server)"] + values
+      let server: StreamDiffServer = try await started.waitUnlessCancelled { known ?? $0 }
+      let all = ["HOOK=\(hook)", "DATA_DIR=\(directory)", "SERVER=\(server.localAddress)"] + values
       try await ShellCommand(command, variables: all.map { "STREAMDIFF_" + $0 }).wait()
     }
     var hooks = ServerHooks()
     hooks.timeout = hookTimeout.duration
-    if let hookStart { hooks.onStart = { try await run("start", hookStart, at: $0.address) } }
+    if let hookStart { hooks.onStart = { try await run("start", hookStart, on: $0) } }
     if let hookStop { hooks.onStop = { try await run("stop", hookStop) } }
     if let hookSnapshot {
       hooks.onSnapshotSave = { manifest in

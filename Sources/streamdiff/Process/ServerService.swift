@@ -70,7 +70,9 @@ struct ServerService: Service {
     } catch  where failure != nil {
       // The replica's own failure is reported below.
     }
-    guard let failure = failure.map({ ClientFailure($0) }) else { return }
+    guard let failure = failure.map({ ClientFailure($0) }) else {
+      return logger.notice("stopped cleanly: all accepted writes are on disk")
+    }
     throw failure.kind == .verification ? damaged(failure.detail) : failure
   }
 
@@ -118,19 +120,24 @@ struct ServerService: Service {
   /// Prints `ready` after the start hook. A group member prints it before, since its hook waits for the other members.
   private func start() async throws -> StreamDiffServer {
     let listening = AsyncCondition<ServerAddress?>(nil)
+    let started = AsyncCondition<StreamDiffServer?>(nil)
     let http = AsyncCondition("")
     @Sendable func announce(_ address: ServerAddress) {
-      if listening.withLock({ $0 == nil }) { reportReady("ready listen=\(address)\(http.withLock { $0 })") }
-      listening.update { $0 = address }
+      guard listening.withLock({ exchange(&$0, with: address) == nil }) else { return }
+      logger.notice(
+        "started streamdiff \(StreamDiff.version) on \(address) with the data directory \(printable(configuration.replica.directory.utf8))"
+      )
+      reportReady("ready listen=\(address)\(http.withLock { $0 })")
     }
     var hooked = configuration
     hooked.onHTTPBound = { address in http.update { $0 = " http=\(address)" } }
-    hooked.hooks = hooks.hooks(directory: configuration.replica.directory, address: listening)
+    hooked.hooks = hooks.hooks(directory: configuration.replica.directory, started: started)
     hooked.hooks.onWaiting = announce
     let server = try await cancelWhenGracefulShutdown { [hooked] in
       try await StreamDiffServer.start(hooked, logger: logger)
     }
     announce(server.address)
+    started.update { $0 = server }
     return server
   }
 
