@@ -125,16 +125,28 @@ groups:
           summary: "{{ $labels.instance }} has stopped taking snapshots."
           description: Remove the cause that streamdiff status names, then run streamdiff snapshot reset.
       - alert: StreamDiffCertificateExpiring
-        expr: streamdiff_tls_certificate_seconds_left < 30 * 86400
+        # With "unless", the rule also covers a release that does not export the lifetime.
+        expr: >-
+          streamdiff_tls_certificate_seconds_left < 30 * 86400
+          unless streamdiff_tls_certificate_seconds_left >= streamdiff_tls_certificate_lifetime_seconds / 5
         labels: {severity: warning}
         annotations:
-          summary: "The certificate of {{ $labels.instance }} expires within 30 days."
+          summary: "The certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}."
           description: Replace the file. The server reloads it by itself.
-      - alert: StreamDiffCAExpiring
-        expr: streamdiff_tls_ca_seconds_left < 180 * 86400
+      - alert: StreamDiffCertificateUnfit
+        expr: streamdiff_tls_certificate_unfit == 1
+        for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "A CA that {{ $labels.instance }} trusts expires within 180 days."
+          summary: "The other members would refuse the certificate in the file of {{ $labels.instance }}."
+          description: Correct what streamdiff status names before you restart any member.
+      - alert: StreamDiffCAExpiring
+        expr: >-
+          streamdiff_tls_ca_seconds_left < 180 * 86400
+          unless streamdiff_tls_ca_seconds_left >= streamdiff_tls_ca_lifetime_seconds / 5
+        labels: {severity: warning}
+        annotations:
+          summary: "A CA that {{ $labels.instance }} trusts expires in {{ $value | humanizeDuration }}."
           description: Add a new CA to the CA file, then reissue the certificates.
       - alert: StreamDiffZoneDegraded
         expr: streamdiff_member_weight{zone!=""} == 0

@@ -179,6 +179,38 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'streamdiff_tls_certificate_seconds_left{instance="a",job="streamdiff"}', values: 23000-60x151}
+      - {series: 'streamdiff_tls_certificate_lifetime_seconds{instance="a",job="streamdiff"}', values: 86400x151}
+    alert_rule_test:
+      - {alertname: StreamDiffCertificateExpiring, eval_time: 1h, exp_alerts: []}
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="StreamDiffCertificateExpiring",alertstate="firing"})
+        eval_time: 150m
+        exp_samples: [{labels: "{}", value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'streamdiff_tls_certificate_unfit{instance="a",job="streamdiff"}', values: 0x60 1x90}
+    alert_rule_test:
+      - {alertname: StreamDiffCertificateUnfit, eval_time: 1h, exp_alerts: []}
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="StreamDiffCertificateUnfit",alertstate="firing"})
+        eval_time: 150m
+        exp_samples: [{labels: "{}", value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'streamdiff_tls_ca_seconds_left{instance="a",job="streamdiff"}', values: 126000-60x151}
+      - {series: 'streamdiff_tls_ca_lifetime_seconds{instance="a",job="streamdiff"}', values: 604800x151}
+    alert_rule_test:
+      - {alertname: StreamDiffCAExpiring, eval_time: 1h, exp_alerts: []}
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="StreamDiffCAExpiring",alertstate="firing"})
+        eval_time: 150m
+        exp_samples: [{labels: "{}", value: 1}]
+
+  - interval: 1m
+    input_series:
       - {series: 'streamdiff_tls_ca_seconds_left{instance="a",job="streamdiff"}', values: 15558000-60x151}
     alert_rule_test:
       - {alertname: StreamDiffCAExpiring, eval_time: 1h, exp_alerts: []}

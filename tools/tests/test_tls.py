@@ -66,14 +66,14 @@ def test_each_refusal_names_its_cause(secured, authority, tmp_path):
 
     old = alice.context()
     old.maximum_version = ssl.TLSVersion.TLSv1_2
-    for context, alert in [(old, "PROTOCOL_VERSION"), (expired.context(), "CERTIFICATE_EXPIRED")]:
+    for context, alert in [(old, "PROTOCOL_VERSION"), (expired.context(), "CERTIFICATE_UNKNOWN")]:
         with pytest.raises(ssl.SSLError, match=alert):
             first_bytes(secured, context)
     http1 = alice.context()
     http1.set_alpn_protocols(["http/1.1"])
     assert first_bytes(secured, http1) == b""
     assert first_bytes(secured, alice.context()) != b""
-    for words in ("does not use TLS", "sent no certificate", "unknown CA", "TLS 1.3", "ALPN h2"):
+    for words in ("does not use TLS", "sent no certificate", "unknown CA", "expired at", "TLS 1.3", "ALPN h2"):
         wait_for_log(secured, words)
     run("get", "k", server=secured, codes=(1,))
 
@@ -184,10 +184,11 @@ def test_broken_files_keep_the_working_ones_and_do_not_delay_a_lockout(secured, 
     assert "locked out" in refusal(secured.address, *bob.flags)
 
     replace_file(authority.roles, b"")
-    authority["node"].install(authority.node("short", valid_for="3d"))
+    # Certificates start an hour in the past, so ten minutes are less than a fifth of the lifetime.
+    authority["node"].install(authority.node("short", valid_for="10m"))
     wait_until(lambda: "reload failed" not in run("status", server=secured).stdout, 30, "the reload", pause=0.2)
     assert "node.crt expires at" in run_json("status", server=secured)["alarm"]
-    carol = authority.client("carol", valid_for="3d")
+    carol = authority.client("carol", valid_for="10m")
     assert "carol.crt expires at" in run("status", "--server", secured.address, *carol.flags).stderr
 
 

@@ -68,12 +68,16 @@ def test_repairs_redirects_and_a_locked_out_member(tmp_path):
         group.agreed()
 
         # Open connections survive a new certificate, so the leader keeps leading with one for another host.
+        # It takes that one only in place of a certificate that the others refuse too.
         leader = group.leader()
         follower = next(replica for replica in group.replicas if replica is not leader)
         files = authority[f"n{leader.number}"]
         original = {path: path.read_bytes() for path in (files.certificate, files.key)}
-        files.install(authority.node("elsewhere", "elsewhere.test"))
+        files.install(authority.node("interim"))
         wait_until(lambda: "reloaded" in leader.log_text(), 30, "the reload", pause=0.05)
+        replace_file(authority.roles, b"deny = interim")
+        files.install(authority.node("elsewhere", "elsewhere.test"))
+        wait_until(lambda: "name=elsewhere" in leader.log_text(), 30, "the second reload", pause=0.05)
         run("status", "--server", f"{leader.address},{follower.address}", *group.client_flags)
         done = run("member", "list", *group.client_flags, server=follower, codes=(0, 5))
         assert "host name 127.0.0.1" in done.stderr or group.status(follower)["leader"] != leader.number

@@ -26,7 +26,7 @@ struct ServerMetrics: Sendable {
     addSnapshots(to: &report)
     if let latencies = replica.latencies { add(latencies, to: &report) }
     if let rpc { add(rpc, to: &report) }
-    if let tls { add(tls, to: &report) }
+    tls?.report(to: &report)
     network?.replication.totals.report(to: &report)
     report.add(
       .counter("peer_connection_failures", "Connections to other members that could not be made, or broke."),
@@ -108,17 +108,6 @@ struct ServerMetrics: Sendable {
       report.add(
         .histogram("rpc_duration_seconds", "Time from the headers of a unary call to its status."), histogram,
         ["method": String(path.dropFirst())])
-    }
-  }
-
-  private func add(_ tls: TLSCredentials, to report: inout StatusReport) {
-    tls.report(to: &report)
-    for warning in tls.warnings {
-      report.alarm(
-        .warning, warning,
-        remedy: warning.hasPrefix("TLS is optional")
-          ? "Restart with `--tls required` once all clients have certificates."
-          : "Correct the file, or renew it with `streamdiff certs`. The server reloads it by itself.")
     }
   }
 }

@@ -152,6 +152,9 @@ public final class StreamDiffServer: Sendable {
     if let replica { server.configure(replica) }
     server.whenFailed { [weak server] _ in server?.health.stop() }
     server.supervisor.start(replica, at: server.address) { server.serve($0) }
+    await tls?.checkAsMember { [weak supervisor = server.supervisor] in
+      supervisor?.membership?.certifiedHosts(configuration.replica)
+    }
     server.startSnapshots()
     try await server.startHooks()
     return server
@@ -235,6 +238,9 @@ public final class StreamDiffServer: Sendable {
   public func stop(grace: Duration = .seconds(30)) async throws {
     try await stop { await $0.drain(grace: grace) }
   }
+
+  /// - Throws: `TLSError` if the next binary would replace a working certificate with one that the members refuse.
+  package func checkUpgrade() async throws { try await tls?.checkRestart() }
 
   /// Keeps serving until the running calls that an upgrade would break have ended, or for `UpgradeTreatment.wait`.
   package func prepareForUpgrade() async {

@@ -130,12 +130,12 @@ private final class RequestGate: ChannelInboundHandler {
   func channelRead(context: ChannelHandlerContext, data: NIOAny) {
     let bytes = unwrapInboundIn(data)
     if received == 0, bytes.readableBytesView.first == TLSAcceptor.handshakeRecord,
-      let tls = contexts?.httpContext
+      let contexts, let tls = contexts.httpContext
     {
       isEncrypted = true
       do {
         try context.pipeline.syncOperations.addHandler(
-          NIOSSLServerHandler(context: tls), position: .after(self))
+          NIOSSLServerHandler(context: tls, trusting: contexts.authorities), position: .after(self))
       } catch {
         return context.close(promise: nil)
       }

@@ -117,6 +117,11 @@ package final class Certificate: @unchecked Sendable, Equatable {
 
   /// Negative once the certificate has expired.
   package var secondsLeft: Int { Self.seconds(until: X509_get0_notAfter(pointer)) }
+  var lifetime: CertificateLifetime {
+    CertificateLifetime(
+      seconds: Self.seconds(from: X509_get0_notBefore(pointer), until: X509_get0_notAfter(pointer)),
+      secondsLeft: secondsLeft)
+  }
   /// The end of the validity, as `2031-01-02 03:04:05Z`.
   package var expiry: String { Self.text(X509_get0_notAfter(pointer)) }
 
@@ -139,6 +144,14 @@ package final class Certificate: @unchecked Sendable, Equatable {
     return X509_check_host(pointer, name, name.utf8.count, flags, nil) == 1
   }
 
+  /// Why the certificate is not valid for `host`, as the predicate of a sentence.
+  func problem(forHost host: String) -> String? {
+    guard !isValid(forHost: host) else { return nil }
+    let valid =
+      hosts.isEmpty ? "it has no subjectAltName" : "only for \(hosts.prefix(8).joined(separator: ", "))"
+    return "is not valid for the host name \(host) (\(valid))"
+  }
+
   func isValid(for purpose: Purpose) -> Bool { X509_check_purpose(pointer, purpose.code, 0) == 1 }
 
   func isSigned(by authority: Certificate) -> Bool {
@@ -146,10 +159,13 @@ package final class Certificate: @unchecked Sendable, Equatable {
     return X509_verify(pointer, X509_get0_pubkey(authority.pointer)) == 1
   }
 
-  private static func seconds(until time: UnsafePointer<ASN1_TIME>?) -> Int {
+  /// - Parameter start: `nil` for the current time.
+  private static func seconds(
+    from start: UnsafePointer<ASN1_TIME>? = nil, until time: UnsafePointer<ASN1_TIME>?
+  ) -> Int {
     var days: CInt = 0
     var seconds: CInt = 0
-    guard ASN1_TIME_diff(&days, &seconds, nil, time) == 1 else { return -1 }
+    guard ASN1_TIME_diff(&days, &seconds, start, time) == 1 else { return -1 }
     return Int(days) * 86_400 + Int(seconds)
   }
 

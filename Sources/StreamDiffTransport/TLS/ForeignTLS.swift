@@ -32,7 +32,7 @@ package final class ForeignTLS: Sendable {
       context: context, serverHostname: IPAddress(host.prefix { $0 != "%" }) == nil ? host : nil,
       customVerificationCallback: { [self] presented, result in
         do throws(TLSError) {
-          _ = try TLSConnector.verify(presented, host: host, by: authorities)
+          _ = try authorities.verify(presented, host: host)
           result.succeed(.certificateVerified)
         } catch {
           record(error)

@@ -51,9 +51,11 @@ final class TLSAcceptor: ChannelDuplexHandler {
       case .refused(let reason): refuse(reason)
       }
     }
+    let handler = NIOSSLServerHandler(context: contexts.context, trusting: contexts.authorities) {
+      monitor.verified($0)
+    }
     try context.pipeline.syncOperations.addHandler(monitor, position: .after(self))
-    try context.pipeline.syncOperations.addHandler(
-      NIOSSLServerHandler(context: contexts.context), position: .after(self))
+    try context.pipeline.syncOperations.addHandler(handler, position: .after(self))
   }
 
   private func refuse(_ reason: TLSError) {
@@ -74,5 +76,27 @@ final class TLSAcceptor: ChannelDuplexHandler {
       context.close(promise: nil)
     }
     context.channel.closeFuture.whenComplete { _ in timer.cancel() }
+  }
+}
+
+extension NIOSSLServerHandler {
+  /// Makes a handler that verifies a client's certificate with `authorities`. Every refusal reaches the client as the
+  /// alert `certificate_unknown`, because swift-nio-ssl does not let a callback choose the alert.
+  /// - Parameter onResult: is not called if the client resumes a session or sends no certificate.
+  convenience init(
+    context: NIOSSLContext, trusting authorities: TrustedAuthorities,
+    onResult: @escaping (Result<[Certificate], TLSError>) -> Void = { _ in }
+  ) {
+    self.init(
+      context: context,
+      customVerificationCallback: { presented, verdict in
+        do throws(TLSError) {
+          onResult(.success(try authorities.verify(presented, host: nil)))
+          verdict.succeed(.certificateVerified)
+        } catch {
+          onResult(.failure(error))
+          verdict.succeed(.failed)
+        }
+      })
   }
 }

@@ -56,7 +56,7 @@ final class TLSConnector: ChannelInboundHandler {
       context: contexts.context, serverHostname: serverName,
       customVerificationCallback: { presented, result in
         do throws(TLSError) {
-          monitor.chain = try Self.verify(presented, host: host, by: contexts.authorities)
+          monitor.chain = try contexts.authorities.verify(presented, host: host)
           result.succeed(.certificateVerified)
         } catch {
           result.succeed(.failed)
@@ -67,25 +67,6 @@ final class TLSConnector: ChannelInboundHandler {
   }
 
   deinit { promise?.succeed(.broken("the TLS handshake did not start")) }
-
-  static func verify(
-    _ presented: [NIOSSLCertificate], host: String, by authorities: TrustedAuthorities
-  ) throws(TLSError) -> [Certificate] {
-    let chain = presented.compactMap { (try? $0.toDERBytes()).flatMap { Certificate(der: $0) } }
-    guard let leaf = chain.first, chain.count == presented.count else {
-      throw TLSError("its certificate cannot be read")
-    }
-    if let problem = authorities.problem(with: chain, for: .server) {
-      throw TLSError("its certificate \(problem)")
-    }
-    guard leaf.isValid(forHost: host) else {
-      let valid =
-        leaf.hosts.isEmpty
-        ? "it has no subjectAltName" : "only for \(leaf.hosts.prefix(8).joined(separator: ", "))"
-      throw TLSError("its certificate is not valid for the host name \(host) (\(valid))")
-    }
-    return chain
-  }
 
   private func finish(_ outcome: Outcome) {
     timer?.cancel()

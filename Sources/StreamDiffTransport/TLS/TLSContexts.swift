@@ -8,7 +8,7 @@ final class TLSContexts: Sendable {
   struct Source: Equatable, Sendable {
     var certificate: [UInt8] = []
     var key: [UInt8] = []
-    let ca: [UInt8]
+    var ca: [UInt8]
 
     init(reading files: TLSFiles) throws(TLSError) {
       ca = try CredentialFile.read(files.ca)
@@ -19,10 +19,11 @@ final class TLSContexts: Sendable {
 
   static let applicationProtocol = "h2"
 
+  let source: Source
   /// This side's certificate and intermediates; empty for a client without a certificate.
   let chain: [Certificate]
   let authorities: TrustedAuthorities
-  /// Serves both directions. It requires and verifies the peer's certificate; `TLSConnector` checks host names.
+  /// Serves both directions. It requires the peer's certificate, which each handler verifies with `authorities`.
   let context: NIOSSLContext
   /// For a server's HTTP/1.1 port. It verifies a client's certificate, but admits probes that have none.
   let httpContext: NIOSSLContext?
@@ -58,6 +59,7 @@ final class TLSContexts: Sendable {
       throw TLSError(
         "\(files.certificate ?? files.ca) cannot be used for TLS (use ECDSA, RSA or Ed25519): \(error)")
     }
+    self.source = source
     self.chain = chain
     self.authorities = authorities
   }

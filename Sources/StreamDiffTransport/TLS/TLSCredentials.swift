@@ -8,12 +8,12 @@ import Synchronization
 package final class TLSCredentials: Sendable {
   /// Files are compared by content, which also notices swapped links and preserved modification times.
   private static let pollInterval = Duration.milliseconds(500)
-  private static let expiryWarningDays = 30
 
   private struct State {
     var contexts: TLSContexts
     var roles: RolesFile
     var reloadProblems: [String] = []
+    var finding: RenewalCheck.Finding?
     var reloads: UInt64 = 0
     var observers: [ObjectIdentifier: @Sendable () -> Void] = [:]
   }
@@ -22,6 +22,8 @@ package final class TLSCredentials: Sendable {
   private struct Sources {
     var certificates: WatchedSource<TLSContexts.Source>
     var roles: WatchedSource<[UInt8]>
+    var renewal: RenewalCheck
+    var certifiedHosts: @Sendable () -> [String]? = { nil }
   }
 
   package let files: TLSFiles
@@ -57,7 +59,10 @@ package final class TLSCredentials: Sendable {
     self.purpose = purpose
     log = AccessLog(logger)
     state = Mutex(State(contexts: contexts, roles: roles))
-    sources = Mutex(Sources(certificates: WatchedSource(certificates), roles: WatchedSource(rules)))
+    sources = Mutex(
+      Sources(
+        certificates: WatchedSource(certificates), roles: WatchedSource(rules),
+        renewal: RenewalCheck(contexts, files: files)))
     guard purpose == .server else { return }
     report("TLS is \(files.mode.rawValue)")
     for warning in warnings { logger.warning("\(warning)") }
@@ -76,8 +81,27 @@ package final class TLSCredentials: Sendable {
     }
   }
 
+  /// Checks the server's certificate as the other members would, now and at every later poll.
+  /// - Parameter hosts: returns the names by which they reach this server, or `nil` while it has no peers.
+  package func checkAsMember(reachedAt hosts: @escaping @Sendable () -> [String]?) async {
+    try? await NIOThreadPool.singleton.runIfActive {
+      self.sources.withLock { sources in
+        sources.certifiedHosts = hosts
+        self.reload(&sources, onlyIfSettled: true)
+      }
+    }
+  }
+
+  /// Reads the files again, and checks that a new process would not lose a working certificate by loading them.
+  /// - Throws: `TLSError` if the certificate in use is only in memory, and the members would refuse the one in the files.
+  package func checkRestart() async throws(TLSError) {
+    await reload()
+    guard let finding = state.withLock({ $0.finding }), finding.keptUntil != nil else { return }
+    throw TLSError("\(finding); correct the file first, or restart the server to use it anyway")
+  }
+
   private func reload(_ sources: inout Sources, onlyIfSettled: Bool) {
-    let contexts = sources.certificates.update(onlyIfSettled: onlyIfSettled) {
+    let loaded = sources.certificates.update(onlyIfSettled: onlyIfSettled) {
       try TLSContexts.Source(reading: files)
     } parse: {
       try TLSContexts($0, files: files, purpose: purpose)
@@ -94,6 +118,12 @@ package final class TLSCredentials: Sendable {
     let known = state.withLock { exchange(&$0.reloadProblems, with: problems) }
     for problem in problems where !known.contains(problem) || !onlyIfSettled {
       log.logger.error("\(problem)")
+    }
+    let contexts = sources.renewal.update(
+      loaded: loaded, roles: roles ?? self.roles, hosts: sources.certifiedHosts())
+    let finding = sources.renewal.finding
+    if state.withLock({ exchange(&$0.finding, with: finding) }) != finding || !onlyIfSettled, let finding {
+      log.logger.error("\(finding)")
     }
     guard contexts != nil || roles != nil else { return }
     let observers = state.withLock { state in
@@ -134,35 +164,61 @@ package final class TLSCredentials: Sendable {
   }
 
   /// What an operator should act on.
-  package var warnings: [String] {
-    var warnings = state.withLock { $0.reloadProblems }
+  package var warnings: [String] { alarms.map(\.problem) }
+
+  private var alarms: [(problem: String, remedy: String)] {
+    let (contexts, reloadProblems, finding) = state.withLock { ($0.contexts, $0.reloadProblems, $0.finding) }
+    let renew = "Correct the file, or renew it with `streamdiff certs`. The server reloads it by itself."
+    var alarms = reloadProblems.map { (problem: $0, remedy: renew) }
+    if let finding {
+      let remedy =
+        "Install a certificate with serverAuth, clientAuth, its intermediate CAs, the member's host name and the role node, "
+        + "or correct the CA file or the roles. Do not restart members until then."
+      alarms.append((finding.description, remedy))
+    }
     if purpose == .server, files.mode == .optional {
-      warnings.append(
-        "TLS is optional: cleartext callers have every right until the server runs with --tls required")
+      alarms.append(
+        (
+          "TLS is optional: cleartext callers have every right until the server runs with --tls required",
+          "Restart with `--tls required` once all clients have certificates."
+        ))
     }
-    let contexts = contexts
-    for (path, certificates) in [
-      (files.certificate ?? "", contexts.chain), (files.ca, contexts.authorities.certificates),
+    let own = finding?.keptUntil == nil ? "in \(files.certificate ?? "")" : "that is still in use"
+    for (place, certificates) in [
+      (own, contexts.chain), ("in \(files.ca)", contexts.authorities.certificates),
     ] {
-      guard let first = certificates.min(by: { $0.secondsLeft < $1.secondsLeft }),
-        first.secondsLeft < Self.expiryWarningDays * 86_400
-      else { continue }
-      warnings.append(
-        "the certificate of \(first.name) in \(path) \(first.timeProblem ?? "expires at \(first.expiry)")")
+      guard let first = Self.firstToExpire(certificates.filter(\.lifetime.isEnding)) else { continue }
+      let problem = first.timeProblem ?? "expires at \(first.expiry)"
+      alarms.append(("the certificate of \(first.name) \(place) \(problem)", renew))
     }
-    return warnings
+    return alarms
+  }
+
+  private static func firstToExpire(_ certificates: [Certificate]) -> Certificate? {
+    certificates.min { $0.secondsLeft < $1.secondsLeft }
   }
 
   package func report(to report: inout StatusReport) {
-    func secondsLeft(_ certificates: [Certificate]) -> UInt64 {
-      UInt64(clamping: certificates.map(\.secondsLeft).min() ?? 0)
-    }
+    for alarm in alarms { report.alarm(.warning, alarm.problem, remedy: alarm.remedy) }
+    let contexts = contexts
+    let own = Self.firstToExpire(contexts.chain)?.lifetime
+    let authority = Self.firstToExpire(contexts.authorities.certificates)?.lifetime
     report.add(
       .gauge("tls_certificate_seconds_left", "Time until the server's certificate expires."),
-      secondsLeft(contexts.chain))
+      UInt64(clamping: own?.secondsLeft ?? 0))
+    report.add(
+      .gauge("tls_certificate_lifetime_seconds", "Total validity of the server's certificate."),
+      UInt64(clamping: own?.seconds ?? 0))
     report.add(
       .gauge("tls_ca_seconds_left", "Time until the first trusted CA expires."),
-      secondsLeft(contexts.authorities.certificates))
+      UInt64(clamping: authority?.secondsLeft ?? 0))
+    report.add(
+      .gauge("tls_ca_lifetime_seconds", "Total validity of the trusted CA that expires first."),
+      UInt64(clamping: authority?.seconds ?? 0))
+    report.add(
+      .gauge(
+        "tls_certificate_unfit", "1 while other members would refuse the certificate in the server's file."),
+      state.withLock { $0.finding != nil })
     let reloads = state.withLock { $0.reloads }
     report.add(.counter("tls_reloads", "Successful reloads of the TLS files."), reloads)
     log.report(to: &report)

@@ -24,14 +24,17 @@ extension TLSError {
       "our certificate lacks a key usage (clientAuth; for a node also serverAuth)"
     ),
     ("ALERT_BAD_CERTIFICATE", "it does not accept our certificate"),
-    ("ALERT_CERTIFICATE_UNKNOWN", "it does not accept our certificate"),
+    (
+      "ALERT_CERTIFICATE_UNKNOWN",
+      "it does not accept our certificate; perhaps it does not trust the CA, or an intermediate CA is missing (its log has the cause)"
+    ),
     ("ALERT_PROTOCOL_VERSION", "it does not support TLS 1.3"),
     ("UNSUPPORTED_PROTOCOL", "it does not support TLS 1.3"),
     ("ALERT_HANDSHAKE_FAILURE", "it does not support TLS 1.3 with our algorithms"),
     ("NO_COMMON_SIGNATURE_ALGORITHMS", "it does not support the type of our key"),
     ("NO_APPLICATION_PROTOCOL", "it does not offer HTTP/2 (ALPN h2)"),
     ("PEER_DID_NOT_RETURN_A_CERTIFICATE", "it sent no certificate"),
-    ("CERTIFICATE_VERIFY_FAILED", "its certificate has expired, lacks clientAuth or is from an unknown CA"),
+    ("CERTIFICATE_VERIFY_FAILED", "its certificate cannot be verified"),
     ("WRONG_VERSION_NUMBER", "it does not speak TLS"),
   ]
 }

@@ -14,7 +14,7 @@ public struct TLSFiles: Hashable, Sendable {
   public var certificate: String?
   /// The certificate's private key, not encrypted.
   public var key: String?
-  /// One or more root CAs, against which the other side's certificate is verified.
+  /// One or more root CAs or issuing CAs, against which the other side's certificate is verified.
   public var ca: String
   /// A server's roles file. If `nil`, the server reads `roles.conf` in the directory of `ca` whenever that exists.
   public var roles: String?

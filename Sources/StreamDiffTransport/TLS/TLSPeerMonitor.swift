@@ -29,8 +29,9 @@ final class TLSPeerMonitor: ChannelInboundHandler {
   private var timer: Scheduled<Void>?
   private var hasData = false
   private var onEvent: ((Event) -> Void)?
-  /// The peer's verified certificate, then its intermediates. swift-nio-ssl shows a server only the first.
+  /// The peer's verified certificate, then its intermediates. A resumed session has only the first.
   var chain: [Certificate] = []
+  private var verificationFailure: TLSError?
 
   /// - Parameters:
   ///   - contexts: the version with which the handshake is made.
@@ -43,6 +44,14 @@ final class TLSPeerMonitor: ChannelInboundHandler {
     self.purpose = purpose
     self.onEvent = onEvent
     verifiedBy = contexts.authorities
+  }
+
+  /// Records the verdict on a client's certificate. A refusal is reported when the handshake has sent its alert.
+  func verified(_ result: Result<[Certificate], TLSError>) {
+    switch result {
+    case .success(let verified): chain = verified
+    case .failure(let reason): verificationFailure = reason
+    }
   }
 
   func userInboundEventTriggered(context: ChannelHandlerContext, event: Any) {
@@ -70,8 +79,8 @@ final class TLSPeerMonitor: ChannelInboundHandler {
     let contexts = credentials.contexts
     // A resumed session skips verification, so the dates are checked even right after a handshake.
     var problem = certificate.timeProblem
-    if !verifiedBy.certificates.allSatisfy({ contexts.authorities.certificates.contains($0) }) {
-      // A client whose intermediate CA is unknown here loses its connection, and its next handshake decides.
+    if !contexts.authorities.covers(verifiedBy) {
+      // A resumed session whose intermediate CA is unknown here is closed, and the next handshake decides.
       problem = contexts.authorities.problem(with: chain + contexts.chain.dropFirst(), for: purpose)
       verifiedBy = contexts.authorities
     }
@@ -107,7 +116,7 @@ final class TLSPeerMonitor: ChannelInboundHandler {
   func errorCaught(context: ChannelHandlerContext, error: any Error) {
     // The channel becomes inactive next, as it does for cleartext.
     if case NIOSSLError.uncleanShutdown = error { return }
-    if !hasData, let reason = TLSError(explaining: error) { refuse(reason) }
+    if !hasData, let reason = verificationFailure ?? TLSError(explaining: error) { refuse(reason) }
     context.fireErrorCaught(error)
   }
 

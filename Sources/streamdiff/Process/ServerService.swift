@@ -82,6 +82,7 @@ struct ServerService: Service {
     for await _ in signals {
       do {
         let (binary, version) = try await upgrade.probe()
+        try await server.checkUpgrade()
         logger.notice("upgrading from \(StreamDiff.version) to \(version) at \(binary.path)")
         await server.prepareForUpgrade()
         guard !binary.hasChanged else {
