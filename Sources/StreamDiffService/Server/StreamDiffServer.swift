@@ -190,7 +190,8 @@ public final class StreamDiffServer: Sendable {
       supervisor.replica.map {
         AutomaticSnapshots.Context(
           replica: $0, settings: tuning.table.settings(for: nil).snapshots,
-          areCommitsLate: governor.areCommitsLate, backups: backups)
+          areCommitsLate: governor.areCommitsLate, backups: backups,
+          heldSnapshots: MigrationJournal.heldSnapshots)
       }
     }
   }

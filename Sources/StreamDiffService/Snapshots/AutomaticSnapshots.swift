@@ -9,6 +9,8 @@ struct AutomaticSnapshots {
     let settings: SnapshotSettings
     let areCommitsLate: Bool
     let backups: BackupMonitor
+    /// Reads the snapshots that stay out of rotation.
+    let heldSnapshots: (Replica) throws -> Set<LogIndex>
   }
 
   /// Time between two listings of the state's files, while disk space is plentiful.
@@ -72,7 +74,7 @@ struct AutomaticSnapshots {
     let hasChanged = manifests.count != tables.count || manifests.contains { tables[$0.index] == nil }
     guard hasChanged || !retention.allowsAnother || catalog.now >= nextSurvey else { return [] }
     nextSurvey = catalog.now + Self.surveyPeriod
-    var candidates = survey(manifests, context.replica)
+    var candidates = survey(manifests, context)
     var releases: [(index: LogIndex, reason: SnapshotRetention.Reason)] = []
     // After a release for disk space, the next call measures the disk again.
     while releases.last?.reason != .diskSpace, let release = retention.next(of: candidates) {
@@ -89,9 +91,10 @@ struct AutomaticSnapshots {
     return SnapshotRetention(context.settings, diskBytes: disk.total, headroom: disk.available)
   }
 
-  private mutating func survey(_ manifests: [SnapshotManifest], _ replica: Replica) -> [SnapshotRetention
+  private mutating func survey(_ manifests: [SnapshotManifest], _ context: Context) -> [SnapshotRetention
     .Candidate]
   {
+    let replica = context.replica
     guard let files = StateFiles(of: replica.store), let live = try? SnapshotDirectory.tables(in: files.path)
     else { return [] }
     let known = tables
@@ -109,7 +112,7 @@ struct AutomaticSnapshots {
     if !automatic.isEmpty { measureKeyspaces(of: replica) }
     let leased = Set(catalog.leases.map(\.index))
     // A replica that cannot read which snapshots a migration holds keeps all of them within the budget.
-    let held = replica.health.isWithdrawn ? nil : try? MigrationJournal.heldSnapshots(in: replica)
+    let held = replica.health.isWithdrawn ? nil : try? context.heldSnapshots(replica)
     return automatic.map { manifest in
       let pinned = tables[manifest.index, default: [:]].filter {
         live[$0.key] == nil && !manual.contains($0.key)
