@@ -1,0 +1,67 @@
+"""Checks of `tools/bench mixed_versions` for migrations."""
+
+from pathlib import Path
+
+from migration_load import entries, keyspace_entries
+from migration_workload import CUTOVER, is_verified, migrate, status_when
+from replica_group import Group
+from stores import KINDS, Redis
+from streamdiff_tools import require, run
+from versions import mixed_group, wait_for_success
+
+
+def _lead(group: Group, leader: int, key: str) -> dict[bytes, bytes]:
+    """Has `leader` forward a write and verify the copy. Returns the entry."""
+    wait_for_success(group, "transfer-leader", leader)
+    wait_for_success(group, "put", key, "value")
+    status = status_when(group, lambda status: is_verified(status) or status["phase"] == "suspended")
+    require(status["phase"] != "suspended", f"node {leader} suspended the migration: {status['problem']}")
+    wait_for_success(group, "verify", "--group")
+    return {key.encode(): b"value"}
+
+
+def check_continuation(work: Path, old: Path, new: Path, kind: str) -> None:
+    """An old group starts a migration. After an upgrade of two members, old and new leaders take turns."""
+    expected = entries(range(100))
+    with KINDS[kind](work) as store, mixed_group(work, [old] * 3) as group:
+        store.load(expected)
+        first, second, remaining = group.replicas
+        wait_for_success(group, "migrate", "start", "--from", store.url, "--prefix=app/")
+        expected |= _lead(group, remaining.number, "app/before")
+        for member in (first, second):
+            member.stop()
+            member.binary = new
+            group.rejoin(member)
+        for turn, leader in enumerate((first, remaining, second, remaining)):
+            expected |= _lead(group, leader.number, f"app/turn-{turn}")
+        require(any(b"/mark" in key for key in store.migration_keys()), "no new leader has left a mark in the store")
+        migrate(group, *CUTOVER)
+        expected |= _lead(group, first.number, "app/after")
+        migrate(group, "finish")
+        group.agreed()
+        wait_for_success(group, "verify", "--group")
+        require(keyspace_entries(group) == store.dump() == expected, "the two sides do not hold all writes")
+        require(store.migration_keys() == [], "finish left keys in the store")
+
+
+def check_unproven_failover(work: Path, old: Path, new: Path) -> None:
+    """A replica has the last mark, but lacks a write that an old leader acknowledged. A new leader suspends."""
+    with Redis(work, proxied=True) as store, Redis(work) as replica, mixed_group(work, [new, new, old]) as group:
+        expected = entries(range(100))
+        store.load(expected)
+        store.everywhere("CONFIG", "SET", "repl-diskless-sync", "no")
+        replica.everywhere("REPLICAOF", "127.0.0.1", store.ports[0])
+        wait_for_success(group, "migrate", "start", "--from", store.url, "--prefix=app/")
+        expected |= _lead(group, group.replicas[0].number, "app/proven")
+        expected |= _lead(group, group.replicas[2].number, "app/replicated")
+        store.put(b"unrelated", b"")
+        require(store.everywhere("WAIT", 1, 60_000) == [1], "the replica did not catch up")
+        replica.everywhere("REPLICAOF", "NO", "ONE")
+        run("put", "app/lost", "value", server=group)
+        status_when(group, lambda _: b"app/lost" in keyspace_entries(group))
+        store.cut()
+        wait_for_success(group, "transfer-leader", group.replicas[0].number)
+        store.links[0].target = replica.ports[0]
+        store.heal()
+        status_when(group, lambda status: status["phase"] == "suspended")
+        require(keyspace_entries(group) == expected | {b"app/lost": b"value"}, "the group's copy lost a write")
