@@ -1,6 +1,7 @@
 import ArgumentParser
 import StreamDiffCore
 import StreamDiffService
+import StreamDiffStores
 
 struct Pull: AsyncParsableCommand {
   static let configuration = CommandConfiguration(
@@ -50,6 +51,8 @@ struct Pull: AsyncParsableCommand {
     @Flag(help: "Read every file of DEST, even if the scan cache shows it unchanged.") var checksum = false
     @Flag(help: "Keep what only DEST has.") var noDelete = false
     @Flag(help: "Allow deletion of more than half of DEST.") var deleteAnyway = false
+    @Flag(help: "Write to a Redis that lacks the space. If it evicts keys, the exit code is still 1.")
+    var allowEviction = false
     @Flag(help: "Only list what would be written and deleted.") var dryRun = false
     @Flag(help: "Keep running, and pull again after every change.") var follow = false
     @OptionGroup var massDeletion: MassDeletionOptions
@@ -89,7 +92,7 @@ struct Pull: AsyncParsableCommand {
       options.cache.readsEverything = flags.checksum
       options.requestedSettings = tunables.given
       if flags.follow { options.deletionTally = flags.massDeletion.makeTally() }
-      let location = try store.location(dest, server)
+      let location = try store.location(dest, server, for: .pull(allowsEviction: flags.allowEviction))
       let observer = TerminalObserver(showsProgress: !server.json, handlesSignals: !flags.follow)
       let pull = { @Sendable [options] (client: StreamDiffClient) in
         try await client.pull(flags.keyspace.name, to: location, options: options, observer: observer)

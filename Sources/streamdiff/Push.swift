@@ -1,6 +1,7 @@
 import ArgumentParser
 import StreamDiffCore
 import StreamDiffService
+import StreamDiffStores
 
 struct Push: AsyncParsableCommand {
   static let configuration = CommandConfiguration(
@@ -55,6 +56,8 @@ struct Push: AsyncParsableCommand {
     @Flag(help: "Read every file, even if the scan cache shows it unchanged.") var checksum = false
     @Flag(help: "Keep what only the keyspace has.") var noDelete = false
     @Flag(help: "Allow deletion of more than half of the keyspace.") var deleteAnyway = false
+    @Flag(help: "Read a Redis replica that has lost its primary, or a Redis that is evicting keys.")
+    var allowStale = false
     @Flag(help: "Overwrite what others write meanwhile without comparing it first.") var force = false
     @Option(
       parsing: .unconditional,
@@ -126,7 +129,9 @@ struct Push: AsyncParsableCommand {
     options.trace = trace
     if flags.follow { options.deletionTally = flags.massDeletion.makeTally() }
     let followed = try (flags.follow ? source.rocksDBDirectory : nil).map(store.rocksDB)
-    let location = try followed.map { TransferLocation.external($0) } ?? store.location(source, server)
+    let location =
+      try followed.map { TransferLocation.external($0) }
+      ?? store.location(source, server, for: .push(allowsStale: flags.allowStale))
     return try await server.client().closing {
       if let followed { try await follow(followed, options, $0) }
       return try await $0.push(location, to: flags.keyspace.name, options: options, observer: server.observer)

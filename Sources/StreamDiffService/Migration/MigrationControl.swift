@@ -21,6 +21,7 @@ struct MigrationControl {
     if !status.strays.isEmpty {
       status.notes.append("Keyspace \(strays.name) keeps the strays. Review them, then drop it.")
     }
+    if let advice = adviceForUnfencedStore(record) { status.notes.append("\(advice).") }
     if record.phase == .suspended {
       status.notes += try await keyspace.notesOnDeletions(record, snapshots)
       status.notes.append(
@@ -64,7 +65,9 @@ struct MigrationControl {
 
   private func isStoreLost(_ record: MigrationRecord) async -> Bool {
     if record.suspension != nil { return true }
-    if (try? await progress?.catchUp()) == true { return false }
+    let hasCaughtUp = (try? await progress?.catchUp()) == true
+    if adviceForUnfencedStore(record) != nil { return true }
+    if hasCaughtUp { return false }
     // The copier may be about to suspend the migration, or only be busy with a full pass.
     try? await Task.sleep(for: .seconds(1))
     if keyspace.record?.suspension != nil { return true }
@@ -73,11 +76,18 @@ struct MigrationControl {
 
   private func changeOwner(to side: MigrationSide) async throws -> MigrationStatus {
     let record = try runningRecord()
+    var warnings: [String] = []
     if record.owner != side, let progress {
+      if let advice = adviceForUnfencedStore(record) { throw GRPCStatus(.failedPrecondition, advice) }
       progress.report { $0.limitsRequested(request.limits) }
-      if progress.status(of: record).gates.allSatisfy(\.isOpen) { await progress.requestOwner(side) }
+      if progress.status(of: record).gates.allSatisfy(\.isOpen) {
+        warnings = try await checkSpace(beforeSwitchTo: side)
+        await progress.requestOwner(side)
+      }
     }
-    return try await status()
+    var status = try await status()
+    status.notes += warnings
+    return status
   }
 
   func finish() async throws -> MigrationStatus {

@@ -27,6 +27,11 @@ struct MigrationStart {
     return try await host.environment.withStore(plan) { store in
       let description = try await store.preflight()
       var notes = description.warnings
+      do { notes += try await store.review() } catch let error as StoreError
+        where error.code == .full && record != nil && record?.suspension == nil
+      {
+        notes.append(error.detail)
+      }
       if record == nil { try await checkNew(plan, store) }
       let newAddress = try await addressChange(of: record, to: plan, store)
       if request.isDryRun {
@@ -40,7 +45,7 @@ struct MigrationStart {
       } else {
         try await begin(plan)
       }
-      // Missing write rights show at the first fence.
+      // The status should show a failure of the first fence.
       let deadline = ContinuousClock.now + .seconds(3)
       while let progress = host.coordinator(of: keyspace.name)?.progress, progress.link == nil,
         progress.problem == nil, .now < deadline
@@ -201,9 +206,10 @@ struct MigrationStart {
     } else if record.suspension != nil, !request.acceptsLoss {
       // The group may be an old clone, or may have taken over before its first copy was complete.
       let survey = try await StoreSurvey(of: store, keyspace)
-      guard survey.onlyInStore == 0 else {
+      let overwritten = record.suspension == .storeReplaced ? survey.different : 0
+      guard survey.onlyInStore + overwritten == 0 else {
         throw refusal(
-          "would delete keys from the store: \(survey). --accept-loss makes the store follow the group; "
+          "would \(survey.onlyInStore > 0 ? "delete keys from" : "overwrite keys in") the store: \(survey). --accept-loss makes the store follow the group; "
             + "`streamdiff migrate finish` leaves the store as it is")
       }
     }

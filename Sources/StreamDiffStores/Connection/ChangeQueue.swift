@@ -34,6 +34,8 @@ package final class ChangeQueue: Sendable {
   package init(maximumBytes: Int = 128 << 20) { self.maximumBytes = maximumBytes }
 
   package var count: Int { state.withLock { $0.changes.count } }
+  /// The store's revision up to which all changes have been added.
+  var revision: Int64 { state.withLock { $0.revision } }
   var lag: Duration { state.withLock { $0.changes.first?.time.duration(to: .now) ?? .zero } }
 
   /// - Parameter revision: the store's revision up to which all changes have now been added.

@@ -1,18 +1,23 @@
 import StreamDiffCore
 import StreamDiffTransport
 import StreamDiffWire
+import Synchronization
 
 /// A watch on the prefix and on the migration's own keys. It never resumes, so a compaction cannot hide a deletion.
 final class EtcdFeed: StoreFeed {
   private let store: EtcdStore
   private let queue: ChangeQueue
   private let reader: Task<Void, Never>
+  /// A revision up to which every change is queued or precedes the watch. It can be ahead of the last event.
+  private let settled: Mutex<Int64>
 
   init(_ store: EtcdStore) async throws {
     let keys = try store.session.keys()
     let client = store.session.client
     let connection = try await client.connect()
+    let start = try await store.session.read(EtcdRange(key: keys.guardKey)).revision
     let queue = ChangeQueue()
+    settled = Mutex(start)
     self.store = store
     self.queue = queue
     reader = Task {
@@ -43,9 +48,28 @@ final class EtcdFeed: StoreFeed {
   func barrier() async throws -> Int {
     let session = store.session
     try queue.check()
-    let revision = try await session.run(EtcdTransaction([.put(session.keys().barrier, value: [])])).revision
-    try await queue.wait(for: revision, atMost: session.client.dialer.timeout)
+    do {
+      let put = EtcdTransaction([.put(try session.keys().barrier, value: [])])
+      try await queue.wait(for: session.run(put).revision, atMost: session.client.dialer.timeout)
+    } catch let error as StoreError where error.code == .full {
+      try await catchUpWithoutWriting()
+    }
     return queue.count
+  }
+
+  /// The barrier for a full etcd. It reads the prefix once if the revision is ahead of the last event.
+  private func catchUpWithoutWriting() async throws {
+    let session = store.session
+    try await session.checkGuard()
+    let target = try await session.read(EtcdRange(key: session.keys().guardKey)).revision
+    while case let known = max(queue.revision, settled.withLock { $0 }), known < target {
+      if let change = try await store.revisionOfChange(after: known, through: target) {
+        try await queue.wait(for: change, atMost: session.client.dialer.timeout)
+      } else {
+        settled.withLock { $0 = max($0, target) }
+      }
+    }
+    try queue.check()
   }
 
   func close() async {

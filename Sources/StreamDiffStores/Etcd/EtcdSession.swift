@@ -30,10 +30,13 @@ final class EtcdSession: Sendable {
   let client: EtcdClient
   private let history = Mutex<History?>(nil)
   private let fenced = Mutex<EtcdMigrationKeys?>(nil)
+  private let lacksFence = Atomic(false)
 
   init(_ dialer: StoreDialer) { client = EtcdClient(dialer) }
 
   var address: StoreAddress { client.dialer.address }
+  /// Whether the guard key still has an older epoch, because etcd was too full to raise it.
+  var isReadOnly: Bool { lacksFence.load(ordering: .acquiring) }
 
   var identity: StoreIdentity? {
     guard fenced.withLock({ $0 != nil }), let history = history.withLock({ $0 }) else { return nil }
@@ -61,7 +64,11 @@ final class EtcdSession: Sendable {
       let raise = EtcdTransaction(
         if: [.modified(keys.guardKey, at: present?.modified ?? 0)],
         [.put(keys.guardKey, value: keys.claim.guardValue)])
-      guard try await send(raise).succeeded else { continue }
+      do {
+        guard try await send(raise).succeeded else { continue }
+      } catch let error as StoreError where error.code == .full && expected != nil {
+        lacksFence.store(true, ordering: .releasing)
+      }
       fenced.withLock { $0 = keys }
       if let identity { return identity }
     }
@@ -71,6 +78,7 @@ final class EtcdSession: Sendable {
   func checkGuard() async throws {
     guard let keys = fenced.withLock({ $0 }) else { return }
     let entry = try await read(EtcdRange(key: keys.guardKey)).entries.first
+    if isReadOnly, entry?.value.lexicographicallyPrecedes(keys.claim.guardValue) == true { return }
     try keys.claim.check(guardValue: entry?.value, of: address)
   }
 
@@ -83,6 +91,7 @@ final class EtcdSession: Sendable {
   /// - Returns: a response that has not succeeded only if one of the caller's conditions failed.
   @discardableResult
   func run(_ transaction: EtcdTransaction) async throws -> EtcdResponse {
+    if isReadOnly { return try await runUnfenced(transaction) }
     var guarded = transaction
     if let keys = fenced.withLock({ $0 }) {
       guarded.conditions.append(.holds(keys.guardKey, value: keys.claim.guardValue))
@@ -92,6 +101,16 @@ final class EtcdSession: Sendable {
       try await checkGuard()
       if transaction.conditions.isEmpty { throw StoreError.wiped(address) }
     }
+    return response
+  }
+
+  /// Runs reads, and deletions of the migration's own keys.
+  private func runUnfenced(_ transaction: EtcdTransaction) async throws -> EtcdResponse {
+    guard transaction.isReadOnly || transaction.conditions.isEmpty && !transaction.hasPut else {
+      throw StoreError.readOnly(address)
+    }
+    let response = try await send(transaction)
+    if transaction.isReadOnly { try await checkGuard() }
     return response
   }
 

@@ -7,7 +7,6 @@ struct EtcdStore: ExternalStore {
   /// By default etcd takes 128 steps or conditions and 1.5 MiB in a transaction. One condition is the guard's.
   private static let transactionKeys = 127
   private static let transactionBytes = 1 << 20
-  /// etcd counts all remaining keys for each page, so small pages make a scan quadratic.
   private static let pageKeys = 20_000
   private static let writeAttempts = 16
 
@@ -21,6 +20,7 @@ struct EtcdStore: ExternalStore {
 
   var address: StoreAddress { session.address }
   var identity: StoreIdentity? { session.identity }
+  var isReadOnly: Bool { session.isReadOnly }
 
   func close() async { session.client.close() }
 
@@ -53,27 +53,53 @@ struct EtcdStore: ExternalStore {
     zip(keys, try await entries(keys, stoppingAt: StorePage.targetBytes)).map { StoreRecord($0, $1) }
   }
 
-  /// etcd limits a page only by its number of keys, so each limit follows from the size of the page before.
+  /// Joins the responses to small requests, until they have the cursor's number of keys or fill a page.
   private func page(of keys: StoreScope, from cursor: StoreCursor) async throws -> ([EtcdEntry], StoreCursor?)
   {
-    var range = EtcdRange(from: cursor.position.isEmpty ? keys.prefix : cursor.position, to: keys.end)
-    range.limit = cursor.limit
-    range.revision = cursor.revision ?? 0
     var next = cursor
-    let response: EtcdResponse
-    do { response = try await session.read(range) } catch is EtcdClient.TooLarge where cursor.limit > 1 {
-      next.limit = max(1, min(cursor.limit / 8, StoreCursor.start.limit))
-      return ([], next)
+    if next.position.isEmpty { next.position = keys.prefix }
+    next.limit = min(Self.pageKeys, cursor.limit * 4)
+    var entries: [EtcdEntry] = []
+    var bytes = 0
+    while entries.count < cursor.limit, bytes < StorePage.targetBytes {
+      var range = EtcdRange(from: next.position, to: next.window.end(from: next.position, in: keys))
+      range.limit = next.window.limit
+      range.revision = next.revision ?? 0
+      let response: EtcdResponse
+      do { response = try await session.read(range) } catch let error as EtcdClient.TooLarge {
+        guard next.window.responseWasTooLarge() else { throw error }
+        continue
+      }
+      entries += response.entries
+      bytes += response.bytes
+      if next.revision == 0 { next.revision = response.revision }
+      guard let position = next.window.advance(from: next.position, in: keys, after: response) else {
+        try await session.checkGuard()
+        return (entries, nil)
+      }
+      next.position = position
     }
-    guard response.hasMore, let last = response.entries.last else {
-      try await session.checkGuard()
-      return (response.entries, nil)
+    return (entries, next)
+  }
+
+  /// Compares the prefix at two revisions.
+  /// - Returns: a revision after `old` that a watch will reach; `nil` if the keys are the same at both.
+  func revisionOfChange(after old: Int64, through new: Int64) async throws -> Int64? {
+    var count = 0
+    var newest = old
+    var next: StoreCursor? = StoreCursor(revision: new)
+    while let cursor = next {
+      let (entries, rest) = try await page(of: scope, from: cursor)
+      count += entries.count
+      newest = entries.reduce(newest) { max($0, $1.modified) }
+      next = rest
     }
-    let bytes = response.entries.reduce(1) { $0 + $1.key.count + $1.value.count }
-    next.limit = max(1, min(Self.pageKeys, cursor.limit * 4, cursor.limit * StorePage.targetBytes / bytes))
-    next.position = last.key + [0]
-    if cursor.revision == 0 { next.revision = response.revision }
-    return (response.entries, next)
+    if newest > old { return newest }
+    // Without a put, a deletion shows in the number of keys.
+    var range = EtcdRange(from: scope.prefix, to: scope.end)
+    range.limit = 1
+    range.revision = old
+    return try await session.read(range).count == count ? nil : old + 1
   }
 
   private func entries(_ keys: [[UInt8]], stoppingAt limit: Int = .max) async throws -> [EtcdEntry?] {
@@ -159,7 +185,7 @@ struct EtcdStore: ExternalStore {
       warnings: [
         "the migration adds to etcd's history, which counts against its quota: enable auto-compaction"
       ],
-      revocation: "etcdctl role grant-permission ROLE --prefix=true read '\(printable(scope.prefix))'")
+      revocation: scope.etcdRevocation)
   }
 
   func fence(_ claim: StoreClaim, expecting identity: StoreIdentity?) async throws -> StoreIdentity {
@@ -195,7 +221,10 @@ struct EtcdStore: ExternalStore {
   func openFeed() async throws -> any StoreFeed { try await EtcdFeed(self) }
 
   /// etcd acknowledges a write only when a quorum has it, so there is nothing to wait for.
-  func prepareSwitch(within timeout: Duration) async throws { try await session.checkGuard() }
+  func prepareSwitch(within timeout: Duration) async throws {
+    guard !isReadOnly else { throw StoreError.readOnly(address) }
+    try await session.checkGuard()
+  }
 
   func cleanUp() async throws {
     let own = try session.keys().all
@@ -206,6 +235,7 @@ struct EtcdStore: ExternalStore {
 extension StoreRecord {
   fileprivate init(_ key: [UInt8], _ entry: EtcdEntry?) {
     self.init(
-      key: key, content: entry.map { $0.hasLease ? .unsupported(.lease) : .value($0.value) } ?? .absent)
+      key: key, content: entry.map { $0.hasLease ? .unsupported(.lease) : .value($0.value) } ?? .absent,
+      expiringValue: entry?.hasLease == true ? entry?.value : nil)
   }
 }

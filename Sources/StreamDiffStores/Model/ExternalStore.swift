@@ -12,10 +12,21 @@ package protocol ExternalStore: Sendable {
   var scope: StoreScope { get }
   /// The result of `fence`, updated with the highest revision seen since. Pass it to the next epoch's `fence`.
   var identity: StoreIdentity? { get }
+  /// Whether `fence` accepted the store but could not raise the guard key, because the store is full. Reads and the feed
+  /// then work, but writes and `prepareSwitch` fail with `.full`.
+  var isReadOnly: Bool { get }
 
   /// Checks, without writing, that the store can take part in a migration.
   /// - Throws: `.unsuitable` if it evicts keys or lacks a command.
   func preflight() async throws -> StoreDescription
+
+  /// Checks, without writing, the rights and the space that a migration needs to start.
+  /// - Returns: warnings for the operator.
+  /// - Throws: `.denied`, or `.full` if the store could not be fenced.
+  func review() async throws -> [String]
+
+  /// Whether the store refuses puts because it is out of memory or quota.
+  func isFull() async throws -> Bool
 
   /// Reads the next page of all keys. A key that exists throughout the scan appears at least once. Redis has no order.
   func scan(from cursor: StoreCursor) async throws -> StorePage

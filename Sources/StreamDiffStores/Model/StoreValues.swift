@@ -66,8 +66,9 @@ package struct StoreCursor: Sendable {
   /// etcd: the first key of the next page. Redis: the cursor of SCAN.
   var position: [UInt8] = []
   var revision: Int64?
-  /// etcd: the number of keys to ask for.
+  /// etcd: the number of keys at which the page ends, and the size of its requests.
   var limit = 64
+  var window = EtcdScanWindow()
   /// Redis: the slot map at the start, the number of primaries that are done, and keys that are listed but not read.
   var slots: SlotMap?
   var shard = 0
@@ -223,6 +224,13 @@ package struct StoreError: Error, Hashable, Sendable, CustomStringConvertible {
       .unavailable,
       "\(server) is a replica: make it the primary again, or repeat `streamdiff migrate start` with the primary's address"
     )
+  }
+
+  package static func readOnly(_ store: StoreAddress) -> StoreError {
+    StoreError(
+      .full,
+      "\(store) is full, so the leader can read it but cannot fence it: compact and defragment it, or raise "
+        + "--quota-backend-bytes, then run `etcdctl alarm disarm`")
   }
 
   static func wiped(_ store: StoreAddress) -> StoreError {

@@ -11,6 +11,7 @@ struct RedisPreflight {
   ]
 
   let router: RedisRouter
+  let scope: StoreScope
 
   func run() async throws -> StoreDescription {
     let map = try await router.stableMap()
@@ -35,7 +36,7 @@ struct RedisPreflight {
       product: map.isCluster ? "\(product), cluster of \(map.primaries.count) shards" : product,
       estimatedKeys: keys,
       warnings: warnings,
-      revocation: "redis-cli ACL SETUSER USER -@write" + (map.isCluster ? " (on every node)" : ""))
+      revocation: scope.redisRevocation(isCluster: map.isCluster))
   }
 
   private static func check(_ info: RedisReply, of node: ServerAddress) throws {

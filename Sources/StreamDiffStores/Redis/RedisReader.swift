@@ -1,4 +1,5 @@
 import StreamDiffCore
+import Synchronization
 
 /// Reads keys with commands of the ACL category `@read` alone.
 struct RedisReader: Sendable {
@@ -30,14 +31,17 @@ struct RedisReader: Sendable {
 
   /// Reads the first keys, until their values fill a page.
   func readSome(_ keys: [[UInt8]]) async throws -> [StoreRecord] {
-    guard keys.count > Self.unmeasuredKeys else { return try await read(keys) }
+    let limit = session.replyBytes.load(ordering: .relaxed)
+    guard keys.count > (limit < StorePage.targetBytes ? 1 : Self.unmeasuredKeys) else {
+      return try await read(keys)
+    }
     var bytes = 0
     let fitting = try await session.read(keys.map { RedisCommand("STRLEN", arguments: [$0]) }).prefix {
       size in
       bytes += min(max(size.integer ?? 0, 0), Limits.valueBytes)
-      return bytes <= StorePage.targetBytes
+      return bytes <= limit
     }
-    return try await read(Array(keys.prefix(fitting.count)))
+    return try await read(Array(keys.prefix(max(1, fitting.count))))
   }
 
   /// GETRANGE fetches one byte more than a value may have, where GET could fetch 512 MiB.

@@ -1,5 +1,6 @@
 import StreamDiffCore
 import StreamDiffSync
+import Synchronization
 
 /// The driver for Redis 6.2 and later and for Valkey, standalone or as a cluster.
 struct RedisStore: ExternalStore {
@@ -24,6 +25,15 @@ struct RedisStore: ExternalStore {
     return 1
     """
 
+  /// Writes a key's value again. It also runs on a full server, because a script may exceed maxmemory after its first write.
+  private static let touchScript = """
+    local held = redis.call('GET', KEYS[1])
+    if held then
+      redis.call('DEL', KEYS[1])
+      redis.call('SET', KEYS[1], held)
+    end
+    """
+
   let session: RedisSession
   private let reader: RedisReader
 
@@ -35,6 +45,8 @@ struct RedisStore: ExternalStore {
   var address: StoreAddress { session.address }
   var scope: StoreScope { reader.scope }
   var identity: StoreIdentity? { session.fence?.identity }
+  /// A full Redis can be fenced.
+  var isReadOnly: Bool { false }
 
   func orderedScan(of prefix: [UInt8], from cursor: StoreCursor) -> StorePage? { nil }
 
@@ -73,7 +85,7 @@ struct RedisStore: ExternalStore {
     for attempt in 0..<Self.writeAttempts {
       let unknown = open.filter { if case .digest = operations[$0].expectation { true } else { attempt > 0 } }
       var values: [Int: [UInt8]] = [:]
-      for (index, record) in zip(unknown, try await read(unknown.map { operations[$0].key })) {
+      for (index, record) in zip(unknown, try await readInParts(unknown.map { operations[$0].key })) {
         outcomes[index] = record.refusal(of: operations[index].expectation)
         values[index] = record.value
       }
@@ -86,6 +98,15 @@ struct RedisStore: ExternalStore {
       if open.isEmpty { return outcomes.compactMap { $0 } }
     }
     throw StoreError(.unavailable, "other clients of \(address) keep rewriting the same keys")
+  }
+
+  private func readInParts(_ keys: [[UInt8]]) async throws -> [StoreRecord] {
+    guard session.replyBytes.load(ordering: .relaxed) < StorePage.targetBytes else {
+      return try await read(keys)
+    }
+    var records: [StoreRecord] = []
+    while records.count < keys.count { records += try await reader.readSome(Array(keys[records.count...])) }
+    return records
   }
 
   private static func command(_ operation: Operation, replacing old: [UInt8]?, receipt: ReceiptField?)
@@ -109,7 +130,9 @@ struct RedisStore: ExternalStore {
 
   // MARK: Migration
 
-  func preflight() async throws -> StoreDescription { try await RedisPreflight(router: session.router).run() }
+  func preflight() async throws -> StoreDescription {
+    try await RedisPreflight(router: session.router, scope: scope).run()
+  }
 
   func fence(_ claim: StoreClaim, expecting identity: StoreIdentity?) async throws -> StoreIdentity {
     try await session.raise(claim, expecting: identity)
@@ -172,7 +195,7 @@ struct RedisStore: ExternalStore {
     let info = try await session.router.connection(to: primary).call(RedisCommand("INFO", "replication"))
     guard let replicas = info.info("connected_slaves").flatMap({ Int($0) }), replicas > 0 else { return }
     let connection = try await session.router.exclusiveConnection(to: primary)
-    try await connection.call(RedisCommand("APPEND", arguments: [key, []]))
+    try await connection.call(RedisCommand("EVAL", Self.touchScript, "1", arguments: [key]))
     let milliseconds = max(1, Int(timeout / .milliseconds(1)))
     let confirmed =
       try await connection.call(RedisCommand("WAIT", String(replicas), String(milliseconds))).integer ?? 0

@@ -4,8 +4,12 @@ package import StreamDiffSync
 /// A store as the source of a push or a verification, or as the destination of a pull.
 package struct StoreTransfer: ExternalDestination {
   private let store: any ExternalStore
+  private let checks: TransferChecks?
 
-  package init(_ store: any ExternalStore) { self.store = store }
+  package init(_ store: any ExternalStore, for use: StoreUse, warn: @escaping @Sendable (String) -> Void) {
+    self.store = store
+    checks = (store as? RedisStore).map { TransferChecks($0.session, use: use, warn: warn) }
+  }
 
   package var name: String { store.address.description }
   package var prefix: [UInt8] { store.scope.prefix }
@@ -13,6 +17,7 @@ package struct StoreTransfer: ExternalDestination {
   package func covers(_ key: [UInt8]) -> Bool { store.scope.contains(key) }
 
   package func read(into collector: EntryCollector) async throws {
+    try await checks?.beforeReading()
     var next: StoreCursor? = .snapshot
     while let cursor = next {
       let page = try await store.scan(from: cursor)
@@ -27,10 +32,16 @@ package struct StoreTransfer: ExternalDestination {
       try await collector.add(puts)
       next = page.next
     }
+    try await checks?.afterReading()
   }
 
+  package func beginWriting() async throws -> SpaceBudget? { try await checks?.beforeWriting() }
+  package func endWriting() async throws { try await checks?.afterWriting(isComplete: true) }
+
   package func write(_ operations: [Operation]) async throws -> [String?] {
-    try await store.write(operations).map { outcome in
+    let outcomes = try await store.write(operations)
+    try await checks?.afterWriting(isComplete: false)
+    return outcomes.map { outcome in
       switch outcome {
       case .applied: nil
       case .conflict: "another client changed it during the pull"

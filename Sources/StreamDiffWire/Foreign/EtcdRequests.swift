@@ -67,6 +67,7 @@ package struct EtcdTransaction: Sendable {
   }
 
   package var isReadOnly: Bool { steps.allSatisfy { if case .read = $0 { true } else { false } } }
+  package var hasPut: Bool { steps.contains { if case .put = $0 { true } else { false } } }
 
   package func encode() -> ByteBuffer {
     var buffer = ByteBuffer()

@@ -45,10 +45,12 @@ struct StoreOptions: ParsableArguments {
     }
   }
 
-  func location(_ argument: LocationArgument, _ server: ServerOptions) throws -> TransferLocation {
+  func location(_ argument: LocationArgument, _ server: ServerOptions, for use: StoreUse = .verify) throws
+    -> TransferLocation
+  {
     switch argument.kind {
     case .local(let location): location
-    case .store(let address): .external(try store(at: address.get(), server))
+    case .store(let address): .external(try store(at: address.get(), server, for: use))
     case .rocksDB(let directory): .external(try rocksDB(in: directory))
     }
   }
@@ -59,13 +61,16 @@ struct StoreOptions: ParsableArguments {
     }
   }
 
-  private func store(at address: StoreAddress, _ server: ServerOptions) throws -> StoreTransfer {
+  private func store(at address: StoreAddress, _ server: ServerOptions, for use: StoreUse) throws
+    -> StoreTransfer
+  {
     var credentials = try StoreCredentials(file: storeCredentials, allowsCleartext: server.insecure)
     credentials.fallback.user = credentials.fallback.user ?? Self.variable("STREAMDIFF_STORE_USER")
     credentials.fallback.password =
       credentials.fallback.password ?? Self.variable("STREAMDIFF_STORE_PASSWORD")
     let scope = StoreScope(prefix: try keyBytes(prefix ?? ""))
-    return StoreTransfer(try address.open(scope: scope, credentials: credentials, timeout: Self.timeout))
+    let store = try address.open(scope: scope, credentials: credentials, timeout: Self.timeout)
+    return StoreTransfer(store, for: use) { Output.complain($0) }
   }
 
   private static func variable(_ name: String) -> String? {

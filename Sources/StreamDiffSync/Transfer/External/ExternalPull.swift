@@ -15,8 +15,9 @@ struct ExternalPull {
     }
     let before = try await ExternalContent(reading: destination, excluding: exclusions, observer: observer)
     let after = try await fetch(over: before.entries, excluding: exclusions, from: client)
+    let budget = try await destination.beginWriting()
     let plan = try await FileThreads.run { [options] () throws in
-      try ExternalPullPlan(from: before, to: after, options: options)
+      try ExternalPullPlan(from: before, to: after, budget: budget, options: options)
     }
     let mode: TransferSummary.Mode = plan.changed == 0 ? .equal : before.tree.count == 0 ? .full : .merkle
     let summary = TransferSummary(
@@ -24,7 +25,7 @@ struct ExternalPull {
       bytesLogical: UInt64(plan.tree.bytes), root: plan.tree.root)
     var result = PullResult(summary: summary, deleted: plan.deleted)
     var skipped = before.skipped
-    let refusal = refusal(deleting: plan.deleted, of: before.tree.count)
+    let refusal = refusal(deleting: plan.deleted, of: before.tree.count) ?? plan.budget?.refusal
     if options.isDryRun {
       result.isDryRun = true
       result.changes = plan.listed
@@ -37,6 +38,7 @@ struct ExternalPull {
       let changes = EntryChanges(from: before, to: after)
       let refusedPuts = plan.written == 0 ? 0 : try await write(changes, deletions: false, skipped: &skipped)
       let kept = plan.deleted == 0 ? 0 : try await write(changes, deletions: true, skipped: &skipped)
+      try await destination.endWriting()
       result.summary.conflicts = refusedPuts + kept
       result.summary.entriesChanged -= refusedPuts + kept
       result.deleted -= kept
@@ -101,10 +103,14 @@ private struct ExternalPullPlan: Sendable {
   var listed: [PullResult.Change] = []
   /// The covered entries of the destination after the pull.
   let tree: MerkleTree
+  var budget: SpaceBudget?
 
   var changed: Int { written + deleted }
 
-  init(from before: ExternalContent, to after: SortedEntries, options: PullOptions) throws {
+  init(from before: ExternalContent, to after: SortedEntries, budget: SpaceBudget?, options: PullOptions)
+    throws
+  {
+    self.budget = budget
     var changes = EntryChanges(from: before, to: after)
     var builder = MerkleTreeBuilder()
     while let pair = try changes.next() {
@@ -112,6 +118,9 @@ private struct ExternalPullPlan: Sendable {
       if let result { builder.append(key: result.key, digest: result.digest, valueBytes: result.valueBytes) }
       guard result?.digest != pair.left?.digest else { continue }
       if result == nil { deleted += 1 } else { written += 1 }
+      if let result {
+        self.budget?.put(pair.key, valueBytes: result.valueBytes, replacing: pair.left?.valueBytes)
+      }
       if options.isDryRun { listed.append(PullResult.Change(path: pair.key, isDeletion: result == nil)) }
     }
     tree = builder.finish()

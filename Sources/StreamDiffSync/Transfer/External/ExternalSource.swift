@@ -31,6 +31,14 @@ package protocol ExternalDestination: ExternalSource {
   /// All covered keys start with it.
   var prefix: [UInt8] { get }
 
+  /// Precedes the writes of a pull, also of a dry run.
+  /// - Returns: the space that the pull may use; `nil` if it need not be checked.
+  func beginWriting() async throws -> SpaceBudget?
+
+  /// Follows the last write of a pull.
+  /// - Throws: if the database has evicted keys since `read` began.
+  func endWriting() async throws
+
   /// Applies operations on distinct keys.
   /// - Returns: for each operation the reason why it was refused, or `nil` if it was applied.
   func write(_ operations: [Operation]) async throws -> [String?]

@@ -1,0 +1,33 @@
+import StreamDiffCore
+import StreamDiffStores
+import StreamDiffWire
+
+/// What the operator's commands do about a store that is out of memory or quota.
+extension MigrationControl {
+  private var store: (any ExternalStore)? { host.coordinator(of: keyspace.name)?.progress.link?.store }
+
+  /// The ways out of an owning store that is too full to be fenced; `nil` for any other store.
+  func adviceForUnfencedStore(_ record: MigrationRecord) -> String? {
+    guard record.owner == .store, let store, store.isReadOnly else { return nil }
+    return "\(StoreError.readOnly(store.address)). Or stop the store's direct writers and run "
+      + "`streamdiff migrate rollback --accept-loss`, which copies the last changes and makes the group the owner without a fence"
+  }
+
+  /// Precedes an attempt to change the owner.
+  /// - Returns: a warning if the store is full.
+  func checkSpace(beforeSwitchTo side: MigrationSide) async throws -> [String] {
+    guard let store, (try? await store.isFull()) == true else { return [] }
+    guard side == .store else {
+      return [
+        "\(store.address) is full, so the group's writes cannot flow back to it. Until it has space, a rollback is "
+          + "not possible after such a write, and `streamdiff migrate finish` needs --force."
+      ]
+    }
+    guard store.address.kind == .redis else {
+      throw GRPCStatus(
+        .failedPrecondition,
+        "\(store.address) is full and would refuse every write: free space, then run `etcdctl alarm disarm`")
+    }
+    return ["\(store.address) is full, and refuses puts until it has space."]
+  }
+}

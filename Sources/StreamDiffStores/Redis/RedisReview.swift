@@ -1,0 +1,103 @@
+import StreamDiffCore
+import StreamDiffSync
+
+extension RedisStore {
+  /// No store has a key with this name, and no scope contains it.
+  private static let probeKey = StoreScope.marker + Array("probe".utf8)
+
+  func review() async throws -> [String] {
+    let map = try await session.router.map()
+    var warnings: [String] = []
+    for primary in map.primaries {
+      let connection = try await session.router.connection(to: primary)
+      try await checkRights(on: connection, isCluster: map.isCluster)
+      let databases = try await connection.call(RedisCommand("INFO", "keyspace")).text
+        .split(whereSeparator: \.isNewline).filter { $0.hasPrefix("db") && !$0.hasPrefix("db0:") }
+        .map { printable($0.prefix { $0 != "," }.utf8) }
+      if !databases.isEmpty {
+        warnings.append(
+          "only database 0 is migrated, but \(primary) has keys in others: \(databases.joined(separator: ", "))"
+        )
+      }
+    }
+    if try await isFull() {
+      warnings.append(
+        "\(address) is full (maxmemory): it refuses puts while it owns the data, and cannot follow the group")
+    }
+    return warnings
+  }
+
+  /// XX makes SET skip a key that does not exist, but a full server refuses the command before that.
+  func isFull() async throws -> Bool {
+    let map = try await session.router.map()
+    for primary in map.primaries {
+      guard let slot = map.slots.first(where: { map.primary(of: $0) == primary }) else { continue }
+      let probe = RedisCommand(
+        "SET", arguments: [Self.probeKey + SlotMap.tag(for: slot), [], Array("XX".utf8)])
+      if try await session.router.connection(to: primary).send([probe])[0].errorCode == "OOM" { return true }
+    }
+    return false
+  }
+
+  /// Redis checks a command's rights before its slot and its arguments, so any other error means that it is allowed.
+  private func checkRights(on connection: RedisConnection, isCluster: Bool) async throws {
+    func probes(_ key: [UInt8], _ commands: [[String]]) -> [RedisCommand] {
+      commands.map { RedisCommand($0[0], arguments: [key] + $0.dropFirst().map { Array($0.utf8) }) }
+        + [RedisCommand("EVAL", "return 1", "1", arguments: [key])]
+    }
+    let common = [["GET"], ["SET", "", "XX"], ["DEL"]]
+    let groups: [(target: String, commands: [RedisCommand])] = [
+      (
+        " on keys under '\(printable(scope.prefix))'",
+        probes(scope.prefix + Self.probeKey, common + [["GETRANGE", "0", "0"], ["STRLEN"], ["PTTL"]])
+      ),
+      (
+        " on keys under '\(printable(StoreScope.marker))'",
+        // HSET lacks its last value, so it fails without writing.
+        probes(Self.probeKey, common + [["HSET", "a", "", "b"], ["HDEL", "a"], ["HGETALL"]])
+      ),
+      (
+        "",
+        [
+          RedisCommand("SCAN", "0", "COUNT", "1"), RedisCommand("PING"), RedisCommand("CLIENT", "ID"),
+          RedisCommand("CLIENT", "SETNAME", ""),
+        ] + (isCluster ? [RedisCommand("ASKING"), RedisCommand("PING")] : [])
+      ),
+    ]
+    var missing: [String] = []
+    for (target, commands) in groups {
+      let refused = zip(commands, try await connection.send(commands)).filter { _, reply in
+        guard case .error(let text) = reply else { return false }
+        return reply.errorCode == "NOPERM" || text.contains("unknown command")
+      }
+      if !refused.isEmpty { missing.append(refused.map(\.0.name).joined(separator: ", ") + target) }
+    }
+    guard !missing.isEmpty else { return }
+    throw StoreError(
+      .denied,
+      "\(connection.endpoint) does not allow this user \(missing.joined(separator: "; ")). Grant the rights for "
+        + "`migrate` that the manual lists under \"Rights in the store\"")
+  }
+}
+
+extension StoreScope {
+  /// The command that takes away a user's write rights, except for the skipped keys. It needs a selector of Redis 7.
+  func redisRevocation(isCluster: Bool) -> String {
+    // A pattern in a selector cannot contain spaces, quotes or NUL, so "?" stands for them.
+    let patterns = skipped.flatMap { prefix -> [UInt8] in
+      let escaped = prefix.flatMap { byte -> [UInt8] in
+        if byte <= 0x20 || "'\"".utf8.contains(byte) { return [UInt8(ascii: "?")] }
+        return "*?[]\\".utf8.contains(byte) ? [UInt8(ascii: "\\"), byte] : [byte]
+      }
+      return Array(" ~".utf8) + escaped + [UInt8(ascii: "*")]
+    }
+    let selector = shellWord(Array("(+@write -@dangerous".utf8) + patterns + [UInt8(ascii: ")")])
+    let remarks: [String?] = [
+      isCluster ? "on every node" : nil, prefix.isEmpty ? nil : "it also blocks keys outside the prefix",
+      skipped.isEmpty ? nil : "before Redis 7, write the skipped keys as another user instead",
+    ]
+    let remark = remarks.compactMap { $0 }.joined(separator: "; ")
+    return "redis-cli ACL SETUSER USER -@write" + (skipped.isEmpty ? "" : " \(selector)")
+      + (remark.isEmpty ? "" : " # \(remark)")
+  }
+}

@@ -1,0 +1,119 @@
+import StreamDiffSync
+import Synchronization
+
+/// What a command does with a store, and which of its checks the user has overridden.
+package enum StoreUse: Sendable {
+  case push(allowsStale: Bool)
+  case pull(allowsEviction: Bool)
+  case verify
+}
+
+/// Keeps a transfer from trusting a stale Redis replica, or a Redis that evicts. etcd needs no such checks: its reads are
+/// linearizable, and it refuses writes when it is full.
+final class TransferChecks: Sendable {
+  private struct State {
+    /// Taken before the current read.
+    var baseline: RedisHealth?
+    /// `--follow` repeats the checks in each round, but not the warnings.
+    var warnings: Set<String> = []
+  }
+
+  private let session: RedisSession
+  private let use: StoreUse
+  private let warn: @Sendable (String) -> Void
+  private let state = Mutex(State())
+
+  init(_ session: RedisSession, use: StoreUse, warn: @escaping @Sendable (String) -> Void) {
+    self.session = session
+    self.use = use
+    self.warn = warn
+  }
+
+  func beforeReading() async throws {
+    let health = try await inspect()
+    state.withLock { $0.baseline = health }
+    try checkReplicas(health)
+    guard case .push = use else { return }
+    for server in health.servers {
+      if server.info == nil {
+        warnOnce(
+          "cannot check whether \(server.address) \(server.isReplica ? "is a current replica" : "evicts keys"): "
+            + "allow this user +info")
+      } else if server.evictsAnyKey, server.evictedKeys ?? 0 > 0 {
+        warnOnce("\(server.address) has evicted keys before, and a push treats them as deleted")
+      }
+    }
+  }
+
+  func afterReading() async throws {
+    let health = try await inspect()
+    try checkReplicas(health)
+    guard case .push(let allowsStale) = use,
+      let (server, keys) = evictions(health).first(where: \.server.evictsAnyKey)
+    else { return }
+    let problem = "\(server.address) evicted \(keys) keys while it was being read"
+    guard allowsStale else {
+      throw ClientFailure(
+        .failed, "\(problem); nothing has been changed. Raise its maxmemory, or pass --allow-stale")
+    }
+    warnOnce(problem)
+  }
+
+  func beforeWriting() async throws -> SpaceBudget? {
+    let health = try await inspect()
+    for server in health.servers {
+      if server.info == nil {
+        warnOnce("cannot check whether \(server.address) evicts keys: allow this user +info")
+      }
+      if server.isReplica {
+        warnOnce("\(server.address) is a replica; give the address of its primary for writes that last")
+      }
+    }
+    return allowsEviction ? nil : health.budget
+  }
+
+  /// Redis evicts before it runs a command, so INFO also shows the effect of the last write.
+  /// - Parameter isComplete: whether the pull has written everything.
+  func afterWriting(isComplete: Bool) async throws {
+    let health = try await inspect()
+    if state.withLock({ $0.baseline }).map(health.hasFailedOver) == true {
+      throw ClientFailure(
+        .failed,
+        "\(session.address) failed over during the pull, and may have lost writes; run the command again"
+      )
+    }
+    guard isComplete || !allowsEviction, let (server, keys) = evictions(health).first else { return }
+    throw ClientFailure(
+      .failed,
+      "\(server.address) evicted \(keys) keys during the pull, so pulled keys and others may be missing"
+        + (isComplete ? "" : "; the pull has stopped") + ". Raise its maxmemory, and run the command again")
+  }
+
+  private func inspect() async throws -> RedisHealth {
+    let health = try await RedisHealth(session.router)
+    session.replyBytes.store(health.replyBytes, ordering: .relaxed)
+    return health
+  }
+
+  private var allowsEviction: Bool { if case .pull(let allows) = use { allows } else { false } }
+
+  private func evictions(_ health: RedisHealth) -> [(server: RedisHealth.Server, keys: Int)] {
+    state.withLock { $0.baseline }.map(health.evictions) ?? []
+  }
+
+  private func checkReplicas(_ health: RedisHealth) throws {
+    for server in health.servers {
+      guard let staleness = server.staleness else { continue }
+      let problem = "\(server.address) is a replica that may have old data: \(staleness)"
+      if case .push(allowsStale: false) = use {
+        throw ClientFailure(
+          .refused, "\(problem); nothing has been changed. Push from the primary, or pass --allow-stale")
+      }
+      warnOnce(problem)
+    }
+  }
+
+  private func warnOnce(_ text: String) {
+    if state.withLock({ $0.warnings.insert(text).inserted }) { warn(text) }
+  }
+}

@@ -1,0 +1,191 @@
+"""Migrations from a full store, and what `migrate start` checks and advises."""
+
+import subprocess
+
+import pytest
+import redis
+
+from migration_load import entries, keyspace_entries
+from migration_workload import CUTOVER, ROLLBACK, is_verified, migrate, status_when
+from stores import KINDS, Etcd, Redis
+from streamdiff_tools import Failure, Server, run, wait_until
+
+pytestmark = pytest.mark.idle
+ENTRIES = entries(range(100))
+QUOTA = ("--quota-backend-bytes", str(2 << 20))
+
+
+def start(server, store, *flags):
+    status = migrate(server, "start", "--from", store.url, "--prefix=app/", *flags)
+    status_when(server, is_verified)
+    return status
+
+
+def refusal(server, *arguments):
+    return run("migrate", *arguments, server=server, codes=(5,)).stderr
+
+
+def exhaust(store):
+    with pytest.raises(Failure, match="space exceeded"):
+        for _ in range(1000):
+            store.put(b"ballast", bytes(200_000))
+
+
+def free(store):
+    store.delete(b"ballast")
+    store.compact()
+    store.call("maintenance/defragment")
+    for alarm in store.call("maintenance/alarm", action="GET")["alarms"]:
+        store.call("maintenance/alarm", action="DEACTIVATE", **alarm)
+
+
+@pytest.fixture
+def etcd(tmp_path):
+    with Etcd(tmp_path, *QUOTA) as store:
+        store.load(ENTRIES)
+        yield store
+
+
+def test_a_cutover_leaves_an_etcd_that_has_become_full(etcd, server):
+    start(server, etcd)
+    etcd.put(b"app/last", b"before the alarm")
+    exhaust(etcd)
+    etcd.delete(min(ENTRIES))
+    etcd.delete(b"ballast")
+    expected = etcd.dump()
+    status = migrate(server, *CUTOVER)
+    assert status["owner"] == "group" and "is full" in str(status["notes"])
+    assert "alarm disarm" in refusal(server, *ROLLBACK)
+    run("put", "app/new", "value", server=server)
+    migrate(server, "finish", "--force")
+    assert keyspace_entries(server) == expected | {b"app/new": b"value"}
+    assert etcd.migration_keys() == []
+
+
+@pytest.mark.parametrize("way_out", ["space", "rollback"])
+def test_a_new_leader_reads_a_full_etcd_and_names_ways_out(way_out, etcd, tmp_path):
+    with Server(tmp_path / "data") as server:
+        start(server, etcd)
+    etcd.put(b"app/last", b"not yet copied")
+    exhaust(etcd)
+    with Server(tmp_path / "data") as server:
+        assert run("get", "app/last", server=server).stdout == "not yet copied"
+        assert "is full" in run("put", "app/refused", "value", server=server, codes=(5,)).stderr
+        assert "rollback --accept-loss" in str(status_when(server, is_verified)["notes"])
+        advice = refusal(server, *CUTOVER)
+        assert "alarm disarm" in advice and "rollback --accept-loss" in advice
+        if way_out == "space":
+            free(etcd)
+            status_when(server, lambda status: "is full" not in str(status))
+            migrate(server, *CUTOVER)
+        else:
+            assert migrate(server, *ROLLBACK, "--accept-loss")["owner"] == "group"
+        run("put", "app/new", "value", server=server)
+        migrate(server, "finish")
+        assert keyspace_entries(server) == ENTRIES | {b"app/last": b"not yet copied", b"app/new": b"value"}
+
+
+def test_start_refuses_a_full_etcd_from_which_a_push_works(etcd, server):
+    exhaust(etcd)
+    for flags in (["--dry-run"], []):
+        assert "is full" in refusal(server, "start", "--from", etcd.url, "--prefix=app/", *flags)
+    run("push", etcd.url, "--prefix=app/", server=server)
+    assert keyspace_entries(server) == ENTRIES
+
+
+def test_a_full_redis_with_a_replica_is_left_with_warnings(server, tmp_path):
+    with (
+        Redis(tmp_path, "--repl-diskless-sync", "no") as store,
+        Redis(tmp_path, "--replicaof", "127.0.0.1", str(store.ports[0])) as replica,
+    ):
+        store.load(ENTRIES)
+        redis.Redis("127.0.0.1", store.ports[0], db=3, protocol=2).set("elsewhere", "value")
+        wait_until(lambda: replica.dump() == ENTRIES, 60, "replication", pause=0.05)
+        store.everywhere("CONFIG", "SET", "maxmemory", 1)
+        writes = store.writes()
+        notes = str(migrate(server, "start", "--from", store.url, "--prefix=app/", "--dry-run")["notes"])
+        assert "is full" in notes and "db3:keys=1" in notes
+        assert store.writes() == writes
+        assert "is full" in str(start(server, store)["notes"])
+        status = migrate(server, *CUTOVER)
+        assert status["owner"] == "group" and "is full" in str(status["notes"])
+        assert keyspace_entries(server) == ENTRIES
+
+
+@pytest.mark.parametrize("kind", ["redis", "cluster"])
+def test_start_names_each_missing_right_in_redis(kind, tmp_path):
+    (tmp_path / "credentials").write_text("user = mover\npassword = secret\n")
+    with (
+        KINDS[kind](tmp_path) as store,
+        Server(tmp_path / "data", "--store-credentials", tmp_path / "credentials") as server,
+    ):
+        for rules, words in [
+            ("~* -hset -del", "DEL, HSET on keys under '!streamdiff-migration/'"),
+            ("~app/*", "on keys under '!streamdiff-migration/'"),
+            ("%R~app/* ~!streamdiff-migration/*", "SET, DEL, EVAL on keys under 'app/'"),
+            ("~* -scan", "SCAN"),
+        ]:
+            store.everywhere("ACL", "SETUSER", "mover", "reset", "on", ">secret", "&*", "+@all", *rules.split())
+            for flags in (["--dry-run"], []):
+                assert words in refusal(server, "start", "--from", store.url, "--prefix=app/", *flags)
+        assert store.writes() == 0
+
+
+def add_etcd_user(store, name, *permissions):
+    store.call("auth/role/add", name=name)
+    for kind, first, end in permissions:
+        store.call("auth/role/grant", name=name, perm={"permType": kind, "key": first, "range_end": end})
+    store.call("auth/user/add", name=name, password="secret")
+    store.call("auth/user/grant", user=name, role=name)
+
+
+def test_start_refuses_an_etcd_role_that_is_too_narrow(etcd, tmp_path):
+    read, readwrite = 0, 2
+    add_etcd_user(etcd, "prefix", (readwrite, b"app/", b"app0"))
+    add_etcd_user(etcd, "reader", (read, b"app/", b"app0"), (readwrite, b"app0", b"app0#"))
+    etcd.require_password("secret")
+    credentials = tmp_path / "credentials"
+    credentials.write_text("")
+    with Server(tmp_path / "data", "--store-credentials", credentials) as server:
+        for user in ("prefix", "reader"):
+            credentials.write_text(f"user = {user}\npassword = secret\n")
+            for flags in (["--dry-run"], []):
+                assert "to 'app0#'" in refusal(server, "start", "--from", etcd.url, "--prefix=app/", *flags)
+        credentials.write_text("user = root\npassword = secret\n")
+        writes = etcd.writes()
+        migrate(server, "start", "--from", etcd.url, "--prefix=app/", "--skip=app/locks/", "--dry-run")
+        assert etcd.writes() == writes and etcd.dump() == ENTRIES
+
+
+SKIPPED = ("app/locks/", "app/it's [$odd]*/")
+
+
+def revocation(server, store):
+    start(server, store, *(f"--skip={prefix}" for prefix in SKIPPED))
+    (note,) = (note for note in migrate(server, "status")["notes"] if "revoke" in note)
+    return note.split("write rights: ")[1]
+
+
+def test_the_revocation_in_redis_leaves_skipped_keys_writable(server, tmp_path):
+    with Redis(tmp_path) as store:
+        store.everywhere("ACL", "SETUSER", "USER", "on", ">secret", "~*", "+@all")
+        command = revocation(server, store).replace("redis-cli", f"redis-cli -p {store.ports[0]}")
+        assert subprocess.run(["bash", "-c", command], capture_output=True, check=True).stdout == b"OK\n"
+        with redis.Redis("127.0.0.1", store.ports[0], username="USER", password="secret", protocol=2) as application:
+            for prefix in SKIPPED:
+                assert application.set(prefix + "key", "value", ex=60)
+            for forbidden in (("SET", "app/key", "value"), ("SET", "app/it's o/key", "value"), ("FLUSHALL",)):
+                with pytest.raises(redis.exceptions.NoPermissionError):
+                    application.execute_command(*forbidden)
+
+
+def test_the_revocation_in_etcd_leaves_skipped_keys_writable(etcd, server):
+    add_etcd_user(etcd, "ROLE", (2, b"app/", b"app0"))
+    command = revocation(server, etcd).replace("etcdctl", f"etcdctl --endpoints 127.0.0.1:{etcd.ports[0]}")
+    subprocess.run(["bash", "-c", command], capture_output=True, check=True)
+    etcd.require_password("secret")
+    etcd.token = etcd.call("auth/authenticate", name="ROLE", password="secret")["token"]
+    for prefix in SKIPPED:
+        etcd.put(prefix.encode() + b"key", b"value")
+    with pytest.raises(Failure, match="permission denied"):
+        etcd.put(b"app/key", b"value")
