@@ -13,6 +13,7 @@ import mixed_mirrors
 import snapshots
 from altered_state import Alteration
 from load import Load
+from mixed_health import check_health
 from mixed_history import check_history
 from replica_group import Group
 from streamdiff_tools import BINARY, Server, main, ndjson, require, run, scratch, wait_until
@@ -184,6 +185,7 @@ def check_all() -> None:
         checks += [
             ("SIGUSR2 handover of a single server", check_handover, (old, BINARY, 1)),
             ("SIGUSR2 handover of a group", check_handover, (old, BINARY, 3)),
+            ("health with old members", check_health, (old, BINARY)),
             ("histories with old members", check_history, (old,)),
             ("mirror: a detach on record under an old leader", mixed_mirrors.check_detach_record, (old, BINARY)),
             ("mirror: attached and detached by an old leader", mixed_mirrors.check_old_leader, (old, BINARY)),

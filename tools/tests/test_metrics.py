@@ -11,8 +11,12 @@ from math import inf
 
 import pytest
 
+from certificates import Authority
+from migration_workload import migrate
+from mirrors import mirror_command
 from monitoring import HTTP_FLAGS, fetch, http_address, metrics, page_status
 from replica_group import Group
+from stores import Redis
 from streamdiff_tools import ROOT, Server, free_port, ndjson, run, status, wait_until
 from test_health import connect, eventually, others
 from test_repair import flip
@@ -116,9 +120,9 @@ def test_counters_survive_a_repair(group, tmp_path):
 
 
 @contextlib.contextmanager
-def prometheus(work, group):
-    """Runs the shipped configuration against the group. Yields a function that says whether a query has data."""
-    targets = json.dumps([http_address(replica) for replica in group.replicas])
+def prometheus(work, servers):
+    """Runs the shipped configuration against the servers. Yields a function that says whether a query has data."""
+    targets = json.dumps([http_address(server) for server in servers])
     text = (MONITORING / "prometheus.yml").read_text().replace("15s", "1s")
     text = re.sub(r"targets: .*", f"targets: {targets}", text).replace("rules.yml", str(MONITORING / "rules.yml"))
     (work / "prometheus.yml").write_text(text)
@@ -143,14 +147,27 @@ def prometheus(work, group):
             process.kill()
 
 
+@pytest.fixture
+def featured(group, tmp_path):
+    """A server with certificates, a mirrored keyspace, a migration and a backup."""
+    flags = [*HTTP_FLAGS, *Authority(tmp_path / "certs").node().flags, "--tls=optional"]
+    with Server(tmp_path / "featured", *flags) as server, Redis(tmp_path) as store:
+        run(*mirror_command(group, server))
+        store.load({b"key": b"value"})
+        migrate(server, "start", "--from", store.url, "--keyspace=moving")
+        run("snapshot", "export", tmp_path / "backup", server=server)
+        yield server
+
+
 @pytest.mark.idle
-def test_every_dashboard_query_returns_data(group, tmp_path):
+def test_every_dashboard_query_returns_data(group, featured, tmp_path):
     panels = json.loads((MONITORING / "dashboard.json").read_text())["panels"]
     assert len({panel["id"] for panel in panels}) == len(panels)
     assert all(panel["gridPos"]["x"] + panel["gridPos"]["w"] <= 24 for panel in panels)
-    queries = ["sum(up) == 3", "consensus_commit_latency_99", "peer_discovery_fail_rate"]
+    queries = ["sum(up) == 4", "consensus_commit_latency_99", "peer_discovery_fail_rate"]
     queries += [target["expr"] for panel in panels for target in panel["targets"]]
-    with prometheus(tmp_path, group) as has_data:
+    servers = [*group.replicas, featured]
+    with prometheus(tmp_path, servers) as has_data:
         for query in queries:
 
             def is_answered(query=query):
@@ -159,8 +176,8 @@ def test_every_dashboard_query_returns_data(group, tmp_path):
                 run("put", "k", "v", server=group)
 
             wait_until(is_answered, 60, query, pause=0.5)
-    for replica in group.replicas:
-        assert_lint_free(fetch(replica, "/metrics").text)
+    for server in servers:
+        assert_lint_free(fetch(server, "/metrics").text)
 
 
 def test_rules_name_only_declared_metrics():

@@ -26,7 +26,10 @@ public struct TransferTimes: Hashable, Sendable, CustomStringConvertible {
   public var description: String {
     phases.map { phase in
       let remark = phase.time > phase.budget ? " (over budget)" : ""
-      return "\(phase.name) \(phase.time.wholeMilliseconds) of \(phase.budget.wholeMilliseconds) ms\(remark)"
+      // On a local network, most phases take less than a millisecond.
+      let isShort = phase.time < .milliseconds(10)
+      let time = isShort ? ReasonText.tenths(phase.time.seconds * 1000) : "\(phase.time.wholeMilliseconds)"
+      return "\(phase.name) \(time) of \(phase.budget.wholeMilliseconds) ms\(remark)"
     }.joined(separator: ", ")
   }
 }

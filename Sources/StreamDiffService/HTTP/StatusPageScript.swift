@@ -196,6 +196,7 @@ extension StatusPage {
       if (name === "health") return badge(value, value);
       if (typeof value === "boolean") return value ? "yes" : "no";
       if (typeof value === "string") return value.length > 40 ? element("span.prose", value) : value;
+      if (name === "loss") return `${count(value * 100)} %`;
       return name.endsWith("_bytes") ? bytes(value) : name.endsWith("_seconds") ? duration(value) : count(value);
     }
 

@@ -1,0 +1,21 @@
+"""`streamdiff health` in a group whose members run different releases."""
+
+from pathlib import Path
+
+from streamdiff_tools import require, run, run_json, wait_until
+from versions import mixed_group
+
+
+def check_health(work: Path, old: Path, new: Path) -> None:
+    """Shows each member's version, and replaces an old survivor's advice to remove members without a quorum."""
+    binaries = [old, old, new]
+    with mixed_group(work, binaries) as group:
+        wait_until(lambda: run("health", server=group, codes=None).returncode == 0, 60, "a healthy group", pause=0.1)
+        shown = [member["version"] for member in run_json("health", server=group, codes=(0, 1))["members"]]
+        require(shown == [run("--version", binary=each).stdout.strip() for each in binaries], f"versions {shown}")
+        survivor, *others = group.replicas
+        for member in others:
+            member.kill()
+        wait_until(lambda: len(group.status(survivor)["alarms"]) == 3, 60, "the lost quorum", pause=0.1)
+        printed = run("health", server=survivor, codes=(1,)).stdout
+        require("no quorum" in printed and "member remove" not in printed, printed)
