@@ -86,6 +86,10 @@ struct MigratingKeyspace: Sendable {
     case (_, .refused(let refusal)): throw GRPCStatus(.failedPrecondition, "\(refusal)")
     default: environment.routesChanged()
     }
+    // A proof that stays is replaced by the keyspace's next migration, or removed with the keyspace.
+    if action == .finish, let proof = replica.store.controls.storeProof(of: name) {
+      try? await replaceProof(proof.encode(), with: nil)
+    }
     return applied.index
   }
 

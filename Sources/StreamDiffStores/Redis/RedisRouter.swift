@@ -206,7 +206,15 @@ final class RedisRouter: Sendable {
       if routed.importer != nil { pipeline.append(RedisCommand("ASKING")) }
       pipeline.append(commands[routed.index])
     }
+    // Outside a cluster, a demoted server answers reads with its old data. Only a migration's connections know the run id.
+    let checksRole = !isWrite && !connection.server.isCluster && !connection.server.runID.isEmpty
+    if checksRole { pipeline.append(RedisCommand("HELLO", "2")) }
     var replies = try await connection.send(pipeline, isWrite: isWrite)[...]
+    if checksRole,
+      replies.removeLast().pairs.first(where: { $0.name.text == "role" })?.value.text == "replica"
+    {
+      throw StoreError.replica("\(connection.endpoint)")
+    }
     var round = Round()
     for routed in share {
       if routed.importer != nil { replies.removeFirst() }
