@@ -18,7 +18,6 @@ default_ca = issuer
 database = index
 new_certs_dir = .
 rand_serial = yes
-default_md = sha256
 policy = policy
 [policy]
 commonName = supplied
@@ -42,6 +41,7 @@ class Issued:
         issuer: "Issued | None" = None,
         valid: tuple[int, int] = (-60, 400 * DAY),
         key: str = EC_KEY,
+        digest: str = "sha256",
     ) -> None:
         self.parent = parent
         directory = parent / f"{name}-{next(_numbers)}"
@@ -53,7 +53,7 @@ class Issued:
         start, end = (time.strftime("%Y%m%d%H%M%SZ", time.gmtime(time.time() + offset)) for offset in valid)
         signer = ["-cert", issuer.alone, "-keyfile", issuer.key] if issuer else ["-selfsign", "-keyfile", self.key]
         request = f"req -newkey {key} -nodes -subj /CN={name} -keyout private.key -out request"
-        signing = "ca -batch -notext -config ca.conf -in request -extfile extensions -out alone.crt"
+        signing = f"ca -md {digest} -batch -notext -config ca.conf -in request -extfile extensions -out alone.crt"
         for arguments in (request.split(), [*signing.split(), "-startdate", start, "-enddate", end, *map(str, signer)]):
             subprocess.run(["openssl", *arguments], cwd=directory, check=True, capture_output=True)
         self.below_root: bytes = self.alone.read_bytes() + issuer.below_root if issuer else b""

@@ -7,7 +7,7 @@ import ssl
 import pytest
 
 from certificates import Identity, replace_file
-from issuers import DAY, Issued, bundle
+from issuers import CA_EXTENSIONS, DAY, Issued, bundle
 from monitoring import HTTP_FLAGS, fetch, metrics
 from replica_group import Group
 from streamdiff_tools import Server, run, run_json, wait_until
@@ -117,7 +117,6 @@ def test_a_group_trusts_an_issuing_ca_with_name_constraints_and_nothing_beside_i
             (site.issuing.leaf("admin", usage="serverAuth"), "it lacks the key usage clientAuth"),
             (site.issuing.leaf("admin", valid=(-DAY, -60)), "expired at"),
             (site.issuing.leaf("admin", valid=(DAY, 2 * DAY)), "not valid before"),
-            (site.issuing.leaf("admin", key="rsa:1024"), "key too weak"),
             (site.issuing.leaf("intern").leaf("admin"), "invalid CA certificate"),
             (site.issuing.authority(valid=(-DAY, -60)).leaf("admin"), "a CA that has expired"),
             (site.issuing.authority("extendedKeyUsage=serverAuth").leaf("admin"), "its CA lacks the key usage"),
@@ -131,9 +130,23 @@ def test_a_client_verifies_a_server_by_the_same_rules(tmp_path):
     for name, issued, cause in [
         ("sibling", site.root.authority().leaf("node"), "unknown CA"),
         ("outside", site.issuing.leaf("node", hosts="IP:127.0.0.1,DNS:other.test"), "permitted subtree violation"),
+        ("weak", site.issuing.leaf("node", key="rsa:1024"), "key too weak"),
     ]:
         with site.server(name, issued=issued) as server:
             assert cause in run("put", "k", "v", server=server, codes=(5,)).stderr
+
+
+def test_clients_with_old_algorithms_that_were_accepted_stay_accepted(tmp_path):
+    site = Site(tmp_path)
+    old = Issued(tmp_path, "old", CA_EXTENSIONS, key="rsa:2048")
+    site.trust(site.root, old)
+    sha1, md5 = (
+        Issued(tmp_path, "admin", ["extendedKeyUsage=clientAuth"], old, key="rsa:1024", digest=digest)
+        for digest in ("sha1", "md5")
+    )
+    with site.server("data", *HTTP_FLAGS) as server:
+        run("put", "k", "v", "--server", server.address, *sha1.trusting(site.ca).flags)
+        assert_refused(server, md5, site.ca, "MD5 signatures can be forged")
 
 
 def test_a_certificate_in_the_ca_file_gains_no_trust_that_its_issuer_denies(tmp_path):

@@ -63,6 +63,9 @@ struct TrustedAuthorities: Sendable {
   func problem(with chain: [Certificate], for purpose: Certificate.Purpose) -> String? {
     guard let leaf = chain.first else { return "is missing" }
     if let problem = leaf.timeProblem { return problem }
+    if chain.contains(where: hasForgeableSignature) {
+      return "is not valid: MD4 and MD5 signatures can be forged"
+    }
     let store = X509_STORE_new()
     let context = X509_STORE_CTX_new()
     let intermediates = OPENSSL_sk_new_null()
@@ -81,8 +84,9 @@ struct TrustedAuthorities: Sendable {
     guard X509_STORE_CTX_init(context, store, leaf.pointer, intermediates) == 1,
       X509_STORE_CTX_set_purpose(context, purpose.code) == 1
     else { return "cannot be verified" }
-    // Level 2 is 112 bits of security: no SHA-1 signatures, and RSA keys of 2048 bits or more.
-    X509_VERIFY_PARAM_set_auth_level(X509_STORE_CTX_get0_param(context), 2)
+    // Level 2 is 112 bits of security: no SHA-1 signatures, and RSA keys of 2048 bits or more. Released servers
+    // accept both from clients, and an upgrade must not lock those clients out.
+    X509_VERIFY_PARAM_set_auth_level(X509_STORE_CTX_get0_param(context), purpose == .server ? 2 : 0)
     X509_STORE_CTX_set_flags(context, UInt(X509_V_FLAG_PARTIAL_CHAIN))
     if X509_verify_cert(context) == 1 { return nil }
     switch X509_STORE_CTX_get_error(context) {
@@ -97,6 +101,12 @@ struct TrustedAuthorities: Sendable {
     case X509_V_ERR_CERT_HAS_EXPIRED: return "is from a CA that has expired"
     case let code: return "is not valid: \(String(cString: X509_verify_cert_error_string(Int(code))))"
     }
+  }
+
+  private func hasForgeableSignature(_ certificate: Certificate) -> Bool {
+    var digest = NID_undef
+    X509_get_signature_info(certificate.pointer, &digest, nil, nil, nil)
+    return [NID_md2, NID_md4, NID_md5].contains(digest) && !anchors.contains(certificate)
   }
 
   /// The role in a certificate counts only if a CA made by `streamdiff certs` signed it. Other CAs may copy whatever
