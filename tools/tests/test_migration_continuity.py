@@ -1,0 +1,230 @@
+"""Migrations whose store fails over, is demoted, restored or replaced, or evicts keys."""
+
+import contextlib
+import shutil
+
+import grpc
+import pytest
+
+from migration_load import entries, keyspace_entries
+from migration_workload import CUTOVER, ROLLBACK, TRANSIENT, Counters, is_verified, migrate, status_when
+from stores import KINDS, Etcd, Redis
+from streamdiff_tools import run, wait_until
+
+pytestmark = pytest.mark.idle
+ENTRIES = entries(range(100))
+LATE = {b"app/late": b"acknowledged"}
+
+
+@pytest.fixture
+def store(request, tmp_path):
+    with KINDS[getattr(request, "param", "redis")](tmp_path, proxied=True) as running:
+        running.load(ENTRIES)
+        yield running
+
+
+@pytest.fixture
+def replica(store, tmp_path):
+    with Redis(tmp_path, "--repl-diskless-sync", "no") as running:
+        store.everywhere("CONFIG", "SET", "repl-diskless-sync", "no")
+        replicate(store, to=running)
+        yield running
+
+
+def replicate(primary, to):
+    to.everywhere("REPLICAOF", "127.0.0.1", primary.ports[0])
+    wait_until(lambda: to.clients[0].info()["master_link_status"] == "up", 60, "replication", pause=0.02)
+
+
+def promote(server):
+    server.everywhere("REPLICAOF", "NO", "ONE")
+
+
+def redirect(store, to):
+    """Makes the store's address lead to another server, as a managed service or a load balancer does."""
+    store.cut()
+    store.links[0].target = to.ports[0]
+    store.heal()
+
+
+def start(server, store):
+    migrate(server, "start", "--from", store.url, "--prefix=app/")
+    status_when(server, is_verified)
+
+
+def put_late(server):
+    run("put", "app/late", "acknowledged", server=server)
+    wait_until(lambda: keyspace_entries(server) == ENTRIES | LATE, 60, "the copy", pause=0.05)
+
+
+def await_problem(server, text):
+    return status_when(server, lambda status: text in (status["problem"] or ""))
+
+
+def assert_suspended(server, reason, kept):
+    assert await_problem(server, reason)["phase"] == "suspended"
+    assert keyspace_entries(server) == kept
+
+
+def await_suspension(server):
+    return status_when(server, lambda status: status["phase"] == "suspended")["problem"]
+
+
+def test_a_demoted_primary_neither_answers_nor_hands_over(store, replica, server, modules):
+    start(server, store)
+    promote(replica)
+    store.everywhere("REPLICAOF", "127.0.0.1", store.peer_ports[0])
+    replica.load(LATE)
+    with grpc.insecure_channel(server.address) as channel, pytest.raises(grpc.RpcError) as refusal:
+        modules[1].KeyValueStub(channel).Get(modules[0].GetRequest(key=next(iter(ENTRIES))), timeout=1)
+    assert refusal.value.code() in TRANSIENT
+    await_problem(server, "is a replica")
+    assert migrate(server, *CUTOVER, "--wait=0s", code=5)["owner"] == "store"
+
+    # The server returns as the primary with all writes, so the migration needs no operator.
+    replicate(replica, to=store)
+    promote(store)
+    assert migrate(server, *CUTOVER)["owner"] == "group"
+    assert keyspace_entries(server) == ENTRIES | LATE
+
+
+def test_a_read_only_replica_does_not_become_the_owner(store, replica, server):
+    start(server, store)
+    migrate(server, *CUTOVER)
+    status_when(server, is_verified)
+    promote(replica)
+    replicate(replica, to=store)
+    run("migrate", *ROLLBACK, "--wait=0s", server=server, codes=(3, 5))
+    assert await_problem(server, "is a replica")["owner"] == "group"
+    run("put", "app/late", "acknowledged", server=server)
+
+
+def test_a_failback_that_lost_writes_is_not_copied(store, replica, server):
+    start(server, store)
+    promote(replica)
+    put_late(server)
+    store.cut()
+    replicate(replica, to=store)
+    promote(store)
+    assert store.dump() == ENTRIES
+    store.heal()
+    await_suspension(server)
+    assert keyspace_entries(server) == ENTRIES | LATE
+    refused = run("migrate", "start", "--from", store.url, "--prefix=app/", server=server, codes=(5,))
+    assert "--accept-loss" in refused.stderr
+
+
+def test_a_failover_that_lost_nothing_needs_no_operator(store, replica, server, modules):
+    start(server, store)
+    with Counters([server], modules, b"app/") as counters:
+        counters.advance()
+        store.cut()
+        # This stops requests that are still on their way, and WAIT then covers all that came before.
+        store.everywhere("CLIENT", "KILL", "TYPE", "normal")
+        store.put(b"unrelated", b"")
+        assert store.everywhere("WAIT", 1, 60_000) == [1]
+        promote(replica)
+        redirect(store, to=replica)
+        counters.advance()
+    migrate(server, *CUTOVER)
+    assert keyspace_entries(server) == replica.dump(b"app/") == ENTRIES | counters.entries()
+    assert "suspended" not in server.log_text()
+
+
+def test_a_failover_that_lost_an_acknowledged_write_suspends_although_it_was_never_copied(store, replica, server):
+    start(server, store)
+    # After a mass deletion the group forwards writes and copies nothing.
+    store.clients[0].delete(*ENTRIES)
+    await_suspension(server)
+    run("put", "app/early", "value", server=server)
+    store.put(b"unrelated", b"")
+    assert store.everywhere("WAIT", 1, 60_000) == [1]
+    promote(replica)
+    run("put", "app/late", "acknowledged", server=server)
+    assert replica.dump(b"app/") == {b"app/early": b"value"}
+    redirect(store, to=replica)
+    assert_suspended(server, "wiped, restored or replaced", ENTRIES)
+    assert "suspended" in run("get", "app/late", server=server, codes=(4,)).stderr
+
+
+@pytest.mark.parametrize("store", ["etcd"], indirect=True)
+def test_a_restored_etcd_with_a_higher_revision_is_not_copied(store: Etcd, server, tmp_path):
+    def revision():
+        return int(store.call("kv/range", key=b"other")["header"]["revision"])
+
+    start(server, store)
+    backup = shutil.copytree(store.directory, tmp_path / "backup", ignore=shutil.ignore_patterns("*.tmp"))
+    put_late(server)
+    store.cut()
+    reached = revision()
+    store.kill()
+    shutil.rmtree(store.directory)
+    backup.rename(store.directory)
+    store.start()
+    while revision() <= reached:
+        store.put(b"other", b"")
+    store.heal()
+    assert_suspended(server, "has lost writes", ENTRIES | LATE)
+
+
+@pytest.mark.parametrize(
+    "foreign", [{b"app/theirs": b"value"}, dict.fromkeys(ENTRIES, b"theirs")], ids=["keys", "values"]
+)
+def test_another_redis_at_the_address_of_the_copy_is_left_alone(store, server, tmp_path, foreign):
+    start(server, store)
+    migrate(server, *CUTOVER)
+    with Redis(tmp_path) as other:
+        other.load(foreign)
+        redirect(store, to=other)
+        assert_suspended(server, "did not write", ENTRIES)
+        refused = run("migrate", "start", "--from", store.url, "--prefix=app/", server=server, codes=(5,))
+        assert "--accept-loss" in refused.stderr
+        run("put", "app/late", "acknowledged", server=server)
+        assert other.dump() == foreign
+        assert other.migration_keys() == []
+
+
+def evict(store, policy):
+    """Makes Redis evict a few keys, and then gives it room again."""
+    client = store.clients[0]
+    client.config_set("maxmemory-policy", policy)
+    client.config_set("maxmemory", client.info()["used_memory"] - client.info()["mem_not_counted_for_evict"] - 300_000)
+    wait_until(lambda: client.info()["evicted_keys"] > 0, 60, "an eviction", pause=0.02)
+    client.config_set("maxmemory", 0)
+
+
+@contextlib.contextmanager
+def stopped(server):
+    server.stop()
+    yield
+    server.start()
+
+
+@pytest.mark.parametrize("restored_policy", [None, "noeviction", "volatile-lru"])
+def test_evictions_are_not_copied(store, server, restored_policy):
+    large = {b"app/large/%d" % number: b"x" * 50_000 for number in range(100)}
+    store.load(large)
+    store.everywhere("CONFIG", "SET", "maxmemory-policy", restored_policy or "noeviction")
+    start(server, store)
+    with stopped(server) if restored_policy else contextlib.nullcontext():
+        evict(store, "allkeys-random")
+        if restored_policy:
+            store.everywhere("CONFIG", "SET", "maxmemory-policy", restored_policy)
+    assert len(store.dump()) < len(ENTRIES | large)
+    await_suspension(server)
+    assert keyspace_entries(server) == ENTRIES | large
+
+
+def test_the_eviction_of_keys_with_a_ttl_does_not_suspend(store, server):
+    for number in range(100):
+        store.put_expiring(b"cache/%d" % number, b"x" * 50_000)
+    store.everywhere("CONFIG", "SET", "maxmemory-policy", "volatile-lru")
+    start(server, store)
+    evict(store, "volatile-random")
+    put_late(server)
+    migrate(server, *CUTOVER)
+
+    store.everywhere("CONFIG", "SET", "maxmemory-policy", "allkeys-lru")
+    refused = run("migrate", *ROLLBACK, "--wait=0s", server=server, codes=(5,))
+    assert "noeviction" in refused.stdout + refused.stderr
+    assert migrate(server, "status")["owner"] == "group"
