@@ -55,7 +55,7 @@ final class MigrationCoordinator: Sendable {
   }
 
   private func runEpoch(after previous: MigrationRecord, _ index: inout StoreIndex?) async throws {
-    let epoch = try await keyspace.commit(.claim, epoch: previous.epoch)
+    let epoch = try await keyspace.claim(after: previous.epoch)
     // A switch of the previous epoch may have come just before the claim.
     guard let record, record.epoch == epoch else { throw MigrationSuperseded() }
     do {
@@ -70,7 +70,7 @@ final class MigrationCoordinator: Sendable {
           try await keyspace.checkIsNotForeign(store, record, ledger: progress.ledger)
         }
         let link = try await StoreLink(
-          fencing: store, record, epoch: epoch, after: previous.epoch, in: keyspace)
+          fencing: store, record, epoch: epoch, after: epoch, in: keyspace)
         do { try await serve(link, &index) } catch let error as StoreError
           where error.isFailover && keyspace.record?.owner == .store
         {

@@ -22,7 +22,7 @@ final class StoreProver: Sendable {
   private let keyspace: MigratingKeyspace
   private let state: AsyncCondition<State>
 
-  /// - Parameter previous: the record's epoch before the claim, if the caller knows it.
+  /// - Parameter previous: the last epoch whose proof is still in force, if the caller knows it.
   init(
     _ store: any ExternalStore, _ record: MigrationRecord, after previous: LogIndex?,
     in keyspace: MigratingKeyspace
@@ -31,7 +31,8 @@ final class StoreProver: Sendable {
     let proof = StoreProof(continuing: controls.storeProof(of: keyspace.name), record, after: previous)
     guard controls.migration(of: keyspace.name)?.epoch == record.epoch else { throw MigrationSuperseded() }
     // From here on the log refuses the proofs of older epochs.
-    try await keyspace.replaceProof(controls[StoreProof.key(of: keyspace.name)], with: proof)
+    let stored = controls[StoreProof.key(of: keyspace.name)]
+    if stored != proof.encode() { try await keyspace.replaceProof(stored, with: proof) }
     var claim = StoreClaim(record)
     claim.allowsFailover = proof.allowsFailover
     self.claim = claim
@@ -127,6 +128,22 @@ extension StoreClaim {
 }
 
 extension MigratingKeyspace {
+  /// Begins an epoch and carries the proof into it. Cancellation cannot separate the two, because an epoch without a proof
+  /// counts as one of release 0.2.0, after which a failover suspends.
+  /// - Returns: the new epoch.
+  func claim(after previous: LogIndex) async throws -> LogIndex {
+    try await Task {
+      let epoch = try await commit(.claim, epoch: previous)
+      let controls = replica.store.controls
+      guard let record = controls.migration(of: name), record.epoch == epoch else {
+        throw MigrationSuperseded()
+      }
+      let proof = StoreProof(continuing: controls.storeProof(of: name), record, after: previous)
+      try await replaceProof(controls[StoreProof.key(of: name)], with: proof)
+      return epoch
+    }.value
+  }
+
   func replaceProof(_ expected: [UInt8]?, with proof: StoreProof?) async throws {
     let update = ControlUpdate(key: StoreProof.key(of: name), expected: expected, value: proof?.encode())
     switch try await replica.propose(.control(update)).outcome {
