@@ -75,8 +75,9 @@ package struct StoreProof: Hashable, Sendable {
     let unbroken: Verdict = incarnation == nil || incarnation == seen.incarnation ? .continuous : .interrupted
     guard let mark else { return unbroken }
     // Eviction comes first, because it can also remove a mark.
-    if owner == .store, seen.servers.contains(where: { mayHaveEvicted($0, isWatched: incarnation != nil) }) {
-      return .broken(.evicted)
+    if seen.servers.contains(where: { mayHaveEvicted($0, isWatched: incarnation != nil) }) {
+      // A copy may evict, but it must not become the owner on a comparison that the eviction followed.
+      return owner == .store ? .broken(.evicted) : .interrupted
     }
     guard seen.marks.allSatisfy({ $0.map { $0 >= mark } ?? false }) else { return .broken(.lostWrites) }
     return unbroken
