@@ -1,4 +1,6 @@
+import NIOCore
 import StreamDiffCore
+import StreamDiffTransport
 
 /// Tells a person once that the server is lost, and once that it is back.
 struct OutageReports {
@@ -17,22 +19,34 @@ struct OutageReports {
 }
 
 extension StreamDiffClient {
-  /// Reports outages until the task is cancelled, for a command that makes no call while it has nothing to send. It keeps a
-  /// connection of its own open, and reports nothing until that has worked once.
+  /// Reports outages until the task is cancelled, for a command that makes no call while it has nothing to send. It sends a
+  /// health check every two seconds on a connection of its own, and reports nothing until a server has answered once.
   package func reportOutages(to warn: (String) -> Void) async throws {
     try await StreamDiffClient(over: try connection.sibling()).closing { probe in
       var reports = OutageReports()
       var hasConnected = false
       while true {
-        do {
-          try await probe.open()
+        if let failure = await probe.outage() {
+          if hasConnected { reports.lost(failure, warn) }
+        } else {
           hasConnected = true
           reports.connected(warn)
-        } catch {
-          if hasConnected { reports.lost(ClientFailure(error), warn) }
         }
-        try await Task.sleep(for: .seconds(1))
+        try await Task.sleep(for: .seconds(2))
       }
+    }
+  }
+
+  /// - Returns: `nil` if a server answers, even with a refusal.
+  private func outage() async -> ClientFailure? {
+    do {
+      _ = try await connection.run(isPatient: false) { rpc in
+        try await rpc.unary("/grpc.health.v1.Health/Check", ByteBuffer(), timeout: .seconds(10))
+      }
+      return nil
+    } catch {
+      let failure = ClientFailure(error)
+      return failure.kind == .unreachable || error is TLSError ? failure : nil
     }
   }
 }
