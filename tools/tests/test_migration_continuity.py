@@ -114,6 +114,43 @@ def test_a_failback_that_lost_writes_is_not_copied(store, replica, server):
     assert "--accept-loss" in refused.stderr
 
 
+def test_only_accept_loss_brings_back_a_key_whose_deletion_was_lost(store, replica, server):
+    start(server, store)
+    put_late(server)
+    store.put(b"unrelated", b"")
+    assert store.everywhere("WAIT", 1, 60_000) == [1]
+    promote(replica)
+    run("delete", "app/late", server=server)
+    wait_until(lambda: keyspace_entries(server) == ENTRIES, 60, "the copy", pause=0.05)
+    redirect(store, to=replica)
+    assert_suspended(server, "has lost writes", ENTRIES)
+    resume = ("start", "--from", store.url, "--prefix=app/")
+    assert "--accept-loss" in run("migrate", *resume, server=server, codes=(5,)).stderr
+    migrate(server, *resume, "--accept-loss")
+    status_when(server, is_verified)
+    assert keyspace_entries(server) == ENTRIES | LATE
+
+
+@pytest.mark.parametrize("store", ["cluster"], indirect=True)
+def test_a_shard_that_lost_imported_keys_is_not_copied(store, server):
+    def marks():
+        return {key: store.get(key) for key in store.migration_keys() if b"/mark" in key}
+
+    key = next(iter(ENTRIES))
+    start(server, store)
+    before = marks()
+    store.begin_move(key)
+    store.end_move(key)
+    wait_until(lambda: marks() != before, 60, "a mark that follows the move", pause=0.05)
+    status_when(server, is_verified)
+    # The importing shard returns to its state before the move, as it does if a lagging replica takes over.
+    store.cut()
+    store.delete(key)
+    store.load({mark: value for mark, value in before.items() if store.node_of(mark) == store.node_of(key)})
+    store.heal()
+    assert_suspended(server, "has lost writes", ENTRIES)
+
+
 def test_a_failover_that_lost_nothing_needs_no_operator(store, replica, server, modules):
     start(server, store)
     with Counters([server], modules, b"app/") as counters:

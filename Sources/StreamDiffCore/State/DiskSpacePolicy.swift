@@ -74,6 +74,8 @@ extension Command {
     case .operations where SnapshotMark(self) != nil: .upkeep
     case .operations(let batch): batch.operations.contains { $0.kind == .put } ? .newData : .deletion
     case .migration(let step): step.batch.map { Command.operations($0).spaceDemand } ?? .upkeep
+    // Without its proof, a migration could neither forward calls nor leave a full group.
+    case .control(let update) where update.value.flatMap({ StoreProof(decoding: $0) }) != nil: .upkeep
     case .createKeyspace: .newData
     // A leader serves nothing until the first entry of its term is committed.
     case .openSession(let opening) where Epoch.isOpened(by: opening): .upkeep

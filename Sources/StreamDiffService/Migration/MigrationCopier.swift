@@ -50,6 +50,8 @@ final class MigrationCopier {
   func run() async throws -> Never {
     // Checks the store's identity before anything is copied.
     _ = try await feed.barrier()
+    // Slots may have moved since the last mark.
+    if try link.check().owner == .store { try await link.prover.prove() }
     try await task(.copy) {
       if !index.isComplete { baseline = try keyspace.replica.view() }
       try await readAll { try await readFeed(feed.pending) }
@@ -166,6 +168,10 @@ final class MigrationCopier {
     progress.report { $0.indexed(entries: index.count) }
     guard owner == .store else { return }
     if areFromFeed, store.address.kind == .etcd { try await rewriteUnchanged(observations) }
+    // A key that reads the same may have moved to another shard, whose mark has to cover it from now on.
+    if areFromFeed, store.address.kind != .etcd, changes.count < observations.count {
+      try await link.prover.prove()
+    }
     // Direct deletions wait for the comparison, which sees how many there are.
     let wanted = observations.filter { $0.digest != nil || ($0.new == nil && isOurs($0)) }
     try await copyToGroup(

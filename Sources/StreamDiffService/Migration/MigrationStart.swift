@@ -196,7 +196,9 @@ struct MigrationStart {
     }
     if record.suspension != nil, record.owner == .store {
       let survey = try await StoreSurvey(of: store, keyspace)
-      guard request.acceptsLoss || survey.onlyInGroup + survey.different == 0 else {
+      // In a store that went back in time, a key that the group lacks may be one whose deletion was lost.
+      let revived = record.suspension == .storeReplaced && record.stage != .copy ? survey.onlyInStore : 0
+      guard request.acceptsLoss || survey.onlyInGroup + survey.different + revived == 0 else {
         throw refusal(
           "would lose data: \(survey). --accept-loss makes the group follow the store; "
             + "`streamdiff migrate rollback --accept-loss` keeps the group's copy instead")

@@ -42,18 +42,24 @@ final class StoreLink: Sendable {
     let identity = try await store.fence(
       prover.claim,
       expecting: record.storeIdentity.isEmpty ? nil : StoreIdentity(record.storeIdentity))
-    // The first judgment also fixes the branch of the store's history from which the receipts are read.
-    try await record.owner == .store ? prover.prove() : prover.check()
-    if identity.text != record.storeIdentity {
-      try await keyspace.commit(.identify(identity.text), epoch: epoch)
-    }
-    let receipts = try await store.receipts()
-    if record.owner == .store {
-      if !receipts.isEmpty { try await prover.prove() }
-      try await Self.settle(receipts, epoch: epoch, in: keyspace)
-    } else if !receipts.isEmpty {
-      // They may prove writes that `--accept-loss` gave up.
-      try await store.remove(receipts)
+    let receipts: [StoreReceipt]
+    do {
+      // The first judgment also fixes the branch of the store's history from which the receipts are read.
+      try await record.owner == .store ? prover.prove() : prover.check()
+      if identity.text != record.storeIdentity {
+        try await keyspace.commit(.identify(identity.text), epoch: epoch)
+      }
+      receipts = try await store.receipts()
+      if record.owner == .store {
+        if !receipts.isEmpty { try await prover.prove() }
+        try await Self.settle(receipts, epoch: epoch, in: keyspace)
+      } else if !receipts.isEmpty {
+        // They may prove writes that `--accept-loss` gave up.
+        try await store.remove(receipts)
+      }
+    } catch let error as StoreError where error.isFailover && record.owner == .store {
+      // A further failover since the fence is for the next epoch to judge.
+      throw StoreError(.gap, error.detail)
     }
     self.store = store
     self.prover = prover

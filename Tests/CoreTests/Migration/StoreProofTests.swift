@@ -87,6 +87,12 @@ import Testing
     #expect(claim().mark == nil)
   }
 
+  @Test("a group without disk space still commits a proof")
+  func spaceDemand() {
+    let update = ControlUpdate(key: StoreProof.key(of: .default), expected: nil, value: Self.proof().encode())
+    #expect(Command.control(update).spaceDemand == .upkeep)
+  }
+
   @Test("decoding accepts exactly what encoding produces")
   func coding() {
     var proof = Self.proof(servers: [Server(id: 1, policy: .volatile, evictedKeys: 2, reconfigurations: 3)])
