@@ -1,10 +1,11 @@
 """A migration follows its store: new addresses, Sentinel, a cluster's nodes, etcd's members, and handovers."""
 
 import signal
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from migration_load import entries, keyspace_entries
+from migration_load import entries, fill, keyspace_entries
 from migration_workload import CUTOVER, Counters, is_verified, migrate, status_when
 from sentinels import Sentinel, SentinelService, await_replication, follow
 from stores import Etcd, Redis, RedisCluster
@@ -151,6 +152,33 @@ def test_push_and_pull_trust_the_sentinel_with_the_newest_configuration(server, 
         written = put(server, "app/new")
         run("pull", url, server=server)
         assert (new.dump(), old.dump()) == (ENTRIES | written, {b"app/stale": b"v"})
+
+
+def test_a_pull_fails_if_sentinel_fails_over_meanwhile(server, tmp_path):
+    with (
+        Redis(tmp_path, proxied=True) as old,
+        Redis(tmp_path) as new,
+        Sentinel(tmp_path, f"sentinel monitor main 127.0.0.1 {old.public_ports[0]} 1") as sentinel,
+        ThreadPoolExecutor() as pool,
+    ):
+        fill(new, 2500)
+        run("push", new.url, server=server)
+        new.wipe()
+        url = f"redis+sentinel://127.0.0.1:{sentinel.ports[0]}/main"
+        trap = old.trap(b"app/item/")
+        pull = pool.submit(run, "pull", url, server=server, codes=None)
+        assert trap.caught.wait(60)
+        sentinel.ask("REMOVE", "main")
+        sentinel.ask("MONITOR", "main", "127.0.0.1", new.ports[0], 1)
+        # The rest of the first batch takes longer than the client trusts an answer of the Sentinels.
+        old.links[0].delay = 0.1
+        trap.released.set()
+        assert pull.result().returncode != 0
+        assert "failed over" in pull.result().stderr
+        assert old.dump()
+        assert old.dump().keys().isdisjoint(new.dump())
+        run("pull", url, server=server)
+        assert new.dump() == entries(range(2500))
 
 
 def test_mistakes_with_sentinel_name_their_remedy(server, tmp_path):
