@@ -5,7 +5,9 @@ import os
 import random
 import re
 import shlex
+import shutil
 import subprocess
+import time
 from types import SimpleNamespace
 
 import pytest
@@ -48,18 +50,34 @@ def test_the_scheduled_recipe_backs_up_a_quiet_server(host, shell, tmp_path):
     authority = Authority(tmp_path / "certs")
     authority.node(host=host)
     operator = authority.client("backup")
-    text = recipe("Schedule backups").replace("/backup/", f"{tmp_path}/").replace(":7400", ":0")
+    backups = tmp_path / "backups"
+    backups.mkdir()
+    text = recipe("Schedule backups").replace("/backup/", f"{backups}/").replace(":7400", ":0")
     match shlex.split(text.replace("\\\n  --", " --")):
         case ["streamdiff", "serve", "--data-dir", directory, *flags]:
             assert flags[:2] == ["--listen", "0.0.0.0:0"]
         case words:
             pytest.fail(f"the recipe is not one serve command: {words}")
-    backup = tmp_path / "latest.sdx"
-    with Server(tmp_path / directory, *flags) as server:
-        client = SimpleNamespace(address=f"{host}:{server.port}", client_flags=operator.flags)
-        run("put", "k", "first", server=client)
-        wait_until(lambda: backup.exists() or backup_alarms(client), 90, "the first backup", pause=0.1)
-        assert backup_alarms(client) == [], server.messages()
+
+    def back_up(value):
+        with Server(tmp_path / directory, *flags) as server:
+            client = SimpleNamespace(address=f"{host}:{server.port}", client_flags=operator.flags)
+            run("put", "k", value, server=client)
+            record = tmp_path / directory / "last-backup"
+            wait_until(lambda: record.exists() or backup_alarms(client), 90, "the first backup", pause=0.1)
+            assert backup_alarms(client) == [], server.messages()
+
+    outdated = backups / "20000101-000000.sdx"
+    outdated.touch()
+    os.utime(outdated, (0, 0))
+    back_up("first")
+    (backup,) = backups.iterdir()
+    assert backup != outdated
+    if host == "127.0.0.1":
+        shutil.rmtree(tmp_path / directory)
+        wait_until(lambda: time.time() > backup.stat().st_mtime + 1, 30, "the next file name", pause=0.05)
+        back_up("after the loss of the volume")
+        assert len(list(backups.iterdir())) == 2
     run("snapshot", "restore", backup, "--data-dir", new_volume(tmp_path / "restored"))
     with Server(tmp_path / "restored") as restored:
         assert run("get", "k", server=restored).stdout == "first"
