@@ -85,6 +85,21 @@ def test_a_new_leader_reads_a_full_etcd_and_names_ways_out(way_out, etcd, tmp_pa
         assert keyspace_entries(server) == ENTRIES | {b"app/last": b"not yet copied", b"app/new": b"value"}
 
 
+def test_leaving_a_full_etcd_waits_for_the_first_pass_of_a_new_leader(tmp_path):
+    with Etcd(tmp_path, *QUOTA, proxied=True) as store:
+        store.load(ENTRIES)
+        with Server(tmp_path / "data") as server:
+            start(server, store)
+        store.put(b"app/last", b"not yet copied")
+        exhaust(store)
+        # The copier needs about ten requests before it reads the key.
+        store.links[0].delay = 0.1
+        with Server(tmp_path / "data") as server:
+            assert not is_verified(migrate(server, "status"))
+            assert migrate(server, *ROLLBACK, "--accept-loss")["owner"] == "group"
+            assert keyspace_entries(server) == ENTRIES | {b"app/last": b"not yet copied"}
+
+
 def test_start_refuses_a_full_etcd_from_which_a_push_works(etcd, server):
     exhaust(etcd)
     for flags in (["--dry-run"], []):

@@ -4,6 +4,9 @@ import StreamDiffWire
 
 /// What the operator's commands do about a store that is out of memory or quota.
 extension MigrationControl {
+  /// Below the client's timeout for a command.
+  private static let catchUpTime = Duration.seconds(30)
+
   private var store: (any ExternalStore)? { host.coordinator(of: keyspace.name)?.progress.link?.store }
 
   /// The ways out of an owning store that is too full to be fenced; `nil` for any other store.
@@ -11,6 +14,30 @@ extension MigrationControl {
     guard record.owner == .store, let store, store.isReadOnly else { return nil }
     return "\(StoreError.readOnly(store.address)). Or stop the store's direct writers and run "
       + "`streamdiff migrate rollback --accept-loss`, which copies the last changes and makes the group the owner without a fence"
+  }
+
+  /// Waits until the group has every write of an owning store that is too full to be fenced.
+  /// - Returns: `false` for any other store, and for one that has become unreachable.
+  func catchUpWithUnfencedStore(_ record: MigrationRecord) async throws -> Bool {
+    let deadline = ContinuousClock.now + Self.catchUpTime
+    while let progress = host.coordinator(of: keyspace.name)?.progress, keyspace.record?.suspension == nil {
+      // Just after an election, the leader has not tried to fence yet.
+      if let link = progress.link {
+        guard link.store.isReadOnly, (try? await link.store.isFull()) == true else { return false }
+        if try await progress.catchUp() { return true }
+      } else if progress.problem != nil {
+        return false
+      }
+      guard .now < deadline else {
+        throw GRPCStatus(
+          .failedPrecondition,
+          "the group lacks the last changes of \(record.plan.store): "
+            + "\(progress.problem ?? "the leader is still reading it"); try again when the gate `copy` is open"
+        )
+      }
+      try await Task.sleep(for: .milliseconds(50))
+    }
+    return false
   }
 
   /// Precedes an attempt to change the owner.

@@ -39,7 +39,7 @@ struct MigrationControl {
 
   func rollback() async throws -> MigrationStatus {
     let record = try runningRecord()
-    guard request.acceptsLoss, record.owner == .store, await isStoreLost(record) else {
+    guard request.acceptsLoss, record.owner == .store, try await isStoreLost(record) else {
       return try await changeOwner(to: record.plan.origin)
     }
     // The lag includes the time since copying stopped, in which the store may have acknowledged writes.
@@ -63,11 +63,10 @@ struct MigrationControl {
     return status
   }
 
-  private func isStoreLost(_ record: MigrationRecord) async -> Bool {
+  private func isStoreLost(_ record: MigrationRecord) async throws -> Bool {
     if record.suspension != nil { return true }
-    let hasCaughtUp = (try? await progress?.catchUp()) == true
-    if adviceForUnfencedStore(record) != nil { return true }
-    if hasCaughtUp { return false }
+    if try await catchUpWithUnfencedStore(record) { return true }
+    if (try? await progress?.catchUp()) == true { return false }
     // The copier may be about to suspend the migration, or only be busy with a full pass.
     try? await Task.sleep(for: .seconds(1))
     if keyspace.record?.suspension != nil { return true }
