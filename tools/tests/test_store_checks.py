@@ -54,7 +54,8 @@ def test_a_pull_that_does_not_fit_into_a_cache_is_refused(kind, server, tmp_path
         fitting = sample(500, prefix=b"app/{one}")
         fill(server, fitting)
         assert pull(server, store) == ""
-        assert store.dump() == OTHERS | fitting and evicted(store) == 0
+        run("verify", store.url, "--prefix=app/", server=server)
+        assert evicted(store) == 0
 
         fill(server, large)
         assert "evicted" in pull(server, store, "--allow-eviction", code=1)
@@ -71,6 +72,8 @@ def test_a_nearly_full_cache_is_read_and_rewritten_without_evictions(server, tmp
         pull(server, store)
         fill(server, sample(3000))
         assert "volatile-lru" in pull(server, store, code=5)
+        # The replies for the dump would cause evictions.
+        store.everywhere("CONFIG", "SET", "maxmemory", 0)
         assert store.dump() == rewritten | {b"other/session": b"stays"}
 
 
@@ -152,7 +155,8 @@ def test_small_etcd_keys_do_not_lead_to_a_request_for_all_large_values(server, t
     small = {b"app/a%05d" % number: b"" for number in range(6000)}
     large = {b"app/b%05d" % number: bytes(100_000) for number in range(280)}
     with Etcd(tmp_path) as store:
-        store.load(small | large)
+        store.load(small)
+        store.load(large)
         before = sent_bytes(store)
         assert run_json("push", store.url, "--dry-run", server=server)["entries_total"] == len(small | large)
         # A response with all large values would exceed the message limit, and be requested again in parts.
