@@ -111,7 +111,8 @@ public struct GroupFormation: Hashable, Sendable {
     }
     return
       "node \(node) of group \(group.group) is directory \(former.directory), but this directory is new, so this replica "
-      + "does not vote: put the files back, or replace the member with `streamdiff member remove \(node)` and \(add)"
+      + "does not vote: put the files back, or replace the member with `streamdiff member remove \(node)` and \(add). "
+      + "Both need a quorum: if most members have lost their files, restart a survivor with --force-new-group"
   }
 
   private var missing: [PeerAddress] {
