@@ -13,6 +13,7 @@ from types import SimpleNamespace
 import pytest
 
 from certificates import Authority
+from local_files import run_unprivileged
 from monitoring import metrics, page_status
 from replica_group import Group
 from snapshots import create, kept, roots, write_tree
@@ -192,3 +193,20 @@ def test_a_volume_with_only_lost_and_found_is_empty(tmp_path):
         run("verify", tmp_path / "second", server=server)
         assert server.stop() == 0
     run("check", "--data-dir", volume)
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can set owners")
+def test_a_later_pull_reports_lost_and_found_only_if_it_has_content(server, tmp_path):
+    source = write_tree(tmp_path / "site", 2, 100)
+    volume = new_volume(tmp_path / "volume")
+    os.chown(volume / "lost+found", 65534, 65534)
+    run("push", source, server=server)
+    run_unprivileged("pull", volume, server=server)
+    run_unprivileged("pull", volume, server=server)
+    run("verify", volume, server=server)
+
+    recovered = new_volume(volume) / "lost+found/#12"
+    recovered.write_text("recovered")
+    os.chown(recovered.parent, 65534, 65534)
+    assert "lost+found" in run_unprivileged("pull", volume, server=server, code=2).stderr
+    assert recovered.read_text() == "recovered"

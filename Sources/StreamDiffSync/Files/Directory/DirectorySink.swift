@@ -26,6 +26,7 @@ public final class DirectorySink: SyncSink {
   private let suspects = SuspectFiles()
   /// Entries that this user may not read: they are written anew, or stay.
   private let unread: [UnreadEntry]
+  private static let lostAndFound = Array("\(Volume.lostAndFound)/".utf8)
 
   /// Sockets, pipes and devices, which a pull leaves alone. Printable.
   public let skipped: [String]
@@ -80,11 +81,11 @@ public final class DirectorySink: SyncSink {
       // A file that vanished during the scan is simply absent.
       scan.unread.removeAll { $0.error.code == .changed && (try? tree.status(of: $0.path)) == nil }
       // The top directory and the `lost+found` of a new volume alone do not count as content.
-      let lostAndFound = Array("\(Volume.lostAndFound)/".utf8)
       if scan.content.entries.allSatisfy({ $0.path.isEmpty || $0.path == lostAndFound }) {
         scan.content = DirectoryContent([])
-        scan.unread.removeAll { $0.path == lostAndFound }
       }
+      // Only root can read that directory. The writer reports it if a write into it or its removal fails.
+      scan.unread.removeAll { $0.path == lostAndFound }
       // A temporary file belongs to one journal entry at most, and the journal itself to none: or a file would be
       // removed that another entry needs.
       var used = Set(PullJournal(tree).names)
