@@ -12,20 +12,18 @@ struct StaleCopies {
   func notes() async throws -> [String] {
     let plan = status.plan
     let (underSkip, unsupported) = try await keyspace.environment.pool.run { try keysOfGroup() }
-    var inGroup = status.owner == .store ? unsupported : []
-    var notes: [String] = []
+    var copied = unsupported
     if plan.origin == .store {
       // The keyspace was empty at the start, so these keys were once part of the migration.
-      inGroup += underSkip.joined()
+      copied += underSkip.joined()
     } else if !underSkip.isEmpty {
-      do {
-        notes += Self.note("The store", try await keysOfStore(among: Array(underSkip.joined())))
-      } catch let error as StoreError {
-        notes.append(
-          "The store may keep stale copies of the keys under --skip, and cannot be read: \(error).")
+      do { copied += try await keysOfStore(among: Array(underSkip.joined())) } catch let error as StoreError {
+        return Self.note(on: copied) + [
+          "Keys under --skip may have stale copies, and the store cannot be read: \(error)."
+        ]
       }
     }
-    return Self.note("Keyspace \(keyspace.name)", inGroup) + notes
+    return Self.note(on: copied)
   }
 
   /// Blocks.
@@ -59,13 +57,15 @@ struct StaleCopies {
     }
   }
 
-  private static func note(_ holder: String, _ keys: [[UInt8]]) -> [String] {
+  /// The record does not say which side owned a key when it was skipped, so the note names no side as the stale one.
+  private static func note(on keys: [[UInt8]]) -> [String] {
     let keys = Set(keys).sorted(by: KeyOrder.precedes)
     guard !keys.isEmpty else { return [] }
     let list = keys.prefix(MigrationStatus.listLimit).map { printable($0.prefix(200)) }.joined(
       separator: ", ")
     return [
-      "\(holder) keeps stale copies of skipped keys, which the migration neither updates nor removes: \(list)"
+      "The migration no longer keeps these skipped keys equal, and removes none. The copy on the side that did not own a key "
+        + "when it was skipped is stale or missing, so compare both sides before you delete one: \(list)"
         + (keys.count > MigrationStatus.listLimit ? ", and more" : "")
     ]
   }
