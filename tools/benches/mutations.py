@@ -177,6 +177,7 @@ GROUP_MUTATIONS = [
 
 CUTOVER = f"{CORE}/Migration/Cutover.swift"
 DECODER = f"{CORE}/Delta/DeltaDecoder.swift"
+PROOF = f"{CORE}/Migration/StoreProof.swift"
 SIMULATION = "MigrationSafetyTests/safety"
 
 # The last item is the filter of the tests that must fail.
@@ -200,6 +201,9 @@ UNIT_MUTATIONS = [
         "guard freeze == frozen else", "guard freeze == frozen || action == .switchOwner(freeze: frozen) else", SIMULATION,
     ),
     ("cutover: finish overlooks a switch", CUTOVER, "guard owner != checked.owner else", "guard false else", SIMULATION),
+    ("proof: an older mark is accepted", PROOF, "$0.map { $0 >= mark } ?? false", "$0.map { $0 >= mark || true } ?? false", "StoreFaultTests"),
+    ("proof: a failover within an epoch is ignored", PROOF, "? .continuous : .interrupted", "? .continuous : .continuous", "StoreFaultTests"),
+    ("proof: evictions are ignored", PROOF, "? .broken(.evicted) :", "? unbroken :", "StoreFaultTests"),
     ("cutover: a write in doubt is ignored", CUTOVER, "unless: doubt ?? overrun", "unless: overrun", "CutoverTests"),
     ("cutover: a direct write is ignored", CUTOVER, "state.directWrites == knownDirectWrites", "true", "CutoverTests"),
     (
@@ -395,6 +399,10 @@ let package = Package(
     copied += [
         f"Tests/CoreTests/Migration/{name}.swift"
         for name in ("CutoverTests", "MigratingState", "MigrationSimulation", "MigrationTests", "OpenGates")
+    ]
+    copied += [
+        f"Tests/CoreTests/Migration/{name}.swift"
+        for name in ("MigrationSimulation+Proof", "SimulatedStore", "StoreFaultTests")
     ]
     copied += [
         f"Tests/CoreTests/{name}.swift"

@@ -5,13 +5,18 @@ import StreamDiffCore
 /// The log, the session table, the admission of forwarded writes, the gates and the cutover are the real ones. The store,
 /// fencing and copying are models. Any request may take very long, and a former coordinator goes on with the record that
 /// it last saw. In half of the runs, an operator finishes the migration during a cutover.
+///
+/// Each write appends to the key's value, so a value shows every write that it rests on.
 final class MigrationSimulation {
   enum Rule: CaseIterable {
     case epochs, onlyTheLogUnfreezes, fencing, receipts, oneOrderedCopier, drainBeforeComparing
     case finishKeepsTheOwner
+    case marks, incarnations, evictionCounters
+
+    var needsStoreFaults: Bool { [.marks, .incarnations, .evictionCounters].contains(self) }
   }
 
-  private struct Write: Hashable {
+  struct Write: Hashable {
     let writer: UInt8
     let number: UInt8
 
@@ -20,11 +25,12 @@ final class MigrationSimulation {
     var value: [UInt8] { [writer, number] }
   }
 
-  private final class Coordinator {
+  final class Coordinator {
     var record: MigrationRecord
     var writes: ForwardedWrites
     var state: CoordinatorState
     var isReady = false
+    var prover = Prover()
     var busyWriters: Set<UInt8> = []
 
     init(_ record: MigrationRecord, now: Duration) {
@@ -39,18 +45,21 @@ final class MigrationSimulation {
   /// Milliseconds.
   private static let duration = 1800
   private static let finishTime = 1500
+  private static let faultTimes = 50..<400
 
-  private let omitted: Rule?
+  let hasStoreFaults: Bool
+  var group: MigratingState
+  var store = SimulatedStore()
+  var verdicts: Set<StoreProof.Verdict> = []
+  let omitted: Rule?
   private var random: SplitMix64
   private var events: [Int: [() -> Void]] = [:]
   private var now = 0
-  private var group: MigratingState
   private var coordinators: [Coordinator] = []
-  private var storeValue: [UInt8] = []
-  private var storeEpoch = LogIndex.zero
-  private var receipts: [Write] = []
   /// Clients' writes in the order in which either side applied them.
-  private var history: [Write] = []
+  private var history: [UInt8] = []
+  /// The group's value and the owner after the last event.
+  private var checked: (value: [UInt8], owner: MigrationSide?) = ([], nil)
   private var acknowledged: Set<Write> = []
   private var isFinishWanted: Bool
   private(set) var switches = 0
@@ -59,66 +68,112 @@ final class MigrationSimulation {
   /// How often `finish` ended a freeze, and how often a switch came first.
   private(set) var finishesInFreeze = 0
   private(set) var finishesAfterSwitch = 0
+  /// The faults that took an acknowledged write from an owning store.
+  private(set) var harmfulFaults: [SimulatedStore.Fault] = []
+  private(set) var hasOwnerFailedOver = false
   private(set) var violation: String?
 
   var acknowledgedWrites: Int { acknowledged.count }
+  var isSuspended: Bool { record?.suspension != nil }
   private var time: Duration { .milliseconds(now) }
   /// `nil` once the migration has finished in the group.
   private var record: MigrationRecord? { group.store.controls.migration(of: .default) }
   private var owner: MigrationSide { record?.owner ?? .group }
   private var groupValue: [UInt8] { group.store.values(of: .default)[Self.key] ?? [] }
+  private var ownerValue: [UInt8] { owner == .group ? groupValue : store.content.value }
+  private var isWriteLost: Bool { !acknowledged.isSubset(of: Self.writes(in: ownerValue)) }
 
-  init(seed: UInt64, omitting rule: Rule? = nil) {
+  init(seed: UInt64, omitting rule: Rule? = nil, hasStoreFaults: Bool = false) {
+    let hasStoreFaults = hasStoreFaults || rule?.needsStoreFaults == true
     omitted = rule
+    self.hasStoreFaults = hasStoreFaults
     random = SplitMix64(seed: seed)
     group = MigratingState(origin: seed % 2 == 0 ? .store : .group)
-    isFinishWanted = seed % 4 >= 2
+    isFinishWanted = seed % 4 >= 2 && !hasStoreFaults
     claim()
     for _ in 0..<6 { after(.random(in: 1..<Self.duration, using: &random)) { self.claim() } }
     for writer: UInt8 in 1...2 { send(Write(writer: writer, number: 1)) }
-    while now < Self.duration, violation == nil {
+    for _ in 0..<(hasStoreFaults ? 1 + seed % 3 : 0) {
+      after(.random(in: Self.faultTimes, using: &random)) { self.harmStore() }
+    }
+    run(until: hasStoreFaults ? Self.faultTimes.upperBound + 200 : Self.duration)
+    while isWriteLost, !isSuspended, violation == nil {
+      if now > 2 * Self.duration { fail("an acknowledged write is lost, and the migration goes on") }
+      run(until: now + 100)
+    }
+    events = [:]
+    for leader in coordinators { leader.prover.waiting = [] }
+  }
+
+  private func run(until end: Int) {
+    while now < end, violation == nil {
       now += 1
       for event in events.removeValue(forKey: now) ?? [] {
         event()
-        checkOwner()
+        checkInvariants()
       }
     }
-    events = [:]
+  }
+
+  private func harmStore() {
+    let faults: [SimulatedStore.Fault] = [.failover, .failover, .restore, .eviction]
+    guard !isSuspended, let fault = faults.randomElement(using: &random) else { return }
+    let wasLost = isWriteLost
+    store.suffer(fault, using: &random)
+    if isWriteLost, !wasLost { harmfulFaults.append(fault) }
+    if fault == .failover, owner == .store { hasOwnerFailedOver = true }
   }
 
   // MARK: Invariants
 
-  private func checkOwner() {
-    let found = owner == .group ? groupValue : storeValue
-    if found != history.last?.value ?? [] { fail("the owner has \(found) after \(history.suffix(2))") }
+  private static func writes(in value: [UInt8]) -> Set<Write> {
+    Set(stride(from: 0, to: value.count, by: 2).map { Write(writer: value[$0], number: value[$0 + 1]) })
   }
 
-  private func applied(_ write: Write) {
-    if history.contains(write) { fail("\(write) was applied twice") }
-    history.append(write)
+  private func checkInvariants() {
+    let (value, record) = (groupValue, record)
+    let owner = record?.owner ?? .group
+    if value != checked.value, !value.starts(with: checked.value) {
+      fail("the group went from \(checked.value) back to \(value)")
+    }
+    if owner == .group, checked.owner == .store, isWriteLost { fail("the group took over without a write") }
+    checked = (value, owner)
+    guard store.faults.isEmpty else { return }
+    let found = owner == .group ? value : store.content.value
+    if found != history { fail("the owner has \(found) after \(history)") }
+    if record?.suspension != nil { fail("the migration was suspended without a fault") }
   }
 
-  private func writeStore(_ value: [UInt8]) {
+  /// - Parameter value: the value to which the write was appended.
+  private func applied(_ write: Write, to value: [UInt8]) {
+    if Self.writes(in: value).contains(write) { fail("\(write) was applied twice") }
+    history += write.value
+  }
+
+  private func writeStore(_ value: [UInt8], receipt: Write? = nil) {
     if record?.isFinished ?? true { fail("the store was written after the finish") }
-    storeValue = value
+    var content = store.content
+    content.value = value
+    if let receipt { content.receipts.append(receipt) }
+    store.content = content
   }
 
   private func fail(_ text: String) { violation = violation ?? "at \(now): \(text)" }
 
   // MARK: Network
 
-  private func after(_ delay: Int, _ event: @escaping () -> Void) {
+  func after(_ delay: Int, _ event: @escaping () -> Void) {
     events[now + delay, default: []].append(event)
   }
   private func oneIn(_ count: Int) -> Bool { Int.random(in: 0..<count, using: &random) == 0 }
 
-  private func later(_ event: @escaping () -> Void) {
+  func later(_ event: @escaping () -> Void) {
     let longest = oneIn(12) ? 90 : 3
     after(.random(in: 1...longest, using: &random), event)
   }
 
   /// - Parameter then: gets the entry's index, or `nil` if the log refused it.
-  private func propose(
+  func propose(
     _ action: MigrationAction, by leader: Coordinator, then: @escaping (LogIndex?) -> Void = { _ in }
   ) {
     later { [self] in
@@ -129,8 +184,10 @@ final class MigrationSimulation {
     }
   }
 
-  private func isFenced(_ leader: Coordinator) -> Bool {
-    omitted != .fencing && leader.writes.epoch < storeEpoch
+  /// A store that has gone back to an earlier epoch refuses requests too.
+  func isFenced(_ leader: Coordinator) -> Bool {
+    if leader.writes.epoch > store.content.epoch { endEpoch(of: leader) }
+    return omitted != .fencing && leader.writes.epoch != store.content.epoch
   }
 
   // MARK: Clients
@@ -144,22 +201,26 @@ final class MigrationSimulation {
       }
       guard leader.record.writeRoute == .group else { return forward(write, by: leader) }
       later { [self] in
-        guard case .advanced(let advance) = group.put(Self.key, write.value, write.session, write.ordinal)
+        let old = groupValue
+        guard
+          case .advanced(let advance) = group.put(Self.key, old + write.value, write.session, write.ordinal)
         else { return }
-        if advance.operations > 0 { applied(write) }
+        if advance.operations > 0 { applied(write, to: old) }
         acknowledge(write)
       }
     }
   }
 
   private func acknowledge(_ write: Write) {
-    if !history.contains(write) { fail("\(write) was acknowledged and not applied") }
+    if !Self.writes(in: owner == .group ? groupValue : history).contains(write) {
+      fail("\(write) was acknowledged and not applied")
+    }
     guard !oneIn(5), acknowledged.insert(write).inserted, write.number < .max else { return }
     send(Write(writer: write.writer, number: write.number + 1))
   }
 
   private func forward(_ write: Write, by leader: Coordinator) {
-    guard leader.isReady, !leader.busyWriters.contains(write.writer),
+    guard leader.isReady, !leader.prover.hasFailed, !leader.busyWriters.contains(write.writer),
       leader.writes.begin(under: leader.record)
     else { return }
     leader.busyWriters.insert(write.writer)
@@ -175,13 +236,15 @@ final class MigrationSimulation {
     if timesOut { after(2) { end(isSettled: false) } }
     later { [self] in
       guard !isFenced(leader) else { return }
-      writeStore(write.value)
-      applied(write)
-      if omitted != .receipts { receipts.append(write) }
+      applied(write, to: store.content.value)
+      writeStore(store.content.value + write.value, receipt: omitted == .receipts ? nil : write)
       if timesOut { return }
-      propose(.settle(write.session, write.ordinal, isConflict: false), by: leader) { [self] index in
-        end(isSettled: index != nil)
-        if index != nil { later { self.receipts.removeAll { $0 == write } } }
+      prove(by: leader) { [self] isProved in
+        guard isProved else { return leader.writes.end(isSettled: false) }
+        propose(.settle(write.session, write.ordinal, isConflict: false), by: leader) { [self] index in
+          end(isSettled: index != nil)
+          if index != nil { later { self.store.content.receipts.removeAll { $0 == write } } }
+        }
       }
     }
   }
@@ -190,27 +253,40 @@ final class MigrationSimulation {
 
   private func claim() {
     later { [self] in
-      guard let leader = beginEpoch() else { return }
+      guard let previous = record?.epoch, let leader = beginEpoch() else { return }
       coordinators.append(leader)
-      fence(by: leader) { [self] in
-        leader.isReady = true
-        leader.state.beganFollowing(now: time)
-        round(leader)
+      beginProof(by: leader, after: previous) { [self] in
+        fence(by: leader) { [self] in
+          leader.isReady = true
+          leader.state.beganFollowing(now: time)
+          round(leader)
+        }
       }
     }
   }
 
-  /// - Returns: `nil` if the migration is finished.
+  /// - Returns: `nil` if the migration is finished or suspended.
   private func beginEpoch() -> Coordinator? {
-    guard let record, group.commit(.claim, epoch: record.epoch) else { return nil }
+    guard let record, record.usesStore, group.commit(.claim, epoch: record.epoch) else { return nil }
     return Coordinator(group.record, now: time)
+  }
+
+  func endEpoch(of leader: Coordinator) {
+    if !exchange(&leader.prover.hasFailed, with: true), leader === coordinators.last { claim() }
   }
 
   private func fence(by leader: Coordinator, then: @escaping () -> Void) {
     later { [self] in
-      guard !isFenced(leader) else { return }
-      storeEpoch = leader.writes.epoch
-      later { [self] in recover(leader.record.owner == .store ? receipts[...] : [], by: leader, then: then) }
+      guard omitted == .fencing || leader.writes.epoch >= store.content.epoch else { return }
+      store.content.epoch = leader.writes.epoch
+      prove(by: leader) { [self] isProved in
+        guard isProved else { return }
+        later { [self] in
+          let found = leader.record.owner == .store ? store.content.receipts : []
+          guard !found.isEmpty else { return then() }
+          prove(by: leader) { [self] in if $0 { recover(found[...], by: leader, then: then) } }
+        }
+      }
     }
   }
 
@@ -218,7 +294,7 @@ final class MigrationSimulation {
     guard let write = found.first else { return then() }
     propose(.settle(write.session, write.ordinal, isConflict: false), by: leader) { [self] index in
       guard index != nil else { return }
-      receipts.removeAll { $0 == write }
+      store.content.receipts.removeAll { $0 == write }
       recover(found.dropFirst(), by: leader, then: then)
     }
   }
@@ -227,11 +303,15 @@ final class MigrationSimulation {
     if omitted == .oneOrderedCopier { copy(by: leader) { _, _ in } }
     leader.state.sampleShadow(in: leader.record.phase, now: time)
     synchronize(leader) { [self] in
-      guard oneIn(3), let cutover = try? Cutover(leader.record, leader.state, pushes: 0, now: time) else {
-        return round(leader)
+      guard oneIn(3) else { return round(leader) }
+      prove(by: leader) { [self] isProved in
+        guard isProved else { return }
+        guard let cutover = try? Cutover(leader.record, leader.state, pushes: 0, now: time) else {
+          return round(leader)
+        }
+        if isFinishWanted, now > Self.finishTime { finish() }
+        drive(cutover, by: leader)
       }
-      if isFinishWanted, now > Self.finishTime { finish() }
-      drive(cutover, by: leader)
     }
   }
 
@@ -249,15 +329,19 @@ final class MigrationSimulation {
   private func copy(by leader: Coordinator, then: @escaping (_ group: [UInt8], _ store: [UInt8]) -> Void) {
     let isLeftOut = oneIn(10)
     if leader.record.owner == .store {
-      let read = storeValue
-      return propose(.copy(MigratingState.put(Self.key, isLeftOut ? groupValue : read)), by: leader) {
-        [self] index in if index != nil { then(groupValue, read) }
+      let read = store.content.value
+      return prove(by: leader) { [self] isProved in
+        guard isProved else { return }
+        propose(.copy(MigratingState.put(Self.key, isLeftOut ? groupValue : read)), by: leader) {
+          [self] index in
+          if index != nil { then(groupValue, read) }
+        }
       }
     }
     later { [self, groupValue] in
       guard !isFenced(leader) else { return }
       if !isLeftOut { writeStore(groupValue) }
-      then(groupValue, storeValue)
+      then(groupValue, store.content.value)
     }
   }
 
@@ -283,7 +367,14 @@ final class MigrationSimulation {
       propose(action, by: leader) { report($0.map { .committed(at: $0) } ?? .refused) }
     case .drain: drain(leader) { report(.drained(isSettled: $0)) }
     case .align: synchronize(leader) { report(.completed) }
-    case .checkStore: later { [self] in report(oneIn(20) ? .failed("the store is not ready") : .completed) }
+    case .checkStore:
+      prove(by: leader) { [self] isProved in
+        let mayEvict = leader.prover.proof?.servers.contains { $0.policy == .allKeys } == true
+        later { [self] in
+          let isReady = !oneIn(20) && isProved && !(mayEvict && leader.record.owner == .group)
+          report(isReady ? .completed : .failed("the store is not ready"))
+        }
+      }
     case .end(let result):
       if let freeze, record?.freeze == freeze { fail("a cutover ended and left writes frozen") }
       switch result {

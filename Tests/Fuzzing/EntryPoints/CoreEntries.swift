@@ -5,6 +5,7 @@ extension EntryPoints {
   /// Parsers of Core: operations, commands, names, and content to cut.
   static let core = [
     operations, command, stateMachine, leafRecord, fastCDC, names, addresses, mirrorHistory, storeProof,
+    migrationJournal,
   ]
 
   /// The input gets a valid checksum, so that mutations reach the parser.

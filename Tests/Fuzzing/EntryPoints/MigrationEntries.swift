@@ -14,6 +14,22 @@ extension EntryPoints {
     }
   }
 
+  /// The values in the keyspace `NAME.migration`, which clients can overwrite.
+  static let migrationJournal = EntryPoint(
+    "migration-journal", seeds: { [StoreFingerprint().encode(), [UInt8](repeating: 0, count: 32)] }
+  ) { input, seen in
+    var snapshots = DeletionSnapshots(decoding: input)
+    seen.note(count: snapshots.held.count)
+    try require(input.starts(with: snapshots.encode()), "held snapshots are not read back")
+    try require(snapshots.isDue(entries: 1, now: .zero), "a new leader takes no snapshot")
+    snapshots.took(.maximum, entries: 1, now: .zero)
+    try require(snapshots.held.last?.index == .maximum, "the newest snapshot is not held")
+    guard let fingerprint = StoreFingerprint(decoding: input) else { return }
+    var changed = fingerprint
+    changed.replace(nil, with: SHA256.digest(input), for: input)
+    try require(!changed.agrees(with: fingerprint, on: input), "a fingerprint misses a new entry")
+  }
+
   private static var storeProofSeeds: [[UInt8]] {
     let record = MigrationRecord(
       id: MigrationID(high: 1, low: 2), plan: MigrationPlan(store: "s", origin: .store),
