@@ -127,6 +127,18 @@ def test_a_full_redis_with_a_replica_is_left_with_warnings(server, tmp_path):
         assert keyspace_entries(server) == ENTRIES
 
 
+def test_a_redis_that_refuses_all_writes_can_be_left(server, tmp_path):
+    with Redis(tmp_path) as store:
+        store.load(ENTRIES)
+        start(server, store)
+        store.everywhere("CONFIG", "SET", "min-replicas-to-write", 1)
+        assert "min-replicas-to-write" in refusal(server, "start", "--from", store.url, "--prefix=app/", "--dry-run")
+        assert "rollback --accept-loss" in refusal(server, *CUTOVER)
+        assert migrate(server, *ROLLBACK, "--accept-loss")["owner"] == "group"
+        migrate(server, "finish")
+        assert keyspace_entries(server) == ENTRIES
+
+
 @pytest.mark.parametrize("kind", ["redis", "cluster"])
 def test_start_names_each_missing_right_in_redis(kind, tmp_path):
     (tmp_path / "credentials").write_text("user = mover\npassword = secret\n")

@@ -40,6 +40,12 @@ extension MigrationControl {
     return false
   }
 
+  /// Why the owning store refuses all writes, so that it can be neither fenced nor proved continuous.
+  func writeRefusal(of record: MigrationRecord) async -> String? {
+    guard record.owner == .store else { return nil }
+    return try? await host.environment.withStore(record.plan) { try await $0.writeRefusal() }
+  }
+
   /// Precedes an attempt to change the owner.
   /// - Returns: a warning if the store is full.
   func checkSpace(beforeSwitchTo side: MigrationSide) async throws -> [String] {

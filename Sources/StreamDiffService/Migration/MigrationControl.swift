@@ -66,7 +66,9 @@ struct MigrationControl {
   private func isStoreLost(_ record: MigrationRecord) async throws -> Bool {
     if record.suspension != nil { return true }
     if try await catchUpWithUnfencedStore(record) { return true }
-    if (try? await progress?.catchUp()) == true { return false }
+    let hasCaughtUp = (try? await progress?.catchUp()) == true
+    if await writeRefusal(of: record) != nil { return true }
+    if hasCaughtUp { return false }
     // The copier may be about to suspend the migration, or only be busy with a full pass.
     try? await Task.sleep(for: .seconds(1))
     if keyspace.record?.suspension != nil { return true }
@@ -78,6 +80,13 @@ struct MigrationControl {
     var warnings: [String] = []
     if record.owner != side, let progress {
       if let advice = adviceForUnfencedStore(record) { throw GRPCStatus(.failedPrecondition, advice) }
+      let last = progress.status(of: record)
+      if last.problem != nil || last.lastAbort != nil, let refusal = await writeRefusal(of: record) {
+        throw GRPCStatus(
+          .failedPrecondition,
+          "\(refusal): repair that, or keep the group's copy with `streamdiff migrate rollback --accept-loss`"
+        )
+      }
       progress.report { $0.limitsRequested(request.limits) }
       if progress.status(of: record).gates.allSatisfy(\.isOpen) {
         warnings = try await checkSpace(beforeSwitchTo: side)

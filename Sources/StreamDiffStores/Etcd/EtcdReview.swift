@@ -35,6 +35,9 @@ extension EtcdStore {
     return false
   }
 
+  /// An etcd without a quorum refuses reads too.
+  func writeRefusal() -> String? { nil }
+
   /// Has etcd check a step without running it. No key has a negative revision, and etcd checks the rights and the quota
   /// for a transaction's steps before its conditions.
   private func probe(_ step: EtcdTransaction.Step) async throws {

@@ -28,6 +28,9 @@ package protocol ExternalStore: Sendable {
   /// Whether the store refuses puts because it is out of memory or quota.
   func isFull() async throws -> Bool
 
+  /// Why a store that can be read refuses all writes, even deletions; `nil` if it does not.
+  func writeRefusal() async throws -> String?
+
   /// Reads the next page of all keys. A key that exists throughout the scan appears at least once. Redis has no order.
   func scan(from cursor: StoreCursor) async throws -> StorePage
 

@@ -20,6 +20,7 @@ extension RedisStore {
         )
       }
     }
+    if let refusal = try await writeRefusal() { throw StoreError(.unsuitable, refusal) }
     if try await isFull() {
       warnings.append(
         "\(address) is full (maxmemory): it refuses puts while it owns the data, and cannot follow the group")
@@ -27,16 +28,30 @@ extension RedisStore {
     return warnings
   }
 
-  /// XX makes SET skip a key that does not exist, but a full server refuses the command before that.
-  func isFull() async throws -> Bool {
+  func isFull() async throws -> Bool { try await probeWrites().contains { $0.reply.errorCode == "OOM" } }
+
+  func writeRefusal() async throws -> String? {
+    for (primary, reply) in try await probeWrites() {
+      switch reply.errorCode {
+      case "NOREPLICAS": return "\(primary) refuses writes until it has min-replicas-to-write replicas"
+      case "MISCONF": return "\(primary) refuses writes until it can save to its disk"
+      default: continue
+      }
+    }
+    return nil
+  }
+
+  /// XX makes SET skip a key that does not exist, but a server that refuses writes does so before that.
+  private func probeWrites() async throws -> [(primary: ServerAddress, reply: RedisReply)] {
     let map = try await session.router.map()
+    var replies: [(primary: ServerAddress, reply: RedisReply)] = []
     for primary in map.primaries {
       guard let slot = map.slots.first(where: { map.primary(of: $0) == primary }) else { continue }
       let probe = RedisCommand(
         "SET", arguments: [Self.probeKey + SlotMap.tag(for: slot), [], Array("XX".utf8)])
-      if try await session.router.connection(to: primary).send([probe])[0].errorCode == "OOM" { return true }
+      replies.append((primary, try await session.router.connection(to: primary).send([probe])[0]))
     }
-    return false
+    return replies
   }
 
   /// Redis checks a command's rights before its slot and its arguments, so any other error means that it is allowed.
