@@ -66,7 +66,7 @@ extension GroupHealth.Row {
     let cells: [String?] = [
       "\(member.node.rawValue)", member.address, report?.role, report?.version, report?.term.description,
       report?.applied.description, member.lag?.description,
-      failure.map { "no answer: \($0)" } ?? level.rawValue,
+      failure.map { isNotServing ? "not serving" : "no answer: \($0)" } ?? level.rawValue,
     ]
     return cells.map { printable(($0 ?? "-").utf8) }
   }

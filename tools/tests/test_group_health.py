@@ -3,6 +3,7 @@
 import json
 import os
 import re
+import shutil
 import signal
 import time
 
@@ -67,6 +68,23 @@ def test_health_with_a_frozen_member_and_without_a_quorum(group):
 
     survivor.kill()
     assert leader.address in run("health", server=group, codes=(4,)).stderr
+
+
+def test_health_quotes_an_emptied_member_that_waits_to_be_added(tmp_path):
+    with Group(tmp_path, arguments=["--join"]) as group:
+        leader = group.leader()
+        health_when(leader, is_healthy)
+        emptied = others(group, leader)[0]
+        emptied.kill()
+        shutil.rmtree(emptied.data_dir)
+        eventually(lambda: "is unreachable" in str(group.status(leader)["alarms"]), "the leader's alarm")
+        assert "Start it or check the network" in run("health", server=leader, codes=(1,)).stdout
+        emptied.start()
+        report = health_when(leader, lambda report: "this directory is new" in str(report["alarms"]))
+        assert levels(report)[emptied.number - 1] == "warning"
+        table = run("health", server=leader, codes=(1,)).stdout
+        assert "is running, but not serving" in table and f"member add {emptied.number}=" in table
+        assert not any(words in table for words in ("unreachable", "no answer", "the network"))
 
 
 def test_health_needs_only_a_reader_and_names_a_refused_certificate(tmp_path):

@@ -186,6 +186,12 @@ def test_a_member_keeps_its_certificate_when_the_others_would_refuse_the_renewal
             assert presents(first, working)
         assert metrics(first)["tls_certificate_unfit"] == 1
         assert REFUSAL in signal_upgrade(first, "upgrade refused").split("upgrade refused")[1]
+        site.files("n1", site.issuing.leaf("node", usage="clientAuth"))
+        wait_until(lambda: "serverAuth" in alarms(first), 30, "the failed reload", pause=0.05)
+        assert "reload failed" in alarms(first) and REFUSAL not in alarms(first)
+        site.files("n1", renewal)
+        wait_until(lambda: cause in alarms(first), 30, "the refusal of the restored file", pause=0.05)
+        assert presents(first, working)
         second.kill()
         group.rejoin(second)
         run("put", "after", "restart", server=group)
@@ -237,6 +243,27 @@ def test_a_server_alone_takes_any_certificate_and_alarms_once_it_has_peers(tmp_p
         first.start()
         problems = " | ".join(each["problem"] for each in run_json("status", *flags)["alarms"])
         assert "host name 127.0.0.1" in problems and KEPT not in problems
+
+        start = len(first.log_text())
+        site.files("first", site.issuing.leaf("node", usage="clientAuth"))
+        wait_for_log(first, f"{REFUSAL} the certificate in use", start)
+
+
+def test_a_probe_warns_of_a_certificate_that_the_members_would_refuse(tmp_path):
+    site = Site(tmp_path)
+    member = ("--node-id=1", "--peers=1=127.0.0.1:1,2=localhost:2")
+
+    def probe(issued, *flags):
+        done = run("serve", "--probe", "--data-dir", tmp_path / "data", *site.files("n1", issued).flags, *flags)
+        assert done.stdout.startswith("probe ok")
+        return done.stderr
+
+    elsewhere = site.issuing.leaf("node", hosts="DNS:other.test")
+    warning = probe(elsewhere, *member)
+    assert REFUSAL in warning and "host name 127.0.0.1" in warning
+    assert "clientAuth" in probe(site.issuing.leaf("node", usage="serverAuth"), "--join", "--node-id=2")
+    assert REFUSAL not in probe(elsewhere)
+    assert REFUSAL not in probe(site.issuing.leaf("node"), *member)
 
 
 def test_the_expiry_alarm_starts_at_a_fifth_of_the_lifetime(tmp_path):

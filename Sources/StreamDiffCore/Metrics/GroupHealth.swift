@@ -38,6 +38,8 @@ package struct GroupHealth: Sendable {
   package enum Answer: Hashable, Sendable {
     case report(Report)
     case failure(String)
+    /// The server runs, and says why it cannot report: for example, it waits to be added to the group.
+    case notServing(String)
   }
 
   package struct Row: Sendable {
@@ -46,7 +48,13 @@ package struct GroupHealth: Sendable {
     package let report: Report?
     /// Why there is no report.
     package let failure: String?
+    /// Whether `failure` is the server's own answer.
+    package fileprivate(set) var isNotServing = false
     package fileprivate(set) var level = HealthLevel.ok
+
+    fileprivate var isForming: Bool { isNotServing && failure?.hasPrefix(Self.formingAnswer) == true }
+    /// How `GroupFormation.waiting` begins, in every release.
+    private static let formingAnswer = "the group has not formed yet"
   }
 
   /// An alarm, and the members that raised it. If there are none, the comparison of their answers raised it.
@@ -82,13 +90,14 @@ package struct GroupHealth: Sendable {
       if let report = reports.first(where: { $0.node == member.node }) {
         return Row(member: member, report: report, failure: nil)
       }
-      let failure =
+      let (failure, isNotServing) =
         switch answers.first(where: { $0.address == member.address })?.answer {
-        case .failure(let reason): reason
-        case .report: "another server answers at this address"
-        case nil: "not asked"
+        case .failure(let reason): (reason, false)
+        case .notServing(let reason): (reason, true)
+        case .report: ("another server answers at this address", false)
+        case nil: ("not asked", false)
         }
-      return Row(member: member, report: nil, failure: failure)
+      return Row(member: member, report: nil, failure: failure, isNotServing: isNotServing)
     }
     judgeContact()
     collectAlarms()
@@ -119,18 +128,25 @@ package struct GroupHealth: Sendable {
   /// Tells members that the group has lost from those that only this client cannot reach.
   private mutating func judgeContact() {
     let voters = rows.filter(\.member.votes)
-    let present = voters.count { $0.report != nil || !$0.member.isUnreachable }
+    let present = voters.count { $0.report != nil || !($0.member.isUnreachable || $0.isForming) }
     let hasMajority = present * 2 > voters.count
     if !hasMajority {
+      let state = voters.contains(where: \.isNotServing) ? "are serving" : "can be reached"
       add(
         Alarm(
-          .critical, "the group has no quorum: only \(present) of \(voters.count) voters can be reached",
+          .critical, "the group has no quorum: only \(present) of \(voters.count) voters \(state)",
           remedy: Alarm.quorumRemedy))
     }
     let hasQuorum = hasMajority && reference.leader != .none
     for row in rows {
       let member = row.member
-      if let failure = row.failure, !member.isUnreachable {
+      if let reason = row.failure, row.isNotServing {
+        add(
+          Alarm(
+            .warning, "node \(member.node.rawValue) at \(member.address) is running, but not serving",
+            remedy: "It answers: \(reason)."),
+          about: member.node)
+      } else if let failure = row.failure, !member.isUnreachable {
         add(
           Alarm(
             .unknown, "node \(member.node.rawValue) does not answer this client: \(failure)",
@@ -151,13 +167,27 @@ package struct GroupHealth: Sendable {
       for alarm in report.alarms ?? [unreported] {
         // An alarm about another member begins with that member's name, in every release.
         let subject = rows.first { alarm.problem.hasPrefix("node \($0.member.node.rawValue) ") }
+        // The others cannot tell a member that is not serving from one that is down.
+        if let subject, subject.isNotServing, alarm.problem.contains(" is unreachable") { continue }
         add(alarm, about: subject?.member.node ?? report.node, by: report.node)
       }
     }
   }
 
+  /// Whether the voters that answer will be a majority once the formation has reached all of them.
+  private var isForming: Bool {
+    let voters = rows.filter(\.member.votes)
+    return voters.contains(where: \.isForming)
+      && voters.count { $0.report != nil || $0.isForming } * 2 > voters.count
+  }
+
   /// A repeated problem keeps its first remedy, so the advice that knows all answers replaces that of a single member.
   private mutating func add(_ alarm: Alarm, about subject: NodeID? = nil, by reporter: NodeID? = nil) {
+    var alarm = alarm
+    if alarm.remedy == Alarm.quorumRemedy, isForming {
+      let remedy = "The group is still forming. If this lasts, see what its members are waiting for."
+      alarm = Alarm(alarm.level, alarm.problem, remedy: remedy)
+    }
     let reporters = reporter.map { [$0] } ?? []
     if let known = findings.firstIndex(where: { $0.alarm.problem == alarm.problem }) {
       findings[known].reporters += reporters

@@ -33,7 +33,15 @@ extension ServerConfiguration {
   package func probe(logger: Logger) throws {
     try checkListener()
     _ = try limits.fittingDescriptorLimit(reserving: ServerMonitoring(self).descriptors)
-    if let tls { _ = try TLSCredentials.load(tls, isServer: true, logger: logger) }
+    if let tls {
+      let credentials = try TLSCredentials.load(tls, isServer: true, logger: logger)
+      // A server starts with such a certificate and raises an alarm, so the probe only warns.
+      if replica.joins || replica.peers.count > 1,
+        let refusal = credentials.refusalByMembers(reachingAt: replica.ownHosts(as: replica.nodeID))
+      {
+        logger.warning("\(refusal)")
+      }
+    }
     _ = try readStoreCredentials()
     try DataDirectory.checkFormat(of: replica.directory, replica.fileSystem)
     _ = try ServerTuning(

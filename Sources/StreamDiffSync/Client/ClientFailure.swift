@@ -44,6 +44,8 @@ public struct ClientFailure: Error, Hashable, Sendable, CustomStringConvertible 
   package private(set) var isResumable: Bool
   /// Whether a disk of this machine is full.
   private(set) var isOutOfSpace = false
+  /// Whether the call was answered with UNAVAILABLE, which a failed connection is not.
+  private(set) var isDeclined = false
 
   /// A full disk or queue passes, a server or proxy may reset a stream, and the next attempt has a new session.
   private static let resumableCodes: Set<GRPCStatusCode> = [
@@ -74,6 +76,7 @@ public struct ClientFailure: Error, Hashable, Sendable, CustomStringConvertible 
     case let error as RPCError:
       self.init(rpc: error)
       if Self.resumableCodes.contains(error.status.code) { isResumable = true }
+      if case .status(let status, _) = error { isDeclined = status.code == .unavailable }
     case let error as GRPCStatus: self.init(status: error)
     case let error as FileError:
       let isRefusal = error.code == .tooLarge || error.code == .refused

@@ -16,7 +16,8 @@ extension StreamDiffClient {
         case .failure(let failure):
           let detail = failure.detail.contains(address) ? failure.detail : "\(address): \(failure.detail)"
           failures.append(ClientFailure(failure.kind, detail))
-          answers.append((address, .failure(failure.detail)))
+          answers.append(
+            (address, failure.isDeclined ? .notServing(failure.detail) : .failure(failure.detail)))
         }
       }
       guard let health = GroupHealth(answers) else {

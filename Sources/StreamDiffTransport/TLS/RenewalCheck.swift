@@ -7,14 +7,20 @@ import StreamDiffCore
 struct RenewalCheck: Sendable {
   /// Why the other members would refuse the certificate in the files.
   struct Finding: Equatable, Sendable, CustomStringConvertible {
-    let path: String
+    /// `nil` if the file no longer holds the certificate.
+    let path: String?
     let problem: String
     /// When the previous certificate expires, if it stays in use.
     let keptUntil: String?
 
     var description: String {
-      "the other members would refuse the certificate in \(path): it \(problem)"
+      "the other members would refuse the certificate in \(path ?? "use"): it \(problem)"
         + (keptUntil.map { "; the previous certificate stays in use until \($0)" } ?? "")
+    }
+
+    /// What remains true after the files were replaced by ones that cannot be loaded.
+    var afterFailedReload: Finding? {
+      keptUntil == nil ? Finding(path: nil, problem: problem, keptUntil: nil) : nil
     }
   }
 

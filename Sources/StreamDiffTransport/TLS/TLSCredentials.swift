@@ -92,6 +92,13 @@ package final class TLSCredentials: Sendable {
     }
   }
 
+  /// Why other members that reach this server at `hosts` would refuse the current certificate; `nil` if they would not.
+  package func refusalByMembers(reachingAt hosts: [String]) -> String? {
+    var check = RenewalCheck(contexts, files: files)
+    _ = check.update(loaded: nil, roles: roles, hosts: hosts)
+    return check.finding?.description
+  }
+
   /// Reads the files again, and checks that a new process would not lose a working certificate by loading them.
   /// - Throws: `TLSError` if the certificate in use is only in memory, and the members would refuse the one in the files.
   package func checkRestart() async throws(TLSError) {
@@ -121,7 +128,8 @@ package final class TLSCredentials: Sendable {
     }
     let contexts = sources.renewal.update(
       loaded: loaded, roles: roles ?? self.roles, hosts: sources.certifiedHosts())
-    let finding = sources.renewal.finding
+    let checked = sources.renewal.finding
+    let finding = sources.certificates.problem == nil ? checked : checked?.afterFailedReload
     if state.withLock({ exchange(&$0.finding, with: finding) }) != finding || !onlyIfSettled, let finding {
       log.logger.error("\(finding)")
     }

@@ -55,6 +55,29 @@ struct GroupHealthTests {
     #expect(!health.findings.contains { $0.alarm.remedy.contains("member remove") })
   }
 
+  @Test("a member that waits to be added is not called unreachable", arguments: [[], [3]] as [[UInt64]])
+  func waitingMember(lost: [UInt64]) throws {
+    let waiting: Answer = ("host3", .notServing("node 3 waits to be added"))
+    let health = try #require(GroupHealth([Self.member(1, lost: lost), Self.member(2, lost: lost), waiting]))
+    #expect(health.rows.map(\.level) == [.ok, .ok, .warning])
+    #expect(health.findings.map(\.alarm.remedy) == ["It answers: node 3 waits to be added."])
+  }
+
+  @Test("a forced new group is advised for emptied members, but not while the group forms")
+  func formingGroup() throws {
+    func advisesForce(_ reason: String) throws -> [Bool] {
+      let first = Self.member(1, leader: 0, lost: [2, 3]) {
+        $0.alarms = [Alarm(.critical, "node 1 has no leader", remedy: Alarm.quorumRemedy)]
+      }
+      let health = try #require(
+        GroupHealth([first, ("host2", .notServing(reason)), ("host3", .notServing(reason))]))
+      #expect(health.level == .critical)
+      return health.findings.map { $0.alarm.remedy.contains("--force-new-group") }
+    }
+    #expect(try advisesForce("the group has not formed yet: waiting") == [false, false, false, false])
+    #expect(try advisesForce("this directory is new") == [true, true, false, false])
+  }
+
   @Test("a member that only the client cannot reach is unknown, not lost")
   func hiddenMember() throws {
     let health = try #require(GroupHealth([Self.member(1), Self.silent(2), Self.silent(3)]))
