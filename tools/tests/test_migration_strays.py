@@ -87,6 +87,18 @@ def test_a_slow_wipe_can_be_undone_from_the_named_snapshot(store, tmp_path):
         assert {each["name"] for each in status(server)["keyspaces"]} == {"default", "other"}
 
 
+def test_undoing_a_wipe_can_keep_the_keys_written_during_the_suspension(store, server):
+    move_in(server, store)
+    store.clients[0].delete(*KEYS[:30])
+    notes = "".join(status_when(server, is_suspended)["notes"])
+    assert "drops every write since the suspension" in notes
+    run("put", "app/new", "acknowledged", server=server)
+    start(server, store, "--accept-loss")
+    migrate(server, *CUTOVER)
+    run("snapshot", "rollback", re.search(r"snapshot (\d+) with 40 keys", notes)[1], "--no-delete", server=server)
+    assert pull(server) == ENTRIES | {b"app/new": b"acknowledged"}
+
+
 @pytest.mark.parametrize("is_wiped", [False, True])
 def test_a_new_leader_tells_forwarded_deletions_from_direct_ones(store, server, modules, is_wiped):
     move_in(server, store)

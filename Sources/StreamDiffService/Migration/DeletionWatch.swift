@@ -96,11 +96,15 @@ extension MigratingKeyspace {
       ]
     }
     let list = present.map { "snapshot \($0.index.rawValue) with \($0.entries) keys" }.joined(separator: ", ")
+    let takeOver =
+      "first make the group the owner: repeat `streamdiff migrate start` with --accept-loss and cut over. "
+      + "(`streamdiff migrate rollback --accept-loss` is quicker, but drops every write since the suspension, also those "
+      + "through the group.) Then "
     return [
-      "From before direct deletions, the group keeps \(list). To restore the keys, run "
-        + (record.owner == .store ? "`streamdiff migrate rollback --accept-loss`, then " : "")
-        + "`streamdiff snapshot rollback INDEX --no-delete`, each with --keyspace \(name). "
-        + "`streamdiff migrate finish` returns these snapshots to rotation."
+      "From before direct deletions, the group keeps \(list). To restore the keys, "
+        + (record.owner == .store ? takeOver : "")
+        + "run `streamdiff snapshot rollback INDEX --no-delete --keyspace \(name)`, which also reverts keys that changed "
+        + "after the snapshot. `streamdiff migrate finish` returns these snapshots to rotation."
     ]
   }
 }
