@@ -252,6 +252,37 @@ def test_evictions_are_not_copied(store, server, restored_policy):
     assert keyspace_entries(server) == ENTRIES | large
 
 
+def test_evictions_are_not_copied_when_a_failover_hides_them(store, replica, server):
+    large = {b"app/large/%d" % number: b"x" * 50_000 for number in range(100)}
+    store.load(large)
+    start(server, store)
+    with stopped(server):
+        own = {key: store.clients[0].get(key) for key in store.clients[0].scan_iter("!streamdiff*", _type="string")}
+        evict(store, "allkeys-random")
+        # Random eviction may take the migration's own keys too, which alone would suspend it.
+        store.everywhere("CONFIG", "SET", "maxmemory", 0)
+        store.load(own)
+        assert store.everywhere("WAIT", 1, 60_000) == [1]
+        promote(replica)
+        redirect(store, to=replica)
+    assert len(replica.dump(b"app/")) < len(ENTRIES | large)
+    assert replica.clients[0].info()["evicted_keys"] == 0
+    assert_suspended(server, "may have evicted them", ENTRIES | large)
+
+
+def test_direct_deletions_are_copied_again_after_a_failover_that_lost_nothing(store, replica, server):
+    start(server, store)
+    with stopped(server):
+        store.put(b"unrelated", b"")
+        assert store.everywhere("WAIT", 1, 60_000) == [1]
+        promote(replica)
+        redirect(store, to=replica)
+    put_late(server)
+    status_when(server, is_verified)
+    replica.clients[0].delete(*LATE)
+    wait_until(lambda: keyspace_entries(server) == ENTRIES, 60, "the deletion to be copied", pause=0.05)
+
+
 def test_the_eviction_of_keys_with_a_ttl_does_not_suspend(store, server):
     for number in range(100):
         store.put_expiring(b"cache/%d" % number, b"x" * 50_000)

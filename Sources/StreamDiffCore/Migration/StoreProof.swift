@@ -9,12 +9,15 @@ package struct StoreProof: Hashable, Sendable {
   package enum Breach: UInt8, Sendable, CustomStringConvertible {
     case lostWrites = 1
     case evicted
+    case possiblyEvicted
 
     package var description: String {
       switch self {
       case .lostWrites:
         "has lost writes that the group copied or acknowledged: it failed over, or was wiped, restored or replaced"
       case .evicted: "has evicted keys: set its maxmemory-policy to noeviction"
+      case .possiblyEvicted:
+        "lacks keys after a restart, a failover or a change of its settings, and may have evicted them"
       }
     }
   }
@@ -42,6 +45,11 @@ package struct StoreProof: Hashable, Sendable {
   /// other primaries than before. A leader of release 0.2.0 forwards writes without marks, and a full etcd accepts none.
   package private(set) var allowsFailover = false
   package private(set) var servers: [StoreObservation.Server] = []
+  /// A checksum of the last recorded `StoreObservation.incarnation`.
+  private var incarnation: UInt32 = 0
+  /// Whether Redis may have evicted keys without leaving a trace in its counters. Until a comparison has found no key
+  /// missing, a missing key is no direct deletion but a breach.
+  package var needsComparison = false
   /// The reason for the present suspension.
   package var breach: Breach?
 
@@ -57,6 +65,8 @@ package struct StoreProof: Hashable, Sendable {
     guard let stored, stored.belongs(to: record), record.owner == .store else { return }
     mark = stored.mark
     servers = stored.servers
+    incarnation = stored.incarnation
+    needsComparison = stored.needsComparison
     allowsFailover = stored.allowsFailover && stored.epoch == previous
   }
 
@@ -89,7 +99,22 @@ package struct StoreProof: Hashable, Sendable {
     if seen.isAdvanced { proof.mark = next }
     proof.allowsFailover = seen.isAdvanced
     proof.servers = seen.servers
+    proof.incarnation = Self.checksum(ofIncarnation: seen)
+    proof.needsComparison = needsComparison || mayHideEvictions(seen)
     return proof
+  }
+
+  /// A restart or a failover loses the eviction counter, and a policy can change and change back between two observations.
+  package func mayHideEvictions(_ seen: StoreObservation) -> Bool {
+    guard !servers.isEmpty else { return false }
+    return incarnation != Self.checksum(ofIncarnation: seen)
+      || zip(servers, seen.servers).contains { before, now in
+        before.evictedKeys != now.evictedKeys && before.reconfigurations != now.reconfigurations
+      }
+  }
+
+  private static func checksum(ofIncarnation seen: StoreObservation) -> UInt32 {
+    CRC32C(Array(seen.incarnation.utf8)).rawValue
   }
 
   /// Whether a server may have evicted keys without a TTL since the last proof.
@@ -113,7 +138,8 @@ package struct StoreProof: Hashable, Sendable {
 /// without reading it, includes it in the group root, and removes it with the keyspace. Integers are little-endian:
 ///
 ///     version u8 = 1 | migration 16 | generation u16 | epoch u64 | token u64 | count u64 (0: no mark)
-///     | allows failover u8 | breach u8 (0: none) | for each server: id u32, policy u8, evicted u64, reconfigurations u64
+///     | allows failover u8 | breach u8 (0: none) | needs comparison u8 | incarnation u32
+///     | for each server: id u32, policy u8, evicted u64, reconfigurations u64
 extension StoreProof {
   package static func key(of keyspace: KeyspaceName) -> ControlKey {
     ControlKey(kind: .zones, keyspace: keyspace)
@@ -123,7 +149,8 @@ extension StoreProof {
     var bytes = [Self.version] + migration.bytes
     bytes.append(littleEndian: generation)
     for number in [epoch.rawValue, mark?.token ?? 0, mark?.count ?? 0] { bytes.append(littleEndian: number) }
-    bytes += [allowsFailover ? 1 : 0, breach?.rawValue ?? 0]
+    bytes += [allowsFailover ? 1 : 0, breach?.rawValue ?? 0, needsComparison ? 1 : 0]
+    bytes.append(littleEndian: incarnation)
     for server in servers {
       bytes.append(littleEndian: server.id)
       bytes.append(server.policy.rawValue)
@@ -139,7 +166,7 @@ extension StoreProof {
     guard reader.u8() == Self.version, let migration = reader.id(MigrationID.self),
       let generation = reader.u16(),
       let epoch = reader.u64(), let token = reader.u64(), let count = reader.u64(), let allows = reader.u8(),
-      let breach = reader.u8()
+      let breach = reader.u8(), let needs = reader.u8(), let incarnation = reader.u32()
     else { return nil }
     self.migration = migration
     self.generation = generation
@@ -147,6 +174,8 @@ extension StoreProof {
     self.breach = Breach(rawValue: breach)
     mark = count == 0 ? nil : StoreMark(token: token, count: count)
     allowsFailover = allows == 1
+    needsComparison = needs == 1
+    self.incarnation = incarnation
     while let id = reader.u32(), let policy = reader.u8().flatMap(StoreObservation.Server.Policy.init),
       let evicted = reader.u64(), let reconfigurations = reader.u64()
     {

@@ -38,7 +38,7 @@ final class DeletionWatch {
     }
     guard count.direct > 0 else { return }
     // A store that has lost or evicted the keys is reported as such.
-    try await link.prover.check()
+    try await link.prover.checkDeletions()
     let now = keyspace.replica.now
     if snapshots.isDue(entries: group.tree.count, now: now) {
       let snapshot = try await keyspace.replica.propose(SnapshotMark.automatic.command).index

@@ -212,14 +212,16 @@ final class MigrationCopier {
   func synchronize(toBarrier: Bool) async throws {
     let round = progress.report { $0.beganRound(now: now) }
     let period = progress.ledger.withLock { $0.isEmpty } ? Self.idleBarrierPeriod : Self.busyBarrierPeriod
-    if toBarrier || round.isAwaited || round.start - lastBarrier > period {
+    let doubt = link.prover.doubt
+    if toBarrier || doubt != nil || round.isAwaited || round.start - lastBarrier > period {
       try await readToBarrier()
     } else {
       try await readFeed(feed.pending)
     }
     // The first deletions of a wipe must be judged together with the rest.
     for _ in 0..<3 where exchange(&hasDirectDeletions, with: false) { try await readToBarrier() }
-    if compared != keyspace.replica.store.appliedIndex { try await copyDifferences() }
+    if doubt != nil || compared != keyspace.replica.store.appliedIndex { try await copyDifferences() }
+    if let doubt { try await link.prover.resolve(doubt) }
     progress.report { $0.endedRound(round, now: now) }
   }
 

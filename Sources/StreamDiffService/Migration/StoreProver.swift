@@ -11,6 +11,10 @@ final class StoreProver: Sendable {
     var incarnation: String?
     var begun: UInt64 = 0
     var ended: UInt64 = 0
+    /// How many rounds of this epoch found that Redis may have hidden evictions.
+    var doubts = 0
+    /// The value of `doubts` before the last comparison that found no key missing.
+    var resolvedDoubts: Int?
     /// The error of the last round.
     var failure: (any Error)?
     /// An error after which no round of this epoch may succeed.
@@ -42,6 +46,22 @@ final class StoreProver: Sendable {
   }
 
   var mayEvict: Bool { state.withLock { $0.proof.servers.contains { $0.policy == .allKeys } } }
+
+  /// While `StoreProof.needsComparison` holds: the number to pass to `resolve` after a barrier and a comparison.
+  var doubt: Int? { state.withLock { $0.proof.needsComparison ? $0.doubts : nil } }
+
+  /// Records that the store lacked no key. This has no effect if another doubt has arisen since `doubt` was read.
+  func resolve(_ doubt: Int) async throws {
+    state.withLock { $0.resolvedDoubts = doubt }
+    try await prove()
+  }
+
+  /// Call it before copying direct deletions.
+  /// - Throws: if they may be evictions, or the store has lost writes.
+  func checkDeletions() async throws {
+    try await check()
+    if doubt != nil { throw await end(for: .possiblyEvicted) }
+  }
 
   /// Returns once the log has a mark that follows every request which the store answered before the call.
   func prove() async throws {
@@ -78,7 +98,12 @@ final class StoreProver: Sendable {
     let proof = state.withLock { $0.proof }
     let seen = try await store.observe(claim, raising: StoreMarkStep(least: proof.mark, next: next))
     try await judge(seen, by: proof)
-    let recorded = proof.recording(seen, advancedTo: next)
+    let recorded = state.withLock { state in
+      if proof.mayHideEvictions(seen) { state.doubts += 1 }
+      var recorded = proof.recording(seen, advancedTo: next)
+      if state.resolvedDoubts == state.doubts { recorded.needsComparison = false }
+      return recorded
+    }
     guard recorded != proof else { return }
     do { try await keyspace.replaceProof(proof.encode(), with: recorded) } catch { throw end(because: error) }
     state.withLock { $0.proof = recorded }
@@ -98,15 +123,18 @@ final class StoreProver: Sendable {
     case .superseded:
       throw end(
         because: StoreError(.fenced, "a later epoch than \(claim.epoch) has taken over \(store.address)"))
-    case .broken(let breach):
-      let error = end(because: StoreError(.replaced, "\(store.address) \(breach)"))
-      var explained = state.withLock { $0.proof }
-      let stored = explained.encode()
-      explained.breach = breach
-      // Only for `migrate status`: the suspension does not depend on it.
-      try? await keyspace.replaceProof(stored, with: explained)
-      throw error
+    case .broken(let breach): throw await end(for: breach)
     }
+  }
+
+  private func end(for breach: StoreProof.Breach) async -> any Error {
+    let error = end(because: StoreError(.replaced, "\(store.address) \(breach)"))
+    var explained = state.withLock { $0.proof }
+    let stored = explained.encode()
+    explained.breach = breach
+    // Only for `migrate status`: the suspension does not depend on it.
+    try? await keyspace.replaceProof(stored, with: explained)
+    return error
   }
 
   private func end(because error: any Error) -> any Error {
