@@ -138,6 +138,57 @@ def test_every_member_backs_up_and_the_schedule_outlasts_a_leader(tmp_path):
             wait_until(is_current, 90, f"a backup of node {member.number}", pause=0.2)
 
 
+def test_a_joining_member_runs_the_hook_only_for_the_newest_old_snapshot(server, tmp_path):
+    runs = tmp_path / "runs"
+    runs.touch()
+    for value in "abc":
+        run("put", "k", value, server=server)
+        newest = create(server)
+    run("put", "k", "later", server=server)
+    release = tmp_path / "release"
+    os.mkfifo(release)
+    hook = f"echo $STREAMDIFF_SNAPSHOT_INDEX >> {runs}; cat {release}"
+    flags = ("--node-id", "2", "--join", "--hook-timeout", "10m", "--hook-snapshot", hook)
+    with Server(tmp_path / "joiner", *flags) as joiner:
+        run("member", "add", f"2={joiner.address}", server=server)
+        wait_until(runs.read_text, 60, "the hook for the replayed snapshot", pause=0.1)
+        assert runs.read_text().split() == [str(newest)]
+        live = [create(server), create(server)]
+        release.write_text("")
+        wait_until(lambda: len(runs.read_text().split()) == 2, 60, "the second hook", pause=0.1)
+        record = tmp_path / "joiner/last-backup"
+        assert not record.exists()
+        release.write_text("")
+        wait_until(lambda: len(runs.read_text().split()) == 3, 60, "the third hook", pause=0.1)
+        assert runs.read_text().split() == [str(index) for index in (newest, *live)]
+        assert record.exists()
+        assert backup_alarms(joiner) == []
+
+
+def test_a_snapshot_that_is_deleted_before_its_hook_is_no_failed_backup(tmp_path):
+    release = tmp_path / "release"
+    os.mkfifo(release)
+    export = f"{BINARY} snapshot export {tmp_path}/backup --at $STREAMDIFF_SNAPSHOT_INDEX"
+    hook = f"[ -e {tmp_path}/backup ] || cat {release}; {export}"
+    with Server(tmp_path / "data", "--hook-timeout", "10m", "--hook-snapshot", hook) as server:
+        create(server)
+        deleted = create(server)
+        run("snapshot", "delete", deleted, server=server)
+        release.write_text("")
+        wait_until(lambda: f"snapshot {deleted} was deleted before" in server.messages(), 60, "the hook", pause=0.1)
+        assert f"there is no snapshot {deleted}" in server.messages()
+        assert backup_alarms(server) == []
+
+
+def test_errors_about_pipes_name_the_remedy(server, tmp_path, monkeypatch):
+    os.mkfifo(tmp_path / "pipe")
+    for path in (tmp_path / "pipe", "/dev/stdout"):
+        assert "or - for standard output" in run("snapshot", "export", path, server=server, codes=(1, 5)).stderr
+    assert "or - for standard input" in run("snapshot", "verify", tmp_path / "pipe", codes=(1,)).stderr
+    monkeypatch.setenv("TMPDIR", str(tmp_path / "missing"))
+    assert "set TMPDIR" in run("snapshot", "verify", "-", stdin="", codes=(1,)).stderr
+
+
 def test_the_recipe_for_pipes(server, shell, tmp_path, monkeypatch):
     run("push", write_tree(tmp_path / "site", 6, 300_000), "--keyspace", "site", server=server)
     monkeypatch.setenv("STREAMDIFF_SERVER", server.address)

@@ -23,6 +23,7 @@ public final class StreamDiffServer: Sendable {
   private let backups: BackupMonitor
   private let migrations: ServerMigrations
   /// Runs `onSnapshotSave`; `nil` until the start has succeeded, and after the stop.
+  private let replayTask = Mutex<Task<Void, Never>?>(nil)
   private let hookTask = Mutex<Task<Void, Never>?>(nil)
   private let traces: TraceDirectory?
   private let tls: TLSCredentials?
@@ -186,6 +187,14 @@ public final class StreamDiffServer: Sendable {
   }
 
   private func startSnapshots() {
+    if configuration.hooks.onSnapshotSave != nil {
+      let task = Task { [snapshots, supervisor] in
+        await snapshots.replay.follow(
+          { supervisor.replica },
+          answersReads: { supervisor.membership?.network.controlLink(to: $0)?.hello.supportsRouting })
+      }
+      replayTask.withLock { $0 = task }
+    }
     snapshots.start { [supervisor, tuning, governor, backups] in
       supervisor.replica.map {
         AutomaticSnapshots.Context(
@@ -203,9 +212,18 @@ public final class StreamDiffServer: Sendable {
       _ = await Task { try await stop() }.result
       throw error
     }
-    let task = Task { [snapshots, backups] in
+    let task = Task { [snapshots, backups, supervisor] in
+      guard hooks.onSnapshotSave != nil else { return }
       for await manifest in snapshots.saved.stream where !Task.isCancelled {
-        await backups.runHook(for: manifest) { _ = try await hooks.saving(manifest) }
+        let index = manifest.index
+        let isAlone = supervisor.replica.map { $0.members == nil } ?? false
+        let origin: SnapshotReplay.Origin? = isAlone ? .live : try? await snapshots.replay.origin(of: index)
+        guard let origin, origin != .superseded else { continue }
+        // A replayed snapshot holds the current state if no entry follows it.
+        let isDated = origin == .live || supervisor.replica?.applied == index
+        await backups.runHook(for: manifest, isDated: isDated, isKept: snapshots.catalog[index] != nil) {
+          _ = try await hooks.saving(manifest)
+        }
       }
     }
     hookTask.withLock { $0 = task }
@@ -260,6 +278,7 @@ public final class StreamDiffServer: Sendable {
   private func stop(draining drain: (RPCServer) async -> Void) async throws {
     health.stop()
     let hookTask = hookTask.withLock { $0.take() }
+    replayTask.withLock { $0.take() }?.cancel()
     hookTask?.cancel()
     await hookTask?.value
     await supervisor.leaveGroup()

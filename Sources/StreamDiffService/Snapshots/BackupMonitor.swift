@@ -53,14 +53,22 @@ final class BackupMonitor: Sendable {
 
   func snapshotRequested() { schedule.withLock { $0.snapshotRequested(now: now) } }
 
-  func runHook(for manifest: SnapshotManifest, _ hook: () async throws -> Void) async {
+  /// - Parameters:
+  ///   - isDated: whether the manifest's time is that of the state. Otherwise the run leaves the backup's age as it is.
+  ///   - isKept: whether the snapshot still exists. Otherwise the hook is not to blame for a failure.
+  func runHook(for manifest: SnapshotManifest, isDated: Bool, isKept: Bool, _ hook: () async throws -> Void)
+    async
+  {
     guard hookTimeout != nil else { return }
     schedule.withLock { $0.hookStarted(now: now) }
     do {
       try await hook()
-      await record(manifest)
+      if isDated { await record(manifest) }
       if schedule.withLock({ $0.failure }) != nil { logger.notice("the snapshot hook succeeds again") }
       schedule.withLock { $0.hookEnded(failure: nil) }
+    } catch let error where !isKept {
+      logger.notice("snapshot \(manifest.index.rawValue) was deleted before its hook ran: \(error)")
+      schedule.withLock { $0.hookEnded(failure: $0.failure) }
     } catch {
       let reason = Task.isCancelled ? "the server stops, and has killed the snapshot hook" : "\(error)"
       let failure = "snapshot \(manifest.index.rawValue): \(reason)"

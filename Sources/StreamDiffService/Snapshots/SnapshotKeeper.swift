@@ -41,6 +41,7 @@ final class SnapshotKeeper: Sendable {
   let catalog: SnapshotCatalog
   /// The snapshots that this replica has published, for the hook. A hook that falls behind misses the oldest.
   let saved = AsyncStream<SnapshotManifest>.makeStream(bufferingPolicy: .bufferingNewest(16))
+  let replay = ReplayMonitor()
   private let state = AsyncCondition(State())
   private let bell = Doorbell()
   private let logger: Logger
@@ -113,6 +114,7 @@ final class SnapshotKeeper: Sendable {
   /// Runs on the apply thread, with the state at exactly the mark.
   func reached(_ mark: SnapshotMark, _ store: StateStore, obstacle: ReplicaError?) {
     if case .delete(let index) = mark { return delete(index) }
+    replay.reached(store.appliedIndex)
     let isBusy = state.withLock { $0.isStopping || $0.jobs.count >= Self.maximumPending }
     if let reason = obstacle?.detail ?? refusal
       ?? (isBusy ? "this replica is busy with other snapshots, or stopping" : nil)

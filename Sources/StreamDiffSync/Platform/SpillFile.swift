@@ -13,7 +13,11 @@ struct SpillFile: Sendable {
     path = "\(directory)/streamdiff-sort"
     var template = Array("\(path)-XXXXXX".utf8CString)
     let descriptor = mkstemp(&template)
-    guard descriptor >= 0 else { throw .system("create", path: directory) }
+    guard descriptor >= 0 else {
+      var error = FileError.system("create", path: directory)
+      error.detail += ": set TMPDIR to a writable directory for temporary files"
+      throw error
+    }
     _ = fcntl(descriptor, F_SETFD, FD_CLOEXEC)
     unlink(template)
     file = OpenFile(owning: descriptor)

@@ -55,6 +55,10 @@ package struct ExportReader: Sendable {
   /// Standard input is first copied to a temporary file, because the index comes last.
   package init(argument: String) throws {
     guard argument == StandardStream.name else {
+      var status = stat()
+      if stat(PathText.cString(argument), &status) == 0, status.st_mode & S_IFMT != S_IFREG {
+        throw FileError(.io, path: argument, "is not a regular file: name an export, or - for standard input")
+      }
       try self.init(path: argument)
       return
     }

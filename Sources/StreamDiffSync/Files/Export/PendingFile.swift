@@ -22,7 +22,9 @@ final class PendingFile: Sendable {
     let path = resolved.map { String(cString: $0) } ?? destination
     var status = stat()
     if path.isEmpty || stat(path, &status) == 0 && status.st_mode & S_IFMT != S_IFREG {
-      throw FileError(.refused, path: destination, "is not a regular file: name the file to write")
+      throw FileError(
+        .refused, path: destination, "is not a regular file: name the file to write, or - for standard output"
+      )
     }
     let directory = path.lastIndex(of: "/").map { String(path[...$0]) } ?? "./"
     let temporary = directory + String(decoding: TemporaryName.make(.random(in: 0 ... .max)), as: UTF8.self)
