@@ -27,8 +27,8 @@ public struct TransferTimes: Hashable, Sendable, CustomStringConvertible {
     phases.map { phase in
       let remark = phase.time > phase.budget ? " (over budget)" : ""
       // On a local network, most phases take less than a millisecond.
-      let isShort = phase.time < .milliseconds(10)
-      let time = isShort ? ReasonText.tenths(phase.time.seconds * 1000) : "\(phase.time.wholeMilliseconds)"
+      let tenths = (phase.time * 10).wholeMilliseconds
+      let time = tenths < 100 ? "\(tenths / 10).\(tenths % 10)" : "\(phase.time.wholeMilliseconds)"
       return "\(phase.name) \(time) of \(phase.budget.wholeMilliseconds) ms\(remark)"
     }.joined(separator: ", ")
   }

@@ -5,7 +5,7 @@ package struct LeaderPlacement: Sendable {
   private static let cooldown = Duration.seconds(60)
   /// How long a better member must exist. When all links degrade at once, the others' reports arrive within this time.
   private static let confirmation = Duration.seconds(1)
-  /// The same for a member that reaches a store. When a store returns, the leader's own probe succeeds within this time.
+  /// How long another member must have reached a store. When a store returns, the leader's own probe succeeds within this time.
   private static let storeConfirmation = Duration.seconds(4)
   /// A leader that still leads so long after the end of a transfer tries again.
   private static let retryPause = Duration.seconds(2)
