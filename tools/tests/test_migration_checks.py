@@ -1,6 +1,7 @@
 """Migrations from a full store, and what `migrate start` checks and advises."""
 
 import subprocess
+from pathlib import Path
 
 import pytest
 import redis
@@ -137,6 +138,68 @@ def test_a_redis_that_refuses_all_writes_can_be_left(server, tmp_path):
         assert migrate(server, *ROLLBACK, "--accept-loss")["owner"] == "group"
         migrate(server, "finish")
         assert keyspace_entries(server) == ENTRIES
+
+
+def refuse_writes(store, code):
+    """Makes the last primary answer writes with `code`. Returns the setting that ends this."""
+    client = store.clients[-1]
+    if code == "NOREPLICAS":
+        client.config_set("min-replicas-to-write", 1)
+        return "min-replicas-to-write", 0
+    (directory,) = client.config_get("dir").values()
+    (name,) = client.config_get("dbfilename").values()
+    Path(directory, name).mkdir()
+    client.config_set("save", "3600 1")
+    client.bgsave()
+    wait_until(lambda: client.info()["rdb_last_bgsave_status"] == "err", 60, "the failed save", pause=0.02)
+    return "save", ""
+
+
+@pytest.mark.parametrize(
+    ("kind", "code", "way_out"),
+    [("redis", "MISCONF", "repair"), ("redis", "MISCONF", "rollback"), ("cluster", "NOREPLICAS", "repair")],
+)
+def test_a_new_leader_reads_a_redis_that_refuses_writes(kind, code, way_out, tmp_path):
+    expected = ENTRIES | {b"app/last": b"not yet copied"}
+    with KINDS[kind](tmp_path) as store:
+        store.load(ENTRIES)
+        with Server(tmp_path / "data") as server:
+            start(server, store)
+        store.put(b"app/last", b"not yet copied")
+        repair = refuse_writes(store, code)
+        with Server(tmp_path / "data") as server:
+            assert run("get", "app/last", server=server).stdout == "not yet copied"
+            for write in (("put", "app/refused", "value"), ("delete", "app/last")):
+                assert "refuses writes until" in run(*write, server=server, codes=(5,)).stderr
+            assert "rollback --accept-loss" in str(status_when(server, is_verified)["notes"])
+            assert "rollback --accept-loss" in refusal(server, *CUTOVER)
+            assert store.dump() == expected
+            if way_out == "repair":
+                store.everywhere("CONFIG", "SET", *repair)
+                status_when(server, lambda status: "refuses writes" not in str(status))
+                run("put", "app/new", "value", server=server)
+                assert store.get(b"app/new") == b"value"
+                assert migrate(server, *CUTOVER)["owner"] == "group"
+            else:
+                assert migrate(server, *ROLLBACK, "--accept-loss")["owner"] == "group"
+                run("put", "app/new", "value", server=server)
+            migrate(server, "finish")
+            assert keyspace_entries(server) == expected | {b"app/new": b"value"}
+
+
+@pytest.mark.parametrize("lost", ["guard", "mark"])
+def test_a_redis_that_refuses_writes_is_not_followed_after_a_loss(lost, tmp_path):
+    with Redis(tmp_path) as store:
+        store.load(ENTRIES)
+        with Server(tmp_path / "data") as server:
+            start(server, store)
+        (client,) = store.clients
+        assert client.delete(min(ENTRIES), *client.keys(f"!streamdiff-migration/*/{lost}*")) > 1
+        refuse_writes(store, "NOREPLICAS")
+        with Server(tmp_path / "data") as server:
+            status_when(server, lambda status: status["phase"] == "suspended")
+            migrate(server, *ROLLBACK, "--accept-loss")
+            assert keyspace_entries(server) == ENTRIES
 
 
 @pytest.mark.parametrize("kind", ["redis", "cluster"])

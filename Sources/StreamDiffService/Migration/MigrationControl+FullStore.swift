@@ -2,28 +2,30 @@ import StreamDiffCore
 import StreamDiffStores
 import StreamDiffWire
 
-/// What the operator's commands do about a store that is out of memory or quota.
+/// What the operator's commands do about a store that is full or refuses all writes.
 extension MigrationControl {
   /// Below the client's timeout for a command.
   private static let catchUpTime = Duration.seconds(30)
 
   private var store: (any ExternalStore)? { host.coordinator(of: keyspace.name)?.progress.link?.store }
 
-  /// The ways out of an owning store that is too full to be fenced; `nil` for any other store.
+  /// The ways out of an owning store that refused the fence; `nil` for any other store.
   func adviceForUnfencedStore(_ record: MigrationRecord) -> String? {
-    guard record.owner == .store, let store, store.isReadOnly else { return nil }
-    return "\(StoreError.readOnly(store.address)). Or stop the store's direct writers and run "
+    guard record.owner == .store, let refusal = store?.fenceRefusal else { return nil }
+    return "\(refusal). Or stop the store's direct writers and run "
       + "`streamdiff migrate rollback --accept-loss`, which copies the last changes and makes the group the owner without a fence"
   }
 
-  /// Waits until the group has every write of an owning store that is too full to be fenced.
+  /// Waits until the group has every write of an owning store that refused the fence.
   /// - Returns: `false` for any other store, and for one that has become unreachable.
   func catchUpWithUnfencedStore(_ record: MigrationRecord) async throws -> Bool {
     let deadline = ContinuousClock.now + Self.catchUpTime
     while let progress = host.coordinator(of: keyspace.name)?.progress, keyspace.record?.suspension == nil {
       // Just after an election, the leader has not tried to fence yet.
       if let link = progress.link {
-        guard link.store.isReadOnly, (try? await link.store.isFull()) == true else { return false }
+        guard link.store.fenceRefusal != nil, (try? await link.store.refusesFence()) == true else {
+          return false
+        }
         if try await progress.catchUp() { return true }
       } else if progress.problem != nil {
         return false

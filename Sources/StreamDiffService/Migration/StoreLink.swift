@@ -129,8 +129,8 @@ final class StoreLink: Sendable {
   func checkStorePeriodically() async {
     while (try? await Task.sleep(for: Self.checkPeriod)) != nil {
       do { try await prover.check() } catch { if !Task.isCancelled { note(error) } }
-      if store.isReadOnly, (try? await store.isFull()) == false {
-        end(because: StoreError(.unavailable, "\(store.address) has space again, and is being fenced"))
+      if store.fenceRefusal != nil, (try? await store.refusesFence()) == false {
+        end(because: StoreError(.unavailable, "\(store.address) accepts writes again, and is being fenced"))
       }
     }
   }

@@ -35,6 +35,10 @@ extension EtcdStore {
     return false
   }
 
+  var fenceRefusal: StoreError? { isReadOnly ? .readOnly(address) : nil }
+
+  func refusesFence() async throws -> Bool { try await isFull() }
+
   /// An etcd without a quorum refuses reads too.
   func writeRefusal() -> String? { nil }
 

@@ -12,9 +12,12 @@ package protocol ExternalStore: Sendable {
   var scope: StoreScope { get }
   /// The result of `fence`, updated with the highest revision seen since. Pass it to the next epoch's `fence`.
   var identity: StoreIdentity? { get }
-  /// Whether `fence` accepted the store but could not raise the guard key, because the store is full. Reads and the feed
-  /// then work, but writes and `prepareSwitch` fail with `.full`.
-  var isReadOnly: Bool { get }
+  /// Set if `fence` accepted the store but could not raise the guard key, because the store refused the write. Reads and
+  /// the feed then work, but writes and `prepareSwitch` fail with this error, whose code is `.full`.
+  var fenceRefusal: StoreError? { get }
+
+  /// Whether the store would refuse to raise the guard key now.
+  func refusesFence() async throws -> Bool
 
   /// Checks, without writing, that the store can take part in a migration.
   /// - Throws: `.unsuitable` if it evicts keys or lacks a command.

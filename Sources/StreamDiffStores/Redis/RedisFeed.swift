@@ -47,7 +47,12 @@ struct RedisFeed: StoreFeed {
     try queue.check()
     // Redis broadcasts at the end of an event loop iteration, so the first reply can overtake a change; the second cannot.
     _ = try await connections.concurrentMap { connection in
-      for _ in 0..<2 { try await connection.call(RedisCommand("PING")) }
+      let ping = RedisCommand("PING")
+      for _ in 0..<2 {
+        // A server that cannot save refuses PING, but that reply has the same place in the stream.
+        let reply = try await connection.send([ping])[0]
+        if reply.errorCode != "MISCONF", let failure = connection.failure(reply, of: ping) { throw failure }
+      }
     }
     // A slot can be reassigned without its keys, which no feed reports.
     if try await reader.session.router.freshMap() != map {

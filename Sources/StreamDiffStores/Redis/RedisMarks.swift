@@ -18,6 +18,7 @@ struct RedisMarks {
     // Slot 0 has a guard key in every slot map.
     let map = try await session.router.map()
     let keys = session.fence?.markKeys ?? [RedisFence(claim, runIDs: [], map: map).markKey(in: 0)]
+    let step = session.fence?.refusal == nil ? step : nil
     let replies: [RedisReply]
     do {
       if let step {

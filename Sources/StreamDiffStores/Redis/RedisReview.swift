@@ -28,10 +28,18 @@ extension RedisStore {
     return warnings
   }
 
-  func isFull() async throws -> Bool { try await probeWrites().contains { $0.reply.errorCode == "OOM" } }
+  /// XX makes SET skip a key that does not exist, but a full server refuses the command before that.
+  func isFull() async throws -> Bool {
+    try await probe { RedisCommand("SET", arguments: [$0, [], Array("XX".utf8)]) }
+      .contains { $0.reply.errorCode == "OOM" }
+  }
+
+  /// A Redis that is only full can be fenced.
+  func refusesFence() async throws -> Bool { try await writeRefusal() != nil }
 
   func writeRefusal() async throws -> String? {
-    for (primary, reply) in try await probeWrites() {
+    // A full server would answer SET with OOM, which hides the other refusals.
+    for (primary, reply) in try await probe({ RedisCommand("DEL", arguments: [$0]) }) {
       switch reply.errorCode {
       case "NOREPLICAS": return "\(primary) refuses writes until it has min-replicas-to-write replicas"
       case "MISCONF": return "\(primary) refuses writes until it can save to its disk"
@@ -41,14 +49,15 @@ extension RedisStore {
     return nil
   }
 
-  /// XX makes SET skip a key that does not exist, but a server that refuses writes does so before that.
-  private func probeWrites() async throws -> [(primary: ServerAddress, reply: RedisReply)] {
+  /// Sends each primary a command for a key that does not exist.
+  private func probe(_ command: ([UInt8]) -> RedisCommand) async throws
+    -> [(primary: ServerAddress, reply: RedisReply)]
+  {
     let map = try await session.router.map()
     var replies: [(primary: ServerAddress, reply: RedisReply)] = []
     for primary in map.primaries {
       guard let slot = map.slots.first(where: { map.primary(of: $0) == primary }) else { continue }
-      let probe = RedisCommand(
-        "SET", arguments: [Self.probeKey + SlotMap.tag(for: slot), [], Array("XX".utf8)])
+      let probe = command(Self.probeKey + SlotMap.tag(for: slot))
       replies.append((primary, try await session.router.connection(to: primary).send([probe])[0]))
     }
     return replies

@@ -8,6 +8,8 @@ struct RedisFence: Sendable {
   /// The slots of the guard keys: slot 0, and several on each primary, so that a flush of any shard removes one even
   /// after some slots have moved.
   let guardSlots: [Int]
+  /// Set if a guard key may still have an older epoch, because a primary refused to raise it.
+  var refusal: StoreError?
 
   init(_ claim: StoreClaim, runIDs: Set<String>, map: SlotMap) {
     let owned = Dictionary(grouping: map.slots) { map.primary(of: $0) }.values
@@ -79,7 +81,8 @@ final class RedisSession: Sendable {
 
   @discardableResult
   func write(_ commands: [RedisCommand]) async throws -> [RedisReply] {
-    try await router.run(commands, isWrite: true) { [self] connection in
+    if let refusal = fence?.refusal { throw refusal }
+    return try await router.run(commands, isWrite: true) { [self] connection in
       guard !connection.mayWrite.load(ordering: .acquiring) else { return }
       try checkRunID(of: connection)
       try await checkGuard()
@@ -95,13 +98,18 @@ final class RedisSession: Sendable {
   func checkGuard() async throws {
     guard let fence else { return }
     for reply in try await read(fence.guardKeys.map { RedisCommand("GET", arguments: [$0]) }) {
+      let isOlder = reply.bytes?.lexicographicallyPrecedes(fence.claim.guardValue) == true
+      if isOlder, fence.refusal != nil { continue }
       try fence.claim.check(guardValue: reply.bytes, of: address)
     }
     let map = try await router.map()
     guard Set(fence.guardSlots.map(map.primary)).count == map.primaries.count else { throw otherPrimaries }
   }
 
-  func raise(_ claim: StoreClaim, expecting identity: StoreIdentity?) async throws -> StoreIdentity {
+  /// - Parameter writeRefusal: finds out why the server refuses all writes, if it does.
+  func raise(
+    _ claim: StoreClaim, expecting identity: StoreIdentity?, writeRefusal: () async throws -> String?
+  ) async throws -> StoreIdentity {
     let family = "streamdiff:\(claim.migration):"
     router.reconnect(as: family + String(claim.epoch))
     let map = try await router.freshMap()
@@ -122,8 +130,17 @@ final class RedisSession: Sendable {
     let commands = fence.guardKeys.map {
       RedisCommand("EVAL", Self.raiseScript, "1", arguments: [$0, claim.guardValue, creates])
     }
-    for reply in try await router.run(commands, isWrite: true, admit: { try self.checkRunID(of: $0) }) {
-      try claim.check(guardValue: reply.bytes, of: address)
+    do {
+      for reply in try await router.run(commands, isWrite: true, admit: { try self.checkRunID(of: $0) }) {
+        try claim.check(guardValue: reply.bytes, of: address)
+      }
+    } catch let error as StoreError where error.code == .unavailable || error.code == .unsuitable {
+      // Redis 6.2 reports a refusal inside a script as a general error.
+      guard identity != nil, let reason = try? await writeRefusal() else { throw error }
+      fence.refusal = StoreError(
+        .full, "\(reason), so the leader can read it but cannot fence it: repair Redis")
+      current.withLock { $0 = fence }
+      try await checkGuard()
     }
     guard Set(fence.guardSlots.map(map.primary)).count == map.primaries.count else { throw otherPrimaries }
     _ = try await connections.concurrentMap { try await Self.kill(family, before: claim.epoch, on: $0) }

@@ -45,8 +45,7 @@ struct RedisStore: ExternalStore {
   var address: StoreAddress { session.address }
   var scope: StoreScope { reader.scope }
   var identity: StoreIdentity? { session.fence?.identity }
-  /// A full Redis can be fenced.
-  var isReadOnly: Bool { false }
+  var fenceRefusal: StoreError? { session.fence?.refusal }
 
   func orderedScan(of prefix: [UInt8], from cursor: StoreCursor) -> StorePage? { nil }
 
@@ -135,7 +134,7 @@ struct RedisStore: ExternalStore {
   }
 
   func fence(_ claim: StoreClaim, expecting identity: StoreIdentity?) async throws -> StoreIdentity {
-    try await session.raise(claim, expecting: identity)
+    try await session.raise(claim, expecting: identity) { try await writeRefusal() }
   }
 
   func observe(_ claim: StoreClaim, raising step: StoreMarkStep?) async throws -> StoreObservation {
@@ -173,6 +172,7 @@ struct RedisStore: ExternalStore {
 
   func prepareSwitch(within timeout: Duration) async throws {
     let fence = try session.requireFence()
+    if let refusal = fence.refusal { throw refusal }
     let map = try await session.router.stableMap()
     try await session.checkGuard()
     let guards = Dictionary(fence.guardSlots.map { (map.primary(of: $0), fence.guardKey(in: $0)) }) {
