@@ -9,7 +9,8 @@ import pytest
 from migration_load import entries, keyspace_entries
 from migration_workload import CUTOVER, ROLLBACK, TRANSIENT, Counters, is_verified, migrate, status_when
 from stores import KINDS, Etcd, Redis
-from streamdiff_tools import run, wait_until
+from streamdiff_tools import Failure, Server, run, wait_until
+from test_migration_checks import QUOTA, exhaust, free
 
 pytestmark = pytest.mark.idle
 ENTRIES = entries(range(100))
@@ -202,6 +203,46 @@ def test_a_restored_etcd_with_a_higher_revision_is_not_copied(store: Etcd, serve
         store.put(b"other", b"")
     store.heal()
     assert_suspended(server, "has lost writes", ENTRIES | LATE)
+
+
+class FullEtcd(Etcd):
+    def _is_ready(self):
+        """The health endpoint fails while an alarm is raised."""
+        with contextlib.suppress(OSError, Failure):
+            return "header" in self.call("kv/range", key=b"other")
+        return False
+
+
+@pytest.mark.parametrize("event", ["restored", "restored_and_freed", "freed"])
+def test_a_deletion_from_a_full_etcd_is_not_undone(event, tmp_path):
+    deleted = min(ENTRIES)
+    kept = {key: value for key, value in ENTRIES.items() if key != deleted}
+    with FullEtcd(tmp_path, *QUOTA) as store:
+        store.load(ENTRIES)
+        with Server(tmp_path / "data") as server:
+            start(server, store)
+            exhaust(store)
+            backup = shutil.copytree(store.directory, tmp_path / "backup", ignore=shutil.ignore_patterns("*.tmp"))
+            store.delete(deleted)
+            wait_until(lambda: keyspace_entries(server) == kept, 60, "the copy", pause=0.05)
+        if event != "freed":
+            store.kill()
+            shutil.rmtree(store.directory)
+            backup.rename(store.directory)
+            store.start()
+            assert store.get(deleted) == ENTRIES[deleted]
+        if event != "restored":
+            free(store)
+            # These writes also take a restored etcd past the revision of the deletion.
+            for _ in range(10):
+                store.load(LATE)
+        with Server(tmp_path / "data") as server:
+            if event == "freed":
+                status_when(server, is_verified)
+                migrate(server, *CUTOVER)
+                assert keyspace_entries(server) == kept | LATE
+            else:
+                assert_suspended(server, "has lost writes", kept)
 
 
 @pytest.mark.parametrize(

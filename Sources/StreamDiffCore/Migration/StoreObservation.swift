@@ -68,6 +68,8 @@ package struct StoreObservation: Hashable, Sendable {
   package var servers: [Server]
   /// A server that was taken for a primary but is a replica.
   package var replica: String?
+  /// The revision of etcd, if the mark was read with a request of its own. It always is if etcd is full.
+  package var revision: UInt64?
 
   package init(
     marks: [StoreMark?], isAdvanced: Bool, incarnation: String, servers: [Server] = [], replica: String? = nil

@@ -50,6 +50,9 @@ package struct StoreProof: Hashable, Sendable {
   /// Whether Redis may have evicted keys without leaving a trace in its counters. Until a comparison has found no key
   /// missing, a missing key is no direct deletion but a breach.
   package var needsComparison = false
+  /// A revision that follows the deletions which no mark covers, because etcd was full. A restore has undone them if etcd
+  /// has a lower revision, or a key that the group lacks and that was last written at or before this one.
+  package var unmarkedDeletions: UInt64?
   /// The reason for the present suspension.
   package var breach: Breach?
 
@@ -67,6 +70,7 @@ package struct StoreProof: Hashable, Sendable {
     servers = stored.servers
     incarnation = stored.incarnation
     needsComparison = stored.needsComparison
+    unmarkedDeletions = stored.unmarkedDeletions
     allowsFailover = stored.allowsFailover && stored.epoch == previous
   }
 
@@ -83,6 +87,9 @@ package struct StoreProof: Hashable, Sendable {
     if let replica = seen.replica { return .replica(replica) }
     if seen.marks.contains(where: { ($0?.token ?? 0) > token }) { return .superseded }
     let unbroken: Verdict = incarnation == nil || incarnation == seen.incarnation ? .continuous : .interrupted
+    if let unmarkedDeletions, let revision = seen.revision, revision < unmarkedDeletions {
+      return .broken(.lostWrites)
+    }
     guard let mark else { return unbroken }
     // Eviction comes first, because it can also remove a mark.
     if seen.servers.contains(where: { mayHaveEvicted($0, isWatched: incarnation != nil) }) {
@@ -139,6 +146,7 @@ package struct StoreProof: Hashable, Sendable {
 ///
 ///     version u8 = 1 | migration 16 | generation u16 | epoch u64 | token u64 | count u64 (0: no mark)
 ///     | allows failover u8 | breach u8 (0: none) | needs comparison u8 | incarnation u32
+///     | unmarked deletions u64 (0: none)
 ///     | for each server: id u32, policy u8, evicted u64, reconfigurations u64
 extension StoreProof {
   package static func key(of keyspace: KeyspaceName) -> ControlKey {
@@ -151,6 +159,7 @@ extension StoreProof {
     for number in [epoch.rawValue, mark?.token ?? 0, mark?.count ?? 0] { bytes.append(littleEndian: number) }
     bytes += [allowsFailover ? 1 : 0, breach?.rawValue ?? 0, needsComparison ? 1 : 0]
     bytes.append(littleEndian: incarnation)
+    bytes.append(littleEndian: unmarkedDeletions ?? 0)
     for server in servers {
       bytes.append(littleEndian: server.id)
       bytes.append(server.policy.rawValue)
@@ -166,7 +175,8 @@ extension StoreProof {
     guard reader.u8() == Self.version, let migration = reader.id(MigrationID.self),
       let generation = reader.u16(),
       let epoch = reader.u64(), let token = reader.u64(), let count = reader.u64(), let allows = reader.u8(),
-      let breach = reader.u8(), let needs = reader.u8(), let incarnation = reader.u32()
+      let breach = reader.u8(), let needs = reader.u8(), let incarnation = reader.u32(),
+      let unmarked = reader.u64()
     else { return nil }
     self.migration = migration
     self.generation = generation
@@ -176,6 +186,7 @@ extension StoreProof {
     allowsFailover = allows == 1
     needsComparison = needs == 1
     self.incarnation = incarnation
+    unmarkedDeletions = unmarked == 0 ? nil : unmarked
     while let id = reader.u32(), let policy = reader.u8().flatMap(StoreObservation.Server.Policy.init),
       let evicted = reader.u64(), let reconfigurations = reader.u64()
     {

@@ -56,6 +56,7 @@ final class MigrationCopier {
       if !index.isComplete { baseline = try keyspace.replica.view() }
       try await readAll { try await readFeed(feed.pending) }
       baseline = nil
+      link.prover.checkedAllKeys()
       if try link.check().owner == .group { try await strays.endPass(over: store) }
       try await synchronize(toBarrier: true)
     }
@@ -163,6 +164,7 @@ final class MigrationCopier {
       try await strays.saveExpiring(observations)
       try await saveStrays(direct.filter(\.isSupported), areFromFeed: areFromFeed)
     }
+    if owner == .store, link.prover.mayHaveRestoredKeys { try await checkForRestoredKeys(observations) }
     try index.adopt(observations)
     progress.count(.skipped, changes.count { !$0.isSupported })
     progress.report { $0.indexed(entries: index.count) }
@@ -176,6 +178,14 @@ final class MigrationCopier {
     let wanted = observations.filter { $0.digest != nil || ($0.new == nil && isOurs($0)) }
     try await copyToGroup(
       differing(wanted, from: keyspace.replica.view()).map { Operation($0.record.key, $0.record.value) })
+  }
+
+  private func checkForRestoredKeys(_ observations: [StoreIndex.Observation]) async throws {
+    let view = try keyspace.replica.view()
+    guard let record = view.keyspace(named: keyspace.name) else { throw MigrationSuperseded() }
+    let keys = observations.filter { $0.digest != nil }.map(\.record.key)
+    let known = Set(try view.digests(in: record, ranges: keys.map { ($0, $0 + [0]) }).map(\.key))
+    try await link.prover.checkAreNew(keys.filter { !known.contains($0) })
   }
 
   /// Gives watchers an event for each key that changed and changed back. A scan of etcd may have seen the value between.
@@ -275,6 +285,7 @@ final class MigrationCopier {
   // MARK: Writing the copy
 
   private func copyToGroup(_ operations: [Operation]) async throws {
+    if operations.contains(where: { $0.change == .delete }) { link.prover.noteDeletion() }
     do {
       try await link.copy(operations)
     } catch {

@@ -15,6 +15,11 @@ final class StoreProver: Sendable {
     var doubts = 0
     /// The value of `doubts` before the last comparison that found no key missing.
     var resolvedDoubts: Int?
+    /// The first round that follows the last deletion, and the last round that succeeded.
+    var deletionRound: UInt64 = 0
+    var provedRound: UInt64 = 0
+    /// `StoreProof.unmarkedDeletions` of the earlier epochs, until this one has read all keys.
+    var uncheckedDeletions: UInt64?
     /// The error of the last round.
     var failure: (any Error)?
     /// An error after which no round of this epoch may succeed.
@@ -42,7 +47,7 @@ final class StoreProver: Sendable {
     self.claim = claim
     self.store = store
     self.keyspace = keyspace
-    state = AsyncCondition(State(proof: proof))
+    state = AsyncCondition(State(proof: proof, uncheckedDeletions: proof.unmarkedDeletions))
   }
 
   var mayEvict: Bool { state.withLock { $0.proof.servers.contains { $0.policy == .allKeys } } }
@@ -63,6 +68,24 @@ final class StoreProver: Sendable {
     if doubt != nil { throw await end(for: .possiblyEvicted) }
   }
 
+  /// Whether a restore of etcd may have undone deletions without lowering the mark.
+  var mayHaveRestoredKeys: Bool { state.withLock { $0.uncheckedDeletions != nil } }
+
+  /// Call it before copying keys that the group lacks.
+  /// - Throws: if a restore has brought one of them back.
+  func checkAreNew(_ keys: [[UInt8]]) async throws {
+    guard let revision = state.withLock({ $0.uncheckedDeletions }), !keys.isEmpty,
+      let store = store as? any RevisionedStore
+    else { return }
+    if try await store.holdsAny(of: keys, unchangedSince: revision) { throw await end(for: .lostWrites) }
+  }
+
+  /// Records that `checkAreNew` has seen every key that the store has and the group lacked.
+  func checkedAllKeys() { state.withLock { $0.uncheckedDeletions = nil } }
+
+  /// Call it after reading a deletion, and before the proof that precedes its copy.
+  func noteDeletion() { state.withLock { $0.deletionRound = $0.begun + 1 } }
+
   /// Returns once the log has a mark that follows every request which the store answered before the call.
   func prove() async throws {
     let needed = state.withLock { $0.begun + 1 }
@@ -80,6 +103,7 @@ final class StoreProver: Sendable {
         state.update { [failure] state in
           state.ended = needed
           state.failure = failure
+          if failure == nil { state.provedRound = needed }
         }
       }.value
     }
@@ -102,6 +126,11 @@ final class StoreProver: Sendable {
       if proof.mayHideEvictions(seen) { state.doubts += 1 }
       var recorded = proof.recording(seen, advancedTo: next)
       if state.resolvedDoubts == state.doubts { recorded.needsComparison = false }
+      if seen.isAdvanced {
+        if state.uncheckedDeletions == nil { recorded.unmarkedDeletions = nil }
+      } else if state.deletionRound > state.provedRound {
+        recorded.unmarkedDeletions = seen.revision
+      }
       return recorded
     }
     guard recorded != proof else { return }

@@ -102,7 +102,7 @@ struct EtcdStore: ExternalStore {
     return try await session.read(range).count == count ? nil : old + 1
   }
 
-  private func entries(_ keys: [[UInt8]], stoppingAt limit: Int = .max) async throws -> [EtcdEntry?] {
+  func entries(_ keys: [[UInt8]], stoppingAt limit: Int = .max) async throws -> [EtcdEntry?] {
     var entries: [EtcdEntry?] = []
     var bytes = 0
     var width = Self.transactionKeys
