@@ -242,7 +242,7 @@ def test_a_deletion_from_a_full_etcd_is_not_undone(event, tmp_path):
                 migrate(server, *CUTOVER)
                 assert keyspace_entries(server) == kept | LATE
             else:
-                assert_suspended(server, "has lost writes", kept)
+                assert_suspended(server, "was wiped, restored or replaced", kept)
 
 
 @pytest.mark.parametrize(
