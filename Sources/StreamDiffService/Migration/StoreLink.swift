@@ -174,6 +174,7 @@ final class StoreLink: Sendable {
       let outcome = try await ledger.noting([operation]) { try await send(operation, receipt) }
       if case .unsupported(let reason) = outcome { throw GRPCStatus(unsupported: operation.key, reason) }
       if outcome == .applied {
+        if operation.change == .delete { prover.noteDeletion() }
         do { try await prover.prove() } catch { throw WriteInDoubt(cause: error) }
       }
       let index = try await settle(receipt, isConflict: outcome != .applied)

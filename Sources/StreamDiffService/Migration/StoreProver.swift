@@ -83,7 +83,7 @@ final class StoreProver: Sendable {
   /// Records that `checkAreNew` has seen every key that the store has and the group lacked.
   func checkedAllKeys() { state.withLock { $0.uncheckedDeletions = nil } }
 
-  /// Call it after reading a deletion, and before the proof that precedes its copy.
+  /// Call it after reading or forwarding a deletion, and before the proof that precedes its copy or its answer.
   func noteDeletion() { state.withLock { $0.deletionRound = $0.begun + 1 } }
 
   /// Returns once the log has a mark that follows every request which the store answered before the call.
