@@ -39,16 +39,20 @@ extension StreamDiffClient {
     await withTaskGroup(of: (position: Int, result: Result<ServerStatus, ClientFailure>).self) { group in
       for (position, address) in addresses.enumerated() {
         group.addTask {
-          do {
-            return (position, .success(try await self.status(at: address, timeout: timeout)))
-          } catch {
-            return (position, .failure(ClientFailure(error)))
-          }
+          // Swift 6.3's optimizer loses `position` if the tuple is built around the `await` inside a `do` block.
+          let result = await self.result(at: address, timeout: timeout)
+          return (position, result)
         }
       }
       var results: [(position: Int, result: Result<ServerStatus, ClientFailure>)] = []
       for await each in group { results.append(each) }
       return results.sorted { $0.position < $1.position }.map { (addresses[$0.position], $0.result) }
+    }
+  }
+
+  private func result(at address: String, timeout: Duration) async -> Result<ServerStatus, ClientFailure> {
+    do { return .success(try await status(at: address, timeout: timeout)) } catch {
+      return .failure(ClientFailure(error))
     }
   }
 
