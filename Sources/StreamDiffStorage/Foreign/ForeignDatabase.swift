@@ -148,11 +148,14 @@ package struct ForeignDatabase {
     if let old = latest.files.identity, let new = state.files.identity, old != new {
       throw StorageError(.foreign, path: path, "another database has replaced this one; \(remedy)")
     }
-    // A flush can lower the sequence number, because it drops a put together with its single delete.
-    let hasFlushed =
-      state.files.manifest == latest.files.manifest
-      && state.files.manifestStamp.first ?? 0 > latest.files.manifestStamp.first ?? 0
-    guard state.sequence < latest.sequence, !hasFlushed else { return }
+    guard state.sequence < latest.sequence else { return }
+    // A flush can lower the sequence number: it drops a put together with its single delete, and retires the WAL file that has
+    // the last write to another family. It may have ended during the open, after `state.files` was read.
+    let hasFlushed = [state.files, try files()].contains {
+      $0.manifest == latest.files.manifest
+        && $0.manifestStamp.first ?? 0 > latest.files.manifestStamp.first ?? 0
+    }
+    guard !hasFlushed else { return }
     throw StorageError(
       .foreign, path: path,
       "the database went back from sequence number \(latest.sequence) to \(state.sequence), as after a restore; "
