@@ -163,6 +163,7 @@ def test_a_joining_member_runs_the_hook_only_for_the_newest_old_snapshot(server,
         assert runs.read_text().split() == [str(index) for index in (newest, *live)]
         assert record.exists()
         assert backup_alarms(joiner) == []
+        joiner.stop()  # Unlike a kill, this ends the third hook.
 
 
 def test_a_snapshot_that_is_deleted_before_its_hook_is_no_failed_backup(tmp_path):
