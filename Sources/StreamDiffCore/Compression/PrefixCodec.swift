@@ -1,0 +1,58 @@
+import CZstd
+
+/// Compresses bytes as one zstd frame that refers to a prefix which both sides have, as `zstd --patch-from` does.
+///
+/// A frame has no checksum: another prefix of sufficient length decodes to other bytes without an error, so the caller
+/// must verify the result. Calls block, and take a context that `CodecPool` does not count: a few MiB up to level 9.
+package enum PrefixCodec {
+  /// The limit on prefix and content together, which is the largest window that zstd decodes by default.
+  package static let maximumBytes = 1 << 27
+
+  package static func compress(_ plain: [UInt8], prefix: [UInt8], level: Int32) throws(CodecError) -> [UInt8] {
+    let total = prefix.count + plain.count
+    guard total <= maximumBytes else {
+      throw CodecError(.tooLarge, "prefix and content have \(total) bytes; the limit is \(maximumBytes)")
+    }
+    let context = try CompressionContext()
+    defer { extendLifetime(context) }
+    // Long-distance matching finds the parts of the prefix that the level's own tables have no room for.
+    let windowLog = max(10, Int.bitWidth - total.leadingZeroBitCount)
+    for (parameter, value) in [
+      (ZSTD_c_compressionLevel, level), (ZSTD_c_windowLog, Int32(min(27, windowLog))),
+      (ZSTD_c_enableLongDistanceMatching, 1),
+    ] {
+      try Zstd.check(
+        unsafe ZSTD_CCtx_setParameter(context.pointer, parameter, value), "set parameter \(parameter)")
+    }
+    var frame = [UInt8](repeating: 0, count: ZSTD_compressBound(plain.count))
+    let result = unsafe prefix.withUnsafeBytes { prefix in
+      let status = unsafe ZSTD_CCtx_refPrefix(context.pointer, prefix.baseAddress, prefix.count)
+      guard ZSTD_isError(status) == 0 else { return status }
+      return unsafe ZSTD_compress2(context.pointer, &frame, frame.count, plain, plain.count)
+    }
+    return Array(frame[..<(try Zstd.check(result, "compress against a prefix"))])
+  }
+
+  /// - Parameter plainBytes: the size of the result, which is allocated first: the caller bounds it.
+  /// - Throws: unless the frame holds exactly `plainBytes`.
+  package static func decompress(_ frame: [UInt8], prefix: [UInt8], plainBytes: Int) throws(CodecError)
+    -> [UInt8]
+  {
+    guard (0...maximumBytes).contains(plainBytes) else {
+      throw CodecError(.tooLarge, "a frame of \(plainBytes) bytes; the limit is \(maximumBytes)")
+    }
+    // Decoding in one call allocates no window, whatever the frame's header asks for.
+    let context = try DecompressionContext()
+    defer { extendLifetime(context) }
+    var plain = [UInt8](repeating: 0, count: plainBytes)
+    let result = unsafe prefix.withUnsafeBytes { prefix in
+      let status = unsafe ZSTD_DCtx_refPrefix(context.pointer, prefix.baseAddress, prefix.count)
+      guard ZSTD_isError(status) == 0 else { return status }
+      return unsafe ZSTD_decompressDCtx(context.pointer, &plain, plainBytes, frame, frame.count)
+    }
+    guard try Zstd.check(result, "decompress against a prefix") == plainBytes else {
+      throw CodecError(.malformed, "a frame holds \(result) bytes instead of \(plainBytes)")
+    }
+    return plain
+  }
+}
