@@ -46,6 +46,7 @@ package struct MirrorOrigin: Hashable, Sendable {
   package var history: MirrorHistory?
   /// The entries, or the files and links of a directory; `nil` unless the client counts deletions.
   package var count: Int?
+  package var isVersioned = false
 
   package init(_ identity: MirrorIdentity, keyspaceID: UInt32, kind: KeyspaceKind, index: LogIndex) {
     self.identity = identity

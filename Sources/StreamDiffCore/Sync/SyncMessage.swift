@@ -86,6 +86,12 @@ public struct Hello: Hashable, Sendable {
   public var takesDeltas = false
   /// Receiver: it decodes `Codec.snappy`.
   public var takesSnappy = false
+  /// Sender: it understands versioned keyspaces.
+  package var publish: PublishRequest?
+  /// Receiver: the session writes a draft of a versioned keyspace.
+  package var draft: DraftStart?
+  /// Receiver: the push is complete, and `root` is this version's.
+  package var published: PublishedVersion?
 
   public init(role: SyncRole, keyspace: KeyspaceName) {
     self.role = role
@@ -276,6 +282,8 @@ public struct SealResult: Hashable, Sendable {
   /// Salts the next comparison, which begins at `root`, if the roots differ.
   public var salt: UInt64
   public var conflicts: UInt64
+  /// Set if this seal has published the session's draft, which ends the session.
+  package var published: PublishedVersion?
 
   public init(
     index: LogIndex, root: Digest, entries: UInt64, bytes: UInt64, isEqual: Bool, salt: UInt64,

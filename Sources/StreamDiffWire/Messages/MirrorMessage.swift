@@ -36,6 +36,8 @@ package enum MirrorMessage: WireMessage {
     package var bytesReused: UInt64 = 0
     package var attached: Attached?
     package var isUnfinished = false
+    /// Zero unless the target is versioned.
+    package var version: UInt64 = 0
 
     package init(index: LogIndex) { self.index = index }
   }
@@ -44,6 +46,7 @@ package enum MirrorMessage: WireMessage {
     package var loss = ""
     package var snapshot = LogIndex.zero
     package var count: Int?
+    package var isVersioned = false
 
     package init() {}
   }
@@ -148,6 +151,7 @@ extension MirrorOrigin {
     past = try Self.decode(message.past, "past") { MirrorPast(decoding: $0) }
     history = try Self.decode(message.history, "history") { MirrorHistory(decoding: $0) }
     count = try decodeCount(message.count)
+    isVersioned = message.versioned != 0
   }
 
   /// - Returns: `nil` for an empty field.
@@ -172,6 +176,7 @@ extension MirrorOrigin {
     message.epoch = arena.bytes(epoch?.bytes ?? [])
     message.past = arena.bytes(past?.encode() ?? [])
     message.history = arena.bytes(history?.encode() ?? [])
+    message.versioned = isVersioned ? 1 : 0
     message.count = encodeCount(count, &arena)
   }
 }
@@ -182,6 +187,7 @@ extension MirrorMessage.Progress {
     changed = try ProtoCoding.count(message.changed, "changed")
     bytesReused = message.bytes_reused
     isUnfinished = message.unfinished != 0
+    version = message.version
     if let fields = message.attached?.pointee { attached = try MirrorMessage.Attached(fields) }
     guard let root = try ProtoCoding.digest(message.root, "root") else { return }
     content = KeyspacePosition(
@@ -197,6 +203,7 @@ extension MirrorMessage.Progress {
     message.changed = UInt64(changed)
     message.bytes_reused = bytesReused
     message.unfinished = isUnfinished ? 1 : 0
+    message.version = version
     guard let attached else { return }
     message.attached = arena.message(streamdiff__v1__mirror_attached__init) { attached.fill(&$0, &$1) }
   }
@@ -207,12 +214,14 @@ extension MirrorMessage.Attached {
     self.init()
     loss = try ProtoCoding.string(message.loss, "loss")
     snapshot = try ProtoCoding.index(message.snapshot, "snapshot")
+    isVersioned = message.versioned != 0
     count = try decodeCount(message.count)
   }
 
   fileprivate func fill(_ message: inout Streamdiff__V1__MirrorAttached, _ arena: inout MessageArena) {
     message.loss = arena.string(loss)
     message.snapshot = snapshot.rawValue
+    message.versioned = isVersioned ? 1 : 0
     message.count = encodeCount(count, &arena)
   }
 }

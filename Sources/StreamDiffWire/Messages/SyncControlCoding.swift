@@ -32,6 +32,9 @@ extension Hello {
     openRequests = message.open_requests
     takesDeltas = message.takes_deltas != 0
     takesSnappy = message.takes_snappy != 0
+    if let request = message.publish?.pointee { publish = try PublishRequest(request) }
+    draft = UInt8(exactly: message.draft.rawValue).flatMap(DraftStart.init)
+    published = PublishedVersion(message.published)
     exclude.reserveCapacity(message.n_exclude)
     for index in 0..<message.n_exclude {
       guard let pattern = String(validating: [UInt8](message.exclude[index]), as: UTF8.self) else {
@@ -62,6 +65,11 @@ extension Hello {
     message.open_requests = openRequests
     message.takes_deltas = takesDeltas ? 1 : 0
     message.takes_snappy = takesSnappy ? 1 : 0
+    if let publish {
+      message.publish = arena.message(streamdiff__v1__publish_request__init) { publish.fill(&$0, &$1) }
+    }
+    message.draft = .init(rawValue: UInt32(draft?.rawValue ?? 0))
+    message.published = published?.encoded(in: &arena)
     message.n_exclude = exclude.count
     message.exclude = arena.array(copying: exclude.map { arena.bytes(Array($0.utf8)) })
   }
@@ -179,6 +187,7 @@ extension SealResult {
     self.init(
       index: LogIndex(message.index), root: root, entries: message.entries, bytes: message.bytes,
       isEqual: message.equal != 0, salt: message.salt, conflicts: message.conflicts)
+    published = PublishedVersion(message.published)
   }
 
   func fill(_ message: inout Streamdiff__V1__SealResult, _ arena: inout MessageArena) {
@@ -189,5 +198,6 @@ extension SealResult {
     message.equal = isEqual ? 1 : 0
     message.salt = salt
     message.conflicts = conflicts
+    message.published = published?.encoded(in: &arena)
   }
 }

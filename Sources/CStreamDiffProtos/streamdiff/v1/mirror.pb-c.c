@@ -483,7 +483,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__mirror_start__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__mirror_start__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__mirror_origin__field_descriptors[11] =
+static const ProtobufCFieldDescriptor streamdiff__v1__mirror_origin__field_descriptors[12] =
 {
   {
     "groups",
@@ -617,6 +617,18 @@ static const ProtobufCFieldDescriptor streamdiff__v1__mirror_origin__field_descr
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "versioned",
+    12,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MirrorOrigin, versioned),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__mirror_origin__field_indices_by_name[] = {
   1,   /* field[1] = aliases */
@@ -630,11 +642,12 @@ static const unsigned streamdiff__v1__mirror_origin__field_indices_by_name[] = {
   3,   /* field[3] = kind */
   8,   /* field[8] = past */
   6,   /* field[6] = root */
+  11,   /* field[11] = versioned */
 };
 static const ProtobufCIntRange streamdiff__v1__mirror_origin__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 11 }
+  { 0, 12 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__mirror_origin__descriptor =
 {
@@ -644,7 +657,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__mirror_origin__descriptor =
   "Streamdiff__V1__MirrorOrigin",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__MirrorOrigin),
-  11,
+  12,
   streamdiff__v1__mirror_origin__field_descriptors,
   streamdiff__v1__mirror_origin__field_indices_by_name,
   1,  streamdiff__v1__mirror_origin__number_ranges,
@@ -689,7 +702,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__mirror_count__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__mirror_count__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__mirror_progress__field_descriptors[8] =
+static const ProtobufCFieldDescriptor streamdiff__v1__mirror_progress__field_descriptors[9] =
 {
   {
     "index",
@@ -787,6 +800,18 @@ static const ProtobufCFieldDescriptor streamdiff__v1__mirror_progress__field_des
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "version",
+    9,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MirrorProgress, version),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__mirror_progress__field_indices_by_name[] = {
   6,   /* field[6] = attached */
@@ -797,11 +822,12 @@ static const unsigned streamdiff__v1__mirror_progress__field_indices_by_name[] =
   0,   /* field[0] = index */
   1,   /* field[1] = root */
   7,   /* field[7] = unfinished */
+  8,   /* field[8] = version */
 };
 static const ProtobufCIntRange streamdiff__v1__mirror_progress__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 8 }
+  { 0, 9 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__mirror_progress__descriptor =
 {
@@ -811,14 +837,14 @@ const ProtobufCMessageDescriptor streamdiff__v1__mirror_progress__descriptor =
   "Streamdiff__V1__MirrorProgress",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__MirrorProgress),
-  8,
+  9,
   streamdiff__v1__mirror_progress__field_descriptors,
   streamdiff__v1__mirror_progress__field_indices_by_name,
   1,  streamdiff__v1__mirror_progress__number_ranges,
   (ProtobufCMessageInit) streamdiff__v1__mirror_progress__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__mirror_attached__field_descriptors[3] =
+static const ProtobufCFieldDescriptor streamdiff__v1__mirror_attached__field_descriptors[4] =
 {
   {
     "loss",
@@ -856,16 +882,29 @@ static const ProtobufCFieldDescriptor streamdiff__v1__mirror_attached__field_des
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "versioned",
+    4,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MirrorAttached, versioned),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__mirror_attached__field_indices_by_name[] = {
   2,   /* field[2] = count */
   0,   /* field[0] = loss */
   1,   /* field[1] = snapshot */
+  3,   /* field[3] = versioned */
 };
 static const ProtobufCIntRange streamdiff__v1__mirror_attached__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 3 }
+  { 0, 4 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__mirror_attached__descriptor =
 {
@@ -875,22 +914,24 @@ const ProtobufCMessageDescriptor streamdiff__v1__mirror_attached__descriptor =
   "Streamdiff__V1__MirrorAttached",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__MirrorAttached),
-  3,
+  4,
   streamdiff__v1__mirror_attached__field_descriptors,
   streamdiff__v1__mirror_attached__field_indices_by_name,
   1,  streamdiff__v1__mirror_attached__number_ranges,
   (ProtobufCMessageInit) streamdiff__v1__mirror_attached__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCMethodDescriptor streamdiff__v1__mirror__method_descriptors[3] =
+static const ProtobufCMethodDescriptor streamdiff__v1__mirror__method_descriptors[4] =
 {
   { "Send", &streamdiff__v1__mirror_message__descriptor, &streamdiff__v1__mirror_message__descriptor },
   { "Receive", &streamdiff__v1__mirror_message__descriptor, &streamdiff__v1__mirror_message__descriptor },
+  { "ReceiveAtomically", &streamdiff__v1__mirror_message__descriptor, &streamdiff__v1__mirror_message__descriptor },
   { "Detach", &streamdiff__v1__mirror_message__descriptor, &streamdiff__v1__mirror_message__descriptor },
 };
 const unsigned streamdiff__v1__mirror__method_indices_by_name[] = {
-  2,        /* Detach */
+  3,        /* Detach */
   1,        /* Receive */
+  2,        /* ReceiveAtomically */
   0         /* Send */
 };
 const ProtobufCServiceDescriptor streamdiff__v1__mirror__descriptor =
@@ -900,7 +941,7 @@ const ProtobufCServiceDescriptor streamdiff__v1__mirror__descriptor =
   "Mirror",
   "Streamdiff__V1__Mirror",
   "streamdiff.v1",
-  3,
+  4,
   streamdiff__v1__mirror__method_descriptors,
   streamdiff__v1__mirror__method_indices_by_name
 };
@@ -920,13 +961,21 @@ void streamdiff__v1__mirror__receive(ProtobufCService *service,
   assert(service->descriptor == &streamdiff__v1__mirror__descriptor);
   service->invoke(service, 1, (const ProtobufCMessage *) input, (ProtobufCClosure) closure, closure_data);
 }
+void streamdiff__v1__mirror__receive_atomically(ProtobufCService *service,
+                                                const Streamdiff__V1__MirrorMessage *input,
+                                                Streamdiff__V1__MirrorMessage_Closure closure,
+                                                void *closure_data)
+{
+  assert(service->descriptor == &streamdiff__v1__mirror__descriptor);
+  service->invoke(service, 2, (const ProtobufCMessage *) input, (ProtobufCClosure) closure, closure_data);
+}
 void streamdiff__v1__mirror__detach(ProtobufCService *service,
                                     const Streamdiff__V1__MirrorMessage *input,
                                     Streamdiff__V1__MirrorMessage_Closure closure,
                                     void *closure_data)
 {
   assert(service->descriptor == &streamdiff__v1__mirror__descriptor);
-  service->invoke(service, 2, (const ProtobufCMessage *) input, (ProtobufCClosure) closure, closure_data);
+  service->invoke(service, 3, (const ProtobufCMessage *) input, (ProtobufCClosure) closure, closure_data);
 }
 void streamdiff__v1__mirror__init (Streamdiff__V1__Mirror_Service *service,
                                    Streamdiff__V1__Mirror_ServiceDestroy destroy)

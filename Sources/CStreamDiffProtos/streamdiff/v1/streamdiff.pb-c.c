@@ -187,6 +187,96 @@ void   streamdiff__v1__hello__free_unpacked
   assert(message->base.descriptor == &streamdiff__v1__hello__descriptor);
   protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
 }
+void   streamdiff__v1__publish_request__init
+                     (Streamdiff__V1__PublishRequest         *message)
+{
+  static const Streamdiff__V1__PublishRequest init_value = STREAMDIFF__V1__PUBLISH_REQUEST__INIT;
+  *message = init_value;
+}
+size_t streamdiff__v1__publish_request__get_packed_size
+                     (const Streamdiff__V1__PublishRequest *message)
+{
+  assert(message->base.descriptor == &streamdiff__v1__publish_request__descriptor);
+  return protobuf_c_message_get_packed_size ((const ProtobufCMessage*)(message));
+}
+size_t streamdiff__v1__publish_request__pack
+                     (const Streamdiff__V1__PublishRequest *message,
+                      uint8_t       *out)
+{
+  assert(message->base.descriptor == &streamdiff__v1__publish_request__descriptor);
+  return protobuf_c_message_pack ((const ProtobufCMessage*)message, out);
+}
+size_t streamdiff__v1__publish_request__pack_to_buffer
+                     (const Streamdiff__V1__PublishRequest *message,
+                      ProtobufCBuffer *buffer)
+{
+  assert(message->base.descriptor == &streamdiff__v1__publish_request__descriptor);
+  return protobuf_c_message_pack_to_buffer ((const ProtobufCMessage*)message, buffer);
+}
+Streamdiff__V1__PublishRequest *
+       streamdiff__v1__publish_request__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data)
+{
+  return (Streamdiff__V1__PublishRequest *)
+     protobuf_c_message_unpack (&streamdiff__v1__publish_request__descriptor,
+                                allocator, len, data);
+}
+void   streamdiff__v1__publish_request__free_unpacked
+                     (Streamdiff__V1__PublishRequest *message,
+                      ProtobufCAllocator *allocator)
+{
+  if(!message)
+    return;
+  assert(message->base.descriptor == &streamdiff__v1__publish_request__descriptor);
+  protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
+}
+void   streamdiff__v1__published_version__init
+                     (Streamdiff__V1__PublishedVersion         *message)
+{
+  static const Streamdiff__V1__PublishedVersion init_value = STREAMDIFF__V1__PUBLISHED_VERSION__INIT;
+  *message = init_value;
+}
+size_t streamdiff__v1__published_version__get_packed_size
+                     (const Streamdiff__V1__PublishedVersion *message)
+{
+  assert(message->base.descriptor == &streamdiff__v1__published_version__descriptor);
+  return protobuf_c_message_get_packed_size ((const ProtobufCMessage*)(message));
+}
+size_t streamdiff__v1__published_version__pack
+                     (const Streamdiff__V1__PublishedVersion *message,
+                      uint8_t       *out)
+{
+  assert(message->base.descriptor == &streamdiff__v1__published_version__descriptor);
+  return protobuf_c_message_pack ((const ProtobufCMessage*)message, out);
+}
+size_t streamdiff__v1__published_version__pack_to_buffer
+                     (const Streamdiff__V1__PublishedVersion *message,
+                      ProtobufCBuffer *buffer)
+{
+  assert(message->base.descriptor == &streamdiff__v1__published_version__descriptor);
+  return protobuf_c_message_pack_to_buffer ((const ProtobufCMessage*)message, buffer);
+}
+Streamdiff__V1__PublishedVersion *
+       streamdiff__v1__published_version__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data)
+{
+  return (Streamdiff__V1__PublishedVersion *)
+     protobuf_c_message_unpack (&streamdiff__v1__published_version__descriptor,
+                                allocator, len, data);
+}
+void   streamdiff__v1__published_version__free_unpacked
+                     (Streamdiff__V1__PublishedVersion *message,
+                      ProtobufCAllocator *allocator)
+{
+  if(!message)
+    return;
+  assert(message->base.descriptor == &streamdiff__v1__published_version__descriptor);
+  protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
+}
 void   streamdiff__v1__expand__init
                      (Streamdiff__V1__Expand         *message)
 {
@@ -1032,7 +1122,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__chunk_header__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__chunk_header__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__hello__field_descriptors[21] =
+static const ProtobufCFieldDescriptor streamdiff__v1__hello__field_descriptors[24] =
 {
   {
     "role",
@@ -1286,12 +1376,49 @@ static const ProtobufCFieldDescriptor streamdiff__v1__hello__field_descriptors[2
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "publish",
+    22,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_MESSAGE,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__Hello, publish),
+    &streamdiff__v1__publish_request__descriptor,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "draft",
+    23,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_ENUM,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__Hello, draft),
+    &streamdiff__v1__draft_start__descriptor,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "published",
+    24,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_MESSAGE,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__Hello, published),
+    &streamdiff__v1__published_version__descriptor,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__hello__field_indices_by_name[] = {
   16,   /* field[16] = awaits_turn */
   7,   /* field[7] = bytes */
   12,   /* field[12] = compare_only */
   11,   /* field[11] = credit */
+  22,   /* field[22] = draft */
   6,   /* field[6] = entries */
   14,   /* field[14] = exclude */
   8,   /* field[8] = index */
@@ -1300,6 +1427,8 @@ static const unsigned streamdiff__v1__hello__field_indices_by_name[] = {
   10,   /* field[10] = last_ordinal */
   17,   /* field[17] = mark */
   18,   /* field[18] = open_requests */
+  21,   /* field[21] = publish */
+  23,   /* field[23] = published */
   13,   /* field[13] = resumes */
   0,   /* field[0] = role */
   5,   /* field[5] = root */
@@ -1313,7 +1442,7 @@ static const unsigned streamdiff__v1__hello__field_indices_by_name[] = {
 static const ProtobufCIntRange streamdiff__v1__hello__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 21 }
+  { 0, 24 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__hello__descriptor =
 {
@@ -1323,11 +1452,165 @@ const ProtobufCMessageDescriptor streamdiff__v1__hello__descriptor =
   "Streamdiff__V1__Hello",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__Hello),
-  21,
+  24,
   streamdiff__v1__hello__field_descriptors,
   streamdiff__v1__hello__field_indices_by_name,
   1,  streamdiff__v1__hello__number_ranges,
   (ProtobufCMessageInit) streamdiff__v1__hello__init,
+  NULL,NULL,NULL    /* reserved[123] */
+};
+static const ProtobufCFieldDescriptor streamdiff__v1__publish_request__field_descriptors[6] =
+{
+  {
+    "enables_versions",
+    1,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PublishRequest, enables_versions),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "expected_root",
+    2,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BYTES,
+    offsetof(Streamdiff__V1__PublishRequest, condition_case),
+    offsetof(Streamdiff__V1__PublishRequest, expected_root),
+    NULL,
+    NULL,
+    0 | PROTOBUF_C_FIELD_FLAG_ONEOF,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "tag",
+    3,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_STRING,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PublishRequest, tag),
+    NULL,
+    &protobuf_c_empty_string,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "message",
+    4,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_STRING,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PublishRequest, message),
+    NULL,
+    &protobuf_c_empty_string,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "filters",
+    5,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BYTES,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PublishRequest, filters),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "incomplete",
+    6,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PublishRequest, incomplete),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+};
+static const unsigned streamdiff__v1__publish_request__field_indices_by_name[] = {
+  0,   /* field[0] = enables_versions */
+  1,   /* field[1] = expected_root */
+  4,   /* field[4] = filters */
+  5,   /* field[5] = incomplete */
+  3,   /* field[3] = message */
+  2,   /* field[2] = tag */
+};
+static const ProtobufCIntRange streamdiff__v1__publish_request__number_ranges[1 + 1] =
+{
+  { 1, 0 },
+  { 0, 6 }
+};
+const ProtobufCMessageDescriptor streamdiff__v1__publish_request__descriptor =
+{
+  PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.PublishRequest",
+  "PublishRequest",
+  "Streamdiff__V1__PublishRequest",
+  "streamdiff.v1",
+  sizeof(Streamdiff__V1__PublishRequest),
+  6,
+  streamdiff__v1__publish_request__field_descriptors,
+  streamdiff__v1__publish_request__field_indices_by_name,
+  1,  streamdiff__v1__publish_request__number_ranges,
+  (ProtobufCMessageInit) streamdiff__v1__publish_request__init,
+  NULL,NULL,NULL    /* reserved[123] */
+};
+static const ProtobufCFieldDescriptor streamdiff__v1__published_version__field_descriptors[2] =
+{
+  {
+    "number",
+    1,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PublishedVersion, number),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "is_new",
+    2,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PublishedVersion, is_new),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+};
+static const unsigned streamdiff__v1__published_version__field_indices_by_name[] = {
+  1,   /* field[1] = is_new */
+  0,   /* field[0] = number */
+};
+static const ProtobufCIntRange streamdiff__v1__published_version__number_ranges[1 + 1] =
+{
+  { 1, 0 },
+  { 0, 2 }
+};
+const ProtobufCMessageDescriptor streamdiff__v1__published_version__descriptor =
+{
+  PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.PublishedVersion",
+  "PublishedVersion",
+  "Streamdiff__V1__PublishedVersion",
+  "streamdiff.v1",
+  sizeof(Streamdiff__V1__PublishedVersion),
+  2,
+  streamdiff__v1__published_version__field_descriptors,
+  streamdiff__v1__published_version__field_indices_by_name,
+  1,  streamdiff__v1__published_version__number_ranges,
+  (ProtobufCMessageInit) streamdiff__v1__published_version__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
 static const ProtobufCEnumValue streamdiff__v1__expand__mode__enum_values_by_number[3] =
@@ -1726,7 +2009,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__ack__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__ack__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__seal_result__field_descriptors[7] =
+static const ProtobufCFieldDescriptor streamdiff__v1__seal_result__field_descriptors[8] =
 {
   {
     "index",
@@ -1812,6 +2095,18 @@ static const ProtobufCFieldDescriptor streamdiff__v1__seal_result__field_descrip
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "published",
+    8,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_MESSAGE,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__SealResult, published),
+    &streamdiff__v1__published_version__descriptor,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__seal_result__field_indices_by_name[] = {
   3,   /* field[3] = bytes */
@@ -1819,13 +2114,14 @@ static const unsigned streamdiff__v1__seal_result__field_indices_by_name[] = {
   2,   /* field[2] = entries */
   4,   /* field[4] = equal */
   0,   /* field[0] = index */
+  7,   /* field[7] = published */
   1,   /* field[1] = root */
   5,   /* field[5] = salt */
 };
 static const ProtobufCIntRange streamdiff__v1__seal_result__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 7 }
+  { 0, 8 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__seal_result__descriptor =
 {
@@ -1835,7 +2131,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__seal_result__descriptor =
   "Streamdiff__V1__SealResult",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__SealResult),
-  7,
+  8,
   streamdiff__v1__seal_result__field_descriptors,
   streamdiff__v1__seal_result__field_indices_by_name,
   1,  streamdiff__v1__seal_result__number_ranges,
@@ -2197,6 +2493,36 @@ const ProtobufCEnumDescriptor streamdiff__v1__role__descriptor =
   streamdiff__v1__role__enum_values_by_name,
   1,
   streamdiff__v1__role__value_ranges,
+  NULL,NULL,NULL,NULL   /* reserved[1234] */
+};
+static const ProtobufCEnumValue streamdiff__v1__draft_start__enum_values_by_number[3] =
+{
+  { "DRAFT_START_UNSPECIFIED", "STREAMDIFF__V1__DRAFT_START__DRAFT_START_UNSPECIFIED", 0 },
+  { "DRAFT_START_FRESH", "STREAMDIFF__V1__DRAFT_START__DRAFT_START_FRESH", 1 },
+  { "DRAFT_START_RESUMED", "STREAMDIFF__V1__DRAFT_START__DRAFT_START_RESUMED", 2 },
+};
+static const ProtobufCIntRange streamdiff__v1__draft_start__value_ranges[] = {
+{0, 0},{0, 3}
+};
+static const ProtobufCEnumValueIndex streamdiff__v1__draft_start__enum_values_by_name[3] =
+{
+  { "DRAFT_START_FRESH", 1 },
+  { "DRAFT_START_RESUMED", 2 },
+  { "DRAFT_START_UNSPECIFIED", 0 },
+};
+const ProtobufCEnumDescriptor streamdiff__v1__draft_start__descriptor =
+{
+  PROTOBUF_C__ENUM_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.DraftStart",
+  "DraftStart",
+  "Streamdiff__V1__DraftStart",
+  "streamdiff.v1",
+  3,
+  streamdiff__v1__draft_start__enum_values_by_number,
+  3,
+  streamdiff__v1__draft_start__enum_values_by_name,
+  1,
+  streamdiff__v1__draft_start__value_ranges,
   NULL,NULL,NULL,NULL   /* reserved[1234] */
 };
 static const ProtobufCMethodDescriptor streamdiff__v1__stream_diff__method_descriptors[1] =

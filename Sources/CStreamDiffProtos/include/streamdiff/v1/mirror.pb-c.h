@@ -140,10 +140,14 @@ struct  Streamdiff__V1__MirrorOrigin
    * does not include the growth from a directory push that is still running
    */
   Streamdiff__V1__MirrorCount *count;
+  /*
+   * the source keyspace is versioned
+   */
+  protobuf_c_boolean versioned;
 };
 #define STREAMDIFF__V1__MIRROR_ORIGIN__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__mirror_origin__descriptor) \
-    , {0,NULL}, {0,NULL}, 0, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED, 0, 0, {0,NULL}, {0,NULL}, {0,NULL}, {0,NULL}, NULL }
+    , {0,NULL}, {0,NULL}, 0, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED, 0, 0, {0,NULL}, {0,NULL}, {0,NULL}, {0,NULL}, NULL, 0 }
 
 
 struct  Streamdiff__V1__MirrorCount
@@ -188,10 +192,14 @@ struct  Streamdiff__V1__MirrorProgress
    * only from Detach: the first copy was not complete
    */
   protobuf_c_boolean unfinished;
+  /*
+   * at the end of a round: the target's version with this root; 0 if it has no versions
+   */
+  uint64_t version;
 };
 #define STREAMDIFF__V1__MIRROR_PROGRESS__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__mirror_progress__descriptor) \
-    , 0, {0,NULL}, 0, 0, 0, 0, NULL, 0 }
+    , 0, {0,NULL}, 0, 0, 0, 0, NULL, 0, 0 }
 
 
 struct  Streamdiff__V1__MirrorAttached
@@ -209,10 +217,14 @@ struct  Streamdiff__V1__MirrorAttached
    * absent before the first complete round
    */
   Streamdiff__V1__MirrorCount *count;
+  /*
+   * the target publishes each round as a version
+   */
+  protobuf_c_boolean versioned;
 };
 #define STREAMDIFF__V1__MIRROR_ATTACHED__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__mirror_attached__descriptor) \
-    , (char *)protobuf_c_empty_string, 0, NULL }
+    , (char *)protobuf_c_empty_string, 0, NULL, 0 }
 
 
 /* Streamdiff__V1__MirrorMessage methods */
@@ -364,6 +376,10 @@ struct Streamdiff__V1__Mirror_Service
                   const Streamdiff__V1__MirrorMessage *input,
                   Streamdiff__V1__MirrorMessage_Closure closure,
                   void *closure_data);
+  void (*receive_atomically)(Streamdiff__V1__Mirror_Service *service,
+                             const Streamdiff__V1__MirrorMessage *input,
+                             Streamdiff__V1__MirrorMessage_Closure closure,
+                             void *closure_data);
   void (*detach)(Streamdiff__V1__Mirror_Service *service,
                  const Streamdiff__V1__MirrorMessage *input,
                  Streamdiff__V1__MirrorMessage_Closure closure,
@@ -378,6 +394,7 @@ void streamdiff__v1__mirror__init (Streamdiff__V1__Mirror_Service *service,
     { STREAMDIFF__V1__MIRROR__BASE_INIT,\
       function_prefix__ ## send,\
       function_prefix__ ## receive,\
+      function_prefix__ ## receive_atomically,\
       function_prefix__ ## detach  }
 void streamdiff__v1__mirror__send(ProtobufCService *service,
                                   const Streamdiff__V1__MirrorMessage *input,
@@ -387,6 +404,10 @@ void streamdiff__v1__mirror__receive(ProtobufCService *service,
                                      const Streamdiff__V1__MirrorMessage *input,
                                      Streamdiff__V1__MirrorMessage_Closure closure,
                                      void *closure_data);
+void streamdiff__v1__mirror__receive_atomically(ProtobufCService *service,
+                                                const Streamdiff__V1__MirrorMessage *input,
+                                                Streamdiff__V1__MirrorMessage_Closure closure,
+                                                void *closure_data);
 void streamdiff__v1__mirror__detach(ProtobufCService *service,
                                     const Streamdiff__V1__MirrorMessage *input,
                                     Streamdiff__V1__MirrorMessage_Closure closure,

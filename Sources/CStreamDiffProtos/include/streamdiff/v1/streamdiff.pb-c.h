@@ -20,6 +20,8 @@ typedef struct Streamdiff__V1__StreamDiffRequest Streamdiff__V1__StreamDiffReque
 typedef struct Streamdiff__V1__StreamDiffResponse Streamdiff__V1__StreamDiffResponse;
 typedef struct Streamdiff__V1__ChunkHeader Streamdiff__V1__ChunkHeader;
 typedef struct Streamdiff__V1__Hello Streamdiff__V1__Hello;
+typedef struct Streamdiff__V1__PublishRequest Streamdiff__V1__PublishRequest;
+typedef struct Streamdiff__V1__PublishedVersion Streamdiff__V1__PublishedVersion;
 typedef struct Streamdiff__V1__Expand Streamdiff__V1__Expand;
 typedef struct Streamdiff__V1__Frontier Streamdiff__V1__Frontier;
 typedef struct Streamdiff__V1__KeyDigest Streamdiff__V1__KeyDigest;
@@ -89,6 +91,21 @@ typedef enum _Streamdiff__V1__Role {
   STREAMDIFF__V1__ROLE__RECEIVER = 2
     PROTOBUF_C__FORCE_ENUM_TO_BE_INT_SIZE(STREAMDIFF__V1__ROLE)
 } Streamdiff__V1__Role;
+typedef enum _Streamdiff__V1__DraftStart {
+  /*
+   * the keyspace is not versioned
+   */
+  STREAMDIFF__V1__DRAFT_START__DRAFT_START_UNSPECIFIED = 0,
+  /*
+   * the draft equals the newest version
+   */
+  STREAMDIFF__V1__DRAFT_START__DRAFT_START_FRESH = 1,
+  /*
+   * the draft has changes from the same source
+   */
+  STREAMDIFF__V1__DRAFT_START__DRAFT_START_RESUMED = 2
+    PROTOBUF_C__FORCE_ENUM_TO_BE_INT_SIZE(STREAMDIFF__V1__DRAFT_START)
+} Streamdiff__V1__DraftStart;
 
 /* --- messages --- */
 
@@ -339,10 +356,75 @@ struct  Streamdiff__V1__Hello
    * receiver: the sender may use the codec SNAPPY
    */
   protobuf_c_boolean takes_snappy;
+  /*
+   * sender: it understands versioned keyspaces
+   */
+  Streamdiff__V1__PublishRequest *publish;
+  /*
+   * receiver: the session writes a draft, and `root` is the draft's
+   */
+  Streamdiff__V1__DraftStart draft;
+  /*
+   * receiver: the push is complete, and `root` is the version's
+   */
+  Streamdiff__V1__PublishedVersion *published;
 };
 #define STREAMDIFF__V1__HELLO__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__hello__descriptor) \
-    , STREAMDIFF__V1__ROLE__ROLE_UNSPECIFIED, 0, (char *)protobuf_c_empty_string, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED, {0,NULL}, {0,NULL}, 0, 0, 0, 0, 0, 0, 0, 0, 0,NULL, (char *)protobuf_c_empty_string, 0, 0, 0, 0, 0 }
+    , STREAMDIFF__V1__ROLE__ROLE_UNSPECIFIED, 0, (char *)protobuf_c_empty_string, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED, {0,NULL}, {0,NULL}, 0, 0, 0, 0, 0, 0, 0, 0, 0,NULL, (char *)protobuf_c_empty_string, 0, 0, 0, 0, 0, NULL, STREAMDIFF__V1__DRAFT_START__DRAFT_START_UNSPECIFIED, NULL }
+
+
+typedef enum {
+  STREAMDIFF__V1__PUBLISH_REQUEST__CONDITION__NOT_SET = 0,
+  STREAMDIFF__V1__PUBLISH_REQUEST__CONDITION_EXPECTED_ROOT = 2
+    PROTOBUF_C__FORCE_ENUM_TO_BE_INT_SIZE(STREAMDIFF__V1__PUBLISH_REQUEST__CONDITION__CASE)
+} Streamdiff__V1__PublishRequest__ConditionCase;
+
+struct  Streamdiff__V1__PublishRequest
+{
+  ProtobufCMessage base;
+  /*
+   * makes the keyspace versioned. Otherwise fields 2 to 4 need one that is already
+   */
+  protobuf_c_boolean enables_versions;
+  char *tag;
+  char *message;
+  /*
+   * 32 bytes or none, opaque. The server resumes another session's draft only if this
+   */
+  ProtobufCBinaryData filters;
+  /*
+   * and Hello.root are the same, and discards it otherwise
+   */
+  /*
+   * the sender could not read all of its source: a versioned keyspace refuses it
+   */
+  protobuf_c_boolean incomplete;
+  Streamdiff__V1__PublishRequest__ConditionCase condition_case;
+  union {
+    /*
+     * of the newest version (32 bytes); empty: there is none. Else FAILED_PRECONDITION
+     */
+    ProtobufCBinaryData expected_root;
+  };
+};
+#define STREAMDIFF__V1__PUBLISH_REQUEST__INIT \
+ { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__publish_request__descriptor) \
+    , 0, (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, {0,NULL}, 0, STREAMDIFF__V1__PUBLISH_REQUEST__CONDITION__NOT_SET, {0} }
+
+
+struct  Streamdiff__V1__PublishedVersion
+{
+  ProtobufCMessage base;
+  uint64_t number;
+  /*
+   * false: the push changed nothing, and this is the newest version
+   */
+  protobuf_c_boolean is_new;
+};
+#define STREAMDIFF__V1__PUBLISHED_VERSION__INIT \
+ { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__published_version__descriptor) \
+    , 0, 0 }
 
 
 /*
@@ -481,10 +563,14 @@ struct  Streamdiff__V1__SealResult
    */
   uint64_t salt;
   uint64_t conflicts;
+  /*
+   * this seal has published the draft, which ends the session
+   */
+  Streamdiff__V1__PublishedVersion *published;
 };
 #define STREAMDIFF__V1__SEAL_RESULT__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__seal_result__descriptor) \
-    , 0, {0,NULL}, 0, 0, 0, 0, 0 }
+    , 0, {0,NULL}, 0, 0, 0, 0, 0, NULL }
 
 
 /*
@@ -658,6 +744,44 @@ Streamdiff__V1__Hello *
 void   streamdiff__v1__hello__free_unpacked
                      (Streamdiff__V1__Hello *message,
                       ProtobufCAllocator *allocator);
+/* Streamdiff__V1__PublishRequest methods */
+void   streamdiff__v1__publish_request__init
+                     (Streamdiff__V1__PublishRequest         *message);
+size_t streamdiff__v1__publish_request__get_packed_size
+                     (const Streamdiff__V1__PublishRequest   *message);
+size_t streamdiff__v1__publish_request__pack
+                     (const Streamdiff__V1__PublishRequest   *message,
+                      uint8_t             *out);
+size_t streamdiff__v1__publish_request__pack_to_buffer
+                     (const Streamdiff__V1__PublishRequest   *message,
+                      ProtobufCBuffer     *buffer);
+Streamdiff__V1__PublishRequest *
+       streamdiff__v1__publish_request__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data);
+void   streamdiff__v1__publish_request__free_unpacked
+                     (Streamdiff__V1__PublishRequest *message,
+                      ProtobufCAllocator *allocator);
+/* Streamdiff__V1__PublishedVersion methods */
+void   streamdiff__v1__published_version__init
+                     (Streamdiff__V1__PublishedVersion         *message);
+size_t streamdiff__v1__published_version__get_packed_size
+                     (const Streamdiff__V1__PublishedVersion   *message);
+size_t streamdiff__v1__published_version__pack
+                     (const Streamdiff__V1__PublishedVersion   *message,
+                      uint8_t             *out);
+size_t streamdiff__v1__published_version__pack_to_buffer
+                     (const Streamdiff__V1__PublishedVersion   *message,
+                      ProtobufCBuffer     *buffer);
+Streamdiff__V1__PublishedVersion *
+       streamdiff__v1__published_version__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data);
+void   streamdiff__v1__published_version__free_unpacked
+                     (Streamdiff__V1__PublishedVersion *message,
+                      ProtobufCAllocator *allocator);
 /* Streamdiff__V1__Expand methods */
 void   streamdiff__v1__expand__init
                      (Streamdiff__V1__Expand         *message);
@@ -805,6 +929,12 @@ typedef void (*Streamdiff__V1__ChunkHeader_Closure)
 typedef void (*Streamdiff__V1__Hello_Closure)
                  (const Streamdiff__V1__Hello *message,
                   void *closure_data);
+typedef void (*Streamdiff__V1__PublishRequest_Closure)
+                 (const Streamdiff__V1__PublishRequest *message,
+                  void *closure_data);
+typedef void (*Streamdiff__V1__PublishedVersion_Closure)
+                 (const Streamdiff__V1__PublishedVersion *message,
+                  void *closure_data);
 typedef void (*Streamdiff__V1__Expand_Closure)
                  (const Streamdiff__V1__Expand *message,
                   void *closure_data);
@@ -855,10 +985,13 @@ void streamdiff__v1__stream_diff__sync(ProtobufCService *service,
 
 extern const ProtobufCEnumDescriptor    streamdiff__v1__codec__descriptor;
 extern const ProtobufCEnumDescriptor    streamdiff__v1__role__descriptor;
+extern const ProtobufCEnumDescriptor    streamdiff__v1__draft_start__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__stream_diff_request__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__stream_diff_response__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__chunk_header__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__hello__descriptor;
+extern const ProtobufCMessageDescriptor streamdiff__v1__publish_request__descriptor;
+extern const ProtobufCMessageDescriptor streamdiff__v1__published_version__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__expand__descriptor;
 extern const ProtobufCEnumDescriptor    streamdiff__v1__expand__mode__descriptor;
 extern const ProtobufCEnumDescriptor    streamdiff__v1__expand__key_format__descriptor;

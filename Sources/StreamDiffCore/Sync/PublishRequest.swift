@@ -1,0 +1,44 @@
+/// What a push asks of a versioned keyspace. A sender that omits it does not understand versions, and cannot write one.
+package struct PublishRequest: Hashable, Sendable {
+  /// Makes the keyspace versioned if it is not yet (`--atomic`).
+  package var enablesVersions = false
+  /// The root that the newest version must have (`--if-root`).
+  package var expectedRoot = Expectation.any
+  /// Empty for none.
+  package var tag = ""
+  package var message = ""
+  /// A digest of the options that decide which entries the push leaves alone; `nil` for the defaults.
+  package var filters: Digest?
+  /// The sender could not read all of its source.
+  package var isIncomplete = false
+
+  package init() {}
+
+  /// Whether the push must not go to an ordinary keyspace, which would ignore the request.
+  package var needsVersions: Bool {
+    enablesVersions || expectedRoot != .any || !tag.isEmpty || !message.isEmpty
+  }
+
+  /// Identifies the draft of this push. A later push resumes a draft only if it computes the same digest.
+  package func draftSource(root: Digest) -> Digest { SHA256.digest(root.bytes + (filters?.bytes ?? [])) }
+}
+
+/// What a session writes into a versioned keyspace.
+package enum DraftStart: UInt8, Hashable, Sendable {
+  /// A draft that equals the newest version.
+  case fresh = 1
+  /// A draft that has changes from the same source. Its deletions have passed the guard against the newest version.
+  case resumed = 2
+}
+
+/// The version that holds the content of a push.
+public struct PublishedVersion: Hashable, Sendable {
+  public let number: UInt64
+  /// `false` if the push changed nothing, so that the newest version already had its content.
+  public let isNew: Bool
+
+  package init(number: UInt64, isNew: Bool) {
+    self.number = number
+    self.isNew = isNew
+  }
+}

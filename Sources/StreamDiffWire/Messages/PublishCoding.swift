@@ -1,0 +1,42 @@
+import CStreamDiffProtos
+import StreamDiffCore
+
+extension PublishRequest {
+  init(_ message: Streamdiff__V1__PublishRequest) throws(WireError) {
+    self.init()
+    enablesVersions = message.enables_versions != 0
+    if message.condition_case == STREAMDIFF__V1__PUBLISH_REQUEST__CONDITION_EXPECTED_ROOT {
+      expectedRoot = try ProtoCoding.expectation(message.expected_root)
+    }
+    tag = try ProtoCoding.string(message.tag, "tag")
+    self.message = try ProtoCoding.string(message.message, "message")
+    filters = try ProtoCoding.digest(message.filters, "filters")
+    isIncomplete = message.incomplete != 0
+  }
+
+  func fill(_ message: inout Streamdiff__V1__PublishRequest, _ arena: inout MessageArena) {
+    message.enables_versions = enablesVersions ? 1 : 0
+    if let expected = ProtoCoding.expected(expectedRoot) {
+      message.condition_case = STREAMDIFF__V1__PUBLISH_REQUEST__CONDITION_EXPECTED_ROOT
+      message.expected_root = arena.bytes(expected)
+    }
+    message.tag = arena.string(tag)
+    message.message = arena.string(self.message)
+    message.filters = arena.bytes(filters?.bytes ?? [])
+    message.incomplete = isIncomplete ? 1 : 0
+  }
+}
+
+extension PublishedVersion {
+  init?(_ message: UnsafeMutablePointer<Streamdiff__V1__PublishedVersion>?) {
+    guard let fields = message?.pointee else { return nil }
+    self.init(number: fields.number, isNew: fields.is_new != 0)
+  }
+
+  func encoded(in arena: inout MessageArena) -> UnsafeMutablePointer<Streamdiff__V1__PublishedVersion>? {
+    arena.message(streamdiff__v1__published_version__init) { message, _ in
+      message.number = number
+      message.is_new = isNew ? 1 : 0
+    }
+  }
+}
