@@ -86,6 +86,8 @@ public struct Hello: Hashable, Sendable {
   public var takesDeltas = false
   /// Receiver: it decodes `Codec.snappy`.
   public var takesSnappy = false
+  /// Server, in a pull or a comparison: the version that `root` belongs to; `nil` if the keyspace is not versioned.
+  package var servedVersion: UInt64?
   /// Sender: it understands versioned keyspaces.
   package var publish: PublishRequest?
   /// Receiver: the session writes a draft of a versioned keyspace.

@@ -110,6 +110,7 @@ public final class SyncMeter: Sendable {
   private let currentRound = Atomic<Int>(1)
   private let flight = Atomic<Int>(0)
   private let currentReport = Mutex<AdaptationReport?>(nil)
+  private let version = Mutex<UInt64?>(nil)
 
   public init() {}
 
@@ -127,6 +128,10 @@ public final class SyncMeter: Sendable {
   /// Plain bytes sent and not acknowledged.
   public var bytesInFlight: Int { flight.load(ordering: .relaxed) }
   func update(bytesInFlight: Int) { flight.store(bytesInFlight, ordering: .relaxed) }
+
+  /// The version in the server's latest hello; `nil` if the keyspace is not versioned.
+  package var servedVersion: UInt64? { version.withLock { $0 } }
+  func update(servedVersion: UInt64?) { version.withLock { $0 = servedVersion } }
 
   /// How the sender sends; `nil` before it has said so.
   public var report: AdaptationReport? { currentReport.withLock { $0 } }

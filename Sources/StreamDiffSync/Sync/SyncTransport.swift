@@ -32,6 +32,8 @@ extension SyncTransport {
 package struct ServerSyncTransport: SyncTransport {
   private let stream: ServerStream
   private let timeout: IdleTimeout
+  /// The version that the session reads, for the server's hello.
+  package var servedVersion: UInt64?
 
   /// - Parameter timeout: touched by each message, either way.
   package init(_ stream: ServerStream, timeout: IdleTimeout) {
@@ -39,6 +41,11 @@ package struct ServerSyncTransport: SyncTransport {
   }
 
   package func send(_ message: SyncMessage) async throws {
+    var message = message
+    if let servedVersion, case .hello(var hello) = message {
+      hello.servedVersion = servedVersion
+      message = .hello(hello)
+    }
     try await stream.send(message.encode())
     timeout.touch()
   }
@@ -67,6 +74,8 @@ public struct ClientSyncTransport: SyncTransport {
   private let meter: SyncMeter
   /// Refuses a server that would let older clients overwrite an archive.
   var writesArchive = false
+  /// Refuses a server that serves anything but this version.
+  var pinnedVersion: UInt64?
 
   /// - Parameter meter: counts messages received.
   public init(_ stream: ClientStream, meter: SyncMeter) { (self.stream, self.meter) = (stream, meter) }
@@ -79,7 +88,14 @@ public struct ClientSyncTransport: SyncTransport {
       throw SyncProtocolError(.refused, "the server is older and does not support archives: upgrade it")
     }
     meter.messages.add(1)
-    return try SyncMessage(arriving: bytes)
+    let message = try SyncMessage(arriving: bytes)
+    if case .hello(let hello) = message {
+      if let pinnedVersion, hello.servedVersion != pinnedVersion {
+        throw SyncProtocolError(ignoredVersion: pinnedVersion)
+      }
+      meter.update(servedVersion: hello.servedVersion)
+    }
+    return message
   }
 
   public func finish() async throws -> Bool {
@@ -88,6 +104,12 @@ public struct ClientSyncTransport: SyncTransport {
   }
 
   public var link: ConnectionLink? { stream.link }
+}
+
+extension SyncProtocolError {
+  init(ignoredVersion number: UInt64) {
+    self.init(.refused, "the server ignored the request for v\(number): upgrade it to a release with versions")
+  }
 }
 
 extension SyncMessage {

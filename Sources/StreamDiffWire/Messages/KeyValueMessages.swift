@@ -38,6 +38,8 @@ public struct GetResponse: WireMessage {
   public var index: LogIndex
   /// The keyspace's kind; `nil` when there is no such keyspace.
   public var kind: KeyspaceKind?
+  /// The version that was read; `nil` if the keyspace is not versioned.
+  package var version: UInt64?
 
   public init(value: [UInt8]?, index: LogIndex, kind: KeyspaceKind?) {
     (self.value, self.index, self.kind) = (value, index, kind)
@@ -45,9 +47,11 @@ public struct GetResponse: WireMessage {
 
   public init(decoding bytes: ByteBuffer) throws(WireError) {
     self = try ProtoCoding.decode(bytes, streamdiff__v1__get_response__unpack) { message in
-      Self(
+      var response = Self(
         value: message.found != 0 ? [UInt8](message.value) : nil, index: LogIndex(message.index),
         kind: KeyspaceKind(message.kind))
+      response.version = message.version == 0 ? nil : message.version
+      return response
     }
   }
 
@@ -59,6 +63,7 @@ public struct GetResponse: WireMessage {
         message.value = value
         message.index = index.rawValue
         message.kind = .init(kind)
+        message.version = version ?? 0
       }
     }
   }
@@ -269,6 +274,8 @@ public struct ScanResponse: WireMessage {
   package var root: Digest?
   /// The history that `index` belongs to.
   package var history: HistoryID?
+  /// The version that was read; `nil` if the keyspace is not versioned.
+  package var version: UInt64?
 
   public init(entries: [Entry], index: LogIndex, kind: KeyspaceKind?) {
     (self.entries, self.index, self.kind) = (entries, index, kind)
@@ -286,6 +293,7 @@ public struct ScanResponse: WireMessage {
         },
         index: LogIndex(message.index), kind: KeyspaceKind(message.kind))
       response.root = try ProtoCoding.digest(message.root, "root")
+      response.version = message.version == 0 ? nil : message.version
       if message.group_id.len > 0 {
         response.history = HistoryID(group: try ProtoCoding.randomID(message.group_id, "group_id"))
       }
@@ -304,6 +312,7 @@ public struct ScanResponse: WireMessage {
         $0.value = $2.bytes($1.value)
       }
       $0.index = index.rawValue
+      $0.version = version ?? 0
       $0.kind = .init(kind)
       $0.root = $1.bytes(root?.bytes ?? [])
       $0.group_id = $1.bytes(history?.group.bytes ?? [])

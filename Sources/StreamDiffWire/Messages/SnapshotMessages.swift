@@ -150,6 +150,8 @@ package struct ProveResponse: WireMessage {
   package var index = LogIndex.zero
   package var root = KeyspacePosition.empty.root
   package var proof = MerkleProof(leaf: [], path: [])
+  /// The version that was read; `nil` if the keyspace is not versioned.
+  package var version: UInt64?
 
   package init() {}
 
@@ -173,6 +175,7 @@ package struct ProveResponse: WireMessage {
       if message.found != 0 { response.value = [UInt8](message.value) }
       response.index = LogIndex(message.index)
       response.root = root
+      response.version = message.version == 0 ? nil : message.version
       response.proof = MerkleProof(leaf: leaf, path: path)
       return response
     }
@@ -184,6 +187,7 @@ package struct ProveResponse: WireMessage {
       $0.value = $1.bytes(value ?? [])
       $0.index = index.rawValue
       $0.root = $1.bytes(root.bytes)
+      $0.version = version ?? 0
       $0.leaf = $1.bytes(proof.leaf.flatMap(\.bytes))
       $0.n_path = proof.path.count
       $0.path = $1.messages(proof.path, streamdiff__v1__proof_step__init) {

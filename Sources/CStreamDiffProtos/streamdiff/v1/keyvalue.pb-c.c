@@ -611,7 +611,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__get_request__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__get_request__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__get_response__field_descriptors[4] =
+static const ProtobufCFieldDescriptor streamdiff__v1__get_response__field_descriptors[5] =
 {
   {
     "found",
@@ -661,17 +661,30 @@ static const ProtobufCFieldDescriptor streamdiff__v1__get_response__field_descri
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "version",
+    5,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__GetResponse, version),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__get_response__field_indices_by_name[] = {
   0,   /* field[0] = found */
   2,   /* field[2] = index */
   3,   /* field[3] = kind */
   1,   /* field[1] = value */
+  4,   /* field[4] = version */
 };
 static const ProtobufCIntRange streamdiff__v1__get_response__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 4 }
+  { 0, 5 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__get_response__descriptor =
 {
@@ -681,7 +694,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__get_response__descriptor =
   "Streamdiff__V1__GetResponse",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__GetResponse),
-  4,
+  5,
   streamdiff__v1__get_response__field_descriptors,
   streamdiff__v1__get_response__field_indices_by_name,
   1,  streamdiff__v1__get_response__number_ranges,
@@ -1075,7 +1088,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__scan_request__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__scan_request__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__scan_response__field_descriptors[6] =
+static const ProtobufCFieldDescriptor streamdiff__v1__scan_response__field_descriptors[7] =
 {
   {
     "entries",
@@ -1149,6 +1162,18 @@ static const ProtobufCFieldDescriptor streamdiff__v1__scan_response__field_descr
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "version",
+    7,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__ScanResponse, version),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__scan_response__field_indices_by_name[] = {
   0,   /* field[0] = entries */
@@ -1157,11 +1182,12 @@ static const unsigned streamdiff__v1__scan_response__field_indices_by_name[] = {
   1,   /* field[1] = index */
   2,   /* field[2] = kind */
   3,   /* field[3] = root */
+  6,   /* field[6] = version */
 };
 static const ProtobufCIntRange streamdiff__v1__scan_response__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 6 }
+  { 0, 7 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__scan_response__descriptor =
 {
@@ -1171,7 +1197,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__scan_response__descriptor =
   "Streamdiff__V1__ScanResponse",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__ScanResponse),
-  6,
+  7,
   streamdiff__v1__scan_response__field_descriptors,
   streamdiff__v1__scan_response__field_indices_by_name,
   1,  streamdiff__v1__scan_response__number_ranges,

@@ -797,7 +797,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__lease__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__lease__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__prove_response__field_descriptors[6] =
+static const ProtobufCFieldDescriptor streamdiff__v1__prove_response__field_descriptors[7] =
 {
   {
     "found",
@@ -871,6 +871,18 @@ static const ProtobufCFieldDescriptor streamdiff__v1__prove_response__field_desc
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "version",
+    7,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__ProveResponse, version),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__prove_response__field_indices_by_name[] = {
   0,   /* field[0] = found */
@@ -879,11 +891,12 @@ static const unsigned streamdiff__v1__prove_response__field_indices_by_name[] = 
   5,   /* field[5] = path */
   3,   /* field[3] = root */
   1,   /* field[1] = value */
+  6,   /* field[6] = version */
 };
 static const ProtobufCIntRange streamdiff__v1__prove_response__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 6 }
+  { 0, 7 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__prove_response__descriptor =
 {
@@ -893,7 +906,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__prove_response__descriptor =
   "Streamdiff__V1__ProveResponse",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__ProveResponse),
-  6,
+  7,
   streamdiff__v1__prove_response__field_descriptors,
   streamdiff__v1__prove_response__field_indices_by_name,
   1,  streamdiff__v1__prove_response__number_ranges,

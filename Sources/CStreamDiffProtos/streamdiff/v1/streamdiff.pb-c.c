@@ -1122,7 +1122,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__chunk_header__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__chunk_header__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__hello__field_descriptors[24] =
+static const ProtobufCFieldDescriptor streamdiff__v1__hello__field_descriptors[25] =
 {
   {
     "role",
@@ -1412,6 +1412,18 @@ static const ProtobufCFieldDescriptor streamdiff__v1__hello__field_descriptors[2
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "served_version",
+    40,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__Hello, served_version),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__hello__field_indices_by_name[] = {
   16,   /* field[16] = awaits_turn */
@@ -1433,16 +1445,18 @@ static const unsigned streamdiff__v1__hello__field_indices_by_name[] = {
   0,   /* field[0] = role */
   5,   /* field[5] = root */
   9,   /* field[9] = salt */
+  24,   /* field[24] = served_version */
   4,   /* field[4] = session */
   19,   /* field[19] = takes_deltas */
   20,   /* field[20] = takes_snappy */
   1,   /* field[1] = version */
   15,   /* field[15] = writer */
 };
-static const ProtobufCIntRange streamdiff__v1__hello__number_ranges[1 + 1] =
+static const ProtobufCIntRange streamdiff__v1__hello__number_ranges[2 + 1] =
 {
   { 1, 0 },
-  { 0, 24 }
+  { 40, 24 },
+  { 0, 25 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__hello__descriptor =
 {
@@ -1452,10 +1466,10 @@ const ProtobufCMessageDescriptor streamdiff__v1__hello__descriptor =
   "Streamdiff__V1__Hello",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__Hello),
-  24,
+  25,
   streamdiff__v1__hello__field_descriptors,
   streamdiff__v1__hello__field_indices_by_name,
-  1,  streamdiff__v1__hello__number_ranges,
+  2,  streamdiff__v1__hello__number_ranges,
   (ProtobufCMessageInit) streamdiff__v1__hello__init,
   NULL,NULL,NULL    /* reserved[123] */
 };

@@ -63,10 +63,14 @@ struct  Streamdiff__V1__GetResponse
    */
   uint64_t index;
   Streamdiff__V1__KeyspaceKind kind;
+  /*
+   * of a versioned keyspace: the version that was read; else 0. See versions.proto
+   */
+  uint64_t version;
 };
 #define STREAMDIFF__V1__GET_RESPONSE__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__get_response__descriptor) \
-    , 0, {0,NULL}, 0, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED }
+    , 0, {0,NULL}, 0, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED, 0 }
 
 
 typedef enum {
@@ -214,10 +218,14 @@ struct  Streamdiff__V1__ScanResponse
    */
   ProtobufCBinaryData group_id;
   ProtobufCBinaryData epoch;
+  /*
+   * as in GetResponse
+   */
+  uint64_t version;
 };
 #define STREAMDIFF__V1__SCAN_RESPONSE__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__scan_response__descriptor) \
-    , 0,NULL, 0, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED, {0,NULL}, {0,NULL}, {0,NULL} }
+    , 0,NULL, 0, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED, {0,NULL}, {0,NULL}, {0,NULL}, 0 }
 
 
 struct  Streamdiff__V1__ScanEntry

@@ -130,10 +130,14 @@ struct  Streamdiff__V1__ProveResponse
    */
   size_t n_path;
   Streamdiff__V1__ProofStep **path;
+  /*
+   * as in GetResponse
+   */
+  uint64_t version;
 };
 #define STREAMDIFF__V1__PROVE_RESPONSE__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__prove_response__descriptor) \
-    , 0, {0,NULL}, 0, {0,NULL}, {0,NULL}, 0,NULL }
+    , 0, {0,NULL}, 0, {0,NULL}, {0,NULL}, 0,NULL, 0 }
 
 
 struct  Streamdiff__V1__ProofStep
