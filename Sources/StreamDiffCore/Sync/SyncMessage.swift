@@ -14,6 +14,10 @@ public enum SyncMessage: Hashable, Sendable {
   case signatureRequest([UInt8])
   /// Receiver to sender: the response to the oldest open request.
   case signatures([UInt8])
+  /// Sender to receiver: a part of the list of changes that precedes the first chunk. Only on request.
+  case outline([UInt8])
+  /// Sender to receiver: a checksum, and the next bytes of the patches that the sender's hello has announced.
+  case rootPatch([UInt8])
 
   var isHello: Bool { if case .hello = self { true } else { false } }
 
@@ -30,6 +34,8 @@ public enum SyncMessage: Hashable, Sendable {
     case .chunk: "a chunk"
     case .signatureRequest: "a signature request"
     case .signatures: "signatures"
+    case .outline: "an outline"
+    case .rootPatch: "a patch"
     }
   }
 }
@@ -94,6 +100,10 @@ public struct Hello: Hashable, Sendable {
   package var draft: DraftStart?
   /// Receiver: the push is complete, and `root` is this version's.
   package var published: PublishedVersion?
+  /// Receiver: it takes an outline or patches.
+  package var pullRequest: PullRequest?
+  /// Sender: it follows the receiver's `pullRequest`.
+  package var pullResponse: PullResponse?
 
   public init(role: SyncRole, keyspace: KeyspaceName) {
     self.role = role

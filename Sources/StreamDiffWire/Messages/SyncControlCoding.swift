@@ -36,6 +36,16 @@ extension Hello {
     if let request = message.publish?.pointee { publish = try PublishRequest(request) }
     draft = UInt8(exactly: message.draft.rawValue).flatMap(DraftStart.init)
     published = PublishedVersion(message.published)
+    if let request = message.pull_request?.pointee {
+      pullRequest = PullRequest(
+        wantsOutline: request.wants_outline != 0, takesPatches: request.takes_patches != 0,
+        isSingleRound: request.single_round != 0)
+    }
+    if let response = message.pull_response?.pointee {
+      pullResponse = PullResponse(
+        isArchive: response.archive != 0,
+        patchSizes: Array(response.patch_sizes, count: response.n_patch_sizes))
+    }
     exclude.reserveCapacity(message.n_exclude)
     for index in 0..<message.n_exclude {
       guard let pattern = String(validating: [UInt8](message.exclude[index]), as: UTF8.self) else {
@@ -72,6 +82,20 @@ extension Hello {
     }
     message.draft = .init(rawValue: UInt32(draft?.rawValue ?? 0))
     message.published = published?.encoded(in: &arena)
+    if let pullRequest {
+      message.pull_request = arena.message(streamdiff__v1__pull_request__init) { request, _ in
+        request.wants_outline = pullRequest.wantsOutline ? 1 : 0
+        request.takes_patches = pullRequest.takesPatches ? 1 : 0
+        request.single_round = pullRequest.isSingleRound ? 1 : 0
+      }
+    }
+    if let pullResponse {
+      message.pull_response = arena.message(streamdiff__v1__pull_response__init) { response, arena in
+        response.archive = pullResponse.isArchive ? 1 : 0
+        response.n_patch_sizes = pullResponse.patchSizes.count
+        response.patch_sizes = arena.array(copying: pullResponse.patchSizes)
+      }
+    }
     message.n_exclude = exclude.count
     message.exclude = arena.array(copying: exclude.map { arena.bytes(Array($0.utf8)) })
   }

@@ -38,6 +38,9 @@ extension SyncMessage: WireMessage {
         return .signatureRequest([UInt8](message.signature_request))
       case STREAMDIFF__V1__STREAM_DIFF_REQUEST__CONTROL_SIGNATURES:
         return .signatures([UInt8](message.signatures))
+      case STREAMDIFF__V1__STREAM_DIFF_REQUEST__CONTROL_OUTLINE: return .outline([UInt8](message.outline))
+      case STREAMDIFF__V1__STREAM_DIFF_REQUEST__CONTROL_ROOT_PATCH:
+        return .rootPatch([UInt8](message.root_patch))
       default: return .hint(try AdaptationHint(message.hint.pointee))
       }
     }
@@ -97,6 +100,12 @@ extension SyncMessage: WireMessage {
     case .signatures(let signatures):
       message.control_case = STREAMDIFF__V1__STREAM_DIFF_REQUEST__CONTROL_SIGNATURES
       message.signatures = arena.bytes(signatures)
+    case .outline(let outline):
+      message.control_case = STREAMDIFF__V1__STREAM_DIFF_REQUEST__CONTROL_OUTLINE
+      message.outline = arena.bytes(outline)
+    case .rootPatch(let part):
+      message.control_case = STREAMDIFF__V1__STREAM_DIFF_REQUEST__CONTROL_ROOT_PATCH
+      message.root_patch = arena.bytes(part)
     case .chunk: preconditionFailure("a chunk is not a control message")
     }
   }

@@ -108,6 +108,8 @@ private final class Said {
     case .report: return "report"
     case .signatureRequest: return "signature request"
     case .signatures: return "signatures"
+    case .outline: return "outline"
+    case .rootPatch: return "root patch"
     case .chunk(let chunk):
       return "chunk \(chunk.sequence): \(chunk.header.plainLength) bytes from operation "
         + "\(chunk.header.firstOrdinal.rawValue)\(chunk.isLast ? ", last" : "")"

@@ -172,6 +172,8 @@ extension SyncMessage {
     case .report: "report"
     case .signatureRequest: "signature request"
     case .signatures: "signatures"
+    case .outline: "outline"
+    case .rootPatch: "root patch"
     case .chunk: "chunk"
     }
   }

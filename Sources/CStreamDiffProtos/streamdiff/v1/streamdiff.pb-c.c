@@ -187,6 +187,96 @@ void   streamdiff__v1__hello__free_unpacked
   assert(message->base.descriptor == &streamdiff__v1__hello__descriptor);
   protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
 }
+void   streamdiff__v1__pull_request__init
+                     (Streamdiff__V1__PullRequest         *message)
+{
+  static const Streamdiff__V1__PullRequest init_value = STREAMDIFF__V1__PULL_REQUEST__INIT;
+  *message = init_value;
+}
+size_t streamdiff__v1__pull_request__get_packed_size
+                     (const Streamdiff__V1__PullRequest *message)
+{
+  assert(message->base.descriptor == &streamdiff__v1__pull_request__descriptor);
+  return protobuf_c_message_get_packed_size ((const ProtobufCMessage*)(message));
+}
+size_t streamdiff__v1__pull_request__pack
+                     (const Streamdiff__V1__PullRequest *message,
+                      uint8_t       *out)
+{
+  assert(message->base.descriptor == &streamdiff__v1__pull_request__descriptor);
+  return protobuf_c_message_pack ((const ProtobufCMessage*)message, out);
+}
+size_t streamdiff__v1__pull_request__pack_to_buffer
+                     (const Streamdiff__V1__PullRequest *message,
+                      ProtobufCBuffer *buffer)
+{
+  assert(message->base.descriptor == &streamdiff__v1__pull_request__descriptor);
+  return protobuf_c_message_pack_to_buffer ((const ProtobufCMessage*)message, buffer);
+}
+Streamdiff__V1__PullRequest *
+       streamdiff__v1__pull_request__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data)
+{
+  return (Streamdiff__V1__PullRequest *)
+     protobuf_c_message_unpack (&streamdiff__v1__pull_request__descriptor,
+                                allocator, len, data);
+}
+void   streamdiff__v1__pull_request__free_unpacked
+                     (Streamdiff__V1__PullRequest *message,
+                      ProtobufCAllocator *allocator)
+{
+  if(!message)
+    return;
+  assert(message->base.descriptor == &streamdiff__v1__pull_request__descriptor);
+  protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
+}
+void   streamdiff__v1__pull_response__init
+                     (Streamdiff__V1__PullResponse         *message)
+{
+  static const Streamdiff__V1__PullResponse init_value = STREAMDIFF__V1__PULL_RESPONSE__INIT;
+  *message = init_value;
+}
+size_t streamdiff__v1__pull_response__get_packed_size
+                     (const Streamdiff__V1__PullResponse *message)
+{
+  assert(message->base.descriptor == &streamdiff__v1__pull_response__descriptor);
+  return protobuf_c_message_get_packed_size ((const ProtobufCMessage*)(message));
+}
+size_t streamdiff__v1__pull_response__pack
+                     (const Streamdiff__V1__PullResponse *message,
+                      uint8_t       *out)
+{
+  assert(message->base.descriptor == &streamdiff__v1__pull_response__descriptor);
+  return protobuf_c_message_pack ((const ProtobufCMessage*)message, out);
+}
+size_t streamdiff__v1__pull_response__pack_to_buffer
+                     (const Streamdiff__V1__PullResponse *message,
+                      ProtobufCBuffer *buffer)
+{
+  assert(message->base.descriptor == &streamdiff__v1__pull_response__descriptor);
+  return protobuf_c_message_pack_to_buffer ((const ProtobufCMessage*)message, buffer);
+}
+Streamdiff__V1__PullResponse *
+       streamdiff__v1__pull_response__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data)
+{
+  return (Streamdiff__V1__PullResponse *)
+     protobuf_c_message_unpack (&streamdiff__v1__pull_response__descriptor,
+                                allocator, len, data);
+}
+void   streamdiff__v1__pull_response__free_unpacked
+                     (Streamdiff__V1__PullResponse *message,
+                      ProtobufCAllocator *allocator)
+{
+  if(!message)
+    return;
+  assert(message->base.descriptor == &streamdiff__v1__pull_response__descriptor);
+  protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
+}
 void   streamdiff__v1__publish_request__init
                      (Streamdiff__V1__PublishRequest         *message)
 {
@@ -592,7 +682,7 @@ void   streamdiff__v1__adaptation_report__free_unpacked
   assert(message->base.descriptor == &streamdiff__v1__adaptation_report__descriptor);
   protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
 }
-static const ProtobufCFieldDescriptor streamdiff__v1__stream_diff_request__field_descriptors[14] =
+static const ProtobufCFieldDescriptor streamdiff__v1__stream_diff_request__field_descriptors[16] =
 {
   {
     "diff_patch",
@@ -762,6 +852,30 @@ static const ProtobufCFieldDescriptor streamdiff__v1__stream_diff_request__field
     0 | PROTOBUF_C_FIELD_FLAG_ONEOF,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "outline",
+    15,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BYTES,
+    offsetof(Streamdiff__V1__StreamDiffRequest, control_case),
+    offsetof(Streamdiff__V1__StreamDiffRequest, outline),
+    NULL,
+    NULL,
+    0 | PROTOBUF_C_FIELD_FLAG_ONEOF,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "root_patch",
+    16,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BYTES,
+    offsetof(Streamdiff__V1__StreamDiffRequest, control_case),
+    offsetof(Streamdiff__V1__StreamDiffRequest, root_patch),
+    NULL,
+    NULL,
+    0 | PROTOBUF_C_FIELD_FLAG_ONEOF,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__stream_diff_request__field_indices_by_name[] = {
   8,   /* field[8] = ack */
@@ -773,7 +887,9 @@ static const unsigned streamdiff__v1__stream_diff_request__field_indices_by_name
   5,   /* field[5] = hello */
   10,   /* field[10] = hint */
   3,   /* field[3] = is_last_chunk */
+  14,   /* field[14] = outline */
   11,   /* field[11] = report */
+  15,   /* field[15] = root_patch */
   9,   /* field[9] = seal_result */
   1,   /* field[1] = sequence_id */
   12,   /* field[12] = signature_request */
@@ -782,7 +898,7 @@ static const unsigned streamdiff__v1__stream_diff_request__field_indices_by_name
 static const ProtobufCIntRange streamdiff__v1__stream_diff_request__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 14 }
+  { 0, 16 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__stream_diff_request__descriptor =
 {
@@ -792,14 +908,14 @@ const ProtobufCMessageDescriptor streamdiff__v1__stream_diff_request__descriptor
   "Streamdiff__V1__StreamDiffRequest",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__StreamDiffRequest),
-  14,
+  16,
   streamdiff__v1__stream_diff_request__field_descriptors,
   streamdiff__v1__stream_diff_request__field_indices_by_name,
   1,  streamdiff__v1__stream_diff_request__number_ranges,
   (ProtobufCMessageInit) streamdiff__v1__stream_diff_request__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__stream_diff_response__field_descriptors[14] =
+static const ProtobufCFieldDescriptor streamdiff__v1__stream_diff_response__field_descriptors[16] =
 {
   {
     "diff_patch",
@@ -969,6 +1085,30 @@ static const ProtobufCFieldDescriptor streamdiff__v1__stream_diff_response__fiel
     0 | PROTOBUF_C_FIELD_FLAG_ONEOF,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "outline",
+    15,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BYTES,
+    offsetof(Streamdiff__V1__StreamDiffResponse, control_case),
+    offsetof(Streamdiff__V1__StreamDiffResponse, outline),
+    NULL,
+    NULL,
+    0 | PROTOBUF_C_FIELD_FLAG_ONEOF,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "root_patch",
+    16,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BYTES,
+    offsetof(Streamdiff__V1__StreamDiffResponse, control_case),
+    offsetof(Streamdiff__V1__StreamDiffResponse, root_patch),
+    NULL,
+    NULL,
+    0 | PROTOBUF_C_FIELD_FLAG_ONEOF,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__stream_diff_response__field_indices_by_name[] = {
   8,   /* field[8] = ack */
@@ -980,7 +1120,9 @@ static const unsigned streamdiff__v1__stream_diff_response__field_indices_by_nam
   5,   /* field[5] = hello */
   10,   /* field[10] = hint */
   3,   /* field[3] = is_last_chunk */
+  14,   /* field[14] = outline */
   11,   /* field[11] = report */
+  15,   /* field[15] = root_patch */
   9,   /* field[9] = seal_result */
   1,   /* field[1] = sequence_id */
   12,   /* field[12] = signature_request */
@@ -989,7 +1131,7 @@ static const unsigned streamdiff__v1__stream_diff_response__field_indices_by_nam
 static const ProtobufCIntRange streamdiff__v1__stream_diff_response__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 14 }
+  { 0, 16 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__stream_diff_response__descriptor =
 {
@@ -999,7 +1141,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__stream_diff_response__descripto
   "Streamdiff__V1__StreamDiffResponse",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__StreamDiffResponse),
-  14,
+  16,
   streamdiff__v1__stream_diff_response__field_descriptors,
   streamdiff__v1__stream_diff_response__field_indices_by_name,
   1,  streamdiff__v1__stream_diff_response__number_ranges,
@@ -1122,7 +1264,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__chunk_header__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__chunk_header__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__hello__field_descriptors[25] =
+static const ProtobufCFieldDescriptor streamdiff__v1__hello__field_descriptors[27] =
 {
   {
     "role",
@@ -1413,6 +1555,30 @@ static const ProtobufCFieldDescriptor streamdiff__v1__hello__field_descriptors[2
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
   {
+    "pull_request",
+    30,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_MESSAGE,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__Hello, pull_request),
+    &streamdiff__v1__pull_request__descriptor,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "pull_response",
+    31,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_MESSAGE,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__Hello, pull_response),
+    &streamdiff__v1__pull_response__descriptor,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
     "served_version",
     40,
     PROTOBUF_C_LABEL_NONE,
@@ -1441,22 +1607,25 @@ static const unsigned streamdiff__v1__hello__field_indices_by_name[] = {
   18,   /* field[18] = open_requests */
   21,   /* field[21] = publish */
   23,   /* field[23] = published */
+  24,   /* field[24] = pull_request */
+  25,   /* field[25] = pull_response */
   13,   /* field[13] = resumes */
   0,   /* field[0] = role */
   5,   /* field[5] = root */
   9,   /* field[9] = salt */
-  24,   /* field[24] = served_version */
+  26,   /* field[26] = served_version */
   4,   /* field[4] = session */
   19,   /* field[19] = takes_deltas */
   20,   /* field[20] = takes_snappy */
   1,   /* field[1] = version */
   15,   /* field[15] = writer */
 };
-static const ProtobufCIntRange streamdiff__v1__hello__number_ranges[2 + 1] =
+static const ProtobufCIntRange streamdiff__v1__hello__number_ranges[3 + 1] =
 {
   { 1, 0 },
-  { 40, 24 },
-  { 0, 25 }
+  { 30, 24 },
+  { 40, 26 },
+  { 0, 27 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__hello__descriptor =
 {
@@ -1466,11 +1635,126 @@ const ProtobufCMessageDescriptor streamdiff__v1__hello__descriptor =
   "Streamdiff__V1__Hello",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__Hello),
-  25,
+  27,
   streamdiff__v1__hello__field_descriptors,
   streamdiff__v1__hello__field_indices_by_name,
-  2,  streamdiff__v1__hello__number_ranges,
+  3,  streamdiff__v1__hello__number_ranges,
   (ProtobufCMessageInit) streamdiff__v1__hello__init,
+  NULL,NULL,NULL    /* reserved[123] */
+};
+static const ProtobufCFieldDescriptor streamdiff__v1__pull_request__field_descriptors[3] =
+{
+  {
+    "wants_outline",
+    1,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PullRequest, wants_outline),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "takes_patches",
+    2,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PullRequest, takes_patches),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "single_round",
+    3,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PullRequest, single_round),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+};
+static const unsigned streamdiff__v1__pull_request__field_indices_by_name[] = {
+  2,   /* field[2] = single_round */
+  1,   /* field[1] = takes_patches */
+  0,   /* field[0] = wants_outline */
+};
+static const ProtobufCIntRange streamdiff__v1__pull_request__number_ranges[1 + 1] =
+{
+  { 1, 0 },
+  { 0, 3 }
+};
+const ProtobufCMessageDescriptor streamdiff__v1__pull_request__descriptor =
+{
+  PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.PullRequest",
+  "PullRequest",
+  "Streamdiff__V1__PullRequest",
+  "streamdiff.v1",
+  sizeof(Streamdiff__V1__PullRequest),
+  3,
+  streamdiff__v1__pull_request__field_descriptors,
+  streamdiff__v1__pull_request__field_indices_by_name,
+  1,  streamdiff__v1__pull_request__number_ranges,
+  (ProtobufCMessageInit) streamdiff__v1__pull_request__init,
+  NULL,NULL,NULL    /* reserved[123] */
+};
+static const ProtobufCFieldDescriptor streamdiff__v1__pull_response__field_descriptors[2] =
+{
+  {
+    "archive",
+    1,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PullResponse, archive),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "patch_sizes",
+    2,
+    PROTOBUF_C_LABEL_REPEATED,
+    PROTOBUF_C_TYPE_UINT64,
+    offsetof(Streamdiff__V1__PullResponse, n_patch_sizes),
+    offsetof(Streamdiff__V1__PullResponse, patch_sizes),
+    NULL,
+    NULL,
+    0 | PROTOBUF_C_FIELD_FLAG_PACKED,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+};
+static const unsigned streamdiff__v1__pull_response__field_indices_by_name[] = {
+  0,   /* field[0] = archive */
+  1,   /* field[1] = patch_sizes */
+};
+static const ProtobufCIntRange streamdiff__v1__pull_response__number_ranges[1 + 1] =
+{
+  { 1, 0 },
+  { 0, 2 }
+};
+const ProtobufCMessageDescriptor streamdiff__v1__pull_response__descriptor =
+{
+  PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.PullResponse",
+  "PullResponse",
+  "Streamdiff__V1__PullResponse",
+  "streamdiff.v1",
+  sizeof(Streamdiff__V1__PullResponse),
+  2,
+  streamdiff__v1__pull_response__field_descriptors,
+  streamdiff__v1__pull_response__field_indices_by_name,
+  1,  streamdiff__v1__pull_response__number_ranges,
+  (ProtobufCMessageInit) streamdiff__v1__pull_response__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
 static const ProtobufCFieldDescriptor streamdiff__v1__publish_request__field_descriptors[6] =

@@ -20,6 +20,8 @@ typedef struct Streamdiff__V1__StreamDiffRequest Streamdiff__V1__StreamDiffReque
 typedef struct Streamdiff__V1__StreamDiffResponse Streamdiff__V1__StreamDiffResponse;
 typedef struct Streamdiff__V1__ChunkHeader Streamdiff__V1__ChunkHeader;
 typedef struct Streamdiff__V1__Hello Streamdiff__V1__Hello;
+typedef struct Streamdiff__V1__PullRequest Streamdiff__V1__PullRequest;
+typedef struct Streamdiff__V1__PullResponse Streamdiff__V1__PullResponse;
 typedef struct Streamdiff__V1__PublishRequest Streamdiff__V1__PublishRequest;
 typedef struct Streamdiff__V1__PublishedVersion Streamdiff__V1__PublishedVersion;
 typedef struct Streamdiff__V1__Expand Streamdiff__V1__Expand;
@@ -119,7 +121,9 @@ typedef enum {
   STREAMDIFF__V1__STREAM_DIFF_REQUEST__CONTROL_HINT = 11,
   STREAMDIFF__V1__STREAM_DIFF_REQUEST__CONTROL_REPORT = 12,
   STREAMDIFF__V1__STREAM_DIFF_REQUEST__CONTROL_SIGNATURE_REQUEST = 13,
-  STREAMDIFF__V1__STREAM_DIFF_REQUEST__CONTROL_SIGNATURES = 14
+  STREAMDIFF__V1__STREAM_DIFF_REQUEST__CONTROL_SIGNATURES = 14,
+  STREAMDIFF__V1__STREAM_DIFF_REQUEST__CONTROL_OUTLINE = 15,
+  STREAMDIFF__V1__STREAM_DIFF_REQUEST__CONTROL_ROOT_PATCH = 16
     PROTOBUF_C__FORCE_ENUM_TO_BE_INT_SIZE(STREAMDIFF__V1__STREAM_DIFF_REQUEST__CONTROL__CASE)
 } Streamdiff__V1__StreamDiffRequest__ControlCase;
 
@@ -164,6 +168,14 @@ struct  Streamdiff__V1__StreamDiffRequest
      */
     ProtobufCBinaryData signature_request;
     ProtobufCBinaryData signatures;
+    /*
+     * see PullRequest
+     */
+    ProtobufCBinaryData outline;
+    /*
+     * see PullResponse
+     */
+    ProtobufCBinaryData root_patch;
   };
 };
 #define STREAMDIFF__V1__STREAM_DIFF_REQUEST__INIT \
@@ -181,7 +193,9 @@ typedef enum {
   STREAMDIFF__V1__STREAM_DIFF_RESPONSE__CONTROL_HINT = 11,
   STREAMDIFF__V1__STREAM_DIFF_RESPONSE__CONTROL_REPORT = 12,
   STREAMDIFF__V1__STREAM_DIFF_RESPONSE__CONTROL_SIGNATURE_REQUEST = 13,
-  STREAMDIFF__V1__STREAM_DIFF_RESPONSE__CONTROL_SIGNATURES = 14
+  STREAMDIFF__V1__STREAM_DIFF_RESPONSE__CONTROL_SIGNATURES = 14,
+  STREAMDIFF__V1__STREAM_DIFF_RESPONSE__CONTROL_OUTLINE = 15,
+  STREAMDIFF__V1__STREAM_DIFF_RESPONSE__CONTROL_ROOT_PATCH = 16
     PROTOBUF_C__FORCE_ENUM_TO_BE_INT_SIZE(STREAMDIFF__V1__STREAM_DIFF_RESPONSE__CONTROL__CASE)
 } Streamdiff__V1__StreamDiffResponse__ControlCase;
 
@@ -210,6 +224,14 @@ struct  Streamdiff__V1__StreamDiffResponse
      */
     ProtobufCBinaryData signature_request;
     ProtobufCBinaryData signatures;
+    /*
+     * see PullRequest
+     */
+    ProtobufCBinaryData outline;
+    /*
+     * see PullResponse
+     */
+    ProtobufCBinaryData root_patch;
   };
 };
 #define STREAMDIFF__V1__STREAM_DIFF_RESPONSE__INIT \
@@ -369,13 +391,67 @@ struct  Streamdiff__V1__Hello
    */
   Streamdiff__V1__PublishedVersion *published;
   /*
+   * receiver
+   */
+  Streamdiff__V1__PullRequest *pull_request;
+  /*
+   * sender: it follows `pull_request`
+   */
+  Streamdiff__V1__PullResponse *pull_response;
+  /*
    * server, in a pull or a comparison: the version that `root` belongs to; 0 if the keyspace
    */
   uint64_t served_version;
 };
 #define STREAMDIFF__V1__HELLO__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__hello__descriptor) \
-    , STREAMDIFF__V1__ROLE__ROLE_UNSPECIFIED, 0, (char *)protobuf_c_empty_string, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED, {0,NULL}, {0,NULL}, 0, 0, 0, 0, 0, 0, 0, 0, 0,NULL, (char *)protobuf_c_empty_string, 0, 0, 0, 0, 0, NULL, STREAMDIFF__V1__DRAFT_START__DRAFT_START_UNSPECIFIED, NULL, 0 }
+    , STREAMDIFF__V1__ROLE__ROLE_UNSPECIFIED, 0, (char *)protobuf_c_empty_string, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED, {0,NULL}, {0,NULL}, 0, 0, 0, 0, 0, 0, 0, 0, 0,NULL, (char *)protobuf_c_empty_string, 0, 0, 0, 0, 0, NULL, STREAMDIFF__V1__DRAFT_START__DRAFT_START_UNSPECIFIED, NULL, NULL, NULL, 0 }
+
+
+/*
+ * With `wants_outline`, the sender finishes the first comparison before it sends a chunk, and lists its changes in `outline`
+ * messages. A sender that has no space to hold the operations sends chunks before the outline's last message.
+ * outline, packed: 1 if it is the last message, else 0 | for each change in key order: action | key
+ *   action  0 add, 1 replace, 2 delete
+ * It lists the deleted keys of a plain keyspace. For a directory it lists all changed records, and the short keys of the
+ * added pieces and pages.
+ */
+struct  Streamdiff__V1__PullRequest
+{
+  ProtobufCMessage base;
+  protobuf_c_boolean wants_outline;
+  /*
+   * the sender may send patches that start at Hello.root, instead of comparing
+   */
+  protobuf_c_boolean takes_patches;
+  /*
+   * the sender ends the call behind is_last_chunk, without waiting for the SealResult. A
+   */
+  protobuf_c_boolean single_round;
+};
+#define STREAMDIFF__V1__PULL_REQUEST__INIT \
+ { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__pull_request__descriptor) \
+    , 0, 0, 0 }
+
+
+/*
+ * If `patch_sizes` is not empty, the patches follow in `root_patch` messages, and the call ends behind them. Each message
+ * is: CRC-32C of the rest u32 LE | the next bytes of one patch. A receiver that cannot use them calls again without
+ * `takes_patches`.
+ */
+struct  Streamdiff__V1__PullResponse
+{
+  ProtobufCMessage base;
+  /*
+   * the keyspace was created by `push --archive`
+   */
+  protobuf_c_boolean archive;
+  size_t n_patch_sizes;
+  uint64_t *patch_sizes;
+};
+#define STREAMDIFF__V1__PULL_RESPONSE__INIT \
+ { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__pull_response__descriptor) \
+    , 0, 0,NULL }
 
 
 typedef enum {
@@ -748,6 +824,44 @@ Streamdiff__V1__Hello *
 void   streamdiff__v1__hello__free_unpacked
                      (Streamdiff__V1__Hello *message,
                       ProtobufCAllocator *allocator);
+/* Streamdiff__V1__PullRequest methods */
+void   streamdiff__v1__pull_request__init
+                     (Streamdiff__V1__PullRequest         *message);
+size_t streamdiff__v1__pull_request__get_packed_size
+                     (const Streamdiff__V1__PullRequest   *message);
+size_t streamdiff__v1__pull_request__pack
+                     (const Streamdiff__V1__PullRequest   *message,
+                      uint8_t             *out);
+size_t streamdiff__v1__pull_request__pack_to_buffer
+                     (const Streamdiff__V1__PullRequest   *message,
+                      ProtobufCBuffer     *buffer);
+Streamdiff__V1__PullRequest *
+       streamdiff__v1__pull_request__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data);
+void   streamdiff__v1__pull_request__free_unpacked
+                     (Streamdiff__V1__PullRequest *message,
+                      ProtobufCAllocator *allocator);
+/* Streamdiff__V1__PullResponse methods */
+void   streamdiff__v1__pull_response__init
+                     (Streamdiff__V1__PullResponse         *message);
+size_t streamdiff__v1__pull_response__get_packed_size
+                     (const Streamdiff__V1__PullResponse   *message);
+size_t streamdiff__v1__pull_response__pack
+                     (const Streamdiff__V1__PullResponse   *message,
+                      uint8_t             *out);
+size_t streamdiff__v1__pull_response__pack_to_buffer
+                     (const Streamdiff__V1__PullResponse   *message,
+                      ProtobufCBuffer     *buffer);
+Streamdiff__V1__PullResponse *
+       streamdiff__v1__pull_response__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data);
+void   streamdiff__v1__pull_response__free_unpacked
+                     (Streamdiff__V1__PullResponse *message,
+                      ProtobufCAllocator *allocator);
 /* Streamdiff__V1__PublishRequest methods */
 void   streamdiff__v1__publish_request__init
                      (Streamdiff__V1__PublishRequest         *message);
@@ -933,6 +1047,12 @@ typedef void (*Streamdiff__V1__ChunkHeader_Closure)
 typedef void (*Streamdiff__V1__Hello_Closure)
                  (const Streamdiff__V1__Hello *message,
                   void *closure_data);
+typedef void (*Streamdiff__V1__PullRequest_Closure)
+                 (const Streamdiff__V1__PullRequest *message,
+                  void *closure_data);
+typedef void (*Streamdiff__V1__PullResponse_Closure)
+                 (const Streamdiff__V1__PullResponse *message,
+                  void *closure_data);
 typedef void (*Streamdiff__V1__PublishRequest_Closure)
                  (const Streamdiff__V1__PublishRequest *message,
                   void *closure_data);
@@ -994,6 +1114,8 @@ extern const ProtobufCMessageDescriptor streamdiff__v1__stream_diff_request__des
 extern const ProtobufCMessageDescriptor streamdiff__v1__stream_diff_response__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__chunk_header__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__hello__descriptor;
+extern const ProtobufCMessageDescriptor streamdiff__v1__pull_request__descriptor;
+extern const ProtobufCMessageDescriptor streamdiff__v1__pull_response__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__publish_request__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__published_version__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__expand__descriptor;
