@@ -17,6 +17,10 @@ struct Push: AsyncParsableCommand {
       changes nothing and exits with 5; renamed files do not count. Files of SOURCE that cannot be read, or that keep \
       changing, are listed, and all others are sent; then what SOURCE lacks is kept, and the exit code is 1.
 
+      --atomic makes the keyspace versioned, permanently: readers see the previous version until the push publishes \
+      the next one, later pushes are atomic too, and put and delete are refused. A push that fails, or cannot read a \
+      file, publishes nothing. See `streamdiff help version`.
+
       --exclude skips matching paths on both sides: they are not read, sent or deleted. A pattern without "/" \
       matches any name in a path, one with "/" the path relative to SOURCE; everything below a matching directory \
       is excluded too. "*" and "?" match characters except "/", "**" any characters, "**/" any number of \
@@ -25,6 +29,7 @@ struct Push: AsyncParsableCommand {
 
       Examples:
         streamdiff push ./site
+        streamdiff push ./site --atomic --tag release-42 --message 'New prices'
         streamdiff push users.ndjson --keyspace users
         streamdiff push orders.ndjson --key id --keyspace orders
         streamdiff push disk.img --file --keyspace disk
@@ -39,6 +44,7 @@ struct Push: AsyncParsableCommand {
       """)
 
   @OptionGroup(title: "Push") var flags: Flags
+  @OptionGroup(title: "Versions") var versions: PublishOptions
   @OptionGroup(title: "Connection") var server: ServerOptions
   @OptionGroup(title: "Adaptation") var tunables: TunableOptions
   @OptionGroup(title: "etcd, Redis and RocksDB") var store: StoreOptions
@@ -82,6 +88,9 @@ struct Push: AsyncParsableCommand {
     try store.validate(for: source, hasFormat: flags.input.format != .automatic)
     if flags.follow, flags.dryRun || source.rocksDBDirectory == nil {
       throw ValidationError("--follow needs the SOURCE rocksdb:DIR, and cannot be used with --dry-run")
+    }
+    if flags.follow, versions.ifRoot != nil || versions.tag != nil {
+      throw ValidationError("--follow publishes many versions: leave out --if-root and --tag")
     }
     try flags.massDeletion.validate(follows: flags.follow, deletesAnyway: flags.deleteAnyway)
     if let name = flags.fromKeyspace, KeyspaceName(name) == nil {
@@ -127,6 +136,7 @@ struct Push: AsyncParsableCommand {
     options.wait = flags.wait.duration
     options.settings = try tunables.settings()
     options.trace = trace
+    versions.apply(to: &options)
     if flags.follow { options.deletionTally = flags.massDeletion.makeTally() }
     let followed = try (flags.follow ? source.rocksDBDirectory : nil).map(store.rocksDB)
     let location =
@@ -145,6 +155,9 @@ struct Push: AsyncParsableCommand {
     let what = flags.dryRun ? "would push" : "pushed"
     Output.print(result.summary.text("\(what) \(PathText.display(source.text)) to \(flags.keyspace.name)"))
     if result.deleted > 0 { Output.print("\(flags.dryRun ? "would delete" : "deleted") \(result.deleted)") }
+    if let version = result.version {
+      Output.print(version.isNew ? "published v\(version.number)" : "unchanged since v\(version.number)")
+    }
     guard result.stillDiffers else { return }
     Output.complain("others keep changing the same entries; after three rounds these still differ:")
     for name in result.differing { Output.note("  \(printable(name))\n") }

@@ -19,6 +19,33 @@ package struct PublishRequest: Hashable, Sendable {
     enablesVersions || expectedRoot != .any || !tag.isEmpty || !message.isEmpty
   }
 
+  /// Why `expectedRoot` refuses the push; `nil` if it holds.
+  /// - Parameter root: `nil` if the keyspace has no version and no entries.
+  package func mismatch(in keyspace: KeyspaceName, root: Digest?) -> String? {
+    let expected: Digest?
+    switch expectedRoot {
+    case .any: return nil
+    case .absent: expected = nil
+    case .digest(let digest): expected = digest
+    }
+    guard root != expected else { return nil }
+    let found = root.map { "has the root \($0)" } ?? "has no version"
+    return "keyspace \(keyspace) \(found), and --if-root expects \(expected?.description ?? "none"): "
+      + "nothing was published; see `streamdiff version log`"
+  }
+
+  /// Checks the server's hello before the first operation is sent.
+  func check(_ server: Hello) throws(SyncProtocolError) {
+    if server.draft == nil, needsVersions {
+      throw SyncProtocolError(
+        .refused, "the server runs a release without atomic pushes: upgrade all members of its group")
+    }
+    if server.draft != nil, isIncomplete { throw Self.incompleteSource }
+  }
+
+  package static let incompleteSource = SyncProtocolError(
+    .refused, "a push that could not read all of its source publishes nothing")
+
   /// Identifies the draft of this push. A later push resumes a draft only if it computes the same digest.
   package func draftSource(root: Digest) -> Digest { SHA256.digest(root.bytes + (filters?.bytes ?? [])) }
 }

@@ -29,6 +29,7 @@ public struct SyncSender: Sendable {
     public var exclude: [String] = []
     /// Operations in key order that replace the first comparison. The seal still checks the roots.
     package var knownChanges: [PlannedOperation]?
+    package var publish: PublishRequest?
 
     public init(keyspace: KeyspaceName, kind: KeyspaceKind?, session: SessionID, tree: MerkleTree) {
       precondition(tree.isClean, "a tree with changes that are not in its root")
@@ -81,6 +82,7 @@ public struct SyncSender: Sendable {
     hello.resumes = configuration.resumes
     hello.writer = configuration.writer
     hello.exclude = configuration.exclude
+    hello.publish = configuration.publish
     return [.send(.hello(hello))]
   }
 
@@ -123,6 +125,12 @@ public struct SyncSender: Sendable {
   private mutating func greet(_ hello: Hello) throws(SyncProtocolError) -> [SyncAction] {
     try hello.check(is: .receiver, of: configuration.keyspace, kind: configuration.kind)
     guard let root = hello.root else { throw .violation("the receiver's hello has no root") }
+    guard hello.published == nil else {
+      peer = hello
+      phase = .finished
+      return [.finish(.equal(peerPosition))]
+    }
+    try configuration.publish?.check(hello)
     guard hello.lastOrdinal >= configuration.acknowledged || root == configuration.tree.root else {
       throw .violation(
         "the receiver has operation \(hello.lastOrdinal.rawValue) as its last of this session, "
@@ -198,7 +206,8 @@ public struct SyncSender: Sendable {
       throw .violation(
         "the seal result calls \(result.root) \(result.isEqual ? "equal to" : "other than") \(root)")
     }
-    guard result.isEqual || round == SyncLimits.rounds else {
+    let isSealed = result.isEqual || result.published != nil
+    guard isSealed || round == SyncLimits.rounds else {
       return startRound(peerEntries: result.entries, salt: result.salt)
     }
     phase = .finished
@@ -207,7 +216,7 @@ public struct SyncSender: Sendable {
     let position = SyncPosition(index: result.index, content: content)
     return [
       .finish(
-        result.isEqual
+        isSealed
           ? .sealed(position, rounds: round, conflicts: result.conflicts)
           : .differs(position, rounds: round, conflicts: result.conflicts))
     ]

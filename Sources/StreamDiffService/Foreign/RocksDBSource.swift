@@ -24,7 +24,7 @@ package final class RocksDBSource: ExternalSource {
   }
 
   package let name: String
-  private let prefix: [UInt8]
+  package let prefix: [UInt8]
   private let family: String?
   private let warn: @Sendable (String) -> Void
   private let state: Mutex<State>

@@ -26,7 +26,7 @@ public struct ClientFailure: Error, Hashable, Sendable, CustomStringConvertible 
     case busy
     /// A file of the source is no longer as it was scanned.
     case sourceChanged
-    /// A conditional put found another value than it expected, and changed nothing.
+    /// A conditional put or push found another value or root than it expected, and changed nothing.
     case conflict
     /// The servers cannot continue a watch from its index. Scan, then watch after the index of the scan.
     case historyLost
@@ -100,6 +100,8 @@ public struct ClientFailure: Error, Hashable, Sendable, CustomStringConvertible 
     case .unreachable, .lost: self.init(.unreachable, printable("\(error)".utf8), isTransient: true)
     case .status(let status, _) where error.sessionEnd == .busy:
       self.init(.failed, printable(status.message.utf8), reason: .busy)
+    case .status(let status, _) where error.isRootMismatch:
+      self.init(.refused, printable(status.message.utf8), reason: .conflict)
     case .status(let status, _) where error.leader != nil:
       self.init(.unreachable, printable(status.message.utf8), isTransient: true)
     case .refused(let status): self.init(.refused, printable(status.message.utf8))

@@ -18,6 +18,7 @@
 @_exported import struct StreamDiffCore.SnapshotManifest
 @_exported import struct StreamDiffCore.SnapshotStatus
 @_exported import struct StreamDiffCore.HistoryID
+@_exported import struct StreamDiffCore.PublishedVersion
 @_exported import struct StreamDiffCore.WatchEvent
 @_exported import struct StreamDiffCore.WatchUpdate
 @_exported import struct StreamDiffCore.ZoneName

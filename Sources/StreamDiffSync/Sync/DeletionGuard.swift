@@ -62,16 +62,24 @@ public final class DeletionGuard: Sendable {
 
   private let sent = Mutex(Sent())
   private let hasPassed = Mutex(false)
+  private let isWaived = Atomic(false)
   private let source: String
 
   /// - Parameter source: what the receiver becomes equal to, for messages.
   public init(source: String = "the source") { self.source = source }
 
+  /// Turns the guard off while the receiver resumes a draft. Its deletions have passed against the newest version, and
+  /// counting against the draft would give another result.
+  func setWaived(_ isWaived: Bool) { self.isWaived.store(isWaived, ordering: .relaxed) }
+
+  private var isActive: Bool { !isWaived.load(ordering: .relaxed) }
+
   /// Whether the push may change something: a round of it has passed, or there was nothing to delete when it began.
   ///
   /// - Parameter entries: how many the receiver holds.
   func allowsChanges(entries: Int) -> Bool {
-    hasPassed.withLock { hasPassed in
+    guard isActive else { return true }
+    return hasPassed.withLock { hasPassed in
       if entries == 0 { hasPassed = true }
       return hasPassed
     }
@@ -87,7 +95,9 @@ public final class DeletionGuard: Sendable {
   ///   - renamable: how many deletions may still turn out to be renames.
   /// - Throws: `.tooManyDeletions` where it plans far too many already.
   func check(_ round: Round, entries: Int, renamable: Int) throws(SyncLocalError) {
-    guard max(round.files.count, round.entries.count) > Self.earlyCheck + 2 * renamable else { return }
+    guard isActive, max(round.files.count, round.entries.count) > Self.earlyCheck + 2 * renamable else {
+      return
+    }
     try sent.withLock { sent throws(SyncLocalError) in
       if round.isDirectory {
         try Self.check(round.entries, after: sent.entries, there: entries, Round.entryNoun)
@@ -104,6 +114,7 @@ public final class DeletionGuard: Sendable {
   ///   - source: entries of the source, and how many files.
   /// - Throws: `.tooManyDeletions`.
   public func pass(_ round: Round, entries: Int, source: (entries: Int, files: Int)) throws(SyncLocalError) {
+    guard isActive else { return }
     try count(round, entries: entries, source: source)
     hasPassed.withLock { $0 = true }
   }

@@ -10,6 +10,8 @@ public final class ResumeState: Sendable {
     var acknowledged = Ordinal.zero
     var progress: UInt64 = 0
     var chunkSize = ChunkSizeBackoff()
+    var writesDraft = false
+    var published: PublishedVersion?
   }
 
   private let state: Mutex<State>
@@ -49,6 +51,24 @@ public final class ResumeState: Sendable {
       let (progress, chunkSize) = (state.progress, state.chunkSize)
       state = State(id: id)
       (state.progress, state.chunkSize) = (progress, chunkSize)
+    }
+  }
+
+  // MARK: Versions
+
+  /// Whether the receiver is a versioned keyspace.
+  var writesDraft: Bool { state.withLock { $0.writesDraft } }
+  var published: PublishedVersion? { state.withLock { $0.published } }
+
+  func noteVersion(in message: SyncMessage) {
+    switch message {
+    case .hello(let hello):
+      state.withLock { state in
+        state.writesDraft = hello.draft != nil
+        state.published = hello.published
+      }
+    case .sealResult(let result): state.withLock { $0.published = result.published }
+    default: break
     }
   }
 

@@ -56,6 +56,7 @@ final class SenderSession<Source: SyncSource, Transport: SyncTransport>: Sendabl
     configuration.acknowledged = options.resumeState.acknowledged
     configuration.writer = options.writer
     configuration.knownChanges = options.knownChanges
+    configuration.publish = options.isCompareOnly ? nil : options.publish
     adaptation = options.sharedAdaptation ?? SenderAdaptation(options)
     state = AsyncCondition(State(machine: SyncSender(configuration)))
     (control, controlInput) = AsyncStream.makeStream()
@@ -130,6 +131,8 @@ final class SenderSession<Source: SyncSource, Transport: SyncTransport>: Sendabl
   }
 
   private func receive(_ message: SyncMessage) throws {
+    options.resumeState.noteVersion(in: message)
+    if case .hello(let hello) = message { options.deletionGuard.setWaived(hello.draft == .resumed) }
     try step { state in
       if let outcome = Self.outcomeDespiteSkipped(message, state) { return [.finish(outcome)] }
       state.machine.keyFormat = keyFormat

@@ -1,5 +1,5 @@
 package import StreamDiffCore
-import StreamDiffTransport
+package import StreamDiffTransport
 package import StreamDiffWire
 
 /// Ends a session early for reasons of this side: its source, its sink, or the caller's limits.
@@ -50,4 +50,13 @@ package enum SessionEnd: String {
 extension RPCError {
   /// Why a session was aborted; `nil` for other errors.
   var sessionEnd: SessionEnd? { trailers[SessionEnd.name].flatMap { SessionEnd(rawValue: $0) } }
+
+  private static let rootMismatchField = HeaderField("streamdiff-publish", "root-mismatch")
+
+  /// Refuses a push whose `--if-root` does not hold.
+  package static func rootMismatch(_ reason: String) -> RPCError {
+    .status(GRPCStatus(.failedPrecondition, reason), trailers: Metadata(fields: [rootMismatchField]))
+  }
+
+  var isRootMismatch: Bool { trailers[Self.rootMismatchField.name] == Self.rootMismatchField.value }
 }

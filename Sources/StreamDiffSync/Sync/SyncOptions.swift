@@ -73,6 +73,8 @@ public struct SyncOptions: Sendable {
   public var trace: AdaptationTrace?
   /// Operations in key order that replace the first comparison.
   package var knownChanges: [PlannedOperation]?
+  /// What a push asks of a versioned keyspace. Without it, such a keyspace refuses the session.
+  package var publish: PublishRequest?
   /// A controller that outlives the session (`SessionSeries`).
   var sharedAdaptation: SenderAdaptation?
 

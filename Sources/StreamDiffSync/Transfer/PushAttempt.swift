@@ -13,8 +13,8 @@ struct PushAttempt {
     var refusal: ClientFailure?
     var outcome: SyncOutcome
     var conflicts = 0
+    let options = session(log, meter)
     do {
-      let options = session(log, meter)
       let scanned = local
       let report: SyncReport
       (report, local) = try await observer.show(
@@ -24,6 +24,12 @@ struct PushAttempt {
     } catch let failure as ClientFailure where isDryRun && failure.reason == .tooManyDeletions {
       refusal = failure
       outcome = try await compare(log, client).outcome
+    }
+    if isDryRun {
+      let content = outcome.position.content
+      refusal = options.publish?.refusal(ofDryRunAgainst: content, in: options.keyspace) ?? refusal
+    } else if options.resumeState.writesDraft, options.resumeState.published == nil {
+      throw ClientFailure(.verification, "the draft still differs from SOURCE, so nothing was published")
     }
     var differing: [[UInt8]] = []
     var stillDiffers = false
@@ -40,7 +46,8 @@ struct PushAttempt {
       root: outcome.position.content.root)
     return PushResult(
       summary: summary, deleted: log.deleted, comparedAt: log.comparedAt, index: outcome.position.index,
-      differing: differing, stillDiffers: stillDiffers, unread: local.unread, refusal: refusal)
+      differing: differing, stillDiffers: stillDiffers, unread: local.unread, refusal: refusal,
+      version: options.resumeState.published)
   }
 
   /// A session for one push or comparison, over as many connections as it takes.
@@ -62,15 +69,35 @@ struct PushAttempt {
     var (local, options) = (scanned, options)
     while true {
       options.sparesOthers = !local.unread.isEmpty
+      options.publish?.isIncomplete = !local.unread.isEmpty
+      if options.publish?.needsVersions == true, !local.unread.isEmpty {
+        throw ClientFailure(unpublished: local.unread)
+      }
       do {
         let report = try await local.push(to: client, options: options)
         return (report, local)
       } catch {
+        let writesDraft = options.resumeState.writesDraft
+        if writesDraft, !local.unread.isEmpty { throw ClientFailure(unpublished: local.unread) }
         guard error.reason == .sourceChanged, let renewed = try await local.renewed() else { throw error }
         local = renewed
         log.beginAgain(without: local.unread.map(\.path))
+        guard writesDraft, local.unread.isEmpty else { continue }
+        try await checkDeletions(of: local, client, options)
+        options.deletionGuard = DeletionGuard()
       }
     }
+  }
+
+  /// Runs the deletion guard against the newest version, before a draft continues with a source that has changed.
+  private static func checkDeletions(of local: LocalSource, _ client: StreamDiffClient, _ push: SyncOptions)
+    async throws
+  {
+    guard push.deletions == .guarded else { return }
+    var options = SyncOptions(keyspace: push.keyspace, kind: push.kind, session: .random())
+    options.isCompareOnly = true
+    options.exclusions = push.exclusions
+    _ = try await local.push(to: client, options: options)
   }
 
   /// Compares without sending, and without limits for deletions.

@@ -16,6 +16,14 @@ public struct PushOptions: Sendable {
   public var exportedKeyspace: KeyspaceName?
   public var format = SourceFormat.automatic
   public var cache = ScanCache.standard
+  /// Makes the keyspace versioned, so that readers see none or all of this push and of every later one.
+  public var isAtomic = false
+  /// Publishes only if the keyspace holds this; otherwise the push throws `.refused` with the reason `.conflict`.
+  /// This option, `tag` and `message` need `isAtomic` or a keyspace that is versioned already.
+  public var ifRoot: RootCondition?
+  /// A name for the version.
+  public var tag: String?
+  public var message: String?
   package var settings = AdaptationSettings()
   package var trace: AdaptationTrace?
   /// Shared by the rounds of a continuous push. It counts only guarded deletions.
@@ -54,6 +62,8 @@ public struct PushResult: Sendable {
   public internal(set) var unread: [UnreadEntry] = []
   /// Why the push would stop before its first deletion; only in a dry run.
   public internal(set) var refusal: ClientFailure?
+  /// `nil` in a dry run, and if the keyspace is not versioned.
+  public internal(set) var version: PublishedVersion?
   package internal(set) var unsupported = UnsupportedKeys()
 
   /// Whether the whole source arrived. If not, `unread`, `differing` or `refusal` gives the reason.
@@ -85,6 +95,7 @@ struct PushTransfer {
         observer.warn("\(source.name) is a partial export, so nothing is deleted")
         session.deletions = .none
       }
+      session.publish = options.publishRequest(for: local, deletions: session.deletions)
       try await client.open()
       if format == .automatic, local.omitsAttributes, try await client.isArchive(keyspace) {
         format = .archive

@@ -41,6 +41,9 @@ extension PushResult {
             + unsupported.json)
       ),
     ]
+    if let version {
+      members += [("version", .number(version.number)), ("new_version", .bool(version.isNew))]
+    }
     if stillDiffers {
       members.append(("differing", .array(differing.map { .object(JSON.key($0)) })))
     }

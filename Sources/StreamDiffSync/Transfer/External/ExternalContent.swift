@@ -23,6 +23,8 @@ struct ExternalContent: SyncSource {
     self.exclusions = exclusions
   }
 
+  var prefix: [UInt8] { source.prefix }
+
   /// Whether a transfer may change the key, on either side.
   func covers(_ key: [UInt8]) -> Bool {
     source.covers(key) && !skipped.contains(key) && !exclusions.contains(key)

@@ -6,6 +6,9 @@ package protocol ExternalSource: Sendable {
   /// For messages. It contains no secret.
   var name: String { get }
 
+  /// All covered keys start with it.
+  var prefix: [UInt8] { get }
+
   /// Whether the transfer is about this key. Other keys stay as they are on both sides.
   func covers(_ key: [UInt8]) -> Bool
 
@@ -28,9 +31,6 @@ extension ExternalSource {
 
 /// Another database that a pull can write.
 package protocol ExternalDestination: ExternalSource {
-  /// All covered keys start with it.
-  var prefix: [UInt8] { get }
-
   /// Precedes the writes of a pull, also of a dry run.
   /// - Returns: the space that the pull may use; `nil` if it need not be checked.
   func beginWriting() async throws -> SpaceBudget?
