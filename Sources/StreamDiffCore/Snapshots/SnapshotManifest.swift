@@ -17,8 +17,13 @@ public struct SnapshotManifest: Hashable, Sendable {
     public let entries: Int
     /// The total size of keys and values.
     public let bytes: Int
+    /// Whether a directory push had changed the keyspace and had not completed.
+    public fileprivate(set) var hasUnfinishedPush: Bool
 
-    package init(name: KeyspaceName, kind: KeyspaceKind, position: KeyspacePosition) {
+    package init(
+      name: KeyspaceName, kind: KeyspaceKind, position: KeyspacePosition, hasUnfinishedPush: Bool = false
+    ) {
+      self.hasUnfinishedPush = hasUnfinishedPush
       self.name = name
       self.kind = kind
       root = position.root
@@ -90,6 +95,29 @@ extension SnapshotManifest {
       let position = KeyspacePosition(root: root, entries: entries, bytes: bytes)
       keyspaces.append(Keyspace(name: name, kind: kind, position: position))
     }
+  }
+}
+
+/// Release 0.2.0 refuses a manifest with more fields, so the marks of unfinished pushes are stored apart from it:
+///
+///     number of marked keyspaces u32 | the position of each in `keyspaces` u32
+extension SnapshotManifest {
+  /// Whether any keyspace has an unfinished push.
+  public var hasUnfinishedPush: Bool { keyspaces.contains(where: \.hasUnfinishedPush) }
+
+  package func encodePushMarks() -> [UInt8] {
+    let marked = keyspaces.indices.filter { keyspaces[$0].hasUnfinishedPush }
+    return ([marked.count] + marked).flatMap { [UInt8](littleEndian: UInt32($0)) }
+  }
+
+  /// - Returns: `false` if the marks are malformed.
+  package mutating func readPushMarks(from reader: inout LittleEndianReader) -> Bool {
+    guard let count = reader.u32() else { return false }
+    for _ in 0..<count {
+      guard let position = reader.u32().map({ Int($0) }), position < keyspaces.count else { return false }
+      keyspaces[position].hasUnfinishedPush = true
+    }
+    return true
   }
 }
 

@@ -102,6 +102,7 @@ public final class StateStore: Sendable {
   public var featureLevel: FeatureLevel { published.withLock { $0.featureLevel } }
   package var drops: DropHistory { published.withLock { $0.drops } }
   package var controls: ControlTable { published.withLock { $0.controls } }
+  package var writers: WriterRecords { WriterRecords(published.withLock { $0.writers }) }
   package var history: (epochs: EpochHistory, applied: EntryID) {
     published.withLock { ($0.epochs, EntryID($0.applied, term: $0.term)) }
   }

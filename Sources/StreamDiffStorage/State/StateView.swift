@@ -12,6 +12,7 @@ public final class StateView: Sendable {
   package let controls: ControlTable
   let sessions: SessionTable
   package let epochs: EpochHistory
+  package let writers: WriterRecords
   private let records: [KeyspaceName: KeyspaceRecord]
   private let trees: Mutex<[UInt32: MerkleTree]>
 
@@ -21,6 +22,7 @@ public final class StateView: Sendable {
     (records, members, sessions) = (state.keyspaces, state.members, state.sessions)
     controls = state.controls
     epochs = state.epochs
+    writers = WriterRecords(state.writers)
     self.trees = Mutex(trees)
   }
 

@@ -9,6 +9,9 @@ public protocol SyncContent: Sendable {
   /// Up to date: no leaf is dirty.
   var tree: MerkleTree { get }
 
+  /// Whether the content is the result of a completed push. A session reports it in its hello.
+  var pushState: PushState { get }
+
   /// Appends the records with `lower <= key < upper` (`nil`: to the end) in key order, at most `limit` of them.
   func readRecords(
     from lower: [UInt8], to upper: [UInt8]?, limit: Int, into records: inout [DigestRecord]
@@ -16,6 +19,8 @@ public protocol SyncContent: Sendable {
 }
 
 extension SyncContent {
+  public var pushState: PushState { .unknown }
+
   /// Reads a page of records over the ranges that a machine requests.
   /// - Returns: the records, and whether all ranges are exhausted.
   package func read(_ request: RecordRequest) throws -> (records: [DigestRecord], isEnd: Bool) {
