@@ -92,6 +92,8 @@ public struct Hello: Hashable, Sendable {
   public var takesDeltas = false
   /// Receiver: it decodes `Codec.snappy`.
   public var takesSnappy = false
+  /// Whether the content that `root` covers is the result of a completed push.
+  package var pushState = PushState.unknown
   /// Server, in a pull or a comparison: the version that `root` belongs to; `nil` if the keyspace is not versioned.
   package var servedVersion: UInt64?
   /// Sender: it understands versioned keyspaces.

@@ -25,6 +25,7 @@ public struct SyncReceiver: Sendable {
     public var mark = LogIndex.zero
     /// The caller answers signature requests and rebuilds delta groups.
     package var takesDeltas = false
+    package var pushState = PushState.unknown
 
     public init(keyspace: KeyspaceName, kind: KeyspaceKind?, tree: MerkleTree, salt: UInt64) {
       precondition(tree.isClean, "a tree with changes that are not in its root")
@@ -76,6 +77,7 @@ public struct SyncReceiver: Sendable {
     hello.openRequests = UInt32(SyncLimits.openRequests)
     hello.takesDeltas = configuration.takesDeltas
     hello.takesSnappy = true
+    hello.pushState = configuration.pushState
     return [.send(.hello(hello))]
   }
 

@@ -27,6 +27,7 @@ public struct SyncSender: Sendable {
     public var writer = ""
     /// Patterns of what the receiver leaves out of its content.
     public var exclude: [String] = []
+    package var pushState = PushState.unknown
     /// Operations in key order that replace the first comparison. The seal still checks the roots.
     package var knownChanges: [PlannedOperation]?
     package var publish: PublishRequest?
@@ -82,6 +83,7 @@ public struct SyncSender: Sendable {
     hello.resumes = configuration.resumes
     hello.writer = configuration.writer
     hello.exclude = configuration.exclude
+    hello.pushState = configuration.pushState
     hello.publish = configuration.publish
     return [.send(.hello(hello))]
   }

@@ -31,6 +31,7 @@ struct PartialContent<Source: SyncSource>: SyncSource {
   }
 
   var index: LogIndex { source.index }
+  var pushState: PushState { source.pushState }
 
   func readRecords(
     from lower: [UInt8], to upper: [UInt8]?, limit: Int, into records: inout [DigestRecord]

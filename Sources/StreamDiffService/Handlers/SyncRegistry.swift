@@ -69,6 +69,9 @@ public final class SyncRegistry: Sendable {
     }
   }
 
+  /// The sessions that have a call which may bring operations.
+  var connectedSessions: Set<SessionID> { state.withLock { Set($0.sessions.values.compactMap(\.id)) } }
+
   /// Chooses the session to end: the one idle longest, if for `idleGrace` at least.
   public static func evictionCandidate(among sessions: some Sequence<(id: UInt64, idle: Duration)>) -> UInt64?
   {

@@ -5,6 +5,7 @@ public import StreamDiffStorage
 public struct ReplicaContent: SyncSource {
   public let index: LogIndex
   public let tree: MerkleTree
+  public let pushState: PushState
   /// `nil`: there is no such keyspace, and the content is empty.
   public let keyspace: KeyspaceRecord?
   private let view: StateView
@@ -13,6 +14,7 @@ public struct ReplicaContent: SyncSource {
   public init(_ view: StateView, keyspace name: KeyspaceName) throws {
     self.view = view
     index = view.index
+    pushState = view.pushState(of: name)
     keyspace = view.keyspace(named: name)
     tree = try keyspace.map { try view.tree(of: $0) } ?? MerkleTree()
   }

@@ -25,6 +25,7 @@ public final class StreamDiffServer: Sendable {
   /// Runs `onSnapshotSave`; `nil` until the start has succeeded, and after the stop.
   private let replayTask = Mutex<Task<Void, Never>?>(nil)
   private let hookTask = Mutex<Task<Void, Never>?>(nil)
+  private let sweepTask = Mutex<Task<Void, any Error>?>(nil)
   private let traces: TraceDirectory?
   private let tls: TLSCredentials?
   private let logger: Logger
@@ -279,6 +280,7 @@ public final class StreamDiffServer: Sendable {
     health.stop()
     let hookTask = hookTask.withLock { $0.take() }
     replayTask.withLock { $0.take() }?.cancel()
+    sweepTask.withLock { $0.take() }?.cancel()
     hookTask?.cancel()
     await hookTask?.value
     await supervisor.leaveGroup()
@@ -327,6 +329,7 @@ public final class StreamDiffServer: Sendable {
   private func services(on replica: Replica) -> RPCRouter {
     let counters = supervisor.counters
     let registry = SyncRegistry()
+    sweepTask.withLock { exchange(&$0, with: AbandonedPushes.sweep(on: replica, registry)) }?.cancel()
     let zones = supervisor.membership?.zones
     let followerReads = zones.map { FollowerReadGate(replica: replica, zones: $0, counters: counters) }
     let group = GroupService(

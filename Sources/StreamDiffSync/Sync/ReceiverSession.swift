@@ -74,6 +74,7 @@ final class ReceiverSession<Sink: SyncSink, Transport: SyncTransport>: Sendable 
       keyspace: options.keyspace, kind: options.kind, tree: content.tree,
       salt: .random(in: .min ... .max))
     configuration.index = content.index
+    configuration.pushState = content.pushState
     configuration.lastOrdinal = opening.lastOrdinal
     configuration.conflicts = opening.conflicts
     configuration.exclude = options.exclusionsThere.texts

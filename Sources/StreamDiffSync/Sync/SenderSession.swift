@@ -49,6 +49,7 @@ final class SenderSession<Source: SyncSource, Transport: SyncTransport>: Sendabl
     var configuration = SyncSender.Configuration(
       keyspace: options.keyspace, kind: options.kind, session: options.session, tree: source.tree)
     configuration.index = source.index
+    configuration.pushState = source.pushState
     configuration.isCompareOnly = options.isCompareOnly
     configuration.ignoresExtraEntries = options.isCompareOnly && options.ignoresExtraEntries
     configuration.exclude = options.exclusionsThere.texts

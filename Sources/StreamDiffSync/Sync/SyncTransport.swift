@@ -94,6 +94,7 @@ public struct ClientSyncTransport: SyncTransport {
         throw SyncProtocolError(ignoredVersion: pinnedVersion)
       }
       meter.update(servedVersion: hello.servedVersion)
+      try PushStateCheck.receive(hello)
     }
     return message
   }

@@ -1,5 +1,5 @@
 import Glibc
-package import StreamDiffCore
+public import StreamDiffCore
 
 /// The choices of a pull. The defaults are those of `streamdiff pull`.
 public struct PullOptions: Sendable {
@@ -15,6 +15,8 @@ public struct PullOptions: Sendable {
   public var cache = ScanCache.standard
   /// Makes `follow` fail before the guarded deletions of the last hour exceed half of the destination. Otherwise it warns.
   public var stopsOnMassDeletion = false
+  /// How long a round of `follow` waits for a running directory push.
+  public var wait: Duration = PushWait.defaultLimit
   package var requestedSettings: [Setting] = []
   /// Shared by the rounds of a continuous pull. It counts only guarded deletions.
   package var deletionTally: DeletionTally?
@@ -49,6 +51,12 @@ public struct PullResult: Sendable {
   /// Why the pull would stop before its first change; only in a dry run.
   public internal(set) var refusal: ClientFailure?
 
+  /// The state of the content that the pull read.
+  public internal(set) var pushState = PushState.unknown
+
+  /// Whether a directory push was running or had been interrupted, so that the files may be from two versions.
+  public var hasUnfinishedPush: Bool { pushState.isUnfinished }
+
   /// Whether every entry arrived. If not, `skipped` or `refusal` gives the reason.
   public var isComplete: Bool { skippedCount == 0 && refusal == nil }
 }
@@ -63,7 +71,10 @@ struct PullTransfer {
   func run(_ client: StreamDiffClient) async throws -> PullResult {
     let start = TransferStart(client)
     try await client.open()
-    var result = try await pull(from: client)
+    let check = PushStateCheck()
+    var result = try await check.run { try await pull(from: client) }
+    result.pushState = check.state
+    if result.hasUnfinishedPush { observer.warn(PushState.warning(about: keyspace)) }
     start.finish(&result.summary)
     return result
   }

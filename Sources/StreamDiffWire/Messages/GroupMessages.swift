@@ -93,6 +93,8 @@ public struct StatusResponse: WireMessage {
     public var index = LogIndex.zero
     /// Why root, entries and bytes are unknown; empty if they are known.
     public var damage = ""
+    /// Whether a directory push has changed the keyspace and has not completed.
+    public var hasUnfinishedPush = false
     public init() {}
   }
 
@@ -227,6 +229,7 @@ extension StatusResponse.KeyspaceStatus {
     kind = KeyspaceKind(message.kind)
     index = LogIndex(message.index)
     damage = try ProtoCoding.string(message.damage, "damage")
+    hasUnfinishedPush = message.unfinished_push != 0
   }
 
   fileprivate func fill(_ message: inout Streamdiff__V1__KeyspaceStatus, _ arena: inout MessageArena) {
@@ -237,6 +240,7 @@ extension StatusResponse.KeyspaceStatus {
     message.kind = .init(kind)
     message.index = index.rawValue
     message.damage = arena.string(damage)
+    message.unfinished_push = hasUnfinishedPush ? 1 : 0
   }
 }
 

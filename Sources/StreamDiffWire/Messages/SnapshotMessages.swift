@@ -103,7 +103,9 @@ extension SnapshotInfo {
       let position = KeyspacePosition(
         root: root, entries: try ProtoCoding.count(keyspace.entries, "entries"),
         bytes: try ProtoCoding.count(keyspace.bytes, "bytes"))
-      manifest.keyspaces.append(SnapshotManifest.Keyspace(name: name, kind: kind, position: position))
+      manifest.keyspaces.append(
+        SnapshotManifest.Keyspace(
+          name: name, kind: kind, position: position, hasUnfinishedPush: keyspace.unfinished_push != 0))
     }
   }
 
@@ -120,6 +122,7 @@ extension SnapshotInfo {
       $0.root = $2.bytes($1.root.bytes)
       $0.entries = UInt64($1.entries)
       $0.bytes = UInt64($1.bytes)
+      $0.unfinished_push = $1.hasUnfinishedPush ? 1 : 0
     }
   }
 }

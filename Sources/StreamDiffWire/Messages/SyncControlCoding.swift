@@ -32,6 +32,7 @@ extension Hello {
     openRequests = message.open_requests
     takesDeltas = message.takes_deltas != 0
     takesSnappy = message.takes_snappy != 0
+    pushState = UInt8(exactly: message.push_state.rawValue).flatMap(PushState.init) ?? .unknown
     servedVersion = message.served_version == 0 ? nil : message.served_version
     if let request = message.publish?.pointee { publish = try PublishRequest(request) }
     draft = UInt8(exactly: message.draft.rawValue).flatMap(DraftStart.init)
@@ -76,6 +77,7 @@ extension Hello {
     message.open_requests = openRequests
     message.takes_deltas = takesDeltas ? 1 : 0
     message.takes_snappy = takesSnappy ? 1 : 0
+    message.push_state = .init(rawValue: UInt32(pushState.rawValue))
     message.served_version = servedVersion ?? 0
     if let publish {
       message.publish = arena.message(streamdiff__v1__publish_request__init) { publish.fill(&$0, &$1) }

@@ -2626,7 +2626,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__snapshot_status__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__snapshot_status__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__keyspace_status__field_descriptors[7] =
+static const ProtobufCFieldDescriptor streamdiff__v1__keyspace_status__field_descriptors[8] =
 {
   {
     "name",
@@ -2712,6 +2712,18 @@ static const ProtobufCFieldDescriptor streamdiff__v1__keyspace_status__field_des
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "unfinished_push",
+    50,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__KeyspaceStatus, unfinished_push),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__keyspace_status__field_indices_by_name[] = {
   3,   /* field[3] = bytes */
@@ -2721,11 +2733,13 @@ static const unsigned streamdiff__v1__keyspace_status__field_indices_by_name[] =
   4,   /* field[4] = kind */
   0,   /* field[0] = name */
   1,   /* field[1] = root */
+  7,   /* field[7] = unfinished_push */
 };
-static const ProtobufCIntRange streamdiff__v1__keyspace_status__number_ranges[1 + 1] =
+static const ProtobufCIntRange streamdiff__v1__keyspace_status__number_ranges[2 + 1] =
 {
   { 1, 0 },
-  { 0, 7 }
+  { 50, 7 },
+  { 0, 8 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__keyspace_status__descriptor =
 {
@@ -2735,10 +2749,10 @@ const ProtobufCMessageDescriptor streamdiff__v1__keyspace_status__descriptor =
   "Streamdiff__V1__KeyspaceStatus",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__KeyspaceStatus),
-  7,
+  8,
   streamdiff__v1__keyspace_status__field_descriptors,
   streamdiff__v1__keyspace_status__field_indices_by_name,
-  1,  streamdiff__v1__keyspace_status__number_ranges,
+  2,  streamdiff__v1__keyspace_status__number_ranges,
   (ProtobufCMessageInit) streamdiff__v1__keyspace_status__init,
   NULL,NULL,NULL    /* reserved[123] */
 };

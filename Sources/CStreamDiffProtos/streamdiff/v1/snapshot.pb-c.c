@@ -630,7 +630,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__snapshot__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__snapshot__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__snapshot_keyspace__field_descriptors[5] =
+static const ProtobufCFieldDescriptor streamdiff__v1__snapshot_keyspace__field_descriptors[6] =
 {
   {
     "name",
@@ -692,6 +692,18 @@ static const ProtobufCFieldDescriptor streamdiff__v1__snapshot_keyspace__field_d
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "unfinished_push",
+    50,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__SnapshotKeyspace, unfinished_push),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__snapshot_keyspace__field_indices_by_name[] = {
   4,   /* field[4] = bytes */
@@ -699,11 +711,13 @@ static const unsigned streamdiff__v1__snapshot_keyspace__field_indices_by_name[]
   1,   /* field[1] = kind */
   0,   /* field[0] = name */
   2,   /* field[2] = root */
+  5,   /* field[5] = unfinished_push */
 };
-static const ProtobufCIntRange streamdiff__v1__snapshot_keyspace__number_ranges[1 + 1] =
+static const ProtobufCIntRange streamdiff__v1__snapshot_keyspace__number_ranges[2 + 1] =
 {
   { 1, 0 },
-  { 0, 5 }
+  { 50, 5 },
+  { 0, 6 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__snapshot_keyspace__descriptor =
 {
@@ -713,10 +727,10 @@ const ProtobufCMessageDescriptor streamdiff__v1__snapshot_keyspace__descriptor =
   "Streamdiff__V1__SnapshotKeyspace",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__SnapshotKeyspace),
-  5,
+  6,
   streamdiff__v1__snapshot_keyspace__field_descriptors,
   streamdiff__v1__snapshot_keyspace__field_indices_by_name,
-  1,  streamdiff__v1__snapshot_keyspace__number_ranges,
+  2,  streamdiff__v1__snapshot_keyspace__number_ranges,
   (ProtobufCMessageInit) streamdiff__v1__snapshot_keyspace__init,
   NULL,NULL,NULL    /* reserved[123] */
 };

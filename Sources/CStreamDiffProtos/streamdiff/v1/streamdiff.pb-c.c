@@ -1264,7 +1264,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__chunk_header__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__chunk_header__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__hello__field_descriptors[27] =
+static const ProtobufCFieldDescriptor streamdiff__v1__hello__field_descriptors[28] =
 {
   {
     "role",
@@ -1590,6 +1590,18 @@ static const ProtobufCFieldDescriptor streamdiff__v1__hello__field_descriptors[2
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "push_state",
+    50,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_ENUM,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__Hello, push_state),
+    &streamdiff__v1__push_state__descriptor,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__hello__field_indices_by_name[] = {
   16,   /* field[16] = awaits_turn */
@@ -1609,6 +1621,7 @@ static const unsigned streamdiff__v1__hello__field_indices_by_name[] = {
   23,   /* field[23] = published */
   24,   /* field[24] = pull_request */
   25,   /* field[25] = pull_response */
+  27,   /* field[27] = push_state */
   13,   /* field[13] = resumes */
   0,   /* field[0] = role */
   5,   /* field[5] = root */
@@ -1620,12 +1633,13 @@ static const unsigned streamdiff__v1__hello__field_indices_by_name[] = {
   1,   /* field[1] = version */
   15,   /* field[15] = writer */
 };
-static const ProtobufCIntRange streamdiff__v1__hello__number_ranges[3 + 1] =
+static const ProtobufCIntRange streamdiff__v1__hello__number_ranges[4 + 1] =
 {
   { 1, 0 },
   { 30, 24 },
   { 40, 26 },
-  { 0, 27 }
+  { 50, 27 },
+  { 0, 28 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__hello__descriptor =
 {
@@ -1635,10 +1649,10 @@ const ProtobufCMessageDescriptor streamdiff__v1__hello__descriptor =
   "Streamdiff__V1__Hello",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__Hello),
-  27,
+  28,
   streamdiff__v1__hello__field_descriptors,
   streamdiff__v1__hello__field_indices_by_name,
-  3,  streamdiff__v1__hello__number_ranges,
+  4,  streamdiff__v1__hello__number_ranges,
   (ProtobufCMessageInit) streamdiff__v1__hello__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
@@ -2791,6 +2805,38 @@ const ProtobufCEnumDescriptor streamdiff__v1__role__descriptor =
   streamdiff__v1__role__enum_values_by_name,
   1,
   streamdiff__v1__role__value_ranges,
+  NULL,NULL,NULL,NULL   /* reserved[1234] */
+};
+static const ProtobufCEnumValue streamdiff__v1__push_state__enum_values_by_number[4] =
+{
+  { "PUSH_STATE_UNSPECIFIED", "STREAMDIFF__V1__PUSH_STATE__PUSH_STATE_UNSPECIFIED", 0 },
+  { "PUSH_STATE_FINISHED", "STREAMDIFF__V1__PUSH_STATE__PUSH_STATE_FINISHED", 1 },
+  { "PUSH_STATE_UNFINISHED", "STREAMDIFF__V1__PUSH_STATE__PUSH_STATE_UNFINISHED", 2 },
+  { "PUSH_STATE_RUNNING", "STREAMDIFF__V1__PUSH_STATE__PUSH_STATE_RUNNING", 3 },
+};
+static const ProtobufCIntRange streamdiff__v1__push_state__value_ranges[] = {
+{0, 0},{0, 4}
+};
+static const ProtobufCEnumValueIndex streamdiff__v1__push_state__enum_values_by_name[4] =
+{
+  { "PUSH_STATE_FINISHED", 1 },
+  { "PUSH_STATE_RUNNING", 3 },
+  { "PUSH_STATE_UNFINISHED", 2 },
+  { "PUSH_STATE_UNSPECIFIED", 0 },
+};
+const ProtobufCEnumDescriptor streamdiff__v1__push_state__descriptor =
+{
+  PROTOBUF_C__ENUM_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.PushState",
+  "PushState",
+  "Streamdiff__V1__PushState",
+  "streamdiff.v1",
+  4,
+  streamdiff__v1__push_state__enum_values_by_number,
+  4,
+  streamdiff__v1__push_state__enum_values_by_name,
+  1,
+  streamdiff__v1__push_state__value_ranges,
   NULL,NULL,NULL,NULL   /* reserved[1234] */
 };
 static const ProtobufCEnumValue streamdiff__v1__draft_start__enum_values_by_number[3] =

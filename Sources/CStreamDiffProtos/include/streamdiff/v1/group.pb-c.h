@@ -485,10 +485,14 @@ struct  Streamdiff__V1__KeyspaceStatus
    * what is damaged, where root, entries and bytes can therefore not be told; else empty
    */
   char *damage;
+  /*
+   * see PushState in streamdiff.proto
+   */
+  protobuf_c_boolean unfinished_push;
 };
 #define STREAMDIFF__V1__KEYSPACE_STATUS__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__keyspace_status__descriptor) \
-    , (char *)protobuf_c_empty_string, {0,NULL}, 0, 0, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED, 0, (char *)protobuf_c_empty_string }
+    , (char *)protobuf_c_empty_string, {0,NULL}, 0, 0, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED, 0, (char *)protobuf_c_empty_string, 0 }
 
 
 struct  Streamdiff__V1__MemberStatus

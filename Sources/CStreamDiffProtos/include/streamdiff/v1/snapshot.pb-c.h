@@ -91,10 +91,14 @@ struct  Streamdiff__V1__SnapshotKeyspace
   ProtobufCBinaryData root;
   uint64_t entries;
   uint64_t bytes;
+  /*
+   * see PushState in streamdiff.proto
+   */
+  protobuf_c_boolean unfinished_push;
 };
 #define STREAMDIFF__V1__SNAPSHOT_KEYSPACE__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__snapshot_keyspace__descriptor) \
-    , (char *)protobuf_c_empty_string, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED, {0,NULL}, 0, 0 }
+    , (char *)protobuf_c_empty_string, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED, {0,NULL}, 0, 0, 0 }
 
 
 struct  Streamdiff__V1__Lease

@@ -93,6 +93,26 @@ typedef enum _Streamdiff__V1__Role {
   STREAMDIFF__V1__ROLE__RECEIVER = 2
     PROTOBUF_C__FORCE_ENUM_TO_BE_INT_SIZE(STREAMDIFF__V1__ROLE)
 } Streamdiff__V1__Role;
+/*
+ * A directory push to a keyspace without versions marks it before its first operation. The first seal that finds the
+ * sender's root, or ends a patch without operations, removes the mark, unless PublishRequest.incomplete is set.
+ */
+typedef enum _Streamdiff__V1__PushState {
+  /*
+   * from a client, or from release 0.2.0
+   */
+  STREAMDIFF__V1__PUSH_STATE__PUSH_STATE_UNSPECIFIED = 0,
+  STREAMDIFF__V1__PUSH_STATE__PUSH_STATE_FINISHED = 1,
+  /*
+   * the files may be from two versions
+   */
+  STREAMDIFF__V1__PUSH_STATE__PUSH_STATE_UNFINISHED = 2,
+  /*
+   * unfinished, and a push or a mirror holds the keyspace
+   */
+  STREAMDIFF__V1__PUSH_STATE__PUSH_STATE_RUNNING = 3
+    PROTOBUF_C__FORCE_ENUM_TO_BE_INT_SIZE(STREAMDIFF__V1__PUSH_STATE)
+} Streamdiff__V1__PushState;
 typedef enum _Streamdiff__V1__DraftStart {
   /*
    * the keyspace is not versioned
@@ -402,10 +422,17 @@ struct  Streamdiff__V1__Hello
    * server, in a pull or a comparison: the version that `root` belongs to; 0 if the keyspace
    */
   uint64_t served_version;
+  /*
+   * is not versioned. See versions.proto
+   */
+  /*
+   * of the content that `root` covers. A sender's unfinished content leaves the receiver's
+   */
+  Streamdiff__V1__PushState push_state;
 };
 #define STREAMDIFF__V1__HELLO__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__hello__descriptor) \
-    , STREAMDIFF__V1__ROLE__ROLE_UNSPECIFIED, 0, (char *)protobuf_c_empty_string, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED, {0,NULL}, {0,NULL}, 0, 0, 0, 0, 0, 0, 0, 0, 0,NULL, (char *)protobuf_c_empty_string, 0, 0, 0, 0, 0, NULL, STREAMDIFF__V1__DRAFT_START__DRAFT_START_UNSPECIFIED, NULL, NULL, NULL, 0 }
+    , STREAMDIFF__V1__ROLE__ROLE_UNSPECIFIED, 0, (char *)protobuf_c_empty_string, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED, {0,NULL}, {0,NULL}, 0, 0, 0, 0, 0, 0, 0, 0, 0,NULL, (char *)protobuf_c_empty_string, 0, 0, 0, 0, 0, NULL, STREAMDIFF__V1__DRAFT_START__DRAFT_START_UNSPECIFIED, NULL, NULL, NULL, 0, STREAMDIFF__V1__PUSH_STATE__PUSH_STATE_UNSPECIFIED }
 
 
 /*
@@ -1109,6 +1136,7 @@ void streamdiff__v1__stream_diff__sync(ProtobufCService *service,
 
 extern const ProtobufCEnumDescriptor    streamdiff__v1__codec__descriptor;
 extern const ProtobufCEnumDescriptor    streamdiff__v1__role__descriptor;
+extern const ProtobufCEnumDescriptor    streamdiff__v1__push_state__descriptor;
 extern const ProtobufCEnumDescriptor    streamdiff__v1__draft_start__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__stream_diff_request__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__stream_diff_response__descriptor;

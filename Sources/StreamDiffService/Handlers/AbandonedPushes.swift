@@ -1,0 +1,28 @@
+import StreamDiffCore
+import StreamDiffStorage
+
+/// Runs the leader's `WriterSweep`, so that a push whose client is gone holds up neither the next push nor readers that wait.
+enum AbandonedPushes {
+  private static let period = Duration.milliseconds(500)
+
+  /// The task ends when it is cancelled, or when the replica is gone.
+  static func sweep(on replica: Replica, _ registry: SyncRegistry) -> Task<Void, any Error> {
+    Task { [weak replica] in
+      var sweep = WriterSweep()
+      while true {
+        try await Task.sleep(for: period)
+        guard let replica else { return }
+        guard replica.refusalToLead == nil, replica.readOnly == nil else {
+          sweep = WriterSweep()
+          continue
+        }
+        let store = replica.store
+        let removals = sweep.removals(
+          from: store.writers, connected: registry.connectedSessions, now: replica.now,
+          keepsMark: store.canMark)
+        // The next pass finds again what this one cannot propose.
+        for command in removals { try? replica.submit(command) { _ in } }
+      }
+    }
+  }
+}
