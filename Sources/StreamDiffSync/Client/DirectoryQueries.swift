@@ -60,7 +60,9 @@ extension StreamDiffClient {
         try await stream.sendLast(request.encode())
         var entries: [(key: [UInt8], value: [UInt8])] = []
         while let page = try await stream.next(), entries.count <= limit {
-          entries += try ScanResponse(decoding: page).entries.map { (key: $0.key, value: $0.value) }
+          let response = try ScanResponse(decoding: page)
+          try checkVersion(response.version)
+          entries += response.entries.map { (key: $0.key, value: $0.value) }
         }
         return entries
       }

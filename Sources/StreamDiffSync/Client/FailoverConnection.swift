@@ -64,6 +64,8 @@ final class FailoverConnection: Sendable {
   let servers: [ServerAddress]
   private let race: ConnectionRace
   let dialer: Dialer
+  /// The version that all calls read.
+  let version: VersionPin?
   private let isPatient: Bool
   private let notify: @Sendable (ClientNotice) -> Void
   private let state: Mutex<State>
@@ -75,12 +77,13 @@ final class FailoverConnection: Sendable {
   ///   - isPatient: whether operations are tried again after every server has failed once.
   /// - Throws: `.refused` for a server that is not allowed.
   init(
-    _ servers: [ServerAddress], dialer: Dialer, isPatient: Bool,
+    _ servers: [ServerAddress], dialer: Dialer, isPatient: Bool, version: VersionPin? = nil,
     notify: @escaping @Sendable (ClientNotice) -> Void
   ) throws(ClientFailure) {
     (self.servers, self.isPatient, self.notify) = (servers, isPatient, notify)
     race = ConnectionRace { try await Self.dial($0, with: dialer, hasAlternative: servers != [$0]) }
     self.dialer = dialer
+    self.version = version
     state = Mutex(State(server: servers[0]))
     for server in servers { try dialer.check(server) }
   }
@@ -90,8 +93,8 @@ final class FailoverConnection: Sendable {
   var bytesReceived: UInt64 { state.withLock { $0.received + ($0.rpc?.bytesReceived ?? 0) } }
 
   /// Another connection to the same servers.
-  func sibling() throws(ClientFailure) -> FailoverConnection {
-    try FailoverConnection(servers, dialer: dialer, isPatient: isPatient, notify: notify)
+  func sibling(reading version: VersionPin? = nil) throws(ClientFailure) -> FailoverConnection {
+    try FailoverConnection(servers, dialer: dialer, isPatient: isPatient, version: version, notify: notify)
   }
 
   var snapshot: SnapshotManifest? { state.withLock { $0.pin?.snapshot } }
@@ -196,7 +199,8 @@ final class FailoverConnection: Sendable {
       state.leave()
       // An address that the caller did not name is used only for the group that named it.
       let redirect = servers.contains(winner.server) ? nil : state.redirect
-      winner.rpc.attach(state.pin?.metadata ?? redirect?.metadata ?? Metadata(fields: [Redirect.request]))
+      let metadata = state.pin?.metadata ?? redirect?.metadata ?? Metadata(fields: [Redirect.request])
+      winner.rpc.attach(Metadata(fields: metadata.fields + (version?.fields ?? [])))
       state.rpc = winner.rpc
       state.server = winner.server
       return Attempt(winner.rpc, winner.server)

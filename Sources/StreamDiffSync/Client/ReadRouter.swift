@@ -14,7 +14,7 @@ final class ReadRouter: Sendable {
 
   /// With a zone this is a second connection, so that writes stay connected to the leader.
   let connection: FailoverConnection
-  private let zone: ZoneName?
+  let zone: ZoneName?
   private let lastLookup = Mutex<ContinuousClock.Instant?>(nil)
   private let chosen = Mutex<NodeID?>(nil)
 

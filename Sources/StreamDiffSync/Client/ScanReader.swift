@@ -27,11 +27,14 @@ struct ScanReader {
   /// Every page has the index of the first, because an equal root means the same entries as at that index.
   nonisolated(nonsending) mutating func run(_ visit: (ScanResponse) throws -> Void) async throws {
     var (stream, next) = try await begin()
-    guard let origin = next.map({ (index: $0.index, root: $0.root, history: $0.history) }) else { return }
+    guard
+      let origin = next.map({ (index: $0.index, root: $0.root, history: $0.history, version: $0.version) })
+    else { return }
     var resumedAfter = request.after
     while var page = next {
       page.index = origin.index
       page.history = origin.history
+      page.version = origin.version
       try visit(page)
       request.after = page.entries.last?.key ?? request.after
       do { next = try await Self.nextPage(of: stream) } catch {

@@ -70,6 +70,7 @@ extension StreamDiffClient {
   ) async throws(ClientFailure) -> ProvenEntry? {
     let request = GetRequest(keyspace: keyspace.description, key: key, isLocal: readsLocally)
     let response: ProveResponse = try await call("Snapshots/Prove", request, timeout: Self.rootsTimeout)
+    try checkVersion(response.version)
     let root = root ?? response.root
     guard response.root == root else {
       throw ClientFailure(

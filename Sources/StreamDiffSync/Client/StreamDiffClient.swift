@@ -12,7 +12,7 @@ public final class StreamDiffClient: Sendable {
   static let rootsTimeout = Duration.seconds(120)
 
   let connection: FailoverConnection
-  private let reads: ReadRouter
+  let reads: ReadRouter
   package let tls: TLSCredentials?
   private let pool: ReadPool
   let writes = WriteSessions()
@@ -36,12 +36,13 @@ public final class StreamDiffClient: Sendable {
     self.readsLocally = readsLocally
   }
 
-  init(over connection: FailoverConnection) {
+  /// Makes a client for reads only, which therefore needs one connection even with a zone.
+  init(over connection: FailoverConnection, zone: ZoneName? = nil, readsLocally: Bool = false) {
     self.connection = connection
-    reads = ReadRouter(connection)
+    reads = ReadRouter(connection, zone: readsLocally ? nil : zone)
     tls = connection.dialer.tls
     pool = ReadPool(threads: 2, queued: 64)
-    readsLocally = false
+    self.readsLocally = readsLocally
   }
 
   /// Connects to the first server that can be reached.
@@ -123,13 +124,16 @@ public final class StreamDiffClient: Sendable {
     public let kind: KeyspaceKind?
     /// The applied index it was read at.
     public let index: LogIndex
+    /// The version that was read; `nil` if the keyspace is not versioned.
+    public let version: UInt64?
   }
 
   public func get(_ key: [UInt8], in keyspace: KeyspaceName = .default) async throws(ClientFailure) -> Entry {
     let request = GetRequest(keyspace: keyspace.description, key: key, isLocal: readsLocally)
     let response: GetResponse = try await call("KeyValue/Get", request, over: reads.routed())
     try checkSnapshot(of: response.index)
-    return Entry(value: response.value, kind: response.kind, index: response.index)
+    try checkVersion(response.version)
+    return Entry(value: response.value, kind: response.kind, index: response.index, version: response.version)
   }
 
   /// A page of a scan: entries in key order.
@@ -140,6 +144,8 @@ public final class StreamDiffClient: Sendable {
     public let index: LogIndex
     /// Pass it to `watch` with `index`. It is `nil` if the server's release does not report it.
     public let history: HistoryID?
+    /// The version that was read; `nil` if the keyspace is not versioned.
+    public let version: UInt64?
   }
 
   /// Reads all entries with `prefix`, and hands them to `visit` page by page.
@@ -156,9 +162,12 @@ public final class StreamDiffClient: Sendable {
     do {
       try await reader.run { response in
         try checkSnapshot(of: response.index)
+        try checkVersion(response.version)
         let entries = response.entries.map { (key: $0.key, value: $0.value) }
         try visit(
-          Page(entries: entries, kind: response.kind, index: response.index, history: response.history))
+          Page(
+            entries: entries, kind: response.kind, index: response.index, history: response.history,
+            version: response.version))
       }
     } catch {
       throw ClientFailure(error)
@@ -201,7 +210,9 @@ public final class StreamDiffClient: Sendable {
         classify: { ServerFailure($0) ?? (ClientFailure($0).isTransient ? .broken : nil) }
       ) { rpc in
         try await FollowedHistory.current?.check(on: rpc)
-        return try await run(SyncClient(rpc, pool: pool))
+        var client = SyncClient(rpc, pool: pool)
+        client.pinnedVersion = connection.version?.version.number
+        return try await run(client)
       }
     } catch {
       throw ClientFailure(error)

@@ -11,6 +11,8 @@ public struct SyncClient: Sendable {
   private static let path = "/streamdiff.v1.StreamDiff/Sync"
   private let client: RPCClient
   private let pool: ReadPool
+  /// The version that the connection's metadata asks for.
+  var pinnedVersion: UInt64?
 
   /// - Parameter pool: reads the source, off the event loops.
   public init(_ client: RPCClient, pool: ReadPool) { (self.client, self.pool) = (client, pool) }
@@ -78,6 +80,7 @@ public struct SyncClient: Sendable {
     let stream = try await client.open(Self.path, metadata: claim.added(to: StreamHeartbeat.metadata))
     var transport = ClientSyncTransport(stream, meter: meter)
     transport.writesArchive = claim == .yes
+    transport.pinnedVersion = pinnedVersion
     let heartbeat = StreamHeartbeat.begin(on: stream)
     defer { heartbeat.cancel() }
     do {

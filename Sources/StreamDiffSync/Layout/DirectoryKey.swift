@@ -134,7 +134,7 @@ public struct DirectoryKey: Hashable {
   }
 
   /// Whether the key is that of a record: nothing follows the NUL.
-  static func isRecord(_ key: [UInt8]) -> Bool { key.firstIndex(of: 0) == key.count - 1 }
+  package static func isRecord(_ key: [UInt8]) -> Bool { key.firstIndex(of: 0) == key.count - 1 }
 }
 
 /// Names that hold renamed content while its old name is taken and its new one is not yet free. An interrupted transfer may

@@ -1,4 +1,3 @@
-import Glibc
 import StreamDiffCore
 
 /// Waits while another push writes a directory keyspace, which has one writer at a time.
@@ -25,11 +24,5 @@ struct WriterQueue {
   }
 
   /// The name of this push, shown to pushes that wait for it.
-  static var name: String {
-    var host = utsname()
-    uname(&host)
-    let machine = withUnsafeBytes(of: host.nodename) { Array($0.prefix { $0 != 0 }) }
-    let user = getpwuid(getuid()).map { String(cString: $0.pointee.pw_name) } ?? "user \(getuid())"
-    return "\(user)@\(String(decoding: machine, as: UTF8.self)), process \(getpid())"
-  }
+  static var name: String { WriterName.current }
 }

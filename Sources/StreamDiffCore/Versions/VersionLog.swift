@@ -1,0 +1,86 @@
+/// The retained versions of a keyspace, as a client sees them.
+public struct VersionLog: Hashable, Sendable {
+  /// One published version.
+  public struct Version: Hashable, Sendable {
+    public let number: UInt64
+    public let root: Digest
+    public package(set) var entries = 0
+    /// The size of the keys and values.
+    public package(set) var bytes = 0
+    /// Seconds since 1970.
+    public package(set) var created: UInt64 = 0
+    public package(set) var writer = ""
+    public package(set) var message = ""
+    public package(set) var tags: [String] = []
+    /// The size of the replaced entries that the server keeps for this version.
+    public package(set) var retainedBytes = 0
+
+    package init(number: UInt64, root: Digest) {
+      self.number = number
+      self.root = root
+    }
+
+    /// The name that selects this version, such as `v12`.
+    public var name: String { "v\(number)" }
+  }
+
+  /// The unpublished changes of a running or failed push.
+  public struct Draft: Hashable, Sendable {
+    /// The push that is still writing; `nil` if there is none.
+    public let writer: String?
+    /// The size of the newest version's entries that the draft has replaced.
+    public let retainedBytes: Int
+
+    package init(writer: String?, retainedBytes: Int) {
+      self.writer = writer
+      self.retainedBytes = retainedBytes
+    }
+  }
+
+  /// The newest first. It is empty until the first push has finished.
+  public package(set) var versions: [Version] = []
+  public package(set) var kind = KeyspaceKind.plain
+  /// How many of the newest versions are retained. Tagged versions are retained too.
+  public package(set) var keep = 0
+  public package(set) var draft: Draft?
+  /// What the leader is working on, such as a revert, in words.
+  public package(set) var job: String?
+  /// The applied index at which the log was read.
+  public package(set) var index = LogIndex.zero
+
+  package init() {}
+
+  /// The version that reads show by default.
+  public var head: Version? { versions.first }
+
+  /// The size of all replaced entries that the server keeps.
+  public var retainedBytes: Int { versions.reduce(draft?.retainedBytes ?? 0) { $0 &+ $1.retainedBytes } }
+}
+
+/// One page of the difference between two versions.
+public struct VersionDiff: Hashable, Sendable {
+  public struct Change: Hashable, Sendable {
+    public enum Kind: String, Sendable { case added, changed, deleted }
+
+    /// A key, or a path in a directory keyspace. The path of a directory ends in "/".
+    public let key: [UInt8]
+    public let kind: Kind
+
+    package init(key: [UInt8], kind: Kind) {
+      self.key = key
+      self.kind = kind
+    }
+  }
+
+  public let from: VersionLog.Version
+  public let to: VersionLog.Version
+  public let kind: KeyspaceKind
+  /// In key order. A page may have none.
+  public package(set) var changes: [Change] = []
+
+  package init(from: VersionLog.Version, to: VersionLog.Version, kind: KeyspaceKind) {
+    self.from = from
+    self.to = to
+    self.kind = kind
+  }
+}

@@ -1,0 +1,240 @@
+import NIOCore
+public import StreamDiffCore
+import StreamDiffTransport
+import StreamDiffWire
+
+/// The history of a keyspace that atomic pushes write. A version is named by `v12` or by a tag.
+///
+/// Methods throw `.failed` for a missing keyspace, version or tag, and `.refused` for a keyspace that is not versioned or a
+/// server that needs an upgrade.
+public struct KeyspaceVersions: Sendable {
+  let client: StreamDiffClient
+  public let keyspace: KeyspaceName
+
+  /// The retained versions, and any draft or running job.
+  public func log() async throws(ClientFailure) -> VersionLog { try await log(of: "") }
+
+  /// Lists the files or keys that differ, and hands them to `visit` page by page. There is at least one page.
+  ///
+  /// If the member fails meanwhile, another one sends the rest.
+  /// - Parameter to: `nil` for the newest version.
+  public nonisolated(nonsending) func diff(
+    from: String, to: String? = nil, _ visit: (VersionDiff) throws -> Void
+  ) async throws(ClientFailure) {
+    var request = DiffRequest(
+      keyspace: keyspace.description, from: try Self.nonEmpty(from), to: try to.map(Self.nonEmpty) ?? "")
+    request.isLocal = client.readsLocally
+    do {
+      var (stream, next) = try await openDiff(request)
+      let roots = [next?.from.root, next?.to.root]
+      var resumedAfter = request.after
+      while let page = next {
+        guard roots == [page.from.root, page.to.root] else {
+          throw ClientFailure(.failed, "\(keyspace) was dropped and created again during the diff")
+        }
+        try visit(page)
+        request.from = page.from.name
+        request.to = page.to.name
+        request.after = page.changes.last?.key ?? request.after
+        do { next = try await Self.nextPage(of: stream) } catch {
+          guard ServerFailure(error) != nil, resumedAfter != request.after else { throw error }
+          resumedAfter = request.after
+          (stream, next) = try await openDiff(request)
+        }
+      }
+    } catch {
+      throw Self.failure(error)
+    }
+  }
+
+  /// Publishes the content of an earlier version as a new one, and returns when readers see it. The content stays on the
+  /// servers. The revert is applied once, however often the connection breaks.
+  /// - Parameter ifRoot: the root that the newest version must have; otherwise the revert throws `.refused`.
+  /// - Returns: the new version.
+  @discardableResult
+  public func revert(to version: String, ifRoot: Digest? = nil, message: String = "")
+    async throws(ClientFailure) -> VersionLog.Version
+  {
+    var request = VersionRequest(keyspace: keyspace.description)
+    request.version = try Self.nonEmpty(version)
+    request.ifRoot = ifRoot
+    request.message = message
+    request.session = .random()
+    request.writer = WriterName.current
+    return try await change("Revert", request).subject()
+  }
+
+  /// Names a version, which then stays until the tag is removed.
+  /// - Returns: the tagged version.
+  @discardableResult
+  public func tag(_ version: String, as name: String) async throws(ClientFailure) -> VersionLog.Version {
+    var request = VersionRequest(keyspace: keyspace.description)
+    request.version = try Self.nonEmpty(version)
+    request.tag = name
+    return try await change("Tag", request).subject()
+  }
+
+  /// Removes a tag. Its version is forgotten unless `keep` or another tag retains it.
+  /// - Returns: the remaining history.
+  @discardableResult
+  public func untag(_ name: String) async throws(ClientFailure) -> VersionLog {
+    var request = VersionRequest(keyspace: keyspace.description)
+    request.tag = name
+    return try await change("Untag", request).log
+  }
+
+  /// Removes the changes of a failed push.
+  /// - Returns: whether there were any.
+  @discardableResult
+  public func discard() async throws(ClientFailure) -> Bool {
+    try await change("Discard", VersionRequest(keyspace: keyspace.description)).hasChanged
+  }
+
+  /// Retains the newest `count` versions and the tagged ones from now on, and returns when the others are forgotten.
+  /// - Returns: the remaining history.
+  @discardableResult
+  public func keep(_ count: Int) async throws(ClientFailure) -> VersionLog {
+    var request = VersionRequest(keyspace: keyspace.description)
+    request.keep = UInt32(clamping: count)
+    return try await change("Keep", request).log
+  }
+
+  /// - Parameter name: `nil` for the newest version.
+  func resolve(_ name: String?) async throws(ClientFailure) -> VersionLog.Version {
+    guard let version = try await log(of: name.map(Self.nonEmpty) ?? "").head else {
+      throw ClientFailure(.failed, "\(keyspace) has no version yet: its first push has not finished")
+    }
+    return version
+  }
+
+  private func log(of version: String) async throws(ClientFailure) -> VersionLog {
+    var request = VersionRequest(keyspace: keyspace.description)
+    request.version = version
+    request.isLocal = client.readsLocally
+    do {
+      let bytes = try await client.reads.routed().run { rpc in
+        try await rpc.unary(
+          StreamDiffClient.path("Versions/Log"), request.encode(), timeout: StreamDiffClient.readTimeout)
+      }
+      return try VersionLogResponse(decoding: bytes).log
+    } catch {
+      throw Self.failure(error)
+    }
+  }
+
+  private func openDiff(_ request: DiffRequest) async throws -> (ClientStream, first: VersionDiff?) {
+    try await client.reads.routed().run { rpc in
+      let stream = try await rpc.open(StreamDiffClient.path("Versions/Diff"))
+      // If the call has already ended, `next` throws the reason.
+      try? await stream.sendLast(request.encode())
+      let first = try await Self.nextPage(of: stream)
+      return (stream, first)
+    }
+  }
+
+  private static func nextPage(of stream: ClientStream) async throws -> VersionDiff? {
+    try await IdleTimeout.run(on: stream) { try await stream.next() }.map {
+      try DiffResponse(decoding: $0).page
+    }
+  }
+
+  private func change(_ method: String, _ request: VersionRequest) async throws(ClientFailure)
+    -> VersionChangeResponse
+  {
+    let reports = Count()
+    var mayHaveApplied = false
+    do {
+      return try await client.connection.run(progress: { reports.value }) { rpc in
+        do { return try await Self.attempt(method, request, on: rpc, reports) } catch let error as RPCError {
+          mayHaveApplied = mayHaveApplied || (ServerFailure(error) != nil && !error.isNotApplied)
+          throw error
+        }
+      }
+    } catch let error as RPCError where mayHaveApplied {
+      if method == "Untag", error.status.code == .notFound { return VersionChangeResponse(try await log()) }
+      guard ServerFailure(error) != nil else { throw Self.failure(error) }
+      throw ClientFailure(
+        .unknown,
+        "the outcome of the \(method.lowercased()) is unknown; `streamdiff version log` shows it: "
+          + ClientFailure(error).detail)
+    } catch {
+      throw Self.failure(error)
+    }
+  }
+
+  private static func attempt(
+    _ method: String, _ request: VersionRequest, on rpc: RPCClient, _ reports: Count
+  ) async throws -> VersionChangeResponse {
+    let stream = try await rpc.open(StreamDiffClient.path("Versions/\(method)"))
+    return try await IdleTimeout.run(on: stream, progress: { reports.value }) {
+      try? await stream.sendLast(request.encode())
+      var last: ByteBuffer?
+      while let bytes = try await stream.next() {
+        reports.add(1)
+        last = bytes
+      }
+      guard let last else { throw ClientFailure(.failed, "the server ended the call without a result") }
+      return try VersionChangeResponse(decoding: last)
+    }
+  }
+
+  /// An empty name, as from an unset shell variable, must not select the newest version.
+  private static func nonEmpty(_ name: String) throws(ClientFailure) -> String {
+    guard name.isEmpty else { return name }
+    throw ClientFailure(.refused, "the version's name is empty: give one such as v12, or a tag")
+  }
+
+  private static func failure(_ error: any Error) -> ClientFailure {
+    guard let status = (error as? RPCError)?.status, status.code == .invalidArgument else {
+      return StreamDiffClient.failure(error, of: "versions")
+    }
+    return ClientFailure(.refused, printable(status.message.utf8))
+  }
+}
+
+extension VersionChangeResponse {
+  fileprivate func subject() throws(ClientFailure) -> VersionLog.Version {
+    if let found = log.versions.first(where: { $0.number == version }) { return found }
+    throw ClientFailure(.failed, "v\(version) was published, but newer versions have already replaced it")
+  }
+}
+
+/// The version that all reads of a connection ask for.
+struct VersionPin: Sendable {
+  let keyspace: KeyspaceName
+  let version: VersionLog.Version
+
+  var fields: [HeaderField] {
+    [HeaderField(VersionMetadata.name, version.name), HeaderField(VersionMetadata.root, "\(version.root)")]
+  }
+}
+
+extension StreamDiffClient {
+  /// The history of a keyspace that atomic pushes write.
+  public func versions(of keyspace: KeyspaceName = .default) -> KeyspaceVersions {
+    KeyspaceVersions(client: self, keyspace: keyspace)
+  }
+
+  /// Runs `body` with a client whose reads of `keyspace` all show one version, whichever member serves them.
+  ///
+  /// A tag is resolved once. If the version is forgotten meanwhile, later reads fail.
+  /// - Parameter name: `v12`, a tag, or `nil` for the version that is the newest now.
+  public nonisolated(nonsending) func withVersion<Value>(
+    _ name: String?, of keyspace: KeyspaceName = .default,
+    _ body: nonisolated(nonsending) (StreamDiffClient) async throws -> Value
+  ) async throws -> Value {
+    guard connection.snapshot == nil else {
+      throw ClientFailure(.refused, "a snapshot shows only the version that was the newest at its index")
+    }
+    let pin = VersionPin(keyspace: keyspace, version: try await versions(of: keyspace).resolve(name))
+    let reader = StreamDiffClient(
+      over: try connection.sibling(reading: pin), zone: reads.zone, readsLocally: readsLocally)
+    return try await reader.closing(after: body)
+  }
+
+  /// Refuses an answer from a server that has ignored the version, as an older release behind a proxy would.
+  func checkVersion(_ served: UInt64?) throws(ClientFailure) {
+    guard let wanted = connection.version?.version.number, wanted != served else { return }
+    throw ClientFailure(SyncProtocolError(ignoredVersion: wanted))
+  }
+}
