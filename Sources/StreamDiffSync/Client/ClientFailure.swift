@@ -44,6 +44,8 @@ public struct ClientFailure: Error, Hashable, Sendable, CustomStringConvertible 
   package private(set) var isResumable: Bool
   /// Whether a disk of this machine is full.
   private(set) var isOutOfSpace = false
+  /// Whether an atomic pull refused the content of an unfinished push.
+  package internal(set) var hasUnfinishedPush = false
   /// Whether the call was answered with UNAVAILABLE, which a failed connection is not.
   private(set) var isDeclined = false
 

@@ -17,6 +17,8 @@ public struct PullOptions: Sendable {
   public var stopsOnMassDeletion = false
   /// How long a round of `follow` waits for a running directory push.
   public var wait: Duration = PushWait.defaultLimit
+  /// Set for an atomic pull, which keeps trees in the destination and switches its link `current`.
+  public var deployment: DeploymentOptions?
   package var requestedSettings: [Setting] = []
   /// Shared by the rounds of a continuous pull. It counts only guarded deletions.
   package var deletionTally: DeletionTally?
@@ -51,6 +53,10 @@ public struct PullResult: Sendable {
   /// Why the pull would stop before its first change; only in a dry run.
   public internal(set) var refusal: ClientFailure?
 
+  /// The version that the pull read; `nil` if the keyspace has no versions.
+  public internal(set) var version: UInt64?
+  /// The current tree after an atomic pull; `nil` after other pulls, and if entries were skipped.
+  public internal(set) var deployed: DeployedTree?
   /// The state of the content that the pull read.
   public internal(set) var pushState = PushState.unknown
 

@@ -9,8 +9,8 @@ import StreamDiffCore
 ///     content of a file (kind 1): count u32 | count times (SHA-256 | length u32 | CRC32C u32); of a link (3): target
 ///     leaf:   lower bound | `MerkleTree.LeafRecord`
 ///
-/// Integers are little-endian, and byte strings follow their length as u16. Change the magic whenever the division into
-/// pieces or the encoding of records changes.
+/// Integers are little-endian, and byte strings follow their length as u16. A piece's CRC32C is 0 if it is not known.
+/// Change the magic whenever the division into pieces or the encoding of records changes.
 package struct CachedScan: Sendable {
   private static let magic = Array("SDSCAN02".utf8)
   private static let pieceBytes = Digest.byteCount + 8
@@ -165,7 +165,7 @@ package struct CachedScan: Sendable {
       pieces.append(
         FileContent.Piece(
           digest: Digest(copying: bytes.extracting(start..<end)), offset: offset, length: Int(length),
-          checksum: CRC32C(rawValue: checksum)))
+          checksum: checksum == 0 ? nil : CRC32C(rawValue: checksum)))
       offset += UInt64(length)
     }
     return pieces
@@ -187,10 +187,9 @@ package struct CachedScan: Sendable {
     for entry in content.entries {
       try append { appendHead(of: entry, to: &$0) }
       for piece in entry.file?.pieces ?? [] {
-        guard let crc = piece.checksum else { preconditionFailure("a scanned piece has a checksum") }
         try append {
           piece.item.append(to: &$0)
-          $0.append(littleEndian: crc.rawValue)
+          $0.append(littleEndian: piece.checksum?.rawValue ?? 0)
         }
       }
     }

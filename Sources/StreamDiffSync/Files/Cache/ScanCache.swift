@@ -7,8 +7,15 @@ public struct ScanCache: Sendable {
   public var directory: String?
   /// Reads every file and renews the cache, as `--checksum` does.
   public var readsEverything = false
+  /// The trees of a deployment share their inodes and therefore one cache, which also lists the files that a pull wrote.
+  private(set) var isOfDeployment = false
 
   public init(directory: String?) { self.directory = directory }
+
+  init(ofDeployment directory: String) {
+    self.directory = directory
+    isOfDeployment = true
+  }
 
   /// `STREAMDIFF_CACHE_DIR` (empty: off), or else `streamdiff/scans` in the user's cache directory.
   public static var standard: ScanCache {
@@ -33,6 +40,7 @@ struct ScanCacheFile: Sendable {
 
   private let directory: String
   private let path: String
+  let isOfDeployment: Bool
 
   /// - Returns: `nil` if the cache is off, or would itself be part of the transfer.
   init?(of root: String, _ options: ScanOptions) {
@@ -42,7 +50,9 @@ struct ScanCacheFile: Sendable {
     let root = PathText.bytes(resolved == "/" ? resolved : resolved + "/")
     let own = PathText.bytes(directory + "/")
     guard !own.starts(with: root) || options.exclusions.contains(own[root.count...]) else { return nil }
-    let identity = root + [options.isArchive ? 1 : 0] + [UInt8](littleEndian: geteuid())
+    isOfDeployment = options.cache.isOfDeployment
+    let identity =
+      (isOfDeployment ? [] : root + [options.isArchive ? 1 : 0]) + [UInt8](littleEndian: geteuid())
     self.directory = directory
     path = "\(directory)/\(SHA256.digest(identity))\(Self.suffix)"
   }

@@ -28,8 +28,12 @@ struct StampTrust {
     let limit = (now.tv_sec - Self.settlingSeconds, now.tv_nsec)
     guard (status.st_ctim.tv_sec, status.st_ctim.tv_nsec) < limit else { return false }
     if let known = devices[status.st_dev] { return known }
-    let isReliable = Self.reliable.contains(streamdiff_file_system_type(file.descriptor))
+    let isReliable = Self.isReliable(file)
     devices[status.st_dev] = isReliable
     return isReliable
+  }
+
+  static func isReliable(_ file: OpenFile) -> Bool {
+    reliable.contains(streamdiff_file_system_type(file.descriptor))
   }
 }

@@ -242,6 +242,8 @@ struct DirectoryContent: SyncContent {
   private var extras: [Extra] = []
   private(set) var tree = MerkleTree()
   var index: LogIndex { .zero }
+  /// Whether `tree` covers more than `entries`.
+  var hasExtras: Bool { !extras.isEmpty }
 
   /// - Parameters:
   ///   - entries: in key order.

@@ -164,7 +164,14 @@ public final class DirectorySink: SyncSink {
   }
 
   public func seal() async throws -> any SyncContent {
-    try await FileThreads.run { () throws in self.base(try self.withWriter { try $0.settle(self.borrowed) }) }
+    try await FileThreads.run { () throws in
+      let content = try self.withWriter { try $0.settle(self.borrowed) }
+      if let cache = self.cache, cache.isOfDeployment {
+        let tree = RootedDirectory(root: self.lock.root, at: self.location)
+        cache.save(content.restamped(in: tree, except: self.suspects.all))
+      }
+      return self.base(content)
+    }
   }
 
   private func base(_ content: DirectoryContent) -> DirectoryBase {

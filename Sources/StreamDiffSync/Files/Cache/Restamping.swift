@@ -1,0 +1,34 @@
+import StreamDiffCore
+
+extension DirectoryContent {
+  /// The content with the present stamps of its files, for the scan cache of a deployment.
+  ///
+  /// A file stays known if a pull has just written it, or if its inode, size and modification time are as they were. An
+  /// ordinary destination cannot assume that much, but no program sees a deployed tree before it is complete. An edit after
+  /// this call changes the stamp as usual.
+  /// - Parameter unknown: files that the next scan must read.
+  func restamped(in directory: RootedDirectory, except unknown: Set<[UInt8]>) -> DirectoryContent {
+    var entries = entries
+    let hasStamps = StampTrust.isReliable(directory.root)
+    for index in entries.indices where entries[index].kind == .file {
+      let entry = entries[index]
+      entries[index].isCacheable = false
+      guard hasStamps, !unknown.contains(entry.path), let status = try? directory.status(of: entry.path),
+        // A pull may have restored only some of the extended attributes of a file that it wrote.
+        entry.stamp?.hasSameData(as: status) ?? entry.attributes?.extended.isEmpty ?? true
+      else { continue }
+      entries[index].stamp = FileStamp(status)
+      entries[index].isCacheable = true
+    }
+    return hasExtras ? DirectoryContent(entries) : DirectoryContent(entries, refreshing: tree)
+  }
+
+  /// The files that no longer have their stamps, or never had one.
+  func changedFiles(in directory: RootedDirectory) -> Set<[UInt8]> {
+    let changed = entries.lazy.filter { entry in
+      guard entry.kind == .file else { return false }
+      return entry.stamp == nil || entry.stamp != (try? directory.status(of: entry.path)).map(FileStamp.init)
+    }
+    return Set(changed.map(\.path))
+  }
+}

@@ -1,0 +1,165 @@
+import CLinux
+import Glibc
+import StreamDiffCore
+
+/// The destination of atomic pulls, locked against other pulls. All functions block.
+///
+///     current                  relative link to the tree in use
+///     trees/NAME/              complete trees, which never change; see `TreeName`
+///     trees/.next/             the tree that a pull is writing
+///     trees/.linking/          a tree that is being linked, and becomes .next when that is done
+///     trees/.removing/         a tree that is being removed
+///     .streamdiff-atomic/      the scan cache, and `activated`: a link to the last tree whose command succeeded
+///
+/// Each step ends with a rename, so a process that is killed leaves no incomplete tree under a name that others use.
+final class Deployment: Sendable {
+  private static let state = ".streamdiff-atomic"
+  private static let currentLink = "current"
+  private static let activatedLink = "\(state)/activated"
+  private static let trees = "trees/"
+  private static let next = "\(trees).next"
+
+  let path: String
+  private let lock: DestinationLock
+
+  /// Creates the directory if necessary.
+  /// - Throws: `.refused` if it holds other content under the names of a deployment, or another pull writes to it.
+  init(at path: String) throws(FileError) {
+    self.path = path
+    lock = try DestinationLock(try TreeLocation(directory: path).pinned(creating: true), isDryRun: false)
+    if !Self.exists(at: path) {
+      for name in [Self.currentLink, Self.trees] where has(name) { throw foreign(name) }
+      try makeDirectory(Self.state, mode: 0o700)
+    }
+    if has(Self.currentLink), target(of: Self.currentLink) == nil { throw foreign(Self.currentLink) }
+    try makeDirectory(Self.trees, mode: 0o777)
+  }
+
+  static func exists(at path: String) -> Bool { PathText.exists("\(path)/\(state)") }
+  static func currentPath(in path: String) -> String { "\(path)/\(currentLink)" }
+  static func cache(in path: String) -> ScanCache { ScanCache(ofDeployment: "\(path)/\(state)") }
+
+  func release() { lock.release() }
+
+  /// `nil` before the first switch, and if someone has removed the tree.
+  var current: TreeName? { target(of: Self.currentLink).flatMap { has(Self.place(of: $0)) ? $0 : nil } }
+  var activated: TreeName? { target(of: Self.activatedLink) }
+  var nextPath: String { "\(path)/\(Self.next)" }
+
+  func path(of tree: TreeName) -> String { "\(path)/\(Self.place(of: tree))" }
+
+  // MARK: The next tree
+
+  /// Whether an earlier pull has left a tree to continue.
+  var hasNext: Bool { has(Self.next) }
+
+  /// Starts the next tree as a copy of the current one.
+  /// - Returns: the entries that the copy lacks.
+  func linkNext() throws(FileError) -> SkippedEntries {
+    let linking = "\(Self.trees).linking"
+    try discardNext()
+    guard let current else { return SkippedEntries() }
+    return try keepingCache { () throws(FileError) in
+      try root.removeTree(Array("\(linking)/".utf8))
+      try makeDirectory(linking, mode: 0o700)
+      let linker = try TreeLinker(linking: path(of: current), into: "\(path)/\(linking)")
+      try rename(linking, to: Self.next)
+      return linker.omitted
+    }
+  }
+
+  func discardNext() throws(FileError) {
+    if hasNext { try keepingCache { () throws(FileError) in try remove(Self.next) } }
+  }
+
+  /// Makes the next tree durable, then the current one.
+  func switchToNext(version: UInt64?, root: Digest) throws(FileError) -> TreeName {
+    let tree = TreeName(after: try deployedTrees().first, version: version, root: root)
+    try rename(Self.next, to: Self.place(of: tree))
+    guard streamdiff_syncfs(lock.root.descriptor) == 0 else { throw .system("sync", path: path) }
+    try point(Self.currentLink, to: tree)
+    return tree
+  }
+
+  // MARK: Deployed trees
+
+  func noteActivation(of tree: TreeName) throws(FileError) { try point(Self.activatedLink, to: tree) }
+
+  /// Removes all but the newest `count` trees. It spares the current tree, and the activated one, which programs may still use.
+  func prune(keeping count: Int) throws(FileError) {
+    let spared = [current, activated]
+    let old = try deployedTrees().dropFirst(count).filter { !spared.contains($0) }
+    guard !old.isEmpty else { return }
+    try keepingCache { () throws(FileError) in
+      for tree in old.reversed() { try remove(Self.place(of: tree)) }
+    }
+  }
+
+  /// Newest first.
+  private func deployedTrees() throws(FileError) -> [TreeName] {
+    try root.names(in: Array(Self.trees.utf8)).compactMap { TreeName($0) }.sorted { $0.serial > $1.serial }
+  }
+
+  /// Linking and unlinking change the stamps of the current tree's files, which would void the scan cache.
+  private func keepingCache<Value>(_ body: () throws(FileError) -> Value) throws(FileError) -> Value {
+    guard let current, let tree = try? RootedDirectory(opening: TreeLocation(directory: path(of: current))),
+      let cache = ScanCacheFile(of: path(of: current), ScanOptions(cache: Self.cache(in: path))),
+      let known = cache.load()?.content(distrusting: [])
+    else { return try body() }
+    let changed = known.changedFiles(in: tree)
+    defer { cache.save(known.restamped(in: tree, except: changed)) }
+    return try body()
+  }
+
+  // MARK: Names
+
+  private var root: RootedDirectory { RootedDirectory(root: lock.root, at: TreeLocation(directory: path)) }
+
+  private static func place(of tree: TreeName) -> String { trees + tree.description }
+
+  private func has(_ name: String) -> Bool { (try? root.status(of: Array(name.utf8))) != nil }
+
+  private func target(of link: String) -> TreeName? {
+    guard let target = try? FileReader(root).target(of: Array(link.utf8)) else { return nil }
+    let words = target.split(separator: UInt8(ascii: "/")).suffix(2)
+    return words.first?.elementsEqual(Self.trees.utf8.dropLast()) == true
+      ? words.last.flatMap { TreeName($0) } : nil
+  }
+
+  private func point(_ link: String, to tree: TreeName) throws(FileError) {
+    let temporary = "\(Self.state)/link"
+    let target = (link == Self.currentLink ? "" : "../") + Self.place(of: tree)
+    unlinkat(lock.root.descriptor, temporary, 0)
+    guard symlinkat(target, lock.root.descriptor, temporary) == 0 else {
+      throw .system("symlink", path: "\(path)/\(link)")
+    }
+    try rename(temporary, to: link)
+    let parent = try root.parent(of: Array(link.utf8)).directory
+    guard fsync(parent.descriptor) == 0 else { throw .system("sync", path: path) }
+  }
+
+  private func remove(_ name: String) throws(FileError) {
+    let removing = "\(Self.trees).removing"
+    try root.removeTree(Array("\(removing)/".utf8))
+    try rename(name, to: removing)
+    try root.removeTree(Array("\(removing)/".utf8))
+  }
+
+  private func rename(_ old: String, to new: String) throws(FileError) {
+    guard renameat(lock.root.descriptor, old, lock.root.descriptor, new) == 0 else {
+      throw .system("rename to \(new)", path: "\(path)/\(old)")
+    }
+  }
+
+  private func makeDirectory(_ name: String, mode: mode_t) throws(FileError) {
+    guard mkdirat(lock.root.descriptor, name, mode) == 0 || errno == EEXIST else {
+      throw .system("mkdir", path: "\(path)/\(name)")
+    }
+  }
+
+  private func foreign(_ name: String) -> FileError {
+    FileError(
+      .refused, path: "\(path)/\(name)",
+      "was not made by `pull --atomic`, which needs this name: move it away, or pull to another directory")
+  }
+}
