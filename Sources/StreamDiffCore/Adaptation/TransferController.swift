@@ -16,6 +16,7 @@ public struct TransferController: Sendable {
   /// What limits the session's speed at present.
   public private(set) var limit = SpeedLimit()
   private var deltas = DeltaRule()
+  private var memberPatches = MemberPatchRule()
   private var hint = AdaptationHint()
   private var lastTime = Duration.zero
   private var lastNotSent = false
@@ -84,6 +85,7 @@ public struct TransferController: Sendable {
     link.receive(observation, isBusy: isBusy && length > .zero, window: settings.window)
     limit.update(observation, over: length)
     deltas.update(observation, link)
+    memberPatches.update(observation, link)
     decision = decide(after: observation)
     return decision
   }
@@ -107,6 +109,9 @@ public struct TransferController: Sendable {
 
   /// How much work deltas are worth on this link.
   package var deltaEffort: DeltaEffort { deltas.effort(settings) }
+
+  /// Whether a follower behind this link should get patches.
+  package var wantsMemberPatches: Bool { memberPatches.pays(settings) }
 
   /// The settings' bounds, narrowed by the receiver's hint.
   public var bounds: AdaptationBounds {

@@ -59,6 +59,8 @@ public struct PeerHello: Hashable, Sendable {
   public var callee = NodeID.none
   /// Whether this replica accepts appends in compressed chunks.
   public var readsChunks = false
+  /// Whether it accepts a `PatchedAppend`.
+  package var readsPatches = false
   /// Whether this replica answers probes and requests for a read index.
   package var supportsRouting = false
   package var zone: ZoneName?

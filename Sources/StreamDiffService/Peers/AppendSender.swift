@@ -11,8 +11,13 @@ final class AppendSender: Sendable {
   let tuning = SessionTuning()
   private let stream: any PeerStream
   private let sender: AdaptiveSender
+  /// `nil` for a member that reads no patches.
+  private let recipient: PatchRecipient?
 
-  init(to address: String, on stream: any PeerStream, settings: AdaptationSettings) {
+  init(
+    to address: String, on stream: any PeerStream, settings: AdaptationSettings, recipient: PatchRecipient?
+  ) {
+    self.recipient = recipient
     self.address = address
     self.stream = stream
     tuning.change(to: settings)
@@ -24,7 +29,9 @@ final class AppendSender: Sendable {
   /// Sends a message at once unless it has to wait or to be compressed. Runs on the node's thread.
   func offer(_ element: PeerQueue.Element) -> Bool {
     guard let entries = element.entries else { return stream.offer(element.encode()) }
-    guard !sender.wantsChunks(forMessageOf: entries.payloadBytes) else { return false }
+    guard !sender.wantsChunks(forMessageOf: entries.payloadBytes), recipient?.mayPatch(entries) != true else {
+      return false
+    }
     let message = element.encode()
     guard stream.offer(message) else { return false }
     expectAnswer(to: entries)
@@ -36,6 +43,11 @@ final class AppendSender: Sendable {
   /// - Parameter delivered: called whenever the connection has taken bytes of entries.
   func run(_ queue: PeerQueue, delivered: () -> Void) async throws {
     async let _ = sender.adapt(to: stream.link)
+    if let recipient {
+      recipient.patches.register(ObjectIdentifier(self), to: recipient.node) { [sender] in sender.wantsPatches
+      }
+    }
+    defer { recipient?.patches.unregister(ObjectIdentifier(self)) }
     while true {
       let element = try await sender.idle { try await queue.take() }
       guard let entries = element.entries else {
@@ -43,12 +55,26 @@ final class AppendSender: Sendable {
         continue
       }
       expectAnswer(to: entries)
-      try await sender.send(element.encode()) { message in
-        try await stream.send(message)
-      } chunked: { chunk in
-        try await stream.send(PeerMessage.chunk(chunk).encode())
+      if let patched = try await recipient?.shorten(element) {
+        let message = PeerMessage.patchedAppend(patched).encode()
+        // Other entries in the append still need the codec, and only chunks are paced.
+        if patched.patchBytes > patched.plainBytes, tuning.settings.rateMax == nil {
+          try await sender.send(compressed: message) { try await stream.send($0) }
+        } else {
+          try await send(message)
+        }
+      } else {
+        try await send(element.encode())
       }
       delivered()
+    }
+  }
+
+  private func send(_ message: ByteBuffer) async throws {
+    try await sender.send(message) { message in
+      try await stream.send(message)
+    } chunked: { chunk in
+      try await stream.send(PeerMessage.chunk(chunk).encode())
     }
   }
 

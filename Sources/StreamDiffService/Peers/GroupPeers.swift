@@ -39,6 +39,8 @@ final class GroupPeers: Sendable {
   /// The members once they are known, or why this replica cannot belong to them.
   private let formed = AsyncCondition<Result<Formed, PeerRefusal>?>(nil)
   private let logger: Logger
+  /// Outlives the replica, which a repair opens again.
+  private let patches = MemberPatches()
 
   /// - Parameter hello: without a group in a new directory, which will form one.
   /// - Parameter joins: whether `--join` was given.
@@ -101,6 +103,7 @@ final class GroupPeers: Sendable {
 
   /// The replica is open, and takes messages; `nil`: it stops. Others are told what it has promised all the same.
   func serve(_ replica: Replica?) {
+    replica?.memberPatches.withLock { $0 = patches }
     state.withLock { state in
       if let former = state.replica { (state.hello.held, state.promise) = (former.held, former.promise) }
       state.replica = replica
@@ -119,6 +122,10 @@ final class GroupPeers: Sendable {
       newestKind: { self.state.withLock { $0.roster.newestKind } },
       delivered: { self.replica?.delivered(to: $0) }, changed: { self.follow($0) })
     handlers.memberKind = { node in self.state.withLock { $0.roster.newestKind(of: node) } }
+    handlers.patches = patches
+    handlers.storedEntries = { name in
+      try self.replica.flatMap { StoredEntries(try $0.view(), keyspace: name) }
+    }
     handlers.willAnswer = { hello in
       if let group = hello.group { self.state.withLock { $0.formation?.notice(group) } }
     }
@@ -146,6 +153,7 @@ final class GroupPeers: Sendable {
     return state.withLock { state in
       var hello = state.hello
       hello.readsChunks = true
+      hello.readsPatches = true
       if let formation = state.formation { hello.peers = formation.own.peers }
       (hello.held, hello.heard) = (held ?? hello.held, state.roster.heard)
       return hello

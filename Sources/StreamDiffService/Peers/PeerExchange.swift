@@ -106,8 +106,10 @@ extension PeerNetwork {
       await hearRefusal(on: stream, by: hello.node, isStranger: foreign != nil || refusal.code == .copied)
       throw refusal
     }
+    let recipient = hello.readsPatches ? PatchRecipient(node: hello.node, patches: handlers.patches) : nil
     let appends =
-      lane == .bulk && hello.readsChunks ? replication.begin(to: address(of: hello), on: stream) : nil
+      lane == .bulk && hello.readsChunks
+      ? replication.begin(to: address(of: hello), on: stream, recipient: recipient) : nil
     defer { if let appends { replication.end(appends) } }
     let queue = PeerQueue { [handlers] element in
       guard appends?.offer(element) ?? stream.offer(element.encode()) else { return false }
@@ -201,10 +203,15 @@ extension PeerNetwork {
         guard let whole = try chunks.receive(chunk) else { continue }
         received = try PeerMessage(known: ByteBuffer(bytes: whole))
       }
+      if case .patchedAppend(let patched) = received, link.key.lane == .bulk {
+        received = .raft(.append(await rebuild(patched, on: link)))
+      }
       link.note(received)
       switch received {
       case nil, .hello: break
       case .chunk: throw WireError(.malformed, "a chunk contains another chunk")
+      case .patchedAppend: throw WireError(.malformed, "a patched append on the control lane")
+      case .patchMissed: handlers.patches.sent.fallbacks.add(1)
       case .refusal(let refusal):
         handlers.refused(refusal, sender)
         throw refusal

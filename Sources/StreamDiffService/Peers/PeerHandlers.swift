@@ -27,6 +27,9 @@ public struct PeerHandlers: Sendable {
   var memberKind: @Sendable (NodeID) -> UInt8 = { _ in Command.newestKind }
   /// The traces to send with these entries.
   var traces: @Sendable ([LogEntry]) -> [EntryTrace] = { _ in [] }
+  var patches = MemberPatches()
+  /// The current entries of a keyspace, from which patches are rebuilt; `nil` if there are none. It may block.
+  var storedEntries: @Sendable (KeyspaceName) throws -> StoredEntries? = { _ in nil }
   /// Reports a caller's hello before this replica answers with its own.
   var willAnswer: @Sendable (PeerHello) -> Void = { _ in }
   /// Reports a refusal by a replica of another group, or by a clone. It must not stop this replica.

@@ -87,22 +87,19 @@ extension Heartbeat {
 
 /// The entries of an append, encoded once for all who receive them: by the connection that sends them first.
 final class EncodedEntries: Sendable {
-  private enum Content: Sendable {
-    case plain([LogEntry])
-    case encoded(ByteBuffer)
-  }
-
+  /// A connection that sends patches needs them as they are.
+  let entries: [LogEntry]
   private let first: EntryID
   let last: EntryID
   private let count: Int
   let payloadBytes: Int
-  private let content: Mutex<Content>
+  private let encoded = Mutex<ByteBuffer?>(nil)
 
   /// - Parameter entries: at least one.
   init(_ entries: [LogEntry]) {
     (first, last, count) = (entries[0].id, entries[entries.count - 1].id, entries.count)
     payloadBytes = entries.reduce(0) { $0 + $1.payload.count }
-    content = Mutex(.plain(entries))
+    self.entries = entries
   }
 
   /// Whether these are `entries`: logs that share an entry's ID share all before it.
@@ -111,14 +108,10 @@ final class EncodedEntries: Sendable {
   }
 
   var bytes: ByteBuffer {
-    content.withLock { content in
-      switch content {
-      case .encoded(let bytes): return bytes
-      case .plain(let entries):
-        let bytes = PeerMessage.encode(entries)
-        content = .encoded(bytes)
-        return bytes
-      }
+    encoded.withLock { encoded in
+      let bytes = encoded ?? PeerMessage.encode(entries)
+      encoded = bytes
+      return bytes
     }
   }
 }

@@ -22,9 +22,11 @@ final class ReplicationSessions: Sendable {
   private let state = Mutex(State())
   let totals = TransferTotals(kind: "replication")
 
-  func begin(to address: String, on stream: any PeerStream) -> AppendSender {
+  func begin(to address: String, on stream: any PeerStream, recipient: PatchRecipient? = nil) -> AppendSender
+  {
     state.withLock { state in
-      let sender = AppendSender(to: address, on: stream, settings: state.settings(for: address))
+      let sender = AppendSender(
+        to: address, on: stream, settings: state.settings(for: address), recipient: recipient)
       totals.begin(sender.meter)
       state.lastNumber += 1
       state.senders.append((state.lastNumber, sender))

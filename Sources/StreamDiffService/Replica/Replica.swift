@@ -20,6 +20,8 @@ public final class Replica: Sendable {
   public let configuration: ReplicaConfiguration
   private let parts: SteppedReplica
   let watches: WatchHub
+  /// `nil` without other members.
+  let memberPatches = Mutex<MemberPatches?>(nil)
   private let threads: Mutex<[WorkerThread]>
   /// How often the node took proposals: tasks wait here for room in its inbox.
   private let takings: AsyncCondition<UInt64>

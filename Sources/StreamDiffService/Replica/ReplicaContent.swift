@@ -9,6 +9,8 @@ public struct ReplicaContent: SyncSource {
   /// `nil`: there is no such keyspace, and the content is empty.
   public let keyspace: KeyspaceRecord?
   private let view: StateView
+  /// Learns which values a push reads.
+  var patcher: EntryPatcher?
 
   /// Blocks while it updates the keyspace's tree, unless the view has done so.
   public init(_ view: StateView, keyspace name: KeyspaceName) throws {
@@ -18,6 +20,8 @@ public struct ReplicaContent: SyncSource {
     keyspace = view.keyspace(named: name)
     tree = try keyspace.map { try view.tree(of: $0) } ?? MerkleTree()
   }
+
+  var storedEntries: StoredEntries? { keyspace.flatMap { StoredEntries(view, keyspace: $0.name) } }
 
   public func readRecords(
     from lower: [UInt8], to upper: [UInt8]?, limit: Int, into records: inout [DigestRecord]
@@ -31,6 +35,7 @@ public struct ReplicaContent: SyncSource {
     guard let keyspace else {
       throw SyncLocalError(.sourceFailed, "a keyspace that does not exist has no values")
     }
+    patcher?.noteReads(of: keys)
     let missing = SyncLocalError(.sourceChanged, "a value that the view's records announce is not there")
     if keys.indices.dropFirst().allSatisfy({ KeyOrder.precedes(keys[$0 - 1], keys[$0]) }) {
       return try view.visitValues(of: keys, in: keyspace) { index, value in

@@ -28,6 +28,7 @@ struct ServerMetrics: Sendable {
     if let rpc { add(rpc, to: &report) }
     tls?.report(to: &report)
     network?.replication.totals.report(to: &report)
+    network?.handlers.patches.report(to: &report)
     report.add(
       .counter("peer_connection_failures", "Connections to other members that could not be made, or broke."),
       network?.dialFailures.value ?? 0)

@@ -47,6 +47,16 @@ package final class AdaptiveSender: Sendable {
       || tuning.settings.rateMax != nil
   }
 
+  /// Whether the link is slow enough for patches.
+  package var wantsPatches: Bool { adaptation.wantsMemberPatches }
+
+  /// Sends a message that is compressed already. It would tell the controller that its codec gains nothing.
+  package func send(compressed message: ByteBuffer, _ send: (ByteBuffer) async throws -> Void) async throws {
+    meter.plainBytes.add(message.readableBytes)
+    meter.payloadBytes.add(message.readableBytes)
+    try await adaptation.wait(for: .room) { try await send(message) }
+  }
+
   /// Counts a message that the caller has sent as it is.
   package func sentPlain(_ bytes: Int) {
     meter.plainBytes.add(bytes)

@@ -76,6 +76,7 @@ final class SenderAdaptation: Sendable {
   var decision: Decision { state.withLock { $0.controller.decision } }
 
   var deltaEffort: DeltaEffort { state.withLock { $0.controller.deltaEffort } }
+  var wantsMemberPatches: Bool { state.withLock { $0.controller.wantsMemberPatches } }
 
   func encoded(_ chunk: Chunk, as encoding: ChunkEncoding, in time: Duration) {
     encoded(

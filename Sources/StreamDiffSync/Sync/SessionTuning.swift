@@ -10,6 +10,7 @@ public final class SessionTuning: Sendable {
     var settings: AdaptationSettings
     var given: Set<Tunable>
     var requested: [Setting]
+    var suggested: [Setting] = []
     var onChange: (@Sendable () -> Void)?
   }
 
@@ -31,7 +32,21 @@ public final class SessionTuning: Sendable {
     state.withLock { $0.settings.negotiating(requested, given: $0.given, refused: refused) }
   }
 
-  public var requestedSettings: [Setting] { state.withLock { $0.requested } }
+  public var requestedSettings: [Setting] {
+    state.withLock { state in
+      state.requested
+        + state.suggested.filter { setting in !state.requested.contains { $0.name == setting.name } }
+    }
+  }
+
+  /// Also requests a setting from the sender, unless this side's operator requests another value.
+  package func suggest(_ setting: Setting) {
+    let onChange = state.withLock { state in
+      state.suggested = state.suggested.filter { $0.name != setting.name } + [setting]
+      return state.onChange
+    }
+    onChange?()
+  }
 
   public func change(to settings: AdaptationSettings, given: Set<Tunable> = [], requested: [Setting] = []) {
     let onChange = state.withLock { state in

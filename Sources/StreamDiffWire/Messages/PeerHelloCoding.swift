@@ -31,6 +31,7 @@ extension PeerHello {
     newestKind = UInt8(clamping: message.newest_kind)
     callee = NodeID(message.callee)
     readsChunks = message.reads_chunks != 0
+    readsPatches = message.reads_patches != 0
     supportsRouting = message.supports_routing != 0
     zone = ZoneName(try ProtoCoding.string(message.zone, "zone"))
     address = try ProtoCoding.string(message.address, "address", limit: addressBytes)
@@ -66,6 +67,7 @@ extension PeerHello {
     message.newest_kind = UInt32(newestKind)
     message.callee = callee.rawValue
     message.reads_chunks = readsChunks ? 1 : 0
+    message.reads_patches = readsPatches ? 1 : 0
     message.supports_routing = supportsRouting ? 1 : 0
     message.zone = arena.string(zone?.description ?? "")
     message.address = arena.string(address)

@@ -23,6 +23,9 @@ public enum PeerMessage: WireMessage {
   case raft(Message)
   /// A part of another message, cut by a `MessageChunkWriter`.
   case chunk(Chunk)
+  case patchedAppend(PatchedAppend)
+  /// The sender could not rebuild the patched append that ends with this entry.
+  case patchMissed(LogIndex)
   /// A number that the receiver echoes at once, to measure the round trip.
   case probe(UInt64)
   case probeEcho(UInt64)
@@ -63,6 +66,10 @@ public enum PeerMessage: WireMessage {
           throw WireError(.malformed, "the \(message.chunk.len) bytes of field chunk are not a valid chunk")
         }
         return .chunk(chunk)
+      case STREAMDIFF__V1__PEER_MESSAGE__MESSAGE_PATCHED_APPEND:
+        return .patchedAppend(try PatchedAppend(message.patched_append.pointee))
+      case STREAMDIFF__V1__PEER_MESSAGE__MESSAGE_PATCH_MISSED:
+        return .patchMissed(try ProtoCoding.index(message.patch_missed, "patch_missed"))
       case STREAMDIFF__V1__PEER_MESSAGE__MESSAGE_PROBE: return .probe(message.probe)
       case STREAMDIFF__V1__PEER_MESSAGE__MESSAGE_PROBE_ECHO: return .probeEcho(message.probe_echo)
       case STREAMDIFF__V1__PEER_MESSAGE__MESSAGE_WEIGHT:
@@ -96,6 +103,14 @@ public enum PeerMessage: WireMessage {
       case .chunk(let chunk):
         message.message_case = STREAMDIFF__V1__PEER_MESSAGE__MESSAGE_CHUNK
         message.chunk = arena.bytes(Array(buffer: SyncMessage.chunk(chunk).encode()))
+      case .patchedAppend(let patched):
+        message.message_case = STREAMDIFF__V1__PEER_MESSAGE__MESSAGE_PATCHED_APPEND
+        message.patched_append = arena.message(streamdiff__v1__patched_append__init) {
+          patched.fill(&$0, &$1)
+        }
+      case .patchMissed(let last):
+        message.message_case = STREAMDIFF__V1__PEER_MESSAGE__MESSAGE_PATCH_MISSED
+        message.patch_missed = last.rawValue
       case .probe(let number):
         message.message_case = STREAMDIFF__V1__PEER_MESSAGE__MESSAGE_PROBE
         message.probe = number

@@ -32,7 +32,8 @@ extension Message {
           term: try ProtoCoding.term(answer.term, "term"), round: try round(answer.round),
           hasRoom: answer.has_room != 0, needsCopy: answer.needs_copy != 0,
           takesDeletions: answer.takes_deletions != 0))
-    case STREAMDIFF__V1__PEER_MESSAGE__MESSAGE_APPEND: self = .append(try Append(message))
+    case STREAMDIFF__V1__PEER_MESSAGE__MESSAGE_APPEND:
+      self = .append(try Append(message.append.pointee, entries: message.entries, count: entries))
     case STREAMDIFF__V1__PEER_MESSAGE__MESSAGE_APPEND_ANSWER:
       self = .appendAnswer(try AppendAnswer(message.append_answer.pointee))
     case STREAMDIFF__V1__PEER_MESSAGE__MESSAGE_TIMEOUT_NOW:
@@ -79,12 +80,7 @@ extension Message {
       }
     case .append(let append):
       message.message_case = STREAMDIFF__V1__PEER_MESSAGE__MESSAGE_APPEND
-      message.append = arena.message(streamdiff__v1__append__init) { message, arena in
-        message.set(append.traces, &arena)
-        (message.term, message.commit) = (append.term.rawValue, append.commit.rawValue)
-        message.previous_index = append.previous.index.rawValue
-        message.previous_term = append.previous.term.rawValue
-      }
+      message.append = append.head(&arena)
     case .appendAnswer(let answer):
       message.message_case = STREAMDIFF__V1__PEER_MESSAGE__MESSAGE_APPEND_ANSWER
       message.append_answer = arena.message(streamdiff__v1__append_answer__init) { answer.fill(&$0, &$1) }
@@ -147,13 +143,15 @@ extension VoteAnswer {
 }
 
 extension Append {
-  fileprivate init(_ message: borrowing Streamdiff__V1__PeerMessage) throws(WireError) {
-    let head = message.append.pointee
+  init(
+    _ head: Streamdiff__V1__Append,
+    entries fields: UnsafeMutablePointer<UnsafeMutablePointer<Streamdiff__V1__PeerEntry>?>?, count: Int
+  ) throws(WireError) {
     let previous = try entryID(head.previous_index, head.previous_term, "previous entry")
     var entries: [LogEntry] = []
-    entries.reserveCapacity(message.n_entries)
-    for position in 0..<message.n_entries {
-      let entry = message.entries[position]!.pointee
+    entries.reserveCapacity(count)
+    for position in 0..<count {
+      let entry = fields![position]!.pointee
       guard entry.payload.len <= Limits.commandBytes else {
         throw WireError(
           .tooLarge, "an entry of \(entry.payload.len) bytes; the limit is \(Limits.commandBytes)")
@@ -168,6 +166,16 @@ extension Append {
       term: try ProtoCoding.term(head.term, "term"), previous: previous,
       commit: try ProtoCoding.index(head.commit, "commit"), entries: entries)
     traces = head.entryTraces
+  }
+
+  /// The append without its entries.
+  func head(_ arena: inout MessageArena) -> UnsafeMutablePointer<Streamdiff__V1__Append> {
+    arena.message(streamdiff__v1__append__init) { message, arena in
+      message.set(traces, &arena)
+      (message.term, message.commit) = (term.rawValue, commit.rawValue)
+      message.previous_index = previous.index.rawValue
+      message.previous_term = previous.term.rawValue
+    }
   }
 }
 

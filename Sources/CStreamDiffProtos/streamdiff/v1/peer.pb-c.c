@@ -817,6 +817,96 @@ void   streamdiff__v1__peer_entry__free_unpacked
   assert(message->base.descriptor == &streamdiff__v1__peer_entry__descriptor);
   protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
 }
+void   streamdiff__v1__patched_append__init
+                     (Streamdiff__V1__PatchedAppend         *message)
+{
+  static const Streamdiff__V1__PatchedAppend init_value = STREAMDIFF__V1__PATCHED_APPEND__INIT;
+  *message = init_value;
+}
+size_t streamdiff__v1__patched_append__get_packed_size
+                     (const Streamdiff__V1__PatchedAppend *message)
+{
+  assert(message->base.descriptor == &streamdiff__v1__patched_append__descriptor);
+  return protobuf_c_message_get_packed_size ((const ProtobufCMessage*)(message));
+}
+size_t streamdiff__v1__patched_append__pack
+                     (const Streamdiff__V1__PatchedAppend *message,
+                      uint8_t       *out)
+{
+  assert(message->base.descriptor == &streamdiff__v1__patched_append__descriptor);
+  return protobuf_c_message_pack ((const ProtobufCMessage*)message, out);
+}
+size_t streamdiff__v1__patched_append__pack_to_buffer
+                     (const Streamdiff__V1__PatchedAppend *message,
+                      ProtobufCBuffer *buffer)
+{
+  assert(message->base.descriptor == &streamdiff__v1__patched_append__descriptor);
+  return protobuf_c_message_pack_to_buffer ((const ProtobufCMessage*)message, buffer);
+}
+Streamdiff__V1__PatchedAppend *
+       streamdiff__v1__patched_append__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data)
+{
+  return (Streamdiff__V1__PatchedAppend *)
+     protobuf_c_message_unpack (&streamdiff__v1__patched_append__descriptor,
+                                allocator, len, data);
+}
+void   streamdiff__v1__patched_append__free_unpacked
+                     (Streamdiff__V1__PatchedAppend *message,
+                      ProtobufCAllocator *allocator)
+{
+  if(!message)
+    return;
+  assert(message->base.descriptor == &streamdiff__v1__patched_append__descriptor);
+  protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
+}
+void   streamdiff__v1__entry_patch__init
+                     (Streamdiff__V1__EntryPatch         *message)
+{
+  static const Streamdiff__V1__EntryPatch init_value = STREAMDIFF__V1__ENTRY_PATCH__INIT;
+  *message = init_value;
+}
+size_t streamdiff__v1__entry_patch__get_packed_size
+                     (const Streamdiff__V1__EntryPatch *message)
+{
+  assert(message->base.descriptor == &streamdiff__v1__entry_patch__descriptor);
+  return protobuf_c_message_get_packed_size ((const ProtobufCMessage*)(message));
+}
+size_t streamdiff__v1__entry_patch__pack
+                     (const Streamdiff__V1__EntryPatch *message,
+                      uint8_t       *out)
+{
+  assert(message->base.descriptor == &streamdiff__v1__entry_patch__descriptor);
+  return protobuf_c_message_pack ((const ProtobufCMessage*)message, out);
+}
+size_t streamdiff__v1__entry_patch__pack_to_buffer
+                     (const Streamdiff__V1__EntryPatch *message,
+                      ProtobufCBuffer *buffer)
+{
+  assert(message->base.descriptor == &streamdiff__v1__entry_patch__descriptor);
+  return protobuf_c_message_pack_to_buffer ((const ProtobufCMessage*)message, buffer);
+}
+Streamdiff__V1__EntryPatch *
+       streamdiff__v1__entry_patch__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data)
+{
+  return (Streamdiff__V1__EntryPatch *)
+     protobuf_c_message_unpack (&streamdiff__v1__entry_patch__descriptor,
+                                allocator, len, data);
+}
+void   streamdiff__v1__entry_patch__free_unpacked
+                     (Streamdiff__V1__EntryPatch *message,
+                      ProtobufCAllocator *allocator)
+{
+  if(!message)
+    return;
+  assert(message->base.descriptor == &streamdiff__v1__entry_patch__descriptor);
+  protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
+}
 void   streamdiff__v1__append_answer__init
                      (Streamdiff__V1__AppendAnswer         *message)
 {
@@ -952,7 +1042,7 @@ void   streamdiff__v1__weight_report__free_unpacked
   assert(message->base.descriptor == &streamdiff__v1__weight_report__descriptor);
   protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
 }
-static const ProtobufCFieldDescriptor streamdiff__v1__peer_message__field_descriptors[20] =
+static const ProtobufCFieldDescriptor streamdiff__v1__peer_message__field_descriptors[22] =
 {
   {
     "hello",
@@ -1135,6 +1225,30 @@ static const ProtobufCFieldDescriptor streamdiff__v1__peer_message__field_descri
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
   {
+    "patched_append",
+    21,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_MESSAGE,
+    offsetof(Streamdiff__V1__PeerMessage, message_case),
+    offsetof(Streamdiff__V1__PeerMessage, patched_append),
+    &streamdiff__v1__patched_append__descriptor,
+    NULL,
+    0 | PROTOBUF_C_FIELD_FLAG_ONEOF,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "patch_missed",
+    22,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    offsetof(Streamdiff__V1__PeerMessage, message_case),
+    offsetof(Streamdiff__V1__PeerMessage, patch_missed),
+    NULL,
+    NULL,
+    0 | PROTOBUF_C_FIELD_FLAG_ONEOF,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
     "read_index",
     65,
     PROTOBUF_C_LABEL_NONE,
@@ -1203,27 +1317,29 @@ static const unsigned streamdiff__v1__peer_message__field_indices_by_name[] = {
   7,   /* field[7] = heartbeat */
   8,   /* field[8] = heartbeat_answer */
   0,   /* field[0] = hello */
+  16,   /* field[16] = patch_missed */
+  15,   /* field[15] = patched_append */
   3,   /* field[3] = pre_vote */
   4,   /* field[4] = pre_vote_answer */
-  17,   /* field[17] = probe */
-  18,   /* field[18] = probe_echo */
+  19,   /* field[19] = probe */
+  20,   /* field[20] = probe_echo */
   2,   /* field[2] = promise */
-  15,   /* field[15] = read_index */
-  16,   /* field[16] = read_index_answer */
+  17,   /* field[17] = read_index */
+  18,   /* field[18] = read_index_answer */
   1,   /* field[1] = refusal */
   12,   /* field[12] = root */
   11,   /* field[11] = timeout_now */
   5,   /* field[5] = vote */
   6,   /* field[6] = vote_answer */
-  19,   /* field[19] = weight */
+  21,   /* field[21] = weight */
 };
 static const ProtobufCIntRange streamdiff__v1__peer_message__number_ranges[4 + 1] =
 {
   { 1, 0 },
   { 15, 13 },
   { 20, 14 },
-  { 65, 15 },
-  { 0, 20 }
+  { 65, 17 },
+  { 0, 22 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__peer_message__descriptor =
 {
@@ -1233,14 +1349,14 @@ const ProtobufCMessageDescriptor streamdiff__v1__peer_message__descriptor =
   "Streamdiff__V1__PeerMessage",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__PeerMessage),
-  20,
+  22,
   streamdiff__v1__peer_message__field_descriptors,
   streamdiff__v1__peer_message__field_indices_by_name,
   4,  streamdiff__v1__peer_message__number_ranges,
   (ProtobufCMessageInit) streamdiff__v1__peer_message__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__peer_hello__field_descriptors[14] =
+static const ProtobufCFieldDescriptor streamdiff__v1__peer_hello__field_descriptors[15] =
 {
   {
     "lane",
@@ -1387,6 +1503,18 @@ static const ProtobufCFieldDescriptor streamdiff__v1__peer_hello__field_descript
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
   {
+    "reads_patches",
+    21,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PeerHello, reads_patches),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
     "supports_routing",
     65,
     PROTOBUF_C_LABEL_NONE,
@@ -1424,15 +1552,16 @@ static const unsigned streamdiff__v1__peer_hello__field_indices_by_name[] = {
   5,   /* field[5] = peers */
   3,   /* field[3] = process */
   11,   /* field[11] = reads_chunks */
-  12,   /* field[12] = supports_routing */
-  13,   /* field[13] = zone */
+  12,   /* field[12] = reads_patches */
+  13,   /* field[13] = supports_routing */
+  14,   /* field[14] = zone */
 };
 static const ProtobufCIntRange streamdiff__v1__peer_hello__number_ranges[3 + 1] =
 {
   { 1, 0 },
   { 20, 11 },
-  { 65, 12 },
-  { 0, 14 }
+  { 65, 13 },
+  { 0, 15 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__peer_hello__descriptor =
 {
@@ -1442,7 +1571,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__peer_hello__descriptor =
   "Streamdiff__V1__PeerHello",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__PeerHello),
-  14,
+  15,
   streamdiff__v1__peer_hello__field_descriptors,
   streamdiff__v1__peer_hello__field_indices_by_name,
   3,  streamdiff__v1__peer_hello__number_ranges,
@@ -2519,6 +2648,147 @@ const ProtobufCMessageDescriptor streamdiff__v1__peer_entry__descriptor =
   streamdiff__v1__peer_entry__field_indices_by_name,
   1,  streamdiff__v1__peer_entry__number_ranges,
   (ProtobufCMessageInit) streamdiff__v1__peer_entry__init,
+  NULL,NULL,NULL    /* reserved[123] */
+};
+static const ProtobufCFieldDescriptor streamdiff__v1__patched_append__field_descriptors[3] =
+{
+  {
+    "head",
+    1,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_MESSAGE,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PatchedAppend, head),
+    &streamdiff__v1__append__descriptor,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "entries",
+    2,
+    PROTOBUF_C_LABEL_REPEATED,
+    PROTOBUF_C_TYPE_MESSAGE,
+    offsetof(Streamdiff__V1__PatchedAppend, n_entries),
+    offsetof(Streamdiff__V1__PatchedAppend, entries),
+    &streamdiff__v1__peer_entry__descriptor,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "patches",
+    3,
+    PROTOBUF_C_LABEL_REPEATED,
+    PROTOBUF_C_TYPE_MESSAGE,
+    offsetof(Streamdiff__V1__PatchedAppend, n_patches),
+    offsetof(Streamdiff__V1__PatchedAppend, patches),
+    &streamdiff__v1__entry_patch__descriptor,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+};
+static const unsigned streamdiff__v1__patched_append__field_indices_by_name[] = {
+  1,   /* field[1] = entries */
+  0,   /* field[0] = head */
+  2,   /* field[2] = patches */
+};
+static const ProtobufCIntRange streamdiff__v1__patched_append__number_ranges[1 + 1] =
+{
+  { 1, 0 },
+  { 0, 3 }
+};
+const ProtobufCMessageDescriptor streamdiff__v1__patched_append__descriptor =
+{
+  PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.PatchedAppend",
+  "PatchedAppend",
+  "Streamdiff__V1__PatchedAppend",
+  "streamdiff.v1",
+  sizeof(Streamdiff__V1__PatchedAppend),
+  3,
+  streamdiff__v1__patched_append__field_descriptors,
+  streamdiff__v1__patched_append__field_indices_by_name,
+  1,  streamdiff__v1__patched_append__number_ranges,
+  (ProtobufCMessageInit) streamdiff__v1__patched_append__init,
+  NULL,NULL,NULL    /* reserved[123] */
+};
+static const ProtobufCFieldDescriptor streamdiff__v1__entry_patch__field_descriptors[4] =
+{
+  {
+    "position",
+    1,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT32,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__EntryPatch, position),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "keyspace",
+    2,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_STRING,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__EntryPatch, keyspace),
+    NULL,
+    &protobuf_c_empty_string,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "patch",
+    3,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BYTES,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__EntryPatch, patch),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "sha256",
+    4,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BYTES,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__EntryPatch, sha256),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+};
+static const unsigned streamdiff__v1__entry_patch__field_indices_by_name[] = {
+  1,   /* field[1] = keyspace */
+  2,   /* field[2] = patch */
+  0,   /* field[0] = position */
+  3,   /* field[3] = sha256 */
+};
+static const ProtobufCIntRange streamdiff__v1__entry_patch__number_ranges[1 + 1] =
+{
+  { 1, 0 },
+  { 0, 4 }
+};
+const ProtobufCMessageDescriptor streamdiff__v1__entry_patch__descriptor =
+{
+  PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.EntryPatch",
+  "EntryPatch",
+  "Streamdiff__V1__EntryPatch",
+  "streamdiff.v1",
+  sizeof(Streamdiff__V1__EntryPatch),
+  4,
+  streamdiff__v1__entry_patch__field_descriptors,
+  streamdiff__v1__entry_patch__field_indices_by_name,
+  1,  streamdiff__v1__entry_patch__number_ranges,
+  (ProtobufCMessageInit) streamdiff__v1__entry_patch__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
 static const ProtobufCFieldDescriptor streamdiff__v1__append_answer__field_descriptors[3] =

@@ -34,6 +34,8 @@ typedef struct Streamdiff__V1__ReadIndexAnswer Streamdiff__V1__ReadIndexAnswer;
 typedef struct Streamdiff__V1__Append Streamdiff__V1__Append;
 typedef struct Streamdiff__V1__EntryTrace Streamdiff__V1__EntryTrace;
 typedef struct Streamdiff__V1__PeerEntry Streamdiff__V1__PeerEntry;
+typedef struct Streamdiff__V1__PatchedAppend Streamdiff__V1__PatchedAppend;
+typedef struct Streamdiff__V1__EntryPatch Streamdiff__V1__EntryPatch;
 typedef struct Streamdiff__V1__AppendAnswer Streamdiff__V1__AppendAnswer;
 typedef struct Streamdiff__V1__AppendRefusal Streamdiff__V1__AppendRefusal;
 typedef struct Streamdiff__V1__WeightReport Streamdiff__V1__WeightReport;
@@ -92,6 +94,8 @@ typedef enum {
   STREAMDIFF__V1__PEER_MESSAGE__MESSAGE_TIMEOUT_NOW = 12,
   STREAMDIFF__V1__PEER_MESSAGE__MESSAGE_ROOT = 13,
   STREAMDIFF__V1__PEER_MESSAGE__MESSAGE_CHUNK = 20,
+  STREAMDIFF__V1__PEER_MESSAGE__MESSAGE_PATCHED_APPEND = 21,
+  STREAMDIFF__V1__PEER_MESSAGE__MESSAGE_PATCH_MISSED = 22,
   STREAMDIFF__V1__PEER_MESSAGE__MESSAGE_READ_INDEX = 65,
   STREAMDIFF__V1__PEER_MESSAGE__MESSAGE_READ_INDEX_ANSWER = 66,
   STREAMDIFF__V1__PEER_MESSAGE__MESSAGE_PROBE = 67,
@@ -140,6 +144,14 @@ struct  Streamdiff__V1__PeerMessage
      * of at most 4 MiB. Sent on the bulk lane, and only if the receiver's hello has reads_chunks.
      */
     ProtobufCBinaryData chunk;
+    /*
+     * On the bulk lane, and only if the receiver's hello has reads_patches.
+     */
+    Streamdiff__V1__PatchedAppend *patched_append;
+    /*
+     * Answers a patched_append that the sender could not rebuild, with the index of its last entry.
+     */
+    uint64_t patch_missed;
     /*
      * These are sent on the control lane, and only if the receiver's hello has supports_routing.
      */
@@ -209,6 +221,10 @@ struct  Streamdiff__V1__PeerHello
    */
   protobuf_c_boolean reads_chunks;
   /*
+   * the sender accepts PeerMessage.patched_append
+   */
+  protobuf_c_boolean reads_patches;
+  /*
    * the sender answers read_index and probe
    */
   protobuf_c_boolean supports_routing;
@@ -219,7 +235,7 @@ struct  Streamdiff__V1__PeerHello
 };
 #define STREAMDIFF__V1__PEER_HELLO__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__peer_hello__descriptor) \
-    , STREAMDIFF__V1__PEER_LANE__LANE_UNSPECIFIED, 0, {0,NULL}, 0, {0,NULL}, 0,NULL, NULL, 0, 0,NULL, 0, (char *)protobuf_c_empty_string, 0, 0, (char *)protobuf_c_empty_string }
+    , STREAMDIFF__V1__PEER_LANE__LANE_UNSPECIFIED, 0, {0,NULL}, 0, {0,NULL}, 0,NULL, NULL, 0, 0,NULL, 0, (char *)protobuf_c_empty_string, 0, 0, 0, (char *)protobuf_c_empty_string }
 
 
 /*
@@ -508,6 +524,52 @@ struct  Streamdiff__V1__PeerEntry
 #define STREAMDIFF__V1__PEER_ENTRY__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__peer_entry__descriptor) \
     , 0, {0,NULL} }
+
+
+/*
+ * An append in which some payloads end before their operations. The receiver rebuilds all of them from its stored
+ * entries before Raft sees the append. If it cannot, Raft gets an empty append after the last entry, and refuses that.
+ */
+struct  Streamdiff__V1__PatchedAppend
+{
+  ProtobufCMessage base;
+  Streamdiff__V1__Append *head;
+  size_t n_entries;
+  Streamdiff__V1__PeerEntry **entries;
+  /*
+   * by ascending position
+   */
+  size_t n_patches;
+  Streamdiff__V1__EntryPatch **patches;
+};
+#define STREAMDIFF__V1__PATCHED_APPEND__INIT \
+ { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__patched_append__descriptor) \
+    , NULL, 0,NULL, 0,NULL }
+
+
+struct  Streamdiff__V1__EntryPatch
+{
+  ProtobufCMessage base;
+  /*
+   * of the entry in the append, from 0
+   */
+  uint32_t position;
+  /*
+   * that holds the base
+   */
+  char *keyspace;
+  /*
+   * the rest of the payload; StreamDiffCore's EntryPatch has the format
+   */
+  ProtobufCBinaryData patch;
+  /*
+   * of the complete payload
+   */
+  ProtobufCBinaryData sha256;
+};
+#define STREAMDIFF__V1__ENTRY_PATCH__INIT \
+ { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__entry_patch__descriptor) \
+    , 0, (char *)protobuf_c_empty_string, {0,NULL}, {0,NULL} }
 
 
 typedef enum {
@@ -924,6 +986,44 @@ Streamdiff__V1__PeerEntry *
 void   streamdiff__v1__peer_entry__free_unpacked
                      (Streamdiff__V1__PeerEntry *message,
                       ProtobufCAllocator *allocator);
+/* Streamdiff__V1__PatchedAppend methods */
+void   streamdiff__v1__patched_append__init
+                     (Streamdiff__V1__PatchedAppend         *message);
+size_t streamdiff__v1__patched_append__get_packed_size
+                     (const Streamdiff__V1__PatchedAppend   *message);
+size_t streamdiff__v1__patched_append__pack
+                     (const Streamdiff__V1__PatchedAppend   *message,
+                      uint8_t             *out);
+size_t streamdiff__v1__patched_append__pack_to_buffer
+                     (const Streamdiff__V1__PatchedAppend   *message,
+                      ProtobufCBuffer     *buffer);
+Streamdiff__V1__PatchedAppend *
+       streamdiff__v1__patched_append__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data);
+void   streamdiff__v1__patched_append__free_unpacked
+                     (Streamdiff__V1__PatchedAppend *message,
+                      ProtobufCAllocator *allocator);
+/* Streamdiff__V1__EntryPatch methods */
+void   streamdiff__v1__entry_patch__init
+                     (Streamdiff__V1__EntryPatch         *message);
+size_t streamdiff__v1__entry_patch__get_packed_size
+                     (const Streamdiff__V1__EntryPatch   *message);
+size_t streamdiff__v1__entry_patch__pack
+                     (const Streamdiff__V1__EntryPatch   *message,
+                      uint8_t             *out);
+size_t streamdiff__v1__entry_patch__pack_to_buffer
+                     (const Streamdiff__V1__EntryPatch   *message,
+                      ProtobufCBuffer     *buffer);
+Streamdiff__V1__EntryPatch *
+       streamdiff__v1__entry_patch__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data);
+void   streamdiff__v1__entry_patch__free_unpacked
+                     (Streamdiff__V1__EntryPatch *message,
+                      ProtobufCAllocator *allocator);
 /* Streamdiff__V1__AppendAnswer methods */
 void   streamdiff__v1__append_answer__init
                      (Streamdiff__V1__AppendAnswer         *message);
@@ -1037,6 +1137,12 @@ typedef void (*Streamdiff__V1__EntryTrace_Closure)
 typedef void (*Streamdiff__V1__PeerEntry_Closure)
                  (const Streamdiff__V1__PeerEntry *message,
                   void *closure_data);
+typedef void (*Streamdiff__V1__PatchedAppend_Closure)
+                 (const Streamdiff__V1__PatchedAppend *message,
+                  void *closure_data);
+typedef void (*Streamdiff__V1__EntryPatch_Closure)
+                 (const Streamdiff__V1__EntryPatch *message,
+                  void *closure_data);
 typedef void (*Streamdiff__V1__AppendAnswer_Closure)
                  (const Streamdiff__V1__AppendAnswer *message,
                   void *closure_data);
@@ -1102,6 +1208,8 @@ extern const ProtobufCMessageDescriptor streamdiff__v1__read_index_answer__descr
 extern const ProtobufCMessageDescriptor streamdiff__v1__append__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__entry_trace__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__peer_entry__descriptor;
+extern const ProtobufCMessageDescriptor streamdiff__v1__patched_append__descriptor;
+extern const ProtobufCMessageDescriptor streamdiff__v1__entry_patch__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__append_answer__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__append_refusal__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__weight_report__descriptor;

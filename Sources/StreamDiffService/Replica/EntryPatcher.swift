@@ -1,0 +1,115 @@
+import DequeModule
+import StreamDiffCore
+import StreamDiffSync
+import Synchronization
+
+/// Encodes the commands of one round of a push as patches for followers, before they are proposed.
+///
+/// The content that the round compared owns its patcher, so the view is released with that content.
+final class EntryPatcher: Sendable {
+  /// Bytes of keys that wait for their command. Further reads only make the base less exact.
+  private static let maximumReadBytes = 8 << 20
+
+  private struct Reads {
+    /// Read since the last run.
+    var open: [[UInt8]] = []
+    var runs: Deque<(last: Ordinal, keys: [[UInt8]])> = []
+    var bytes = 0
+  }
+
+  private let patches: MemberPatches
+  private let base: StoredEntries
+  private let reads = Mutex(Reads())
+  private let selector: Mutex<BaseSelector>
+  private let isActive = Atomic<Bool>(false)
+  /// The session's tunables, if its sender should use deltas.
+  private let tuning: SessionTuning?
+
+  init(_ patches: MemberPatches, base: StoredEntries, tuning: SessionTuning?) {
+    let kind = base.keyspace.kind
+    self.patches = patches
+    self.base = base
+    self.tuning = kind == .directory ? tuning : nil
+    selector = Mutex(BaseSelector(kind: kind))
+    if !patches.recipients.isEmpty { activate() }
+  }
+
+  /// A nearby sender would send pieces in digest order and read nothing. Deltas reveal the base; see `BaseSelector`.
+  private func activate() {
+    guard !isActive.exchange(true, ordering: .relaxed) else { return }
+    tuning?.suggest(
+      Setting(name: Tunable.delta.rawValue, value: AdaptationSettings.DeltaChoice.always.rawValue))
+  }
+
+  /// Notes values that the session reads.
+  func noteReads(of keys: [[UInt8]]) {
+    guard isActive.load(ordering: .relaxed) else { return }
+    reads.withLock { reads in
+      guard reads.bytes < Self.maximumReadBytes else { return }
+      reads.open += keys
+      reads.bytes += Self.bytes(of: keys)
+    }
+  }
+
+  /// Assigns the reads so far to the run that ends with this operation.
+  func noteRun(through last: Ordinal) {
+    reads.withLock { reads in
+      if !reads.open.isEmpty { reads.runs.append((last, exchange(&reads.open, with: []))) }
+    }
+  }
+
+  /// Queues a patch for the followers that gain from one. Call it for one command at a time, in order.
+  func prepare(_ command: Command, through last: Ordinal) async {
+    let recipients = patches.recipients
+    if !recipients.isEmpty { activate() }
+    guard isActive.load(ordering: .relaxed), let batch = command.batch else { return }
+    let keys = takeReads(through: last)
+    // After a failure the entry travels unpatched. The session's own reads report a damaged state.
+    try? await MemberPatches.encoders.run { [self] in
+      let references = try selector.withLock { selector in
+        selector.noteReads(of: keys)
+        return try selector.select(for: batch.operations, in: base)
+      }
+      guard !recipients.isEmpty, batch.operations.bytes.count >= EntryPatchQueue.minimumBytes,
+        let patch = try EntryPatch.encode(batch.operations, against: references, in: base)
+      else { return }
+      patches.add(patch, of: batch, for: recipients)
+    }
+  }
+
+  private func takeReads(through last: Ordinal) -> [[UInt8]] {
+    reads.withLock { reads in
+      var keys: [[UInt8]] = []
+      while let run = reads.runs.first, run.last <= last { keys += reads.runs.removeFirst().keys }
+      reads.bytes -= Self.bytes(of: keys)
+      return keys
+    }
+  }
+
+  private static func bytes(of keys: [[UInt8]]) -> Int { keys.reduce(0) { $0 + $1.count + 48 } }
+}
+
+/// A sink's link to the patcher of its current round.
+final class SinkPatches: Sendable {
+  private struct State {
+    weak var patcher: EntryPatcher?
+    var tuning: SessionTuning?
+  }
+
+  private let state = Mutex(State())
+
+  var patcher: EntryPatcher? { state.withLock { $0.patcher } }
+
+  /// Lets later rounds ask their sender for deltas.
+  func request(through tuning: SessionTuning) { state.withLock { $0.tuning = tuning } }
+
+  /// Begins a round that compares `content`, and returns the content for its session to read.
+  func beginRound(on content: ReplicaContent, of replica: Replica) -> ReplicaContent {
+    var content = content
+    if let patches = replica.memberPatches.withLock({ $0 }), let base = content.storedEntries {
+      content.patcher = EntryPatcher(patches, base: base, tuning: state.withLock { $0.tuning })
+    }
+    state.withLock { [patcher = content.patcher] in $0.patcher = patcher }
+    return content
+  }
+}
