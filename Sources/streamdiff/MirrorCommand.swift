@@ -11,6 +11,8 @@ struct MirrorCommand: AsyncParsableCommand {
       Only what differs is sent, deletions included. The target stores its position, so the same command resumes from \
       any machine. The target keyspace refuses other writers and `drop` until --detach.
 
+      With --atomic, the target becomes versioned and publishes each round as one version. It keeps its own history.
+
       The mirror stops with exit code 5 if it would erase writes that the source never received: those of a detached \
       target, of a former source, or of a source that was rolled back or replaced. It also stops at a loop, and if a \
       comparison would delete more than half of the target. `status` on the target shows the lag.
@@ -26,6 +28,8 @@ struct MirrorCommand: AsyncParsableCommand {
   @Option(help: ArgumentHelp("Servers of the target group.", valueName: "host:port[,…]")) var to: String
   @OptionGroup var keyspace: KeyspaceOptions
   @Flag(help: "Keep copying changes until interrupted.") var follow = false
+  @Flag(help: "Publish each round as one version of the target. The target remembers this.") var atomic =
+    false
   @Flag(help: "Make the target writable and stop its mirror. Does not contact the source.") var detach = false
   @Flag(help: "Allow a comparison to delete more than half of the target.") var deleteAnyway = false
   @Flag(help: "Take a snapshot of the target, then overwrite writes that the source never received.")
@@ -53,8 +57,9 @@ struct MirrorCommand: AsyncParsableCommand {
 
   func validate() throws {
     guard detach || from != nil else { throw ValidationError("name the source with --from") }
-    guard !detach || !(follow || deleteAnyway || acceptLoss) else {
-      throw ValidationError("--detach copies nothing: leave out --follow, --delete-anyway and --accept-loss")
+    guard !detach || !(follow || atomic || deleteAnyway || acceptLoss) else {
+      throw ValidationError(
+        "--detach copies nothing: leave out --follow, --atomic, --delete-anyway and --accept-loss")
     }
     try massDeletion.validate(follows: follow, deletesAnyway: deleteAnyway)
     if !detach { _ = try endpoint(.from) }
@@ -79,6 +84,7 @@ struct MirrorCommand: AsyncParsableCommand {
   private func copy(from source: StreamDiffClient, to target: StreamDiffClient) async throws {
     var options = MirrorOptions(follows: follow, deletesAnyway: deleteAnyway)
     options.acceptsLoss = acceptLoss
+    options.isAtomic = atomic
     options.stopsOnMassDeletion = massDeletion.stopOnMassDeletion
     options.requestedSettings = tunables.given
     options.onWarning = { Output.complain($0) }
@@ -129,7 +135,7 @@ struct MirrorCommand: AsyncParsableCommand {
         \(round.entriesTotal) entries of \(readable(bytes: round.bytesLogical)) in all
         sent \(readable(bytes: round.bytesSent)), received \(readable(bytes: round.bytesReceived)) in \
         \(fixed(round.seconds, digits: 2)) s
-        root \(round.root)
+        root \(round.root)\(round.version.map { ", version v\($0)" } ?? "")
         """)
     }
     let mode = round.entriesChanged == 0 ? "equal" : round.compared ? "merkle" : "tail"
@@ -142,6 +148,7 @@ struct MirrorCommand: AsyncParsableCommand {
         ("bytes_received", .number(round.bytesReceived)), ("bytes_reused", .number(round.bytesReused)),
         ("seconds", .decimal(round.seconds)), ("root", .string(round.root.description)),
         ("snapshot", round.snapshot.map { .number($0.rawValue) } ?? .null),
+        ("version", round.version.map { .number($0) } ?? .null),
       ]).text)
   }
 

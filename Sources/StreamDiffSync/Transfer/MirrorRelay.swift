@@ -11,6 +11,7 @@ final class MirrorRelay: Sendable {
   let position: LogIndex
   /// `nil` if the target, or the source, runs release 0.2.0.
   let attached: MirrorMessage.Attached?
+  let isSourceVersioned: Bool
   private let deletions: MirrorDeletions?
   private let source: MirrorCall
   private let target: MirrorCall
@@ -20,14 +21,21 @@ final class MirrorRelay: Sendable {
   private let failure = Mutex<(any Error)?>(nil)
 
   /// Opens both calls, which attaches the target.
+  /// - Parameter isAtomic: makes the target versioned. An older target lacks that method, and so changes nothing.
   init(
     _ start: MirrorMessage.Start, from: StreamDiffClient, to: StreamDiffClient, meter: SyncMeter,
-    deletions: MirrorDeletions?
+    deletions: MirrorDeletions?, isAtomic: Bool
   ) async throws {
     let source = try await MirrorCall("Send", on: from, side: "source", opening: [.start(start)])
-    if case .origin(let origin) = source.greeting { try deletions?.check(origin) }
+    if case .origin(let origin) = source.greeting {
+      try deletions?.check(origin)
+      isSourceVersioned = origin.isVersioned
+    } else {
+      isSourceVersioned = false
+    }
     let target = try await MirrorCall(
-      "Receive", on: to, side: "target", opening: [.start(start), source.greeting])
+      isAtomic ? MirrorCall.atomicMethod : "Receive", on: to, side: "target",
+      opening: [.start(start), source.greeting])
     guard case .progress(let progress) = target.greeting else {
       throw ClientFailure(.failed, "target: the server did not report its position")
     }
@@ -41,8 +49,8 @@ final class MirrorRelay: Sendable {
   }
 
   /// Relays until `onRound` returns a value.
-  func run<Value>(onRound: (MirrorMessage.Progress, KeyspacePosition, _ compared: Bool) -> Value?)
-    async throws -> Value
+  /// - Parameter onRound: gets no content for a round that a versioned target has not published.
+  func run<Value>(onRound: (MirrorMessage.Progress, _ compared: Bool) throws -> Value?) async throws -> Value
   {
     let forwarding = Task { await forwardFromSource() }
     defer {
@@ -59,8 +67,8 @@ final class MirrorRelay: Sendable {
           if case .sync(let inner) = message, case .ack? = try? SyncMessage(decoding: inner) {
             meter.appliedOperations.add(1)
           }
-          if case .progress(let progress) = message, let content = progress.content,
-            let value = onRound(progress, content, isComparing.load(ordering: .relaxed))
+          if case .progress(let progress) = message,
+            let value = try onRound(progress, isComparing.load(ordering: .relaxed))
           {
             return value
           }
@@ -95,6 +103,8 @@ final class MirrorRelay: Sendable {
 
 /// A call to one of the two groups. Its failures name the side.
 private final class MirrorCall: Sendable {
+  static let atomicMethod = "ReceiveAtomically"
+
   let stream: ClientStream
   /// The server's first message.
   let greeting: MirrorMessage
@@ -113,7 +123,7 @@ private final class MirrorCall: Sendable {
         }
       }
     } catch {
-      throw Self.failure(error, of: side)
+      throw Self.failure(error, of: side, command: method == Self.atomicMethod ? "mirror --atomic" : "mirror")
     }
     self.side = side
     stream = opened.stream
@@ -145,8 +155,10 @@ private final class MirrorCall: Sendable {
     }
   }
 
-  private static func failure(_ error: any Error, of side: String) -> ClientFailure {
-    let failure = StreamDiffClient.failure(error, of: "mirror")
+  private static func failure(_ error: any Error, of side: String, command: String = "mirror")
+    -> ClientFailure
+  {
+    let failure = StreamDiffClient.failure(error, of: command)
     let rpc = error as? RPCError
     if rpc?.trailers[MirrorMessage.guardTrailer.name] != nil {
       return ClientFailure(

@@ -13,6 +13,8 @@ public struct MirrorOptions: Sendable {
   /// With `follows`, fails before the deletions of the last hour exceed half of the target. Otherwise they cause a warning.
   /// `deletesAnyway` turns both off.
   public var stopsOnMassDeletion = false
+  /// Makes the target versioned, so that its readers see only complete rounds. The target remembers this.
+  public var isAtomic = false
   /// Tunables to request from the source.
   public var requestedSettings: [Setting] = []
   /// Called after each round; at least once a second while both groups are available and the mirror keeps up.
@@ -46,6 +48,8 @@ public struct MirrorResult: Sendable {
   public let seconds: Double
   /// The target's snapshot from before an accepted loss.
   public let snapshot: LogIndex?
+  /// The number of the target's version with this root; `nil` if the target is not versioned.
+  public let version: UInt64?
 }
 
 extension StreamDiffClient {
@@ -101,6 +105,8 @@ extension StreamDiffClient {
 private struct MirrorTransfer {
   /// Failed attempts in a row after which a single copy, or a copy that cannot be verified, gives up.
   private static let attempts = 5
+  /// Unpublished rounds in a row that cause a warning.
+  private static let quietRounds = 3
 
   private let source: StreamDiffClient
   private let target: StreamDiffClient
@@ -117,7 +123,9 @@ private struct MirrorTransfer {
   private var failures = 0
   private var backoff = Backoff.reconnect
   private var mismatches = 0
+  private var unpublishedRounds = 0
   private var lastWarning: String?
+  private var hasWarnedOfOrdinaryTarget = false
 
   init(
     _ keyspace: KeyspaceName, from source: StreamDiffClient, to target: StreamDiffClient,
@@ -156,15 +164,22 @@ private struct MirrorTransfer {
       start.settings.removeAll { $0.name == Tunable.delta.rawValue }
       start.settings.append(Setting(name: Tunable.delta.rawValue, value: "never"))
     }
-    let relay = try await MirrorRelay(start, from: source, to: target, meter: meter, deletions: deletions)
+    let relay = try await MirrorRelay(
+      start, from: source, to: target, meter: meter, deletions: deletions, isAtomic: options.isAtomic)
     start.resumes = true
     position = relay.position
     if start.acceptsLoss { try await reportLoss(relay.attached) }
-    return try await relay.run { progress, content, compared in
+    if relay.isSourceVersioned, relay.attached?.isVersioned != true { warnOfOrdinaryTarget() }
+    return try await relay.run { progress, compared in
+      guard let content = progress.content else {
+        try reportUnpublishedRound()
+        return nil
+      }
       position = progress.index
       start.acceptsLoss = false
       failures = 0
       mismatches = 0
+      unpublishedRounds = 0
       if lastWarning.take() != nil {
         options.onWarning("the mirror has caught up at source index \(position.rawValue)")
       }
@@ -172,10 +187,31 @@ private struct MirrorTransfer {
         sourceIndex: progress.index, root: content.root, compared: compared, entriesTotal: content.entries,
         entriesChanged: progress.changed, bytesLogical: content.bytes, bytesReused: progress.bytesReused,
         bytesSent: target.bytesSent - sentBefore, bytesReceived: target.bytesReceived - receivedBefore,
-        seconds: began.duration(to: .now).seconds, snapshot: snapshot)
+        seconds: began.duration(to: .now).seconds, snapshot: snapshot,
+        version: progress.version > 0 ? progress.version : nil)
       options.onRound(result)
       return options.follows ? nil : result
     }
+  }
+
+  private mutating func warnOfOrdinaryTarget() {
+    guard !exchange(&hasWarnedOfOrdinaryTarget, with: true) else { return }
+    options.onWarning(
+      "the source is versioned and the target is not, so readers of the target can see a partly copied version: "
+        + "--atomic prevents that")
+  }
+
+  /// A mirror that follows waits for the source's push to finish. It warns only if that takes long, since every push
+  /// of an ordinary keyspace passes through this state.
+  private mutating func reportUnpublishedRound() throws(ClientFailure) {
+    let problem = "the source holds an unfinished push, so the target has published nothing"
+    guard options.follows else {
+      throw ClientFailure(.failed, "\(problem): complete the push, then mirror again")
+    }
+    unpublishedRounds += 1
+    guard unpublishedRounds == Self.quietRounds else { return }
+    lastWarning = problem
+    options.onWarning("\(problem); waiting for a complete one")
   }
 
   /// Names the snapshot. A target that knows no `acceptsLoss` has taken none, and must not be overwritten.
