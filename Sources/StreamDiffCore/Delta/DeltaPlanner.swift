@@ -88,6 +88,9 @@ package struct DeltaPlanner: Sendable {
   /// How many batches may wait for their signatures.
   package var pipelineDepth: Int { results.pipelineDepth }
 
+  /// Requests the signatures of more batches before the first match, which saves round trips.
+  package mutating func expectMatches() { results.expectMatches() }
+
   /// Learns from an encoded batch.
   package mutating func record(_ output: DeltaEncoder.Output) { results.record(output.matches) }
 

@@ -21,6 +21,9 @@ struct DeltaYield: Sendable {
   /// How many batches may wait for their signatures.
   private(set) var pipelineDepth = DeltaLimits.pipelinedBatches.lowerBound
 
+  /// Begins with half of the deepest pipeline. If nothing matches, that wastes signatures for 8 MiB of values.
+  mutating func expectMatches() { pipelineDepth = DeltaLimits.pipelinedBatches.upperBound / 2 }
+
   /// Takes the results of one batch.
   mutating func record(_ matches: [Match]) {
     guard !matches.isEmpty else { return }

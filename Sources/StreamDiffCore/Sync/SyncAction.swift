@@ -78,7 +78,7 @@ public struct SyncPosition: Hashable, Sendable {
 }
 
 extension MerkleTree {
-  var position: KeyspacePosition { KeyspacePosition(root: root, entries: count, bytes: bytes) }
+  package var position: KeyspacePosition { KeyspacePosition(root: root, entries: count, bytes: bytes) }
 }
 
 /// How a session ended. Positions are the receiver's; in a session that found equal roots at once, the

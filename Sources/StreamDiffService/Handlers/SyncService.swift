@@ -192,6 +192,10 @@ struct SyncService: Sendable {
     (options.meter, options.tuning) = (meter, tuning)
     options.trace = trace?.trace
     (options.governor, options.refusals) = (governor, self.tuning.refusals)
+    var transport = transport
+    if try await answerPullRequest(in: hello, from: source, &transport, &options) {
+      return counters.pull.add(1)
+    }
     if let part = try await contentWithoutExcluded(hello, of: source) {
       _ = try await SyncSession.runSender(
         source: part, over: transport, options: options, pool: pool, opening: .hello(hello))

@@ -92,6 +92,9 @@ final class FailoverConnection: Sendable {
   var bytesSent: UInt64 { state.withLock { $0.sent + ($0.rpc?.bytesSent ?? 0) } }
   var bytesReceived: UInt64 { state.withLock { $0.received + ($0.rpc?.bytesReceived ?? 0) } }
 
+  /// Whether the caller has named one server, and no redirect has led away from it.
+  var isAtOnlyServer: Bool { servers == [state.withLock { $0.server }] }
+
   /// Another connection to the same servers.
   func sibling(reading version: VersionPin? = nil) throws(ClientFailure) -> FailoverConnection {
     try FailoverConnection(servers, dialer: dialer, isPatient: isPatient, version: version, notify: notify)

@@ -197,6 +197,19 @@ public final class StreamDiffClient: Sendable {
     try await session(options, isRead: true) { client in try await client.pull(into: sink, options: options) }
   }
 
+  /// - Parameter wrap: makes the session's transport from that of each call.
+  func pull(
+    into sink: some SyncSink, options: SyncOptions, over wrap: (ClientSyncTransport) -> some SyncTransport
+  ) async throws(ClientFailure) -> SyncReport {
+    try await session(options, isRead: true) { try await $0.pull(into: sink, options: options, over: wrap) }
+  }
+
+  /// Connects for a read. If several members could serve it, also chooses one, as `kind(of:)` does.
+  func prepareRead(of keyspace: KeyspaceName) async throws(ClientFailure) {
+    try await open()
+    if !reads.connection.isAtOnlyServer { _ = try await kind(of: keyspace) }
+  }
+
   private func session<Value>(
     _ options: SyncOptions, isRead: Bool = false, _ run: (SyncClient) async throws -> Value
   ) async throws(ClientFailure) -> Value {

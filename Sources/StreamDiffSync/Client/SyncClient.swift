@@ -29,8 +29,15 @@ public struct SyncClient: Sendable {
   /// Makes `sink` equal to the server's keyspace.
   /// - Throws: `RPCError`, `SyncProtocolError`, `SyncLocalError`, or what the sink throws.
   public func pull(into sink: some SyncSink, options: SyncOptions) async throws -> SyncReport {
+    try await pull(into: sink, options: options) { $0 }
+  }
+
+  /// - Parameter wrap: makes the session's transport from that of each call.
+  func pull(
+    into sink: some SyncSink, options: SyncOptions, over wrap: (ClientSyncTransport) -> some SyncTransport
+  ) async throws -> SyncReport {
     try await retrying(options, .either) { transport in
-      try await SyncSession.runReceiver(sink: sink, over: transport, options: options, pool: pool)
+      try await SyncSession.runReceiver(sink: sink, over: wrap(transport), options: options, pool: pool)
     }
   }
 

@@ -48,7 +48,7 @@ package enum ArchiveClaim: String, Sendable {
 }
 
 extension SyncContent {
-  func hasTopRecord() throws -> Bool {
+  package func hasTopRecord() throws -> Bool {
     var records: [DigestRecord] = []
     try readRecords(from: DirectoryKey.top, to: DirectoryKey.top + [0], limit: 1, into: &records)
     return !records.isEmpty

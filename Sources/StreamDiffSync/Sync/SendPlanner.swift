@@ -11,6 +11,8 @@ enum SendBatch: Sendable {
   /// - Parameter dequeued: how many planned operations leave the machine's queue with these.
   case operations(EncodedOperations, dequeued: Int)
   case groups([DeltaGroup], reusedBytes: Int)
+  /// An encoded `ChangeOutline`.
+  case outline([UInt8])
   case seal
 }
 
@@ -45,8 +47,10 @@ struct SendPlanner<Source: SyncSource>: Sendable {
     _ work: AsyncStream<SendWork>, entries: @Sendable () -> Int, decided: @Sendable (Progress) -> Void
   ) async throws {
     var open: Round?
+    var isOutlineDue = options.pullRequest?.wantsOutline == true
     for await item in work {
       var round = open.take() ?? makeRound(entries())
+      if exchange(&isOutlineDue, with: false) { round.outline = ChangeOutline() }
       switch item {
       case .plan(let operations, let number):
         round.number = number
@@ -57,8 +61,10 @@ struct SendPlanner<Source: SyncSource>: Sendable {
           renamable: round.finder?.isComplete == true ? source.tree.count : 0)
         report(sorted, round: number)
         round.pipeline.observe(operations)
+        await outline(operations, &round)
         let waits = options.isCompareOnly || mustWait(entries())
-        let dequeues = !waits && !round.pipeline.buffers && sorted.now.allSatisfy(\.isNew)
+        let dequeues =
+          !waits && round.outline == nil && !round.pipeline.buffers && sorted.now.allSatisfy(\.isNew)
         decided(
           Progress(
             dequeued: operations.count - (dequeues ? sorted.now.count : 0), skipped: sorted.skipped,
@@ -67,6 +73,8 @@ struct SendPlanner<Source: SyncSource>: Sendable {
         open = round
       case .seal:
         try await finish(&round, entries(), decided)
+        round.outline?.isLast = true
+        if let last = round.outline.take() { await batches.put(.outline(last.encoded)) }
         try await sendHeld(&round, decided)
         for var operations in round.later {
           try await operations.takeAll(on: pool) { try await round.pipeline.send($0) }
@@ -104,12 +112,24 @@ struct SendPlanner<Source: SyncSource>: Sendable {
     var sorter: any OperationSorter
     var pipeline: BatchPipeline<Source>
     var finder: RenameFinder?
+    /// The next message of the outline. All operations wait until it is complete.
+    var outline: ChangeOutline?
     /// Known at the end of the comparison.
     var renames = Renames()
     /// Operations that wait until the deletions of the round are known: for the guard, or to find renames.
     var held = HeldOperations()
     /// Operations of each stage at the end of the round.
     var later = SortedOperations.Stage.allCases.map { _ in HeldOperations() }
+  }
+
+  private func outline(_ operations: [PlannedOperation], _ round: inout Round) async {
+    guard round.outline != nil else { return }
+    for change in operations.compactMap({ ChangeOutline.Change($0, in: options.kind ?? .plain) }) {
+      round.outline?.append(change)
+      guard let full = round.outline, full.isFull else { continue }
+      round.outline = ChangeOutline()
+      await batches.put(.outline(full.encoded))
+    }
   }
 
   /// Until it is known that not too much would be deleted, nothing is changed at all.
@@ -122,14 +142,15 @@ struct SendPlanner<Source: SyncSource>: Sendable {
     async throws
   {
     guard !options.isCompareOnly else { return }
-    if waits || round.pipeline.looksAhead || round.finder != nil {
+    if waits || round.pipeline.looksAhead || round.finder != nil || round.outline != nil {
       for (operation, _) in sorted.now { try round.held.append(operation) }
       do {
         try await round.held.spillIfFull(on: pool)
       } catch is FileError where !waits {
-        // Without space for temporary files, the rest of the round goes without deltas and renames.
+        // Without space for temporary files, the rest of the round goes without deltas, renames and outline.
         round.pipeline.stopLookingAhead()
         round.finder = nil
+        round.outline = nil
       }
     } else {
       var held = exchange(&round.held, with: HeldOperations())

@@ -302,9 +302,19 @@ final class SenderSession<Source: SyncSource, Transport: SyncTransport>: Sendabl
           try await send(chunk, lastOrdinal: writer.lastOrdinalTaken)
           if chunk.isLast { break }
         }
+        if options.pullRequest?.isSingleRound == true { finishWithoutSeal() }
+      case .outline(let bytes):
+        try await adaptation.flow.wait(toSend: bytes.count + SessionLimits.chunkEnvelope)
+        try await transport.send(.outline(bytes))
       }
       batch = await nextBatch()
     }
+  }
+
+  /// Ends the session of a receiver that checks its root alone, and calls again if it differs.
+  private func finishWithoutSeal() {
+    let position = SyncPosition(index: source.index, content: source.tree.position)
+    step { _ in [.finish(.sealed(position, rounds: 1, conflicts: 0))] }
   }
 
   private func nextBatch() async -> SendBatch? {

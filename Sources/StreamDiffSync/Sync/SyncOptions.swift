@@ -75,6 +75,8 @@ public struct SyncOptions: Sendable {
   package var knownChanges: [PlannedOperation]?
   /// What a push asks of a versioned keyspace. Without it, such a keyspace refuses the session.
   package var publish: PublishRequest?
+  /// What the receiver has asked for, if this side follows it.
+  package var pullRequest: PullRequest?
   /// A controller that outlives the session (`SessionSeries`).
   var sharedAdaptation: SenderAdaptation?
 

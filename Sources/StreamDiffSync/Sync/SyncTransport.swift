@@ -34,6 +34,8 @@ package struct ServerSyncTransport: SyncTransport {
   private let timeout: IdleTimeout
   /// The version that the session reads, for the server's hello.
   package var servedVersion: UInt64?
+  /// For the server's hello.
+  package var pullResponse: PullResponse?
 
   /// - Parameter timeout: touched by each message, either way.
   package init(_ stream: ServerStream, timeout: IdleTimeout) {
@@ -42,8 +44,9 @@ package struct ServerSyncTransport: SyncTransport {
 
   package func send(_ message: SyncMessage) async throws {
     var message = message
-    if let servedVersion, case .hello(var hello) = message {
-      hello.servedVersion = servedVersion
+    if case .hello(var hello) = message {
+      hello.servedVersion = servedVersion ?? hello.servedVersion
+      hello.pullResponse = pullResponse
       message = .hello(hello)
     }
     try await stream.send(message.encode())
@@ -109,7 +112,8 @@ public struct ClientSyncTransport: SyncTransport {
 
 extension SyncProtocolError {
   init(ignoredVersion number: UInt64) {
-    self.init(.refused, "the server ignored the request for v\(number): upgrade it to a release with versions")
+    self.init(
+      .refused, "the server ignored the request for v\(number): upgrade it to a release with versions")
   }
 }
 

@@ -65,6 +65,8 @@ struct ScanCacheFile: Sendable {
     return resolve(parent).map { "\($0 == "/" ? "" : $0)/\(PathText.string(name))" }
   }
 
+  var exists: Bool { PathText.exists(path) }
+
   func load() -> CachedScan? {
     let descriptor = open(PathText.cString(path), O_RDONLY | O_NOFOLLOW | O_NONBLOCK | O_CLOEXEC)
     guard descriptor >= 0 else { return nil }

@@ -18,7 +18,7 @@ public final class DirectorySink: SyncSink {
   /// `close`.
   private let useless: Mutex<[[UInt8]]>
 
-  private let hasInheritedPartialFiles: Bool
+  let hasInheritedPartialFiles: Bool
   private let isOutOfSpace = Atomic(false)
 
   private let scanned: DirectoryContent
@@ -173,6 +173,9 @@ public final class DirectorySink: SyncSink {
       return self.base(content)
     }
   }
+
+  /// The content when the sink was opened, with its values. Unlike `content`, it changes nothing on disk.
+  var scannedBase: DirectoryBase { base(scanned) }
 
   private func base(_ content: DirectoryContent) -> DirectoryBase {
     DirectoryBase(content: content, root: lock.root, location: location, suspects: suspects)

@@ -37,6 +37,8 @@ public final class NDJSONSink: SyncSink {
 
   /// The content when the sink was opened, without excluded entries.
   public let before: ComparedContent
+  /// `before`, with its values.
+  let scanned: SortedEntries
   /// Whether the file ended in an incomplete line. It must then be written even if all entries are equal.
   let isCut: Bool
   /// Set if `pull --values` found lines in the file.
@@ -52,6 +54,7 @@ public final class NDJSONSink: SyncSink {
     isCut = old?.isCut ?? false
     self.valuesGuard = valuesGuard
     before = ComparedContent(reported, files: reported.tree.count)
+    scanned = reported
     state = Mutex(
       State(
         reported: reported, complete: complete, sorter: RunSorter(bounds),

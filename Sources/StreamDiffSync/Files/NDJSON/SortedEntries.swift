@@ -43,6 +43,25 @@ struct SortedEntries: SyncContent, DeltaBase {
   func readRecords(
     from lower: [UInt8], to upper: [UInt8]?, limit: Int, into records: inout [DigestRecord]
   ) throws {
+    try forEachEntry(from: lower, to: upper, limit: limit) { entry in
+      records.append(
+        DigestRecord(key: Array(entry.key), digest: entry.digest, valueBytes: entry.value?.count ?? 0))
+    }
+  }
+
+  /// At most `limit` entries with `lower <= key < upper`, in key order.
+  func entries(from lower: [UInt8], to upper: [UInt8]?, limit: Int) throws -> [(key: [UInt8], value: [UInt8])]
+  {
+    var entries: [(key: [UInt8], value: [UInt8])] = []
+    try forEachEntry(from: lower, to: upper, limit: limit) { entry in
+      entries.append((Array(entry.key), entry.value.map { Array($0) } ?? []))
+    }
+    return entries
+  }
+
+  private func forEachEntry(from lower: [UInt8], to upper: [UInt8]?, limit: Int, _ visit: (RunEntry) -> Void)
+    throws
+  {
     var room = limit
     var block = self.block(of: lower)
     while block < blocks.count, room > 0 {
@@ -52,8 +71,7 @@ struct SortedEntries: SyncContent, DeltaBase {
           lower.withUnsafeBytes { KeyOrder.compare(entry.key, $0) >= 0 }
           && (upper?.withUnsafeBytes { KeyOrder.compare(entry.key, $0) < 0 } ?? true)
         guard isIn, room > 0 else { return }
-        records.append(
-          DigestRecord(key: Array(entry.key), digest: entry.digest, valueBytes: entry.value?.count ?? 0))
+        visit(entry)
         room -= 1
       }
       block += 1

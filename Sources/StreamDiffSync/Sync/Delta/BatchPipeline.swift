@@ -30,6 +30,7 @@ struct BatchPipeline<Source: SyncSource> {
     planner = DeltaPlanner(
       files: options.kind == .directory ? files : nil, salt: .random(in: .min ... .max),
       overwrites: options.overwrites, hashBytes: options.blockHashBytes)
+    if options.pullRequest != nil { planner?.expectMatches() }
   }
 
   /// Whether operations must wait for the end of the comparison: the old path of a renamed file may come last.

@@ -1,0 +1,167 @@
+import Glibc
+import StreamDiffCore
+
+/// A sorted set of changes to some base content. Keys and values are in temporary files, so its memory does not grow with
+/// their number or size. Calls block.
+struct ChangeLayer: Sendable {
+  /// Where the value of a put is.
+  enum Location: Sendable {
+    case inline([UInt8])
+    case spilled(file: Int, offset: UInt64)
+    /// The base has the same value under this key.
+    case base([UInt8])
+  }
+
+  struct Put: Sendable {
+    let digest: Digest
+    let valueBytes: Int
+    let location: Location
+  }
+
+  struct Change: Sendable {
+    let key: [UInt8]
+    /// `nil` for a deletion.
+    let put: Put?
+
+    var record: DigestRecord? {
+      put.map { DigestRecord(key: key, digest: $0.digest, valueBytes: $0.valueBytes) }
+    }
+  }
+
+  /// For each changed key, its encoded `Put`, or an empty value for a deletion. `nil` if there are no changes.
+  fileprivate var index: SortedEntries?
+  fileprivate var files: [SpillFile] = []
+
+  /// At most `limit` changes with `lower <= key < upper`, in key order.
+  func changes(from lower: [UInt8], to upper: [UInt8]?, limit: Int) throws -> [Change] {
+    try index?.entries(from: lower, to: upper, limit: limit).map { Change(key: $0.key, put: Put($0.value)) }
+      ?? []
+  }
+
+  func change(of key: [UInt8]) throws -> Change? { try changes(from: key, to: key + [0], limit: 1).first }
+
+  func spilledValue(file number: Int, offset: UInt64, bytes: Int) throws -> [UInt8] {
+    let spill = files[number]
+    let value = try [UInt8](unsafeUninitializedCapacity: bytes) { buffer, count in
+      let room = UnsafeMutableRawBufferPointer(start: buffer.baseAddress, count: bytes)
+      count = try spill.file.read(into: room, at: offset, path: spill.path)
+    }
+    guard value.count == bytes else {
+      throw FileError(.changed, path: spill.path, "a file of new values was cut short")
+    }
+    return value
+  }
+}
+
+/// Collects changes in any order, and merges them over a layer. A later change of a key wins. Calls block.
+struct ChangeLayerWriter {
+  /// The most bytes of keys and locations that wait to be sorted.
+  private static let sortBytes = 4 << 20
+  /// Values up to this size are stored with their keys, which saves a read for each.
+  private static let inlineBytes = 256
+
+  private let below: ChangeLayer
+  private var sorter: RunSorter
+  private var sequence: UInt64 = 0
+  private var values: SpillWriter?
+  /// How many bytes `values` may hold: half of the space that its file system had free.
+  private var room = UInt64.max
+
+  init(over below: ChangeLayer) {
+    self.below = below
+    var bounds = SortBounds()
+    bounds.heldBytes = Self.sortBytes
+    sorter = RunSorter(bounds, sharedBy: 1)
+  }
+
+  mutating func delete(_ key: [UInt8]) throws { try add(key, []) }
+
+  mutating func put(_ record: DigestRecord, value: [UInt8]) throws {
+    try put(record, at: value.count <= Self.inlineBytes ? .inline(value) : spill(value))
+  }
+
+  /// Puts the value that `source` has in the content below this writer's changes. Does not read it.
+  mutating func put(_ record: DigestRecord, copying source: [UInt8]) throws {
+    guard let change = try below.change(of: source) else { return try put(record, at: .base(source)) }
+    guard let original = change.put, original.valueBytes == record.valueBytes else {
+      throw FileError(.malformed, "\(printable(source)) does not have the value that is to be copied")
+    }
+    try put(record, at: original.location)
+  }
+
+  mutating func finish() throws -> ChangeLayer {
+    try sorter.spill()
+    try values?.flush()
+    guard !sorter.runs.isEmpty else { return below }
+    let index = try SortedEntries(merging: (below.index.map { [$0.asRun] } ?? []) + sorter.runs)
+    return ChangeLayer(index: index, files: below.files + (values.map { [$0.spill] } ?? []))
+  }
+
+  private mutating func put(_ record: DigestRecord, at location: ChangeLayer.Location) throws {
+    let put = ChangeLayer.Put(digest: record.digest, valueBytes: record.valueBytes, location: location)
+    try add(record.key, put.encoded)
+  }
+
+  private mutating func add(_ key: [UInt8], _ value: [UInt8]) throws {
+    sequence += 1
+    sorter.add(sequence: sequence) { arena throws(Never) -> (keyBytes: Int, valueBytes: Int?)? in
+      arena += key
+      arena += value
+      return (key.count, value.count)
+    }
+    if sorter.isFull { try sorter.spill() }
+  }
+
+  private mutating func spill(_ value: [UInt8]) throws -> ChangeLayer.Location {
+    var writer = try values.take() ?? openValues()
+    defer { values = writer }
+    let offset = writer.offset
+    guard offset + UInt64(value.count) <= room else {
+      throw FileError(
+        .tooLarge, path: writer.spill.path,
+        "the new values need over half of the free space: set TMPDIR to a larger directory")
+    }
+    try writer.append { $0 += value }
+    return .spilled(file: below.files.count, offset: offset)
+  }
+
+  private mutating func openValues() throws -> SpillWriter {
+    let spill = try SpillFile()
+    var volume = statvfs()
+    if fstatvfs(spill.file.descriptor, &volume) == 0, volume.f_blocks > 0 {
+      room = UInt64(volume.f_bavail) * UInt64(volume.f_frsize) / 2
+    }
+    return SpillWriter(spill)
+  }
+}
+
+/// Encoding: `entry digest | value length u32 | 0 | value`, or `… | 1 | file u32 | offset u64`, or `… | 2 | key`.
+extension ChangeLayer.Put {
+  fileprivate var encoded: [UInt8] {
+    var bytes = digest.bytes
+    bytes.append(littleEndian: UInt32(valueBytes))
+    switch location {
+    case .inline(let value): bytes += [0] + value
+    case .spilled(let file, let offset):
+      bytes.append(1)
+      bytes.append(littleEndian: UInt32(file))
+      bytes.append(littleEndian: offset)
+    case .base(let key): bytes += [2] + key
+    }
+    return bytes
+  }
+
+  /// - Returns: `nil` for the empty value of a deletion.
+  fileprivate init?(_ bytes: [UInt8]) {
+    var reader = LittleEndianReader(bytes)
+    guard let digest = reader.digest(), let length = reader.u32(), let tag = reader.u8() else { return nil }
+    let location: ChangeLayer.Location
+    if tag == 1, let file = reader.u32(), let offset = reader.u64() {
+      location = .spilled(file: Int(file), offset: offset)
+    } else {
+      let rest = Array(bytes.suffix(reader.remaining))
+      location = tag == 0 ? .inline(rest) : .base(rest)
+    }
+    self.init(digest: digest, valueBytes: Int(length), location: location)
+  }
+}

@@ -1,0 +1,194 @@
+package import StreamDiffCore
+
+/// Content made of layers of changes over a base: the newest layer that has a key decides it. The base must not change
+/// while it is read. Calls block.
+///
+/// Each new layer is merged with the earlier ones, so a read costs the same however many there are.
+package struct LayeredSource: SyncSource, DeltaBase {
+  package typealias Base = any SyncContent & DeltaBase
+
+  /// An operation that the base needs in order to become this content.
+  package struct Difference: Sendable {
+    package let operation: PlannedOperation
+    fileprivate let put: ChangeLayer.Put?
+  }
+
+  /// Records that one read fetches at least: a run of deleted keys would otherwise cost a read for each.
+  private static let leastPage = MerkleTree.leafCapacity
+
+  private let base: Base
+  private(set) var layer = ChangeLayer()
+  package private(set) var tree: MerkleTree
+  package var index: LogIndex { .zero }
+
+  /// Makes content without layers, which equals `base`.
+  package init(_ base: Base) {
+    self.base = base
+    tree = base.tree
+  }
+
+  /// - Parameter writer: has been made over `layer`.
+  func adding(_ writer: inout ChangeLayerWriter) throws -> LayeredSource {
+    var next = self
+    next.layer = try writer.finish()
+    var tree = base.tree
+    var start: [UInt8]? = []
+    while let lower = start {
+      let page = try next.layer.changes(from: lower, to: nil, limit: SyncLimits.recordsPerRead)
+      for change in page { _ = tree.touch(change.key) }
+      start = page.last.map { $0.key + [0] }
+    }
+    _ = try tree.refresh(reading: &next)
+    next.tree = tree
+    return next
+  }
+
+  package func readRecords(
+    from lower: [UInt8], to upper: [UInt8]?, limit: Int, into records: inout [DigestRecord]
+  ) throws {
+    var room = limit
+    var start: [UInt8]? = lower
+    while room > 0, let lower = start {
+      let size = max(room, Self.leastPage)
+      var below: [DigestRecord] = []
+      try base.readRecords(from: lower, to: upper, limit: size, into: &below)
+      // Both sides are complete only up to the end of the first page that is full.
+      start = below.count < size ? nil : below.last.map { $0.key + [0] }
+      let changes = try layer.changes(from: lower, to: start ?? upper, limit: size)
+      if changes.count == size, let last = changes.last {
+        start = last.key + [0]
+        below.removeAll { KeyOrder.precedes(last.key, $0.key) }
+      }
+      let merged = Self.merge(changes, over: below).prefix(room)
+      records += merged
+      room -= merged.count
+    }
+  }
+
+  private static func merge(_ changes: [ChangeLayer.Change], over below: [DigestRecord]) -> [DigestRecord] {
+    var merged: [DigestRecord] = []
+    var rest = below[...]
+    for change in changes {
+      while let next = rest.first, !KeyOrder.precedes(change.key, next.key) {
+        if next.key != change.key { merged.append(next) }
+        rest.removeFirst()
+      }
+      if let record = change.record { merged.append(record) }
+    }
+    return merged + rest
+  }
+
+  package func readValues(of keys: [[UInt8]], _ visit: (_ index: Int, _ value: RawSpan) throws -> Void) throws
+  {
+    let puts = try keys.map { key in
+      guard let change = try layer.change(of: key) else { return (ChangeLayer.Location.base(key), 0) }
+      guard let put = change.put else {
+        throw SyncLocalError(.sourceChanged, "\(printable(key)) has been deleted")
+      }
+      return (put.location, put.valueBytes)
+    }
+    try read(puts, visit)
+  }
+
+  package func expectations(of keys: [[UInt8]]) -> [Expectation] { keys.map { _ in .any } }
+
+  /// Visits values in order. Neighbours in the base share one read.
+  private func read(
+    _ values: [(location: ChangeLayer.Location, bytes: Int)], _ visit: (Int, RawSpan) throws -> Void
+  ) throws {
+    var keys: [[UInt8]] = []
+    func readBase(before end: Int) throws {
+      guard !keys.isEmpty else { return }
+      let first = end - keys.count
+      try base.readValues(of: exchange(&keys, with: [])) { try visit(first + $0, $1) }
+    }
+    for (index, (location, bytes)) in values.enumerated() {
+      let value: [UInt8]
+      switch location {
+      case .base(let key):
+        // A base may require ascending keys.
+        if let last = keys.last, !KeyOrder.precedes(last, key) { try readBase(before: index) }
+        keys.append(key)
+        continue
+      case .inline(let inline): value = inline
+      case .spilled(let file, let offset):
+        value = try layer.spilledValue(file: file, offset: offset, bytes: bytes)
+      }
+      try readBase(before: index)
+      try visit(index, value.span.bytes)
+    }
+    try readBase(before: values.count)
+  }
+
+  // MARK: Differences from the base
+
+  /// Reads a page of the differences from the key `lower` on, in key order. The page may be empty.
+  /// - Returns: also where the next page begins; `nil` after the last one.
+  package func differences(from lower: [UInt8]) throws -> (page: [Difference], next: [UInt8]?) {
+    let changes = try layer.changes(from: lower, to: nil, limit: SessionLimits.batchOperations)
+    let next = changes.last.map { $0.key + [0] }
+    var (below, isBaseRead) = (ArraySlice<DigestRecord>(), false)
+    var page: [Difference] = []
+    for change in changes {
+      below = below.drop { KeyOrder.precedes($0.key, change.key) }
+      if below.isEmpty, !isBaseRead {
+        var records: [DigestRecord] = []
+        try base.readRecords(from: change.key, to: next, limit: Self.leastPage, into: &records)
+        (below, isBaseRead) = (records[...], records.count < Self.leastPage)
+      }
+      let old = below.first.flatMap { $0.key == change.key ? $0.digest : nil }
+      // A later layer may have undone the change of an earlier one.
+      guard old != change.put?.digest else { continue }
+      let operation = PlannedOperation(
+        key: change.key, change: change.put.map { .put(valueBytes: $0.valueBytes) } ?? .delete,
+        expectation: old.map { .digest($0) } ?? .absent)
+      page.append(Difference(operation: operation, put: change.put))
+    }
+    return (page, next)
+  }
+
+  /// Encodes differences with their values.
+  package func encode(_ differences: ArraySlice<Difference>) throws -> EncodedOperations {
+    var bytes: [UInt8] = []
+    bytes.reserveCapacity(differences.reduce(0) { $0 + $1.operation.maximumEncodedBytes })
+    var rest = differences
+    func appendDeletions() throws {
+      while let first = rest.first, first.put == nil {
+        try OperationEncoding.append(deleting: first.operation.key, expecting: .any, to: &bytes)
+        rest.removeFirst()
+      }
+    }
+    try read(differences.compactMap(\.put).map { ($0.location, $0.valueBytes) }) { _, value in
+      try appendDeletions()
+      let key = rest.removeFirst().operation.key
+      try value.withUnsafeBytes { value in
+        try OperationEncoding.append(
+          put: key.span, expecting: .any, value: value.bindMemory(to: UInt8.self).span, to: &bytes)
+      }
+    }
+    try appendDeletions()
+    return try EncodedOperations(bytes)
+  }
+}
+
+extension LayeredSource: DigestReader {
+  package func forEachRecord(
+    from lower: [UInt8], to upper: [UInt8]?,
+    _ body: (_ key: Span<UInt8>, _ digest: Digest, _ valueBytes: Int) -> Void
+  ) throws {
+    var next: [UInt8]? = lower
+    while let start = next {
+      var page: [DigestRecord] = []
+      try readRecords(from: start, to: upper, limit: SyncLimits.recordsPerRead, into: &page)
+      for record in page {
+        let key = record.key
+        body(key.span, record.digest, record.valueBytes)
+      }
+      next = page.count < SyncLimits.recordsPerRead ? nil : page.last.map { $0.key + [0] }
+    }
+  }
+
+  package func disagreement(from lower: [UInt8]) -> any Error {
+    SyncLocalError(.sourceChanged, "the base of a layer has changed after \(printable(lower))")
+  }
+}

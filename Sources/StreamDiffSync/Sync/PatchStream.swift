@@ -1,0 +1,66 @@
+package import StreamDiffCore
+
+/// Carries the patches that a sender's hello announces in place of a comparison.
+package enum PatchStream {
+  /// Bytes of a patch in one message. A receiver decodes one message while the next travels.
+  private static let messageBytes = 64 << 10
+  private static let checksumBytes = 4
+  /// The longest chain that a receiver takes. It keeps a file open for each patch.
+  package static let maximumPatches = 128
+
+  /// Answers a receiver's hello with a chain of patches that leads from its root to `source`.
+  /// - Parameter transport: announces the sizes of the patches in the hello.
+  package static func send(
+    _ patches: [[UInt8]], to peer: Hello, source: some SyncContent, over transport: some SyncTransport,
+    options: SyncOptions
+  ) async throws {
+    try peer.check(is: .receiver, of: options.keyspace, kind: options.kind)
+    var configuration = SyncSender.Configuration(
+      keyspace: options.keyspace, kind: options.kind, session: options.session, tree: source.tree)
+    configuration.index = source.index
+    configuration.pushState = source.pushState
+    for case .send(let hello) in SyncSender(configuration).start() { try await transport.send(hello) }
+    let adaptation = SenderAdaptation(options)
+    defer { adaptation.flow.leave() }
+    try await withThrowingTaskGroup(of: Void.self) { group in
+      defer { group.cancelAll() }
+      group.addTask { try await adaptation.run(transport.link) { _ in } }
+      group.addTask {
+        while let message = try await transport.receive() {
+          if case .hint(let hint) = message { adaptation.receive(hint) }
+        }
+      }
+      for patch in patches {
+        for start in stride(from: 0, to: patch.count, by: messageBytes) {
+          let part = Array(patch[start...].prefix(messageBytes))
+          try await adaptation.flow.wait(toSend: part.count + SessionLimits.chunkEnvelope)
+          try await transport.send(.rootPatch([UInt8](littleEndian: CRC32C(part).rawValue) + part))
+          options.meter.payloadBytes.add(part.count)
+          options.meter.plainBytes.add(part.count)
+        }
+      }
+    }
+    if let report = await adaptation.lastReport(transport.link) { try await transport.send(.report(report)) }
+  }
+
+  /// - Returns: the next bytes of the patches; `nil` at the end of the call.
+  /// - Throws: `.dataLoss` for a wrong checksum.
+  package static func next(from transport: some SyncTransport, meter: SyncMeter) async throws -> [UInt8]? {
+    while let message = try await transport.receive() {
+      if case .report(let report) = message {
+        meter.update(report: report)
+        continue
+      }
+      guard case .rootPatch(let bytes) = message else {
+        throw SyncProtocolError(.protocolViolation, "the sender has interrupted its patches")
+      }
+      let part = Array(bytes.dropFirst(checksumBytes))
+      guard bytes.starts(with: [UInt8](littleEndian: CRC32C(part).rawValue)) else {
+        throw SyncProtocolError(.dataLoss, "the patch was damaged on the way")
+      }
+      meter.payloadBytes.add(part.count)
+      return part
+    }
+    return nil
+  }
+}
