@@ -55,6 +55,11 @@ struct Pull: AsyncParsableCommand {
     var allowEviction = false
     @Flag(help: "Only list what would be written and deleted.") var dryRun = false
     @Flag(help: "Keep running, and pull again after every change.") var follow = false
+    @Option(
+      help: ArgumentHelp(
+        "With --follow, how long a round waits for a running directory push. The default is 60s.",
+        valueName: "60s|5m"))
+    var wait: TimeSpan?
     @OptionGroup var massDeletion: MassDeletionOptions
     @Option(
       parsing: .singleValue,
@@ -71,6 +76,7 @@ struct Pull: AsyncParsableCommand {
         "--follow cannot be used with --dry-run, --at or standard output; see `streamdiff watch`")
     }
     try flags.massDeletion.validate(follows: flags.follow, deletesAnyway: flags.deleteAnyway)
+    guard flags.follow || flags.wait == nil else { throw ValidationError("--wait needs --follow") }
     guard flags.trace == nil else {
       throw ValidationError(
         "--trace: in a pull the server decides; use its `serve --trace DIR`")
@@ -128,7 +134,9 @@ struct Pull: AsyncParsableCommand {
   private func follow(_ pull: @escaping @Sendable (StreamDiffClient) async throws -> PullResult) async throws
   {
     try await server.client().closing { client in
-      let follower = PullFollower(client, flags.keyspace.name) { Output.complain($0) }
+      let follower = PullFollower(
+        client, flags.keyspace.name, wait: flags.wait?.duration ?? PushWait.defaultLimit
+      ) { Output.complain($0) }
       try await follower.run {
         let result = try await pull(client)
         report(result)

@@ -86,7 +86,8 @@ struct Status: AsyncParsableCommand {
       }
       lines.append(
         "keyspace \(keyspace.name)   \(keyspace.kind?.name ?? "new"), \(keyspace.entries) entries, "
-          + "\(readable(bytes: keyspace.bytes)), root \(keyspace.root?.description ?? "unknown")")
+          + "\(readable(bytes: keyspace.bytes)), root \(keyspace.root?.description ?? "unknown")"
+          + (keyspace.hasUnfinishedPush ? "; warning: unfinished push, files may be from two versions" : ""))
     }
     for member in status.members {
       var parts = [member.address, member.state.isEmpty ? "known to the leader alone" : member.state]

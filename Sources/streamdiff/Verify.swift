@@ -92,6 +92,7 @@ struct Verify: AsyncParsableCommand {
             ("equal", .bool(result.isEqual)), ("differences", .number(result.differenceCount)),
             ("keys", .array(keys)), ("root", .string(result.root.description)),
             ("local_root", .string(result.localRoot.description)),
+            ("unfinished_push", .bool(result.hasUnfinishedPush)),
             ("entries_skipped", .number(result.unsupported.count)),
             ("skipped", .array(result.unsupported.json)),
           ]).text)

@@ -9,6 +9,8 @@ package struct SnapshotTrigger: Sendable {
     package var appliedGap: UInt64 = 0
     package var stateBytes: UInt64 = 0
     package var isUnderLoad = false
+    /// Whether a directory push has changed its keyspace and may still complete.
+    package var isPushRunning = false
     /// Whether the snapshot hook needs a snapshot, however little has changed.
     package var isBackupDue = false
 
@@ -22,7 +24,7 @@ package struct SnapshotTrigger: Sendable {
 
   /// Less log is not worth a flush, unless the operator has chosen a profile or a number of entries.
   package static let minimumBytes: UInt64 = 16 << 20
-  /// The longest time that load postpones a snapshot.
+  /// The longest time that load and pushes postpone a snapshot.
   package static let maximumDelay = Duration.seconds(60)
 
   private var last: Duration
@@ -39,6 +41,10 @@ package struct SnapshotTrigger: Sendable {
       return .wait(reason)
     }
     let since = postponed?.since ?? now
+    if reading.isPushRunning, now - since < Self.maximumDelay {
+      postponed = (since, postponed?.until ?? now)
+      return Self.postponement(by: "a running push", since: since, now: now)
+    }
     let isBehind = reading.appliedGap > settings.allowedGap
     let isBackingOff = now < postponed?.until ?? now
     guard isBackingOff || isBehind || reading.isUnderLoad, now - since < Self.maximumDelay else {
@@ -50,8 +56,11 @@ package struct SnapshotTrigger: Sendable {
       postponed = (since, now + max(now - since, .seconds(1)) * Double.random(in: 0.75...1, using: &random))
     }
     let cause = isBehind ? "\(reading.appliedGap) entries that are not applied yet" : "I/O load"
-    return .wait(
-      "postponed by \(cause), for at most \(Int((since + Self.maximumDelay - now).seconds) + 1) s more")
+    return Self.postponement(by: cause, since: since, now: now)
+  }
+
+  private static func postponement(by cause: String, since: Duration, now: Duration) -> Decision {
+    .wait("postponed by \(cause), for at most \(Int((since + maximumDelay - now).seconds) + 1) s more")
   }
 
   private func reasonNotDue(_ reading: Reading, _ settings: SnapshotSettings, _ now: Duration) -> String? {

@@ -146,7 +146,9 @@ extension StatusPage {
       const aside = status.members.length < 2 ? "" : !status.compared_index ? "roots not compared yet"
         : `roots confirmed equal on ${agreeing} of ${status.members.length} members at index ${count(status.compared_index)}`;
       const rows = [...status.keyspaces].sort((a, b) => b.bytes - a.bytes).map(keyspace => [
-        element("b", keyspace.name), keyspace.kind ?? "new",
+        element("b", keyspace.name),
+        keyspace.unfinished_push ? element("span", `${keyspace.kind} `, badge("warning", "unfinished push"))
+          : keyspace.kind ?? "new",
         known(keyspace.damage ? null : keyspace.entries, count), known(keyspace.damage ? null : keyspace.bytes, bytes),
         keyspace.damage ? badge("critical", "damaged")
           : known(keyspace.root, root => Object.assign(element("code", root.slice(0, 16)), { title: root })),

@@ -181,6 +181,7 @@ private struct MirroredContent: SyncSource {
 
   var index: LogIndex { content.index }
   var tree: MerkleTree { content.tree }
+  var pushState: PushState { content.pushState }
 
   func readRecords(from lower: [UInt8], to upper: [UInt8]?, limit: Int, into records: inout [DigestRecord])
     throws

@@ -14,6 +14,7 @@ final class MirrorTarget: Sendable {
     var isCommitted = false
     var seals = 0
     var sourceRoot: Digest?
+    var sourcePushState = PushState.unknown
   }
 
   private let attachment: MirrorAttachment
@@ -52,6 +53,7 @@ final class MirrorTarget: Sendable {
     let report = try await SyncSession.runReceiver(sink: self, over: self, options: options, pool: pool)
     try await addRoundToHistory()
     guard let round = round.withLock({ $0.take() }) else { throw MirrorStream.outOfTurn }
+    try await sink.marker.complete(as: round.sourcePushState, fence: attachment.fence)
     if !round.isCommitted {
       try await attachment.commit(round.position)
     }
@@ -91,7 +93,12 @@ extension MirrorTarget: SyncTransport {
     }
     guard case .sync(let bytes) = try await next() else { throw MirrorStream.outOfTurn }
     let message = try SyncMessage(arriving: bytes)
-    if case .hello(let hello) = message { round.withLock { $0?.sourceRoot = hello.root } }
+    if case .hello(let hello) = message {
+      round.withLock { round in
+        round?.sourceRoot = hello.root
+        round?.sourcePushState = hello.pushState
+      }
+    }
     return message
   }
 }

@@ -42,11 +42,13 @@ public final class ReplicaSink: SyncSink {
   private let keyspace: KeyspaceName
   private let kind: KeyspaceKind
   private let session: SessionID?
+  let marker: PushMarker
   /// The session's receiving task waits here for room.
   private let state = AsyncCondition(State())
 
   public init(replica: Replica, keyspace: KeyspaceName, kind: KeyspaceKind, session: SessionID?) {
     (self.replica, self.keyspace, self.kind, self.session) = (replica, keyspace, kind, session)
+    marker = PushMarker(replica: replica, keyspace: keyspace, kind: kind, session: session)
   }
 
   /// - Throws: `SyncProtocolError(.refused)` for a keyspace of another kind.
@@ -63,7 +65,9 @@ public final class ReplicaSink: SyncSink {
   /// - Throws: `SyncProtocolError` when the session has expired, too many are remembered, or another writes the directory.
   public func open(for sender: Hello?) async throws -> SinkOpening {
     let content = try await content()
-    guard let sender, let session, !sender.isCompareOnly, sender.root != content.tree.root else {
+    guard let sender, let session, !sender.isCompareOnly,
+      sender.root != content.tree.root || marker.needsSession(for: sender)
+    else {
       return SinkOpening(content: content)
     }
     try sender.check(is: .sender, of: keyspace, kind: kind)
@@ -79,8 +83,9 @@ public final class ReplicaSink: SyncSink {
     switch outcome {
     case .opened(let record):
       state.withLock { $0.fence = record.fence }
-      return SinkOpening(
-        content: try await self.content(), lastOrdinal: record.lastOrdinal, conflicts: record.conflicts)
+      let content = try await self.content()
+      try await marker.opened(for: sender, fence: record.fence, isEqual: sender.root == content.tree.root)
+      return SinkOpening(content: content, lastOrdinal: record.lastOrdinal, conflicts: record.conflicts)
     case .refused(let refusal): throw SyncProtocolError(refusal)
     case .none, .applied, .advanced, .expired:
       preconditionFailure("a session was opened as \(outcome)")
@@ -101,6 +106,7 @@ public final class ReplicaSink: SyncSink {
     await proposeWaiting()
     await state.wait { $0.failure != nil || $0.waiting.isEmpty && !$0.isProposing ? () : nil }
     if let failure = state.withLock({ $0.failure }) { throw failure }
+    try await marker.willSeal(fence: state.withLock { $0.fence })
     let applied = try await replica.propose(.seal(keyspace))
     guard let view = applied.view else { preconditionFailure("a seal was applied without its view") }
     return try ReplicaContent(view, keyspace: keyspace)
@@ -154,7 +160,9 @@ public final class ReplicaSink: SyncSink {
       let bytes = runs.reduce(0) { $0 + $1.bytes }
       do {
         let command = command(of: runs)
-        try await replica.submitWaiting(command) { self.finished(runs, bytes: bytes, $0) }
+        try await marker.submit(command, fence: state.withLock { $0.fence }) {
+          self.finished(runs, bytes: bytes, $0)
+        }
       } catch {
         settle(runs, bytes: bytes, .failure(error))
       }

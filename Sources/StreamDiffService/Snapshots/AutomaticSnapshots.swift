@@ -56,6 +56,7 @@ struct AutomaticSnapshots {
     reading.appliedGap = max(replica.raft.commit, applied) - applied
     reading.stateBytes = files.totalBytes + files.bufferedBytes
     reading.isUnderLoad = context.areCommitsLate || files.isBusy
+    reading.isPushRunning = replica.store.hasRunningPush
     reading.isBackupDue = context.backups.isDue(context.settings, hasData: !replica.store.keyspaces.isEmpty)
     var random = SystemRandomNumberGenerator()
     if case .wait(let reason) = trigger.decide(reading, context.settings, now: catalog.now, using: &random) {

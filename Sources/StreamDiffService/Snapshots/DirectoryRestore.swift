@@ -81,6 +81,10 @@ public enum DirectoryRestore {
     var transaction = try store.transaction()
     for keyspace in reader.manifest.keyspaces {
       let record = try transaction.createKeyspace(keyspace.name, kind: keyspace.kind)
+      if keyspace.hasUnfinishedPush {
+        let mark = PushMark(on: keyspace.name, session: .random(), at: base.index)
+        try transaction.setWriter(mark.record, of: PushMark.recordName(of: keyspace.name))
+      }
       try reader.read(keyspace, meter: meter) { key, value, digest in
         try transaction.put(key: key, value: value, digest: digest, in: record)
         guard transaction.byteCount >= batchBytes else { return }

@@ -108,7 +108,8 @@ private final class KeyspaceScan: @unchecked Sendable {  // one call at a time
     let tree = exchange(&builder, with: MerkleTreeBuilder()).finish()
     return SnapshotManifest.Keyspace(
       name: record.name, kind: record.kind,
-      position: KeyspacePosition(root: tree.root, entries: tree.count, bytes: tree.bytes))
+      position: KeyspacePosition(root: tree.root, entries: tree.count, bytes: tree.bytes),
+      hasUnfinishedPush: expected.hasUnfinishedPush)
   }
 
   private func includes(_ key: UnsafeRawBufferPointer, _ value: UnsafeRawBufferPointer) -> Bool {

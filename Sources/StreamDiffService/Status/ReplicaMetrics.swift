@@ -69,6 +69,9 @@ struct ReplicaMetrics {
 
   private func addKeyspaces(to report: inout StatusReport) {
     report.add(.gauge("keyspaces", "Keyspaces in the state."), replica.store.keyspaces.count)
+    report.add(
+      .gauge("unfinished_pushes", "Keyspaces that a running or interrupted directory push has half changed."),
+      status.keyspaces.count(where: \.hasUnfinishedPush))
     let known = status.keyspaces.filter(\.damage.isEmpty).sorted { ($1.bytes, $0.name) < ($0.bytes, $1.name) }
     var listed = Array(known.prefix(Self.keyspaceLimit))
     if known.count > listed.count {

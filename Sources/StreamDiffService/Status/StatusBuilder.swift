@@ -109,6 +109,7 @@ struct StatusBuilder: Sendable {
       status.entries = position?.entries ?? 0
       status.bytes = position?.bytes ?? 0
       status.index = view.index
+      status.hasUnfinishedPush = view.pushState(of: keyspace.name).isUnfinished
       return status
     }
   }

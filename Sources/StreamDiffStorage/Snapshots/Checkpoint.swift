@@ -73,7 +73,9 @@ extension Database {
 extension StateView {
   package func manifestKeyspaces() throws(StorageError) -> [SnapshotManifest.Keyspace] {
     try keyspaces.map { (record) throws(StorageError) in
-      SnapshotManifest.Keyspace(name: record.name, kind: record.kind, position: try position(of: record))
+      SnapshotManifest.Keyspace(
+        name: record.name, kind: record.kind, position: try position(of: record),
+        hasUnfinishedPush: pushState(of: record.name).isUnfinished)
     }
   }
 

@@ -6,11 +6,13 @@ package import StreamDiffCore
 ///
 ///     INDEX/            a RocksDB checkpoint, whose tables are hard links
 ///     INDEX/SNAPSHOT    `SnapshotManifest.encode` | its CRC32C u32 LE
+///     INDEX/UNFINISHED  `SnapshotManifest.encodePushMarks` | its CRC32C u32 LE; only if there are any
 ///     INDEX.partial*/   being created or deleted; removed at the next start
 ///
 /// A rename publishes a snapshot, and another withdraws it. One thread at a time changes the folder.
 package struct SnapshotDirectory: Sendable {
   private static let manifestName = "/SNAPSHOT"
+  private static let marksName = "/UNFINISHED"
   private static let partialSuffix = ".partial"
 
   private let root: String
@@ -33,7 +35,21 @@ package struct SnapshotDirectory: Sendable {
     guard let manifest = SnapshotManifest(reading: &reader), manifest.index == index,
       reader.u32() == CRC32C(Array(bytes.dropLast(4))).rawValue, reader.remaining == 0
     else { throw StorageError(.damaged, path: file, "the manifest is missing or damaged") }
-    return manifest
+    return try addingPushMarks(to: manifest)
+  }
+
+  private func addingPushMarks(to manifest: SnapshotManifest) throws(StorageError) -> SnapshotManifest {
+    let file = path(of: manifest.index) + Self.marksName
+    guard let bytes = try files.readFile(file, limit: 256 << 20) else { return manifest }
+    var marked = manifest
+    var reader = LittleEndianReader(bytes)
+    guard marked.readPushMarks(from: &reader), reader.u32() == CRC32C(Array(bytes.dropLast(4))).rawValue
+    else { throw StorageError(.damaged, path: file, "the list of unfinished pushes is damaged") }
+    return marked
+  }
+
+  private func write(_ bytes: [UInt8], to file: String) throws(StorageError) {
+    try files.replaceFile(file, with: bytes + [UInt8](littleEndian: CRC32C(bytes).rawValue))
   }
 
   /// Publishes a snapshot, or leaves nothing behind.
@@ -45,7 +61,10 @@ package struct SnapshotDirectory: Sendable {
     if try indexes().contains(checkpoint.index) {
       // The log is being replayed.
       let manifest = try manifest(of: checkpoint.index)
-      guard try manifest.keyspaces == checkpoint.keyspaces() else {
+      // Release 0.2.0 may have written the manifest, without the marks that the state has.
+      var replayed = manifest
+      replayed.keyspaces = try checkpoint.keyspaces()
+      guard replayed.encode() == manifest.encode() else {
         throw StorageError(.foreign, path: published, "a snapshot with other content has this index")
       }
       return manifest
@@ -56,9 +75,8 @@ package struct SnapshotDirectory: Sendable {
       let manifest = SnapshotManifest(
         index: checkpoint.index, kind: kind, created: UInt64(clamping: time(nil)),
         keyspaces: try checkpoint.keyspaces())
-      let bytes = manifest.encode()
-      try files.replaceFile(
-        partial + Self.manifestName, with: bytes + [UInt8](littleEndian: CRC32C(bytes).rawValue))
+      if manifest.hasUnfinishedPush { try write(manifest.encodePushMarks(), to: partial + Self.marksName) }
+      try write(manifest.encode(), to: partial + Self.manifestName)
       try files.renameDurably(partial, to: published)
       return manifest
     } catch {

@@ -14,6 +14,8 @@ public struct ServerStatus: Sendable {
     public let index: UInt64
     /// What is damaged: root, entries and bytes are then unknown.
     public let damage: String?
+    /// Whether a directory push has changed the keyspace and has not completed.
+    public let hasUnfinishedPush: Bool
   }
 
   public struct Member: Sendable {
@@ -122,7 +124,8 @@ public struct ServerStatus: Sendable {
     keyspaces = response.keyspaces.map {
       Keyspace(
         name: $0.name, root: $0.root, entries: $0.entries, bytes: $0.bytes, kind: $0.kind,
-        index: $0.index.rawValue, damage: $0.damage.isEmpty ? nil : $0.damage)
+        index: $0.index.rawValue, damage: $0.damage.isEmpty ? nil : $0.damage,
+        hasUnfinishedPush: $0.hasUnfinishedPush)
     }
     members = response.members.map {
       Member(

@@ -27,7 +27,7 @@ extension ServerStatus.Keyspace {
     .object([
       ("name", .string(name)), ("root", .optional(root?.description)), ("entries", .number(entries)),
       ("bytes", .number(bytes)), ("kind", .optional(kind.map { "\($0)" })), ("index", .number(index)),
-      ("damage", .optional(damage)),
+      ("damage", .optional(damage)), ("unfinished_push", .bool(hasUnfinishedPush)),
     ])
   }
 }

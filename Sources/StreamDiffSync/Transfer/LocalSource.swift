@@ -88,6 +88,9 @@ enum LocalSource {
   }
 
   func warnOfOmissions(_ observer: any TransferObserver) {
+    if case .export(let source) = self, source.pushState.isUnfinished {
+      observer.warn("the source was saved during an unfinished push, so its files may be from two versions")
+    }
     guard case .directory(let source) = self else { return }
     for name in source.skipped { observer.warn("skipped: \(name) is not a file, directory or link") }
     observer.warn(ofRights: source.setIDFiles)

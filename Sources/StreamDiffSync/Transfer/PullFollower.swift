@@ -13,7 +13,7 @@ extension StreamDiffClient {
   ) async throws(ClientFailure) {
     var options = options
     options.deletionTally = DeletionTally(stops: options.stopsOnMassDeletion, warn: onWarning)
-    try await PullFollower(self, keyspace, warn: onWarning).run { [options] in
+    try await PullFollower(self, keyspace, wait: options.wait, warn: onWarning).run { [options] in
       let result = try await self.pull(keyspace, to: destination, options: options, onWarning: onWarning)
       onRound(result)
       return result
@@ -24,7 +24,7 @@ extension StreamDiffClient {
 /// Repeats a pull whenever a watch reports changes, and from time to time while the destination is incomplete. Each round
 /// compares Merkle trees, so no position has to be stored.
 package struct PullFollower: Sendable {
-  /// A round waits for this long a pause in the changes, so that it usually sees a complete push.
+  /// A round waits for this long a pause in the changes, so that it copies them together.
   private static let quietTime = Duration.milliseconds(50)
   private static let longestDelay = Duration.milliseconds(500)
   /// For skipped files and a full disk. Each round scans the destination, and the cause may be permanent.
@@ -33,12 +33,16 @@ package struct PullFollower: Sendable {
   private let client: StreamDiffClient
   private let warn: @Sendable (String) -> Void
   private let history: FollowedHistory
+  private let pushes: PushWaiter
   /// Counts the reasons for a round.
   private let changes = AsyncCondition(0)
 
+  /// - Parameter wait: how long a round waits for a running directory push.
   package init(
-    _ client: StreamDiffClient, _ keyspace: KeyspaceName, warn: @escaping @Sendable (String) -> Void
+    _ client: StreamDiffClient, _ keyspace: KeyspaceName, wait: Duration = PushWait.defaultLimit,
+    warn: @escaping @Sendable (String) -> Void
   ) {
+    pushes = PushWaiter(client, keyspace, limit: wait, warn: warn)
     self.client = client
     history = FollowedHistory(of: keyspace)
     self.warn = warn
@@ -86,10 +90,12 @@ package struct PullFollower: Sendable {
     var outage = FollowOutage(warn: warn)
     var pulled = 0
     var isIncomplete = false
+    var isUnfinished = false
     var backoff = Self.incompleteBackoff
     while true {
       if !isIncomplete { backoff.reset() }
-      try await waitForChange(after: pulled, atMost: isIncomplete ? backoff.next() : nil)
+      try await waitForChange(
+        after: pulled, atMost: isIncomplete ? backoff.next() : nil, orEndOfPush: isUnfinished)
       var seen: Int
       let deadline = ContinuousClock.now + Self.longestDelay
       repeat {
@@ -97,7 +103,9 @@ package struct PullFollower: Sendable {
         try await Task.sleep(for: Self.quietTime)
       } while changes.withLock({ $0 }) > seen && .now < deadline
       do {
-        isIncomplete = try await round().hasSkippedFiles
+        let result = try await pushes.run(round)
+        isIncomplete = result.hasSkippedFiles
+        isUnfinished = result.hasUnfinishedPush
         pulled = seen
         outage.succeeded()
       } catch let failure as ClientFailure where failure.isOutOfSpace && pulled > 0 {
@@ -107,6 +115,19 @@ package struct PullFollower: Sendable {
       } catch {
         try await outage.wait(after: ClientFailure(error))
       }
+    }
+  }
+
+  private func waitForChange(after count: Int, atMost limit: Duration?, orEndOfPush: Bool) async throws {
+    guard orEndOfPush else { return try await waitForChange(after: count, atMost: limit) }
+    try await withThrowingTaskGroup(of: Void.self) { group in
+      defer { group.cancelAll() }
+      group.addTask { try await waitForChange(after: count, atMost: limit) }
+      group.addTask {
+        try await pushes.waitUntilFinished()
+        changes.update { $0 += 1 }
+      }
+      try await group.next()
     }
   }
 

@@ -27,6 +27,8 @@ public struct VerifyResult: Sendable {
   public let entries: Int
   public let root: Digest
   public let localRoot: Digest
+  /// Whether a directory push was running or had been interrupted, so that the keyspace may mix two versions.
+  public let hasUnfinishedPush: Bool
   package internal(set) var unsupported = UnsupportedKeys()
 }
 
@@ -58,7 +60,10 @@ struct Verification {
     // A comparison that breaks off begins again.
     options.onCompare = { _ in found.begin() }
     options.onPlan = { _, operations in found.add(operations) }
-    let root = try await local.push(to: client, options: options).outcome.position.content.root
+    let check = PushStateCheck()
+    let report = try await check.run { try await local.push(to: client, options: options) }
+    let root = report.outcome.position.content.root
+    if check.state.isUnfinished { observer.warn(PushState.warning(about: keyspace)) }
     observer.warn(ofStrays: found.strays.count)
     // Only equal roots prove equal content. The list decides only if the keyspace has keys that are not compared.
     let isEqual =
@@ -66,7 +71,8 @@ struct Verification {
       ? found.count == 0 : root == local.root(withRights: found.rights, strays: found.strays)
     return VerifyResult(
       isEqual: isEqual, differences: found.listed, differenceCount: found.count, entries: local.entries,
-      root: root, localRoot: local.tree.root, unsupported: local.unsupported)
+      root: root, localRoot: local.tree.root, hasUnfinishedPush: check.state.isUnfinished,
+      unsupported: local.unsupported)
   }
 }
 

@@ -37,6 +37,7 @@ struct Snapshot: AsyncParsableCommand {
 
     func execute() async throws {
       let manifest = try await server.withClient { try await $0.createSnapshot() }
+      manifest.warnOfUnfinishedPushes(in: "snapshot \(manifest.index.rawValue)")
       Output.print(
         server.json
           ? JSON.object(manifest.json).text : manifest.text("created snapshot \(manifest.index.rawValue)"))
@@ -53,6 +54,9 @@ struct Snapshot: AsyncParsableCommand {
 
     func execute() async throws {
       let snapshots = try await server.withClient { try await $0.snapshots() }
+      for manifest in snapshots.map(\.manifest) {
+        manifest.warnOfUnfinishedPushes(in: "snapshot \(manifest.index.rawValue)")
+      }
       if server.json { return Output.print(JSON.object([("snapshots", .array(snapshots.map(\.json)))]).text) }
       let table = TextTable.lines([SnapshotInfo.columns] + snapshots.map(\.row), right: [0, 3, 4, 5, 6])
       Output.print(snapshots.isEmpty ? "no snapshots" : table.joined(separator: "\n"))

@@ -9,9 +9,20 @@ extension SnapshotManifest {
         ("name", .string($0.name.description)), ("kind", .string($0.kind.name)),
         ("root", .string($0.root.description)),
         ("entries", .number($0.entries)), ("bytes", .number($0.bytes)),
+        ("unfinished_push", .bool($0.hasUnfinishedPush)),
       ])
     }
-    return [("index", .number(index.rawValue)), ("created", .string(timestamp)), ("keyspaces", .array(list))]
+    return [
+      ("index", .number(index.rawValue)), ("created", .string(timestamp)), ("keyspaces", .array(list)),
+      ("unfinished_push", .bool(hasUnfinishedPush)),
+    ]
+  }
+
+  func warnOfUnfinishedPushes(in name: String) {
+    for keyspace in keyspaces where keyspace.hasUnfinishedPush {
+      Output.complain(
+        "\(name) holds an unfinished push of keyspace \(keyspace.name), whose files may be from two versions")
+    }
   }
 
   func text(_ headline: String) -> String {
@@ -84,6 +95,7 @@ extension ExportSummary {
   func print(_ action: String, isJSON: Bool, to write: (String) -> Void = Output.print) {
     let isPartial = manifest.kind == .partialExport
     if isPartial { Output.complain("this export is partial: the server's hook has filtered it") }
+    manifest.warnOfUnfinishedPushes(in: "this export")
     var own: [(String, JSON)] = [("partial", .bool(isPartial)), ("file_bytes", .number(fileBytes))]
     if let history { own += [("group_id", .string("\(history.group)")), ("history", .string("\(history)"))] }
     if let kept {

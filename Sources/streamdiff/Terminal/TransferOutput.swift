@@ -56,6 +56,7 @@ extension PullResult {
   var json: JSON {
     var members = summary.members
     members.append(("entries_deleted", .number(deleted)))
+    members.append(("unfinished_push", .bool(hasUnfinishedPush)))
     if isDryRun {
       let keys = changes.map { change in
         JSON.object(JSON.key(change.path) + [("how", .string(change.isDeletion ? "delete" : "write"))])

@@ -7,11 +7,11 @@ package import StreamDiffCore
 ///     block*   frame length u32 | plain length u32 | zstd frame | zeros | CRC32C u32
 ///     index    `SnapshotManifest.encode` | for each keyspace: number of blocks u32
 ///              | for each block: its length u32 | key length u16 | its first key
-///              | [`ExportOrigin.encode`] | zeros | CRC32C u32
+///              | [`ExportOrigin.encode` | `SnapshotManifest.encodePushMarks`] | zeros | CRC32C u32
 ///     footer   magic | offset of the index u64 | zeros | CRC32C u32
 ///
 /// A frame holds consecutive entries of one keyspace: key length u16 | value length u32 | key | value. Blocks follow each
-/// other in the order of the index. Release 0.2.0 writes no origin, and skips it like the zeros.
+/// other in the order of the index. Release 0.2.0 writes no origin and no marks, and skips them like the zeros.
 package enum ExportFormat {
   static let magic: [UInt8] = [0x89] + "SDSNAP\n".utf8
   static let version: UInt32 = 1
@@ -90,7 +90,8 @@ package struct ExportIndex: Sendable {
       bytes.append(littleEndian: keyspaces[keyspace.name]?.blocks ?? 0)
       bytes += keyspaces[keyspace.name]?.list ?? []
     }
-    return bytes + (origin?.encode() ?? [])
+    guard let origin else { return bytes }
+    return bytes + origin.encode() + (manifest.hasUnfinishedPush ? manifest.encodePushMarks() : [])
   }
 }
 

@@ -17,7 +17,7 @@ package struct ExportReader: Sendable {
 
   package typealias Visitor = (_ key: Span<UInt8>, _ value: Span<UInt8>, _ digest: Digest) throws -> Void
 
-  package let manifest: SnapshotManifest
+  package private(set) var manifest: SnapshotManifest
   private var origin: ExportOrigin?
   let path: String
   private(set) var blocks: [KeyspaceName: [Block]] = [:]
@@ -93,6 +93,8 @@ package struct ExportReader: Sendable {
     guard reader.u8() == ExportOrigin.version else { return }
     origin = ExportOrigin(reading: &reader)
     guard origin != nil else { throw malformed }
+    // Without marks, the padding reads as a count of zero, or is too short for one.
+    guard reader.remaining < 4 || self.manifest.readPushMarks(from: &reader) else { throw malformed }
   }
 
   /// Checks the header and the footer.

@@ -9,6 +9,7 @@ final class ExportSource: SyncSource {
   let kind: KeyspaceKind
   let tree: MerkleTree
   let countedEntries: Int
+  let pushState: PushState
   private let reader: ExportReader
   private let blocks: [ExportReader.Block]
   private let exclusions: Exclusions
@@ -39,6 +40,7 @@ final class ExportSource: SyncSource {
     let reduced = included.finish()
     tree = exclusions.isEmpty ? complete : reduced
     kind = keyspace.kind
+    pushState = keyspace.hasUnfinishedPush ? .unfinished : .unknown
     countedEntries = counted
     blocks = reader.blocks[name] ?? []
     self.reader = reader
