@@ -109,7 +109,7 @@ class Rounds:
         victim = self.choice.choice(pushes) if self.choice.random() < 0.3 else None
         if victim:
             time.sleep(self.choice.random() * 0.3)
-            # SIGTERM lets a push end its turn; what a kill leaves is taken over after half a minute.
+            # SIGTERM lets a push end its turn; what a kill leaves is taken over after a few seconds.
             victim.send_signal(signal.SIGTERM)
         for push in pushes:
             said = push.communicate(timeout=120)[1]
@@ -123,7 +123,7 @@ class Rounds:
 
 
 def killed(server, work, choice):
-    """After kill -9 the next push waits until nothing was heard of the writer for 30 s; every pull meanwhile succeeds."""
+    """After kill -9 a waiting push gets its turn, and reads its SOURCE again; a pull meanwhile succeeds."""
     tree = work / "slow"
     tree.mkdir()
     for number in range(12):
@@ -134,20 +134,18 @@ def killed(server, work, choice):
     wait_until(lambda: any(k["name"] == "slow" for k in run_json("status", server=server)["keyspaces"]), 30, "a push")
     refused = run("push", tree, "--keyspace", "slow", "--wait", "0s", server=server, codes=(1,))
     require(f"process {push.pid}" in refused.stderr, f"the writer is not named: {refused.stderr}")
-    push.kill()
-    push.communicate()
+    push.send_signal(signal.SIGSTOP)
     run("pull", work / "slow-back", "--keyspace", "slow", server=server)
-    started = time.monotonic()
     waiting = subprocess.Popen(
-        [BINARY, "push", tree, "--keyspace", "slow", "--server", server.address], stdout=subprocess.DEVNULL,
-        stderr=subprocess.PIPE, text=True)
+        [BINARY, "push", tree, "--keyspace", "slow", "--wait", "20s", "--server", server.address],
+        stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True)
     wait_until(lambda: "waiting" in waiting.stderr.readline(), 30, "a push that says that it waits")
     # What is written while it waits is pushed too.
     (tree / "late").write_text("written while the push waited")
+    push.kill()
+    push.communicate()
     said = waiting.communicate(timeout=120)[1]
-    took = time.monotonic() - started
     require(waiting.returncode == 0, f"the next push ended with {waiting.returncode}: {said}")
-    require(took > 20, f"the killed writer kept its turn for {took:.0f} s")
     run("verify", tree, "--keyspace", "slow", server=server)
 
 

@@ -17,8 +17,11 @@ enum AbandonedPushes {
           continue
         }
         let store = replica.store
+        let writers = store.writers
+        // The mirror of a versioned target is its writer between rounds too.
+        let mirrors = writers.pushes.keys.compactMap { store.controls.mirror(of: $0)?.session }
         let removals = sweep.removals(
-          from: store.writers, connected: registry.connectedSessions, now: replica.now,
+          from: writers, connected: registry.connectedSessions.union(mirrors), now: replica.now,
           keepsMark: store.canMark)
         // The next pass finds again what this one cannot propose.
         for command in removals { try? replica.submit(command) { _ in } }

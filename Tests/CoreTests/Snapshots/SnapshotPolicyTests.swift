@@ -47,6 +47,14 @@ import Testing
     #expect((first != nil) == isDue && whenOff == nil)
   }
 
+  @Test("a running push postpones a snapshot by at most a minute")
+  mutating func runningPush() {
+    reading.loggedBytes = 1 << 30
+    reading.isPushRunning = true
+    let first = firstSnapshot()
+    #expect(first == 70)
+  }
+
   @Test("load and unapplied entries postpone a snapshot by at most a minute")
   mutating func backOff() {
     reading.loggedBytes = 1 << 30

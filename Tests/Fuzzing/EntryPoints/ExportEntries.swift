@@ -52,7 +52,7 @@ private enum ExportSample {
     let position = KeyspacePosition(root: tree.root, entries: tree.count, bytes: tree.bytes)
     return SnapshotManifest(
       index: LogIndex(7), kind: .export, created: 1,
-      keyspaces: [.init(name: .default, kind: .plain, position: position)])
+      keyspaces: [.init(name: .default, kind: .plain, position: position, hasUnfinishedPush: true)])
   }
 
   static let block: [UInt8] = {
