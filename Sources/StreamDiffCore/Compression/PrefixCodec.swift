@@ -8,7 +8,8 @@ package enum PrefixCodec {
   /// The limit on prefix and content together, which is the largest window that zstd decodes by default.
   package static let maximumBytes = 1 << 27
 
-  package static func compress(_ plain: [UInt8], prefix: [UInt8], level: Int32) throws(CodecError) -> [UInt8] {
+  package static func compress(_ plain: [UInt8], prefix: [UInt8], level: Int32) throws(CodecError) -> [UInt8]
+  {
     let total = prefix.count + plain.count
     guard total <= maximumBytes else {
       throw CodecError(.tooLarge, "prefix and content have \(total) bytes; the limit is \(maximumBytes)")

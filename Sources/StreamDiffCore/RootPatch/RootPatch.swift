@@ -1,0 +1,107 @@
+/// The changes that lead from one root of a keyspace to another, compressed against the content at the first root.
+/// `RootPatches.md` specifies the format.
+package struct RootPatch: Sendable {
+  package let header: RootPatchHeader
+  /// The encoded patch, including its header.
+  package let bytes: [UInt8]
+
+  package init(header: RootPatchHeader, bytes: [UInt8]) { (self.header, self.bytes) = (header, bytes) }
+}
+
+/// A patch is damaged, exceeds a limit, or does not fit the base.
+package struct RootPatchError: Error, Hashable, Sendable, CustomStringConvertible {
+  package var detail: String
+
+  package init(_ detail: String) { self.detail = detail }
+
+  package var description: String { "the patch cannot be used: \(detail)" }
+}
+
+/// The start of a patch.
+///
+///     "SDRP" | version u8 | kind u8 | from | to | entries u64 | bytes u64 | put bytes u64 | checksum of the changes
+package struct RootPatchHeader: Hashable, Sendable {
+  package static let byteCount = 6 + 3 * Digest.byteCount + 3 * 8
+  private static let magic = Array("SDRP".utf8)
+  private static let version: UInt8 = 1
+
+  package var kind: KeyspaceKind
+  package var from: Digest
+  package var to: KeyspacePosition
+  package var totals: RootPatchTotals
+
+  /// The keys and values of all entries that the patch writes, in bytes.
+  package var putBytes: Int { totals.putBytes }
+
+  package init(kind: KeyspaceKind, from: Digest, to: KeyspacePosition, totals: RootPatchTotals) {
+    (self.kind, self.from, self.to, self.totals) = (kind, from, to, totals)
+  }
+
+  package var encoded: [UInt8] {
+    var bytes = Self.magic + [Self.version, kind.rawValue]
+    from.append(to: &bytes)
+    to.root.append(to: &bytes)
+    for number in [to.entries, to.bytes, putBytes] { bytes.append(littleEndian: UInt64(number)) }
+    for word in totals.checksum { bytes.append(littleEndian: word) }
+    return bytes
+  }
+
+  /// - Parameter bytes: a patch, or at least its first `byteCount` bytes.
+  package init(decoding bytes: ArraySlice<UInt8>) throws(RootPatchError) {
+    var reader = LittleEndianReader(bytes)
+    guard reader.take(Self.magic.count) == Self.magic[...], let version = reader.u8() else {
+      throw RootPatchError("it does not start with SDRP")
+    }
+    guard version == Self.version else {
+      throw RootPatchError("format \(version) is unknown here; a newer release may read it")
+    }
+    guard let kind = reader.u8().flatMap(KeyspaceKind.init), let from = reader.digest(),
+      let root = reader.digest(), let entries = reader.u64().flatMap(Int.init(exactly:)),
+      let size = reader.u64().flatMap(Int.init(exactly:)),
+      let putBytes = reader.u64().flatMap(Int.init(exactly:)), putBytes <= size,
+      let checksum = reader.digest()
+    else { throw RootPatchError("its header is invalid") }
+    var totals = RootPatchTotals()
+    totals.putBytes = putBytes
+    totals.include(checksum)
+    self.init(
+      kind: kind, from: from, to: KeyspacePosition(root: root, entries: entries, bytes: size), totals: totals)
+  }
+}
+
+/// Sums up a set of changes, in any order. The encoder takes them from the two contents, and the decoder from what it
+/// has rebuilt. Equal totals rule out accidents; only the root rules out a forgery.
+package struct RootPatchTotals: Hashable, Sendable {
+  package fileprivate(set) var putBytes = 0
+  /// The XOR of the digests of all new entries and of the SHA-256 of all deleted keys.
+  fileprivate var checksum: [UInt64] = [0, 0, 0, 0]
+
+  package init() {}
+
+  package mutating func add(put record: DigestRecord) {
+    putBytes += record.key.count + record.valueBytes
+    include(record.digest)
+  }
+
+  package mutating func add(deletionOf key: [UInt8]) { include(SHA256.digest(key)) }
+
+  fileprivate mutating func include(_ digest: Digest) {
+    var reader = LittleEndianReader(digest.bytes)
+    for index in checksum.indices { checksum[index] ^= reader.u64() ?? 0 }
+  }
+}
+
+/// One entry that a patch writes or deletes.
+package struct RootPatchChange: Sendable {
+  package enum Value: Hashable, Sendable {
+    case bytes([UInt8])
+    /// The value that the base has under this key.
+    case copy(of: [UInt8])
+  }
+
+  package var key: [UInt8]
+  /// `nil` for a deletion.
+  package var put: (record: DigestRecord, value: Value)?
+
+  package init(key: [UInt8], put: (record: DigestRecord, value: Value)?) { (self.key, self.put) = (key, put) }
+}

@@ -1,0 +1,41 @@
+/// Decides whether a patch is better than a comparison with deltas, and how much CPU time it gets.
+package struct RootPatchPolicy: Hashable, Sendable {
+  /// The most patches that one receiver applies in a row. Each adds a layer to its reads.
+  package static let chainLength = 16
+  /// Up to this size a patch pays even if it saves no bytes, because it saves round trips.
+  private static let smallBytes = 4 << 20
+  /// The output after which an encoder gives up on content that does not compress.
+  private static let trialBytes = 16 << 20
+  /// The most new content in one patch. The encoder takes several seconds for it, and holds two views meanwhile.
+  private static let contentBytes = 1 << 30
+
+  /// The size of the largest patch.
+  package var patchBytes: Int
+
+  package init(patchBytes: Int) { self.patchBytes = patchBytes }
+
+  /// Whether to start encoding. A first copy has no base, and mere growth gains little from one.
+  package func isWorthEncoding(from old: KeyspacePosition, to new: KeyspacePosition) -> Bool {
+    patchBytes > 0 && old.root != new.root && old.entries > 0 && new.entries > 0
+      && new.bytes - old.bytes <= min(Self.contentBytes, max(Self.trialBytes, 4 * old.bytes))
+  }
+
+  /// Whether to continue an encoding that has turned `content` bytes of new values into `output` bytes.
+  package func isWorthContinuing(_ header: RootPatchHeader, content: Int, output: Int) -> Bool {
+    output <= patchBytes && content <= Self.contentBytes
+      && output <= max(Self.smallBytes, header.putBytes / 4 * 3)
+      && output <= max(Self.trialBytes, content / 10 * 9)
+  }
+
+  /// Whether to send these patches in a row. A long chain may rewrite the same content many times.
+  package func pays(_ chain: [RootPatch]) -> Bool {
+    guard let target = chain.last?.header.to, chain.count <= Self.chainLength else { return false }
+    let bytes = chain.reduce(0) { $0 + $1.bytes.count }
+    let written = chain.reduce(0) { $0 + $1.header.putBytes }
+    return chain.count == 1
+      || bytes <= max(64 << 10, target.bytes / 2) && written <= max(Self.smallBytes, 4 * target.bytes)
+  }
+
+  /// The zstd level for a patch. Level 9 saves about a seventh of level 3's bytes, and takes five times as long.
+  package static func level(forPutBytes bytes: Int) -> Int32 { bytes <= 16 << 20 ? 9 : 3 }
+}

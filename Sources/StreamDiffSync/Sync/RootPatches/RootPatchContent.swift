@@ -1,0 +1,148 @@
+import StreamDiffCore
+
+/// Reads one of the two contents between which a patch leads. Encoder and decoder read the base through the same code,
+/// so that they agree on its files and on each frame's prefix. Calls block.
+struct RootPatchContent: Sendable {
+  /// Keys in one read of values: at most 8 MiB of pieces.
+  static let keysPerRead = 256
+  private static let cachedFiles = 4096
+
+  private let readRecords: @Sendable (KeyRange, _ limit: Int, inout [DigestRecord]) throws -> Void
+  let readValues: @Sendable ([[UInt8]], (Int, RawSpan) throws -> Void) throws -> Void
+  private var files: [[UInt8]: FileList] = [:]
+  private var cachedPieces = 0
+
+  init(source: any SyncSource) {
+    readRecords = { try source.readRecords(from: $0.lower, to: $0.upper, limit: $1, into: &$2) }
+    readValues = { try source.readValues(of: $0, $1) }
+  }
+
+  init(base: any DeltaBase) {
+    readRecords = { try base.readRecords(from: $0.lower, to: $0.upper, limit: $1, into: &$2) }
+    readValues = { try base.readValues(of: $0, $1) }
+  }
+
+  func records(in range: KeyRange, limit: Int) throws -> [DigestRecord] {
+    var records: [DigestRecord] = []
+    try readRecords(range, limit, &records)
+    return records
+  }
+
+  func forEachRecord(under prefix: [UInt8], _ visit: (DigestRecord) throws -> Void) throws {
+    var cursor = RecordPages(self, KeyRange(under: prefix))
+    while let record = try cursor.peek() {
+      try visit(record)
+      cursor.advance()
+    }
+  }
+
+  /// - Returns: `nil` if the key is absent.
+  func value(of key: [UInt8]) throws -> [UInt8]? {
+    guard try !records(in: KeyRange(from: key, to: key + [0]), limit: 1).isEmpty else { return nil }
+    var bytes: [UInt8] = []
+    try readValues([key]) { _, value in bytes = value.withUnsafeBytes { Array($0) } }
+    return bytes
+  }
+
+  /// The list of the file with this record key. Recent lists are kept, up to the size of the longest one allowed.
+  mutating func file(_ key: [UInt8]) throws -> FileList? {
+    if let file = files[key] { return file }
+    guard let file = try FileList(key, in: self) else { return nil }
+    if files.count == Self.cachedFiles || cachedPieces + file.weight > RootPatchLimits.filePieces {
+      (files, cachedPieces) = ([:], 0)
+    }
+    files[key] = file
+    cachedPieces += file.weight
+    return file
+  }
+
+  /// The referenced pieces, followed by the values that the plan replaces.
+  mutating func prefix(of plan: RootPatchPlan) throws -> [UInt8] {
+    var prefix: [UInt8] = []
+    var keys: [[UInt8]] = []
+    let read = readValues
+    func readKeys() throws {
+      guard !keys.isEmpty else { return }
+      try read(keys) { _, value in
+        guard prefix.count + value.byteCount <= RootPatchLimits.prefixBytes else {
+          throw RootPatchError("a frame refers to too much of the base")
+        }
+        value.withUnsafeBytes { prefix += $0 }
+      }
+      keys = []
+    }
+    func add(_ key: [UInt8]) throws {
+      keys.append(key)
+      if keys.count == Self.keysPerRead { try readKeys() }
+    }
+    for reference in plan.references {
+      guard let file = try file(reference.key), reference.pieces.last?.upperBound ?? 0 <= file.pieces.count
+      else { throw RootPatchError("a frame refers to pieces that the base lacks") }
+      for index in reference.pieces.joined() { try add(file.key(ofPiece: index)) }
+    }
+    try readKeys()
+    for case .put(let key, _, replaces: true) in plan.steps {
+      // Ascending keys let a source lend one value at a time.
+      guard keys.last.map({ KeyOrder.precedes($0, key) }) ?? true else {
+        throw RootPatchError("its keys are out of order")
+      }
+      try add(key)
+    }
+    try readKeys()
+    return prefix
+  }
+}
+
+/// Walks the records of a range, with one page in memory.
+private struct RecordPages {
+  private static let pageRecords = 256
+
+  private let content: RootPatchContent
+  /// `nil` after the last page.
+  private var unread: KeyRange?
+  private var page: ArraySlice<DigestRecord> = []
+
+  init(_ content: RootPatchContent, _ range: KeyRange) { (self.content, unread) = (content, range) }
+
+  mutating func peek() throws -> DigestRecord? {
+    if page.isEmpty, let range = unread {
+      page = try content.records(in: range, limit: Self.pageRecords)[...]
+      unread = page.last.flatMap {
+        page.count < Self.pageRecords ? nil : KeyRange(from: $0.key + [0], to: range.upper)
+      }
+    }
+    return page.first
+  }
+
+  mutating func advance() { page.removeFirst() }
+}
+
+extension RootPatchContent {
+  /// Visits, in key order, the keys in `ranges` whose entries differ from those of `old`.
+  func forEachDifference(
+    from old: RootPatchContent, in ranges: [KeyRange],
+    _ visit: (_ key: [UInt8], _ old: DigestRecord?, _ new: DigestRecord?) throws -> Void
+  ) throws {
+    for range in ranges {
+      var (before, after) = (RecordPages(old, range), RecordPages(self, range))
+      while true {
+        var (left, right) = (try before.peek(), try after.peek())
+        if let first = left?.key, let second = right?.key, first != second {
+          if KeyOrder.precedes(first, second) { right = nil } else { left = nil }
+        }
+        guard let key = (left ?? right)?.key else { break }
+        if left != nil { before.advance() }
+        if right != nil { after.advance() }
+        if left?.digest != right?.digest { try visit(key, left, right) }
+      }
+    }
+  }
+}
+
+extension KeyRange {
+  /// All keys that start with `prefix`.
+  init(under prefix: [UInt8]) {
+    let upper = prefix.lastIndex { $0 != .max }.map { Array(prefix[..<$0]) + [prefix[$0] + 1] }
+    self.init(from: prefix, to: upper)
+  }
+}

@@ -1,0 +1,213 @@
+package import StreamDiffCore
+
+/// Rebuilds the changes of a patch from its bytes and the content at its first root. Calls block.
+///
+/// The patch may be hostile. Each key is emitted at most once, the output stays within the size that the header states,
+/// and a frame yields changes only after its SHA-256 has matched. Use the changes only after `finish`, and compare the
+/// resulting root with the header's. The base must not change until then.
+package struct RootPatchDecoder: Sendable {
+  package typealias Emit = (RootPatchChange) throws -> Void
+
+  /// The file between `beginFile` and `endFile`.
+  private struct OpenList: Sendable {
+    var list: FileList
+    let old: IndexedFile?
+    /// The file from which `keep` takes pieces.
+    var source: FileList?
+    /// For each old piece, whether the new list has it.
+    var isKept: [Bool]
+    var added: Set<Digest> = []
+  }
+
+  private let root: Digest
+  private let kind: KeyspaceKind
+  private let outputLimit: Int
+  private var base: RootPatchContent
+  private var frames = RootPatchFrameReader()
+  private var totals = RootPatchTotals()
+  private var file: OpenList?
+  /// The keys that later steps may still change; `nil` if there are none.
+  private var untouched: [UInt8]? = []
+
+  /// - Parameters:
+  ///   - root: the root of `base`.
+  ///   - outputLimit: the most bytes of keys and values that the patch may write.
+  package init(base: any DeltaBase, root: Digest, kind: KeyspaceKind, outputLimit: Int = .max) {
+    self.base = RootPatchContent(base: base)
+    (self.root, self.kind, self.outputLimit) = (root, kind, outputLimit)
+  }
+
+  package var header: RootPatchHeader? { frames.header }
+  package var isComplete: Bool { frames.isComplete }
+
+  /// Takes the next bytes of the patch. Paths ascend, but the changes within one file come in no particular order.
+  /// - Throws: `RootPatchError`, or what the base or `emit` throws. The decoder cannot continue after an error.
+  package mutating func decode(_ bytes: [UInt8], _ emit: Emit) throws {
+    try frames.append(bytes)
+    guard let header else { return }
+    guard header.from == root, header.kind == kind else {
+      throw RootPatchError("it starts at root \(header.from) of a \(header.kind) keyspace")
+    }
+    guard header.putBytes <= outputLimit else {
+      throw RootPatchError("it writes \(header.putBytes) bytes; the limit is \(outputLimit)")
+    }
+    while let (plan, data) = try frames.next(prefix: { try base.prefix(of: $0) }) {
+      var reader = LittleEndianReader(data)
+      for step in plan.steps { try run(step, &reader, emit) }
+      guard reader.remaining == 0 else { throw RootPatchError("a frame has unused data") }
+    }
+  }
+
+  /// - Throws: unless the patch is complete, and the emitted changes are those that the encoder saw.
+  @discardableResult
+  package func finish() throws(RootPatchError) -> RootPatchHeader {
+    guard let header, isComplete, file == nil else { throw RootPatchError("it is truncated") }
+    guard totals == header.totals else { throw RootPatchError("the rebuilt changes fail their checksum") }
+    return header
+  }
+
+  private mutating func run(_ step: RootPatchPlan.Step, _ data: inout LittleEndianReader, _ emit: Emit) throws
+  {
+    func take(_ count: Int) throws -> [UInt8] {
+      guard let bytes = data.take(count) else { throw RootPatchError("a frame has too little data") }
+      return Array(bytes)
+    }
+    switch step {
+    case .put(let key, let bytes, _):
+      try claim(KeyRange(from: key, to: key + [0]))
+      try put(key, take(bytes), emit)
+    case .delete(let key):
+      try claim(KeyRange(from: key, to: key + [0]))
+      try delete(key, emit)
+    case .deleteAll(let prefix):
+      try claim(KeyRange(under: prefix))
+      let base = base
+      try base.forEachRecord(under: prefix) { try delete($0.key, emit) }
+    case .beginFile(let key, let head): try beginFile(key, head: head)
+    case .source(let key):
+      let source = try base.file(key)
+      guard file != nil, source != nil else { throw RootPatchError("it names a file that the base lacks") }
+      file?.source = source
+    case .keep(let pieces):
+      guard let source = file?.source, pieces.upperBound <= source.pieces.count else {
+        throw RootPatchError("it keeps pieces that the base lacks")
+      }
+      for index in pieces { try append(source.pieces[index], .copy(of: source.key(ofPiece: index)), emit) }
+    case .cut(let bytes):
+      let run = try take(bytes)
+      var start = 0
+      for length in FastCDC.lengths(of: run[...]) {
+        try append(piece: Array(run[start..<start + length]), emit)
+        start += length
+      }
+    case .piece(let bytes): try append(piece: take(bytes), emit)
+    case .again(let index):
+      guard index < file?.list.pieces.count ?? 0, let item = file?.list.pieces[index] else {
+        throw RootPatchError("it repeats a piece that the file lacks")
+      }
+      try extendList(item)
+    case .endFile: try endFile(emit)
+    }
+  }
+
+  /// Checks that a step's keys follow those of all earlier steps.
+  private mutating func claim(_ keys: KeyRange) throws {
+    guard file == nil, let untouched, !KeyOrder.precedes(keys.lower, untouched) else {
+      throw RootPatchError("its steps are out of order")
+    }
+    self.untouched = keys.upper
+  }
+
+  // MARK: Files
+
+  private mutating func beginFile(_ key: [UInt8], head: [UInt8]) throws {
+    try claim(KeyRange(under: key))
+    guard kind == .directory, DirectoryKey.isRecord(key), key.count - 1 <= DirectoryKey.maximumPathBytes
+    else {
+      throw RootPatchError("a file has an invalid key")
+    }
+    let old = try base.file(key)
+    file = OpenList(
+      list: FileList(path: key.dropLast(), head: head), old: old.map(IndexedFile.init), source: old,
+      isKept: Array(repeating: false, count: old?.pieces.count ?? 0))
+  }
+
+  private mutating func extendList(_ item: FileList.Item) throws {
+    guard let count = file?.list.pieces.count, count < RootPatchLimits.filePieces, item.length > 0 else {
+      throw RootPatchError("a piece is empty, outside a file, or beyond the limit of a file")
+    }
+    file?.list.pieces.append(item)
+  }
+
+  private mutating func append(piece: [UInt8], _ emit: Emit) throws {
+    try append(FileList.Item(of: piece), .bytes(piece), emit)
+  }
+
+  /// Adds a piece to the new list, and emits it unless the file already has it.
+  private mutating func append(
+    _ item: FileList.Item, _ value: @autoclosure () -> RootPatchChange.Value, _ emit: Emit
+  ) throws {
+    try extendList(item)
+    if let index = file?.old?.find(item.digest)?.index {
+      file?.isKept[index] = true
+    } else if let path = file?.list.path, file?.added.insert(item.digest).inserted == true {
+      try put(DirectoryKey.piece(path, item.digest), item, value(), emit)
+    }
+  }
+
+  private mutating func endFile(_ emit: Emit) throws {
+    guard let file = file.take() else { throw RootPatchError("a file ends before it begins") }
+    let path = file.list.path
+    var oldPages: Set<Digest> = []
+    file.old?.list.deriveRecord { page, _ in oldPages.insert(page.digest) }
+    let record = try file.list.deriveRecord { page, value in
+      guard oldPages.remove(page.digest) == nil else { return }
+      try put(DirectoryKey.page(path, page.digest), page, .bytes(value), emit)
+    }
+    guard record.count <= Limits.valueBytes else { throw RootPatchError("a record is too large") }
+    try put(file.list.recordKey, record, emit)
+    for page in oldPages.sorted() { try delete(DirectoryKey.page(path, page), emit) }
+    guard let old = file.old else { return }
+    for (index, piece) in old.list.pieces.enumerated()
+    where !file.isKept[index] && old.find(piece.digest)?.index == index {
+      try delete(old.list.key(ofPiece: index), emit)
+    }
+  }
+
+  // MARK: Output
+
+  private mutating func put(_ key: [UInt8], _ value: [UInt8], _ emit: Emit) throws {
+    try put(key, FileList.Item(of: value), .bytes(value), emit)
+  }
+
+  private mutating func put(
+    _ key: [UInt8], _ item: FileList.Item, _ value: RootPatchChange.Value, _ emit: Emit
+  ) throws {
+    var hash = SHA256()
+    let record = item.record(under: key, using: &hash)
+    totals.add(put: record)
+    guard totals.putBytes <= header?.putBytes ?? 0 else {
+      throw RootPatchError("it writes more than its header states")
+    }
+    try emit(RootPatchChange(key: key, put: (record, value)))
+  }
+
+  private mutating func delete(_ key: [UInt8], _ emit: Emit) throws {
+    totals.add(deletionOf: key)
+    try emit(RootPatchChange(key: key, put: nil))
+  }
+}
+
+extension FastCDC {
+  /// The lengths of the pieces of `bytes`.
+  static func lengths(of bytes: ArraySlice<UInt8>) -> [Int] {
+    var lengths: [Int] = []
+    var rest = bytes
+    while !rest.isEmpty {
+      let length = cut(rest.span.bytes)
+      lengths.append(length)
+      rest.removeFirst(length)
+    }
+    return lengths
+  }
+}
