@@ -41,6 +41,8 @@ public struct ReplicaConfiguration: Sendable {
   public var diskFloor: UInt64?
   /// Whether this replica begins each of its terms with an `Epoch`, whose id it draws from `seed`. A server sets it.
   package var recordsEpochs = false
+  /// Memory for patches between roots, in bytes; 0 turns them off. A server sets it.
+  package var patchCacheBytes = 0
   /// Counters that outlive the replica; `nil` for new ones.
   package var counters: ReplicaCounters?
   /// Called on the apply thread at each snapshot mark, with the reason if this replica cannot take a snapshot.

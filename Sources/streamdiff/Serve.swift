@@ -129,6 +129,13 @@ struct Serve: AsyncParsableCommand {
     @Option(
       parsing: .unconditional,
       help: ArgumentHelp(
+        "Memory for patches that update pulls and mirrors from recent roots (64MiB); 0 turns them off.",
+        valueName: "bytes"))
+    var patchCache: ByteSize?
+
+    @Option(
+      parsing: .unconditional,
+      help: ArgumentHelp(
         "Time within which an interrupted sender can continue its session; 200ms to 31 days.",
         valueName: "1h|90s|500ms"))
     var sessionLifetime = TimeSpan(SessionExpiryPolicy.defaultLifetime)
@@ -251,6 +258,7 @@ struct Serve: AsyncParsableCommand {
       server.isInsecure = flags.insecure
       server.tunables = tunables.given + logKeep + snapshots.given + zones.given
       server.watchHistory = flags.watchHistory.map { .bytes($0.bytes) } ?? .automatic
+      if let size = flags.patchCache { server.patchCacheBytes = Int(clamping: size.bytes) }
       server.traceDirectory = flags.trace
       if flags.probe {
         try server.probe(logger: logger)

@@ -20,6 +20,7 @@ public final class Replica: Sendable {
   public let configuration: ReplicaConfiguration
   private let parts: SteppedReplica
   let watches: WatchHub
+  let patches: RootPatchKeeper
   /// `nil` without other members.
   let memberPatches = Mutex<MemberPatches?>(nil)
   private let threads: Mutex<[WorkerThread]>
@@ -61,6 +62,7 @@ public final class Replica: Sendable {
     let watchdog = AsyncCondition(NodeWatchdog(timers: configuration.timers))
     self.watchdog = watchdog
     watches = WatchHub(feed: parts.changes, history: parts.logHistory)
+    patches = RootPatchKeeper(of: parts, capacity: configuration.patchCacheBytes, logger: logger)
     threads = Mutex(
       ReplicaPart.allCases.map { part in
         let thread = WorkerThread("sd-\(part)") {
@@ -222,7 +224,7 @@ public final class Replica: Sendable {
 
   /// Compacts this replica's state. `completion` gets why that failed.
   func compact(completion: @escaping @Sendable (ReplicaError?) -> Void) {
-    parts.compact(completion: completion)
+    patches.releaseViews { [parts] in parts.compact(completion: completion) }
   }
 
   /// The disk's size, and its free space above the floor. Blocks.
@@ -418,11 +420,15 @@ public final class Replica: Sendable {
     }
     guard !threads.isEmpty else { return }
     watches.close()
+    patches.stop()
     parts.finish(ReplicaError(.unavailable, "the replica is going down"))
     for thread in threads { thread.join() }
     try parts.close()
   }
 
   /// Without `stop` the threads still end; the next start replays what they had not finished.
-  deinit { parts.finish(ReplicaError(.unavailable, "the replica is gone")) }
+  deinit {
+    patches.close()
+    parts.finish(ReplicaError(.unavailable, "the replica is gone"))
+  }
 }

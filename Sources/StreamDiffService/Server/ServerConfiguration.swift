@@ -28,6 +28,8 @@ public struct ServerConfiguration: Sendable {
   public var storeCredentials: String?
   /// How far back a watch can resume.
   public var watchHistory = WatchHistory.automatic
+  /// Memory for patches between recent roots, in bytes; 0 turns them off.
+  package var patchCacheBytes = 64 << 20
   public var hooks = ServerHooks()
   /// The version that `status` reports.
   public var version: String

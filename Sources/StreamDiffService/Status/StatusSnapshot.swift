@@ -21,6 +21,7 @@ struct StatusSnapshot {
     response.alarm = problems.filter { !$0.isEmpty }.joined(separator: "; ")
     if let replica {
       ReplicaMetrics(replica: replica, status: response).report(to: &report)
+      replica.patches.report(to: &report)
       ReplicaAlarms(replica: replica, status: response).report(to: &report)
     }
     let critical = visible(report.alarms).filter { $0.health == .critical }

@@ -1,0 +1,88 @@
+/// The patches that a server keeps, within a limit on their memory. It evicts the least recently used.
+///
+/// A patch belongs to the id of one keyspace, and a chain never leaves that keyspace. A client names its own root, and
+/// roles check only the keyspace, so equal roots must not lead a client to another keyspace's content.
+package struct RootPatchCache: Sendable {
+  package struct Key: Hashable, Sendable {
+    package var keyspace: UInt32
+    package var from: Digest
+    package var to: Digest
+
+    package init(keyspace: UInt32, from: Digest, to: Digest) {
+      (self.keyspace, self.from, self.to) = (keyspace, from, to)
+    }
+  }
+
+  private struct Entry: Sendable {
+    /// `nil` if a patch does not pay, so that the next client does not start another encoding.
+    var patch: RootPatch?
+    var lastUse: UInt64
+
+    var bytes: Int { RootPatchCache.entryBytes + (patch?.bytes.count ?? 0) }
+  }
+
+  /// The memory of an entry apart from its patch.
+  private static let entryBytes = 512
+  /// Bounds the time of a search and of an eviction.
+  private static let maximumEntries = 1024
+
+  package let capacity: Int
+  package private(set) var bytes = 0
+  private var entries: [Key: Entry] = [:]
+  private var clock: UInt64 = 0
+
+  package init(capacity: Int) { self.capacity = capacity }
+
+  /// One patch may take half of the cache.
+  package var policy: RootPatchPolicy { RootPatchPolicy(patchBytes: capacity / 2) }
+
+  /// Whether the cache has this patch, or knows that it does not pay.
+  package func knows(_ key: Key) -> Bool { entries[key] != nil }
+
+  /// - Parameter patch: `nil` if it does not pay.
+  package mutating func insert(_ patch: RootPatch?, for key: Key) {
+    remove(key)
+    clock += 1
+    let entry = Entry(patch: patch, lastUse: clock)
+    entries[key] = entry
+    bytes += entry.bytes
+    while bytes > capacity || entries.count > Self.maximumEntries,
+      let oldest = entries.min(by: { $0.value.lastUse < $1.value.lastUse })
+    {
+      remove(oldest.key)
+    }
+  }
+
+  package mutating func removeKeyspaces(except kept: Set<UInt32>) {
+    for key in entries.keys.filter({ !kept.contains($0.keyspace) }) { remove(key) }
+  }
+
+  /// Finds the fewest patches that lead from `key.from` to `key.to`, and counts them as used.
+  /// - Returns: `nil` if there are none, or if they do not pay.
+  package mutating func chain(_ key: Key, atMost length: Int = RootPatchPolicy.chainLength) -> [RootPatch]? {
+    guard let path = paths(from: key.from, in: key.keyspace, atMost: length)[key.to] else { return nil }
+    let chain = path.compactMap { entries[$0]?.patch }
+    guard policy.pays(chain) else { return nil }
+    clock += 1
+    for step in path { entries[step]?.lastUse = clock }
+    return chain
+  }
+
+  /// The shortest path to each root that patches reach from `root`, including the empty path to `root`.
+  package func paths(from root: Digest, in keyspace: UInt32, atMost length: Int) -> [Digest: [Key]] {
+    let steps = Dictionary(
+      grouping: entries.lazy.filter { $0.key.keyspace == keyspace && $0.value.patch != nil }.map(\.key),
+      by: \.from)
+    var paths = [root: [Key]()]
+    var frontier = [root]
+    for _ in 0..<length {
+      for step in exchange(&frontier, with: []).flatMap({ steps[$0] ?? [] }) where paths[step.to] == nil {
+        paths[step.to] = paths[step.from, default: []] + [step]
+        frontier.append(step.to)
+      }
+    }
+    return paths
+  }
+
+  private mutating func remove(_ key: Key) { bytes -= entries.removeValue(forKey: key)?.bytes ?? 0 }
+}
