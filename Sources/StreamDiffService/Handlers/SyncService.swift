@@ -109,6 +109,7 @@ struct SyncService: Sendable {
     var options = SyncOptions(keyspace: hello.keyspace, kind: kind, session: hello.session ?? .random())
     (options.meter, options.tuning) = (meter, tuning)
     let sink = ReplicaSink(replica: replica, keyspace: hello.keyspace, kind: kind, session: hello.session)
+    if !hello.isCompareOnly { sink.patches.request(through: tuning) }
     do {
       try await withThrowingTaskGroup(of: Void.self) { [options] group in
         defer { group.cancelAll() }

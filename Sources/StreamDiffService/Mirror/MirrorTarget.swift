@@ -39,6 +39,7 @@ final class MirrorTarget: Sendable {
   func run(_ options: SyncOptions, pool: ReadPool) async throws {
     var options = options
     options.kind = attachment.kind
+    sink.patches.request(through: options.tuning)
     do {
       while true { try await stream.send(.progress(try await receiveRound(options, pool: pool))) }
     } catch let error as SyncProtocolError where error.code == .busy {

@@ -43,6 +43,7 @@ public final class ReplicaSink: SyncSink {
   private let kind: KeyspaceKind
   private let session: SessionID?
   let marker: PushMarker
+  let patches = SinkPatches()
   /// The session's receiving task waits here for room.
   private let state = AsyncCondition(State())
 
@@ -57,7 +58,7 @@ public final class ReplicaSink: SyncSink {
     if let record = content.keyspace, record.kind != kind {
       throw SyncProtocolError(.refused, "\(StateMachine.Refusal.wrongKind(keyspace, is: record.kind))")
     }
-    return content
+    return patches.beginRound(on: content, of: replica)
   }
 
   /// Opens the session of a sender that will bring operations: from then on, operations that its older connections still
@@ -93,6 +94,7 @@ public final class ReplicaSink: SyncSink {
   }
 
   public func apply(_ run: OperationRun, done: @escaping Done) async throws {
+    patches.patcher?.noteRun(through: run.lastOrdinal)
     try state.withLock { state in
       if let failure = state.failure { throw failure }
       state.waiting.append(Run(operations: run, done: done))
@@ -109,7 +111,7 @@ public final class ReplicaSink: SyncSink {
     try await marker.willSeal(fence: state.withLock { $0.fence })
     let applied = try await replica.propose(.seal(keyspace))
     guard let view = applied.view else { preconditionFailure("a seal was applied without its view") }
-    return try ReplicaContent(view, keyspace: keyspace)
+    return patches.beginRound(on: try ReplicaContent(view, keyspace: keyspace), of: replica)
   }
 
   /// Prepares for the next patch of a mirror, whose session is already open.
@@ -160,6 +162,7 @@ public final class ReplicaSink: SyncSink {
       let bytes = runs.reduce(0) { $0 + $1.bytes }
       do {
         let command = command(of: runs)
+        await patches.patcher?.prepare(command, through: runs[runs.count - 1].operations.lastOrdinal)
         try await marker.submit(command, fence: state.withLock { $0.fence }) {
           self.finished(runs, bytes: bytes, $0)
         }
