@@ -40,6 +40,8 @@ package struct MirrorOrigin: Hashable, Sendable {
 
   package var root: Digest?
   package var epoch: EpochID?
+  /// The source's files or entries, if the deletion guard applies. A target that takes a patch runs the guard itself.
+  package var guardedCount: Int?
   /// Set until the first round of a call has begun.
   package var past: MirrorPast?
   /// Set if the source keyspace is a target too, or was one.

@@ -152,6 +152,7 @@ extension MirrorOrigin {
     history = try Self.decode(message.history, "history") { MirrorHistory(decoding: $0) }
     count = try decodeCount(message.count)
     isVersioned = message.versioned != 0
+    guardedCount = try decodeCount(message.guarded)
   }
 
   /// - Returns: `nil` for an empty field.
@@ -176,6 +177,7 @@ extension MirrorOrigin {
     message.epoch = arena.bytes(epoch?.bytes ?? [])
     message.past = arena.bytes(past?.encode() ?? [])
     message.history = arena.bytes(history?.encode() ?? [])
+    message.guarded = encodeCount(guardedCount, &arena)
     message.versioned = isVersioned ? 1 : 0
     message.count = encodeCount(count, &arena)
   }

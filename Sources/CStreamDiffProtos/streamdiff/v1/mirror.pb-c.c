@@ -483,7 +483,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__mirror_start__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__mirror_start__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__mirror_origin__field_descriptors[12] =
+static const ProtobufCFieldDescriptor streamdiff__v1__mirror_origin__field_descriptors[13] =
 {
   {
     "groups",
@@ -629,6 +629,18 @@ static const ProtobufCFieldDescriptor streamdiff__v1__mirror_origin__field_descr
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "guarded",
+    13,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_MESSAGE,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MirrorOrigin, guarded),
+    &streamdiff__v1__mirror_count__descriptor,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__mirror_origin__field_indices_by_name[] = {
   1,   /* field[1] = aliases */
@@ -636,6 +648,7 @@ static const unsigned streamdiff__v1__mirror_origin__field_indices_by_name[] = {
   10,   /* field[10] = count */
   7,   /* field[7] = epoch */
   0,   /* field[0] = groups */
+  12,   /* field[12] = guarded */
   9,   /* field[9] = history */
   4,   /* field[4] = index */
   2,   /* field[2] = keyspace_id */
@@ -647,7 +660,7 @@ static const unsigned streamdiff__v1__mirror_origin__field_indices_by_name[] = {
 static const ProtobufCIntRange streamdiff__v1__mirror_origin__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 12 }
+  { 0, 13 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__mirror_origin__descriptor =
 {
@@ -657,7 +670,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__mirror_origin__descriptor =
   "Streamdiff__V1__MirrorOrigin",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__MirrorOrigin),
-  12,
+  13,
   streamdiff__v1__mirror_origin__field_descriptors,
   streamdiff__v1__mirror_origin__field_indices_by_name,
   1,  streamdiff__v1__mirror_origin__number_ranges,

@@ -144,10 +144,14 @@ struct  Streamdiff__V1__MirrorOrigin
    * the source keyspace is versioned
    */
   protobuf_c_boolean versioned;
+  /*
+   * the source's count, if the deletion guard applies to this round
+   */
+  Streamdiff__V1__MirrorCount *guarded;
 };
 #define STREAMDIFF__V1__MIRROR_ORIGIN__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__mirror_origin__descriptor) \
-    , {0,NULL}, {0,NULL}, 0, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED, 0, 0, {0,NULL}, {0,NULL}, {0,NULL}, {0,NULL}, NULL, 0 }
+    , {0,NULL}, {0,NULL}, 0, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED, 0, 0, {0,NULL}, {0,NULL}, {0,NULL}, {0,NULL}, NULL, 0, NULL }
 
 
 struct  Streamdiff__V1__MirrorCount
