@@ -11,6 +11,9 @@ struct CommittedEntry: Sendable {
   /// `nil` where nobody waits for the result: its proposer belonged to another process or term.
   let completion: ProposalCompletion?
 
+  /// See `StateTransaction`. Readers also get the state at exactly each new version.
+  var needsOwnBatch: Bool { if case .version = command { true } else { false } }
+
   /// Whether somebody needs the state at exactly this entry.
   var wantsView: Bool {
     switch command {

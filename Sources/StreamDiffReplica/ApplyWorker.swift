@@ -25,6 +25,8 @@ final class ApplyWorker {
   let changes: ChangeFeed
   /// Called with the state at exactly the mark.
   var onSnapshotMark: ((SnapshotMark) -> Void)?
+  /// Called before the command's completion, if it has one.
+  var onVersionCommand: ((VersionCommand, StateMachine.Outcome, _ isOwn: Bool) -> Void)?
 
   init(
     store: StateStore, queue: ApplyQueue, node: NodeInbox, trees: TreeWorker, roots: RootNews,
@@ -71,14 +73,14 @@ final class ApplyWorker {
   /// entry and all later ones are skipped for the rest of the process's life.
   private func apply(_ entries: [CommittedEntry]) {
     var count = status.halt == nil ? entries.count : 0
+    var done = 0
     var obstacle: Obstacle?
-    while count > 0 {
+    while done < count {
       do throws(Obstacle) {
-        try commit(entries[..<count])
-        break
+        done += try commit(entries[done..<count])
       } catch {
         obstacle = obstacle ?? error
-        count = error.applicable
+        count = done + error.applicable
       }
     }
     if let obstacle {
@@ -92,10 +94,13 @@ final class ApplyWorker {
         settled: settled, bytes: entries.reduce(0) { $0 + $1.bytes }, clock: store.sessions.clock))
   }
 
-  private func commit(_ entries: ArraySlice<CommittedEntry>) throws(Obstacle) {
-    guard let first = entries.first, let last = entries.last else { return }
+  /// Commits one batch.
+  /// - Returns: how many of the entries it holds, from the first on.
+  private func commit(_ waiting: ArraySlice<CommittedEntry>) throws(Obstacle) -> Int {
+    let (transaction, outcomes) = try prepare(waiting)
+    let entries = waiting.prefix(outcomes.count)
+    guard let first = entries.first, let last = entries.last else { return 0 }
     precondition(first.id.index == applied + 1, "apply left the order: \(first.id.index) after \(applied)")
-    let (transaction, outcomes) = try prepare(entries)
     do throws(StorageError) {
       try store.commit(transaction, appliedIndex: last.id.index, term: last.id.term)
       (applied, settled) = (last.id.index, last.id.index)
@@ -112,6 +117,9 @@ final class ApplyWorker {
     if case .mark = last.command { mark(last.id) }
     for (entry, outcome) in zip(entries, outcomes) {
       if case .verdict(let root) = entry.command { roots.decided(root) }
+      if case .version(let command) = entry.command {
+        onVersionCommand?(command, outcome, entry.completion != nil)
+      }
       guard let completion = entry.completion else { continue }
       if case .seal(let keyspace) = entry.command {
         trees.seal(keyspace, at: applied, completion: completion)
@@ -120,6 +128,7 @@ final class ApplyWorker {
       }
     }
     flush.applied(bytes: entries.reduce(0) { $0 + $1.bytes })
+    return entries.count
   }
 
   /// Has the root found of the state as it is now.
@@ -146,7 +155,11 @@ final class ApplyWorker {
     do throws(StorageError) {
       var transaction = try store.transaction()
       for entry in entries {
+        if entry.needsOwnBatch, !outcomes.isEmpty { break }
         outcomes.append(try machine.apply(entry.command, at: entry.id.index, to: &transaction))
+        if entry.needsOwnBatch { break }
+        // The size of a draft's entries does not tell how many old bytes they copy.
+        if case .draft = entry.command, transaction.byteCount >= VersionLimits.copiedBytes { break }
       }
       return (transaction, outcomes)
     } catch {
@@ -191,7 +204,7 @@ final class ApplyWorker {
       case .expired(let forgotten): counters.forgottenSessions.add(forgotten)
       case .refused(.sessionExpired), .refused(.sessionUnknown): counters.expiredRefusals.add(1)
       case .refused(.superseded), .refused(.gap): counters.supersededRefusals.add(1)
-      case .none, .refused: break
+      case .none, .published, .refused: break
       }
     }
   }
@@ -213,8 +226,15 @@ final class UnappliedChanges: Sendable {
   func note(_ command: Command) {
     switch command {
     case .noop, .seal, .openSession, .expireSessions, .leave, .members, .mark, .verdict, .featureLevel,
-      .control:
+      .control, .draft:
       return
+    case .version(let command):
+      switch command.action {
+      case .publish, .finish: return note(.dropKeyspace(command.keyspace, id: 0))
+      // Reads by tag, and of old versions, are unknown. The head's entries are not.
+      case .tag, .untag, .keep: keys.withLock { $0[command.keyspace, default: []].formUnion([]) }
+      case .enable, .begin, .revert, .discard, .step: return
+      }
     case .migration(let step):
       // The owner may have changed, so no value of the keyspace is known.
       return note(.dropKeyspace(step.keyspace, id: 0))

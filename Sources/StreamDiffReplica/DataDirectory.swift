@@ -21,7 +21,8 @@ public struct DataDirectory: Sendable {
   private static let copyFormat = 3
   private static let dropFormat = 4
   private static let controlFormat = 5
-  private static let newestFormat = controlFormat
+  private static let versionsFormat = 6
+  private static let newestFormat = versionsFormat
   private static let modeName = "mode"
   private static let formatPrefix = "streamdiff data "
   public static let tunablesName = "tunables.conf"
@@ -159,6 +160,7 @@ public struct DataDirectory: Sendable {
     case .base: return
     case .drop: try raise(to: dropFormat, path, fileSystem)
     case .control: try raise(to: controlFormat, path, fileSystem)
+    case .versions: try raise(to: versionsFormat, path, fileSystem)
     }
   }
 

@@ -4,7 +4,7 @@ public import StreamDiffStorage
 /// The result of a proposal: it was applied at its index.
 public struct Applied: Sendable {
   public let index: LogIndex
-  public let outcome: StateMachine.Outcome
+  public package(set) var outcome: StateMachine.Outcome
   /// The state exactly at `index`, with the Merkle tree of the keyspace that the command seals; `nil` after other commands.
   public let view: StateView?
 }

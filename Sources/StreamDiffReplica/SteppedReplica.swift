@@ -23,7 +23,7 @@ package enum ReplicaPart: Int, CaseIterable, Sendable {
   case trees
   /// Flushes, and the disk's free space.
   case flush
-  /// Sessions that are no longer used.
+  /// Proposes what is due: the expiry of sessions, and the jobs of versioned keyspaces.
   case sessions
   /// Entries for members that lag.
   case lag
@@ -45,6 +45,7 @@ package final class SteppedReplica: @unchecked Sendable {  // each part is used 
   private let flush: FlushWorker
   private let compaction: CompactionWorker
   private let sessions: SessionExpirer
+  private let versions: VersionWorker
   private let lagReader: LagReader
   private let roots: RootWorker
   private let rootNews: RootNews
@@ -60,6 +61,7 @@ package final class SteppedReplica: @unchecked Sendable {  // each part is used 
   private let logHolds = LogHolds()
   package let logHistory: LogHistory
   package var changes: ChangeFeed { apply.changes }
+  package var versionProgress: AsyncCondition<VersionProgress> { versions.progress }
   private let applying: ApplyQueue
   private let clock: GroupClock
   private let unapplied: UnappliedChanges
@@ -140,6 +142,10 @@ package final class SteppedReplica: @unchecked Sendable {  // each part is used 
       propose: { (command, completion) throws(ReplicaError) in
         try inbox.append(Proposal(command: command, payload: command.encode(), completion: completion))
       }, call: { call(.sessions) })
+    let versions = VersionWorker(store: store, trees: trees, clock: clock, status: status, logger: logger) {
+      call(.sessions)
+    }
+    self.versions = versions
     self.links = links
     rootNews = RootNews { call(.roots) }
     roots = RootWorker(
@@ -171,6 +177,7 @@ package final class SteppedReplica: @unchecked Sendable {  // each part is used 
       followerReads: FollowerReads(timers: configuration.timers, seed: configuration.seed),
       now: now)
     apply.onSnapshotMark = { configuration.onSnapshotMark?($0, store, status.withdrawal ?? disk.refusal) }
+    apply.onVersionCommand = versions.applied
     for damage in store.damagedLeaves { status.noteDamage(damage) }
     if log.state.needsCopy {
       inbox.withdraw(
@@ -191,7 +198,7 @@ package final class SteppedReplica: @unchecked Sendable {  // each part is used 
     case .trees: trees.step(now: now)
     case .flush: flush.step(now: now)
     case .compaction: compaction.step(now: now)
-    case .sessions: sessions.step(now: now)
+    case .sessions: sessions.step(now: now).joined(with: versions.step(now: now, on: self))
     case .lag: lagReader.step()
     case .roots: roots.step(now: now)
     case .scrub: scrub.step(now: now)
@@ -398,6 +405,7 @@ package final class SteppedReplica: @unchecked Sendable {  // each part is used 
     flush.close()
     compaction.close(reason)
     sessions.close()
+    versions.close()
     lagReader.close()
     rootNews.close()
     scrub.close()

@@ -45,6 +45,7 @@ struct ModelState: Equatable {
       create(name, kind)
       return .plain(.none)
     case .seal, .members, .mark, .verdict, .featureLevel: return .plain(.none)
+    case .version, .draft: preconditionFailure("this model has no versions")
     case .control(let update): return .plain(apply(update))
     case .migration(let step): return .plain(apply(step, at: index))
     case .dropKeyspace(let name, let id):

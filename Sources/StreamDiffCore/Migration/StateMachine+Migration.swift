@@ -39,6 +39,10 @@ extension StateMachine {
     guard transaction.control(ControlKey(kind: .mirror, keyspace: name)) == nil else {
       return .refused(.control("keyspace \(name) is a mirror: detach it before you migrate it"))
     }
+    guard try transaction.history(of: name) == nil else {
+      return .refused(
+        .control("keyspace \(name) is versioned, so it cannot be migrated: use another keyspace"))
+    }
     if let refusal = transaction.controls.refusal(toStore: record.encode(), for: key) {
       return .refused(refusal)
     }

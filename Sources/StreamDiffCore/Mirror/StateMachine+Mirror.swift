@@ -11,11 +11,16 @@ extension StateTransaction {
 
   /// Stores the position that an applied batch carries.
   mutating func advanceMirror(by batch: OperationBatch) {
-    guard let position = batch.mirrorPosition, var record = controls.mirror(of: batch.keyspace),
-      record.session == batch.session
-    else { return }
+    guard let position = batch.mirrorPosition else { return }
+    advanceMirror(of: batch.keyspace, to: position, by: batch.session)
+  }
+
+  /// Stores a position if it comes from the mirror's session.
+  mutating func advanceMirror(of keyspace: KeyspaceName, to position: MirrorPosition, by session: SessionID?)
+  {
+    guard var record = controls.mirror(of: keyspace), record.session == session else { return }
     record.position = position
-    setControl(record.encode(), for: ControlKey(kind: .mirror, keyspace: batch.keyspace))
+    setControl(record.encode(), for: ControlKey(kind: .mirror, keyspace: keyspace))
   }
 }
 
@@ -36,9 +41,7 @@ extension StateMachine {
       record.fence = SessionRecord.revoked
       try transaction.put(record)
     }
-    if let writer = try transaction.writer(of: keyspace) {
-      _ = try leave(WriterLeave(keyspace, session: writer.session, fence: writer.fence), &transaction)
-    }
+    try endTurn(ofWriterOf: keyspace, &transaction)
     return outcome
   }
 }

@@ -23,6 +23,9 @@ public enum Command: Hashable, Sendable {
   // These are rare and large. Inline, they would make every command more expensive to copy.
   indirect case control(ControlUpdate)
   indirect case migration(MigrationCommand)
+  indirect case version(VersionCommand)
+  /// Operations of an atomic push. Readers see them only when a version is published.
+  case draft(OperationBatch)
 }
 
 /// Operations on one keyspace that are applied in order at one log index.
@@ -66,13 +69,13 @@ public struct OperationBatch: Hashable, Sendable {
 }
 
 extension Command {
-  /// The operations that the command carries. Apart from a drop, nothing else changes the entries of a keyspace.
+  /// The operations that readers see once the command is applied. Only drops and new versions also change what they see.
   package var batch: OperationBatch? {
     switch self {
     case .operations(let batch): batch
     case .migration(let step): step.batch
     case .noop, .createKeyspace, .openSession, .expireSessions, .leave, .seal, .members, .mark, .verdict,
-      .featureLevel, .dropKeyspace, .control:
+      .featureLevel, .dropKeyspace, .control, .version, .draft:
       nil
     }
   }
@@ -92,6 +95,12 @@ extension Command {
     case .migration(var step):
       step.time = time
       return .migration(step)
+    case .version(var command):
+      command.time = time
+      return .version(command)
+    case .draft(var batch):
+      batch.time = time
+      return .draft(batch)
     case .noop, .createKeyspace, .operations, .expireSessions, .seal, .members, .mark, .verdict,
       .featureLevel, .dropKeyspace, .control:
       return self

@@ -20,6 +20,8 @@
 ///     14 control:         `ControlUpdate.encode`, to the end
 ///     15 mirror round:    `MirrorPosition.encode` | fields of 2
 ///     16 migration:       `MigrationCommand.encode`, to the end
+///     17 draft:           fields of 2, with a session
+///     18 version:         `VersionCommand.encode`, to the end
 ///
 /// where name is length u8 | bytes, operations are encoded by `OperationEncoding`, and times are `LogTime` in
 /// milliseconds.
@@ -35,6 +37,8 @@ extension Command {
     case control
     case mirrorRound
     case migration
+    case draft
+    case version
   }
 
   /// The newest kind of command that this program can read. It can read all earlier ones.
@@ -48,6 +52,7 @@ extension Command {
 
   static let kindOfDrop = Kind.dropKeyspace.rawValue
   static let kindOfControl = Kind.control.rawValue
+  static let kindOfVersions = Kind.version.rawValue
 
   /// The level that a payload sets; `nil` for all other commands.
   package static func level(in payload: [UInt8]) -> FeatureLevel? {
@@ -84,17 +89,13 @@ extension Command {
       bytes.append(Self.version)
       bytes.append((batch.mirrorPosition == nil ? Kind.operations : .mirrorRound).rawValue)
       if let position = batch.mirrorPosition { bytes += position.encode() }
-      Self.append(batch.keyspace, to: &bytes)
-      bytes.append(batch.kind.rawValue)
-      bytes.append(batch.session == nil ? 0 : 1)
-      if let session = batch.session {
-        bytes += session.bytes
-        bytes.append(littleEndian: batch.fence.rawValue)
-        bytes.append(littleEndian: batch.time.milliseconds)
-      }
-      bytes.append(littleEndian: batch.firstOrdinal.rawValue)
-      bytes.append(littleEndian: UInt32(batch.operations.count))
-      bytes += batch.operations.bytes
+      Self.append(batch, to: &bytes)
+    case .draft(let batch):
+      precondition(batch.session != nil, "a draft belongs to a session")
+      bytes.reserveCapacity(Self.overheadBytes + batch.operations.bytes.count)
+      bytes += [Self.version, Kind.draft.rawValue]
+      Self.append(batch, to: &bytes)
+    case .version(let command): bytes = [Self.version, Kind.version.rawValue] + command.encode()
     case .seal(let name):
       bytes = [Self.version, Kind.seal.rawValue]
       Self.append(name, to: &bytes)
@@ -162,6 +163,16 @@ extension Command {
       batch.mirrorPosition = MirrorPosition(decoding: payload[range])
       guard batch.mirrorPosition != nil else { throw CommandError(.malformed, "invalid mirror position") }
       self = .operations(batch)
+    case .draft:
+      let batch = try reader.batch(bytes, version: version)
+      guard batch.session != nil else { throw CommandError(.malformed, "a draft without a session") }
+      self = .draft(batch)
+    case .version:
+      let rest = try reader.take(bytes.count - reader.position, of: bytes)
+      guard let command = VersionCommand(decoding: payload[rest]) else {
+        throw CommandError(.malformed, "invalid version command")
+      }
+      self = .version(command)
     case .seal: self = .seal(try reader.name(bytes))
     case .openSession: self = .openSession(try reader.opening(bytes))
     case .openToWrite:
@@ -217,6 +228,20 @@ extension Command {
     guard reader.position == bytes.count else {
       throw CommandError(.malformed, "\(bytes.count - reader.position) bytes are left over")
     }
+  }
+
+  private static func append(_ batch: OperationBatch, to bytes: inout [UInt8]) {
+    append(batch.keyspace, to: &bytes)
+    bytes.append(batch.kind.rawValue)
+    bytes.append(batch.session == nil ? 0 : 1)
+    if let session = batch.session {
+      bytes += session.bytes
+      bytes.append(littleEndian: batch.fence.rawValue)
+      bytes.append(littleEndian: batch.time.milliseconds)
+    }
+    bytes.append(littleEndian: batch.firstOrdinal.rawValue)
+    bytes.append(littleEndian: UInt32(batch.operations.count))
+    bytes += batch.operations.bytes
   }
 
   private static func append(_ name: KeyspaceName, to bytes: inout [UInt8]) {

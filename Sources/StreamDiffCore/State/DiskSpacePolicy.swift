@@ -76,7 +76,9 @@ extension Command {
     case .migration(let step): step.batch.map { Command.operations($0).spaceDemand } ?? .upkeep
     // Without its proof, a migration could neither forward calls nor leave a full group.
     case .control(let update) where update.value.flatMap({ StoreProof(decoding: $0) }) != nil: .upkeep
-    case .createKeyspace: .newData
+    // A deletion in a draft saves the old value.
+    case .createKeyspace, .draft: .newData
+    case .version(let command): command.spaceDemand
     // A leader serves nothing until the first entry of its term is committed.
     case .openSession(let opening) where Epoch.isOpened(by: opening): .upkeep
     case .dropKeyspace, .control, .featureLevel, .openSession: .deletion

@@ -13,8 +13,11 @@ public struct DropHistory: Hashable, Sendable {
 
   public init() {}
 
+  /// Keeps the id of a removed keyspace from being used again.
+  mutating func reserve(_ id: UInt32) { highestID = max(highestID, id) }
+
   mutating func add(_ keyspace: KeyspaceRecord, at index: LogIndex) {
-    highestID = max(highestID, keyspace.id)
+    reserve(keyspace.id)
     recent[keyspace.name] = index
     guard recent.count > Self.capacity, let oldest = recent.min(by: { $0.value < $1.value }) else { return }
     recent[oldest.key] = nil

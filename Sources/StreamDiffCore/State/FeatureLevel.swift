@@ -11,6 +11,8 @@ public enum FeatureLevel: UInt8, CaseIterable, Comparable, Sendable {
   case drop = 1
   /// The state has control records: mirrors, migrations and drained zones.
   case control = 2
+  /// Keyspaces can have versions.
+  case versions = 3
 
   public static func < (left: Self, right: Self) -> Bool { left.rawValue < right.rawValue }
 
@@ -20,6 +22,7 @@ public enum FeatureLevel: UInt8, CaseIterable, Comparable, Sendable {
     case .base: true
     case .drop: newestKind >= Command.kindOfDrop
     case .control: newestKind >= Command.kindOfControl
+    case .versions: newestKind >= Command.kindOfVersions
     }
   }
 
@@ -40,6 +43,7 @@ extension Command {
     case .operations(let batch) where batch.mirrorPosition != nil: .control
     case .dropKeyspace: .drop
     case .control, .migration: .control
+    case .version, .draft: .versions
     case .noop, .createKeyspace, .operations, .openSession, .expireSessions, .leave, .seal, .members, .mark,
       .verdict, .featureLevel:
       .base

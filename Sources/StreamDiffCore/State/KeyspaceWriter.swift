@@ -66,6 +66,7 @@ extension StateMachine {
     _ transaction: inout T
   ) throws(T.StoreError) -> Refusal? {
     if let refusal = transaction.mirrorRefusal(toChange: request.keyspace) { return refusal }
+    if let refusal = try transaction.versionRefusal(toChange: request.keyspace) { return refusal }
     if let writer = try transaction.writer(of: request.keyspace), writer.session != id {
       let record = try transaction.session(writer.session)
       guard !table.isWriting(writer, record: record) else {

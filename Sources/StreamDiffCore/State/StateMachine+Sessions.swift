@@ -1,7 +1,8 @@
 /// Sessions: each operation is decided once, however often and over however many connections it is sent.
 extension StateMachine {
   mutating func apply<T: StateTransaction>(
-    _ batch: OperationBatch, of session: SessionID, at index: LogIndex, to transaction: inout T
+    _ batch: OperationBatch, of session: SessionID, isDraft: Bool = false, at index: LogIndex,
+    to transaction: inout T
   ) throws(T.StoreError) -> Outcome {
     var table = try transaction.sessionTable()
     table.advance(to: batch.time)
@@ -23,7 +24,11 @@ extension StateMachine {
     let count = batch.operations.count - skipped
     var conflicts: [Ordinal] = []
     if count > 0 {
-      switch try apply(batch, skipping: skipped, to: &transaction) {
+      let decision =
+        isDraft
+        ? try write(draft: batch, skipping: skipped, to: &transaction)
+        : try apply(batch, skipping: skipped, to: &transaction)
+      switch decision {
       case .refused(let refusal):
         try transaction.setSessionTable(table)
         return .refused(refusal)
@@ -90,7 +95,8 @@ extension SyncProtocolError {
   public init(_ refusal: StateMachine.Refusal) {
     let code: Code =
       switch refusal {
-      case .wrongKind, .dropped, .control, .controlChanged, .migrating: .refused
+      case .version(_, .jobRunning): .busy
+      case .wrongKind, .dropped, .control, .controlChanged, .migrating, .version: .refused
       case .sessionUnknown, .sessionExpired: .sessionExpired
       case .superseded, .gap: .sessionSuperseded
       case .busy, .revoked: .busy

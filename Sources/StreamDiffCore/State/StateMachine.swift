@@ -1,7 +1,7 @@
 /// Applies commands in log order. The result is the same on every replica, since it depends on the commands and the
 /// transaction alone.
 public struct StateMachine: ~Copyable {
-  private var hasher = SHA256()
+  var hasher = SHA256()
 
   public init() {}
 
@@ -16,6 +16,9 @@ public struct StateMachine: ~Copyable {
     case opened(SessionRecord)
     /// - Parameter forgotten: the number of removed records.
     case expired(forgotten: Int)
+    /// The version that a push or a revert led to.
+    /// - Parameter isNew: false if the command was a repetition, or the head already had that content.
+    indirect case published(VersionRecord, isNew: Bool)
     /// Nothing took effect.
     case refused(Refusal)
   }
@@ -54,6 +57,7 @@ public struct StateMachine: ~Copyable {
     case controlChanged
     /// A store owns the keyspace, or its owner is changing.
     case migrating(KeyspaceName)
+    indirect case version(KeyspaceName, VersionRefusal)
 
     public var description: String {
       switch self {
@@ -73,6 +77,7 @@ public struct StateMachine: ~Copyable {
       case .dropped(let name): "keyspace \(name) was dropped during this push; push again to create it anew"
       case .migrating(let name):
         "keyspace \(name) belongs to another store, or its owner is changing: see `streamdiff migrate status`"
+      case .version(let name, let reason): reason.description(for: name)
       case .control(let reason): reason
       case .controlChanged: "another command changed the same setting: try again"
       case .revoked:
@@ -111,6 +116,7 @@ public struct StateMachine: ~Copyable {
       guard let record = try transaction.keyspace(named: name), record.id == id else { return .none }
       if let refusal = transaction.mirrorRefusal(toChange: name) { return .refused(refusal) }
       if let refusal = transaction.controls.migrationRefusal(toDrop: name) { return .refused(refusal) }
+      if let history = try transaction.history(of: name) { try transaction.removeUnseen(history) }
       try transaction.removeKeyspace(record)
       try transaction.setWriter(nil, of: name)
       transaction.drops.add(record, at: index)
@@ -118,13 +124,17 @@ public struct StateMachine: ~Copyable {
         transaction.setControl(nil, for: ControlKey(kind: kind, keyspace: name))
       }
       return .none
+    case .version(let command): return try apply(version: command, at: index, to: &transaction)
+    case .draft(let batch):
+      guard let session = batch.session else { return .refused(.sessionUnknown) }
+      return try apply(batch, of: session, isDraft: true, at: index, to: &transaction)
     case .migration(let step): return try apply(migration: step, at: index, to: &transaction)
     case .control(let update) where update.key.kind == .mirror: return try changeMirror(update, &transaction)
     case .control(let update): return update.apply(to: &transaction.controls)
     }
   }
 
-  private func keyspace<T: StateTransaction>(
+  func keyspace<T: StateTransaction>(
     _ name: KeyspaceName, _ kind: KeyspaceKind, _ transaction: inout T
   ) throws(T.StoreError) -> KeyspaceRecord {
     if let record = try transaction.keyspace(named: name) { return record }
@@ -144,6 +154,9 @@ public struct StateMachine: ~Copyable {
       return .refused(refusal)
     }
     if let refusal = transaction.controls.migrationRefusal(of: batch) { return .refused(refusal) }
+    if batch.operations.count > 0, let refusal = try transaction.versionRefusal(toChange: batch.keyspace) {
+      return .refused(refusal)
+    }
     return try write(batch, skipping: skipped, to: &transaction)
   }
 

@@ -31,9 +31,10 @@ public struct KeyspacePosition: Hashable, Sendable {
 
 /// The store as the state machine sees it while it builds one batch. Reads include the batch's own changes. Others
 /// see the changes, and they become durable, only when the store commits the batch.
-public protocol StateTransaction {
-  associatedtype StoreError: Error
-
+///
+/// `value(of:in:)` and `entries(in:from:below:limit:)` need not return a long value that the batch itself wrote. The state
+/// machine asks for none if each `Command.version` has a batch of its own.
+public protocol StateTransaction: EntrySource {
   mutating func keyspace(named name: KeyspaceName) throws(StoreError) -> KeyspaceRecord?
 
   /// Called only for a name that `keyspace(named:)` does not find. The id is above all present ones and `drops.highestID`.

@@ -143,3 +143,29 @@ public struct KeyspaceName: Hashable, Comparable, Sendable, CustomStringConverti
 
   public static func < (lhs: Self, rhs: Self) -> Bool { lhs.description < rhs.description }
 }
+
+/// A versioned keyspace keeps its history in a hidden keyspace, whose name `init(_:)` rejects.
+extension KeyspaceName {
+  private static let historySuffix = "@versions"
+
+  /// The name of this keyspace's history.
+  package var history: KeyspaceName { KeyspaceName(checked: description + Self.historySuffix) }
+
+  package var isHistory: Bool { description.utf8.contains(UInt8(ascii: "@")) }
+
+  /// The keyspace whose history this one is; `nil` for a name that clients can use.
+  package var historyOwner: KeyspaceName? {
+    isHistory ? KeyspaceName(checked: String(description.dropLast(Self.historySuffix.count))) : nil
+  }
+
+  /// Accepts the names of histories too. Use it for the stored state and for repairs, never for a client's request.
+  package init?(stored text: String) {
+    guard text.hasSuffix(Self.historySuffix) else {
+      self.init(text)
+      return
+    }
+    let owner = String(text.dropLast(Self.historySuffix.count))
+    guard !owner.isEmpty, let name = KeyspaceName(owner) else { return nil }
+    self = name.history
+  }
+}

@@ -19,7 +19,7 @@ package struct AppliedChange: Sendable {
     case .advanced(let advance):
       duplicates = advance.skipped
       failed = advance.conflicts
-    case .none, .opened, .expired, .refused: return nil
+    case .none, .opened, .expired, .published, .refused: return nil
     }
     guard duplicates + failed.count < batch.operations.count else { return nil }
     self.index = index

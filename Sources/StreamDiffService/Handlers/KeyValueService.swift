@@ -237,7 +237,7 @@ public final class KeyValueService: Sendable {
       case .unknown: preconditionFailure("operation \(ordinal.rawValue) was not decided")
       }
     case .refused(let refusal): throw SyncProtocolError(refusal)
-    case .none, .opened, .expired:
+    case .none, .opened, .expired, .published:
       preconditionFailure("operations were applied as \(applied.outcome)")
     }
   }

@@ -34,6 +34,7 @@ public final class Replica: Sendable {
 
   public var store: StateStore { parts.store }
   private var status: ReplicaStatus { parts.status }
+  var versionProgress: AsyncCondition<VersionProgress> { parts.versionProgress }
   var traces: EntryTraces? { status.traces }
 
   /// Opens the directory, or creates one, and begins to replay what the log has beyond the state: `waitForLeader` returns

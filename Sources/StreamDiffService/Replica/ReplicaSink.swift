@@ -88,7 +88,7 @@ public final class ReplicaSink: SyncSink {
       try await marker.opened(for: sender, fence: record.fence, isEqual: sender.root == content.tree.root)
       return SinkOpening(content: content, lastOrdinal: record.lastOrdinal, conflicts: record.conflicts)
     case .refused(let refusal): throw SyncProtocolError(refusal)
-    case .none, .applied, .advanced, .expired:
+    case .none, .applied, .advanced, .expired, .published:
       preconditionFailure("a session was opened as \(outcome)")
     }
   }
@@ -216,7 +216,7 @@ public final class ReplicaSink: SyncSink {
         settle(runs, bytes: bytes, .success((applied.index, advance.conflicts)))
       case .refused(let refusal):
         settle(runs, bytes: bytes, .failure(SyncProtocolError(refusal)))
-      case .none, .opened, .expired:
+      case .none, .opened, .expired, .published:
         preconditionFailure("operations were applied as \(applied.outcome)")
       }
     case .failure(let error): settle(runs, bytes: bytes, .failure(error))

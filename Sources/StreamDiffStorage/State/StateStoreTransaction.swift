@@ -104,6 +104,39 @@ public final class StateStoreTransaction: StateTransaction {
     }
   }
 
+  public func value(of key: [UInt8], in keyspace: KeyspaceRecord) throws(StorageError) -> [UInt8]? {
+    switch key.withBytes({ overlay.find($0, in: keyspace.id) }) {
+    case nil: return try EngineEntries(reads: reads).value(of: key, in: keyspace)
+    case .deleted: return nil
+    case .present:
+      guard let value = key.withBytes({ overlay.keptValue(of: $0, in: keyspace.id) }) else {
+        preconditionFailure("a batch read a long value of keyspace \(keyspace.name) that it had written")
+      }
+      return value
+    }
+  }
+
+  public func entries(
+    in keyspace: KeyspaceRecord, from lower: [UInt8], below upper: [UInt8], limit: Int
+  ) throws(StorageError) -> [(key: [UInt8], value: [UInt8])] {
+    var changed: Set<[UInt8]> = []
+    overlay.forEach { key, id, _ in
+      guard id == keyspace.id else { return }
+      let key = Array(key)
+      if !KeyOrder.precedes(key, lower), KeyOrder.precedes(key, upper) { changed.insert(key) }
+    }
+    var entries = try EngineEntries(reads: reads).entries(
+      in: keyspace, from: lower, below: upper, limit: min(limit, .max - changed.count) + changed.count)
+    guard !changed.isEmpty else { return entries }
+    entries.removeAll { changed.contains($0.key) }
+    for key in changed {
+      if let value = try value(of: key, in: keyspace) { entries.append((key, value)) }
+    }
+    return Array(entries.sorted { KeyOrder.precedes($0.key, $1.key) }.prefix(limit))
+  }
+
+  public func damage(_ detail: String) -> StorageError { EngineEntries(reads: reads).damage(detail) }
+
   public func expectAbsence(from first: [UInt8], through last: [UInt8], in keyspace: KeyspaceRecord) {
     committed.findGap(from: first, through: last, in: keyspace.id, reads)
   }

@@ -197,7 +197,7 @@ enum SystemRecord {
       self = .applied(LogIndex(index), Term(term))
     } else if key.starts(with: StoreKey.keyspaces) {
       let text = String(decoding: key.dropFirst(StoreKey.keyspaces.count), as: UTF8.self)
-      guard !text.isEmpty, let name = KeyspaceName(text), value.count == 5,
+      guard !text.isEmpty, let name = KeyspaceName(stored: text), value.count == 5,
         let id = UInt32(littleEndian: value.bytes, at: 0), 1..<UInt32.max ~= id,
         let kind = KeyspaceKind(rawValue: value[4])
       else { return nil }

@@ -62,6 +62,15 @@ struct TransactionOverlay {
     }
   }
 
+  /// The value that the transaction gave a key; `nil` unless it was short enough to be kept.
+  func keptValue(of key: UnsafeRawBufferPointer, in keyspace: UInt32) -> [UInt8]? {
+    let slot = slot(of: key, in: keyspace, hash: Self.hash(key, keyspace))
+    guard slots[slot] > 0 else { return nil }
+    let item = items[Int(slots[slot]) - 1]
+    guard let start = item.value, let record = item.record else { return nil }
+    return Array(values[start..<start + record.valueBytes])
+  }
+
   var count: Int { items.count }
   /// Bytes of keys and values that are kept.
   var keptBytes: Int { keys.count + values.count }

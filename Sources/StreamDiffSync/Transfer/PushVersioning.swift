@@ -1,12 +1,4 @@
-public import StreamDiffCore
-
-/// What a keyspace must hold for a push to publish a version.
-public enum RootCondition: Hashable, Sendable {
-  /// The keyspace has no version and no entries.
-  case absent
-  /// The newest version has this root.
-  case root(Digest)
-}
+import StreamDiffCore
 
 extension PushOptions {
   /// The request for a source that was just scanned.
@@ -15,7 +7,7 @@ extension PushOptions {
     request.enablesVersions = isAtomic
     request.expectedRoot =
       switch ifRoot {
-      case nil: .any
+      case nil, .any?: .any
       case .absent: .absent
       case .root(let root): .digest(root)
       }

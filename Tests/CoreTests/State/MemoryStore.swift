@@ -49,6 +49,21 @@ struct MemoryStore: StateTransaction, RemembersSessions {
     digests[keyspace.id]?[key.copied] = nil
   }
 
+  func value(of key: [UInt8], in keyspace: KeyspaceRecord) throws(Failure) -> [UInt8]? {
+    (contents[keyspace.id]?.values ?? [:])[key]
+  }
+
+  func entries(
+    in keyspace: KeyspaceRecord, from lower: [UInt8], below upper: [UInt8], limit: Int
+  ) throws(Failure) -> [(key: [UInt8], value: [UInt8])] {
+    let found = (contents[keyspace.id]?.values ?? [:]).filter {
+      !KeyOrder.precedes($0.key, lower) && KeyOrder.precedes($0.key, upper)
+    }
+    return Array(found.sorted { KeyOrder.precedes($0.key, $1.key) }.prefix(limit))
+  }
+
+  func damage(_ detail: String) -> Failure { Failure() }
+
   var sessions = MemorySessions()
   var drops = DropHistory()
   var controls = ControlTable()

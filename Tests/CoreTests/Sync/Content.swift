@@ -108,6 +108,11 @@ struct Content: RemembersSessions {
   var controls = ControlTable()
   var featureLevel = FeatureLevel.base
   func removeKeyspace(_: KeyspaceRecord) throws(Never) { preconditionFailure("a sync drops no keyspace") }
+  func value(of key: [UInt8], in: KeyspaceRecord) throws(Never) -> [UInt8]? { values[key] }
+  func entries(in: KeyspaceRecord, from: [UInt8], below: [UInt8], limit: Int) throws(Never)
+    -> [(key: [UInt8], value: [UInt8])]
+  { preconditionFailure("a sync scans no history") }
+  func damage(_ detail: String) -> Never { preconditionFailure(detail) }
 
   func digest(of key: Span<UInt8>, in: KeyspaceRecord) throws(Never) -> Digest? {
     let key = key.copied

@@ -82,6 +82,7 @@ extension EntryPoints {
       case .opened(let record):
         try require(record.fence == LogIndex(UInt64(index) + 1), "a session was opened elsewhere")
       case .expired(let forgotten): seen.note(count: forgotten)
+      case .published: seen.note("published")
       }
       try require(
         store.sessionTable().records == store.sessions.count,

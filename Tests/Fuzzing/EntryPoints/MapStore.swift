@@ -108,6 +108,21 @@ struct MapStore: StateTransaction {
     contents[keyspace.id]?.delete(key)
   }
 
+  func value(of key: [UInt8], in keyspace: KeyspaceRecord) throws(Never) -> [UInt8]? {
+    (contents[keyspace.id]?.values ?? [:])[key]
+  }
+
+  func entries(
+    in keyspace: KeyspaceRecord, from lower: [UInt8], below upper: [UInt8], limit: Int
+  ) throws(Never) -> [(key: [UInt8], value: [UInt8])] {
+    let found = (contents[keyspace.id]?.values ?? [:]).filter {
+      !KeyOrder.precedes($0.key, lower) && KeyOrder.precedes($0.key, upper)
+    }
+    return Array(found.sorted { KeyOrder.precedes($0.key, $1.key) }.prefix(limit))
+  }
+
+  func damage(_ detail: String) -> Never { preconditionFailure(detail) }
+
   private(set) var sessions: [SessionID: SessionRecord] = [:]
   private var table = SessionTable()
   private var writers: [KeyspaceName: KeyspaceWriter] = [:]

@@ -285,6 +285,11 @@ struct PushStore: StateTransaction {
   var controls = ControlTable()
   var featureLevel = FeatureLevel.base
   func removeKeyspace(_: KeyspaceRecord) throws(Never) { preconditionFailure("a push drops no keyspace") }
+  func value(of key: [UInt8], in: KeyspaceRecord) throws(Never) -> [UInt8]? { values[key] }
+  func entries(in: KeyspaceRecord, from: [UInt8], below: [UInt8], limit: Int) throws(Never)
+    -> [(key: [UInt8], value: [UInt8])]
+  { preconditionFailure("an ordinary push scans no history") }
+  func damage(_ detail: String) -> Never { preconditionFailure(detail) }
   func setMembers(_ members: GroupMembers) throws(Never) {}
 
   private static func copy(_ bytes: Span<UInt8>) -> [UInt8] { bytes.withUnsafeBufferPointer { Array($0) } }

@@ -1,0 +1,112 @@
+/// Bounds of a keyspace's version history.
+package enum VersionLimits {
+  /// How many of the newest versions a keyspace retains, unless `version keep` sets another number.
+  package static let defaultKeep = 10
+  /// Retained versions, tagged or not. A read of the oldest one searches this many layers.
+  package static let versions = 100
+  /// Leaves space for one untagged version, so that tags never block a push.
+  package static let taggedVersions = versions - 1
+  package static let tagsPerVersion = 16
+  package static let messageBytes = 1024
+  /// Layers of retained and of forgotten versions. Pushes wait while the leader is this far behind with forgetting.
+  package static let layers = 2 * versions
+  /// Undo records that one step of a job processes: a few milliseconds of work.
+  package static let stepRecords = 1024
+  /// Bytes of old values that one log entry copies. The last value may exceed the limit.
+  package static let copiedBytes = 8 << 20
+}
+
+/// Who published a version, when, and why.
+public struct VersionNote: Hashable, Sendable {
+  /// The push or request that made the version. A retry with the same session finds the version.
+  public let session: SessionID
+  /// Unix milliseconds on the clock of the proposer.
+  public let time: UInt64
+  /// See `KeyspaceWriter.name`.
+  public let writer: String
+  /// Any text of the user. Escape it before printing it.
+  public let message: String
+
+  /// Sanitizes `writer` as `WriterRequest` does, and truncates `message` to `VersionLimits.messageBytes`.
+  public init(session: SessionID, time: UInt64, writer: String, message: String = "") {
+    self.session = session
+    self.time = time
+    self.writer = WriterRequest(.default, writer: writer).writer
+    var scalars = String.UnicodeScalarView()
+    var bytes = 0
+    for scalar in message.unicodeScalars {
+      bytes += UTF8.width(scalar)
+      guard bytes <= VersionLimits.messageBytes else { break }
+      scalars.append(scalar)
+    }
+    self.message = String(scalars)
+  }
+}
+
+/// A published version of a keyspace. Only `tags` and `replaced` ever change.
+public struct VersionRecord: Hashable, Sendable {
+  public var number: VersionNumber
+  /// The root and the totals of the version's entries.
+  public var position: KeyspacePosition
+  /// The log entry that published the version.
+  public var index: LogIndex
+  /// The log entry that published the next version; `nil` for the head.
+  public var replaced: LogIndex?
+  public var note: VersionNote
+  /// Whether this is the content that the keyspace had before it became versioned.
+  public var isAdopted = false
+  /// Whether the content is what an unfinished ordinary push left before the keyspace became versioned.
+  public var hasUnfinishedPush = false
+  /// The version whose content a revert restored; `nil` for other versions.
+  public var reverted: VersionNumber?
+  /// In ascending order.
+  public var tags: [VersionTag]
+
+  public init(
+    number: VersionNumber, position: KeyspacePosition, index: LogIndex, note: VersionNote,
+    reverted: VersionNumber? = nil, tags: [VersionTag] = []
+  ) {
+    self.number = number
+    self.position = position
+    self.index = index
+    self.note = note
+    self.reverted = reverted
+    self.tags = tags
+  }
+
+  public var root: Digest { position.root }
+}
+
+/// The retained versions of a keyspace, oldest first.
+extension [VersionRecord] {
+  package func version(_ selector: VersionSelector) -> VersionRecord? {
+    switch selector {
+    case .number(let number): first { $0.number == number }
+    case .tag(let tag): first { $0.tags.contains(tag) }
+    }
+  }
+
+  /// The newest version that a session published.
+  package func version(publishedBy session: SessionID) -> VersionRecord? {
+    last { $0.note.session == session }
+  }
+
+  /// Why a version cannot get a tag; `nil` if it can.
+  /// - Parameter number: `nil` for the next version.
+  package func refusal(toAdd tag: VersionTag, to number: VersionNumber?) -> VersionRefusal? {
+    if let owner = version(.tag(tag)) { return owner.number == number ? nil : .tagInUse(tag, owner.number) }
+    let tags = first { $0.number == number }?.tags.count ?? 0
+    let isFull =
+      tags == 0
+      ? count(where: { !$0.tags.isEmpty }) >= VersionLimits.taggedVersions
+      : tags >= VersionLimits.tagsPerVersion
+    return isFull ? .tooManyTags : nil
+  }
+
+  /// The versions to forget. Tagged versions stay, and so do the newest `keep`, as far as `VersionLimits.versions` allows.
+  package func expired(keeping keep: Int) -> [VersionNumber] {
+    let untagged = filter(\.tags.isEmpty).map(\.number)
+    let old = dropLast(keep).count(where: \.tags.isEmpty)
+    return [VersionNumber](untagged.prefix(Swift.max(old, count - VersionLimits.versions)))
+  }
+}

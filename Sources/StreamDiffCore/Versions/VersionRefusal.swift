@@ -1,0 +1,50 @@
+/// Why a command had no effect on a keyspace, for reasons that concern versions.
+public enum VersionRefusal: Hashable, Sendable {
+  /// The command would change a versioned keyspace without publishing a version.
+  case versioned
+  case notVersioned
+  /// A compare-and-swap failed. `nil` stands for a keyspace without a version.
+  case rootMismatch(expected: Digest?, found: Digest?)
+  case unknownVersion(VersionSelector)
+  case tagInUse(VersionTag, VersionNumber)
+  case tooManyTags
+  case keepOutOfRange(Int)
+  /// The leader has work to finish first. A retry will succeed.
+  case jobRunning
+  /// An unfinished push left a draft with other content. Discard it first.
+  case abandonedDraft
+  /// The session does not own the draft, or has written to it since the root was computed.
+  case draftLost
+  /// A revert was cancelled, or did not reproduce the version's root.
+  case revertFailed
+
+  /// The cause and the remedy.
+  public func description(for name: KeyspaceName) -> String {
+    switch self {
+    case .versioned:
+      "keyspace \(name) is versioned: only `push --atomic`, `mirror --atomic` and `version revert` change it"
+    case .notVersioned: "keyspace \(name) has no versions: `push --atomic` creates the first one"
+    case .rootMismatch(let expected, let found):
+      "keyspace \(name) has \(found.map { "root \($0)" } ?? "no version"), but the condition was "
+        + "\(expected?.description ?? "none"): nothing was published"
+    case .unknownVersion(.number(let number)):
+      "keyspace \(name) has no version \(number): `streamdiff version log` lists the retained ones"
+    case .unknownVersion(.tag(let tag)):
+      "keyspace \(name) has no tag \(tag): `streamdiff version log` lists the tags"
+    case .tagInUse(let tag, let number):
+      "tag \(tag) already names \(number) of keyspace \(name): choose another, or run `streamdiff version untag \(tag)`"
+    case .tooManyTags:
+      "a keyspace has at most \(VersionLimits.taggedVersions) tagged versions with \(VersionLimits.tagsPerVersion) tags "
+        + "each: remove a tag of keyspace \(name) with `streamdiff version untag`"
+    case .keepOutOfRange(let count):
+      "a keyspace keeps 1 to \(VersionLimits.versions) versions, not \(count)"
+    case .jobRunning: "the leader is still updating the versions of keyspace \(name): try again"
+    case .abandonedDraft:
+      "keyspace \(name) has the draft of an unfinished push: run `streamdiff version discard`"
+    case .draftLost: "the draft of this push to keyspace \(name) was discarded or taken over: push again"
+    case .revertFailed:
+      "the revert of keyspace \(name) published nothing: it was cancelled, or the restored entries had another root "
+        + "(see the leader's log)"
+    }
+  }
+}

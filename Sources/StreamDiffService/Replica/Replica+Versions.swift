@@ -1,0 +1,202 @@
+import StreamDiffCore
+import StreamDiffReplica
+import StreamDiffStorage
+import StreamDiffSync
+import Synchronization
+
+/// The state machine refused a command that concerns versions.
+struct VersionFailure: Error, CustomStringConvertible {
+  let refusal: StateMachine.Refusal
+
+  var description: String { refusal.description }
+}
+
+enum DraftStart {
+  case opened(SessionRecord)
+  /// The session is a resumed one that has already published this version.
+  case published(VersionRecord)
+}
+
+/// Changes to versions, as sequences of log entries. Call these on the leader. They throw `VersionFailure` for a refusal.
+extension Replica {
+  typealias PublishedVersion = (version: VersionRecord, isNew: Bool)
+
+  /// Threads for the reads that these calls need.
+  private static let historyReads = ReadPool(threads: 2, queued: 0)
+
+  /// Makes a session the writer of a draft. On the way it makes the keyspace versioned, waits for the leader's jobs, and
+  /// discards an abandoned draft that has other content.
+  /// - Parameter time: Unix milliseconds, for the first version if the keyspace already has entries.
+  func beginDraft(_ opening: DraftOpening, in name: KeyspaceName, time: UInt64) async throws -> DraftStart {
+    while true {
+      if store.keyspace(named: name.history) == nil {
+        try await enableVersions(for: opening, in: name, time: time)
+      }
+      switch try await proposeWhenIdle(.begin(opening), in: name) {
+      case .opened(let record): return .opened(record)
+      case .published(let version, _): return .published(version)
+      // An unpublished keyspace disappears with its draft.
+      case .refused(.version(_, .notVersioned)): continue
+      case .refused(let refusal): throw VersionFailure(refusal: refusal)
+      case let outcome: preconditionFailure("a draft was begun as \(outcome)")
+      }
+    }
+  }
+
+  /// Checks the condition first, so that a failed compare-and-swap leaves an ordinary keyspace as it is.
+  private func enableVersions(for opening: DraftOpening, in name: KeyspaceName, time: UInt64) async throws {
+    if opening.condition != .any {
+      let view = try await refreshedView(of: name)
+      let position = try view.keyspace(named: name).map { try view.position(of: $0) } ?? .empty
+      if let reason = opening.condition.refusal(head: position.entries == 0 ? nil : position.root) {
+        // Another push may have made the keyspace versioned meanwhile. Apply then decides.
+        if store.keyspace(named: name.history) != nil { return }
+        throw VersionFailure(refusal: .version(name, reason))
+      }
+    }
+    try await require(.versions)
+    let note = VersionNote(session: opening.session, time: time, writer: opening.writer)
+    try await changeVersions(of: name, .enable(opening.kind, note))
+  }
+
+  /// Queues operations of a draft as `submitWaiting` does, in as many entries as the values that they replace require.
+  /// `completion` gets one result for all of them.
+  func submitDraft(_ batch: OperationBatch, completion: @escaping ProposalCompletion) async throws {
+    let entries = try store.latestEntries()
+    let keyspace = store.keyspace(named: batch.keyspace)
+    let parts = try await Self.historyReads.run {
+      try batch.splitByReplacedBytes { key in
+        try keyspace.flatMap { try entries.valueBytes(of: key, in: $0) } ?? 0
+      }
+    }
+    let results = PartResults(count: parts.count, completion: completion)
+    for (number, part) in parts.enumerated() {
+      try await submitWaiting(.draft(part)) { results.set($0, ofPart: number) }
+    }
+  }
+
+  func publish(_ publication: Publication, in name: KeyspaceName) async throws -> PublishedVersion {
+    switch try await propose(.publish(publication), in: name) {
+    case .published(let version, let isNew): return (version, isNew)
+    case .refused(let refusal): throw VersionFailure(refusal: refusal)
+    case let outcome: preconditionFailure("a draft was published as \(outcome)")
+    }
+  }
+
+  /// Publishes the content of an old version again, and waits for that. The revert goes on if the caller is cancelled or
+  /// the leader changes; a call with the same `note.session` then waits for the same revert.
+  func revert(
+    _ name: KeyspaceName, to selector: VersionSelector, condition: RootCondition = .any, note: VersionNote
+  ) async throws -> PublishedVersion {
+    switch try await proposeWhenIdle(.revert(to: selector, condition, note), in: name) {
+    case .published(let version, _): return (version, version.note.session == note.session)
+    case .refused(let refusal): throw VersionFailure(refusal: refusal)
+    default: break
+    }
+    let versions = try await waitForVersions(of: name) { state in
+      if case .revert(_, let running) = state.job?.goal { running.session != note.session } else { true }
+    }
+    guard let version = try versions?.records().version(publishedBy: note.session) else {
+      throw VersionFailure(refusal: .version(name, .revertFailed))
+    }
+    return (version, true)
+  }
+
+  /// Removes the draft, and waits until the stored entries are the head's again.
+  /// - Parameter interrupts: whether to end a push or a revert that is running.
+  /// - Returns: false if there was no draft.
+  func discardDraft(of name: KeyspaceName, interrupts: Bool) async throws -> Bool {
+    try await waitUntilCurrent()
+    let state = try await waitForVersions(of: name) { _ in true }?.state
+    try await changeVersions(of: name, .discard(interrupts: interrupts))
+    try await waitForVersions(of: name) { $0.job?.goal != .discard }
+    return state.map { $0.hasUnpublishedChanges || $0.isUnpublished } ?? false
+  }
+
+  /// Proposes an action that takes one entry, such as `.tag`, `.untag` or `.keep`.
+  func changeVersions(of name: KeyspaceName, _ action: VersionCommand.Action) async throws {
+    if case .refused(let refusal) = try await propose(action, in: name) {
+      throw VersionFailure(refusal: refusal)
+    }
+  }
+
+  private func propose(_ action: VersionCommand.Action, in name: KeyspaceName) async throws
+    -> StateMachine.Outcome
+  {
+    try await waitForLeader()
+    // Only a push raises the level.
+    guard store.featureLevel >= .versions else { return .refused(.version(name, .notVersioned)) }
+    return try await propose(.version(VersionCommand(name, action))).outcome
+  }
+
+  /// Proposes an action again after each job or abandoned draft that stands in its way.
+  private func proposeWhenIdle(_ action: VersionCommand.Action, in name: KeyspaceName) async throws
+    -> StateMachine.Outcome
+  {
+    while true {
+      try Task.checkCancellation()
+      switch try await propose(action, in: name) {
+      case .refused(.version(_, .jobRunning)): try await waitForVersions(of: name) { $0.acceptsDraft }
+      case .refused(.version(_, .abandonedDraft)):
+        let outcome = try await propose(.discard(interrupts: false), in: name)
+        if case .refused = outcome { return outcome }
+      case let outcome: return outcome
+      }
+    }
+  }
+
+  /// Waits until the state of a keyspace meets a condition, or the keyspace has no versions.
+  /// - Throws: why this replica cannot do the work: it no longer leads, or cannot write.
+  @discardableResult
+  private func waitForVersions(of name: KeyspaceName, until isMet: @Sendable (VersionState) -> Bool)
+    async throws
+    -> StoredVersions?
+  {
+    let store = store
+    while true {
+      let seen = versionProgress.withLock { $0 }
+      let versions = try await Self.historyReads.run { try store.storedVersions(of: name) }
+      guard let versions, !isMet(versions.state) else { return versions }
+      try await waitForLeader()
+      if let failure = seen.failures[name] { throw failure }
+      try await versionProgress.waitUnlessCancelled { $0.count == seen.count ? nil : () }
+    }
+  }
+}
+
+/// Joins the results of the parts of one batch.
+private final class PartResults: Sendable {
+  private let results: Mutex<[Result<Applied, ReplicaError>?]>
+  private let completion: ProposalCompletion
+
+  init(count: Int, completion: @escaping ProposalCompletion) {
+    results = Mutex(Array(repeating: nil, count: count))
+    self.completion = completion
+  }
+
+  func set(_ result: Result<Applied, ReplicaError>, ofPart number: Int) {
+    let complete = results.withLock { results in
+      results[number] = result
+      let known = results.compactMap { $0 }
+      return known.count == results.count ? known : []
+    }
+    if let first = complete.first { completion(complete.dropFirst().reduce(first, Self.join)) }
+  }
+
+  /// The first failure or refusal stands for the batch.
+  private static func join(_ earlier: Result<Applied, ReplicaError>, _ later: Result<Applied, ReplicaError>)
+    -> Result<Applied, ReplicaError>
+  {
+    guard case .success(let first) = earlier, case .advanced(let before) = first.outcome else {
+      return earlier
+    }
+    guard case .success(var second) = later, case .advanced(var advance) = second.outcome else {
+      return later
+    }
+    advance.operations += before.operations
+    advance.skipped += before.skipped
+    advance.conflicts = before.conflicts + advance.conflicts
+    second.outcome = .advanced(advance)
+    return .success(second)
+  }
+}
