@@ -143,11 +143,26 @@ final class TreeWorker {
     do throws(StorageError) {
       let names = requests.compactMap(\.keyspace)
       let refresh = try store.beginRefresh(of: names.count < requests.count ? nil : Set(names))
-      let failures = run(refresh)
+      var failures = run(refresh)
+      for name in Set(names).sorted() where failures[name] == nil {
+        failures[name] = buildHeadTree(of: name, in: refresh.view)
+      }
       for request in requests { request.completion(result(refresh.view, failures, of: request.keyspace)) }
       adopt(refresh)
     } catch {
       for request in requests { request.completion(.failure(ReplicaError(reading: error))) }
+    }
+  }
+
+  /// During a draft, readers need another tree than the stored one. They expect to find it in the view.
+  private func buildHeadTree(of name: KeyspaceName, in view: StateView) -> StorageError? {
+    guard view.isVersioned(name), let keyspace = view.keyspace(named: name) else { return nil }
+    do throws(StorageError) {
+      _ = try view.tree(of: keyspace)
+      return nil
+    } catch {
+      status.noteDamage(error)
+      return error
     }
   }
 

@@ -127,7 +127,7 @@ final class VersionWorker {
 
   private func finish(_ job: VersionJob, of name: KeyspaceName, in view: StateView, _ propose: Propose) throws
   {
-    let position = try view.keyspace(named: name).map { try view.position(of: $0) } ?? .empty
+    let position = try view.stored.keyspace(named: name).map { try view.stored.position(of: $0) } ?? .empty
     if case .revert(let number, _) = job.goal, let versions = try store.storedVersions(of: name),
       versions.state.job == job, let target = try versions.records().version(.number(number)),
       target.position != position

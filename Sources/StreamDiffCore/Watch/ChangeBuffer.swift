@@ -71,6 +71,15 @@ package struct ChangeBuffer: Sendable {
     }
   }
 
+  /// Notes that a version was published. Its changes are not in the buffer, so all watchers from before it are behind.
+  /// - Returns: an entry since which the keyspace had not changed; `nil` if it is not watched.
+  package mutating func publish(_ keyspace: KeyspaceName, at index: LogIndex) -> LogIndex? {
+    guard let own = queues.index(forKey: keyspace) else { return nil }
+    while !queues.values[own].changes.isEmpty { bytes -= queues.values[own].evictFirst() }
+    defer { queues.values[own].start = index }
+    return max(queues.values[own].start, queues.values[own].drop ?? .zero)
+  }
+
   package mutating func drop(_ keyspace: KeyspaceName, at index: LogIndex) {
     guard let own = queues.index(forKey: keyspace) else { return }
     if let earlier = queues.values[own].drop {

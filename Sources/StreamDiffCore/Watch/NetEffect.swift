@@ -21,6 +21,8 @@ package struct NetEffect: Sendable {
   package struct Keys: Sendable {
     package fileprivate(set) var remaining: ArraySlice<[UInt8]>
 
+    package init(_ ascending: [[UInt8]]) { remaining = ascending[...] }
+
     /// Takes the next operations: at least one, and no more once they reach `maximumBytes`.
     /// - Parameter value: reads the state at `index`, the end of the range.
     package mutating func takeEvents(
@@ -57,7 +59,7 @@ package struct NetEffect: Sendable {
   /// The first key that did not fit; `nil` if this pass has all remaining keys.
   package var end: [UInt8]? { range.upper }
 
-  package func sortedKeys() -> Keys { Keys(remaining: touched.sorted { KeyOrder.precedes($0, $1) }[...]) }
+  package func sortedKeys() -> Keys { Keys(touched.sorted { KeyOrder.precedes($0, $1) }) }
 
   package mutating func add(_ change: some LoggedChange) {
     change.forEachKey { slice in

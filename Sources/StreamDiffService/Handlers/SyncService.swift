@@ -93,6 +93,10 @@ struct SyncService: Sendable {
     guard case .hello(var hello) = try SyncMessage(decoding: bytes) else {
       throw GRPCStatus(.invalidArgument, "the first message is not a hello")
     }
+    let isRepair = hello.mark > .zero && hello.role == .receiver && !hello.awaitsTurn
+    guard isRepair || !hello.keyspace.isHistory else {
+      throw GRPCStatus(.invalidArgument, "keyspace \"\(hello.keyspace)\": 1 to 128 of A-Z a-z 0-9 . _ -")
+    }
     if hello.writer.isEmpty { hello.writer = stream.peer }
     return hello
   }
@@ -178,14 +182,17 @@ struct SyncService: Sendable {
   }
 
   /// Runs a pull.
-  /// - Parameter snapshot: `nil` for a repair, which reads the state at its mark.
+  /// - Parameter snapshot: `nil` for a repair, which reads the stored entries at its mark.
   private func send(
     _ hello: Hello, _ transport: ServerSyncTransport, _ meter: SyncMeter, _ tuning: SessionTuning,
     _ trace: TraceFile?, from snapshot: StateView? = nil
   ) async throws {
     let view = try snapshot ?? replica.marked(hello.mark).view
     let pool = hello.mark > .zero ? background : pool
-    let source = try ReplicaContent(view, keyspace: hello.keyspace)
+    let source =
+      snapshot == nil
+      ? try ReplicaContent(stored: view, keyspace: hello.keyspace)
+      : try ReplicaContent(view, keyspace: hello.keyspace)
     try await checkArchive(source, of: source.keyspace?.kind, hello, transport)
     var options = SyncOptions(keyspace: hello.keyspace, kind: source.keyspace?.kind, session: .random())
     options.deletions = .allowed  // the client has its own limit

@@ -61,7 +61,7 @@ struct MirrorHost: Sendable {
       var page = controls[key].flatMap { MirrorHistoryPage(decoding: $0) } ?? MirrorHistoryPage()
       guard page[id] != history else { return true }
       guard controls.refusal(toStore: page.encode(), for: key) == nil else { return false }
-      let keyspaces = try await pool.run { try replica.view().keyspaces }
+      let keyspaces = try await pool.run { try replica.view().stored.keyspaces }
       let forgotten = page.store(history, for: id, existing: Set(keyspaces.map(\.id)))
       guard try await commit(ControlUpdate(key: key, expected: controls[key], value: page.encode())) else {
         continue

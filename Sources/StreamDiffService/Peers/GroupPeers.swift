@@ -124,7 +124,7 @@ final class GroupPeers: Sendable {
     handlers.memberKind = { node in self.state.withLock { $0.roster.newestKind(of: node) } }
     handlers.patches = patches
     handlers.storedEntries = { name in
-      try self.replica.flatMap { StoredEntries(try $0.view(), keyspace: name) }
+      try self.replica.flatMap { StoredEntries(try $0.view().stored, keyspace: name) }
     }
     handlers.willAnswer = { hello in
       if let group = hello.group { self.state.withLock { $0.formation?.notice(group) } }

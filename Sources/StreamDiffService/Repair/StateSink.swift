@@ -23,7 +23,7 @@ final class StateSink: SyncSink {
 
   func content() async throws -> any SyncContent {
     try await pool.run { [store, keyspace] in
-      try ReplicaContent(store.refreshedView(of: [keyspace.name]), keyspace: keyspace.name)
+      try ReplicaContent(stored: store.refreshedView(of: [keyspace.name]), keyspace: keyspace.name)
     }
   }
 

@@ -86,11 +86,11 @@ final class MemberPatches: Sendable {
 
 /// A keyspace's entries as this member has stored them, including those that are not published yet.
 struct StoredEntries: EntryPatchBase {
-  private let view: StateView
+  private let view: any EntryView
   let keyspace: KeyspaceRecord
 
   /// - Returns: `nil` if there is no such keyspace.
-  init?(_ view: StateView, keyspace name: KeyspaceName) {
+  init?(_ view: any EntryView, keyspace name: KeyspaceName) {
     self.view = view
     guard let keyspace = self.view.keyspace(named: name) else { return nil }
     self.keyspace = keyspace

@@ -8,15 +8,22 @@ public struct ReplicaContent: SyncSource {
   public let pushState: PushState
   /// `nil`: there is no such keyspace, and the content is empty.
   public let keyspace: KeyspaceRecord?
-  private let view: StateView
+  private let view: any EntryView
   /// Learns which values a push reads.
   var patcher: EntryPatcher?
 
-  /// Blocks while it updates the keyspace's tree, unless the view has done so.
-  public init(_ view: StateView, keyspace name: KeyspaceName) throws {
+  /// The published content. Blocks while it updates the keyspace's tree, unless the view has done so.
+  public init(_ view: StateView, keyspace name: KeyspaceName) throws { try self.init(view, of: view, name) }
+
+  /// The stored content, which includes a draft: only for the keyspace's writer, and for repairs.
+  public init(stored view: StateView, keyspace name: KeyspaceName) throws {
+    try self.init(view.stored, of: view, name)
+  }
+
+  private init(_ view: any EntryView, of state: StateView, _ name: KeyspaceName) throws {
     self.view = view
-    index = view.index
-    pushState = view.pushState(of: name)
+    index = state.index
+    pushState = state.pushState(of: name)
     keyspace = view.keyspace(named: name)
     tree = try keyspace.map { try view.tree(of: $0) } ?? MerkleTree()
   }

@@ -30,10 +30,13 @@ extension Replica {
   }
 }
 
-/// One watcher of a replica. It reads the shared buffer of applied changes, or the log if the buffer lacks them.
+/// One watcher of a replica. It reads the shared buffer of applied changes, or the log if the buffer lacks them. The changes of a
+/// versioned keyspace come from its history instead, one collapsed update for each publish.
 final class ReplicaWatch {
   /// Bytes of events in one update, before the event that exceeds it.
   private static let pageBytes = 64 << 10
+  /// Keys of a version that are compared at once.
+  private static let pageKeys = 256
   private static let longestPage = pageBytes + OperationEncoding.maximumBytes
   /// Updates up to this size need no reservation.
   private static let smallPage = 16 << 10
@@ -55,6 +58,7 @@ final class ReplicaWatch {
   private var group: GroupID?
   private var lastSent = Duration.zero
   private var hasReserved = false
+  private var hasSeenVersion = false
   private var hub: WatchHub { replica.watches }
 
   init(_ replica: Replica, _ filter: WatchFilter, pool: ReadPool) {
@@ -78,7 +82,9 @@ final class ReplicaWatch {
     let isResuming = cursor.index < applied
     if isResuming {
       try checkDrops()
-      _ = try await locate(cursor.index + 1...applied)
+      if let end = try await logEnd(in: currentView()), cursor.index < end {
+        _ = try await locate(cursor.index + 1...min(end, applied))
+      }
     }
     try await send(WatchUpdate(index: cursor.index), visit)
     if isResuming { try await catchUp(subscription, visit) }
@@ -95,6 +101,7 @@ final class ReplicaWatch {
     async throws -> Bool
   {
     try checkHealth()
+    subscription.publications.discard(through: cursor.index)
     let applied = hub.feed.withBuffer { $0.applied }
     var next = cursor
     guard var update = try readBuffer(&next) else {
@@ -130,7 +137,7 @@ final class ReplicaWatch {
 
   private func send(_ update: WatchUpdate, _ visit: (WatchUpdate) async throws -> Void) async throws {
     var update = update
-    update.kind = replica.store.keyspace(named: filter.keyspace)?.kind
+    update.kind = try await kind()
     update.group = group
     update.epoch = replica.store.epoch(at: update.reachedIndex)
     try await visit(update)
@@ -138,43 +145,141 @@ final class ReplicaWatch {
     lastSent = replica.now
   }
 
-  // MARK: Net effect
+  /// A versioned keyspace does not exist for watchers until its first version does.
+  private func kind() async throws -> KeyspaceKind? {
+    let kind = replica.store.keyspace(named: filter.keyspace)?.kind
+    guard !hasSeenVersion, replica.store.isVersioned(filter.keyspace) else { return kind }
+    hasSeenVersion = try await pool.run { [replica, filter] in
+      try replica.view().keyspace(named: filter.keyspace) != nil
+    }
+    return hasSeenVersion ? kind : nil
+  }
 
-  /// Sends the net effect of the log from the cursor to the current state.
+  private func currentView() async throws -> StateView {
+    try await pool.run { [replica] in try replica.view() }
+  }
+
+  // MARK: Catching up
+
+  /// Sends what has happened since the cursor, up to the next publish or to the current state.
   private func catchUp(_ subscription: WatchHub.Subscription, _ visit: (WatchUpdate) async throws -> Void)
     async throws
   {
+    if let view = subscription.publications.take(after: cursor.index),
+      let head = try await pool.run({ [filter] in try view.version(of: filter.keyspace) })
+    {
+      let previous = head.number == .first ? nil : VersionNumber(head.number.rawValue - 1)
+      return try await send(VersionReplay.Step(from: previous, to: head), in: view, visit)
+    }
     hub.history.keep(after: cursor.index, for: subscription.id)
     defer { hub.history.keep(after: nil, for: subscription.id) }
-    let view = try await pool.run { [replica] in try replica.view() }
+    let view = try await currentView()
     try checkDrops()
+    guard let replay = try await replay(in: view) else {
+      return try await sendNetEffect(through: view.index, in: view, visit)
+    }
+    if let end = replay.logEnd {
+      var adopted: StateView?
+      if let version = replay.adopted { adopted = try await pin(view, to: version) }
+      try await sendNetEffect(through: end, in: adopted, visit)
+    }
+    hub.history.keep(after: nil, for: subscription.id)
+    for step in replay.steps { try await send(step, in: pin(view, to: step.new), visit) }
+    cursor = WatchCursor(after: view.index)
+  }
+
+  /// - Returns: `nil` if only ordinary writes have changed the keyspace.
+  private func replay(in view: StateView) async throws -> VersionReplay? {
+    guard view.isVersioned(filter.keyspace) else { return nil }
+    let (state, versions) = try await pool.run { [filter] in
+      (try view.versionState(of: filter.keyspace), try view.versions(of: filter.keyspace) ?? [])
+    }
+    // A keyspace that is visible without a version is waiting for its content to become the first one.
+    guard let state, state.head != nil || state.isUnpublished else { return nil }
+    guard let replay = VersionReplay(after: cursor.index, since: state.since, in: versions) else {
+      throw GRPCStatus(
+        .outOfRange,
+        "keyspace \(filter.keyspace) no longer keeps the versions since index \(cursor.index.rawValue): scan, then "
+          + "watch after the index of the scan")
+    }
+    return replay
+  }
+
+  /// The last log entry that catching up reads; `nil` if it needs only the keyspace's history.
+  private func logEnd(in view: StateView) async throws -> LogIndex? {
+    guard let replay = try await replay(in: view) else { return view.index }
+    return replay.logEnd
+  }
+
+  private func pin(_ view: StateView, to version: VersionRecord) async throws -> StateView {
+    let pinned = try await pool.run { [filter] in try view.pinned(to: version.number, of: filter.keyspace) }
+    guard let pinned else { throw historyLost }
+    return pinned
+  }
+
+  /// Sends the changes of one version.
+  /// - Parameter view: shows that version.
+  private func send(
+    _ step: VersionReplay.Step, in view: StateView, _ visit: (WatchUpdate) async throws -> Void
+  ) async throws {
+    var last: [UInt8]?
+    repeat {
+      let page = try await pool.run { [filter, last] in
+        try view.changes(
+          of: filter.keyspace, since: step.old, prefix: filter.prefix, after: last, limit: Self.pageKeys)
+      }
+      last = page.last
+      guard !page.changes.isEmpty || last == nil else { continue }
+      try await send(
+        NetEffect.Keys(page.changes.map(\.key)), at: step.new.index, in: view, isLast: last == nil, visit)
+    } while last != nil
+    cursor = WatchCursor(after: step.new.index)
+  }
+
+  /// Sends the net effect of the log from the cursor to `last`.
+  /// - Parameter view: shows the keyspace as it was at `last`; `nil` if it was empty.
+  private func sendNetEffect(
+    through last: LogIndex, in view: StateView?, _ visit: (WatchUpdate) async throws -> Void
+  ) async throws {
     var next: [UInt8]? = []
     while let start = next {
       let effect = try await hub.runPass {
         try await readLog(
-          into: NetEffect(prefix: filter.prefix, from: start, maximumBytes: $0), through: view.index)
+          into: NetEffect(prefix: filter.prefix, from: start, maximumBytes: $0), through: last)
       }
       defer { hub.release(bytes: effect.bytes) }
       next = effect.end
-      var keys = try await pool.run { effect.sortedKeys() }
-      repeat {
-        try checkHealth()
-        try await reserveSpace(Self.longestPage)
-        let events = try await takeEvents(of: &keys, in: view)
-        let hasMore = next != nil || !keys.remaining.isEmpty
-        let index = hasMore ? cursor.index : view.index
-        try await send(WatchUpdate(index: index, events: events, isCollapsed: true, hasMore: hasMore), visit)
-      } while !keys.remaining.isEmpty
+      let keys = try await pool.run { effect.sortedKeys() }
+      try await send(keys, at: last, in: view, isLast: next == nil, visit)
     }
-    cursor = WatchCursor(after: view.index)
+    cursor = WatchCursor(after: last)
   }
 
-  private func takeEvents(of keys: inout NetEffect.Keys, in view: StateView) async throws -> [WatchEvent] {
-    let record = view.keyspace(named: filter.keyspace)
+  /// Sends keys of a collapsed update with their values in `view`.
+  /// - Parameter isLast: whether they complete the update, which brings the watcher to `index`.
+  private func send(
+    _ keys: NetEffect.Keys, at index: LogIndex, in view: StateView?, isLast: Bool,
+    _ visit: (WatchUpdate) async throws -> Void
+  ) async throws {
+    var keys = keys
+    repeat {
+      try checkHealth()
+      try await reserveSpace(Self.longestPage)
+      let events = try await takeEvents(of: &keys, at: index, in: view)
+      let hasMore = !isLast || !keys.remaining.isEmpty
+      let reached = hasMore ? cursor.index : index
+      try await send(WatchUpdate(index: reached, events: events, isCollapsed: true, hasMore: hasMore), visit)
+    } while !keys.remaining.isEmpty
+  }
+
+  private func takeEvents(of keys: inout NetEffect.Keys, at index: LogIndex, in view: StateView?) async throws
+    -> [WatchEvent]
+  {
     let page = try await pool.run { [keys, filter] in
+      let record = view?.keyspace(named: filter.keyspace)
       var rest = keys
-      let events = try rest.takeEvents(at: view.index, maximumBytes: Self.pageBytes) { key in
-        guard let record else { return nil }
+      let events = try rest.takeEvents(at: index, maximumBytes: Self.pageBytes) { key in
+        guard let view, let record else { return nil }
         guard filter.keysOnly else { return try view.get(key, in: record) }
         return try view.digests(in: record, ranges: [(key, key + [0])]).isEmpty ? nil : []
       }

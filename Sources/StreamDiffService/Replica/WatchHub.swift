@@ -6,7 +6,7 @@ import Synchronization
 final class WatchHub: Sendable {
   struct Subscription: Sendable {
     let id: UInt64
-    let keyspace: KeyspaceName
+    let publications: PublicationQueue
     /// Yields after entries were applied, and periodically. Ends when the replica stops.
     let wakeups: AsyncStream<Void>
   }
@@ -54,12 +54,11 @@ final class WatchHub: Sendable {
       state.watchers[state.lastID] = wakeups.continuation
       return state.lastID
     }
-    feed.withBuffer { $0.addWatcher(of: keyspace) }
-    return Subscription(id: id, keyspace: keyspace, wakeups: wakeups.stream)
+    return Subscription(id: id, publications: feed.addWatcher(of: keyspace), wakeups: wakeups.stream)
   }
 
   func unsubscribe(_ subscription: Subscription) {
-    feed.withBuffer { $0.removeWatcher(of: subscription.keyspace) }
+    feed.removeWatcher(subscription.publications)
     let unused: [Task<Void, Never>] = state.withLock { state in
       state.watchers[subscription.id] = nil
       return state.watchers.isEmpty ? exchange(&state.tasks, with: []) : []
@@ -73,6 +72,7 @@ final class WatchHub: Sendable {
       return state.watchers
     }
     for watcher in watchers.values { watcher.finish() }
+    feed.close()
   }
 
   private func startTasks() -> [Task<Void, Never>] {

@@ -68,7 +68,8 @@ struct ReplicaMetrics {
   }
 
   private func addKeyspaces(to report: inout StatusReport) {
-    report.add(.gauge("keyspaces", "Keyspaces in the state."), replica.store.keyspaces.count)
+    report.add(
+      .gauge("keyspaces", "Keyspaces in the state."), replica.store.keyspaces.count { !$0.name.isHistory })
     report.add(
       .gauge("unfinished_pushes", "Keyspaces that a running or interrupted directory push has half changed."),
       status.keyspaces.count(where: \.hasUnfinishedPush))

@@ -77,13 +77,17 @@ public enum StateInspection {
     let reads = engine.latest
     try readSystem(reads, &summary, findings)
     if summary.isSystemComplete { compareCopies(reads, findings) }
+    let versioned = Set(summary.keyspaces.compactMap(\.record.name.historyOwner))
     for keyspace in summary.keyspaces.indices {
       let record = summary.keyspaces[keyspace].record
+      // A draft can have incomplete files, so the visitor gets the head instead.
       let inspection = KeyspaceInspection(
-        reads, record, findings: findings, meter: meter, visitor: visitor(record))
+        reads, record, findings: findings, meter: meter,
+        visitor: versioned.contains(record.name) ? nil : visitor(record))
       summary.keyspaces[keyspace].position = inspection.run()
     }
     findForeignRecords(reads, known: Set(summary.keyspaces.map(\.record.id)), findings)
+    if !versioned.isEmpty { summary.inspectVersions(reads, findings: findings, visitor: visitor) }
   }
 
   // MARK: System records

@@ -23,7 +23,7 @@ public struct StateScrub: Sendable {
 
   /// Bytes of keys and values in the whole state, as of the last refresh of its trees.
   public static func size(of view: StateView) -> Int {
-    view.keyspaces.reduce(0) { $0 + view.presentTree(of: $1).bytes }
+    view.stored.keyspaces.reduce(0) { $0 + view.stored.presentTree(of: $1).bytes }
   }
 
   /// Reads the next part.
@@ -32,10 +32,10 @@ public struct StateScrub: Sendable {
   ///   - maximumBytes: of keys and values, above 0. At least one leaf is read, or one entry.
   public mutating func read(_ view: StateView, maximumBytes: Int) {
     let limit = bytes + maximumBytes
-    for keyspace in view.keyspaces {
+    for keyspace in view.stored.keyspaces {
       while let start = next(in: keyspace.name) {
         guard bytes < limit else { return }
-        let end = read(keyspace, from: start, of: view, maximumBytes: limit - bytes)
+        let end = read(keyspace, from: start, of: view.stored, maximumBytes: limit - bytes)
         position = (keyspace.name, end)
       }
     }
@@ -51,7 +51,7 @@ public struct StateScrub: Sendable {
   /// Reads leaves that are all clean, or all dirty.
   /// - Returns: where the next ones begin; `nil` at the end of the keyspace.
   private mutating func read(
-    _ keyspace: KeyspaceRecord, from start: [UInt8], of view: StateView, maximumBytes: Int
+    _ keyspace: KeyspaceRecord, from start: [UInt8], of view: StoredView, maximumBytes: Int
   ) -> [UInt8]? {
     let (leaves, end) = view.presentTree(of: keyspace).leaves(from: start, maximumBytes: maximumBytes)
     guard let first = leaves.first else { preconditionFailure("a tree without leaves") }
@@ -65,13 +65,13 @@ public struct StateScrub: Sendable {
   }
 }
 
-extension StateView {
+extension StoredView {
   /// Where a part of so many bytes ends, by the digest records. Where those cannot be read, it is the whole range: the inspection
   /// names what is wrong.
   fileprivate func end(of range: KeyRange, in keyspace: KeyspaceRecord, maximumBytes: Int) -> [UInt8]? {
     var bytes = 0
     var end: [UInt8]?
-    try? cursor(of: keyspace).forEach(from: range.lower, to: range.upper) { key, record in
+    try? DigestCursor(reads, keyspace).forEach(from: range.lower, to: range.upper) { key, record in
       if bytes >= maximumBytes { end = Array(key) }
       bytes += key.count + record.valueBytes
       return end == nil

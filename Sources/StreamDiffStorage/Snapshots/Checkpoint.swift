@@ -85,8 +85,7 @@ extension StateView {
     in keyspace: KeyspaceRecord, from lower: [UInt8],
     _ visit: (_ key: UnsafeRawBufferPointer, _ value: UnsafeRawBufferPointer) -> Bool
   ) throws(StorageError) -> [UInt8]? {
-    var scanner = EntryScanner(
-      reads.iterator(in: .entries, keyspace.id), keyspace: keyspace, path: reads.path)
+    var scanner = EntryScanner(try reads(of: keyspace), keyspace)
     try scanner.seek(lower)
     while let key = scanner.key {
       let continues = visit(key, try scanner.value())

@@ -15,8 +15,7 @@ package struct EngineEntries: EntrySource, Sendable {
     guard KeyOrder.precedes(lower, upper) else { return [] }
     // The digest records give the keys, so that an entry that is missing is reported and not skipped.
     var keys: [[UInt8]] = []
-    let end = StoreKey.prefix(.digests, keyspace.id) + upper
-    let cursor = DigestCursor(reads.iterator(below: end), keyspace: keyspace.id, path: reads.path)
+    let cursor = DigestCursor(reads, keyspace, below: upper)
     try cursor.forEach(from: lower, to: upper) { key, _ in
       if keys.count < limit { keys.append(Array(key)) }
       return keys.count < limit
@@ -53,7 +52,7 @@ extension StateStore {
 
   /// The keyspaces that have versions.
   package var versionedNames: [KeyspaceName] {
-    ((try? current().1.keyspaces.keys.compactMap(\.historyOwner)) ?? []).sorted()
+    ((try? current().1.versioned) ?? []).sorted()
   }
 
   /// The state of a versioned keyspace, with the entries at the same index; `nil` for other keyspaces. Blocks.

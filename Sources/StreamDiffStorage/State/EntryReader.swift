@@ -69,6 +69,11 @@ struct EntryScanner: ~Copyable {
     buffer = StoreKeyBuffer(.entries, keyspace.id)
   }
 
+  init(_ reads: any EngineReads, _ keyspace: KeyspaceRecord, prefix: [UInt8] = []) {
+    let end = StoreKey.end(of: StoreKey.prefix(.entries, keyspace.id) + prefix)
+    self.init(reads.iterator(below: end), keyspace: keyspace, path: reads.path)
+  }
+
   /// The entry's key; `nil` at the end. Invalid after the next move.
   var key: UnsafeRawBufferPointer? {
     iterator.isValid ? iterator.key.withinArea(.entries, keyspace.id) : nil
@@ -81,6 +86,8 @@ struct EntryScanner: ~Copyable {
   mutating func value() throws(StorageError) -> UnsafeRawBufferPointer {
     guard let key else { preconditionFailure("no entry here") }
     guard let value = StoredEntry.value(in: iterator.value, of: key, using: &hash) else {
+      // The value of an old version is read only now, and that can fail.
+      try iterator.check()
       throw .mismatch(key, in: keyspace, path: path)
     }
     return value

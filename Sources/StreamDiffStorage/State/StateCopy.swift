@@ -19,7 +19,7 @@ extension StateView {
   ) throws(StorageError) -> [CommonRecord] {
     var records: [CommonRecord] = []
     var bytes = 0
-    let iterator = reads.iterator()
+    let iterator = stored.reads.iterator()
     (last.map { $0 + [0] } ?? StoreKey.keyspaces).withBytes { iterator.seek($0) }
     while iterator.isValid, iterator.key.first == StoreKey.systemArea, bytes < maximumBytes {
       records.append(CommonRecord(key: Array(iterator.key), value: Array(iterator.value)))

@@ -114,6 +114,7 @@ package struct StateFiles {
   /// or during a repair, and overwritten values.
   /// - Parameter view: keyspaces whose trees are not up to date in it are skipped.
   package func findGarbage(in view: StateView) {
+    let view = view.stored
     let live = Dictionary(uniqueKeysWithValues: view.keyspaces.map { ($0.id, $0) })
     let ids = 0...live.keys.reduce(store.drops.highestID, max)
     let blobShare = unexplainedBlobBytes(in: view) / UInt64(ids.count)
@@ -132,7 +133,7 @@ package struct StateFiles {
   }
 
   /// Bytes of blob files beyond the size of all keyspaces. They may belong to any keyspace.
-  private func unexplainedBlobBytes(in view: StateView) -> UInt64 {
+  private func unexplainedBlobBytes(in view: StoredView) -> UInt64 {
     view.keyspaces.reduce(referencedBlobBytes) {
       $0 - min($0, Self.expectedBytes(of: view.presentTree(of: $1)))
     }

@@ -4,8 +4,8 @@ extension StateView {
   /// A digest of everything that whole replicas have in common at this index.
   public func groupRoot() throws(StorageError) -> GroupRoot {
     var found: [GroupRoot.Keyspace] = []
-    for keyspace in keyspaces {
-      found.append(GroupRoot.Keyspace(keyspace, root: try tree(of: keyspace).root))
+    for keyspace in stored.keyspaces {
+      found.append(GroupRoot.Keyspace(keyspace, root: try stored.tree(of: keyspace).root))
     }
     return GroupRoot(
       after: EntryID(index, term: term), members: members, sessions: try digestOfSessions(), found)
@@ -19,7 +19,7 @@ extension StateView {
     for area in [
       StoreKey.sessions, StoreKey.writers, StoreKey.featureLevel, StoreKey.drops, StoreKey.controls,
     ] {
-      let iterator = reads.iterator(below: StoreKey.end(of: area))
+      let iterator = stored.reads.iterator(below: StoreKey.end(of: area))
       area.withBytes { iterator.seek($0) }
       while iterator.isValid, iterator.key.starts(with: area) {
         for part in [iterator.key, iterator.value] {

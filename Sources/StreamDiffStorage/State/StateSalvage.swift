@@ -15,7 +15,7 @@ package final class StateSalvage: @unchecked Sendable {  // one thread at a time
 
   /// - Parameter copy: must be empty.
   package init(from damaged: StateStore, into copy: StateCopy) throws(StorageError) {
-    let view = try damaged.view()
+    let view = try damaged.view().stored
     reads = view.reads
     engine = copy.engine
     remaining = view.keyspaces.map { ($0.id, []) }

@@ -47,6 +47,11 @@ public final class StateStore: Sendable {
     var needsCopies = true
     /// The first failed write or flush. None is tried again until the state is reopened.
     var failure: StorageError?
+    /// Derived from `keyspaces`: those that have a history.
+    var versioned: Set<KeyspaceName> = []
+    let versionTrees = VersionTrees()
+
+    mutating func findVersioned() { versioned = Set(keyspaces.keys.compactMap(\.historyOwner)) }
   }
 
   /// The last entry in the state on disk when it was opened. The log replays later ones.
@@ -69,6 +74,8 @@ public final class StateStore: Sendable {
   package let compactions = Count()
   /// See `StateFiles.retainedBytes`.
   let retainedBytes = Atomic<UInt64>(0)
+  /// Commits that created or removed a keyspace.
+  private let keyspaceChanges = Atomic<UInt64>(0)
 
   init(
     _ engine: any StateEngine, _ state: Published, _ trees: KeyspaceTrees, damagedTable: StorageError?,
@@ -77,6 +84,8 @@ public final class StateStore: Sendable {
     path = engine.path
     (self.damagedTable, self.damagedLeaves, self.replaced) = (damagedTable, damagedLeaves, replaced)
     (recoveredIndex, recoveredTerm) = (state.applied, state.term)
+    var state = state
+    state.findVersioned()
     published = Mutex(state)
     self.trees = Mutex(trees)
   }
@@ -84,13 +93,18 @@ public final class StateStore: Sendable {
   public var appliedIndex: LogIndex { published.withLock { $0.applied } }
   public var appliedTerm: Term { published.withLock { $0.term } }
 
-  /// All keyspaces, sorted by name.
+  /// All stored keyspaces, sorted by name: also histories, and keyspaces that were never published.
   public var keyspaces: [KeyspaceRecord] {
     published.withLock { $0.keyspaces.values.sorted { $0.name < $1.name } }
   }
 
   public func keyspace(named name: KeyspaceName) -> KeyspaceRecord? {
     published.withLock { $0.keyspaces[name] }
+  }
+
+  /// Whether the keyspace is versioned, even if it has no version yet.
+  package func isVersioned(_ name: KeyspaceName) -> Bool {
+    published.withLock { $0.versioned.contains(name) }
   }
 
   /// Data about all sessions together.
@@ -145,7 +159,12 @@ public final class StateStore: Sendable {
         published.withLock { state in
           precondition(index >= state.applied, "applied moved back: \(state.applied) to \(index)")
           (state.applied, state.term) = (index, term)
-          (state.keyspaces, state.writers) = (transaction.keyspaces, transaction.writers)
+          if state.keyspaces != transaction.keyspaces {
+            state.keyspaces = transaction.keyspaces
+            state.findVersioned()
+            keyspaceChanges.add(1, ordering: .sequentiallyConsistent)
+          }
+          state.writers = transaction.writers
           if let epochs { state.epochs = epochs }
           state.members = transaction.members
           state.featureLevel = transaction.featureLevel
@@ -226,14 +245,35 @@ public final class StateStore: Sendable {
 
   // MARK: Reading
 
-  /// Reads one value of the latest state and checks it against its digest.
+  /// Reads one value of the latest state and checks it against its digest. In a versioned keyspace it reads the head.
   /// - Parameter blocking: false on an event loop: then only memory is searched.
   public func get(
     _ key: [UInt8], in name: KeyspaceName, blocking: Bool = true
   ) throws(StorageError) -> ReadResult {
-    let (engine, applied, keyspace) = published.withLock { ($0.engine, $0.applied, $0.keyspaces[name]) }
+    let changes = keyspaceChanges.load(ordering: .sequentiallyConsistent)
+    let (engine, applied, keyspace, isVersioned) = published.withLock {
+      ($0.engine, $0.applied, $0.keyspaces[name], $0.versioned.contains(name))
+    }
     guard let engine else { throw closed }
     guard let keyspace else { return .absent(applied) }
+    if !isVersioned {
+      let result = try getStored(key, in: keyspace, engine, at: applied, blocking: blocking)
+      // The keyspace may have become versioned during the read. That commit is counted before a draft can begin.
+      if keyspaceChanges.load(ordering: .sequentiallyConsistent) == changes { return result }
+    }
+    // The history and the entry must be read in one view, and taking a view waits for a commit in progress.
+    guard blocking else { return .wouldBlock }
+    let view = try view()
+    guard let keyspace = view.keyspace(named: name), let value = try view.get(key, in: keyspace) else {
+      return .absent(view.index)
+    }
+    return .found(value, view.index)
+  }
+
+  private func getStored(
+    _ key: [UInt8], in keyspace: KeyspaceRecord, _ engine: any StateEngine, at applied: LogIndex,
+    blocking: Bool
+  ) throws(StorageError) -> ReadResult {
     let reads = blocking ? engine.latest : engine.cached
     do throws(StorageError) {
       guard let value = try EntryReader(reads, keyspace).get(key) else { return .absent(applied) }

@@ -57,7 +57,7 @@ public final class TreeRefresh: Sendable {
       result.hasRun = true
       for keyspace in keyspaces {
         do throws(StorageError) {
-          let refreshed = try view.refresh(keyspace)
+          let refreshed = try view.stored.refresh(keyspace)
           result.trees.append((keyspace.id, refreshed.tree))
           result.recordsRead += refreshed.changes?.recordsRead ?? 0
           result.nodesHashed += refreshed.changes?.nodesHashed ?? 0

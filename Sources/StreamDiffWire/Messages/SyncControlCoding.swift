@@ -7,7 +7,8 @@ import StreamDiffCore
 extension Hello {
   init(_ message: Streamdiff__V1__Hello) throws(WireError) {
     let name = try ProtoCoding.string(message.keyspace, "keyspace")
-    guard let keyspace = KeyspaceName(name) else {
+    // Repairs name history keyspaces. The server refuses those names in all other sessions.
+    guard let keyspace = KeyspaceName(stored: name) else {
       throw WireError(.malformed, "keyspace \"\(name.prefix(200))\": 1 to 128 of A-Z a-z 0-9 . _ -")
     }
     guard let number = UInt8(exactly: message.role.rawValue), let role = SyncRole(rawValue: number) else {

@@ -149,11 +149,11 @@ extension VirtualGroup {
       let transaction = try store.transaction()
       for keyspace in store.keyspaces {
         let all = [(lower: [UInt8](), upper: [UInt8]?.none)]
-        let wanted = Set(try view.digests(in: keyspace, ranges: all))
-        let found = Set(try store.beginRefresh().view.digests(in: keyspace, ranges: all))
+        let wanted = Set(try view.stored.digests(in: keyspace, ranges: all))
+        let found = Set(try store.beginRefresh().view.stored.digests(in: keyspace, ranges: all))
         for record in found.subtracting(wanted) { try transaction.delete(key: record.key.span, in: keyspace) }
         for record in wanted.subtracting(found) {
-          guard let value = try view.get(record.key, in: keyspace) else { continue }
+          guard let value = try view.stored.get(record.key, in: keyspace) else { continue }
           try transaction.put(key: record.key.span, value: value.span, digest: record.digest, in: keyspace)
         }
       }

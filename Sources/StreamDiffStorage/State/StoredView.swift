@@ -1,0 +1,56 @@
+public import StreamDiffCore
+import Synchronization
+
+/// The entries that a state stores at one index, including drafts, histories and keyspaces that were never published.
+///
+/// It is for the writer, and for repair, scrub, check and compaction. Nothing in it may reach a reader: use `StateView`.
+public final class StoredView: EntryView {
+  let reads: any EngineReads
+  private let records: [KeyspaceName: KeyspaceRecord]
+  private let trees: Mutex<[UInt32: MerkleTree]>
+
+  init(_ reads: any EngineReads, _ records: [KeyspaceName: KeyspaceRecord], _ trees: [UInt32: MerkleTree]) {
+    self.reads = reads
+    self.records = records
+    self.trees = Mutex(trees)
+  }
+
+  public var keyspaces: [KeyspaceRecord] { records.values.sorted { $0.name < $1.name } }
+
+  public func keyspace(named name: KeyspaceName) -> KeyspaceRecord? { records[name] }
+
+  /// Reads the records of histories.
+  var source: EngineEntries { EngineEntries(reads: reads) }
+
+  public func reads(of keyspace: KeyspaceRecord) -> any EngineReads { reads }
+
+  /// If the store's tree has dirty leaves, the first call reads their digest records.
+  public func tree(of keyspace: KeyspaceRecord) throws(StorageError) -> MerkleTree {
+    try refresh(keyspace).tree
+  }
+
+  public func position(of keyspace: KeyspaceRecord) throws(StorageError) -> KeyspacePosition {
+    let tree = try tree(of: keyspace)
+    return KeyspacePosition(root: tree.root, entries: tree.count, bytes: tree.bytes)
+  }
+
+  /// The Merkle tree as it is: leaves are dirty whose entries changed since the last refresh.
+  func presentTree(of keyspace: KeyspaceRecord) -> MerkleTree {
+    trees.withLock { $0[keyspace.id] } ?? MerkleTree()
+  }
+
+  /// Brings the tree of a keyspace up to date.
+  /// - Returns: the tree, and what changed in it; `nil` if it was up to date.
+  func refresh(
+    _ keyspace: KeyspaceRecord
+  ) throws(StorageError) -> (tree: MerkleTree, changes: MerkleTree.LeafChanges?) {
+    try trees.withLock { (trees) throws(StorageError) in
+      guard var tree = trees[keyspace.id] else { return (MerkleTree(), nil) }
+      guard !tree.isClean else { return (tree, nil) }
+      var cursor = DigestCursor(reads, keyspace)
+      let changes = try tree.refresh(reading: &cursor)
+      trees[keyspace.id] = tree
+      return (tree, changes)
+    }
+  }
+}

@@ -1,0 +1,66 @@
+import StreamDiffCore
+
+/// A versioned keyspace in a stored view. It rebuilds the entries and the Merkle tree of each retained version.
+struct VersionReader: Sendable {
+  let stored: StoredView
+  let keyspace: KeyspaceRecord
+  let history: KeyspaceRecord
+  let state: VersionState
+
+  /// - Returns: `nil` if the keyspace is not versioned.
+  init?(_ keyspace: KeyspaceRecord, in stored: StoredView) throws(StorageError) {
+    guard let history = stored.keyspace(named: keyspace.name.history) else { return nil }
+    (self.stored, self.keyspace, self.history) = (stored, keyspace, history)
+    state = try stored.source.versionState(in: history)
+  }
+
+  /// - Returns: `nil` unless the version is retained.
+  func version(_ number: VersionNumber) throws(StorageError) -> VersionRecord? {
+    guard state.retained.contains(number) else { return nil }
+    guard let record = try stored.source.version(number, in: history) else {
+      throw stored.source.damage("keyspace \(keyspace.name) lacks the record of \(number)")
+    }
+    return record
+  }
+
+  /// The layers that turn the stored entries into those of a version. The head needs none unless there is a draft.
+  func layers(of version: VersionNumber) -> UndoLayers {
+    layers(state.layers(from: version).filter { $0 != state.head || state.hasUnpublishedChanges })
+  }
+
+  /// The layers that have every key in which two versions differ, with its entry in the older one.
+  func layers(from older: VersionNumber, below newer: VersionNumber) -> UndoLayers {
+    layers(state.layers(from: older).filter { $0 < newer })
+  }
+
+  func layers(_ numbers: [VersionNumber]) -> UndoLayers {
+    UndoLayers(stored: stored, history: history, numbers: numbers)
+  }
+
+  func reads(of version: VersionNumber) -> any EngineReads {
+    let layers = layers(of: version)
+    guard !layers.numbers.isEmpty else { return stored.reads }
+    return LayeredReads(layers: layers, keyspace: keyspace.id)
+  }
+
+  /// Derives the tree of a version from the stored one. Reads the layers, and the leaves that their keys fall into.
+  /// - Throws: `.damaged` if the root is not the one that was published.
+  func tree(of version: VersionRecord) throws(StorageError) -> MerkleTree {
+    let layers = layers(of: version.number)
+    var tree: MerkleTree
+    if layers.numbers.isEmpty {
+      tree = try stored.tree(of: keyspace)
+    } else {
+      tree = stored.presentTree(of: keyspace)
+      try layers.forEach { key, _ in _ = tree.touch(key) }
+      var cursor = DigestCursor(reads(of: version.number), keyspace)
+      _ = try tree.refresh(reading: &cursor)
+    }
+    guard tree.root == version.root else {
+      throw stored.source.damage(
+        "the entries of \(version.number) of keyspace \(keyspace.name) do not have the root that was published; "
+          + "restore this state from another copy")
+    }
+    return tree
+  }
+}
