@@ -17,7 +17,7 @@ struct CommittedEntry: Sendable {
   /// Whether somebody needs the state at exactly this entry.
   var wantsView: Bool {
     switch command {
-    case .seal: completion != nil
+    case .seal: true
     case .mark: true
     default: SnapshotMark(command) != nil
     }

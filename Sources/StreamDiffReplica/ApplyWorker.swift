@@ -23,6 +23,7 @@ final class ApplyWorker {
   private let replayEnd: LogIndex
   private var hasReplayed = false
   let changes: ChangeFeed
+  let pushes = PushViews()
   /// Called with the state at exactly the mark.
   var onSnapshotMark: ((SnapshotMark) -> Void)?
   /// Called before the command's completion, if it has one.
@@ -101,6 +102,7 @@ final class ApplyWorker {
     let entries = waiting.prefix(outcomes.count)
     guard let first = entries.first, let last = entries.last else { return 0 }
     precondition(first.id.index == applied + 1, "apply left the order: \(first.id.index) after \(applied)")
+    pushes.willCommit(entries, to: store)
     do throws(StorageError) {
       try store.commit(transaction, appliedIndex: last.id.index, term: last.id.term)
       (applied, settled) = (last.id.index, last.id.index)
@@ -111,6 +113,7 @@ final class ApplyWorker {
     status.traces?.applied(entries)
     changes.publish(entries, outcomes, in: store)
     if let mark = SnapshotMark(last.command) { onSnapshotMark?(mark) }
+    pushes.didCommit(entries, to: store)
     status.reached(applied)
     if transaction.operations > 0 { roots.changed() }
     // A batch ends with a mark.

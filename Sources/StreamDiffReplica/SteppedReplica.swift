@@ -52,7 +52,7 @@ package final class SteppedReplica: @unchecked Sendable {  // each part is used 
   let scrub: ScrubWorker
   /// The state at the last marks.
   package let marked = MarkedViews()
-  package let pushes = PushViews()
+  package var pushes: PushViews { apply.pushes }
 
   /// Whether there may be other members.
   package var hasPeers: Bool { links != nil }
