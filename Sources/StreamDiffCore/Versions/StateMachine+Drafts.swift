@@ -88,7 +88,10 @@ extension StateMachine {
   ) throws(T.StoreError) -> Outcome {
     let id = publication.note.session
     let versions = try transaction.versions(in: versioned.history)
-    let unchanged = versions.last.flatMap { $0.root == publication.position.root ? $0 : nil }
+    // A push completes the content of an unfinished one with a new version, even if it changes nothing.
+    let unchanged = versions.last.flatMap {
+      $0.root == publication.position.root && !$0.hasUnfinishedPush ? $0 : nil
+    }
     let session = try transaction.session(id)
     let isCurrent = session?.fence == publication.fence && session?.lastOrdinal == publication.lastOrdinal
     guard let draft = versioned.state.draft, draft.session == id, draft.fence == publication.fence else {

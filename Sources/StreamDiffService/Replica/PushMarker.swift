@@ -3,7 +3,7 @@ import StreamDiffReplica
 import StreamDiffStorage
 import Synchronization
 
-/// Keeps the `PushMark` of a directory keyspace for one push or mirror. It has no effect on other keyspaces.
+/// Keeps the `PushMark` of a directory keyspace without versions, for one push or mirror. It leaves others alone.
 ///
 /// The mark enters the log directly before the first batch, and its removal directly before the last seal, so a push waits
 /// for neither. Each session renews a mark that it finds, so that a late removal by its predecessor has no effect.
@@ -116,7 +116,7 @@ final class PushMarker: Sendable {
     state.withLock { $0.hasMarked = true }
   }
 
-  private var isActive: Bool { kind == .directory && session != nil }
+  private var isActive: Bool { kind == .directory && session != nil && !replica.store.isVersioned(keyspace) }
   private var mark: PushMark? { replica.store.writers.mark(of: keyspace) }
 
   private func holdsKeyspace(fence: LogIndex) -> Bool {

@@ -3,7 +3,15 @@ package import StreamDiffCore
 extension StateView {
   /// Whether the content that this view shows of a keyspace is the result of a completed push.
   package func pushState(of name: KeyspaceName) -> PushState {
-    writers.pushState(of: keyspace(named: name), controls: controls)
+    do {
+      guard let version = try version(of: name) else {
+        return writers.pushState(of: keyspace(named: name), controls: controls)
+      }
+      return version.hasUnfinishedPush ? .unfinished : .finished
+    } catch {
+      // Reading the version's entries fails with the same error.
+      return .unknown
+    }
   }
 }
 
