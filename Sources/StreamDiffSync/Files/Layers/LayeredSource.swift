@@ -115,7 +115,7 @@ package struct LayeredSource: SyncSource, DeltaBase {
         value = try layer.spilledValue(file: file, offset: offset, bytes: bytes)
       }
       try readBase(before: index)
-      try visit(index, value.span.bytes)
+      try value.withUnsafeBytes { try visit(index, $0.bytes) }
     }
     try readBase(before: values.count)
   }

@@ -1,0 +1,82 @@
+package import StreamDiffCore
+import Synchronization
+
+/// Decodes consecutive patches into layers over a base, and changes nothing in the base. Calls block.
+///
+/// After any error the decoder is unusable, and the caller falls back to a comparison.
+package final class PatchChainDecoder: Sendable {
+  private struct State {
+    /// The result of the complete patches.
+    var content: LayeredSource
+    /// The bytes that each remaining patch still lacks.
+    var missing: ArraySlice<UInt64>
+    var open: (decoder: RootPatchDecoder, writer: ChangeLayerWriter)?
+  }
+
+  private let kind: KeyspaceKind
+  private let state: Mutex<State>
+
+  /// - Parameter sizes: the bytes of each patch. The first patch starts at the root of `base`.
+  package init(base: LayeredSource.Base, kind: KeyspaceKind, sizes: [UInt64]) {
+    self.kind = kind
+    state = Mutex(State(content: LayeredSource(base), missing: sizes[...]))
+  }
+
+  /// Takes the next bytes of the patches, in any split.
+  package func decode(_ bytes: [UInt8]) throws {
+    try state.withLock { state in
+      var rest = bytes[...]
+      while !rest.isEmpty {
+        guard let missing = state.missing.first else {
+          throw SyncProtocolError(.protocolViolation, "the patches are longer than announced")
+        }
+        let part = rest.prefix(Int(clamping: missing))
+        rest = rest.dropFirst(part.count)
+        try decode(Array(part), &state)
+      }
+    }
+  }
+
+  private func decode(_ part: [UInt8], _ state: inout State) throws {
+    let content = state.content
+    var (decoder, writer) =
+      state.open.take()
+      ?? (
+        RootPatchDecoder(base: content, root: content.tree.root, kind: kind),
+        ChangeLayerWriter(over: content.layer)
+      )
+    try decoder.decode(part) { change in
+      guard let (record, value) = change.put else { return try writer.delete(change.key) }
+      switch value {
+      case .bytes(let bytes): try writer.put(record, value: bytes)
+      case .copy(let source): try writer.put(record, copying: source)
+      }
+    }
+    state.missing[state.missing.startIndex] -= UInt64(part.count)
+    guard state.missing.first == 0 else {
+      state.open = (decoder, writer)
+      return
+    }
+    let header = try decoder.finish()
+    state.content = try content.adding(&writer)
+    try Self.check(state.content, has: header.to.root)
+    state.missing.removeFirst()
+  }
+
+  /// - Returns: the content after the last patch.
+  /// - Throws: unless all patches are complete and lead to `root`.
+  package func finish(expecting root: Digest) throws -> LayeredSource {
+    try state.withLock { state in
+      guard state.missing.isEmpty else {
+        throw SyncProtocolError(.protocolViolation, "the patches are shorter than announced")
+      }
+      try Self.check(state.content, has: root)
+      return state.content
+    }
+  }
+
+  private static func check(_ content: LayeredSource, has root: Digest) throws {
+    guard content.tree.root != root else { return }
+    throw SyncProtocolError(.dataLoss, "the patch leads to root \(content.tree.root) instead of \(root)")
+  }
+}
