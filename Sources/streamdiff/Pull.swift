@@ -123,6 +123,12 @@ struct Pull: AsyncParsableCommand {
     }
     let what = flags.dryRun ? "would pull" : "pulled"
     print(result.summary.text("\(what) \(flags.keyspace.name) to \(PathText.display(dest.text))"))
+    if result.patches > 0 {
+      print("applied \(result.patches == 1 ? "a patch" : "\(result.patches) patches")")
+    }
+    if let reason = result.patchFailure {
+      print("compared, because the server's patch did not apply: \(reason)")
+    }
     if result.deleted > 0 { print("\(flags.dryRun ? "would delete" : "deleted") \(result.deleted)") }
     guard result.skippedCount > 0 else { return }
     Output.complain("skipped \(result.skippedCount), and pulled all others:")

@@ -53,6 +53,11 @@ public struct PullResult: Sendable {
   /// Why the pull would stop before its first change; only in a dry run.
   public internal(set) var refusal: ClientFailure?
 
+  /// How many patches brought the destination up to date; 0 if the pull compared it.
+  public internal(set) var patches = 0
+  /// Why the pull compared although the server had sent patches.
+  public internal(set) var patchFailure: String?
+
   /// The version that the pull read; `nil` if the keyspace has no versions.
   public internal(set) var version: UInt64?
   /// The current tree after an atomic pull; `nil` after other pulls, and if entries were skipped.

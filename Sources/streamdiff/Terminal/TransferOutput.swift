@@ -66,6 +66,8 @@ extension PullResult {
     } else {
       let entries = skipped.map { JSON.skipped($0.path, $0.reason) }
       members += [("entries_skipped", .number(skippedCount)), ("skipped", .array(entries))]
+      members.append(("patches", .number(patches)))
+      if let patchFailure { members.append(("patch_failure", .string(patchFailure))) }
     }
     return .object(members)
   }

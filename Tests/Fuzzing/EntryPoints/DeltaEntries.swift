@@ -19,6 +19,13 @@ extension EntryPoints {
       let sample = DeltaSample.shared
       seen.note(count: try sample.check(DeltaGroup(count: sample.group.count, body: input)))
     },
+    // The content of an outline, which gets a valid checksum.
+    EntryPoint("pull-outline", seeds: { [[1, 0, 0, 2, 97, 0, 1, 0, 2, 98, 0, 2, 1, 2, 99, 0]] }) {
+      input, seen in
+      let outline = try ChangeOutline(decoding: PackedWriter(bytes: input).compressed)
+      try require(try ChangeOutline(decoding: outline.encoded) == outline, "an outline changes when encoded")
+      seen.note(count: outline.changes.count)
+    },
     // The first byte selects the message. The rest is its content, which gets a valid checksum.
     EntryPoint("delta-messages", seeds: { DeltaSample.messages }) { input, seen in
       let content = Array(input.dropFirst())
