@@ -57,6 +57,7 @@ ALLOWED = {
     "Migration/Finish": OPERATORS,
     "Mirror/Send": ANY_ROLE,  # until its start
     "Mirror/Receive": ANY_ROLE,  # until its start
+    "Mirror/ReceiveAtomically": ANY_ROLE,  # until its start
     "Mirror/Detach": WRITERS | {"scoped"},  # an empty request is invalid
     "Peer/Exchange": {"node"},
     "Peer/Copy": {"node"},

@@ -2,10 +2,8 @@
 package struct PublishRequest: Hashable, Sendable {
   /// Makes the keyspace versioned if it is not yet (`--atomic`).
   package var enablesVersions = false
-  /// The root that the newest version must have (`--if-root`).
-  package var expectedRoot = Expectation.any
-  /// Empty for none.
-  package var tag = ""
+  package var condition = RootCondition.any
+  package var tag: VersionTag?
   package var message = ""
   /// A digest of the options that decide which entries the push leaves alone; `nil` for the defaults.
   package var filters: Digest?
@@ -16,22 +14,7 @@ package struct PublishRequest: Hashable, Sendable {
 
   /// Whether the push must not go to an ordinary keyspace, which would ignore the request.
   package var needsVersions: Bool {
-    enablesVersions || expectedRoot != .any || !tag.isEmpty || !message.isEmpty
-  }
-
-  /// Why `expectedRoot` refuses the push; `nil` if it holds.
-  /// - Parameter root: `nil` if the keyspace has no version and no entries.
-  package func mismatch(in keyspace: KeyspaceName, root: Digest?) -> String? {
-    let expected: Digest?
-    switch expectedRoot {
-    case .any: return nil
-    case .absent: expected = nil
-    case .digest(let digest): expected = digest
-    }
-    guard root != expected else { return nil }
-    let found = root.map { "has the root \($0)" } ?? "has no version"
-    return "keyspace \(keyspace) \(found), and --if-root expects \(expected?.description ?? "none"): "
-      + "nothing was published; see `streamdiff version log`"
+    enablesVersions || condition != .any || tag != nil || !message.isEmpty
   }
 
   /// Checks the server's hello before the first operation is sent.
@@ -45,13 +28,10 @@ package struct PublishRequest: Hashable, Sendable {
 
   package static let incompleteSource = SyncProtocolError(
     .refused, "a push that could not read all of its source publishes nothing")
-
-  /// Identifies the draft of this push. A later push resumes a draft only if it computes the same digest.
-  package func draftSource(root: Digest) -> Digest { SHA256.digest(root.bytes + (filters?.bytes ?? [])) }
 }
 
 /// What a session writes into a versioned keyspace.
-package enum DraftStart: UInt8, Hashable, Sendable {
+package enum DraftContent: UInt8, Hashable, Sendable {
   /// A draft that equals the newest version.
   case fresh = 1
   /// A draft that has changes from the same source. Its deletions have passed the guard against the newest version.

@@ -99,7 +99,7 @@ public struct Hello: Hashable, Sendable {
   /// Sender: it understands versioned keyspaces.
   package var publish: PublishRequest?
   /// Receiver: the session writes a draft of a versioned keyspace.
-  package var draft: DraftStart?
+  package var draft: DraftContent?
   /// Receiver: the push is complete, and `root` is this version's.
   package var published: PublishedVersion?
   /// Receiver: it takes an outline or patches.

@@ -26,7 +26,9 @@ struct MirrorService: Sendable {
 
   var router: RPCRouter {
     RPCRouter([
-      "/\(Self.name)/Send": .stream(send), "/\(Self.name)/Receive": .stream(receive),
+      "/\(Self.name)/Send": .stream(send),
+      "/\(Self.name)/Receive": .stream { try await receive($0, isAtomic: false) },
+      "/\(Self.name)/ReceiveAtomically": .stream { try await receive($0, isAtomic: true) },
       "/\(Self.name)/Detach": .unary(detach),
     ])
   }
@@ -49,9 +51,10 @@ struct MirrorService: Sendable {
     }
   }
 
-  @Sendable private func receive(_ call: ServerStream) async throws {
+  private func receive(_ call: ServerStream, isAtomic: Bool) async throws {
     try await serve(call, isSending: false) { start, stream, options in
-      try await MirrorHandshake(host: host, start: start, stream: stream).run().run(options, pool: pool)
+      let handshake = MirrorHandshake(host: host, start: start, stream: stream, isAtomic: isAtomic)
+      try await handshake.run().run(options, pool: pool)
     }
   }
 

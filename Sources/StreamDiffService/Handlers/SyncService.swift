@@ -65,7 +65,10 @@ struct SyncService: Sendable {
             return try await serve(snapshot: view, opening, transport, meter, tuning, peer: stream.peer)
           }
           switch opening.role {
-          case .sender: try await receive(opening, transport, meter, tuning)
+          case .sender:
+            try await routePush(opening, transport, meter, tuning) {
+              try await receive(opening, transport, meter, tuning)
+            }
           case .receiver: try await send(opening, transport, meter, tuning, traces?.begin(peer: stream.peer))
           }
         }
@@ -117,7 +120,7 @@ struct SyncService: Sendable {
     do {
       try await withThrowingTaskGroup(of: Void.self) { [options] group in
         defer { group.cancelAll() }
-        group.addTask { try await sink.keepWriter(over: transport.link) }
+        if kind == .directory { group.addTask { try await sink.keepWriter(over: transport.link) } }
         let checked = CheckedSink(sink: sink) { try await checkArchive($0, of: kind, hello, transport) }
         _ = try await SyncSession.runReceiver(
           sink: checked, over: transport, options: options, pool: pool, opening: .hello(hello))
@@ -138,7 +141,7 @@ struct SyncService: Sendable {
 
   /// Whether the client has given up its session. One whose connection broke, or whose bytes were damaged on the way,
   /// comes back and finds its keyspace kept.
-  private static func isOver(_ error: any Error, _ transport: ServerSyncTransport) -> Bool {
+  static func isOver(_ error: any Error, _ transport: ServerSyncTransport) -> Bool {
     guard !transport.isLost else { return false }
     return switch GRPCStatus(mapping: error).code {
     case .cancelled, .invalidArgument, .failedPrecondition, .resourceExhausted, .unimplemented: true

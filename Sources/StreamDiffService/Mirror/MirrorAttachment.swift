@@ -9,7 +9,7 @@ struct MirrorAttachment: Sendable {
   let kind: KeyspaceKind
   let session = SessionID.random()
   private(set) var fence = LogIndex.zero
-  /// The loss that the client accepted, and the snapshot that preceded it.
+  /// The loss that the client accepted, the snapshot that preceded it, and whether rounds are published as versions.
   private(set) var report = MirrorMessage.Attached()
   private let start: MirrorMessage.Start
   private let identity: MirrorIdentity
@@ -17,8 +17,10 @@ struct MirrorAttachment: Sendable {
   var keyspace: KeyspaceName { start.keyspace }
 
   /// Makes the keyspace a mirror of `origin`, or takes an existing mirror over.
-  init(_ start: MirrorMessage.Start, of origin: MirrorOrigin, on host: MirrorHost, peer: String) async throws
-  {
+  /// - Parameter isAtomic: whether the first round makes the keyspace versioned.
+  init(
+    _ start: MirrorMessage.Start, of origin: MirrorOrigin, on host: MirrorHost, peer: String, isAtomic: Bool
+  ) async throws {
     self.host = host
     self.start = start
     kind = origin.kind
@@ -26,7 +28,11 @@ struct MirrorAttachment: Sendable {
     identity = state.identity
     // A refused mirror must neither raise the feature level nor make the target read-only.
     _ = try acceptedLoss(of: state, copying: origin)
-    try await host.commit(.createKeyspace(keyspace, kind))
+    if isAtomic { try await host.replica.require(.versions) }
+    // The first draft creates a versioned keyspace, which readers see only once it is published.
+    if !isAtomic || host.replica.store.keyspace(named: keyspace) != nil {
+      try await host.commit(.createKeyspace(keyspace, kind))
+    }
     try await host.replica.require(.control)
     // The session opens first, so that it cannot undo its revocation by a detach.
     fence = try await host.commit(.openSession(SessionOpening(session)))
@@ -40,10 +46,11 @@ struct MirrorAttachment: Sendable {
       state.record = record
       state.history = host.history(of: keyspace)
       let kept = try acceptedLoss(of: state, copying: origin) == nil ? record?.position : nil
-      let position = kept ?? MirrorPosition(index: .zero, time: MirrorStatus.now)
+      let position = kept ?? MirrorPosition(index: .zero, time: UnixTime.milliseconds)
       return MirrorRecord(of: origin, client: start.client, session: session, position: position)
     }
     try await confirm(origin, replacing: previous)
+    report.isVersioned = isAtomic || host.replica.store.isVersioned(keyspace)
     log(origin, isNew: previous == nil, peer: peer)
   }
 
@@ -107,7 +114,7 @@ struct MirrorAttachment: Sendable {
   }
 
   /// Ends a round whose last chunk had no operations.
-  func commit(_ position: MirrorPosition) async throws {
+  func commit(_ position: MirrorPosition, fence: LogIndex) async throws {
     var batch = OperationBatch(
       keyspace: keyspace, kind: kind, session: session, fence: fence, operations: .none)
     batch.mirrorPosition = position

@@ -7,11 +7,12 @@ struct MirrorHandshake {
   let host: MirrorHost
   let start: MirrorMessage.Start
   let stream: MirrorStream
+  let isAtomic: Bool
 
   func run() async throws -> MirrorTarget {
     let origin = try await nextOrigin()
     guard origin.root != nil || start.acceptsLoss else { return try await attachAtFirstRound(after: origin) }
-    let attachment = try await MirrorAttachment(start, of: origin, on: host, peer: stream.call.peer)
+    let attachment = try await attach(to: origin)
     var progress = MirrorMessage.Progress(index: try attachment.record().position.index)
     var attached = attachment.report
     if start.counts, progress.index > .zero {
@@ -39,8 +40,12 @@ struct MirrorHandshake {
     if case .sync(let bytes) = unread[1], case .hello(let hello) = try SyncMessage(arriving: bytes) {
       origin.root = hello.root
     }
-    let attachment = try await MirrorAttachment(start, of: origin, on: host, peer: stream.call.peer)
+    let attachment = try await attach(to: origin)
     return MirrorTarget(attachment, stream: stream, unread: unread)
+  }
+
+  private func attach(to origin: MirrorOrigin) async throws -> MirrorAttachment {
+    try await MirrorAttachment(start, of: origin, on: host, peer: stream.call.peer, isAtomic: isAtomic)
   }
 
   private func nextOrigin() async throws -> MirrorOrigin {

@@ -54,9 +54,14 @@ struct MirrorSource: Sendable {
       try await series.idle {
         try await Task.sleep(until: began + Self.shortestRound)
         try await feed.waitForWork(after: view.index, until: began + Self.longestPause)
-        if view.keyspace(named: start.keyspace)?.kind == .directory { try await waitForPush() }
+        if showsRunningPushes { try await waitForPush() }
       }
     }
+  }
+
+  private var showsRunningPushes: Bool {
+    replica.store.keyspace(named: start.keyspace)?.kind == .directory
+      && !replica.store.isVersioned(start.keyspace)
   }
 
   /// Gives a running push time to finish. It deletes last, and only its deletions reveal renames and the bases of deltas.
@@ -68,9 +73,7 @@ struct MirrorSource: Sendable {
   }
 
   private func isCountingDuringPush() async throws -> Bool {
-    guard start.counts, replica.store.keyspace(named: start.keyspace)?.kind == .directory else {
-      return false
-    }
+    guard start.counts, showsRunningPushes else { return false }
     return try await pool.run { try replica.writer(of: start.keyspace) } != nil
   }
 
@@ -129,6 +132,7 @@ struct MirrorSource: Sendable {
     var origin = MirrorOrigin(identity, keyspaceID: keyspace.id, kind: keyspace.kind, index: view.index)
     origin.upstream = view.controls.mirror(of: keyspace.name).map { [$0.source] + $0.upstream } ?? []
     origin.root = try view.tree(of: keyspace).root
+    origin.isVersioned = view.isVersioned(keyspace.name)
     origin.epoch = view.epoch(at: view.index)
     origin.history = MirrorHistory.current(
       view.controls.mirrorHistory(of: keyspace), record: view.controls.mirror(of: keyspace.name))

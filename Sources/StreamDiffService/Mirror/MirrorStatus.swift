@@ -1,4 +1,3 @@
-import Glibc
 import StreamDiffCore
 import StreamDiffStorage
 
@@ -12,7 +11,7 @@ enum MirrorStatus {
     var rows: [StatusRow] = []
     for (key, value) in replica.store.controls.records(of: .mirror) {
       guard let name = key.keyspace?.description, let record = MirrorRecord(decoding: value) else { continue }
-      let lag = max(0, Double(now) - Double(record.position.time)) / 1000
+      let lag = max(0, Double(UnixTime.milliseconds) - Double(record.position.time)) / 1000
       let index = record.position.index.rawValue
       report.add(
         .gauge("mirror_lag_seconds", "Time since the last complete round of a mirror began."), lag,
@@ -29,12 +28,5 @@ enum MirrorStatus {
           ]))
     }
     report.table("mirrors", rows)
-  }
-
-  /// Unix time in milliseconds.
-  static var now: UInt64 {
-    var time = timespec()
-    clock_gettime(CLOCK_REALTIME, &time)
-    return UInt64(clamping: time.tv_sec * 1000 + time.tv_nsec / 1_000_000)
   }
 }

@@ -20,6 +20,8 @@ final class MirrorTarget: Sendable {
   private let attachment: MirrorAttachment
   private let stream: MirrorStream
   private let sink: ReplicaSink
+  /// `nil` unless the target is versioned.
+  private let publisher: MirrorPublisher?
   private let lastOrdinal = Mutex(Ordinal.zero)
   /// `nil` between rounds.
   private let round = Mutex<Round?>(nil)
@@ -33,6 +35,7 @@ final class MirrorTarget: Sendable {
     sink = ReplicaSink(
       replica: attachment.host.replica, keyspace: attachment.keyspace, kind: attachment.kind,
       session: attachment.session)
+    publisher = attachment.report.isVersioned ? MirrorPublisher(attachment, sink: sink) : nil
   }
 
   /// Receives rounds until the call fails or is cancelled.
@@ -46,20 +49,31 @@ final class MirrorTarget: Sendable {
       // The session was revoked, and the record tells why.
       _ = try attachment.record()
       throw error
+    } catch let failure as VersionFailure {
+      _ = try attachment.record()
+      throw SyncProtocolError(failure.refusal)
     }
   }
 
   private func receiveRound(_ options: SyncOptions, pool: ReadPool) async throws -> MirrorMessage.Progress {
     let reused = options.meter.reusedBytes.value
     let report = try await SyncSession.runReceiver(sink: self, over: self, options: options, pool: pool)
-    try await addRoundToHistory()
-    guard let round = round.withLock({ $0.take() }) else { throw MirrorStream.outOfTurn }
-    try await sink.marker.complete(as: round.sourcePushState, fence: attachment.fence)
-    if !round.isCommitted {
-      try await attachment.commit(round.position)
-    }
+    defer { round.withLock { $0 = nil } }
+    guard let round = round.withLock({ $0 }) else { throw MirrorStream.outOfTurn }
+    let content = report.outcome.position.content
     var progress = MirrorMessage.Progress(index: round.position.index)
-    progress.content = report.outcome.position.content
+    if let publisher {
+      // The draft stays open, and a later round completes it.
+      if round.sourcePushState.isUnfinished { return .init(index: try attachment.record().position.index) }
+      try await publisher.beginUnlessPublished()
+      try await addRoundToHistory()
+      progress.version = try await publisher.publish(content, at: round.position).rawValue
+    } else {
+      try await addRoundToHistory()
+      try await sink.marker.complete(as: round.sourcePushState, fence: attachment.fence)
+      if !round.isCommitted { try await attachment.commit(round.position, fence: attachment.fence) }
+    }
+    progress.content = content
     progress.changed = report.operations
     progress.bytesReused = options.meter.reusedBytes.value - reused
     return progress
@@ -87,10 +101,10 @@ extension MirrorTarget: SyncTransport {
   func receive() async throws -> SyncMessage? {
     if round.withLock({ $0 == nil }) {
       guard case .origin(let origin) = try await next() else { throw MirrorStream.outOfTurn }
-      let position = MirrorPosition(index: origin.index, time: MirrorStatus.now)
+      let position = MirrorPosition(index: origin.index, time: UnixTime.milliseconds)
       try await attachment.accept(origin)
       round.withLock { $0 = Round(origin: origin, position: position) }
-      sink.beginMirrorRound(to: position, fence: attachment.fence)
+      if publisher == nil { sink.beginMirrorRound(to: position, fence: attachment.fence) }
     }
     guard case .sync(let bytes) = try await next() else { throw MirrorStream.outOfTurn }
     let message = try SyncMessage(arriving: bytes)
@@ -105,17 +119,24 @@ extension MirrorTarget: SyncTransport {
 }
 
 extension MirrorTarget: SyncSink {
-  func content() async throws -> any SyncContent { try await sink.content() }
+  func content() async throws -> any SyncContent {
+    if let publisher { try await publisher.content() } else { try await sink.content() }
+  }
 
   func open(for sender: Hello?) async throws -> SinkOpening {
     SinkOpening(content: try await content(), lastOrdinal: lastOrdinal.withLock { $0 })
   }
 
   func apply(_ run: OperationRun, done: @escaping ReplicaSink.Done) async throws {
+    try await publisher?.begin()
     try await addRoundToHistory()
     lastOrdinal.withLock { $0 = run.lastOrdinal }
     round.withLock { $0?.isCommitted = run.endsPatch }
-    try await sink.apply(run, done: done)
+    if let publisher {
+      try await publisher.apply(run, done: done)
+    } else {
+      try await sink.apply(run, done: done)
+    }
   }
 
   /// Needs no log entry: all runs are applied by now, and nobody else writes the keyspace.

@@ -36,6 +36,7 @@ public final class ReplicaSink: SyncSink {
     var hasApplied = false
     /// Goes into the command with the last run of a patch.
     var mirrorPosition: MirrorPosition?
+    var writesDraft = false
   }
 
   private let replica: Replica
@@ -122,12 +123,22 @@ public final class ReplicaSink: SyncSink {
     }
   }
 
-  // MARK: The writer of a directory
+  /// Sends the following runs into the draft of a versioned keyspace, whose session is already open.
+  func beginDraft(fence: LogIndex) {
+    state.withLock { state in
+      state.writesDraft = true
+      state.fence = fence
+    }
+  }
+
+  // MARK: The writer of a directory or a draft
+
+  private var hasWriter: Bool { kind == .directory || state.withLock { $0.writesDraft } }
 
   /// Keeps the keyspace for a session that brings nothing for a while, as long as its client answers PINGs. Runs until it
   /// is cancelled.
   func keepWriter(over link: ConnectionLink?) async throws {
-    guard kind == .directory, let link else { return }
+    guard let link else { return }
     var answered: UInt64?
     while true {
       try await Task.sleep(for: KeyspaceWriter.timeout / 6)
@@ -137,7 +148,7 @@ public final class ReplicaSink: SyncSink {
         defer { state.hasApplied = false }
         return (state.fence, !state.hasApplied)
       }
-      guard fence > .zero, isIdle, answered != last else { continue }
+      guard hasWriter, fence > .zero, isIdle, answered != last else { continue }
       // An empty batch counts as a use of the session.
       let batch = OperationBatch(
         keyspace: keyspace, kind: kind, session: session, fence: fence, operations: .none)
@@ -148,7 +159,7 @@ public final class ReplicaSink: SyncSink {
   /// Ends the session: another may write the keyspace from here on. Operations still in flight are refused.
   func leave() async {
     let fence = state.withLock { $0.fence }
-    guard kind == .directory, let session, fence > .zero else { return }
+    guard hasWriter, let session, fence > .zero else { return }
     let leave = WriterLeave(keyspace, session: session, fence: fence)
     // A replica that accepts no proposal serves no other writer either.
     try? await replica.submitWaiting(.leave(leave)) { _ in }
@@ -161,10 +172,14 @@ public final class ReplicaSink: SyncSink {
     while let runs = nextCommand() {
       let bytes = runs.reduce(0) { $0 + $1.bytes }
       do {
-        let command = command(of: runs)
-        await patches.patcher?.prepare(command, through: runs[runs.count - 1].operations.lastOrdinal)
-        try await marker.submit(command, fence: state.withLock { $0.fence }) {
-          self.finished(runs, bytes: bytes, $0)
+        let batch = batch(of: runs)
+        await patches.patcher?.prepare(
+          .operations(batch), through: runs[runs.count - 1].operations.lastOrdinal)
+        let completion: ProposalCompletion = { self.finished(runs, bytes: bytes, $0) }
+        if state.withLock({ $0.writesDraft }) {
+          try await replica.submitDraft(batch, completion: completion)
+        } else {
+          try await marker.submit(.operations(batch), fence: batch.fence, completion: completion)
         }
       } catch {
         settle(runs, bytes: bytes, .failure(error))
@@ -194,13 +209,13 @@ public final class ReplicaSink: SyncSink {
     }
   }
 
-  private func command(of runs: [Run]) -> Command {
+  private func batch(of runs: [Run]) -> OperationBatch {
     var batch = OperationBatch(
       keyspace: keyspace, kind: kind, session: session, firstOrdinal: runs[0].operations.firstOrdinal,
       fence: state.withLock { $0.fence },
       operations: EncodedOperations(joining: runs.map(\.operations.operations)))
     if runs.last?.operations.endsPatch == true { batch.mirrorPosition = state.withLock { $0.mirrorPosition } }
-    return .operations(batch)
+    return batch
   }
 
   // MARK: Results

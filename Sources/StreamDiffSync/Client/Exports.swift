@@ -24,3 +24,5 @@
 @_exported import struct StreamDiffCore.WatchEvent
 @_exported import struct StreamDiffCore.WatchUpdate
 @_exported import struct StreamDiffCore.ZoneName
+@_exported import enum StreamDiffCore.RootCondition
+@_exported import struct StreamDiffCore.VersionTag

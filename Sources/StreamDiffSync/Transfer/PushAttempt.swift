@@ -26,8 +26,10 @@ struct PushAttempt {
       outcome = try await compare(log, client).outcome
     }
     if isDryRun {
-      let content = outcome.position.content
-      refusal = options.publish?.refusal(ofDryRunAgainst: content, in: options.keyspace) ?? refusal
+      let mismatch = options.publish?.refusal(
+        ofDryRunAgainst: outcome.position.content, hasVersion: meter.servedVersion != nil,
+        in: options.keyspace)
+      refusal = mismatch ?? refusal
     } else if options.resumeState.writesDraft, options.resumeState.published == nil {
       throw ClientFailure(.verification, "the draft still differs from SOURCE, so nothing was published")
     }

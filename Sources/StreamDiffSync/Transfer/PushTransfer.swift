@@ -20,9 +20,10 @@ public struct PushOptions: Sendable {
   public var isAtomic = false
   /// Publishes only if the keyspace holds this; otherwise the push throws `.refused` with the reason `.conflict`.
   /// This option, `tag` and `message` need `isAtomic` or a keyspace that is versioned already.
-  public var ifRoot: RootCondition?
+  public var ifRoot = RootCondition.any
   /// A name for the version.
-  public var tag: String?
+  public var tag: VersionTag?
+  /// The version keeps the first 1,024 bytes.
   public var message: String?
   package var settings = AdaptationSettings()
   package var trace: AdaptationTrace?

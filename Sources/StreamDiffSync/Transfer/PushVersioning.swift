@@ -5,13 +5,8 @@ extension PushOptions {
   func publishRequest(for local: LocalSource, deletions: SyncOptions.Deletions) -> PublishRequest {
     var request = PublishRequest()
     request.enablesVersions = isAtomic
-    request.expectedRoot =
-      switch ifRoot {
-      case nil, .any?: .any
-      case .absent: .absent
-      case .root(let root): .digest(root)
-      }
-    request.tag = tag ?? ""
+    request.condition = ifRoot
+    request.tag = tag
     request.message = message ?? ""
     var filters = exclude.sorted().map { [1] + Array($0.utf8) }
     if case .external(let content) = local, !content.prefix.isEmpty { filters.append([2] + content.prefix) }
@@ -23,10 +18,11 @@ extension PushOptions {
 
 extension PublishRequest {
   /// Why a real push would be refused, given the content that a dry run has compared.
-  func refusal(ofDryRunAgainst content: KeyspacePosition, in keyspace: KeyspaceName) -> ClientFailure? {
-    let isEmpty = content.entries == 0 && expectedRoot == .absent
-    return mismatch(in: keyspace, root: isEmpty ? nil : content.root).map {
-      ClientFailure(.refused, $0, reason: .conflict)
+  func refusal(ofDryRunAgainst content: KeyspacePosition, hasVersion: Bool, in keyspace: KeyspaceName)
+    -> ClientFailure?
+  {
+    condition.refusal(head: hasVersion || content.entries > 0 ? content.root : nil).map {
+      ClientFailure(.refused, $0.description(for: keyspace), reason: .conflict)
     }
   }
 }

@@ -6,9 +6,11 @@ extension PublishRequest {
     self.init()
     enablesVersions = message.enables_versions != 0
     if message.condition_case == STREAMDIFF__V1__PUBLISH_REQUEST__CONDITION_EXPECTED_ROOT {
-      expectedRoot = try ProtoCoding.expectation(message.expected_root)
+      condition = try ProtoCoding.digest(message.expected_root, "expected_root").map { .root($0) } ?? .absent
     }
-    tag = try ProtoCoding.string(message.tag, "tag")
+    let name = try ProtoCoding.string(message.tag, "tag")
+    tag = VersionTag(name)
+    guard name.isEmpty || tag != nil else { throw WireError(.malformed, VersionTag.rule) }
     self.message = try ProtoCoding.string(message.message, "message")
     filters = try ProtoCoding.digest(message.filters, "filters")
     isIncomplete = message.incomplete != 0
@@ -16,11 +18,9 @@ extension PublishRequest {
 
   func fill(_ message: inout Streamdiff__V1__PublishRequest, _ arena: inout MessageArena) {
     message.enables_versions = enablesVersions ? 1 : 0
-    if let expected = ProtoCoding.expected(expectedRoot) {
-      message.condition_case = STREAMDIFF__V1__PUBLISH_REQUEST__CONDITION_EXPECTED_ROOT
-      message.expected_root = arena.bytes(expected)
-    }
-    message.tag = arena.string(tag)
+    if condition != .any { message.condition_case = STREAMDIFF__V1__PUBLISH_REQUEST__CONDITION_EXPECTED_ROOT }
+    if case .root(let root) = condition { message.expected_root = arena.bytes(root.bytes) }
+    message.tag = arena.string(tag?.description ?? "")
     message.message = arena.string(self.message)
     message.filters = arena.bytes(filters?.bytes ?? [])
     message.incomplete = isIncomplete ? 1 : 0

@@ -36,7 +36,7 @@ extension Hello {
     pushState = UInt8(exactly: message.push_state.rawValue).flatMap(PushState.init) ?? .unknown
     servedVersion = message.served_version == 0 ? nil : message.served_version
     if let request = message.publish?.pointee { publish = try PublishRequest(request) }
-    draft = UInt8(exactly: message.draft.rawValue).flatMap(DraftStart.init)
+    draft = UInt8(exactly: message.draft.rawValue).flatMap(DraftContent.init)
     published = PublishedVersion(message.published)
     if let request = message.pull_request?.pointee {
       pullRequest = PullRequest(

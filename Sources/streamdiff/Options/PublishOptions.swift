@@ -18,13 +18,16 @@ struct PublishOptions: ParsableArguments {
     if let ifRoot, condition == nil {
       throw ValidationError("--if-root \(ifRoot): give a root of 64 hexadecimal digits, or none")
     }
-    if tag?.isEmpty == true { throw ValidationError("--tag needs a name") }
+    if let tag, VersionTag(tag) == nil { throw ValidationError("--tag: \(VersionTag.rule)") }
+    if let message, message.utf8.count > VersionLimits.messageBytes {
+      throw ValidationError("--message has at most \(VersionLimits.messageBytes) bytes")
+    }
   }
 
   func apply(to options: inout PushOptions) {
     options.isAtomic = atomic
-    options.ifRoot = condition
-    options.tag = tag
+    options.ifRoot = condition ?? .any
+    options.tag = tag.flatMap { VersionTag($0) }
     options.message = message
   }
 

@@ -1,0 +1,65 @@
+import StreamDiffCore
+import StreamDiffReplica
+import StreamDiffStorage
+
+/// Publishes the rounds of a mirror as versions of its target, each together with its position.
+///
+/// A draft begins at a round's first change. An idle round therefore costs one log entry, as in an ordinary target, and a
+/// first copy that the deletion guard refuses leaves an ordinary keyspace as it is.
+struct MirrorPublisher: Sendable {
+  private let attachment: MirrorAttachment
+  private let writer: DraftWriter
+
+  init(_ attachment: MirrorAttachment, sink: ReplicaSink) {
+    self.attachment = attachment
+    writer = DraftWriter(sink, replica: attachment.host.replica, keyspace: attachment.keyspace)
+  }
+
+  /// The entries that the round changes. The draft of an interrupted round is resumed, and that of a push is discarded.
+  func content() async throws -> ReplicaContent {
+    if !writer.isOpen, try await versions()?.hasUnpublishedChanges == true { try await begin() }
+    return try writer.beginRound(in: try await writer.view())
+  }
+
+  /// Call it before a round changes the keyspace.
+  func begin() async throws {
+    guard !writer.isOpen else { return }
+    let record = try attachment.record()
+    // The source's root is not part of the identity: a round corrects whatever an earlier one has left.
+    let identity = DraftIdentity(root: MerkleTree().root, options: Array(Self.name(of: record).utf8))
+    let opening = DraftOpening(
+      session: attachment.session, kind: attachment.kind, writer: Self.name(of: record), identity: identity)
+    _ = try await writer.begin(opening)
+  }
+
+  /// Begins a draft unless the target has a complete version. That also creates a missing keyspace.
+  func beginUnlessPublished() async throws {
+    let head = try await attachment.host.pool.run { try writer.replica.view().version(of: writer.keyspace) }
+    if head?.hasUnfinishedPush != false { try await begin() }
+  }
+
+  func apply(_ run: OperationRun, done: @escaping ReplicaSink.Done) async throws {
+    try await writer.apply(run, done: done)
+  }
+
+  /// Ends a round whose content equals the source's. Call `beginUnlessPublished` first.
+  /// - Returns: the version that has this content.
+  func publish(_ content: KeyspacePosition, at position: MirrorPosition) async throws -> VersionNumber {
+    if !writer.isOpen, let head = try await versions()?.head {
+      try await attachment.commit(position, fence: max(writer.fence, attachment.fence))
+      return head
+    }
+    let note = VersionNote(
+      session: attachment.session, time: UnixTime.milliseconds,
+      writer: Self.name(of: try attachment.record()),
+      message: "source index \(position.index.rawValue)")
+    return try await writer.publish(content, note: note, mirrorPosition: position).version.number
+  }
+
+  private func versions() async throws -> VersionState? {
+    let (replica, keyspace) = (writer.replica, writer.keyspace)
+    return try await attachment.host.pool.run { try replica.view().versionState(of: keyspace) }
+  }
+
+  private static func name(of record: MirrorRecord) -> String { "mirror of group \(record.source)" }
+}
