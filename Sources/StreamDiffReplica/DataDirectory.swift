@@ -5,8 +5,8 @@ public import StreamDiffStorage
 ///
 ///     LOCK     locked by the serving process; always empty
 ///     format   "streamdiff data N\n": the version of everything below. 2 is the first with a group's members, and 3 the first
-///              whose log may name another state than the first. 4 is the first with a feature level, and 5 with control records.
-///              The number rises when a directory first needs it, and never falls
+///              whose log may name another state than the first. 4 is the first with a feature level, 5 with control records,
+///              and 6 with versions. The number rises when a directory first needs it, and never falls
 ///     mode     from format 4 on: "group\n" for a member of a group, else "alone\n". Before, only members had format 2 or 3
 ///     identity, members, incomplete   see DirectoryIdentity
 ///     wal/     the log, see WriteAheadLog

@@ -21,6 +21,7 @@ struct ExportWriter {
     written.kind = filter == nil ? .export : .partialExport
     written.keyspaces = []
     var index = ExportIndex()
+    var versions: [KeyspaceName: VersionNumber] = [:]
     var message = ExportResponse(data: ExportFormat.header, bytesRead: 0, bytesTotal: UInt64(manifest.bytes))
     try await send(message)
     for keyspace in manifest.keyspaces {
@@ -39,9 +40,11 @@ struct ExportWriter {
         next = try await following
       }
       written.keyspaces.append(try scan.finish())
+      versions[keyspace.name] = try await pool.run { try view.version(of: keyspace.name)?.number }
     }
     let origin = ExportOrigin(group: group, term: view.term, epochs: view.epochs)
-    var tail = ExportFormat.tail(index: index.encode(with: written, origin: origin), at: index.end)[...]
+    var tail = ExportFormat.tail(
+      index: index.encode(with: written, origin: origin, versions: versions), at: index.end)[...]
     while !tail.isEmpty {
       message.data = Array(tail.prefix(Self.messageBytes))
       tail = tail.dropFirst(Self.messageBytes)

@@ -10,6 +10,8 @@ public struct ExportSummary: Sendable {
   public let fileBytes: Int
   /// The history that `manifest.index` belongs to; `nil` if the server's release does not record it.
   public let history: HistoryID?
+  /// For each keyspace that was versioned, the one version that the export holds. A restore does not make it versioned.
+  public let versions: [KeyspaceName: VersionNumber]
   /// The earlier file, if the export that replaced it has kept it under another name.
   public fileprivate(set) var kept: KeptExport?
 
@@ -17,6 +19,7 @@ public struct ExportSummary: Sendable {
     manifest = reader.manifest
     fileBytes = reader.fileBytes
     history = reader.content.history
+    versions = reader.versions
   }
 
   /// Reads a whole export file, and checks its checksums and roots. It needs no server.

@@ -97,13 +97,23 @@ extension ExportSummary {
     if isPartial { Output.complain("this export is partial: the server's hook has filtered it") }
     manifest.warnOfUnfinishedPushes(in: "this export")
     var own: [(String, JSON)] = [("partial", .bool(isPartial)), ("file_bytes", .number(fileBytes))]
+    let versions = versions.sorted { $0.key < $1.key }
+    if !versions.isEmpty {
+      own.append(("versions", .object(versions.map { ($0.key.description, .number($0.value.rawValue)) })))
+    }
     if let history { own += [("group_id", .string("\(history.group)")), ("history", .string("\(history)"))] }
     if let kept {
       own.append(("kept", .object([("path", .string(kept.path)), ("reason", .string(kept.reason))])))
     }
     let headline =
       "\(action): index \(manifest.index.rawValue) of \(manifest.timestamp), \(readable(bytes: fileBytes))"
-    write(isJSON ? JSON.object(manifest.json + own).text : manifest.text(headline))
+    guard !isJSON else { return write(JSON.object(manifest.json + own).text) }
+    write(manifest.text(headline))
+    for (name, version) in versions {
+      write(
+        "the export holds only \(version) of keyspace \(name): once restored, it is not versioned until the next "
+          + "`push --atomic`")
+    }
   }
 }
 

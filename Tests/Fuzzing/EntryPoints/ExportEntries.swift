@@ -68,7 +68,7 @@ private enum ExportSample {
     let writer = KeyspaceWriter(session: id, fence: LogIndex(1), name: "term 1 after 0")
     let epochs = EpochHistory([KeyspaceName(".epoch.\(id)")!: writer])
     let origin = ExportOrigin(group: GroupID(high: 3, low: 4), term: Term(1), epochs: epochs)
-    return index.encode(with: manifest, origin: origin)
+    return index.encode(with: manifest, origin: origin, versions: [.default: .first])
   }()
 
   static func file(block: [UInt8] = block, index: [UInt8] = index) throws -> [UInt8] {

@@ -7,11 +7,12 @@ package import StreamDiffCore
 ///     block*   frame length u32 | plain length u32 | zstd frame | zeros | CRC32C u32
 ///     index    `SnapshotManifest.encode` | for each keyspace: number of blocks u32
 ///              | for each block: its length u32 | key length u16 | its first key
-///              | [`ExportOrigin.encode` | `SnapshotManifest.encodePushMarks`] | zeros | CRC32C u32
+///              | [`ExportOrigin.encode` | `SnapshotManifest.encodePushMarks` | versions] | zeros | CRC32C u32
+///     versions number of versioned keyspaces u32 | for each: its position in the manifest u32 | its version u64
 ///     footer   magic | offset of the index u64 | zeros | CRC32C u32
 ///
 /// A frame holds consecutive entries of one keyspace: key length u16 | value length u32 | key | value. Blocks follow each
-/// other in the order of the index. Release 0.2.0 writes no origin and no marks, and skips them like the zeros.
+/// other in the order of the index. Release 0.2.0 writes no origin, marks or versions, and skips them like the zeros.
 package enum ExportFormat {
   static let magic: [UInt8] = [0x89] + "SDSNAP\n".utf8
   static let version: UInt32 = 1
@@ -84,14 +85,26 @@ package struct ExportIndex: Sendable {
     end += bytes
   }
 
-  package func encode(with manifest: SnapshotManifest, origin: ExportOrigin?) -> [UInt8] {
+  /// - Parameter versions: the version that was exported of each versioned keyspace.
+  package func encode(
+    with manifest: SnapshotManifest, origin: ExportOrigin?, versions: [KeyspaceName: VersionNumber] = [:]
+  ) -> [UInt8] {
     var bytes = manifest.encode()
     for keyspace in manifest.keyspaces {
       bytes.append(littleEndian: keyspaces[keyspace.name]?.blocks ?? 0)
       bytes += keyspaces[keyspace.name]?.list ?? []
     }
     guard let origin else { return bytes }
-    return bytes + origin.encode() + (manifest.hasUnfinishedPush ? manifest.encodePushMarks() : [])
+    bytes += origin.encode()
+    if manifest.hasUnfinishedPush || !versions.isEmpty { bytes += manifest.encodePushMarks() }
+    guard !versions.isEmpty else { return bytes }
+    bytes.append(littleEndian: UInt32(manifest.keyspaces.count { versions[$0.name] != nil }))
+    for (position, keyspace) in manifest.keyspaces.enumerated() {
+      guard let version = versions[keyspace.name] else { continue }
+      bytes.append(littleEndian: UInt32(position))
+      bytes.append(littleEndian: version.rawValue)
+    }
+    return bytes
   }
 }
 

@@ -18,6 +18,8 @@ package struct ExportReader: Sendable {
   package typealias Visitor = (_ key: Span<UInt8>, _ value: Span<UInt8>, _ digest: Digest) throws -> Void
 
   package private(set) var manifest: SnapshotManifest
+  /// The version that the export holds of each keyspace that was versioned.
+  package private(set) var versions: [KeyspaceName: VersionNumber] = [:]
   private var origin: ExportOrigin?
   let path: String
   private(set) var blocks: [KeyspaceName: [Block]] = [:]
@@ -95,6 +97,11 @@ package struct ExportReader: Sendable {
     guard origin != nil else { throw malformed }
     // Without marks, the padding reads as a count of zero, or is too short for one.
     guard reader.remaining < 4 || self.manifest.readPushMarks(from: &reader) else { throw malformed }
+    for _ in 0..<(reader.u32() ?? 0) {
+      guard let position = reader.u32(), position < manifest.keyspaces.count, let version = reader.u64()
+      else { throw malformed }
+      versions[manifest.keyspaces[Int(position)].name] = VersionNumber(version)
+    }
   }
 
   /// Checks the header and the footer.
