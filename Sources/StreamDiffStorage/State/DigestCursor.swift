@@ -8,13 +8,18 @@ public final class DigestCursor {
   private let path: String
   private var key: StoreKeyBuffer
 
+  init(_ iterator: any EngineIterator, keyspace: UInt32, path: String) {
+    self.iterator = iterator
+    self.keyspace = keyspace
+    self.path = path
+    key = StoreKeyBuffer(.digests, keyspace)
+  }
+
   /// - Parameter upper: a key at which the engine can stop looking.
-  init(_ reads: any EngineReads, _ keyspace: KeyspaceRecord, below upper: [UInt8]? = nil) {
+  convenience init(_ reads: any EngineReads, _ keyspace: KeyspaceRecord, below upper: [UInt8]? = nil) {
     let prefix = StoreKey.prefix(.digests, keyspace.id)
-    iterator = reads.iterator(below: upper.map { prefix + $0 } ?? StoreKey.end(of: prefix))
-    self.keyspace = keyspace.id
-    path = reads.path
-    key = StoreKeyBuffer(.digests, keyspace.id)
+    let end = upper.map { prefix + $0 } ?? StoreKey.end(of: prefix)
+    self.init(reads.iterator(below: end), keyspace: keyspace.id, path: reads.path)
   }
 
   /// Calls `body` for each record with `lower <= key < upper`, in key order, until it returns false.
