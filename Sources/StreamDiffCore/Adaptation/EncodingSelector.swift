@@ -1,6 +1,6 @@
 /// Chooses codec and level: the fastest among the encodings with the highest predicted goodput.
 ///
-/// It changes only for a clear gain, and checks the result: an encoding with less goodput than the one before is
+/// It changes only for a clear gain, which must be larger if the new encoding sends more bytes. It checks the result: an encoding with less goodput than the one before is
 /// undone and banned for a while, longer each time (`EncodingTrials`).
 struct EncodingSelector: Sendable {
   /// Share by which an encoding must be predicted better than the present one.
@@ -9,6 +9,11 @@ struct EncodingSelector: Sendable {
   static let hysteresisPerChange = 0.04
   /// Seconds in which the count of recent changes halves.
   static let changeMemory = 10.0
+  /// Factor by which an encoding may grow the bytes on the wire without a further gain.
+  static let freeGrowth = 1.25
+  /// Share of goodput that it must gain for each further multiple of the bytes, and the most that this can demand.
+  static let gainPerGrowth = 0.3
+  static let maximumDemandedGain = 0.6
   /// Share of the highest goodput that counts as equal to it; the fastest of these encodings is taken.
   static let tolerance = 0.99
   /// Also switch to an encoding that is this many times as fast, if its predicted goodput is `headroom` times what is
@@ -56,6 +61,7 @@ struct EncodingSelector: Sendable {
   /// Whether anything that was encoded has confirmed a choice: on a link that was full, or for a peer on this machine.
   private var hasChosen = false
   private var isLinkFull = false
+  private var wasLinkFull = false
 
   /// - Parameter start: when it takes over, since the session began.
   init(since start: Duration) {
@@ -70,6 +76,7 @@ struct EncodingSelector: Sendable {
     measure(observation, over: length)
     network.update(link, now: now)
     isLinkFull = link.busyRate != nil
+    wasLinkFull = wasLinkFull || isLinkFull
 
     if observation.plainBytes > 0 { hasBegun = true }
     // On a busy machine the first PING may return after the first chunk, or take too long.
@@ -104,9 +111,15 @@ struct EncodingSelector: Sendable {
     let better =
       link.isBusy || waiting.value <= Self.waitingShare
       ? better(than: present, candidates, rate, elsewhere) : nil
-    let cheaper = link.isBusy ? nil : cheaper(candidates, elsewhere)
+    // Less work alone is no reason to multiply the bytes, unless they stay on this machine.
+    let areBytesFree = link.isLocal && !wasLinkFull
+    let cheaper =
+      link.isBusy
+      ? nil
+      : cheaper(candidates.filter { areBytesFree || demandedGain(from: current, to: $0) == 1 }, elsewhere)
     if let better = better ?? cheaper {
-      trials.begin(from: current, goodput: goodput.value)
+      trials.begin(
+        from: current, goodput: goodput.value, demandedGain: demandedGain(from: better, to: current))
       return change(to: better, now, why(better, rate, elsewhere))
     }
     network.assumeMore(over: length, link)
@@ -142,9 +155,20 @@ struct EncodingSelector: Sendable {
   private func better(
     than present: Double, _ candidates: [ChunkEncoding], _ rate: Double, _ elsewhere: Double
   ) -> ChunkEncoding? {
-    let best = best(of: candidates, rate, elsewhere)
+    let affordable = candidates.filter {
+      let demanded = demandedGain(from: current, to: $0)
+      return demanded == 1 || predict($0, rate, elsewhere) >= present * demanded
+    }
+    let best = best(of: affordable, rate, elsewhere)
     let needed = present * (1 + Self.hysteresis + Self.hysteresisPerChange * recentChanges)
     return best.goodput * Self.tolerance > needed ? best.fastest : nil
+  }
+
+  /// The factor by which a change must raise the goodput to be worth its bytes. Bytes cost money and other users' time, and
+  /// a prediction of a few per cent is unreliable on a busy machine.
+  private func demandedGain(from old: ChunkEncoding, to new: ChunkEncoding) -> Double {
+    let growth = profile.estimate(old).ratio / profile.estimate(new).ratio
+    return 1 + min(Self.maximumDemandedGain, Self.gainPerGrowth * max(0, growth - Self.freeGrowth))
   }
 
   /// - Returns: the highest predicted goodput, and the fastest encoding that comes near it.

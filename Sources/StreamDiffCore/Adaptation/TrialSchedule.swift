@@ -10,6 +10,8 @@ struct EncodingTrials: Sendable {
   struct Before: Sendable {
     var encoding: ChunkEncoding
     var goodput: Double
+    /// The factor by which it must have been faster to be worth its additional bytes.
+    var demandedGain: Double
   }
 
   private struct Ban: Sendable {
@@ -26,8 +28,8 @@ struct EncodingTrials: Sendable {
     bans[encoding].map { $0.until <= now } ?? true
   }
 
-  mutating func begin(from encoding: ChunkEncoding, goodput: Double) {
-    open = Before(encoding: encoding, goodput: goodput)
+  mutating func begin(from encoding: ChunkEncoding, goodput: Double, demandedGain: Double) {
+    open = Before(encoding: encoding, goodput: goodput, demandedGain: demandedGain)
   }
 
   /// Ends the open trial and judges it.
@@ -39,7 +41,7 @@ struct EncodingTrials: Sendable {
     _ encoding: ChunkEncoding, goodput: Double, isBusy: Bool, _ now: Duration
   ) -> Before? {
     guard let before = open.take() else { return nil }
-    guard !isBusy, goodput < Self.failure * before.goodput else {
+    guard !isBusy, goodput * before.demandedGain < Self.failure * before.goodput else {
       bans[encoding] = nil
       return nil
     }
