@@ -7,14 +7,25 @@ struct DeltaRule: Sendable {
   /// The same for a round trip through a proxy, which includes scheduling delays at both ends.
   private static let distantProxiedRTT = Duration.milliseconds(10)
 
+  /// The rate below which compressing literals against their blocks saves more time than it takes.
+  private static let packingRate = 6e6
+  /// The rate below which a high level pays, too.
+  private static let strongPackingRate = 1e6
+  /// The rate assumed for a distant link that was never full.
+  private static let assumedRate = 3e6
+  /// Two block sizes save about one byte for this many bytes of changed pieces.
+  private static let bytesPerSavedByte = 200.0
+
   /// The rate when the link was last full. It does not expire, because deltas often keep a slow link from filling up.
   private var measuredRate: Double?
   private var isDistant = false
+  private var roundTrip = Duration.zero
 
   mutating func update(_ observation: Observation, _ link: LinkEstimate) {
     isDistant =
       (observation.link?.minRTT ?? .zero) >= Self.distantRTT
       || (link.minRTT ?? .zero) >= Self.distantProxiedRTT
+    roundTrip = link.minRTT ?? .zero
     if let rate = link.busyRate {
       measuredRate = rate
     } else if link.deliveredRate > Self.breakEvenRate {
@@ -31,6 +42,39 @@ struct DeltaRule: Sendable {
       let isSlow = measuredRate.map { $0 < Self.breakEvenRate } ?? isDistant
       return isCapped || isSlow ? .whileMatching : .renames
     }
+  }
+
+  /// What a push spends on smaller deltas.
+  /// - Parameter changedBytes: the new values that the comparison has found so far.
+  func refinement(_ settings: AdaptationSettings, encoding: ChunkEncoding, changedBytes: Int)
+    -> DeltaRefinement
+  {
+    let link = measuredRate ?? (roundTrip >= Self.distantProxiedRTT ? Self.assumedRate : .infinity)
+    let rate = min(link, settings.rateMax.map { Double($0.bytesPerSecond) } ?? .infinity)
+    guard rate < Self.packingRate || settings.delta == .always else { return DeltaRefinement() }
+    let packing =
+      settings.policy == .fixed
+      ? encoding
+      : AdaptationBounds(settings).clamped(
+        ChunkEncoding(codec: .zstd, level: rate < Self.strongPackingRate ? 9 : 3))
+    // The second size costs a round trip.
+    let savedSeconds = Double(changedBytes) / Self.bytesPerSavedByte / min(rate, Self.packingRate)
+    return DeltaRefinement(
+      packingLevel: packing.codec == .zstd ? packing.level : nil,
+      usesTwoSizes: savedSeconds > roundTrip.seconds)
+  }
+}
+
+/// The two ways in which a sender trades time for fewer bytes.
+package struct DeltaRefinement: Hashable, Sendable {
+  /// The zstd level at which literals are compressed against the matched blocks; `nil` for no packing.
+  package var packingLevel: Int32?
+  /// Whether it signs coarse blocks, and then fine ones where those did not match.
+  package var usesTwoSizes = false
+
+  package init(packingLevel: Int32? = nil, usesTwoSizes: Bool = false) {
+    self.packingLevel = packingLevel
+    self.usesTwoSizes = usesTwoSizes
   }
 }
 

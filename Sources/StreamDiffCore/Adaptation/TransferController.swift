@@ -110,6 +110,10 @@ public struct TransferController: Sendable {
   /// How much work deltas are worth on this link.
   package var deltaEffort: DeltaEffort { deltas.effort(settings) }
 
+  package func deltaRefinement(changedBytes: Int) -> DeltaRefinement {
+    deltas.refinement(settings, encoding: decision.settings.encoding, changedBytes: changedBytes)
+  }
+
   /// Whether a follower behind this link should get patches.
   package var wantsMemberPatches: Bool { memberPatches.pays(settings) }
 

@@ -20,7 +20,8 @@ struct BlockIndex: Sendable {
 
   private var newer = Generation()
   private var older = Generation()
-  private var hashBytes = 8
+  private(set) var hashBytes = 8
+  private(set) var size = BlockSize.standard
   /// The block that would continue the current run.
   private var expected: Int?
 
@@ -30,6 +31,9 @@ struct BlockIndex: Sendable {
 
   var isEmpty: Bool { newer.hashes.isEmpty }
 
+  /// The numbers of the blocks that it knows.
+  var blocks: Range<Int> { (older.hashes.isEmpty ? newer : older).firstBlock..<newer.endBlock }
+
   /// Forgets all blocks. Their numbers stay taken.
   mutating func beginBase() {
     older = Generation()
@@ -37,8 +41,9 @@ struct BlockIndex: Sendable {
     expected = newer.firstBlock
   }
 
-  mutating func add(_ hashes: [UInt64], hashBytes: Int) {
-    self.hashBytes = hashBytes
+  mutating func add(_ hashes: [UInt64], of part: SignatureRequest.Part) {
+    hashBytes = part.hashBytes
+    size = part.blockSize
     for hash in hashes {
       if newer.hashes.count == DeltaLimits.searchedBlocks {
         older = newer
@@ -51,24 +56,22 @@ struct BlockIndex: Sendable {
     }
   }
 
-  /// Expresses a value as runs of blocks and literals.
-  mutating func match(_ value: [UInt8], salt: UInt64) -> (instructions: [DeltaInstruction], reusedBytes: Int)
-  {
-    var hasher = BlockHasher(salt: salt)
+  /// Expresses a part of a value as runs of blocks and literals.
+  mutating func match(_ value: [UInt8], in part: Range<Int>, salt: UInt64) -> [DeltaInstruction] {
+    var hasher = BlockHasher(salt: salt, size: size)
     var instructions: [DeltaInstruction] = []
-    var reusedBytes = 0
-    let blocks = unsafe hasher.blocks(of: value.span.bytes, hashBytes: hashBytes)
+    let blocks = unsafe hasher.blocks(of: value.span.bytes.extracting(part), hashBytes: hashBytes)
     for (index, (range, hash)) in blocks.enumerated() {
+      let bytes = (part.lowerBound + range.lowerBound)..<(part.lowerBound + range.upperBound)
       guard let block = find(hash, before: index + 1 < blocks.count ? blocks[index + 1].hash : nil) else {
         expected = nil
-        instructions.append(merging: .literal(range))
+        instructions.append(merging: .literal(bytes))
         continue
       }
-      instructions.append(merging: .blocks(block..<block + 1))
+      instructions.append(merging: .blocks(block..<block + 1, bytes: bytes, isFine: size == .fine))
       expected = block + 1
-      reusedBytes += range.count
     }
-    return (instructions, reusedBytes)
+    return instructions
   }
 
   private func find(_ hash: UInt64, before next: UInt64?) -> Int? {
@@ -84,8 +87,10 @@ extension [DeltaInstruction] {
     switch (last, next) {
     case (.literal(let before)?, .literal(let range)):
       self[count - 1] = .literal(before.lowerBound..<range.upperBound)
-    case (.blocks(let before)?, .blocks(let range)) where before.upperBound == range.lowerBound:
-      self[count - 1] = .blocks(before.lowerBound..<range.upperBound)
+    case (.blocks(let before, let first, _)?, .blocks(let range, let last, let isFine))
+    where before.upperBound == range.lowerBound:
+      self[count - 1] = .blocks(
+        before.lowerBound..<range.upperBound, bytes: first.lowerBound..<last.upperBound, isFine: isFine)
     default: append(next)
     }
   }

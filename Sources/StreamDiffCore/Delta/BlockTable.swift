@@ -7,7 +7,7 @@ package struct BlockTable: Sendable {
     let key: [UInt8]
     let length: Int
     let firstBlock: Int
-    /// 0, then the end of each block.
+    /// The start of the first block, then the end of each.
     let offsets: [UInt32]
 
     var endBlock: Int { firstBlock + offsets.count - 1 }
@@ -22,13 +22,19 @@ package struct BlockTable: Sendable {
 
   /// Numbers the blocks in the first `limit` bytes of a value, and returns their hashes.
   package mutating func sign(
-    _ value: RawSpan, of key: [UInt8], limit: Int, salt: UInt64, hashBytes: Int
+    _ value: RawSpan, of key: [UInt8], limit: Int, size: BlockSize = .standard, salt: UInt64, hashBytes: Int
   ) -> [UInt64] {
-    var hasher = BlockHasher(salt: salt)
-    let blocks = hasher.blocks(of: value.extracting(first: limit), hashBytes: hashBytes)
+    sign(value, of: key, in: 0..<min(limit, value.byteCount), size: size, salt: salt, hashBytes: hashBytes)
+  }
+
+  mutating func sign(
+    _ value: RawSpan, of key: [UInt8], in range: Range<Int>, size: BlockSize, salt: UInt64, hashBytes: Int
+  ) -> [UInt64] {
+    var hasher = BlockHasher(salt: salt, size: size)
+    let blocks = hasher.blocks(of: value.extracting(range), hashBytes: hashBytes)
     let signed = Value(
       key: key, length: value.byteCount, firstBlock: nextBlock,
-      offsets: [0] + blocks.map { UInt32($0.range.upperBound) })
+      offsets: [UInt32(range.lowerBound)] + blocks.map { UInt32(range.lowerBound + $0.range.upperBound) })
     values.append(signed)
     nextBlock = signed.endBlock
     memory += signed.memory

@@ -37,7 +37,8 @@ package struct DeltaDecoder {
   private static let readAheadRecords = 32
 
   private let base: any DeltaBase
-  private let blocks: BlockTable
+  private let memory: DeltaMemory
+  private let isPacked: Bool
   private let digest: Digest
   private var program: PackedReader
   private var literals: PackedReader
@@ -45,11 +46,15 @@ package struct DeltaDecoder {
   private var values: [UInt8] = []
   /// Gaps in `values`, by the key of the base value that fills them.
   private var gaps: [[UInt8]: [(offset: Int, source: StoredExtent)]] = [:]
+  /// In a packed group, the ranges of `values` that literals fill, and those that blocks fill.
+  private var literalRanges: [Range<Int>] = []
+  private var blockRanges: [Range<Int>] = []
   private var room = ChunkReader.runBytes
   private var reusedBytes = 0
   private var lastKey: [UInt8] = []
   private var lastStoredKey: [UInt8] = []
   private var nextBlock = 0
+  private var nextFineBlock = 0
   private var nextItem = 0
   /// The records that follow `start` in the base.
   private var readAhead: (start: [UInt8], records: [DigestRecord]) = ([], [])
@@ -57,15 +62,16 @@ package struct DeltaDecoder {
   /// - Returns: the operations, and how many of their bytes came from the base.
   /// - Throws: `.dataLoss` after a hash collision or a change of the base; other codes for a malformed group.
   package static func rebuild(
-    _ group: DeltaGroup, from base: any DeltaBase, blocks: BlockTable
+    _ group: DeltaGroup, from base: any DeltaBase, memory: inout DeltaMemory
   ) throws(SyncProtocolError) -> (operations: EncodedOperations, reusedBytes: Int) {
-    var decoder = try DeltaDecoder(group.body, base, blocks)
+    var decoder = try DeltaDecoder(group, base, memory)
     do {
       for _ in 0..<group.count { try decoder.parseEntry() }
-      guard decoder.program.isAtEnd, decoder.literals.isAtEnd else {
+      guard decoder.program.isAtEnd, decoder.isPacked || decoder.literals.isAtEnd else {
         throw SyncProtocolError.violation("delta: a group has trailing bytes")
       }
       try decoder.fillGaps()
+      if decoder.isPacked { try decoder.unpackLiterals(&memory.literals) }
       try decoder.completeKeysAndLists()
       try decoder.verify()
       return (try decoder.operations(), decoder.reusedBytes)
@@ -78,15 +84,17 @@ package struct DeltaDecoder {
     }
   }
 
-  private init(_ body: [UInt8], _ base: any DeltaBase, _ blocks: BlockTable) throws(SyncProtocolError) {
-    var reader = PackedReader(body)
+  private init(_ group: DeltaGroup, _ base: any DeltaBase, _ memory: DeltaMemory) throws(SyncProtocolError) {
+    var reader = PackedReader(group.body)
     self.base = base
-    self.blocks = blocks
+    self.memory = memory
     digest = try reader.digest()
+    isPacked = group.isPacked
+    if isPacked { _ = try reader.take(1) }
     let length = try reader.number("length of the program")
     program = PackedReader(Array(try reader.take(length)))
     literals = reader
-    values.reserveCapacity(body.count)
+    values.reserveCapacity(group.body.count)
   }
 
   // MARK: Laying out
@@ -121,14 +129,16 @@ package struct DeltaDecoder {
     let count = head >> 3
     switch DeltaGroup.Opcode(rawValue: head & 7) {
     case .end: return false
+    case .literal where isPacked:
+      try reserve(count)
+      literalRanges.append(values.count..<values.count + count)
+      values += repeatElement(0, count: count)
     case .literal:
       try reserve(count)
       values += try literals.take(count)
       entry.literalBytes += count
-    case .blocks:
-      let first = nextBlock + (try program.signedNumber("block number"))
-      nextBlock = first + count
-      for extent in try blocks.extents(of: first..<nextBlock) { try appendGap(for: extent) }
+    case .blocks: nextBlock = try appendGaps(for: count, of: memory.blocks, near: nextBlock)
+    case .fineBlocks: nextFineBlock = try appendGaps(for: count, of: memory.fineBlocks, near: nextFineBlock)
     case .storedValue:
       let record = try storedRecord()
       try appendGap(
@@ -146,6 +156,17 @@ package struct DeltaDecoder {
     case nil: throw SyncProtocolError.violation("delta: unknown instruction \(head & 7)")
     }
     return true
+  }
+
+  /// - Returns: the block after the run.
+  private mutating func appendGaps(for count: Int, of table: BlockTable, near previous: Int)
+    throws(SyncProtocolError) -> Int
+  {
+    let first = previous + (try program.signedNumber("block number"))
+    let start = values.count
+    for extent in try table.extents(of: first..<first + count) { try appendGap(for: extent) }
+    if isPacked { blockRanges.append(start..<values.count) }
+    return first + count
   }
 
   private mutating func appendGap(for extent: StoredExtent) throws(SyncProtocolError) {
@@ -211,15 +232,8 @@ package struct DeltaDecoder {
 
   private mutating func fillGaps() throws {
     let base = base
-    var rest = gaps.sorted { KeyOrder.precedes($0.key, $1.key) }[...]
-    while !rest.isEmpty {
-      // A base may hold all values of one call in memory.
-      var bytes = 0
-      let batch = rest.prefix { source in
-        defer { bytes += source.value[0].source.valueBytes }
-        return bytes < Limits.valueBytes
-      }
-      rest = rest.dropFirst(batch.count)
+    let sources = gaps.sorted { KeyOrder.precedes($0.key, $1.key) }
+    for batch in DeltaLimits.reads(of: sources, bytes: { $0.value[0].source.valueBytes }) {
       try base.readValues(of: batch.map(\.key)) { index, value in
         for (offset, source) in batch[batch.startIndex + index].value {
           guard value.byteCount == source.valueBytes else {
@@ -229,6 +243,17 @@ package struct DeltaDecoder {
           values.replaceSubrange(offset..<offset + copied.count, with: copied)
         }
       }
+    }
+  }
+
+  private mutating func unpackLiterals(_ history: inout LiteralHistory) throws(CodecError) {
+    var blocks: [UInt8] = []
+    for range in blockRanges { blocks += values[range] }
+    let bytes = literalRanges.reduce(0) { $0 + $1.count }
+    var rest = try history.unpack(Array(literals.rest), bytes: bytes, beside: blocks)[...]
+    for range in literalRanges {
+      values.replaceSubrange(range, with: rest.prefix(range.count))
+      rest = rest.dropFirst(range.count)
     }
   }
 
@@ -255,7 +280,9 @@ package struct DeltaDecoder {
     var rebuilt = GroupDigest()
     for entry in entries where entry.isPut {
       rebuilt.add(entry.key[...])
-      if entry.action == .put, entry.literalBytes < entry.value.count { rebuilt.add(values[entry.value]) }
+      if entry.action == .put, isPacked || entry.literalBytes < entry.value.count {
+        rebuilt.add(values[entry.value])
+      }
     }
     guard rebuilt.finish() == digest else { throw .mismatch("the rebuilt values have another SHA-256") }
   }

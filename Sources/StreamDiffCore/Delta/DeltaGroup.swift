@@ -29,6 +29,7 @@ package struct DeltaGroup: Hashable, Sendable {
     case storedValue
     case storedItem
     case groupItem
+    case fineBlocks
   }
 
   /// The number of operations.
@@ -39,6 +40,9 @@ package struct DeltaGroup: Hashable, Sendable {
     self.count = count
     self.body = body
   }
+
+  /// Whether the group's literals are compressed already.
+  package var isPacked: Bool { body.dropFirst(Digest.byteCount).first == 0 }
 
   /// Parses the header of the group at `start` in the operation stream.
   /// - Returns: `nil` while the group is incomplete.
@@ -64,8 +68,8 @@ package struct DeltaGroup: Hashable, Sendable {
 enum DeltaInstruction: Sendable {
   /// These bytes of the value travel.
   case literal(Range<Int>)
-  /// A run of signed blocks.
-  case blocks(Range<Int>)
+  /// A run of signed blocks, which stands for these bytes of the value.
+  case blocks(Range<Int>, bytes: Range<Int>, isFine: Bool)
   /// The value that the receiver has under this short key.
   case storedValue([UInt8])
   /// These bytes of the value list a piece or page. They travel unless the group or the receiver has that entry.
@@ -92,10 +96,15 @@ struct DeltaOperation {
   var instructions: [DeltaInstruction] = []
 
   var cost: Int { instructions.reduce(16) { $0 + $1.cost } }
+
+  /// The bytes of the value that signed blocks stand for.
+  var matchedBytes: Int {
+    instructions.reduce(0) { if case .blocks(_, let bytes, _) = $1 { $0 + bytes.count } else { $0 } }
+  }
 }
 
 /// The SHA-256 by which a receiver verifies a group. It covers the key of every put, and every value that is neither all
-/// literal nor named by the digest in its key.
+/// literal nor named by the digest in its key. A packed group has no such literals, since they depend on the blocks.
 struct GroupDigest: ~Copyable {
   private var sha = SHA256()
 

@@ -4,6 +4,10 @@ package enum DeltaLimits {
   package static let batchBytes = 512 << 10
   /// Batches that wait for their signatures: the sender begins with few, and allows more while blocks match.
   static let pipelinedBatches = 4...32
+  /// Batches whose values wait for fine signatures.
+  package static let refinedBatches = 32
+  /// Runs of blocks in one part of a request for fine signatures. A batch has at most 4,096 coarse blocks.
+  static let refinedRuns = 8192
   /// Operations of a group, and parts of a signature request.
   package static let operations = 1024
   /// Bytes of an encoded group: one operation of full size, and the group's header.

@@ -22,7 +22,7 @@ package struct DeltaBatch: Sendable {
 
   var steps: [Step] = []
   /// To be sent unless it has no parts.
-  package internal(set) var request: SignatureRequest
+  package var request: SignatureRequest
 
   package var keysToRead: [[UInt8]] { steps.filter(\.needsValue).map(\.operation.key) }
 
@@ -44,6 +44,7 @@ package struct DeltaPlanner: Sendable {
     let pieces: Int
     let newPieces: Int
     let hashBytes: Int
+    let isCoarse: Bool
     var source: SignatureRequest.Source
     var plannedPieces = 0
     /// Pieces of the base that were requested or passed over.
@@ -60,11 +61,15 @@ package struct DeltaPlanner: Sendable {
   private static let minimumValueBytes = 1024
   /// A base may be this many times as large as the new content. Signatures of a larger one cost more than they save.
   private static let maximumBaseRatio = 8
+  /// Smaller bases have too few coarse blocks for a run to be found.
+  private static let minimumCoarseBytes = 3 * FastCDC.average
   /// Pieces by which signatures run ahead of the new file, before and after the first match.
   private static let lead = (untried: 256, matching: 1024)
 
   /// The changes of a directory; `nil` in a plain keyspace. A file must be complete here before its first batch.
   package var files: ChangedFiles?
+  /// Whether large bases are signed in two steps, with coarse blocks first.
+  package var refines = false
   private let salt: UInt64
   private let overwrites: Bool
   private let fixedHashBytes: Int?
@@ -128,7 +133,8 @@ package struct DeltaPlanner: Sendable {
     }
     request.parts.append(
       SignatureRequest.Part(
-        source: .value(key: key), count: Self.maximumBaseRatio * bytes, hashBytes: hashBytes(forBase: bytes)))
+        source: .value(key: key), count: Self.maximumBaseRatio * bytes, hashBytes: hashBytes(forBase: bytes),
+        isCoarse: refines && bytes >= Self.minimumCoarseBytes))
     return .match(base: bases, part: request.parts.count - 1)
   }
 
@@ -188,7 +194,7 @@ package struct DeltaPlanner: Sendable {
         SignatureRequest.Part(
           source: exchange(&base.source, with: .sameFile), skip: exchange(&base.skipped, with: 0),
           count: count,
-          hashBytes: base.hashBytes))
+          hashBytes: base.hashBytes, isCoarse: base.isCoarse))
       return .match(base: base.number, part: base.part)
     }
     return .match(base: base.number, part: nil)
@@ -210,6 +216,7 @@ package struct DeltaPlanner: Sendable {
     return FileBase(
       number: bases, pieces: pieces, newPieces: newPieces,
       hashBytes: hashBytes(forBase: pieces * FastCDC.average),
+      isCoarse: refines && pieces * FastCDC.average >= Self.minimumCoarseBytes,
       source: .file(path: sources.base.path, selectors: selectors))
   }
 }

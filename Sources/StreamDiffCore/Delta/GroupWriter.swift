@@ -2,6 +2,8 @@
 struct GroupWriter: ~Copyable {
   private var program = PackedWriter()
   private var literals: [UInt8] = []
+  /// The bytes of the blocks that the program names; `nil` unless the group is packed.
+  private var blocks: [UInt8]?
   private var digest = GroupDigest()
   /// The position of each piece in the group, by its digest.
   private var pieces: [ArraySlice<UInt8>: Int] = [:]
@@ -9,20 +11,37 @@ struct GroupWriter: ~Copyable {
   private var lastKey: [UInt8] = []
   private var lastStoredKey: [UInt8] = []
   private var nextBlock = 0
+  private var nextFineBlock = 0
   private var nextItem = 0
 
   static func group(of operations: [DeltaOperation]) -> DeltaGroup {
-    var writer = GroupWriter()
+    var writer = GroupWriter(operations, packs: false)
+    return DeltaGroup(count: operations.count, body: writer.head() + writer.literals)
+  }
+
+  static func packedGroup(of operations: [DeltaOperation], level: Int32, history: inout LiteralHistory)
+    throws(CodecError) -> DeltaGroup
+  {
+    var writer = GroupWriter(operations, packs: true)
+    let frame = try history.pack(writer.literals, beside: writer.blocks ?? [], level: level)
+    return DeltaGroup(count: operations.count, body: writer.head() + frame)
+  }
+
+  private init(_ operations: [DeltaOperation], packs: Bool) {
+    blocks = packs ? [] : nil
     for (index, operation) in operations.enumerated()
     where operation.action == .putContent && ContentID(key: operation.key)?.isPiece == true {
-      writer.pieces[operation.key.suffix(Digest.byteCount)] = index
+      pieces[operation.key.suffix(Digest.byteCount)] = index
     }
-    for operation in operations { writer.append(operation) }
-    var body = writer.digest.finish().bytes
-    Varint.append(writer.program.bytes.count, to: &body)
-    body += writer.program.bytes
-    body += writer.literals
-    return DeltaGroup(count: operations.count, body: body)
+    for operation in operations { append(operation) }
+  }
+
+  /// The body up to the literals.
+  private mutating func head() -> [UInt8] {
+    var head = digest.finish().bytes
+    if blocks != nil { head.append(0) }
+    Varint.append(program.bytes.count, to: &head)
+    return head + program.bytes
   }
 
   private mutating func append(_ operation: DeltaOperation) {
@@ -43,7 +62,7 @@ struct GroupWriter: ~Copyable {
     for instruction in operation.instructions { append(instruction, of: operation.value) }
     append(.end)
     digest.add(operation.key[...])
-    if !isContent, literals.count - literalsBefore < operation.value.count {
+    if !isContent, blocks != nil || literals.count - literalsBefore < operation.value.count {
       digest.add(operation.value[...])
     }
   }
@@ -53,10 +72,12 @@ struct GroupWriter: ~Copyable {
     case .literal(let range):
       append(.literal, range.count)
       literals += value[range]
-    case .blocks(let blocks):
-      append(.blocks, blocks.count)
-      program.append(signed: blocks.lowerBound - nextBlock)
-      nextBlock = blocks.upperBound
+    case .blocks(let run, let bytes, let isFine):
+      append(isFine ? .fineBlocks : .blocks, run.count)
+      let previous =
+        isFine ? exchange(&nextFineBlock, with: run.upperBound) : exchange(&nextBlock, with: run.upperBound)
+      program.append(signed: run.lowerBound - previous)
+      blocks? += value[bytes]
     case .storedValue(let shortKey):
       append(.storedValue)
       program.append(key: shortKey, after: &lastStoredKey)

@@ -55,6 +55,7 @@ struct PackedReader {
   }
 
   var isAtEnd: Bool { position == bytes.count }
+  var rest: ArraySlice<UInt8> { bytes[position...] }
 
   /// - Parameter name: what the number is, for the error message.
   mutating func number(_ name: StaticString, atMost limit: Int = .max) throws(SyncProtocolError) -> Int {

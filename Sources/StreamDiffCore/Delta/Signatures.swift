@@ -7,6 +7,8 @@ package struct SignatureRequest: Hashable, Sendable {
     case file(path: [UInt8], selectors: [UInt32])
     /// Further pieces of the file that was named last.
     case sameFile
+    /// Ascending runs of blocks that were signed before, to be signed again as fine blocks.
+    case blocks([Range<Int>])
   }
 
   package struct Part: Hashable, Sendable {
@@ -16,7 +18,15 @@ package struct SignatureRequest: Hashable, Sendable {
     /// Pieces to sign after those.
     package var count: Int
     package var hashBytes: Int
+    package var isCoarse = false
+
+    package var blockSize: BlockSize {
+      if case .blocks = source { .fine } else { isCoarse ? .coarse : .standard }
+    }
   }
+
+  /// Added to the hash size of a part with coarse blocks.
+  private static let coarseFlag = 16
 
   package var salt: UInt64
   package var parts: [Part] = []
@@ -36,8 +46,17 @@ package struct SignatureRequest: Hashable, Sendable {
         writer.append(selectors.count)
         for selector in selectors { writer.bytes.append(littleEndian: selector) }
       case .sameFile: writer.append(2)
+      case .blocks(let runs):
+        writer.append(3)
+        writer.append(runs.count)
+        for (run, before) in zip(runs, [0..<0] + runs) {
+          writer.append(run.lowerBound - before.upperBound)
+          writer.append(run.count)
+        }
       }
-      for number in [part.skip, part.count, part.hashBytes] { writer.append(number) }
+      for number in [part.skip, part.count, part.hashBytes + (part.isCoarse ? Self.coarseFlag : 0)] {
+        writer.append(number)
+      }
     }
     return writer.compressed
   }
@@ -49,10 +68,14 @@ extension SignatureRequest {
     var previous: [UInt8] = []
     salt = try reader.integer(bytes: 8)
     for _ in 0..<(try reader.number("number of parts", atMost: DeltaLimits.operations)) {
-      let part = Part(
+      var part = Part(
         source: try Self.source(&reader, after: &previous), skip: try reader.number("number of pieces"),
-        count: try reader.number("size of a part"), hashBytes: try reader.number("hash size", atMost: 8))
-      guard part.hashBytes > 0 else { throw .violation("delta: the hash size is 0") }
+        count: try reader.number("size of a part"), hashBytes: try reader.number("hash size"))
+      part.isCoarse = part.hashBytes > Self.coarseFlag
+      if part.isCoarse { part.hashBytes -= Self.coarseFlag }
+      guard 1...8 ~= part.hashBytes else {
+        throw .violation("delta: the hash size is \(part.hashBytes); choose 1 to 8")
+      }
       parts.append(part)
     }
     guard reader.isAtEnd else { throw .violation("delta: a signature request has trailing bytes") }
@@ -61,7 +84,7 @@ extension SignatureRequest {
   private static func source(
     _ reader: inout PackedReader, after previous: inout [UInt8]
   ) throws(SyncProtocolError) -> Source {
-    switch try reader.number("kind of a part", atMost: 2) {
+    switch try reader.number("kind of a part", atMost: 3) {
     case 0: return .value(key: try reader.key(after: &previous))
     case 1:
       let path = try reader.key(after: &previous)
@@ -70,7 +93,14 @@ extension SignatureRequest {
         selectors.append(UInt32(try reader.integer(bytes: 4)))
       }
       return .file(path: path, selectors: selectors)
-    default: return .sameFile
+    case 2: return .sameFile
+    default:
+      var runs: [Range<Int>] = []
+      for _ in 0..<(try reader.number("number of runs", atMost: DeltaLimits.refinedRuns)) {
+        let first = (runs.last?.upperBound ?? 0) + (try reader.number("block number", atMost: 1 << 40))
+        runs.append(first..<first + (try reader.number("number of blocks", atMost: 1 << 40)))
+      }
+      return .blocks(runs)
     }
   }
 

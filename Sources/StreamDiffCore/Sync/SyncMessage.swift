@@ -90,6 +90,8 @@ public struct Hello: Hashable, Sendable {
   public var openRequests: UInt32 = 0
   /// Receiver: it understands `Expand.keyFormat`, signature requests and delta groups.
   public var takesDeltas = false
+  /// Receiver: it also signs coarse and fine blocks, and unpacks groups.
+  package var takesFineDeltas = false
   /// Receiver: it decodes `Codec.snappy`.
   public var takesSnappy = false
   /// Whether the content that `root` covers is the result of a completed push.

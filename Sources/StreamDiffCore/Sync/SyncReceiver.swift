@@ -76,6 +76,7 @@ public struct SyncReceiver: Sendable {
     hello.mark = configuration.mark
     hello.openRequests = UInt32(SyncLimits.openRequests)
     hello.takesDeltas = configuration.takesDeltas
+    hello.takesFineDeltas = configuration.takesDeltas
     hello.takesSnappy = true
     hello.pushState = configuration.pushState
     return [.send(.hello(hello))]

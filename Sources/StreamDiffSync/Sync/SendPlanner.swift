@@ -37,8 +37,8 @@ struct SendPlanner<Source: SyncSource>: Sendable {
   let batches: BoundedChannel<SendBatch>
   let adaptation: SenderAdaptation
   let signatures: SignatureExchange
-  /// Known before the first work arrives.
-  let peerTakesDeltas: @Sendable () -> Bool
+  /// The receiver's hello, which is known before the first work arrives.
+  let peer: @Sendable () -> Hello?
 
   /// - Parameters:
   ///   - entries: how many the receiver holds now.
@@ -93,7 +93,7 @@ struct SendPlanner<Source: SyncSource>: Sendable {
   }
 
   private func makeRound(_ entries: Int) -> Round {
-    let usesDeltas = peerTakesDeltas() && options.resumeState.allowsDeltas && !options.isCompareOnly
+    let usesDeltas = peer()?.takesDeltas == true && options.resumeState.allowsDeltas && !options.isCompareOnly
     let findsRenames = options.kind == .directory && options.order == .contentFirst && entries > 0
     return Round(
       sorter: makeSorter(), pipeline: BatchPipeline(self, usesDeltas: usesDeltas),

@@ -78,6 +78,10 @@ final class SenderAdaptation: Sendable {
   var deltaEffort: DeltaEffort { state.withLock { $0.controller.deltaEffort } }
   var wantsMemberPatches: Bool { state.withLock { $0.controller.wantsMemberPatches } }
 
+  func deltaRefinement(changedBytes: Int) -> DeltaRefinement {
+    state.withLock { $0.controller.deltaRefinement(changedBytes: changedBytes) }
+  }
+
   func encoded(_ chunk: Chunk, as encoding: ChunkEncoding, in time: Duration) {
     encoded(
       plainBytes: Int(chunk.header.plainLength), payloadBytes: chunk.payload.count, as: encoding, in: time)

@@ -222,7 +222,7 @@ final class SenderSession<Source: SyncSource, Transport: SyncTransport>: Sendabl
     let planner = SendPlanner(
       source: source, options: options, pool: pool, batches: batches, adaptation: adaptation,
       signatures: signatures
-    ) { [state] in state.withLock { $0.machine.peer?.takesDeltas == true } }
+    ) { [state] in state.withLock { $0.machine.peer } }
     try await planner.run(work, entries: { state.withLock { $0.peerEntries } }) { progress in
       step { state in
         state.skipped += progress.skipped
@@ -294,7 +294,7 @@ final class SenderSession<Source: SyncSource, Transport: SyncTransport>: Sendabl
         }
         options.meter.reusedBytes.add(reusedBytes)
         // A few bytes of deltas may be much work for the receiver, so they do not wait for a full chunk.
-        while let chunk = try nextChunk(&writer, flush: true) {
+        while let chunk = try nextChunk(&writer, flush: true, isPacked: groups.contains(where: \.isPacked)) {
           try await send(chunk, lastOrdinal: writer.lastOrdinalTaken)
         }
       case .seal:
@@ -321,9 +321,10 @@ final class SenderSession<Source: SyncSource, Transport: SyncTransport>: Sendabl
     await adaptation.wait(for: .source) { await batches.take() }
   }
 
-  private func nextChunk(_ writer: inout ChunkWriter, flush: Bool = false, ending: Bool = false) throws
-    -> Chunk?
-  {
+  /// - Parameter isPacked: the bytes are compressed already, and would tell the controller that its codec gains nothing.
+  private func nextChunk(
+    _ writer: inout ChunkWriter, flush: Bool = false, ending: Bool = false, isPacked: Bool = false
+  ) throws -> Chunk? {
     let settings = adaptation.decision.settings
     let start = ContinuousClock.now
     let rtt = options.meter.report?.rtt ?? .zero
@@ -332,6 +333,7 @@ final class SenderSession<Source: SyncSource, Transport: SyncTransport>: Sendabl
         settings: settings, flush: flush, ending: ending,
         rttMilliseconds: UInt32(clamping: rtt.nanoseconds / 1_000_000))
     else { return nil }
+    guard !isPacked else { return chunk }
     adaptation.encoded(chunk, as: writer.encoding, in: start.duration(to: .now))
     if let levels = adaptation.takeProbe() { probe(levels, writer.recentPlain(CodecProbe.sampleBytes)) }
     return chunk

@@ -32,6 +32,7 @@ extension Hello {
     mark = try ProtoCoding.index(message.mark, "mark")
     openRequests = message.open_requests
     takesDeltas = message.takes_deltas != 0
+    takesFineDeltas = message.takes_fine_deltas != 0
     takesSnappy = message.takes_snappy != 0
     pushState = UInt8(exactly: message.push_state.rawValue).flatMap(PushState.init) ?? .unknown
     servedVersion = message.served_version == 0 ? nil : message.served_version
@@ -77,6 +78,7 @@ extension Hello {
     message.mark = mark.rawValue
     message.open_requests = openRequests
     message.takes_deltas = takesDeltas ? 1 : 0
+    message.takes_fine_deltas = takesFineDeltas ? 1 : 0
     message.takes_snappy = takesSnappy ? 1 : 0
     message.push_state = .init(rawValue: UInt32(pushState.rawValue))
     message.served_version = servedVersion ?? 0

@@ -28,12 +28,12 @@ import Testing
   private func rebuild(
     _ program: [UInt8], literals: [UInt8] = [], digested: [[UInt8]] = [], base: Base = Base()
   ) throws -> [Operation] {
-    var blocks = BlockTable()
+    var memory = DeltaMemory()
     let signed = Base().value
-    _ = blocks.sign(signed.span.bytes, of: [7], limit: .max, salt: 0, hashBytes: 5)
+    _ = memory.blocks.sign(signed.span.bytes, of: [7], limit: .max, salt: 0, hashBytes: 5)
     let fields: [UInt8] = digested.flatMap { [UInt8](littleEndian: UInt32($0.count)) + $0 }
     let body = [SHA256.digest(fields).bytes, [UInt8(program.count)], program, literals].flatMap(\.self)
-    return try DeltaDecoder.rebuild(DeltaGroup(count: 1, body: body), from: base, blocks: blocks).operations
+    return try DeltaDecoder.rebuild(DeltaGroup(count: 1, body: body), from: base, memory: &memory).operations
       .operations
   }
 

@@ -1264,7 +1264,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__chunk_header__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__chunk_header__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__hello__field_descriptors[28] =
+static const ProtobufCFieldDescriptor streamdiff__v1__hello__field_descriptors[29] =
 {
   {
     "role",
@@ -1555,6 +1555,18 @@ static const ProtobufCFieldDescriptor streamdiff__v1__hello__field_descriptors[2
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
   {
+    "takes_fine_deltas",
+    29,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__Hello, takes_fine_deltas),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
     "pull_request",
     30,
     PROTOBUF_C_LABEL_NONE,
@@ -1619,16 +1631,17 @@ static const unsigned streamdiff__v1__hello__field_indices_by_name[] = {
   18,   /* field[18] = open_requests */
   21,   /* field[21] = publish */
   23,   /* field[23] = published */
-  24,   /* field[24] = pull_request */
-  25,   /* field[25] = pull_response */
-  27,   /* field[27] = push_state */
+  25,   /* field[25] = pull_request */
+  26,   /* field[26] = pull_response */
+  28,   /* field[28] = push_state */
   13,   /* field[13] = resumes */
   0,   /* field[0] = role */
   5,   /* field[5] = root */
   9,   /* field[9] = salt */
-  26,   /* field[26] = served_version */
+  27,   /* field[27] = served_version */
   4,   /* field[4] = session */
   19,   /* field[19] = takes_deltas */
+  24,   /* field[24] = takes_fine_deltas */
   20,   /* field[20] = takes_snappy */
   1,   /* field[1] = version */
   15,   /* field[15] = writer */
@@ -1636,10 +1649,10 @@ static const unsigned streamdiff__v1__hello__field_indices_by_name[] = {
 static const ProtobufCIntRange streamdiff__v1__hello__number_ranges[4 + 1] =
 {
   { 1, 0 },
-  { 30, 24 },
-  { 40, 26 },
-  { 50, 27 },
-  { 0, 28 }
+  { 29, 24 },
+  { 40, 27 },
+  { 50, 28 },
+  { 0, 29 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__hello__descriptor =
 {
@@ -1649,7 +1662,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__hello__descriptor =
   "Streamdiff__V1__Hello",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__Hello),
-  28,
+  29,
   streamdiff__v1__hello__field_descriptors,
   streamdiff__v1__hello__field_indices_by_name,
   4,  streamdiff__v1__hello__number_ranges,

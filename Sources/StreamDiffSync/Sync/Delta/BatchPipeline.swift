@@ -4,16 +4,24 @@ import Synchronization
 
 /// Turns the sorted operations of one round into encoded batches.
 ///
-///     operations ─▶ file order ─▶ batches ─▶ delta planner ─▶ wait for signatures ─▶ read values, encode
+///     operations ─▶ file order ─▶ batches ─▶ delta planner ─▶ wait for signatures ─▶ read values, match
+///       ─▶ wait for fine signatures ─▶ encode
 ///
-/// Only the last step holds values, one batch at a time. Without deltas, batches go straight to it.
+/// Values are held one batch at a time, except while a push waits for fine signatures. Without deltas, batches go straight to
+/// the last step.
 struct BatchPipeline<Source: SyncSource> {
+  private enum Ready {
+    case whole([PlannedOperation])
+    case matched(DeltaEncoder.Matched, groupBytes: Int)
+  }
+
   private let context: SendPlanner<Source>
   private let order = PoolState(FileOrder())
   private let encoder = PoolState(DeltaEncoder())
   /// `nil` if the receiver takes no deltas.
   private var planner: DeltaPlanner?
-  private var waiting: Deque<(operations: [PlannedOperation], batch: DeltaBatch)> = []
+  private var waiting: Deque<(operations: [PlannedOperation], batch: DeltaBatch, request: Int?)> = []
+  private var refining: Deque<(batch: Ready, request: Int?)> = []
 
   private var options: SyncOptions { context.options }
 
@@ -70,13 +78,15 @@ struct BatchPipeline<Source: SyncSource> {
     guard let batch = planner?.plan(operations, effort: .off) else {
       preconditionFailure("the receiver takes no groups")
     }
-    try await encode(batch, signatures: nil, groupBytes: .max)
+    try await match(batch, signatures: nil, groupBytes: .max)
+    try await flush()
   }
 
   /// Sends everything that is buffered.
   mutating func flush() async throws {
     try await sendInFileOrder(isEnd: true)
-    while !waiting.isEmpty { try await encodeFirstWaiting() }
+    while !waiting.isEmpty { try await matchFirstWaiting() }
+    while !refining.isEmpty { try await encodeFirstRefining() }
   }
 
   private mutating func sendInFileOrder(isEnd: Bool) async throws {
@@ -96,18 +106,27 @@ struct BatchPipeline<Source: SyncSource> {
       let limit = effort > .renames ? DeltaLimits.batchBytes : SessionLimits.batchBytes(forChunks: chunkBytes)
       let next = Self.takeBatch(
         from: &rest, bytes: limit, keepsFiles: effort > .renames && options.kind == .directory)
+      let usesTwoSizes = effort > .renames && refinement.usesTwoSizes
+      planner?.refines = usesTwoSizes
       guard let batch = planner?.plan(next, effort: effort) else {
         try await sendWhole(next, dequeued: dequeues ? next.count : 0)
         continue
       }
-      if !batch.request.parts.isEmpty { context.signatures.request(batch.request) }
-      waiting.append((next, batch))
+      waiting.append((next, batch, context.signatures.request(batch.request)))
       while let first = waiting.first, let depth = planner?.pipelineDepth,
-        first.batch.request.parts.isEmpty || waiting.count >= depth
+        first.request == nil || waiting.count >= depth
       {
-        try await encodeFirstWaiting()
+        try await matchFirstWaiting()
       }
     }
+  }
+
+  /// Only for a push. A server sends to many receivers at once, and cannot spend the time and memory on each.
+  private var refinement: DeltaRefinement {
+    guard options.order == .contentFirst, context.peer()?.takesFineDeltas == true else {
+      return DeltaRefinement()
+    }
+    return context.adaptation.deltaRefinement(changedBytes: Int(clamping: options.meter.plannedBytes.value))
   }
 
   private var chunkBytes: Int { context.adaptation.decision.settings.bytes }
@@ -148,23 +167,47 @@ struct BatchPipeline<Source: SyncSource> {
     await context.batches.put(.operations(encoded, dequeued: dequeued))
   }
 
-  private mutating func encodeFirstWaiting() async throws {
-    let (operations, batch) = waiting.removeFirst()
-    guard !batch.isOrdinary else { return try await sendWhole(operations, dequeued: 0) }
-    let signatures = batch.request.parts.isEmpty ? nil : try await context.signatures.nextResponse()
-    try await encode(batch, signatures: signatures, groupBytes: groupBytes)
+  private mutating func matchFirstWaiting() async throws {
+    let (operations, batch, request) = waiting.removeFirst()
+    guard !batch.isOrdinary else { return try await enqueue(.whole(operations), request: nil) }
+    let signatures = try await context.signatures.response(to: request)
+    try await match(batch, signatures: signatures, groupBytes: groupBytes)
   }
 
-  private mutating func encode(_ batch: DeltaBatch, signatures: [UInt8]?, groupBytes: Int) async throws {
-    await context.batches.waitForRoom()
-    let output = try await context.pool.run { [encoder, source = context.source] in
+  private mutating func match(_ batch: DeltaBatch, signatures: [UInt8]?, groupBytes: Int) async throws {
+    if refining.isEmpty { await context.batches.waitForRoom() }
+    let matched = try await context.pool.run { [encoder, source = context.source] in
       let values = try source.values(of: batch.keysToRead)
-      return try encoder.withLock {
-        try $0.encode(batch, values: values, signatures: signatures, groupBytes: groupBytes)
-      }
+      return try encoder.withLock { try $0.match(batch, values: values, signatures: signatures) }
     }
-    planner?.record(output)
-    await context.batches.put(.groups(output.groups, reusedBytes: output.reusedBytes))
+    try await enqueue(
+      .matched(matched, groupBytes: groupBytes), request: context.signatures.request(matched.request))
+  }
+
+  private mutating func enqueue(_ batch: Ready, request: Int?) async throws {
+    refining.append((batch, request))
+    while let first = refining.first,
+      first.request.map(context.signatures.isAnswered) ?? true || refining.count >= DeltaLimits.refinedBatches
+    {
+      try await encodeFirstRefining()
+    }
+  }
+
+  private mutating func encodeFirstRefining() async throws {
+    let (batch, request) = refining.removeFirst()
+    switch batch {
+    case .whole(let operations): try await sendWhole(operations, dequeued: 0)
+    case .matched(let matched, let groupBytes):
+      let signatures = try await context.signatures.response(to: request)
+      await context.batches.waitForRoom()
+      let output = try await context.pool.run { [encoder, level = refinement.packingLevel] in
+        try encoder.withLock {
+          try $0.encode(matched, signatures: signatures, groupBytes: groupBytes, packingLevel: level)
+        }
+      }
+      planner?.record(output)
+      await context.batches.put(.groups(output.groups, reusedBytes: output.reusedBytes))
+    }
   }
 }
 

@@ -19,7 +19,7 @@ final class DeltaReceiver: Sendable {
   }
 
   func rebuild(_ group: DeltaGroup) throws -> (operations: EncodedOperations, reusedBytes: Int) {
-    try DeltaDecoder.rebuild(group, from: base, blocks: signer.withLock { $0.blocks })
+    try signer.withLock { try DeltaDecoder.rebuild(group, from: base, memory: &$0.memory) }
   }
 }
 
@@ -29,7 +29,7 @@ private struct Signer: Sendable {
   private static let piecesPerRead = 32
 
   private let base: any DeltaBase
-  private(set) var blocks = BlockTable()
+  var memory = DeltaMemory()
   private var file: PieceCursor?
   private var selectors: [UInt32] = []
   /// For each selector, whether its piece was found: a file may list a piece many times.
@@ -49,12 +49,14 @@ private struct Signer: Sendable {
 
   private mutating func sign(_ part: SignatureRequest.Part, salt: UInt64) -> [UInt64] {
     switch part.source {
-    case .value(let key): return sign([key], limit: part.count, salt: salt, hashBytes: part.hashBytes)
+    case .value(let key): return sign([key], limit: part.count, part, salt: salt)
     case .file(let path, let selectors):
       file = PieceCursor(path, read: base.readValues)
       self.selectors = selectors
       isFound = Array(repeating: false, count: selectors.count)
     case .sameFile: break
+    case .blocks(let runs):
+      return memory.refine(runs, in: base, salt: salt, hashBytes: part.hashBytes, budget: &budget)
     }
     var skipped = 0
     while skipped < part.skip, nextPiece() != nil { skipped += 1 }
@@ -62,7 +64,7 @@ private struct Signer: Sendable {
     for start in stride(from: 0, to: part.count, by: Self.piecesPerRead) {
       let keys = (0..<min(Self.piecesPerRead, part.count - start)).compactMap { _ in nextPiece() }
       guard !keys.isEmpty else { break }
-      hashes += sign(keys, limit: FastCDC.maximum, salt: salt, hashBytes: part.hashBytes)
+      hashes += sign(keys, limit: FastCDC.maximum, part, salt: salt)
     }
     return hashes
   }
@@ -81,13 +83,16 @@ private struct Signer: Sendable {
     return nil
   }
 
-  private mutating func sign(_ keys: [[UInt8]], limit: Int, salt: UInt64, hashBytes: Int) -> [UInt64] {
+  private mutating func sign(_ keys: [[UInt8]], limit: Int, _ part: SignatureRequest.Part, salt: UInt64)
+    -> [UInt64]
+  {
     guard budget > 0 else { return [] }
     let base = base
     var hashes: [UInt64] = []
     // A value that has changed or is damaged gets no signatures, and the sender sends literals in its place.
     try? base.readValues(of: keys) { index, value in
-      hashes += blocks.sign(value, of: keys[index], limit: limit, salt: salt, hashBytes: hashBytes)
+      hashes += memory.blocks.sign(
+        value, of: keys[index], limit: limit, size: part.blockSize, salt: salt, hashBytes: part.hashBytes)
       budget -= max(256, value.byteCount)
     }
     return hashes

@@ -399,6 +399,10 @@ struct  Streamdiff__V1__Hello
    */
   protobuf_c_boolean takes_snappy;
   /*
+   * receiver: the sender may use everything under "Fine deltas" above
+   */
+  protobuf_c_boolean takes_fine_deltas;
+  /*
    * sender: it understands versioned keyspaces
    */
   Streamdiff__V1__PublishRequest *publish;
@@ -432,7 +436,7 @@ struct  Streamdiff__V1__Hello
 };
 #define STREAMDIFF__V1__HELLO__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__hello__descriptor) \
-    , STREAMDIFF__V1__ROLE__ROLE_UNSPECIFIED, 0, (char *)protobuf_c_empty_string, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED, {0,NULL}, {0,NULL}, 0, 0, 0, 0, 0, 0, 0, 0, 0,NULL, (char *)protobuf_c_empty_string, 0, 0, 0, 0, 0, NULL, STREAMDIFF__V1__DRAFT_START__DRAFT_START_UNSPECIFIED, NULL, NULL, NULL, 0, STREAMDIFF__V1__PUSH_STATE__PUSH_STATE_UNSPECIFIED }
+    , STREAMDIFF__V1__ROLE__ROLE_UNSPECIFIED, 0, (char *)protobuf_c_empty_string, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED, {0,NULL}, {0,NULL}, 0, 0, 0, 0, 0, 0, 0, 0, 0,NULL, (char *)protobuf_c_empty_string, 0, 0, 0, 0, 0, 0, NULL, STREAMDIFF__V1__DRAFT_START__DRAFT_START_UNSPECIFIED, NULL, NULL, NULL, 0, STREAMDIFF__V1__PUSH_STATE__PUSH_STATE_UNSPECIFIED }
 
 
 /*
