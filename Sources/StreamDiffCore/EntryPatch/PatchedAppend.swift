@@ -36,7 +36,8 @@ public struct PatchedAppend: Hashable, Sendable {
     self.append = append
     for (position, entry) in append.entries.enumerated()
     where entry.payload.count >= EntryPatchQueue.minimumBytes {
-      guard let batch = (try? Command(decoding: entry.payload))?.batch, let bytes = patch(batch) else {
+      guard let batch = (try? Command(decoding: entry.payload))?.patchableBatch, let bytes = patch(batch)
+      else {
         continue
       }
       patches.append(
@@ -73,5 +74,15 @@ public struct PatchedAppend: Hashable, Sendable {
   /// Raft refuses it unless the log has them, and the leader then resends them without waiting for a timeout.
   package var probe: Append {
     Append(term: append.term, previous: append.entries.last?.id ?? append.previous, commit: append.commit)
+  }
+}
+
+extension Command {
+  /// The batch of a session, whose operations end the payload.
+  fileprivate var patchableBatch: OperationBatch? {
+    switch self {
+    case .operations(let batch), .draft(let batch): batch
+    default: nil
+    }
   }
 }

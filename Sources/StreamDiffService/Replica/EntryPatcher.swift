@@ -13,7 +13,7 @@ final class EntryPatcher: Sendable {
   private struct Reads {
     /// Read since the last run.
     var open: [[UInt8]] = []
-    var runs: Deque<(last: Ordinal, keys: [[UInt8]])> = []
+    var runs: Deque<(first: Ordinal, keys: [[UInt8]])> = []
     var bytes = 0
   }
 
@@ -51,19 +51,19 @@ final class EntryPatcher: Sendable {
     }
   }
 
-  /// Assigns the reads so far to the run that ends with this operation.
-  func noteRun(through last: Ordinal) {
+  /// Assigns the reads so far to the run that begins with this operation.
+  func noteRun(from first: Ordinal) {
     reads.withLock { reads in
-      if !reads.open.isEmpty { reads.runs.append((last, exchange(&reads.open, with: []))) }
+      if !reads.open.isEmpty { reads.runs.append((first, exchange(&reads.open, with: []))) }
     }
   }
 
   /// Queues a patch for the followers that gain from one. Call it for one command at a time, in order.
-  func prepare(_ command: Command, through last: Ordinal) async {
+  func prepare(_ batch: OperationBatch) async {
     let recipients = patches.recipients
     if !recipients.isEmpty { activate() }
-    guard isActive.load(ordering: .relaxed), let batch = command.batch else { return }
-    let keys = takeReads(through: last)
+    guard isActive.load(ordering: .relaxed) else { return }
+    let keys = takeReads(before: batch.firstOrdinal + UInt64(batch.operations.count))
     // After a failure the entry travels unpatched. The session's own reads report a damaged state.
     try? await MemberPatches.encoders.run { [self] in
       let references = try selector.withLock { selector in
@@ -77,10 +77,10 @@ final class EntryPatcher: Sendable {
     }
   }
 
-  private func takeReads(through last: Ordinal) -> [[UInt8]] {
+  private func takeReads(before end: Ordinal) -> [[UInt8]] {
     reads.withLock { reads in
       var keys: [[UInt8]] = []
-      while let run = reads.runs.first, run.last <= last { keys += reads.runs.removeFirst().keys }
+      while let run = reads.runs.first, run.first < end { keys += reads.runs.removeFirst().keys }
       reads.bytes -= Self.bytes(of: keys)
       return keys
     }

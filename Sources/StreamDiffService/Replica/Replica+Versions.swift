@@ -61,7 +61,10 @@ extension Replica {
 
   /// Queues operations of a draft as `submitWaiting` does, in as many entries as the values that they replace require.
   /// `completion` gets one result for all of them.
-  func submitDraft(_ batch: OperationBatch, completion: @escaping ProposalCompletion) async throws {
+  func submitDraft(
+    _ batch: OperationBatch, willSubmit: (OperationBatch) async -> Void = { _ in },
+    completion: @escaping ProposalCompletion
+  ) async throws {
     let entries = try store.latestEntries()
     let keyspace = store.keyspace(named: batch.keyspace)
     let parts = try await Self.historyReads.run {
@@ -71,6 +74,7 @@ extension Replica {
     }
     let results = PartResults(count: parts.count, completion: completion)
     for (number, part) in parts.enumerated() {
+      await willSubmit(part)
       try await submitWaiting(.draft(part)) { results.set($0, ofPart: number) }
     }
   }

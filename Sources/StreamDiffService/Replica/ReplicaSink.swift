@@ -95,7 +95,7 @@ public final class ReplicaSink: SyncSink {
   }
 
   public func apply(_ run: OperationRun, done: @escaping Done) async throws {
-    patches.patcher?.noteRun(through: run.lastOrdinal)
+    patches.patcher?.noteRun(from: run.firstOrdinal)
     try state.withLock { state in
       if let failure = state.failure { throw failure }
       state.waiting.append(Run(operations: run, done: done))
@@ -173,12 +173,12 @@ public final class ReplicaSink: SyncSink {
       let bytes = runs.reduce(0) { $0 + $1.bytes }
       do {
         let batch = batch(of: runs)
-        await patches.patcher?.prepare(
-          .operations(batch), through: runs[runs.count - 1].operations.lastOrdinal)
         let completion: ProposalCompletion = { self.finished(runs, bytes: bytes, $0) }
         if state.withLock({ $0.writesDraft }) {
-          try await replica.submitDraft(batch, completion: completion)
+          try await replica.submitDraft(
+            batch, willSubmit: { await patches.patcher?.prepare($0) }, completion: completion)
         } else {
+          await patches.patcher?.prepare(batch)
           try await marker.submit(.operations(batch), fence: batch.fence, completion: completion)
         }
       } catch {
