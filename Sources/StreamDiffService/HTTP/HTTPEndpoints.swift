@@ -37,10 +37,12 @@ struct HTTPEndpoints: Sendable {
   private func snapshot(for rights: Rights) async -> StatusSnapshot {
     let keyspaces = await current()?.keyspaces()
     // The replica may have closed during the wait.
-    if let group = current()?.group {
+    if let cache = current() {
+      let group = cache.group
       let report = sources.report(on: group.replica)
       return StatusSnapshot(
-        group.builder.status(with: keyspaces ?? []), report, of: group.replica, for: rights)
+        group.builder.status(with: keyspaces ?? []), report, versions: cache.versions, of: group.replica,
+        for: rights)
     }
     var status = StatusResponse()
     status.role = "starting"

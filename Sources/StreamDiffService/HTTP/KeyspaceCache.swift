@@ -10,6 +10,7 @@ import StreamDiffWire
 final class KeyspaceCache: Sendable {
   private struct State {
     var keyspaces: [StatusResponse.KeyspaceStatus]?
+    var versions = VersionStatus()
     var isRefreshing = false
     var nextRefresh = ContinuousClock.now
   }
@@ -34,6 +35,9 @@ final class KeyspaceCache: Sendable {
     return state.withLock { $0.keyspaces }
   }
 
+  /// The versions as of the last refresh.
+  var versions: VersionStatus { state.withLock { $0.versions } }
+
   private func refreshIfDue() {
     let start = ContinuousClock.now
     guard state.withLock({ start >= $0.nextRefresh && !exchange(&$0.isRefreshing, with: true) }) else {
@@ -41,9 +45,11 @@ final class KeyspaceCache: Sendable {
     }
     group.replica.refreshedView(of: nil) { [group, state] view in
       let keyspaces = (try? view.get()).map { group.builder.keyspaces($0, roots: true) }
+      let versions = (try? view.get()).map(VersionStatus.init) ?? VersionStatus()
       let pause = min((start.duration(to: .now) - Self.cheapRefresh) * Self.pauseFactor, Self.longestPause)
       state.update { state in
         state.keyspaces = keyspaces
+        state.versions = versions
         state.isRefreshing = false
         state.nextRefresh = .now + pause
       }

@@ -104,7 +104,9 @@ struct ExportService: Sendable {
     let name = try KeyValueService.keyspace(request.keyspace)
     try KeyValueService.check(key: request.key)
     let prove: @Sendable (StateView) async throws -> ProveResponse = { view in
-      try await pool.run { try Self.prove(request.key, in: name, view) }
+      try await pool.run {
+        try Self.prove(request.key, in: name, ServedView(view, of: name, at: VersionRead(call.metadata)))
+      }
     }
     if let read = try await keeper.read(call.metadata, by: call.peer, on: replica) {
       return try await read.run(treeOf: name, prove)
@@ -113,9 +115,12 @@ struct ExportService: Sendable {
     do { return try await prove(reads.admitView(read)) } catch { throw reads.failure(error, of: read) }
   }
 
-  private static func prove(_ key: [UInt8], in name: KeyspaceName, _ view: StateView) throws -> ProveResponse
+  private static func prove(_ key: [UInt8], in name: KeyspaceName, _ served: ServedView) throws
+    -> ProveResponse
   {
+    let view = served.view
     var response = ProveResponse()
+    response.version = served.version
     response.index = view.index
     guard let keyspace = view.keyspace(named: name) else { return response }
     let tree = try view.tree(of: keyspace)

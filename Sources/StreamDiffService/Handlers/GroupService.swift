@@ -138,8 +138,11 @@ public struct GroupService: Sendable {
       status.sessions = []
       status.keyspaces.removeAll { !call.caller.rights.maySee($0.name) }
     } else {
+      let versions = view.map(VersionStatus.init) ?? VersionStatus()
       status =
-        StatusSnapshot(status, sources.report(on: replica), of: replica, for: call.caller.rights).response
+        StatusSnapshot(
+          status, sources.report(on: replica), versions: versions, of: replica, for: call.caller.rights
+        ).response
     }
     call.respond(status.encode())
   }

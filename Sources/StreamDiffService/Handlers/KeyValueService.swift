@@ -66,7 +66,9 @@ public final class KeyValueService: Sendable {
         case .failure(let error): fail(call, "Get", reads.failure(error, of: read))
         case .success(.snapshot): call.respondLater { try await self.readSnapshot(request, call) }
         case .success(let source):
-          guard request.isLocal || !routeToStore(request, from: source, call) else { return }
+          guard request.isLocal || read.version != nil || !routeToStore(request, from: source, call) else {
+            return
+          }
           readState(request, read, call)
         }
       }
@@ -81,10 +83,16 @@ public final class KeyValueService: Sendable {
     let read = try await snapshot(call.metadata, by: call.peer)
     counters.get.add(1)
     return try await read.run { [pool] view in
-      let keyspace = view.keyspace(named: name)
-      let value = try await pool.run { try keyspace.flatMap { try view.get(request.key, in: $0) } }
-      return GetResponse(value: value, index: view.index, kind: keyspace?.kind)
+      try await pool.run { try Self.get(request.key, in: name, ServedView(view, of: name, at: nil)) }
     }
+  }
+
+  private static func get(_ key: [UInt8], in name: KeyspaceName, _ served: ServedView) throws -> GetResponse {
+    let keyspace = served.view.keyspace(named: name)
+    let value = try keyspace.flatMap { try served.view.get(key, in: $0) }
+    var response = GetResponse(value: value, index: served.view.index, kind: keyspace?.kind)
+    response.version = served.version
+    return response
   }
 
   /// The snapshot that a call's metadata names.
@@ -99,9 +107,18 @@ public final class KeyValueService: Sendable {
     do {
       let keyspace = try read.keyspace ?? Self.keyspace(request.keyspace)
       try Self.check(key: request.key)
-      if respond(to: call, try replica.get(request.key, in: keyspace, blocking: false), keyspace) { return }
+      // This also refuses a key in a damaged range.
+      let cached = try replica.get(request.key, in: keyspace, blocking: false)
+      let needsView = read.version != nil || replica.store.isVersioned(keyspace)
+      if !needsView, respond(to: call, cached, keyspace) { return }
       let isTaken = pool.submit { [self] in
         do {
+          if needsView {
+            let served = try ServedView(replica.view(), of: keyspace, at: read.version)
+            let response = try Self.get(request.key, in: keyspace, served)
+            counters.get.add(1)
+            return call.respond(response.encode())
+          }
           let found = try replica.get(request.key, in: keyspace, blocking: true)
           guard respond(to: call, found, keyspace) else { preconditionFailure("a blocking read would block") }
         } catch {
@@ -148,6 +165,7 @@ public final class KeyValueService: Sendable {
   private func whenLeading(_ call: UnaryCall, _ method: String, _ body: @escaping @Sendable () throws -> Void)
   {
     if SnapshotRead.isRequested(by: call.metadata) { return call.fail(SnapshotRead.writeRefusal) }
+    if VersionRead(call.metadata) != nil { return call.fail(VersionRead.writeRefusal) }
     if let redirect = replica.redirect { return fail(call, method, redirect) }
     replica.whenLeading { [self] error in
       do {

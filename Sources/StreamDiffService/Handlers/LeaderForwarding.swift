@@ -32,7 +32,9 @@ final class LeaderForwarding: Sendable {
 
   /// Where to forward a call that failed here with `error`; `nil` if the client gets that error.
   static func target(after error: RPCError, _ metadata: Metadata) -> Redirect? {
-    metadata[Redirect.request.name] == Redirect.request.value ? nil : Redirect(error)
+    // A leader of an older release would ignore the version, and serve the newest one.
+    guard VersionRead(metadata) == nil else { return nil }
+    return metadata[Redirect.request.name] == Redirect.request.value ? nil : Redirect(error)
   }
 
   func forward(_ call: UnaryCall, _ path: String, to target: Redirect) {

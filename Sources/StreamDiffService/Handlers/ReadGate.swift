@@ -10,15 +10,29 @@ struct ReadCall: Sendable {
   let consistency: ReadPolicy.Consistency
   /// `nil` if the call reads all keyspaces, or names no valid one.
   let keyspace: KeyspaceName?
+  /// `nil` for the newest version.
+  let version: VersionRead?
 
   init(_ kind: ReadPolicy.Kind, of keyspace: KeyspaceName?, _ metadata: Metadata, isLocal: Bool = false) {
     self.kind = kind
     self.keyspace = keyspace
+    version = VersionRead(metadata)
     consistency = SnapshotRead.isRequested(by: metadata) ? .snapshot : isLocal ? .local : .linearizable
   }
 
   func migration(in controls: ControlTable) -> MigrationRecord? {
     keyspace.flatMap { controls.migration(of: $0) }
+  }
+
+  /// Why the call cannot read the version that it names.
+  var versionRefusal: GRPCStatus? {
+    guard version != nil else { return nil }
+    if consistency == .snapshot { return VersionRead.snapshotRefusal }
+    switch kind {
+    case .get, .scan, .proof, .pull: return nil
+    case .watch, .export, .mirror:
+      return GRPCStatus(.invalidArgument, "\(kind) cannot read an earlier version: scan or pull it instead")
+    }
   }
 
   func route(on replica: ReadPolicy.ReplicaState, _ migration: MigrationRecord?) -> ReadPolicy.Route {
@@ -43,6 +57,7 @@ final class ReadGate: Sendable {
 
   /// Calls `body` once: on this thread, unless a ReadIndex is needed. If the leader has to serve, the error is a redirect.
   func admit(_ read: ReadCall, _ body: @escaping @Sendable (Admission) -> Void) {
+    if let refusal = read.versionRefusal { return body(.failure(refusal)) }
     guard read.consistency == .linearizable else { return decide(read, on: unconfirmedState, body) }
     guard replica.redirect != nil else {
       return replica.whenCurrent { [self] stale in
@@ -82,6 +97,7 @@ final class ReadGate: Sendable {
 
   /// Throws if the policy refuses the read now. It does not wait, so a long call can repeat it.
   func check(_ read: ReadCall) throws {
+    if let refusal = read.versionRefusal { throw refusal }
     let migration = read.migration(in: replica.store.controls)
     if case .refuse(let refusal) = read.route(on: unconfirmedState, migration) {
       throw error(for: refusal, of: read, migration)

@@ -80,12 +80,12 @@ struct ScanCall: Sendable {
     }
     switch source {
     case .snapshot:
-      try await service.snapshot(stream.metadata, by: stream.peer).run(progress: timeout) {
-        try await self.sendPages(of: $0, root: nil)
+      try await service.snapshot(stream.metadata, by: stream.peer).run(progress: timeout) { view in
+        try await self.sendPages(of: self.served(view), root: nil)
       }
       return true
     case .store, .caughtUpCopy:
-      if let migrations = service.migrations,
+      if read.version == nil, let migrations = service.migrations,
         let scan = try await migrations.beginScan(
           of: keyspace, prefix: request.prefix, after: request.after, deadline: stream.deadline)
       {
@@ -103,17 +103,26 @@ struct ScanCall: Sendable {
     func isAdmitted(_ view: StateView) -> Bool {
       source != .state || read.route(on: .leader, read.migration(in: view.controls)) == .serve(.state)
     }
-    let view = try await service.pool.run { try self.replica.view() }
+    let served = try await service.pool.run {
+      try ServedView(self.replica.view(), of: self.keyspace, at: self.read.version)
+    }
+    let view = served.view
     if let refusal = replica.refusal(of: keyspace) { throw refusal }
     guard isAdmitted(view) else { return false }
-    guard try await needsRoot(view) else {
-      try await sendPages(of: view, root: nil)
+    guard served.root == nil, try await needsRoot(view) else {
+      try await sendPages(of: served, root: request.wantsRoot ? served.root : nil)
       return true
     }
     let refreshed = try await service.reads.refreshedView(for: read)
     guard isAdmitted(refreshed) else { return false }
-    try await sendPages(of: refreshed, root: try ReplicaContent(refreshed, keyspace: keyspace).tree.root)
+    let current = try await self.served(refreshed)
+    try await sendPages(
+      of: current, root: try current.root ?? ReplicaContent(refreshed, keyspace: keyspace).tree.root)
     return true
+  }
+
+  private func served(_ view: StateView) async throws -> ServedView {
+    try await service.pool.run { try ServedView(view, of: self.keyspace, at: self.read.version) }
   }
 
   /// A root can take much longer than a page, so an answer of one page has none unless it continues another.
@@ -123,11 +132,11 @@ struct ScanCall: Sendable {
     return try await service.pool.run { try !self.entries(of: view, after: nil, limit: self.limit).isLast }
   }
 
-  private func sendPages(of view: StateView, root: Digest?) async throws {
+  private func sendPages(of served: ServedView, root: Digest?) async throws {
     var after = start
     var remaining = limit
     while true {
-      let page = try await page(of: view, root: root, after: after, limit: remaining)
+      let page = try await page(of: served, root: root, after: after, limit: remaining)
       try await stream.send(page.message)
       timeout.touch()
       if page.isLast { return }
@@ -136,14 +145,16 @@ struct ScanCall: Sendable {
     }
   }
 
-  private func page(of view: StateView, root: Digest?, after: [UInt8]?, limit: Int) async throws -> Page {
+  private func page(of served: ServedView, root: Digest?, after: [UInt8]?, limit: Int) async throws -> Page {
+    let view = served.view
     try await stream.reserveSpace(for: KeyValueService.longestPage)
     return try await service.pool.run { () throws -> Page in
       let page = try self.entries(of: view, after: after, limit: limit)
       let entries = page.entries.map { self.entry($0.key, $0.value) }
       let kind = view.keyspace(named: self.keyspace)?.kind
       return Page(
-        message: self.encode(entries, index: view.index, kind: kind, root: root), entries: entries.count,
+        message: self.encode(entries, index: view.index, kind: kind, root: root, version: served.version),
+        entries: entries.count,
         last: entries.last?.key ?? [], isLast: page.isLast)
     }
   }
@@ -196,11 +207,15 @@ struct ScanCall: Sendable {
     ScanResponse.Entry(key: key, value: request.keysOnly ? [] : value)
   }
 
-  private func encode(_ entries: [ScanResponse.Entry], index: LogIndex, kind: KeyspaceKind?, root: Digest?)
+  private func encode(
+    _ entries: [ScanResponse.Entry], index: LogIndex, kind: KeyspaceKind?, root: Digest?,
+    version: UInt64? = nil
+  )
     -> ByteBuffer
   {
     var response = ScanResponse(entries: entries, index: index, kind: kind)
     response.root = root
+    response.version = version
     response.history = group.map { HistoryID(group: $0, epoch: replica.store.epoch(at: index)) }
     return response.encode()
   }

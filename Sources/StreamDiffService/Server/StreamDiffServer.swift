@@ -348,6 +348,7 @@ public final class StreamDiffServer: Sendable {
     router.merge(WatchService(keyValue: keyValue, background: background).router)
     router.merge(group.router)
     router.merge(ZoneService(replica: replica, zones: zones).router)
+    router.merge(VersionService(replica: replica, reads: keyValue.reads, pool: pool).router)
     router.merge(ScrubService(replica: replica, pool: pool).router)
     router.merge(
       MemberService { [weak self] in

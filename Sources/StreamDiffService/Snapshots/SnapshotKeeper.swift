@@ -158,6 +158,7 @@ final class SnapshotKeeper: Sendable {
   /// - Returns: `nil` if the call's metadata names no snapshot.
   func read(_ metadata: Metadata, by holder: String, on replica: Replica) async throws -> SnapshotRead? {
     guard let text = metadata[SnapshotMetadata.index] else { return nil }
+    guard VersionRead(metadata) == nil else { throw VersionRead.snapshotRefusal }
     guard let index = UInt64(text).map({ LogIndex($0) }) else {
       throw GRPCStatus(.invalidArgument, "\(SnapshotMetadata.index) must be a snapshot's index, in decimal")
     }

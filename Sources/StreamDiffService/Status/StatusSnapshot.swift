@@ -9,7 +9,10 @@ struct StatusSnapshot {
   /// - Parameters:
   ///   - status: everything except counters and tables.
   ///   - collected: what the `StatusSources` report.
-  init(_ status: StatusResponse, _ collected: StatusReport, of replica: Replica?, for rights: Rights) {
+  init(
+    _ status: StatusResponse, _ collected: StatusReport, versions: VersionStatus = VersionStatus(),
+    of replica: Replica?, for rights: Rights
+  ) {
     func visible(_ rows: [StatusRow]) -> [StatusRow] { rows.filter { rights.maySee($0.text("keyspace")) } }
 
     response = status
@@ -19,6 +22,7 @@ struct StatusSnapshot {
     // `alarm` omits conditions that have fields of their own, such as a silent member.
     let problems = [status.alarm] + visible(collected.alarms).compactMap { $0.text("problem") }
     response.alarm = problems.filter { !$0.isEmpty }.joined(separator: "; ")
+    versions.report(to: &report, for: rights)
     if let replica {
       ReplicaMetrics(replica: replica, status: response).report(to: &report)
       replica.patches.report(to: &report)

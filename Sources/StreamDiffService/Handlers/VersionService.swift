@@ -1,0 +1,257 @@
+import NIOCore
+import StreamDiffCore
+import StreamDiffReplica
+import StreamDiffStorage
+import StreamDiffSync
+import StreamDiffTransport
+import StreamDiffWire
+
+/// `streamdiff.v1.Versions`: reads and changes the history of a versioned keyspace.
+struct VersionService: Sendable {
+  /// The version that a change concerns, and whether it had anything to do.
+  private typealias Outcome = (version: VersionNumber?, hasChanged: Bool)
+  private typealias Change = @Sendable (VersionRequest, VersionHistory) async throws -> Outcome
+
+  private static let name = "streamdiff.v1.Versions"
+  private static let reportPeriod = Duration.seconds(1)
+  private static let forgetPollInterval = Duration.milliseconds(20)
+  /// Keys that one page of a diff examines. With keys of 8 KiB, a page has at most 2 MiB.
+  private static let diffPageKeys = 256
+
+  let replica: Replica
+  let reads: ReadGate
+  let pool: ReadPool
+
+  var router: RPCRouter {
+    RPCRouter([
+      "/\(Self.name)/Log": .largeUnary { call in call.respondLater { try await log(call) } },
+      "/\(Self.name)/Diff": .stream(diff),
+      "/\(Self.name)/Revert": handler(revert),
+      "/\(Self.name)/Tag": handler(tag),
+      "/\(Self.name)/Untag": handler(untag),
+      "/\(Self.name)/Discard": handler(discard),
+      "/\(Self.name)/Keep": handler(keep),
+    ])
+  }
+
+  // MARK: Log and Diff
+
+  private func log(_ call: UnaryCall) async throws -> VersionLogResponse {
+    let request = try VersionRequest(decoding: call.request)
+    return try await reading(request.keyspace, call.metadata, isLocal: request.isLocal) { history, _ in
+      var log = try await describe(history)
+      if !request.version.isEmpty {
+        log.versions = [history.describe(try history.version(named: request.version))]
+      }
+      return VersionLogResponse(log)
+    }
+  }
+
+  @Sendable private func diff(_ stream: ServerStream) async throws {
+    let timeout = IdleTimeout()
+    let status = GRPCStatus(.deadlineExceeded, "no page could leave for \(SessionLimits.scanPage)")
+    do {
+      try await timeout.run(limit: SessionLimits.scanPage, timeout: status, on: stream) {
+        let request = try DiffRequest(decoding: await Self.request(of: stream))
+        guard request.after.count <= Limits.keyBytes else {
+          throw GRPCStatus(.invalidArgument, "after is a key of at most \(Limits.keyBytes) bytes")
+        }
+        try await reading(request.keyspace, stream.metadata, isLocal: request.isLocal) { history, view in
+          try await sendPages(of: request, history, view, to: stream, timeout)
+        }
+      }
+    } catch {
+      throw RPCError(mapping: error)
+    }
+  }
+
+  private func sendPages(
+    of request: DiffRequest, _ history: VersionHistory, _ view: StateView, to stream: ServerStream,
+    _ timeout: IdleTimeout
+  ) async throws {
+    let from = try history.version(named: request.from)
+    let to = try request.to.isEmpty ? history.records.last ?? from : history.version(named: request.to)
+    let keyspace = history.keyspace
+    let isDirectory = keyspace.kind == .directory
+    var page = VersionDiff(from: history.describe(from), to: history.describe(to), kind: keyspace.kind)
+    var after = request.after.isEmpty ? nil : isDirectory ? DirectoryKey.record(request.after) : request.after
+    repeat {
+      let found = try await pool.run { [after] in
+        try view.difference(
+          of: keyspace.name, from: from.number, to: to.number, after: after, limit: Self.diffPageKeys)
+      }
+      guard let found else { throw GRPCStatus(.unknownVersion(.number(from.number)), of: keyspace.name) }
+      // A file's record lists the digests of its pieces, so it changes whenever they do.
+      page.changes = found.changes.filter { !isDirectory || DirectoryKey.isRecord($0.key) }.map {
+        VersionDiff.Change(
+          key: isDirectory ? Array($0.key.dropLast()) : $0.key,
+          kind: $0.old == nil ? .added : $0.new == nil ? .deleted : .changed)
+      }
+      let message = DiffResponse(page).encode()
+      try await stream.reserveSpace(for: message.readableBytes)
+      try await stream.send(message)
+      timeout.touch()
+      // The rest of the last path's keys are pieces.
+      after = found.last.map { isDirectory ? DirectoryKey.path(of: $0) + [0, 0xff] : $0 }
+    } while after != nil
+  }
+
+  /// Admits a read as a scan of the keyspace would be.
+  private func reading<Value>(
+    _ keyspace: String, _ metadata: Metadata, isLocal: Bool,
+    _ body: (VersionHistory, StateView) async throws -> Value
+  ) async throws -> Value {
+    let name = try KeyValueService.keyspace(keyspace)
+    let read = ReadCall(.scan, of: name, metadata, isLocal: isLocal)
+    guard read.consistency != .snapshot else {
+      throw GRPCStatus(.invalidArgument, "a snapshot shows no history: read it without the snapshot's index")
+    }
+    do {
+      try await reads.admit(read)
+      let view = try await pool.run { try replica.view() }
+      return try await body(pool.run { try VersionHistory(of: name, in: view) }, view)
+    } catch {
+      throw reads.failure(error, of: read)
+    }
+  }
+
+  // MARK: Changes
+
+  @Sendable private func revert(_ request: VersionRequest, _ history: VersionHistory) async throws -> Outcome
+  {
+    guard request.message.utf8.count <= VersionLimits.messageBytes else {
+      throw GRPCStatus(.invalidArgument, "a message has at most \(VersionLimits.messageBytes) bytes")
+    }
+    let note = VersionNote(
+      session: request.session ?? .random(), time: MirrorStatus.now, writer: request.writer,
+      message: request.message)
+    let result = try await replica.revert(
+      history.keyspace.name, to: try VersionSelector(requested: request.version),
+      condition: request.ifRoot.map { .root($0) } ?? .any, note: note)
+    return (result.version.number, result.version.note.session == note.session)
+  }
+
+  @Sendable private func tag(_ request: VersionRequest, _ history: VersionHistory) async throws -> Outcome {
+    let tag = try Self.tag(request.tag)
+    let version = try history.version(named: request.version)
+    guard !version.tags.contains(tag) else { return (version.number, false) }
+    try await replica.changeVersions(
+      of: history.keyspace.name, .tag(.number(version.number), tag, moves: false))
+    return (version.number, true)
+  }
+
+  @Sendable private func untag(_ request: VersionRequest, _ history: VersionHistory) async throws -> Outcome {
+    let tag = try Self.tag(request.tag)
+    let version = try history.version(named: tag.description)
+    try await replica.changeVersions(of: history.keyspace.name, .untag(tag))
+    try await untilForgotten(in: history.keyspace.name)
+    return (version.number, true)
+  }
+
+  @Sendable private func discard(_ request: VersionRequest, _ history: VersionHistory) async throws -> Outcome
+  {
+    (nil, try await replica.discardDraft(of: history.keyspace.name, interrupts: false))
+  }
+
+  @Sendable private func keep(_ request: VersionRequest, _ history: VersionHistory) async throws -> Outcome {
+    try await replica.changeVersions(of: history.keyspace.name, .keep(Int(request.keep)))
+    try await untilForgotten(in: history.keyspace.name)
+    return (nil, history.state.keep != request.keep)
+  }
+
+  /// Waits until the leader has removed the layers of the versions that are forgotten now.
+  private func untilForgotten(in keyspace: KeyspaceName) async throws {
+    var pending = Set(try await history(of: keyspace).state.forgotten)
+    while !pending.isEmpty {
+      try await Task.sleep(for: Self.forgetPollInterval)
+      pending.formIntersection(try await history(of: keyspace).state.forgotten)
+    }
+  }
+
+  private func handler(_ change: @escaping Change) -> RPCHandler {
+    .stream { stream in
+      do { try await run(change, for: stream) } catch let failure as VersionFailure {
+        throw Self.error(for: failure.refusal)
+      } catch {
+        replica.noteDamage(error)
+        throw RPCError(mapping: error)
+      }
+    }
+  }
+
+  private func run(_ change: @escaping Change, for stream: ServerStream) async throws {
+    var request = try VersionRequest(decoding: await Self.request(of: stream))
+    if request.writer.isEmpty { request.writer = stream.peer }
+    let name = try KeyValueService.keyspace(request.keyspace)
+    if SnapshotRead.isRequested(by: stream.metadata) { throw SnapshotRead.writeRefusal }
+    try await replica.waitForLeader()
+    try await replica.waitUntilCurrent()
+    let before = try await history(of: name)
+    let outcome = try await withThrowingTaskGroup(of: Outcome.self) { [request] group in
+      defer { group.cancelAll() }
+      group.addTask { try await change(request, before) }
+      group.addTask {
+        while true {
+          try await Task.sleep(for: Self.reportPeriod)
+          try await stream.send(VersionChangeResponse(currentLog(of: name)).encode())
+        }
+      }
+      group.addTask {
+        try await stream.untilDraining()
+        throw ServerStream.shuttingDown
+      }
+      guard let outcome = try await group.next() else { throw CancellationError() }
+      return outcome
+    }
+    let response = VersionChangeResponse(
+      try await currentLog(of: name), version: outcome.version?.rawValue ?? 0, hasChanged: outcome.hasChanged)
+    try await stream.send(response.encode())
+  }
+
+  /// Empty if the keyspace is gone, as it is after discarding its first draft.
+  private func currentLog(of name: KeyspaceName) async throws -> VersionLog {
+    do { return try await describe(history(of: name)) } catch let status as GRPCStatus
+      where status.code == .notFound
+    {
+      return VersionLog()
+    }
+  }
+
+  private func history(of name: KeyspaceName) async throws -> VersionHistory {
+    try await pool.run { try VersionHistory(of: name, in: replica.view()) }
+  }
+
+  /// A member that does not know the group's time cannot tell whether a writer has timed out, and names it.
+  private func describe(_ history: VersionHistory) async throws -> VersionLog {
+    guard history.state.draft != nil else { return history.log() }
+    let name = history.keyspace.name
+    let writer = try await pool.run {
+      do { return try replica.writer(of: name) } catch is ReplicaError {
+        return try replica.store.writer(of: name, now: .zero)
+      }
+    }
+    return history.log(writer: writer)
+  }
+
+  private static func request(of stream: ServerStream) async throws -> ByteBuffer {
+    guard let bytes = try await stream.next() else {
+      throw GRPCStatus(.invalidArgument, "the stream ended without a request")
+    }
+    return bytes
+  }
+
+  private static func tag(_ text: String) throws(GRPCStatus) -> VersionTag {
+    guard let tag = VersionTag(text) else {
+      throw GRPCStatus(
+        .invalidArgument, "\"\(printable(text.utf8.prefix(80)))\" is no tag: \(VersionTag.rule)")
+    }
+    return tag
+  }
+
+  private static func error(for refusal: StateMachine.Refusal) -> RPCError {
+    guard case .version(let name, let reason) = refusal, reason != .jobRunning else {
+      return RPCError(mapping: SyncProtocolError(refusal))
+    }
+    return RPCError(mapping: GRPCStatus(reason, of: name))
+  }
+}

@@ -1,0 +1,97 @@
+import StreamDiffCore
+import StreamDiffStorage
+import StreamDiffWire
+
+/// The versions of a keyspace in one view, with the errors that clients get for what is missing.
+struct VersionHistory: Sendable {
+  let keyspace: KeyspaceRecord
+  let state: VersionState
+  /// The oldest first.
+  let records: [VersionRecord]
+  private let layerBytes: [VersionNumber: Int]
+  private let index: LogIndex
+
+  /// Blocks.
+  init(of name: KeyspaceName, in view: StateView) throws {
+    guard let keyspace = view.stored.keyspace(named: name) else {
+      throw GRPCStatus(.notFound, "there is no keyspace \(name)")
+    }
+    guard let state = try view.versionState(of: name), let records = try view.versions(of: name) else {
+      throw GRPCStatus(.notVersioned, of: name)
+    }
+    self.keyspace = keyspace
+    self.state = state
+    self.records = records
+    layerBytes = try view.layerBytes(of: name)
+    index = view.index
+  }
+
+  func version(named name: String) throws(GRPCStatus) -> VersionRecord {
+    let selector = try VersionSelector(requested: name)
+    guard let record = records.version(selector) else {
+      throw GRPCStatus(.unknownVersion(selector), of: keyspace.name)
+    }
+    return record
+  }
+
+  /// - Parameter writer: the session that is writing the keyspace now.
+  func log(writer: KeyspaceWriter? = nil) -> VersionLog {
+    var log = VersionLog()
+    log.versions = records.reversed().map(describe)
+    log.kind = keyspace.kind
+    log.keep = state.keep
+    log.index = index
+    if state.hasUnpublishedChanges {
+      log.draft = VersionLog.Draft(
+        writer: writer.flatMap { $0.session == state.draft?.session ? $0.name : nil },
+        retainedBytes: state.head.flatMap { layerBytes[$0] } ?? 0)
+    }
+    switch state.job?.goal {
+    case .adopt: log.job = "publishing the existing content as v1"
+    case .discard: log.job = "discarding a draft"
+    case .revert(let target, _): log.job = "reverting to \(target)"
+    case nil where state.forgotten.isEmpty: break
+    case nil: log.job = "forgetting \(state.forgotten.map(\.description).joined(separator: ", "))"
+    }
+    return log
+  }
+
+  func describe(_ record: VersionRecord) -> VersionLog.Version {
+    var version = VersionLog.Version(number: record.number.rawValue, root: record.root)
+    version.entries = record.position.entries
+    version.bytes = record.position.bytes
+    version.created = record.note.time / 1000
+    version.writer = record.note.writer
+    version.message = record.note.message
+    if version.message.isEmpty, let target = record.reverted { version.message = "revert to \(target)" }
+    version.tags = record.tags.map(\.description)
+    // The head's layer belongs to the draft.
+    version.retainedBytes = record.number == state.head ? 0 : layerBytes[record.number] ?? 0
+    return version
+  }
+}
+
+extension VersionSelector {
+  init(requested name: String) throws(GRPCStatus) {
+    guard let selector = VersionSelector(name) else {
+      let isNumber = UInt64(name).map { $0 > 0 } ?? false
+      throw GRPCStatus(
+        .invalidArgument,
+        "\"\(printable(name.utf8.prefix(80)))\" names no version: "
+          + (isNumber ? "write it as v\(name)" : "give one such as v12, or a tag"))
+    }
+    self = selector
+  }
+}
+
+extension GRPCStatus {
+  init(_ refusal: VersionRefusal, of keyspace: KeyspaceName) {
+    let code: GRPCStatusCode =
+      switch refusal {
+      case .unknownVersion: .notFound
+      case .keepOutOfRange: .invalidArgument
+      default: .failedPrecondition
+      }
+    self.init(code, refusal.description(for: keyspace))
+  }
+}

@@ -1,0 +1,13 @@
+package import StreamDiffCore
+
+extension StateView {
+  /// The size of the keys and old values in the layer of each retained version. The head's layer belongs to the draft.
+  package func layerBytes(of name: KeyspaceName) throws(StorageError) -> [VersionNumber: Int] {
+    guard let versioned = try versioned(name) else { return [:] }
+    var sizes: [VersionNumber: Int] = [:]
+    for layer in versioned.state.retained {
+      sizes[layer] = Int(clamping: try stored.source.replacedBytes(of: layer, in: versioned.history))
+    }
+    return sizes
+  }
+}
