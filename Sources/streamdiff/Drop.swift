@@ -5,7 +5,7 @@ import StreamDiffService
 
 struct Drop: AsyncParsableCommand {
   static let configuration = CommandConfiguration(
-    abstract: "Remove a keyspace and all its entries.",
+    abstract: "Remove a keyspace with all its entries and versions.",
     discussion: """
       Shows the size of the keyspace and asks before it removes anything. Running pushes to the keyspace end. Works below \
       the disk floor, and every member reclaims the disk space by itself.
@@ -27,14 +27,18 @@ struct Drop: AsyncParsableCommand {
     do {
       try await server.withClient { client in
         let plan = try await client.planDrop(of: keyspace)
-        if !yes { try confirm(plan) }
+        // Fails for a keyspace without versions, and for a damaged one, which can be dropped too.
+        let versions = try? await client.versions(of: keyspace).log().versions.count
+        let description = describe(plan, versions: versions)
+        if !yes { try confirm(description) }
         let index = try await client.drop(plan)
-        guard server.json else { return Output.print("dropped \(describe(plan))") }
+        guard server.json else { return Output.print("dropped \(description)") }
         Output.print(
           JSON.object([
             ("keyspace", .string(plan.keyspace.description)), ("id", .number(Int(plan.id))),
             ("entries", plan.entries.map { JSON.number($0) } ?? .null),
             ("bytes", plan.bytes.map { JSON.number($0) } ?? .null), ("index", .number(index.rawValue)),
+            ("versions", versions.map { JSON.number($0) } ?? .null),
           ]).text)
       }
     } catch {
@@ -50,21 +54,23 @@ struct Drop: AsyncParsableCommand {
     return name
   }
 
-  private func confirm(_ plan: DropPlan) throws(ClientFailure) {
+  private func confirm(_ description: String) throws(ClientFailure) {
     guard isatty(STDIN_FILENO) == 1 else {
       throw ClientFailure(
-        .refused, "\(describe(plan)) was not dropped: there is no terminal to ask at; pass --yes")
+        .refused, "\(description) was not dropped: there is no terminal to ask at; pass --yes")
     }
-    Output.note("Drop \(describe(plan))? This cannot be undone. [y/N] ")
+    Output.note("Drop \(description)? This cannot be undone. [y/N] ")
     let answer = (readLine() ?? "").lowercased().filter { !$0.isWhitespace }
     guard answer == "y" || answer == "yes" else { throw ClientFailure(.failed, "nothing was dropped") }
   }
 
-  private func describe(_ plan: DropPlan) -> String {
+  private func describe(_ plan: DropPlan, versions: Int?) -> String {
+    let history = versions.map { " and its history of \($0) version\($0 == 1 ? "" : "s")" } ?? ""
     guard let entries = plan.entries, let bytes = plan.bytes else {
-      return "keyspace \(plan.keyspace) (damaged, size unknown)"
+      return "keyspace \(plan.keyspace) (damaged, size unknown)" + history
     }
     return
       "keyspace \(plan.keyspace) (\(entries) \(entries == 1 ? "entry" : "entries"), \(readable(bytes: bytes)))"
+      + history
   }
 }

@@ -38,18 +38,29 @@ struct Get: AsyncParsableCommand {
   func run() async throws {
     do {
       let key = try keyBytes(key)
-      try await snapshot.withClient(server, reading.consistency) { try await read(key, from: $0) }
+      try await snapshot.withClient(server, of: keyspace.name, reading.consistency) { client in
+        let entry = try await client.get(key, in: keyspace.name)
+        // A file or a proof takes further calls, and a push must not change the version between them.
+        guard snapshot.at == nil, entry.version != nil, entry.kind == .directory || proof || root != nil
+        else {
+          return try await read(key, entry, from: client)
+        }
+        try await client.withVersion(nil, of: keyspace.name) { pinned in
+          try await read(key, pinned.get(key, in: keyspace.name), from: pinned)
+        }
+      }
     } catch {
       throw Exit.because(of: error)
     }
   }
 
-  private func read(_ key: [UInt8], from client: StreamDiffClient) async throws {
-    let entry = try await client.get(key, in: keyspace.name)
-    var printer = Printer(isJSON: server.json)
+  private func read(_ key: [UInt8], _ entry: StreamDiffClient.Entry, from client: StreamDiffClient)
+    async throws
+  {
+    var printer = Printer(isJSON: server.json, version: entry.version)
     var isFound = entry.value != nil
     if proof || root != nil {
-      if try await printProven(key, isPath: entry.kind == .directory, from: client) { return }
+      if try await printProven(key, entry, from: client) { return }
       isFound = false
     } else if entry.kind == .directory {
       isFound = try await DirectoryListing.read(key, in: keyspace.name, from: client) { printer.add($0) }
@@ -68,7 +79,10 @@ struct Get: AsyncParsableCommand {
 
   /// The proof of a file covers its record, which lists the digests of its pieces.
   /// - Returns: whether the key exists.
-  private func printProven(_ key: [UInt8], isPath: Bool, from client: StreamDiffClient) async throws -> Bool {
+  private func printProven(_ key: [UInt8], _ entry: StreamDiffClient.Entry, from client: StreamDiffClient)
+    async throws -> Bool
+  {
+    let isPath = entry.kind == .directory
     if isPath, key.last == UInt8(ascii: "/") {
       throw ClientFailure(.failed, "\(self.key) names a directory, not a file")
     }
@@ -77,7 +91,7 @@ struct Get: AsyncParsableCommand {
       let proven = try await client.prove(
         isPath ? DirectoryKey.record(key) : key, in: keyspace.name, root: trusted)
     else { return false }
-    var printer = Printer(isJSON: server.json)
+    var printer = Printer(isJSON: server.json, version: entry.version)
     if isPath {
       try await DirectoryListing.read(record: proven.value, of: key, in: keyspace.name, from: client) {
         printer.add($0)
@@ -95,6 +109,7 @@ struct Get: AsyncParsableCommand {
   /// Prints a value piece by piece, or collects it for one JSON object.
   private struct Printer {
     let isJSON: Bool
+    let version: UInt64?
     var bytes: [UInt8] = []
 
     mutating func add(_ more: [UInt8]) {
@@ -104,6 +119,7 @@ struct Get: AsyncParsableCommand {
     func finish(index: LogIndex, proof: JSON? = nil) {
       guard isJSON else { return }
       var value = JSONText.member("value", bytes)
+      if let version { value += ",\"version\":\(version)".utf8 }
       if let proof { value += ",\"proof\":\(proof.text)".utf8 }
       Output.write(Array("{\"found\":true,\"index\":\(index.rawValue),".utf8) + value + Array("}\n".utf8))
     }

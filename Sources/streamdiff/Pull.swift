@@ -105,8 +105,7 @@ struct Pull: AsyncParsableCommand {
       }
       if flags.follow { return try await SignalHandler.ending { try await follow(pull) }.get() }
       let result = try await server.client().closing { client in
-        guard let index = flags.snapshot.at else { return try await pull(client) }
-        return try await client.withSnapshot(at: LogIndex(index)) { try await pull($0) }
+        try await flags.snapshot.read(flags.keyspace.name, with: client, pull)
       }
       report(result)
       if let refusal = result.refusal { throw refusal }

@@ -26,7 +26,7 @@ struct Scan: AsyncParsableCommand {
   func run() async throws {
     do {
       let prefix = try keyBytes(prefix)
-      try await snapshot.withClient(server, reading.consistency) { client in
+      try await snapshot.withClient(server, of: keyspace.name, reading.consistency) { client in
         let kind = try await client.get(prefix.isEmpty ? [0] : prefix, in: keyspace.name).kind
         var lines = Lines(isJSON: server.json, isDirectory: kind == .directory)
         try await client.scan(prefix: prefix, keysOnly: kind == .directory, in: keyspace.name) {
@@ -45,6 +45,7 @@ struct Scan: AsyncParsableCommand {
     let isDirectory: Bool
     private var index: LogIndex = .zero
     private var history: HistoryID?
+    private var version: UInt64?
     private var count = 0
 
     init(isJSON: Bool, isDirectory: Bool) {
@@ -67,6 +68,7 @@ struct Scan: AsyncParsableCommand {
       }
       index = page.index
       history = page.history
+      version = page.version
       Output.write(text)
     }
 
@@ -78,7 +80,8 @@ struct Scan: AsyncParsableCommand {
     func finish() {
       guard isJSON else { return }
       let origin = history.map { ",\"group_id\":\"\($0.group)\",\"history\":\"\($0)\"" } ?? ""
-      Output.write(Array("],\"count\":\(count),\"index\":\(index.rawValue)\(origin)}\n".utf8))
+      let version = version.map { ",\"version\":\($0)" } ?? ""
+      Output.write(Array("],\"count\":\(count),\"index\":\(index.rawValue)\(origin)\(version)}\n".utf8))
     }
   }
 }

@@ -38,7 +38,8 @@ struct StreamDiff: AsyncParsableCommand {
       Serve.self, Push.self, Pull.self, MirrorCommand.self, Verify.self, Get.self, Put.self, Delete.self,
       Scan.self, Watch.self,
       Status.self, Health.self,
-      Snapshot.self, Drop.self, Compact.self, Tune.self, Member.self, TransferLeader.self, Check.self,
+      Versions.self, Snapshot.self, Drop.self, Compact.self, Tune.self, Member.self, TransferLeader.self,
+      Check.self,
       Certs.self, Migrate.self,
     ])
 }

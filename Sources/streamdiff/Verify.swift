@@ -78,7 +78,7 @@ struct Verify: AsyncParsableCommand {
           Output.write(found.flatMap { "\($0.kind.rawValue)  \(PathText.listed($0.key))\n".utf8 })
         }
       }
-      let result = try await snapshot.withClient(server) { client in
+      let result = try await snapshot.withClient(server, of: keyspace.name) { client in
         try await client.verify(
           location, against: keyspace.name, format: input.format, observer: server.observer, onFound: list)
       }

@@ -54,6 +54,21 @@ enum MethodRoles {
       "snapshot delete \(try SnapshotRequest(decoding: $0).index.rawValue)"
     },
 
+    "/streamdiff.v1.Versions/Log": versions(.reader),
+    "/streamdiff.v1.Versions/Diff": keyed(.reader) { try DiffRequest(decoding: $0).keyspace },
+    "/streamdiff.v1.Versions/Revert": versions(.writer),
+    "/streamdiff.v1.Versions/Tag": versions(.writer),
+    "/streamdiff.v1.Versions/Discard": versions(.writer),
+    // These two destroy published versions, so they need the same role as `drop`.
+    "/streamdiff.v1.Versions/Untag": .operatorAction {
+      let request = try VersionRequest(decoding: $0)
+      return "version untag \(request.tag) --keyspace \(try KeyValueService.keyspace(request.keyspace))"
+    },
+    "/streamdiff.v1.Versions/Keep": .operatorAction {
+      let request = try VersionRequest(decoding: $0)
+      return "version keep \(request.keep) --keyspace \(try KeyValueService.keyspace(request.keyspace))"
+    },
+
     "/streamdiff.v1.Migration/Status": .needs(Permission(.operator)),
     "/streamdiff.v1.Migration/Start": migration("start"),
     "/streamdiff.v1.Migration/Cutover": migration("cutover"),
@@ -75,6 +90,10 @@ enum MethodRoles {
     -> AccessRule
   {
     .inKeyspace(role) { try KeyValueService.keyspace(try name($0)) }
+  }
+
+  private static func versions(_ role: AccessRole) -> AccessRule {
+    keyed(role) { try VersionRequest(decoding: $0).keyspace }
   }
 
   /// Leaves out the store's address, which has not been checked for a password yet.

@@ -33,6 +33,8 @@ struct SyncService: Sendable {
       currentRead = read
       if let read {
         try await reads.admit(read)
+      } else if VersionRead(stream.metadata) != nil {
+        throw VersionRead.writeRefusal
       } else if opening.mark == .zero, snapshot == nil {
         // Every healthy member has the state as it was at a mark. All other sessions need the leader.
         try await replica.waitForLeader()
@@ -59,10 +61,12 @@ struct SyncService: Sendable {
               try await serve(snapshot: view, opening, transport, meter, tuning, peer: stream.peer)
             }
           }
-          // The leader runs a comparison as a push that writes nothing.
-          if let read, opening.role == .receiver || replica.redirect != nil {
+          // The leader runs a comparison with an ordinary keyspace as a push that writes nothing.
+          let isVersioned = read?.version != nil || replica.store.isVersioned(opening.keyspace)
+          if let read, opening.role == .receiver || replica.redirect != nil || isVersioned {
             let view = try await reads.refreshedView(for: read)
-            return try await serve(snapshot: view, opening, transport, meter, tuning, peer: stream.peer)
+            return try await serve(
+              snapshot: view, at: read.version, opening, transport, meter, tuning, peer: stream.peer)
           }
           switch opening.role {
           case .sender:
@@ -169,9 +173,14 @@ struct SyncService: Sendable {
 
   /// Runs a pull from a snapshot or an admitted view, or a comparison with it.
   private func serve(
-    snapshot view: StateView, _ hello: Hello, _ transport: ServerSyncTransport, _ meter: SyncMeter,
+    snapshot view: StateView, at version: VersionRead? = nil, _ hello: Hello,
+    _ transport: ServerSyncTransport, _ meter: SyncMeter,
     _ tuning: SessionTuning, peer: String
   ) async throws {
+    let served = try await ServedView(withTree: view, of: hello.keyspace, at: version, pool: pool)
+    let view = served.view
+    var transport = transport
+    transport.servedVersion = served.version
     if hello.role == .receiver {
       return try await send(hello, transport, meter, tuning, traces?.begin(peer: peer), from: view)
     }

@@ -60,17 +60,37 @@ struct SnapshotPolicyOptions: ParsableArguments {
 
 /// The option `--at`.
 struct SnapshotReadOptions: ParsableArguments {
-  @Option(help: ArgumentHelp("Read the snapshot with this index; see `snapshot list`.", valueName: "index"))
-  var at: UInt64?
+  @Option(
+    help: ArgumentHelp(
+      "Read a version (v12 or a tag; see `version log`), or the snapshot with this index (see `snapshot list`).",
+      valueName: "version|index"))
+  var at: String?
 
-  /// Runs `body` with a client that reads the chosen version, and closes it.
+  func validate() throws {
+    guard let at, UInt64(at) == nil, VersionSelector(at) == nil else { return }
+    throw ValidationError("--at takes a version such as v12, a tag, or the index of a snapshot")
+  }
+
+  /// Runs `body` with a client that reads the chosen version or snapshot, and closes it.
   func withClient<Value>(
-    _ server: ServerOptions, _ consistency: Consistency = .linearizable,
+    _ server: ServerOptions, of keyspace: KeyspaceName, _ consistency: Consistency = .linearizable,
     _ body: (StreamDiffClient) async throws -> Value
   ) async throws -> Value {
-    guard let at else { return try await server.connect(consistency).closing { try await body($0) } }
-    return try await server.client().closing { client in
-      try await client.withSnapshot(at: LogIndex(at)) { try await body($0) }
+    // A snapshot is read over a connection of its own.
+    let isSnapshot = at.flatMap { UInt64($0) } != nil
+    let client = isSnapshot ? try server.client() : try await server.connect(consistency)
+    return try await client.closing { try await read(keyspace, with: $0) { try await body($0) } }
+  }
+
+  /// Runs `body` with `client`, or with a client that reads the chosen version or snapshot.
+  nonisolated(nonsending) func read<Value>(
+    _ keyspace: KeyspaceName, with client: StreamDiffClient,
+    _ body: nonisolated(nonsending) (StreamDiffClient) async throws -> Value
+  ) async throws -> Value {
+    guard let at else { return try await body(client) }
+    if let index = UInt64(at) {
+      return try await client.withSnapshot(at: LogIndex(index)) { try await body($0) }
     }
+    return try await client.withVersion(at, of: keyspace) { try await body($0) }
   }
 }

@@ -57,6 +57,7 @@ extension PullResult {
     var members = summary.members
     members.append(("entries_deleted", .number(deleted)))
     members.append(("unfinished_push", .bool(hasUnfinishedPush)))
+    members.append(("version", version.map { .number($0) } ?? .null))
     if isDryRun {
       let keys = changes.map { change in
         JSON.object(JSON.key(change.path) + [("how", .string(change.isDeletion ? "delete" : "write"))])

@@ -1,0 +1,96 @@
+import StreamDiffCore
+import StreamDiffService
+
+extension VersionLog {
+  var json: [(String, JSON)] {
+    let draft: JSON? = draft.map {
+      .object([
+        ("writer", $0.writer.map { .string($0) } ?? .null), ("retained_bytes", .number($0.retainedBytes)),
+      ])
+    }
+    return [
+      ("kind", .string(kind.name)), ("head", head.map { .number($0.number) } ?? .null),
+      ("keep", .number(keep)), ("retained_bytes", .number(retainedBytes)), ("draft", draft ?? .null),
+      ("job", job.map { .string($0) } ?? .null), ("index", .number(index.rawValue)),
+      ("versions", .array(versions.map { .object($0.json) })),
+    ]
+  }
+
+  var lines: [String] {
+    let columns = ["VERSION", "CREATED", "ROOT", "ENTRIES", "SIZE", "RETAINED", "TAGS", "WRITER", "MESSAGE"]
+    var lines = versions.isEmpty ? [] : TextTable.lines([columns] + versions.map(\.row), right: [3, 4, 5])
+    lines.append(summary)
+    if let job { lines.append("in progress: \(printable(job.utf8))") }
+    if let writer = draft?.writer {
+      lines.append("draft: \(printable(writer.utf8)) is pushing changes that are not published yet")
+    } else if draft != nil, job == nil {
+      lines.append("draft: a push did not finish; run it again, or use `streamdiff version discard`")
+    }
+    return lines
+  }
+
+  var summary: String {
+    "\(versions.count) version\(versions.count == 1 ? "" : "s"), \(readable(bytes: retainedBytes)) of history, "
+      + "keeping the newest \(keep) and all tagged ones"
+  }
+}
+
+extension VersionLog.Version {
+  var json: [(String, JSON)] {
+    [
+      ("version", .number(number)), ("root", .string("\(root)")), ("entries", .number(entries)),
+      ("bytes", .number(bytes)), ("retained_bytes", .number(retainedBytes)),
+      ("created", .string(readable(timestamp: created))), ("writer", .string(writer)),
+      ("message", .string(message)), ("tags", .array(tags.map { .string($0) })),
+    ]
+  }
+
+  fileprivate var row: [String] {
+    let cells = [
+      name, readable(timestamp: created), String("\(root)".prefix(12)), "\(entries)", readable(bytes: bytes),
+      readable(bytes: retainedBytes), tags.joined(separator: ","), writer, message,
+    ]
+    return cells.map { $0.isEmpty ? "-" : printable($0.utf8) }
+  }
+}
+
+/// Prints a diff page by page, as lines or as one JSON object.
+struct DiffListing {
+  private let keyspace: KeyspaceName
+  private let isJSON: Bool
+  private var names: String?
+  private var counts: [VersionDiff.Change.Kind: Int] = [:]
+
+  init(keyspace: KeyspaceName, isJSON: Bool) {
+    self.keyspace = keyspace
+    self.isJSON = isJSON
+  }
+
+  mutating func add(_ page: VersionDiff) {
+    var text = ""
+    if isJSON, names == nil {
+      text =
+        "{\"keyspace\":\"\(keyspace)\",\"from\":\(page.from.number),\"to\":\(page.to.number),\"changes\":["
+    }
+    names = "\(page.from.name) to \(page.to.name)"
+    for change in page.changes {
+      // Only the top directory of an archive has an empty path.
+      let key = change.key.isEmpty ? Array("./".utf8) : change.key
+      if isJSON {
+        let fields = JSON.key(key, named: page.kind == .directory ? "path" : "key")
+        if !counts.isEmpty { text += "," }
+        text += JSON.object(fields + [("change", .string(change.kind.rawValue))]).text
+      } else {
+        text += "\(change.kind.rawValue)\(change.kind == .added ? "    " : "  ")\(PathText.listed(key))\n"
+      }
+      counts[change.kind, default: 0] += 1
+    }
+    Output.write(Array(text.utf8))
+  }
+
+  func finish() {
+    let totals = [VersionDiff.Change.Kind.added, .changed, .deleted].map { ($0.rawValue, counts[$0] ?? 0) }
+    if isJSON { return Output.print("]," + totals.map { "\"\($0)\":\($1)" }.joined(separator: ",") + "}") }
+    Output.note("\(names ?? "diff"): \(totals.map { "\($1) \($0)" }.joined(separator: ", "))\n")
+  }
+}

@@ -1,0 +1,184 @@
+import ArgumentParser
+import StreamDiffCore
+import StreamDiffService
+
+struct Versions: AsyncParsableCommand {
+  static let configuration = CommandConfiguration(
+    commandName: "version",
+    abstract: "List, compare and revert the versions of a keyspace.",
+    discussion: """
+      Each `push --atomic` publishes a version. Name one by its number, as in v12, or by a tag; `pull`, `get`, `scan` \
+      and `verify` read it with --at. Without a subcommand, this prints the version of the program.
+
+      Examples:
+        streamdiff version log --keyspace site
+        streamdiff version diff v11 --keyspace site
+        streamdiff version revert v11 --keyspace site
+
+      \(Exit.table)
+      """,
+    subcommands: [Log.self, Diff.self, Revert.self, Tag.self, Untag.self, Discard.self, Keep.self])
+
+  func run() { Output.print(StreamDiff.version) }
+
+  private static func command(_ abstract: String, _ details: String, example: String) -> CommandConfiguration
+  {
+    CommandConfiguration(
+      abstract: abstract,
+      discussion: "\(details)\n\nExample:\n  streamdiff version \(example) --keyspace site\n\n\(Exit.table)")
+  }
+
+  struct Log: VersionSubcommand {
+    static let configuration = command(
+      "List the retained versions, the newest first.",
+      "RETAINED is the size of the replaced entries that are kept for a version. --json has the complete roots.",
+      example: "log")
+
+    @OptionGroup var server: ServerOptions
+    @OptionGroup var keyspace: KeyspaceOptions
+    @OptionGroup var reading: ConsistencyOptions
+
+    var consistency: Consistency { reading.consistency }
+
+    func execute(_ versions: KeyspaceVersions) async throws {
+      let log = try await versions.log()
+      print(log.json, or: log.lines.joined(separator: "\n"))
+    }
+  }
+
+  struct Diff: VersionSubcommand {
+    static let configuration = command(
+      "List the files or keys that differ between two versions.",
+      "Each line says whether a path or key was added, changed or deleted on the way from FROM to TO.",
+      example: "diff v11 v12")
+
+    @OptionGroup var server: ServerOptions
+    @OptionGroup var keyspace: KeyspaceOptions
+    @OptionGroup var reading: ConsistencyOptions
+    @Argument(help: "A version, such as v11, or a tag.") var from: String
+    @Argument(help: "Another version; the newest by default.") var to: String?
+
+    var consistency: Consistency { reading.consistency }
+
+    func execute(_ versions: KeyspaceVersions) async throws {
+      var listing = DiffListing(keyspace: keyspace.name, isJSON: server.json)
+      try await versions.diff(from: from, to: to) { listing.add($0) }
+      listing.finish()
+    }
+  }
+
+  struct Revert: VersionSubcommand {
+    static let configuration = command(
+      "Publish the content of an earlier version as a new version.",
+      "No content crosses the network. The command returns when readers see the new version.",
+      example: "revert v11 --message 'v12 broke the login'")
+
+    @OptionGroup var server: ServerOptions
+    @OptionGroup var keyspace: KeyspaceOptions
+    @Argument(help: "A version, such as v11, or a tag.") var target: String
+    @Option(help: ArgumentHelp("Exit with 5 unless the newest version has this root.", valueName: "hex"))
+    var ifRoot: String?
+    @Option(help: ArgumentHelp("Describe the new version.", valueName: "text")) var message: String?
+
+    func validate() throws {
+      if let ifRoot, Digest(hex: ifRoot) == nil {
+        throw ValidationError("--if-root: a root has 64 hexadecimal digits; see `version log --json`")
+      }
+    }
+
+    func execute(_ versions: KeyspaceVersions) async throws {
+      let new = try await versions.revert(
+        to: target, ifRoot: ifRoot.flatMap { Digest(hex: $0) }, message: message ?? "")
+      print(new.json, or: "reverted \(keyspace.name) to \(target): published \(new.name), root \(new.root)")
+    }
+  }
+
+  struct Tag: VersionSubcommand {
+    static let configuration = command(
+      "Name a version.", "A tagged version is retained until its tags are removed.", example: "tag v12 stable"
+    )
+
+    @OptionGroup var server: ServerOptions
+    @OptionGroup var keyspace: KeyspaceOptions
+    @Argument(help: "A version, such as v12, or a tag.") var target: String
+    @Argument(help: "The new tag. It must not look like a number or a version.") var name: String
+
+    func execute(_ versions: KeyspaceVersions) async throws {
+      let tagged = try await versions.tag(target, as: name)
+      print(tagged.json, or: "tagged \(tagged.name) of \(keyspace.name) as \(name)")
+    }
+  }
+
+  struct Untag: VersionSubcommand {
+    static let configuration = command(
+      "Remove a tag.",
+      "Its version is forgotten unless `keep` or another tag retains it. Works below the disk floor.",
+      example: "untag stable")
+
+    @OptionGroup var server: ServerOptions
+    @OptionGroup var keyspace: KeyspaceOptions
+    @Argument(help: "The tag.") var name: String
+
+    func execute(_ versions: KeyspaceVersions) async throws {
+      let log = try await versions.untag(name)
+      print(log.json, or: "removed the tag \(name) from \(keyspace.name); \(log.summary)")
+    }
+  }
+
+  struct Discard: VersionSubcommand {
+    static let configuration = command(
+      "Remove the unpublished changes of a failed push.",
+      "Published versions stay. The next push sends those changes again. Works below the disk floor.",
+      example: "discard")
+
+    @OptionGroup var server: ServerOptions
+    @OptionGroup var keyspace: KeyspaceOptions
+
+    func execute(_ versions: KeyspaceVersions) async throws {
+      let hadDraft = try await versions.discard()
+      print(
+        [("discarded", .bool(hadDraft))],
+        or: hadDraft ? "discarded the draft of \(keyspace.name)" : "\(keyspace.name) has no draft")
+    }
+  }
+
+  struct Keep: VersionSubcommand {
+    static let configuration = command(
+      "Set how many versions are retained, and forget the older ones.",
+      "Tagged versions stay too. Forgetting cannot be undone. Works below the disk floor.", example: "keep 5")
+
+    @OptionGroup var server: ServerOptions
+    @OptionGroup var keyspace: KeyspaceOptions
+    @Argument(help: "How many of the newest versions to retain.") var count: Int
+
+    func execute(_ versions: KeyspaceVersions) async throws {
+      let log = try await versions.keep(count)
+      print(log.json, or: "\(keyspace.name): \(log.summary)")
+    }
+  }
+}
+
+/// A command on the history of one keyspace.
+protocol VersionSubcommand: AsyncParsableCommand, Sendable {
+  var server: ServerOptions { get }
+  var keyspace: KeyspaceOptions { get }
+  var consistency: Consistency { get }
+
+  func execute(_ versions: KeyspaceVersions) async throws
+}
+
+extension VersionSubcommand {
+  var consistency: Consistency { .linearizable }
+
+  func run() async throws {
+    do {
+      try await server.connect(consistency).closing { try await execute($0.versions(of: keyspace.name)) }
+    } catch {
+      throw Exit.because(of: error, json: server.json)
+    }
+  }
+
+  fileprivate func print(_ fields: [(String, JSON)], or text: String) {
+    Output.print(server.json ? JSON.object([("keyspace", .string("\(keyspace.name)"))] + fields).text : text)
+  }
+}
