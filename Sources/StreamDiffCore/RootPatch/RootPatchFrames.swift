@@ -13,7 +13,8 @@ package struct RootPatchFrameWriter: Sendable {
     -> [UInt8]
   {
     let packedPlan = try PrefixCodec.compress(plan, prefix: [], level: level)
-    let packedData = data.isEmpty ? [] : try PrefixCodec.compress(data, prefix: prefix, level: level)
+    let packedData =
+      data.isEmpty ? [] : try PrefixCodec.compress(data, prefix: prefix, level: level, isThorough: true)
     var frame: [UInt8] = []
     for part in [plan, data, packedPlan, packedData] { frame.append(littleEndian: UInt32(part.count)) }
     frame += packedPlan

@@ -1,0 +1,112 @@
+import StreamDiffCore
+import StreamDiffService
+
+extension EntryPoints {
+  static let rootPatches = [
+    EntryPoint("root-patch", seeds: { [PatchBase.patch(plan: PatchBase.plan.encoded)] }) { input, seen in
+      try PatchBase.decode(input, &seen)
+    },
+    // The plan of one frame, which gets a valid SHA-256.
+    EntryPoint("root-patch-plan", seeds: { [PatchBase.plan.encoded] }) { input, seen in
+      try PatchBase.decode(PatchBase.patch(plan: input), &seen)
+      let plan = try RootPatchPlan(decoding: input)
+      try require((try? RootPatchPlan(decoding: plan.encoded)) == plan, "a plan changes when encoded")
+    },
+  ]
+}
+
+/// Two files of two pieces each, and two other entries.
+private struct PatchBase: DeltaBase {
+  private static let shared = PatchBase()
+  private static let root = SHA256.digest([])
+  private static let data: [UInt8] = [1, 2, 3, 4, 5, 6]
+  private static let outputLimit = 4096
+
+  /// Has every kind of step.
+  static let plan: RootPatchPlan = {
+    var plan = RootPatchPlan()
+    plan.isLast = true
+    plan.references = [.init(key: [97, 0], pieces: [1..<2])]
+    plan.steps = [
+      .put(key: [1], bytes: 2, replaces: true), .delete(key: [2]),
+      .beginFile(key: [97, 0], head: [1, 1, 0, 0, 1]),
+      .keep(pieces: 0..<1), .cut(bytes: 3), .piece(bytes: 1), .again(piece: 1), .source(key: [98, 0]),
+      .keep(pieces: 0..<2), .endFile, .deleteAll(prefix: [98, 0]),
+    ]
+    return plan
+  }()
+
+  /// The totals of `plan`, so that the seeds are complete patches.
+  private static let totals: RootPatchTotals = {
+    var (limit, totals) = (RootPatchTotals(), RootPatchTotals())
+    limit.add(put: DigestRecord(key: [], digest: root, valueBytes: outputLimit))
+    var decoder = RootPatchDecoder(base: shared, root: root, kind: .directory)
+    do {
+      try decoder.decode(patch(plan: plan.encoded, totals: limit)) { change in
+        if let put = change.put { totals.add(put: put.record) } else { totals.add(deletionOf: change.key) }
+      }
+    } catch { preconditionFailure("the sample patch is invalid: \(error)") }
+    return totals
+  }()
+
+  private var entries: [[UInt8]: [UInt8]] = [[1]: [1], [2]: [2]]
+
+  private init() {
+    for name: UInt8 in [97, 98] {
+      var record: [UInt8] = [1, 1, 0, 0, 1, 0] + [UInt8](littleEndian: UInt64(4))
+      record.append(littleEndian: UInt32(2))
+      for piece: [UInt8] in [[name, 1], [name, 2]] {
+        entries[DirectoryKey.piece([name], SHA256.digest(piece))] = piece
+        record += SHA256.digest(piece).bytes + [UInt8](littleEndian: UInt32(2))
+      }
+      entries[[name, 0]] = record
+    }
+  }
+
+  static func patch(plan: [UInt8], totals: RootPatchTotals = totals) -> [UInt8] {
+    let header = RootPatchHeader(
+      kind: .directory, from: root, to: KeyspacePosition(root: root, entries: 1, bytes: outputLimit),
+      totals: totals)
+    var writer = RootPatchFrameWriter(after: header)
+    return header.encoded + ((try? writer.frame(plan: plan, data: data, prefix: [], level: 1)) ?? [])
+  }
+
+  static func decode(_ patch: [UInt8], _ seen: inout Observation) throws {
+    var decoder = RootPatchDecoder(base: shared, root: root, kind: .directory, outputLimit: outputLimit)
+    var keys: Set<[UInt8]> = []
+    var written = 0
+    defer { seen.note(count: keys.count) }
+    try decoder.decode(patch) { change in
+      try require(keys.insert(change.key).inserted, "a key changes twice")
+      try require(1...Limits.keyBytes ~= change.key.count, "a key has no valid length")
+      guard let (record, value) = change.put else { return }
+      written += record.key.count + record.valueBytes
+      try require(written <= outputLimit, "the output exceeds its limit")
+      let bytes: [UInt8]? =
+        switch value {
+        case .bytes(let bytes): bytes
+        case .copy(let source): shared.entries[source]
+        }
+      var hash = SHA256()
+      let digest = bytes.map { EntryDigest.of(key: change.key, value: $0, using: &hash) }
+      try require(digest == record.digest, "a value does not have its digest")
+    }
+    try decoder.finish()
+  }
+
+  func readRecords(from lower: [UInt8], to upper: [UInt8]?, limit: Int, into records: inout [DigestRecord]) {
+    let found = entries.filter { KeyRange(from: lower, to: upper).contains($0.key) }
+    for (key, value) in found.sorted(by: { KeyOrder.precedes($0.key, $1.key) }).prefix(limit) {
+      records.append(DigestRecord(key: key, digest: SHA256.digest(key), valueBytes: value.count))
+    }
+  }
+
+  func readValues(of keys: [[UInt8]], _ visit: (Int, RawSpan) throws -> Void) throws {
+    for (index, key) in keys.enumerated() {
+      guard let value = entries[key] else { throw SyncLocalError(.sourceChanged, "a value is missing") }
+      try visit(index, value.span.bytes)
+    }
+  }
+
+  func expectations(of keys: [[UInt8]]) -> [Expectation] { keys.map { _ in .any } }
+}

@@ -1,0 +1,155 @@
+import Foundation
+import Simulator
+import StreamDiffCore
+import StreamDiffService
+import Testing
+
+@Suite struct RootPatchTests {
+  private static let fixture = URL(filePath: #filePath).appending(
+    path: "../../../Fixtures/patch-1/update.sdrp"
+  )
+  .standardized
+
+  private static func noise(_ count: Int, _ random: inout SplitMix64) -> [UInt8] {
+    var bytes: [UInt8] = []
+    while bytes.count < count { bytes.append(littleEndian: random.next()) }
+    return bytes.dropLast(bytes.count - count)
+  }
+
+  /// - Returns: the patch's size.
+  @discardableResult
+  private func roundTrip(
+    _ old: PatchedEntries, _ new: PatchedEntries, _ kind: KeyspaceKind, partBytes: Int = 1 << 16
+  )
+    throws -> Int
+  {
+    let patch = try RootPatchEncoder.patch(from: old, to: new, kind: kind)
+    #expect(try old.applying(patch.bytes, kind, partBytes: partBytes).tree.root == new.tree.root)
+    return patch.bytes.count
+  }
+
+  /// Two versions that need every kind of step. The fixture depends on them.
+  private static func versions() -> (old: PatchedEntries, new: PatchedEntries) {
+    var random = SplitMix64(seed: 1)
+    let (text, moved) = (noise(60_000, &random), PatchedEntries.pieces(of: noise(30_000, &random)))
+    let paged = (0..<1500).map { [UInt8](littleEndian: UInt32($0)) }
+    let edited = PatchedEntries.pieces(of: Array(text[..<30_000]) + [1, 2, 3] + text[30_000...])
+    var old = PatchedEntries(files: ["edited": PatchedEntries.pieces(of: text), "old": moved, "paged": paged])
+      .entries
+    var new = PatchedEntries(files: ["edited": edited, "new": moved, "paged": [[1], [2], [1]] + paged])
+      .entries
+    old[[1]] = Array(text[..<500])
+    new[[1]] = Array(text[1..<500])
+    old[[2]] = [2]
+    new[[3]] = []
+    return (PatchedEntries(old), PatchedEntries(new))
+  }
+
+  @Test("a patch of format 1 still decodes") func storedPatch() throws {
+    let (old, new) = Self.versions()
+    if ProcessInfo.processInfo.environment["REWRITE"] == "1" {
+      try Data(RootPatchEncoder.patch(from: old, to: new, kind: .directory).bytes).write(to: Self.fixture)
+    }
+    #expect(try old.applying(Array(Data(contentsOf: Self.fixture)), .directory).tree.root == new.tree.root)
+    #expect(try roundTrip(old, new, .directory, partBytes: 1) < 400)
+  }
+
+  @Test("no damaged or truncated patch is accepted") func damage() throws {
+    var random = SplitMix64(seed: 2)
+    let value = Self.noise(200, &random)
+    let old = PatchedEntries(files: ["a": [value]])
+    let new = PatchedEntries(files: ["a": [value + [1]]])
+    let patch = try RootPatchEncoder.patch(from: old, to: new, kind: .directory).bytes
+    for offset in patch.indices {
+      var damaged = patch
+      damaged[offset] ^= 0x81
+      #expect(throws: RootPatchError.self) { try old.applying(damaged, .directory) }
+      #expect(throws: RootPatchError.self) { try old.applying(Array(patch[..<offset]), .directory) }
+    }
+    #expect(throws: RootPatchError.self) { try old.applying(patch + [0], .directory) }
+    #expect(throws: RootPatchError.self) { try old.applying(patch, .plain) }
+    #expect(throws: RootPatchError.self) { try new.applying(patch, .directory) }
+
+    var stale = old
+    stale.entries[DirectoryKey.piece([97], SHA256.digest(value))]?[100] ^= 1
+    #expect(throws: RootPatchError.self) { try stale.applying(patch, .directory) }
+    var limited = RootPatchDecoder(base: old, root: old.tree.root, kind: .directory, outputLimit: 200)
+    #expect(throws: RootPatchError.self) { try limited.decode(patch) { _ in Issue.record("it has output") } }
+  }
+
+  @Test(
+    "directories round-trip, also with entries outside the usual layout", arguments: Seed.chosen(count: 100))
+  func directories(seed: Seed) throws {
+    var random = SplitMix64(seed: seed.number)
+    func number(_ range: ClosedRange<Int>) -> Int { Int.random(in: range, using: &random) }
+    func name() -> String { ["", "d/", "e/"][number(0...2)] + "\(number(0...3))" }
+    func content() -> [[UInt8]] {
+      switch number(0...5) {
+      case 0: (0..<number(1000...1300)).map { _ in [UInt8](littleEndian: UInt16(number(0...2000))) }
+      case 1: []
+      default: PatchedEntries.pieces(of: Self.noise(number(1...50_000), &random))
+      }
+    }
+    func disturbed(_ files: [String: [[UInt8]]]) -> PatchedEntries {
+      let usual = PatchedEntries(files: files)
+      var entries = usual.entries
+      for _ in 0..<number(0...2) where !usual.records.isEmpty {
+        let key = usual.records[number(0...usual.records.count - 1)].key
+        switch number(0...4) {
+        case 0: entries[key] = nil
+        case 1: entries[key] = [1]
+        case 2: entries[key + [UInt8(number(0...1) * 255)]] = [2]
+        case 3: entries[Array(DirectoryKey.path(of: key))] = [3]
+        default: entries[DirectoryKey.path(of: key) + [0]] = [1, 3, 0, 0xff, 1, 1, 0, 97]
+        }
+      }
+      return PatchedEntries(entries)
+    }
+    var files: [String: [[UInt8]]] = [:]
+    var old = PatchedEntries([:])
+    for _ in 0..<6 {
+      for _ in 0..<number(1...4) {
+        let (first, second) = (name(), name())
+        let pieces = files[first] ?? []
+        let cut = number(0...pieces.count)
+        switch number(0...4) {
+        case 0: files[second] = files.removeValue(forKey: first)
+        case 1: files[first] = pieces[cut...] + (files.removeValue(forKey: second) ?? []) + pieces[..<cut]
+        case 2: files[first] = pieces[..<cut] + content() + pieces[cut...].dropFirst()
+        default: files[first] = content()
+        }
+      }
+      let new = disturbed(files)
+      try roundTrip(old, new, .directory, partBytes: number(50...5000))
+      old = new
+    }
+  }
+
+  @Test("plain keyspaces round-trip", arguments: Seed.chosen(count: 25))
+  func plain(seed: Seed) throws {
+    var maker = EntryMaker(seed: seed.number)
+    var entries = maker.entries(600, valueBytes: 0...100)
+    let old = PatchedEntries(entries)
+    maker.change(&entries, 100)
+    entries[[UInt8](repeating: 255, count: Limits.keyBytes)] = [UInt8](repeating: 7, count: Limits.valueBytes)
+    try roundTrip(old, PatchedEntries(entries), .plain)
+    try roundTrip(old, old, .plain)
+    try roundTrip(old, PatchedEntries([:]), .plain)
+  }
+
+  @Test("changed values are compressed against the old ones, over several frames") func largeValues() throws {
+    var random = SplitMix64(seed: 3)
+    let old = Dictionary(uniqueKeysWithValues: (0..<6).map { ([UInt8($0)], Self.noise(500_000, &random)) })
+    #expect(try roundTrip(PatchedEntries(old), PatchedEntries(old.mapValues { [1] + $0 }), .plain) < 2000)
+  }
+
+  @Test("the base stays aligned in a large file of which every piece changes") func alignment() throws {
+    var random = SplitMix64(seed: 4)
+    let old = (0..<400).map { _ in Self.noise(FastCDC.maximum - 1, &random) }
+    // The first third is deleted up to a piece that stays, and the file is renamed.
+    let new = [old[130]] + old[131...].map { $0 + [1] }
+    #expect(
+      try roundTrip(PatchedEntries(files: ["a": old]), PatchedEntries(files: ["b": new]), .directory) < 20_000
+    )
+  }
+}
