@@ -36,6 +36,16 @@ package struct RootPatchPolicy: Hashable, Sendable {
       || bytes <= max(64 << 10, target.bytes / 2) && written <= max(Self.smallBytes, 4 * target.bytes)
   }
 
+  /// Whether a mirror's round of known changes is worth an encoding. Rounds of a few puts come many times a second.
+  package static func pays(forMirroring changes: [PlannedOperation], in kind: KeyspaceKind) -> Bool {
+    guard kind == .plain else { return !changes.isEmpty }
+    var replacedBytes = 0
+    for change in changes where change.expectation != .absent {
+      if case .put(let bytes) = change.change { replacedBytes += bytes }
+    }
+    return replacedBytes >= 256 << 10
+  }
+
   /// The zstd level for a patch. Level 9 saves about a seventh of level 3's bytes, and takes five times as long.
   package static func level(forPutBytes bytes: Int) -> Int32 { bytes <= 16 << 20 ? 9 : 3 }
 }

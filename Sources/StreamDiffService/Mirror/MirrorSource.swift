@@ -30,14 +30,18 @@ struct MirrorSource: Sendable {
       group.addTask { try await series.adapt(to: stream.call.link) }
       group.addTask { try await feed.follow(start.keyspace, after: position, on: replica, pool: pool) }
       group.addTask {
-        try await sendRounds(after: position, feed, series, MirrorIdentity(group: identity.group))
+        try await sendRounds(
+          after: position, feed, series, MirrorIdentity(group: identity.group),
+          isAttached: target.attached != nil)
       }
       try await group.next()
     }
   }
 
+  /// - Parameter isAttached: the target has attached before the first round.
   private func sendRounds(
-    after position: LogIndex, _ feed: MirrorFeed, _ series: SessionSeries, _ identity: MirrorIdentity
+    after position: LogIndex, _ feed: MirrorFeed, _ series: SessionSeries, _ identity: MirrorIdentity,
+    isAttached: Bool
   ) async throws {
     // If the watch has to start anew, the first view must not precede that start.
     try await feed.reach(replica.store.appliedIndex)
@@ -49,7 +53,9 @@ struct MirrorSource: Sendable {
       let view = try await currentView()
       counter.isDuringPush = try await isCountingDuringPush() || wasPushing
       let round = try await feed.takeRound(after: base?.index ?? position, through: view.index)
-      try await send(round, from: base, to: view, identity, series.next(), &counter)
+      try await send(
+        round, from: base, to: view, identity, series.next(), &counter,
+        targetGreetsFirst: isAttached || base != nil)
       base = view
       try await series.idle {
         try await Task.sleep(until: began + Self.shortestRound)
@@ -80,7 +86,7 @@ struct MirrorSource: Sendable {
   /// - Parameter base: the view that the target equals; `nil` in the first round of a call.
   private func send(
     _ round: MirrorBacklog.Round, from base: StateView?, to view: StateView, _ identity: MirrorIdentity,
-    _ options: SyncOptions, _ counter: inout MirrorCounter
+    _ options: SyncOptions, _ counter: inout MirrorCounter, targetGreetsFirst: Bool
   ) async throws {
     var origin = try origin(of: view, identity, withPast: base == nil)
     var options = options
@@ -98,9 +104,16 @@ struct MirrorSource: Sendable {
       content.countedEntries = try await counter.count(entries, changes: options.knownChanges, on: pool)
     }
     if start.counts { origin.count = counter.report(content.countedEntries) }
+    if options.deletions == .guarded { origin.guardedCount = content.countedEntries }
     try await stream.send(.origin(origin))
     let transport = RoundTransport(stream: stream, origin: origin, settings: start.settings)
-    _ = try await SyncSession.runSender(source: content, over: transport, options: options, pool: pool)
+    let patches = MirrorPatches(
+      keeper: replica.patches, transport: transport, options: options, targetGreetsFirst: targetGreetsFirst)
+    guard case .session(let hello) = try await patches.send(from: base, to: entries, pool: pool) else {
+      return
+    }
+    _ = try await SyncSession.runSender(
+      source: content, over: transport, options: options, pool: pool, opening: hello)
   }
 
   private func netEffect(on keys: [[UInt8]], from base: StateView?, to view: StateView) async throws

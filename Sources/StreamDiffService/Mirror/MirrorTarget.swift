@@ -57,7 +57,11 @@ final class MirrorTarget: Sendable {
 
   private func receiveRound(_ options: SyncOptions, pool: ReadPool) async throws -> MirrorMessage.Progress {
     let reused = options.meter.reusedBytes.value
-    let report = try await SyncSession.runReceiver(sink: self, over: self, options: options, pool: pool)
+    let receiver = MirrorPatchReceiver(
+      over: self, options: options, pool: pool,
+      guardedCount: { self.round.withLock { $0?.origin.guardedCount } },
+      report: { self.attachment.host.replica.patches.received(failure: $0) })
+    let report = try await receiver.run(into: self)
     defer { round.withLock { $0 = nil } }
     guard let round = round.withLock({ $0 }) else { throw MirrorStream.outOfTurn }
     let content = report.outcome.position.content

@@ -28,6 +28,8 @@ public struct ReplicaContent: SyncSource {
     tree = try keyspace.map { try view.tree(of: $0) } ?? MerkleTree()
   }
 
+  /// `nil` for stored content.
+  var publishedView: StateView? { view as? StateView }
   var storedEntries: StoredEntries? { keyspace.flatMap { StoredEntries(view, keyspace: $0.name) } }
 
   public func readRecords(

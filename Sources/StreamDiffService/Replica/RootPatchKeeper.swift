@@ -60,6 +60,7 @@ final class RootPatchKeeper: Sendable {
   private let sentBytes = Count()
   private let encoded = Count()
   private let skipped = Count()
+  private let mirrorRounds = (decoded: Count(), declined: Count())
 
   /// - Parameter capacity: the memory for patches, in bytes; 0 turns them off.
   init(of replica: SteppedReplica, capacity: Int, logger: Logger) {
@@ -80,7 +81,19 @@ final class RootPatchKeeper: Sendable {
   /// - Returns: `nil` if the receiver has to compare.
   func chain(from root: Digest, to content: ReplicaContent) async -> [RootPatch]? {
     guard let key = Self.key(from: root, to: content) else { return nil }
-    return await find(key, atMost: RootPatchPolicy.chainLength)
+    guard let keyspace = content.keyspace, let view = content.publishedView, view.isVersioned(keyspace.name)
+    else {
+      return await find(key, atMost: RootPatchPolicy.chainLength)
+    }
+    // One patch is smaller than a chain, and has nothing of the versions in between, which may be forgotten.
+    add(
+      Job(keyspace: keyspace, key: key, due: .now) {
+        guard let version = try view.versions(of: keyspace.name)?.last(where: { $0.position.root == root }),
+          let pinned = try view.pinned(to: version.number, of: keyspace.name)
+        else { return nil }
+        return (try ReplicaContent(pinned, keyspace: keyspace.name), content)
+      })
+    return await find(key, atMost: 1)
   }
 
   /// The patch between two contents of one keyspace, which is encoded unless the cache has it.
@@ -121,6 +134,14 @@ final class RootPatchKeeper: Sendable {
     hits.add(1)
     sentBytes.add(chain.reduce(0) { $0 + $1.bytes.count })
     return chain
+  }
+
+  /// Counts a round in which this replica, as a mirror's target, was sent patches.
+  /// - Parameter failure: why it could not use them.
+  func received(failure: (any Error)?) {
+    guard let failure else { return mirrorRounds.decoded.add(1) }
+    mirrorRounds.declined.add(1)
+    logger.warning("a mirror's round continues without its patch: \(failure)")
   }
 
   // MARK: Jobs
@@ -252,6 +273,12 @@ final class RootPatchKeeper: Sendable {
     report.add(.counter("patch_sent_bytes", "Patches given to pulls and mirrors."), sentBytes.value)
     report.add(.counter("patches_encoded", "Patches that were encoded."), encoded.value)
     report.add(.counter("patches_skipped", "Encodings that did not pay, or were abandoned."), skipped.value)
+    report.add(
+      .counter("mirror_patches_decoded", "Mirror rounds that this target received as patches."),
+      mirrorRounds.decoded.value)
+    report.add(
+      .counter("mirror_patches_declined", "Mirror rounds whose patches this target could not use."),
+      mirrorRounds.declined.value)
     report.add(.gauge("patch_cache_bytes", "Memory of cached patches."), state.withLock { $0.cache.bytes })
   }
 }

@@ -30,17 +30,25 @@ package enum PatchStream {
           if case .hint(let hint) = message { adaptation.receive(hint) }
         }
       }
-      for patch in patches {
-        for start in stride(from: 0, to: patch.count, by: messageBytes) {
-          let part = Array(patch[start...].prefix(messageBytes))
-          try await adaptation.flow.wait(toSend: part.count + SessionLimits.chunkEnvelope)
-          try await transport.send(.rootPatch([UInt8](littleEndian: CRC32C(part).rawValue) + part))
-          options.meter.payloadBytes.add(part.count)
-          options.meter.plainBytes.add(part.count)
-        }
-      }
+      try await sendParts(of: patches, over: transport, adaptation, options.meter)
     }
     if let report = await adaptation.lastReport(transport.link) { try await transport.send(.report(report)) }
+  }
+
+  /// Sends the bytes of the patches, within the sender's rate limit.
+  static func sendParts(
+    of patches: [[UInt8]], over transport: some SyncTransport, _ adaptation: SenderAdaptation,
+    _ meter: SyncMeter
+  ) async throws {
+    for patch in patches {
+      for start in stride(from: 0, to: patch.count, by: messageBytes) {
+        let part = Array(patch[start...].prefix(messageBytes))
+        try await adaptation.flow.wait(toSend: part.count + SessionLimits.chunkEnvelope)
+        try await transport.send(.rootPatch([UInt8](littleEndian: CRC32C(part).rawValue) + part))
+        meter.payloadBytes.add(part.count)
+        meter.plainBytes.add(part.count)
+      }
+    }
   }
 
   /// - Returns: the next bytes of the patches; `nil` at the end of the call.

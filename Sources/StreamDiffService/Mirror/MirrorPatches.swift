@@ -1,0 +1,47 @@
+import StreamDiffCore
+import StreamDiffStorage
+
+/// Tries to send one round of a mirror as patches.
+struct MirrorPatches<Transport: SyncTransport>: Sendable {
+  enum Outcome {
+    case applied
+    /// The round needs an ordinary session. It starts with the target's hello if that has been read.
+    case session(opening: SyncMessage?)
+  }
+
+  let keeper: RootPatchKeeper
+  let transport: Transport
+  let options: SyncOptions
+  /// Whether the target sends its hello before it has the source's. Behind a client of release 0.2.0, it does not in
+  /// the first round.
+  let targetGreetsFirst: Bool
+
+  /// - Parameter base: the view of the previous round; `nil` in the first round of a call.
+  func send(from base: StateView?, to content: ReplicaContent, pool: ReadPool) async throws -> Outcome {
+    guard let keyspace = content.keyspace, targetGreetsFirst, MirrorPatchOffer.isAllowed(by: options) else {
+      return .session(opening: nil)
+    }
+    // Without a base, known changes do not show which values they replace.
+    if base != nil, let changes = options.knownChanges,
+      !RootPatchPolicy.pays(forMirroring: changes, in: keyspace.kind)
+    {
+      return .session(opening: nil)
+    }
+    let opening = try await transport.receive()
+    guard case .hello(let hello)? = opening, hello.pullRequest?.takesPatches == true, let root = hello.root
+    else {
+      return .session(opening: opening)
+    }
+    let old = try await pool.run { try base.map { try ReplicaContent($0, keyspace: keyspace.name) } }
+    let patches: [RootPatch]?
+    if let old, old.tree.root == root {
+      patches = await keeper.patch(from: old, to: content).map { [$0] }
+    } else {
+      patches = await keeper.chain(from: root, to: content)
+    }
+    guard let patches,
+      try await MirrorPatchOffer.send(patches, leadingTo: content, over: transport, options: options)
+    else { return .session(opening: opening) }
+    return .applied
+  }
+}

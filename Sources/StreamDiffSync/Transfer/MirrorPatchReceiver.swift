@@ -1,0 +1,235 @@
+package import StreamDiffCore
+import StreamDiffTransport
+import Synchronization
+
+/// The target's side of one round of a mirror. It offers to take patches, and otherwise runs an ordinary session.
+///
+/// Patches are decoded into layers over the target's content, and their root is checked before the first write. A sender
+/// in this process then takes the source's place, so that the order of writes and the deletion guard stay the same.
+package final class MirrorPatchReceiver<Remote: SyncTransport>: Sendable {
+  private struct State {
+    var base: (any SyncContent)?
+    /// What the receiver has sent so far, which a local sender needs too.
+    var greeting: [SyncMessage] = []
+    var hasSourceHello = false
+    var isLocal = false
+  }
+
+  private let remote: Remote
+  private let options: SyncOptions
+  private let pool: ReadPool
+  private let guardedCount: @Sendable () -> Int?
+  private let report: @Sendable (_ failure: (any Error)?) -> Void
+  private let state = Mutex(State())
+  private let decoded = BoundedChannel<(source: PatchedContent, greeting: [SyncMessage])>(capacity: 1)
+  private let toSender = BoundedChannel<SyncMessage>(capacity: SessionLimits.receiverMessages)
+  private let toReceiver = BoundedChannel<SyncMessage>(capacity: SessionLimits.receiverMessages)
+
+  /// - Parameters:
+  ///   - guardedCount: `MirrorOrigin.guardedCount` of the round; called after the source's hello.
+  ///   - report: called if the source sends patches, with the reason if they cannot be used.
+  package init(
+    over remote: Remote, options: SyncOptions, pool: ReadPool, guardedCount: @escaping @Sendable () -> Int?,
+    report: @escaping @Sendable (_ failure: (any Error)?) -> Void
+  ) {
+    (self.remote, self.options, self.pool) = (remote, options, pool)
+    (self.guardedCount, self.report) = (guardedCount, report)
+  }
+
+  /// Runs the round. Call it once.
+  package func run(into sink: some SyncSink) async throws -> SyncReport {
+    let observed = ObservedSink(sink: sink) { content in self.state.withLock { $0.base = content } }
+    return try await withThrowingTaskGroup(of: SyncReport?.self) { group in
+      defer {
+        group.cancelAll()
+        close()
+      }
+      group.addTask {
+        try await self.runLocalSender()
+        return nil
+      }
+      group.addTask {
+        try await SyncSession.runReceiver(sink: observed, over: self, options: self.options, pool: self.pool)
+      }
+      while let result = try await group.next() {
+        if let result { return result }
+      }
+      throw CancellationError()
+    }
+  }
+
+  private func close() {
+    decoded.finish()
+    toSender.finish()
+    toReceiver.finish()
+  }
+
+  private func runLocalSender() async throws {
+    guard let (source, greeting) = await decoded.take() else { return }
+    var settings = AdaptationSettings()
+    settings.codec = .none
+    var local = SyncOptions(keyspace: options.keyspace, kind: options.kind, session: .random())
+    local.tuning = SessionTuning(settings)
+    local.overwrites = true
+    local.deletions = source.guardedCount == nil ? .allowed : .guarded
+    let transport = LocalTransport(input: toSender, output: toReceiver, unread: greeting)
+    _ = try await SyncSession.runSender(source: source, over: transport, options: local, pool: pool)
+  }
+
+  /// Reads all announced bytes, also after a failure, so that an ordinary session can follow on the stream.
+  private func decode(_ sizes: [UInt64], leadingTo root: Digest) async throws -> Result<
+    LayeredSource, any Error
+  > {
+    guard let base = state.withLock({ $0.base }) as? LayeredSource.Base, let kind = options.kind,
+      sizes.count <= PatchStream.maximumPatches, sizes.allSatisfy({ $0 < 1 << 48 })
+    else {
+      throw SyncProtocolError(.protocolViolation, "the source has announced patches that were not requested")
+    }
+    let decoder = PatchChainDecoder(base: base, kind: kind, sizes: sizes)
+    var missing = Int(sizes.reduce(0, +))
+    var failure: (any Error)?
+    while missing > 0 {
+      guard let bytes = try await PatchStream.next(from: remote, meter: options.meter) else { break }
+      missing -= bytes.count
+      guard failure == nil else { continue }
+      do { try await pool.run { try decoder.decode(bytes) } } catch { failure = error }
+    }
+    return failure.map { .failure($0) } ?? Result { try decoder.finish(expecting: root) }
+  }
+}
+
+/// The receiving session's transport: the source's stream, or the local sender once patches have been decoded.
+extension MirrorPatchReceiver: SyncTransport {
+  package var link: ConnectionLink? { remote.link }
+  package var endsByReturning: Bool { true }
+
+  package func finish() async throws -> Bool { false }
+
+  package func send(_ message: SyncMessage) async throws {
+    let isLocal = state.withLock { state in
+      guard !state.isLocal else { return true }
+      if case .hello = message { state.greeting = [message] }
+      if case .hint = message { state.greeting = state.greeting.prefix(1) + [message] }
+      return false
+    }
+    switch message {
+    case .ack where isLocal:
+      await toSender.put(message)
+      // The client and the source take silence for a failure.
+      try await remote.send(message)
+    case _ where isLocal: await toSender.put(message)
+    case .hello(var hello):
+      hello.pullRequest = PullRequest(wantsOutline: false, takesPatches: true, isSingleRound: false)
+      try await remote.send(.hello(hello))
+    default: try await remote.send(message)
+    }
+  }
+
+  package func receive() async throws -> SyncMessage? {
+    if state.withLock({ $0.isLocal }) { return await toReceiver.take() }
+    let message = try await remote.receive()
+    guard case .hello(let hello)? = message, let root = hello.root,
+      !state.withLock({ exchange(&$0.hasSourceHello, with: true) }),
+      let sizes = hello.pullResponse?.patchSizes, !sizes.isEmpty
+    else { return message }
+    switch try await decode(sizes, leadingTo: root) {
+    case .success(let content):
+      report(nil)
+      let greeting = state.withLock { state in
+        state.isLocal = true
+        return state.greeting
+      }
+      let source = PatchedContent(
+        content: content, index: hello.index, pushState: hello.pushState, guardedCount: guardedCount())
+      await decoded.put((source, greeting))
+    case .failure(let error):
+      report(error)
+      try await remote.send(.rootPatch([]))
+    }
+    return try await receive()
+  }
+}
+
+/// The local sender's transport.
+private final class LocalTransport: SyncTransport {
+  private let input: BoundedChannel<SyncMessage>
+  private let output: BoundedChannel<SyncMessage>
+  private let unread: Mutex<ArraySlice<SyncMessage>>
+
+  init(input: BoundedChannel<SyncMessage>, output: BoundedChannel<SyncMessage>, unread: [SyncMessage]) {
+    (self.input, self.output) = (input, output)
+    self.unread = Mutex(unread[...])
+  }
+
+  var link: ConnectionLink? { nil }
+
+  func finish() async throws -> Bool { false }
+
+  func send(_ message: SyncMessage) async throws {
+    // The receiver's meter describes the link from the source.
+    if case .report = message { return }
+    await output.put(message)
+    try Task.checkCancellation()
+  }
+
+  func receive() async throws -> SyncMessage? {
+    var message = unread.withLock { $0.popFirst() }
+    if message == nil {
+      message = await withTaskCancellationHandler {
+        await input.take()
+      } onCancel: {
+        input.finish()
+      }
+    }
+    guard case .hint(var hint)? = message else { return message }
+    // Limits and codecs are meant for the link from the source.
+    hint.settings.removeAll { $0.name != "delta" }
+    return .hint(hint)
+  }
+}
+
+/// The source's content as the patches have rebuilt it, sent in the order of a push.
+private struct PatchedContent: SyncSource {
+  let content: LayeredSource
+  let index: LogIndex
+  let pushState: PushState
+  let guardedCount: Int?
+
+  var tree: MerkleTree { content.tree }
+  var countedEntries: Int { guardedCount ?? tree.count }
+
+  func readRecords(from lower: [UInt8], to upper: [UInt8]?, limit: Int, into records: inout [DigestRecord])
+    throws
+  {
+    try content.readRecords(from: lower, to: upper, limit: limit, into: &records)
+  }
+
+  func readValues(of keys: [[UInt8]], _ visit: (_ index: Int, _ value: RawSpan) throws -> Void) throws {
+    try content.readValues(of: keys, visit)
+  }
+
+  func sorter(_ options: SyncOptions) -> any OperationSorter {
+    options.kind == .directory ? DirectorySorter(content, options) : content.sorter(options)
+  }
+}
+
+/// Shows the content with which a sink is opened.
+private struct ObservedSink<Sink: SyncSink>: SyncSink {
+  let sink: Sink
+  let opened: @Sendable (any SyncContent) -> Void
+
+  func content() async throws -> any SyncContent { try await sink.content() }
+  func seal() async throws -> any SyncContent { try await sink.seal() }
+
+  func open(for sender: Hello?) async throws -> SinkOpening {
+    let opening = try await sink.open(for: sender)
+    opened(opening.content)
+    return opening
+  }
+
+  func apply(_ run: OperationRun, done: @escaping @Sendable (Result<AppliedRun, any Error>) -> Void)
+    async throws
+  {
+    try await sink.apply(run, done: done)
+  }
+}
