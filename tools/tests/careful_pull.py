@@ -237,16 +237,17 @@ SYNCFS = r"""
 #include <stdio.h>
 #include <stdlib.h>
 #include <sys/stat.h>
-int syncfs(int fd) {
-  static int (*real)(int);
+static int logged(const char *name, int fd) {
+  int (*real)(int) = dlsym(RTLD_NEXT, name);
   struct stat status;
   FILE *log = fopen(getenv("SYNCFS_LOG"), "a");
-  if (!real) real = dlsym(RTLD_NEXT, "syncfs");
   fstat(fd, &status);
-  fprintf(log, "%lu\n", (unsigned long)status.st_dev);
+  fprintf(log, "%s %lu %lu\n", name, (unsigned long)status.st_dev, (unsigned long)status.st_ino);
   fclose(log);
   return real(fd);
 }
+int syncfs(int fd) { return logged("syncfs", fd); }
+int fsync(int fd) { return logged("fsync", fd); }
 """
 
 
@@ -273,7 +274,7 @@ def mounted_below(server, work):
         subprocess.run(
             [str(BINARY), "pull", str(dest), "--keyspace", "mounts", "--server", server.address], check=True,
             capture_output=True, env={**os.environ, "LD_PRELOAD": str(library), "SYNCFS_LOG": str(log)})
-        synced = set(map(int, log.read_text().split()))
+        synced = {int(line.split()[1]) for line in log.read_text().splitlines()}
         require(synced == {dest.stat().st_dev, folders[0].stat().st_dev}, f"synced {synced}")
         # A mount point cannot go: what it held does, and all the rest is done.
         run("push", write({"a": "1"}, work / "mounts-few", "directory"), "--keyspace", "mounts", "--delete-anyway", server=server)

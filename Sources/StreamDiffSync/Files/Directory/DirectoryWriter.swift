@@ -64,7 +64,7 @@ final class DirectoryWriter {
   ) {
     self.tree = tree
     self.rules = rules
-    disk = WritableTree(tree)
+    disk = WritableTree(tree, mayBeNew: scan.content.entries.isEmpty)
     directoriesWithExclusions = scan.directoriesWithExclusions
     unread = Set(scan.unread.map(\.path))
     busy = Set(scan.unread.filter { $0.error.code == .changed }.map(\.path))

@@ -101,8 +101,9 @@ final class PartialFiles {
       let (parent, name) = try disk.tree.parent(of: file.temporaryPath)
       let descriptor = withCString(name) { openat(parent.descriptor, $0, O_RDWR | O_NOFOLLOW | O_CLOEXEC) }
       guard descriptor >= 0 else { continue }
-      return FileAssembly.Target(
-        temporary: file.temporary, file: OpenFile(owning: descriptor), written: file.present)
+      let opened = OpenFile(owning: descriptor)
+      try disk.noteChange(of: file.temporaryPath)
+      return FileAssembly.Target(temporary: file.temporary, file: opened, written: file.present)
     }
     let (temporary, descriptor) = try make(beside: path) { parent, name in
       openat(parent, name, O_RDWR | O_CREAT | O_EXCL | O_NOFOLLOW | O_CLOEXEC, 0o600)

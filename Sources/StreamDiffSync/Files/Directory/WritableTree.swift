@@ -23,9 +23,13 @@ final class WritableTree {
   let tree: RootedDirectory
   /// Directories that were made writable. The caller removes them when it has set their modes again.
   var opened: Set<[UInt8]> = []
-  private var written = WrittenFileSystems()
+  private var written: UnsyncedChanges
 
-  init(_ tree: RootedDirectory) { self.tree = tree }
+  /// - Parameter mayBeNew: the directory itself may not be durable yet.
+  init(_ tree: RootedDirectory, mayBeNew: Bool) {
+    self.tree = tree
+    written = UnsyncedChanges(areAllKnown: !mayBeNew)
+  }
 
   private func parent(of path: [UInt8]) throws(FileError) -> (directory: OpenFile, name: ArraySlice<UInt8>) {
     let (directory, name) = try tree.parent(of: path)
@@ -33,9 +37,10 @@ final class WritableTree {
     return (directory, name)
   }
 
-  /// Includes a change of metadata, which the caller makes, in the next `sync`.
+  /// Includes a change of data or metadata, which the caller makes, in the next `sync`.
   func noteChange(of path: [UInt8]) throws(FileError) {
-    _ = try parent(of: path)
+    let (parent, name) = try parent(of: path)
+    written.note(name, in: parent)
   }
 
   /// Makes every change so far durable.
@@ -92,6 +97,7 @@ final class WritableTree {
     try openingParent(of: path) { () throws(FileError) in
       let (parent, name) = try self.parent(of: path)
       let make = { withCString(name) { mkdirat(parent.descriptor, $0, 0o700) } == 0 }
+      written.note(name, in: parent)
       if make() { return }
       guard errno == EEXIST else { throw .system("mkdir", path: tree.display(path)) }
       if isNew, let other = try sameName(as: name, in: parent, of: path) {
@@ -118,6 +124,7 @@ final class WritableTree {
       let (parent, _) = try self.parent(of: path)
       result = withCString(temporary) { create(parent.descriptor, $0) }
       guard result >= 0 else { throw .system("create", path: tree.display(path)) }
+      written.note(temporary, in: parent)
     }
     return result
   }
@@ -177,6 +184,7 @@ final class WritableTree {
   /// - Returns: false where the file system does not keep such a mode.
   func setMode(_ mode: UInt16, of path: [UInt8]) throws(FileError) -> Bool {
     let (parent, name) = try parent(of: path)
+    written.note(name, in: parent)
     func open() -> Int32 {
       withCString(name) { openat(parent.descriptor, $0, O_RDONLY | O_DIRECTORY | O_NOFOLLOW | O_CLOEXEC) }
     }
@@ -190,29 +198,6 @@ final class WritableTree {
     guard descriptor >= 0 else { throw .system("open", path: tree.display(path)) }
     let directory = OpenFile(owning: descriptor)
     return try directory.setMode(mode, path: tree.display(path))
-  }
-}
-
-/// The file systems that were written to: several where others are mounted below a directory. One directory of each
-/// stays open, because `syncfs` reports the write errors since its descriptor was opened.
-private struct WrittenFileSystems {
-  private var directories: [dev_t: OpenFile] = [:]
-  /// Saves a system call: most files lie beside the last one.
-  private var last: OpenFile?
-
-  /// Notes that a change in `directory` follows.
-  mutating func note(_ directory: OpenFile, path: @autoclosure () -> String) throws(FileError) {
-    guard last !== directory else { return }
-    last = directory
-    let device = try directory.status(path: path()).st_dev
-    if directories[device] == nil { directories[device] = directory }
-  }
-
-  /// Makes everything that was written durable.
-  func sync(path: @autoclosure () -> String) throws(FileError) {
-    for directory in directories.values where streamdiff_syncfs(directory.descriptor) != 0 {
-      throw .system("sync", path: path())
-    }
   }
 }
 
