@@ -4,16 +4,28 @@ import StreamDiffStorage
 
 /// Serves clients that send a `PullRequest`.
 extension SyncService {
-  /// Prepares the response to a client's request.
-  /// - Returns: whether the session is over.
+  /// Prepares the response to a client's request, and sends patches if they lead from its root to `source`.
+  /// - Returns: whether it has sent patches, which ends the session.
   func answerPullRequest(
     in hello: Hello, from source: ReplicaContent, _ transport: inout ServerSyncTransport,
     _ options: inout SyncOptions
   ) async throws -> Bool {
     guard let request = hello.pullRequest, hello.mark == .zero else { return false }
     let isArchive = try await pool.run { try source.keyspace?.kind == .directory && source.hasTopRecord() }
-    transport.pullResponse = PullResponse(isArchive: isArchive)
+    let patches = request.takesPatches ? await patches(for: hello, to: source) : []
+    transport.pullResponse = PullResponse(isArchive: isArchive, patchSizes: patches.map { UInt64($0.count) })
     options.pullRequest = request
-    return false
+    guard !patches.isEmpty else { return false }
+    try await PatchStream.send(patches, to: hello, source: source, over: transport, options: options)
+    return true
+  }
+
+  private func patches(for hello: Hello, to source: ReplicaContent) async -> [[UInt8]] {
+    // A patch would reveal and change the excluded paths.
+    guard let root = hello.root, root != source.tree.root, hello.exclude.isEmpty,
+      let chain = await replica.patches.chain(from: root, to: source),
+      chain.count <= PatchStream.maximumPatches
+    else { return [] }
+    return chain.map(\.bytes)
   }
 }

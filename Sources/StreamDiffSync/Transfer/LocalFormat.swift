@@ -28,15 +28,17 @@ public enum DestinationFormat: Hashable, Sendable {
 extension PullRules {
   /// Checks that the keyspace suits the format, and asks the server for what the sink must know in advance.
   mutating func prepare(
-    _ options: PullOptions, for keyspace: KeyspaceName, of kind: KeyspaceKind, _ client: StreamDiffClient
+    _ options: PullOptions, for keyspace: KeyspaceName, as assumption: KeyspaceAssumption,
+    _ client: StreamDiffClient
   ) async throws {
+    let kind = assumption.kind
     func require(_ condition: Bool, _ otherwise: String) throws {
       if !condition { throw ClientFailure(.refused, otherwise) }
     }
     try require(options.keyField == nil || options.format == .values, "--key needs --values in a pull")
     switch options.format {
     case .automatic, .archive:
-      if kind == .directory { isArchive = try await client.isArchive(keyspace) }
+      isArchive = assumption.isArchive
       restoresPrivileged = options.format == .archive
       try require(
         isArchive || !restoresPrivileged, "\(keyspace) was not pushed with --archive: pull it without")

@@ -81,10 +81,23 @@ enum LocalSink {
     }
   }
 
-  func pull(from client: StreamDiffClient, options: SyncOptions) async throws -> SyncReport {
+  /// `before`, with its values.
+  var scanned: LayeredSource.Base {
     switch self {
-    case .directory(let sink): try await client.pull(into: sink, options: options)
-    case .entries(let sink): try await client.pull(into: sink, options: options)
+    case .directory(let sink): sink.scannedBase
+    case .entries(let sink): sink.scanned
+    }
+  }
+
+  /// Whether an interrupted pull has left files that this one continues.
+  var hasPartialFiles: Bool {
+    if case .directory(let sink) = self { sink.hasInheritedPartialFiles } else { false }
+  }
+
+  var target: any SyncSink {
+    switch self {
+    case .directory(let sink): sink
+    case .entries(let sink): sink
     }
   }
 

@@ -1,7 +1,8 @@
 import StreamDiffCore
 import Synchronization
 
-/// What a pull would change in DEST, found by the comparison that `verify` makes. Nothing is written.
+/// What a pull would change in DEST, found by the comparison that `verify` makes, or from the server's outline. Nothing is
+/// written.
 struct PullPlan {
   typealias Change = PullResult.Change
 
@@ -27,6 +28,8 @@ struct PullPlan {
   /// The keyspace's index and content.
   private(set) var position = SyncPosition(index: .zero, content: .empty)
   private(set) var isEqual = false
+  /// The version that the comparison read.
+  private(set) var version: UInt64?
   private var finder: RenameFinder?
   /// `nil` if the comparison did not look for renames.
   private var renames: Renames?
@@ -48,9 +51,7 @@ struct PullPlan {
     without exclusions: Exclusions, isComplete: Bool, isGuarded: Bool, from client: StreamDiffClient
   ) async throws -> PullPlan {
     let plan = try await compare(before, kind, keyspace, exclusions, isComplete ? .digests : .local, client)
-    guard kind == .directory, !isComplete else { return plan }
-    let replacesMuch = before.countedEntries > 1 && plan.replacedBytes > SessionLimits.unsyncedFiles.bytes
-    guard replacesMuch || isGuarded && (try? plan.check()) == nil else { return plan }
+    guard !isComplete, plan.needsRenames(isGuarded: isGuarded) else { return plan }
     return try await compare(before, kind, keyspace, exclusions, .renames, client)
   }
 
@@ -78,6 +79,7 @@ struct PullPlan {
           "the server is older and does not support --exclude of a pull: it compares \(printable(path))")
       }
       plan.position = report.outcome.position
+      plan.version = options.meter.servedVersion
       if case .equal = report.outcome { plan.isEqual = true }
       try plan.findRenames()
       return plan
@@ -89,6 +91,53 @@ struct PullPlan {
     round = DeletionGuard.Round(isDirectory: kind == .directory)
     self.detail = detail
     finder = kind == .directory && detail != .local ? RenameFinder(deletingSide: .local) : nil
+  }
+
+  /// Begins a plan that `add` and `finishOutline` complete.
+  init(outlining before: ComparedContent, of kind: KeyspaceKind, towards content: KeyspacePosition) {
+    self.init(before, kind, .none, .renames)
+    position.content = content
+  }
+
+  /// Takes the next changes of an outline.
+  mutating func add(_ outline: [ChangeOutline.Change]) throws {
+    for change in outline {
+      guard change.action != .add else {
+        add([PlannedOperation(key: change.key, change: .delete, expectation: .any)])
+        continue
+      }
+      let record = DirectoryKey.isRecord(change.key) ? before.record(of: Array(change.key.dropLast())) : nil
+      guard kind == .plain || record != nil, changes.count < before.tree.count else {
+        throw SyncProtocolError(
+          .protocolViolation, "the server would change \(printable(change.key)), which does not exist here")
+      }
+      let bytes = kind == .directory ? record?.encode().count ?? 0 : 0
+      let expectation: Expectation = change.action == .delete ? .absent : .any
+      add([PlannedOperation(key: change.key, change: .put(valueBytes: bytes), expectation: expectation)])
+      if change.action == .delete, kind == .directory { try countContent(ofRecord: change.key) }
+    }
+  }
+
+  /// Counts the pages and pieces of a deleted file.
+  private mutating func countContent(ofRecord key: [UInt8]) throws {
+    var start: [UInt8]? = key + [0]
+    while let lower = start {
+      var page: [DigestRecord] = []
+      try before.readRecords(
+        from: lower, to: key.dropLast() + [1], limit: SyncLimits.recordsPerRead, into: &page)
+      for record in page { round.delete(record.key, isFile: false) }
+      start = page.count < SyncLimits.recordsPerRead ? nil : page.last.map { $0.key + [0] }
+    }
+  }
+
+  mutating func finishOutline(isGuarded: Bool) throws {
+    if needsRenames(isGuarded: isGuarded) { try findRenames() }
+  }
+
+  private func needsRenames(isGuarded: Bool) -> Bool {
+    guard kind == .directory else { return false }
+    let replacesMuch = before.countedEntries > 1 && replacedBytes > SessionLimits.unsyncedFiles.bytes
+    return replacesMuch || isGuarded && (try? check()) == nil
   }
 
   private mutating func findRenames() throws {

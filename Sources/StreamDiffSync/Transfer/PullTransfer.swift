@@ -81,7 +81,6 @@ struct PullTransfer {
 
   func run(_ client: StreamDiffClient) async throws -> PullResult {
     let start = TransferStart(client)
-    try await client.open()
     let check = PushStateCheck()
     var result = try await check.run { try await pull(from: client) }
     result.pushState = check.state
@@ -97,6 +96,7 @@ struct PullTransfer {
       guard case .external(let database) = dest, let destination = database.destination else {
         throw ClientFailure(.refused, "\(dest.name) can only be read")
       }
+      try await client.open()
       try database.check(try await client.kind(of: keyspace), of: keyspace)
       return try await ExternalPull(
         keyspace: keyspace, destination: destination, options: options, observer: observer
@@ -105,21 +105,36 @@ struct PullTransfer {
   }
 
   private func pullFiles(from client: StreamDiffClient) async throws -> PullResult {
-    let kind = try await kind(from: client)
-    var rules = try rules()
-    try await rules.prepare(options, for: keyspace, of: kind, client)
+    let rules = try rules()
+    let guess = await FileThreads.run { [keyspace, dest, options] in
+      KeyspaceAssumption.guess(about: keyspace, client, from: dest, options, exclusions: rules.exclusions)
+    }
+    if let guess {
+      do { return try await pullFiles(assuming: guess, rules, client) } catch is KeyspaceAssumption.Mistake {}
+    }
+    try await client.open()
+    return try await pullFiles(assuming: try await ask(client), rules, client)
+  }
+
+  private func pullFiles(
+    assuming assumption: KeyspaceAssumption, _ rules: PullRules, _ client: StreamDiffClient
+  ) async throws -> PullResult {
+    let kind = assumption.kind
+    var prepared = rules
+    try await prepared.prepare(options, for: keyspace, as: assumption, client)
+    let rules = prepared
     if kind == .directory { try rules.exclusions.checkForDirectory() }
     if options.isDryRun, !dest.exists {
       return try await preview(.nothing, kind, rules, client)
     }
     var mayRetry = true
     while true {
-      let sink = try await LocalSink.open(dest.name, kind, rules, client, observer: observer)
+      let sink = try await open(assuming: assumption, rules, client)
       do {
         return try await observer.guarding {
           await sink.close(keepingPartialFiles: options.isDryRun)
         } during: {
-          try await fetch(into: sink, rules, client)
+          try await fetch(into: sink, assumption, rules, client)
         }
       } catch {
         guard mayRetry, case .directory(let directory) = sink, directory.freesSpaceOnClose else {
@@ -128,6 +143,31 @@ struct PullTransfer {
         mayRetry = false
         observer.warn("\(dest.name) is full: removed the partial files of an earlier pull; trying again")
       }
+    }
+  }
+
+  /// Reads the destination. With a guess, it connects meanwhile.
+  private func open(
+    assuming assumption: KeyspaceAssumption, _ rules: PullRules, _ client: StreamDiffClient
+  ) async throws -> LocalSink {
+    guard !assumption.isConfirmed else {
+      return try await LocalSink.open(dest.name, assumption.kind, rules, client, observer: observer)
+    }
+    async let connecting: Void = client.prepareRead(of: keyspace)
+    var opened: LocalSink?
+    do {
+      let sink = try await LocalSink.open(dest.name, assumption.kind, rules, client, observer: observer)
+      opened = sink
+      try await connecting
+      return sink
+    } catch {
+      await opened?.close(keepingPartialFiles: true)
+      // The destination may be unreadable only because the guess is wrong.
+      if opened == nil {
+        try await connecting
+        try await assumption.confirm()
+      }
+      throw error
     }
   }
 
@@ -145,11 +185,13 @@ struct PullTransfer {
     return rules
   }
 
-  /// The kind of the keyspace.
+  /// Asks the server what the keyspace is.
   /// - Throws: `ClientFailure` if DEST is of another kind.
-  private func kind(from client: StreamDiffClient) async throws -> KeyspaceKind {
-    let kind = try await client.kind(of: keyspace)
-    guard options.format != .file, dest.isStream || dest.exists else { return kind }
+  private func ask(_ client: StreamDiffClient) async throws -> KeyspaceAssumption {
+    let answer = try await KeyspaceAssumption.ask(
+      about: keyspace, client, expectsDirectory: (try? dest.isDirectory()) == true || options.format == .file)
+    let kind = answer.kind
+    guard options.format != .file, dest.isStream || dest.exists else { return answer }
     guard try dest.isDirectory() == (kind == .directory) else {
       let wanted = kind == .directory ? "a directory" : "a file of NDJSON"
       throw ClientFailure(
@@ -157,7 +199,7 @@ struct PullTransfer {
         "\(keyspace) is a \(kind) keyspace: DEST must be \(wanted), which \(dest.name) is not"
           + (kind == .directory ? "; --file pulls a keyspace of one file" : ""))
     }
-    return kind
+    return answer
   }
 
   /// Reports which requested settings the server does not apply.
@@ -186,44 +228,30 @@ struct PullTransfer {
       root: plan.position.content.root)
     return PullResult(
       summary: summary, deleted: plan.deleted, renamed: plan.renamed, isDryRun: true, changes: plan.changes,
-      refusal: refusal)
+      refusal: refusal, version: plan.version)
   }
 
   private func fetch(
-    into sink: LocalSink, _ rules: PullRules, _ client: StreamDiffClient
+    into sink: LocalSink, _ assumption: KeyspaceAssumption, _ rules: PullRules, _ client: StreamDiffClient
   ) async throws -> PullResult {
-    let wasEmpty = sink.before.tree.count == 0
-    var isRefused = false
+    let meter = SyncMeter()
+    var sync = SyncOptions(keyspace: keyspace, kind: sink.kind, session: .random())
+    sync.meter = meter
+    sync.tuning = SessionTuning(requested: options.requestedSettings)
+    sync.exclusionsThere = rules.exclusions
+    let session = PullSession(into: sink, rules, options: sync, assuming: assumption, from: client)
     do {
       if options.isDryRun {
         var result = try await preview(sink.before, sink.kind, rules, client)
         if result.refusal == nil {
-          result.refusal = try await sink.refusal {
-            _ = try await download(into: sink, rules, SyncMeter(), client)
-          }
+          result.refusal = try await sink.refusal { _ = try await download(session, assumption, meter) }
         }
         await sink.close(keepingPartialFiles: true)
         return result
       }
       let oldFileMode = await sink.fileMode()
-      let meter = SyncMeter()
-      var mode = TransferSummary.Mode.equal
-      if !wasEmpty, rules.isGuarded || sink.kind == .directory {
-        let plan = try await PullPlan.find(
-          for: sink.before, of: sink.kind, in: keyspace, without: rules.exclusions,
-          isComplete: false, isGuarded: rules.isGuarded, from: client)
-        isRefused = true
-        if rules.isGuarded { try plan.check() }
-        isRefused = false
-        if case .directory(let directory) = sink { directory.expect(plan.expectedChanges) }
-        if plan.isEqual {
-          try await sink.complete(dest, observer: observer)
-        } else {
-          mode = try await receive(into: sink, rules, wasEmpty, meter, client)
-        }
-      } else {
-        mode = try await receive(into: sink, rules, wasEmpty, meter, client)
-      }
+      let outcome = try await download(session, assumption, meter)
+      try await sink.complete(dest, observer: observer)
       let there = try await sink.summary
       observer.warn(ofRights: there.setIDFiles)
       if let old = oldFileMode, let new = await sink.fileMode(), new != old {
@@ -242,44 +270,35 @@ struct PullTransfer {
           "\(dest.name) is on a file system that does not store all modes: \(there.withoutMode) differ")
       }
       await sink.close()
+      let isEqual = outcome.isEqual && there.changed == 0
       let summary = TransferSummary(
-        mode: mode, entriesTotal: there.entries, entriesChanged: there.changed, conflicts: 0,
-        bytesLogical: there.bytes, bytesReused: meter.reusedBytes.value, root: there.root)
+        mode: isEqual ? .equal : sink.before.tree.count == 0 ? .full : .merkle, entriesTotal: there.entries,
+        entriesChanged: there.changed, conflicts: 0, bytesLogical: there.bytes,
+        bytesReused: meter.reusedBytes.value, root: there.root)
       return PullResult(
         summary: summary, deleted: there.deleted, renamed: there.renamed, skipped: there.skipped,
-        skippedCount: there.skippedCount, hasSkippedFiles: there.skippedCount > 0)
+        skippedCount: there.skippedCount, hasSkippedFiles: there.skippedCount > 0, patches: outcome.patches,
+        patchFailure: outcome.patchFailure, version: meter.servedVersion)
     } catch {
       // The next pull continues partial files, for example when the server is reachable again.
       let kind = ClientFailure(error).kind
-      await sink.close(keepingPartialFiles: isRefused || kind == .unreachable || kind == .failed)
+      await sink.close(
+        keepingPartialFiles: !session.hasPassedGuard || kind == .unreachable || kind == .failed)
       throw error
     }
   }
 
-  /// Fetches what differs.
-  /// - Returns: the mode for the summary.
-  private func receive(
-    into sink: LocalSink, _ rules: PullRules, _ wasEmpty: Bool, _ meter: SyncMeter, _ client: StreamDiffClient
-  ) async throws -> TransferSummary.Mode {
-    let report = try await download(into: sink, rules, meter, client)
-    try await sink.complete(dest, observer: observer)
-    return report.outcome.mode(changed: try await sink.summary.changed, isFull: wasEmpty)
-  }
-
   private func download(
-    into sink: LocalSink, _ rules: PullRules, _ meter: SyncMeter, _ client: StreamDiffClient
-  ) async throws -> SyncReport {
+    _ session: PullSession, _ assumption: KeyspaceAssumption, _ meter: SyncMeter
+  ) async throws -> PullSession.Outcome {
     defer { warn(of: meter) }
-    let report = try await observer.show(.receiving(meter)) {
-      var options = SyncOptions(keyspace: keyspace, kind: sink.kind, session: .random())
-      options.meter = meter
-      options.tuning = SessionTuning(requested: self.options.requestedSettings)
-      options.exclusionsThere = rules.exclusions
-      return try await sink.pull(from: client, options: options)
+    do {
+      return try await observer.show(.receiving(meter)) { try await session.run() }
+    } catch {
+      if assumption.isRefuted { throw KeyspaceAssumption.Mistake() }
+      // The server refuses a session of the wrong kind before its hello.
+      if ClientFailure(error).kind != .unreachable, !Task.isCancelled { try await assumption.confirm() }
+      throw error
     }
-    if case .differs = report.outcome {
-      throw ClientFailure(.verification, "\(dest.name) differs from \(keyspace) after three rounds")
-    }
-    return report
   }
 }

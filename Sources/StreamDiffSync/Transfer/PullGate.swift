@@ -1,0 +1,49 @@
+import StreamDiffCore
+import Synchronization
+
+/// Keeps a pull from writing to its destination until the deletion guard has seen the planned changes.
+///
+/// Before `open`, it offers the destination as it was scanned, and refuses operations.
+final class PullGate: SyncSink {
+  private enum Stage {
+    case closed
+    /// The sink has not begun a session yet.
+    case open
+    case writing
+  }
+
+  private let sink: LocalSink
+  private let stage = Mutex(Stage.closed)
+
+  init(_ sink: LocalSink) { self.sink = sink }
+
+  var isOpen: Bool { stage.withLock { $0 != .closed } }
+
+  func open() { stage.withLock { if $0 == .closed { $0 = .open } } }
+
+  func content() async throws -> any SyncContent {
+    guard isOpen else { return sink.scanned }
+    stage.withLock { $0 = .writing }
+    return try await sink.target.content()
+  }
+
+  func apply(
+    _ run: OperationRun, done: @escaping @Sendable (Result<AppliedRun, any Error>) -> Void
+  ) async throws {
+    try await beginWriting()
+    try await sink.target.apply(run, done: done)
+  }
+
+  func seal() async throws -> any SyncContent {
+    try await beginWriting()
+    return try await sink.target.seal()
+  }
+
+  private func beginWriting() async throws {
+    switch stage.withLock({ $0 }) {
+    case .closed: preconditionFailure("a pull writes before its guard has passed")
+    case .open: _ = try await content()
+    case .writing: break
+    }
+  }
+}

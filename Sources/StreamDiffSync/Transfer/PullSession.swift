@@ -1,0 +1,272 @@
+import StreamDiffCore
+import StreamDiffTransport
+import Synchronization
+
+/// Brings a keyspace into an open destination, in one call if the server follows a `PullRequest`.
+///
+///     hello ─┬─ equal roots
+///            ├─ patches ──────────▶ layers ─▶ guard ─▶ write
+///            └─ comparison ─▶ outline ──────▶ guard ─▶ write
+///
+/// A patch that cannot be used leads to a second call, which compares. Without an outline the guard makes a comparison of
+/// its own first.
+final class PullSession: Sendable {
+  struct Outcome: Sendable {
+    /// Whether the roots were equal before this pull wrote anything.
+    var isEqual = false
+    var patches = 0
+    /// Why the patches that the server sent were not used.
+    var patchFailure: String?
+  }
+
+  /// Why this side has ended a call before the session was over.
+  private enum Interruption {
+    case noOutline
+    case patched(LayeredSource, patches: Int)
+    case patchFailed(any Error)
+  }
+
+  private struct Interrupted: Error {}
+
+  private struct State {
+    var outcome = Outcome()
+    var takesPatches = true
+    var isSingleRound: Bool
+    /// Grows with the outline of the current call.
+    var plan: PullPlan?
+    var interruption: Interruption?
+  }
+
+  private let sink: LocalSink
+  private let gate: PullGate
+  private let rules: PullRules
+  private let options: SyncOptions
+  private let client: StreamDiffClient
+  private let assumption: KeyspaceAssumption
+  private let state: Mutex<State>
+
+  /// - Parameter assumption: what `sink` was opened for.
+  init(
+    into sink: LocalSink, _ rules: PullRules, options: SyncOptions, assuming assumption: KeyspaceAssumption,
+    from client: StreamDiffClient
+  ) {
+    self.sink = sink
+    self.rules = rules
+    self.options = options
+    self.assumption = assumption
+    self.client = client
+    gate = PullGate(sink)
+    // The server reports rejected settings only after the seal.
+    state = Mutex(State(isSingleRound: options.tuning.requestedSettings.isEmpty))
+  }
+
+  /// Whether the destination may have changed.
+  var hasPassedGuard: Bool { gate.isOpen }
+
+  /// An empty destination has nothing to guard, and a file of NDJSON has no renames.
+  private var needsPlan: Bool { sink.before.tree.count > 0 && (rules.isGuarded || sink.kind == .directory) }
+
+  /// Fails before any write if the server refutes the assumption.
+  func run() async throws -> Outcome {
+    // The server would leave the pieces of partial files out of its outline, which would hide renames.
+    var isDone = sink.hasPartialFiles ? try await guardSeparately() : false
+    while !isDone { isDone = try await call() }
+    return state.withLock { $0.outcome }
+  }
+
+  /// - Returns: whether the destination is complete.
+  private func call() async throws -> Bool {
+    let report: SyncReport
+    do {
+      report = try await client.pull(into: gate, options: options) { Transport(base: $0, session: self) }
+    } catch {
+      switch state.withLock({ $0.interruption.take() }) {
+      case nil: throw error
+      case .noOutline: return try await guardSeparately()
+      case .patched(let content, let patches): return try await write(content, patches: patches)
+      case .patchFailed(let cause): return fallBack(after: cause)
+      }
+    }
+    switch report.outcome {
+    case .equal: state.withLock { $0.outcome.isEqual = true }
+    case .sealed, .compared: break
+    case .differs(_, let rounds, _):
+      guard rounds == SyncLimits.rounds || !state.withLock({ exchange(&$0.isSingleRound, with: false) })
+      else {
+        return false
+      }
+      throw ClientFailure(
+        .verification, "the destination differs from \(options.keyspace) after three rounds")
+    }
+    return true
+  }
+
+  // MARK: The guard
+
+  /// - Returns: whether the destination is equal to the keyspace.
+  private func guardSeparately() async throws -> Bool {
+    try await assumption.confirm()
+    guard needsPlan else {
+      gate.open()
+      return false
+    }
+    let plan = try await PullPlan.find(
+      for: sink.before, of: sink.kind, in: options.keyspace, without: rules.exclusions, isComplete: false,
+      isGuarded: rules.isGuarded, from: client)
+    options.meter.update(servedVersion: plan.version)
+    try admit(plan)
+    state.withLock { $0.outcome.isEqual = plan.isEqual }
+    return plan.isEqual
+  }
+
+  private func admit(_ plan: PullPlan) throws {
+    if rules.isGuarded { try plan.check() }
+    if case .directory(let directory) = sink { directory.expect(plan.expectedChanges) }
+    gate.open()
+  }
+
+  private func emptyPlan(towards content: KeyspacePosition) -> PullPlan {
+    PullPlan(outlining: sink.before, of: sink.kind, towards: content)
+  }
+
+  private func receive(_ outline: ChangeOutline) throws {
+    guard var plan = state.withLock({ $0.plan.take() }) else {
+      throw SyncProtocolError(.protocolViolation, "the server sent an outline out of turn")
+    }
+    try plan.add(outline.changes)
+    guard outline.isLast else { return state.withLock { [plan] in $0.plan = plan } }
+    try plan.finishOutline(isGuarded: rules.isGuarded)
+    try admit(plan)
+  }
+
+  // MARK: Patches
+
+  /// Reads the rest of the call. A broken connection is thrown as it is, so that the client connects again.
+  private func decodePatches(
+    of sizes: [UInt64], leadingTo root: Digest, from transport: ClientSyncTransport
+  ) async throws -> Interruption {
+    guard state.withLock({ exchange(&$0.takesPatches, with: false) }), !gate.isOpen,
+      sizes.count <= PatchStream.maximumPatches
+    else { throw SyncProtocolError(.protocolViolation, "the server sent patches that were not requested") }
+    let decoder = PatchChainDecoder(base: sink.scanned, kind: sink.kind, sizes: sizes)
+    while true {
+      let part: [UInt8]?
+      do { part = try await PatchStream.next(from: transport, meter: options.meter) } catch {
+        guard error is SyncProtocolError else {
+          _ = fallBack(after: error)
+          throw error
+        }
+        return .patchFailed(error)
+      }
+      do {
+        guard let part else {
+          let content = try decoder.finish(expecting: root)
+          return .patched(content, patches: sizes.count)
+        }
+        try await FileThreads.run { () throws in try decoder.decode(part) }
+      } catch {
+        return .patchFailed(error)
+      }
+    }
+  }
+
+  /// - Returns: whether the destination is complete.
+  private func write(_ content: LayeredSource, patches: Int) async throws -> Bool {
+    let tree = content.tree
+    if needsPlan {
+      try await FileThreads.run { [self] () throws in
+        var plan = emptyPlan(towards: tree.position)
+        try content.forEachDifference { operations in
+          try plan.add(operations.compactMap { ChangeOutline.Change($0, in: sink.kind) })
+        }
+        try plan.finishOutline(isGuarded: rules.isGuarded)
+        try admit(plan)
+      }
+    }
+    gate.open()
+    let meter = options.meter
+    do {
+      guard try await content.write(to: gate, meter: meter).tree.root == tree.root else {
+        return fallBack(after: ClientFailure(.failed, "some entries need another round"))
+      }
+    } catch let failure as LayeredSource.ReadFailure {
+      return fallBack(after: failure.cause)
+    }
+    meter.reusedBytes.add(max(0, Int(meter.plainBytes.value) - Int(meter.payloadBytes.value)))
+    state.withLock { $0.outcome.patches = patches }
+    return true
+  }
+
+  /// - Returns: false, because the destination is not complete.
+  private func fallBack(after cause: any Error) -> Bool {
+    state.withLock { $0.outcome.patchFailure = ClientFailure(cause).detail }
+    return false
+  }
+
+  // MARK: Messages
+
+  private var request: PullRequest {
+    state.withLock { state in
+      // Patches start at the scanned content, and they cannot leave paths out.
+      PullRequest(
+        wantsOutline: needsPlan && !gate.isOpen,
+        takesPatches: state.takesPatches && !gate.isOpen && rules.exclusions.isEmpty
+          && sink.before.tree.count > 0,
+        isSingleRound: state.isSingleRound)
+    }
+  }
+
+  private func greet(_ hello: Hello, from transport: ClientSyncTransport) async throws {
+    try hello.check(is: .sender, of: options.keyspace, kind: sink.kind)
+    guard let root = hello.root else {
+      throw SyncProtocolError(.protocolViolation, "the server's hello has no root")
+    }
+    try await assumption.check(hello, sharesRoot: root == sink.before.tree.root)
+    if let sizes = hello.pullResponse?.patchSizes, !sizes.isEmpty {
+      throw interrupt(try await decodePatches(of: sizes, leadingTo: root, from: transport))
+    }
+    guard !gate.isOpen, root != sink.before.tree.root else { return }
+    guard needsPlan else { return gate.open() }
+    guard hello.pullResponse != nil else { throw interrupt(.noOutline) }
+    let plan = emptyPlan(
+      towards: KeyspacePosition(
+        root: root, entries: Int(clamping: hello.entries), bytes: Int(clamping: hello.bytes)))
+    state.withLock { $0.plan = plan }
+  }
+
+  private func interrupt(_ reason: Interruption) -> Interrupted {
+    state.withLock { ($0.interruption, $0.plan) = (reason, nil) }
+    return Interrupted()
+  }
+
+  /// Handles the messages of a `PullRequest`, and passes all others to the receiver.
+  private struct Transport: SyncTransport {
+    let base: ClientSyncTransport
+    let session: PullSession
+
+    var link: ConnectionLink? { base.link }
+
+    func finish() async throws -> Bool { try await base.finish() }
+
+    func send(_ message: SyncMessage) async throws {
+      guard case .hello(var hello) = message else { return try await base.send(message) }
+      hello.pullRequest = session.request
+      try await base.send(.hello(hello))
+    }
+
+    func receive() async throws -> SyncMessage? {
+      while true {
+        let message = try await base.receive()
+        switch message {
+        case .hello(let hello): try await session.greet(hello, from: base)
+        case .outline(let bytes):
+          try await FileThreads.run { () throws in try session.receive(ChangeOutline(decoding: bytes)) }
+          continue
+        case .chunk where !session.gate.isOpen: throw session.interrupt(.noOutline)
+        default: break
+        }
+        return message
+      }
+    }
+  }
+}

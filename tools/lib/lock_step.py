@@ -1,0 +1,119 @@
+"""Counts the round trips of a command without measuring time.
+
+A relay holds all bytes until the command and its server have nothing left to do, then delivers them in one direction.
+A slow machine only makes it wait longer. The TCP handshake is not counted.
+"""
+
+import contextlib
+import socket
+import subprocess
+import tempfile
+import time
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from streamdiff_tools import BINARY, Server, require
+
+
+@dataclass
+class Result:
+    round_trips: int
+    stdout: str
+    stderr: str
+
+
+@dataclass
+class _Connection:
+    client: socket.socket
+    server: socket.socket
+    up: bytearray = field(default_factory=bytearray)
+    down: bytearray = field(default_factory=bytearray)
+
+
+def _activity(pids: list[int]) -> list[str] | None:
+    """The context switches of all threads, or None if one of them runs or waits for a disk."""
+    switches = []
+    for pid in pids:
+        for task in Path(f"/proc/{pid}/task").iterdir():
+            try:
+                lines = (task / "status").read_text().splitlines()
+            except OSError:
+                return None
+            if not any(line.startswith(("State:\tS", "State:\tZ")) for line in lines):
+                return None
+            switches += [line for line in lines if "ctxt_switches" in line]
+    return switches
+
+
+def _drain(source: socket.socket, held: bytearray) -> bool:
+    size = len(held)
+    with contextlib.suppress(OSError):
+        while data := source.recv(1 << 20, socket.MSG_DONTWAIT):
+            held += data
+    return len(held) > size
+
+
+class _Relay:
+    def __init__(self, server: Server, stack: contextlib.ExitStack) -> None:
+        self.server = server
+        self.stack = stack
+        self.listener = stack.enter_context(socket.create_server(("127.0.0.1", 0)))
+        self.listener.setblocking(False)
+        self.connections: list[_Connection] = []
+
+    def _collect(self) -> bool:
+        with contextlib.suppress(BlockingIOError):
+            client = self.stack.enter_context(self.listener.accept()[0])
+            server = self.stack.enter_context(socket.create_connection(("127.0.0.1", self.server.port)))
+            for end in (client, server):
+                end.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            self.connections.append(_Connection(client, server))
+            return True
+        return any([_drain(each.client, each.up) | _drain(each.server, each.down) for each in self.connections])
+
+    def wait_until_idle(self, command: subprocess.Popen[bytes], deadline: float) -> None:
+        """Returns when no thread of either side has run between two samples, or the command has ended."""
+        pids = [command.pid, self.server.pid]
+        while command.poll() is None:
+            require(time.monotonic() < deadline, "the command did not end")
+            before = _activity(pids)
+            time.sleep(0.002)
+            if not self._collect() and before is not None and before == _activity(pids):
+                return
+
+
+def _deliver(held: bytearray, target: socket.socket) -> None:
+    with contextlib.suppress(OSError):
+        target.sendall(held)
+    held.clear()
+
+
+def run_in_lock_step(
+    *arguments: object, server: Server, alter: Callable[[bytearray], None] | None = None, binary: Path = BINARY
+) -> Result:
+    """Runs a client command that must succeed. `alter` may change each flight of bytes from the server."""
+    with contextlib.ExitStack() as stack:
+        relay = _Relay(server, stack)
+        out, err = (stack.enter_context(tempfile.TemporaryFile("w+")) for _ in range(2))
+        address = f"127.0.0.1:{relay.listener.getsockname()[1]}"
+        words = [str(binary), *map(str, arguments), "--server", address]
+        command = stack.enter_context(subprocess.Popen(words, stdout=out, stderr=err))
+        stack.callback(command.kill)
+        deadline = time.monotonic() + 300
+        round_trips = 0
+        while command.poll() is None:
+            relay.wait_until_idle(command, deadline)
+            for connection in relay.connections:
+                _deliver(connection.up, connection.server)
+            relay.wait_until_idle(command, deadline)
+            round_trips += command.poll() is None and any(each.down for each in relay.connections)
+            for connection in relay.connections:
+                if alter:
+                    alter(connection.down)
+                _deliver(connection.down, connection.client)
+        out.seek(0)
+        err.seek(0)
+        result = Result(round_trips, out.read(), err.read())
+        require(command.returncode == 0, f"{words}: exit {command.returncode}: {result.stderr}")
+        return result

@@ -1,0 +1,38 @@
+"""Pulls between this build and a release that knows neither patches nor outlines."""
+
+import json
+import random
+from pathlib import Path
+
+from local_files import wait_until_cacheable, write_tree
+from streamdiff_tools import BINARY, Server, require, run, status
+
+
+def check_pulls(work: Path, client: Path, serving: Path) -> None:
+    """A pull from a known version compares, and its guard still refuses a wipe and discounts renames."""
+    contents = random.Random(1)
+    source = write_tree(work / "source", {f"old/{number}": contents.randbytes(20_000) for number in range(10)})
+    dest = work / "dest"
+    with Server(work / "data", binary=serving) as server:
+
+        def push_and_pull(mode: str) -> None:
+            run("push", source, server=server, binary=client)
+            result = json.loads(run("pull", dest, "--json", server=server, binary=client).stdout)
+            require(result["mode"] == mode and not result.get("patches"), f"expected {mode} without patches: {result}")
+            run("verify", dest, server=server, binary=client)
+
+        push_and_pull("full")
+        # With a scan cache, this build guesses the kind of the keyspace.
+        wait_until_cacheable()
+        push_and_pull("equal")
+        push_and_pull("equal")
+        (source / "old").rename(source / "new")
+        push_and_pull("merkle")
+        write_tree(source, {"new/0": b"changed"})
+        push_and_pull("merkle")
+        run("push", write_tree(work / "other", {"a": b"first"}), "--delete-anyway", server=server, binary=client)
+        run("pull", dest, server=server, binary=client, codes=(5,))
+        require([path.name for path in dest.iterdir()] == ["new"], "a refused pull has written")
+        require(len(list((dest / "new").iterdir())) == 10, "a refused pull has deleted")
+        if serving == BINARY:
+            require(status(server)["counters"]["patch_hits"] == 0, "an old client was given a patch")
