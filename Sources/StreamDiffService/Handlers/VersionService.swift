@@ -123,7 +123,7 @@ struct VersionService: Sendable {
       throw GRPCStatus(.invalidArgument, "a message has at most \(VersionLimits.messageBytes) bytes")
     }
     let note = VersionNote(
-      session: request.session ?? .random(), time: MirrorStatus.now, writer: request.writer,
+      session: request.session ?? .random(), time: UnixTime.milliseconds, writer: request.writer,
       message: request.message)
     let result = try await replica.revert(
       history.keyspace.name, to: try VersionSelector(requested: request.version),
