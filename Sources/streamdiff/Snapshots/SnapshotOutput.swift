@@ -1,4 +1,3 @@
-import Glibc
 import StreamDiffCore
 import StreamDiffService
 
@@ -32,15 +31,7 @@ extension SnapshotManifest {
     return ([headline] + lines).joined(separator: "\n")
   }
 
-  /// RFC 3339, in UTC.
-  fileprivate var timestamp: String {
-    var seconds = time_t(clamping: created)
-    var parts = tm()
-    guard created > 0, gmtime_r(&seconds, &parts) != nil else { return "unknown" }
-    var text = [CChar](repeating: 0, count: 64)
-    let count = strftime(&text, 64, "%FT%TZ", &parts)
-    return String(decoding: text.prefix(count).map { UInt8(truncatingIfNeeded: $0) }, as: UTF8.self)
-  }
+  fileprivate var timestamp: String { readable(timestamp: created) }
 }
 
 extension SnapshotInfo {
