@@ -89,6 +89,10 @@ final class EntryPatcher: Sendable {
   private static func bytes(of keys: [[UInt8]]) -> Int { keys.reduce(0) { $0 + $1.count + 48 } }
 }
 
+extension ReplicaContent: DeltaObserver {
+  package func noteDeltaReads(of keys: [[UInt8]]) { patcher?.noteReads(of: keys) }
+}
+
 /// A sink's link to the patcher of its current round.
 final class SinkPatches: Sendable {
   private struct State {

@@ -44,7 +44,6 @@ public struct ReplicaContent: SyncSource {
     guard let keyspace else {
       throw SyncLocalError(.sourceFailed, "a keyspace that does not exist has no values")
     }
-    patcher?.noteReads(of: keys)
     let missing = SyncLocalError(.sourceChanged, "a value that the view's records announce is not there")
     if keys.indices.dropFirst().allSatisfy({ KeyOrder.precedes(keys[$0 - 1], keys[$0]) }) {
       return try view.visitValues(of: keys, in: keyspace) { index, value in

@@ -8,7 +8,8 @@ final class DeltaReceiver: Sendable {
 
   /// - Returns: `nil` for content whose values cannot be read.
   init?(_ content: any SyncContent) {
-    guard let base = content as? any DeltaBase else { return nil }
+    guard var base = content as? any DeltaBase else { return nil }
+    if let observer = content as? any DeltaObserver { base = ObservedBase(base: base, observer: observer) }
     self.base = base
     signer = Mutex(Signer(base))
   }
@@ -21,6 +22,29 @@ final class DeltaReceiver: Sendable {
   func rebuild(_ group: DeltaGroup) throws -> (operations: EncodedOperations, reusedBytes: Int) {
     try signer.withLock { try DeltaDecoder.rebuild(group, from: base, memory: &$0.memory) }
   }
+}
+
+/// Content that learns which of its values are read to sign them or to rebuild deltas.
+package protocol DeltaObserver: Sendable {
+  func noteDeltaReads(of keys: [[UInt8]])
+}
+
+private struct ObservedBase: DeltaBase {
+  let base: any DeltaBase
+  let observer: any DeltaObserver
+
+  func readRecords(from lower: [UInt8], to upper: [UInt8]?, limit: Int, into records: inout [DigestRecord])
+    throws
+  {
+    try base.readRecords(from: lower, to: upper, limit: limit, into: &records)
+  }
+
+  func readValues(of keys: [[UInt8]], _ visit: (_ index: Int, _ value: RawSpan) throws -> Void) throws {
+    observer.noteDeltaReads(of: keys)
+    try base.readValues(of: keys, visit)
+  }
+
+  func expectations(of keys: [[UInt8]]) throws -> [Expectation] { try base.expectations(of: keys) }
 }
 
 /// Reads and hashes the values that signature requests name.
