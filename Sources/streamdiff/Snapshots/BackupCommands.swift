@@ -12,7 +12,8 @@ extension Snapshot {
       example: "export backup.sdx")
 
     @OptionGroup var server: ServerOptions
-    @OptionGroup var snapshot: SnapshotReadOptions
+    @Option(help: ArgumentHelp("Read the snapshot with this index; see `snapshot list`.", valueName: "index"))
+    var at: UInt64?
     @OptionGroup var reading: ConsistencyOptions
     @Argument(help: "The file to write, or - for standard output; the result then goes to standard error.")
     var file: String
@@ -25,14 +26,25 @@ extension Snapshot {
 
     func execute() async throws {
       guard file != StandardStream.name else { return try await exportToOutput() }
-      let summary = try await snapshot.withClient(server, reading.consistency) {
+      let summary = try await withClient {
         try await $0.export(to: file, observer: server.observer)
       }
       summary.print("exported \(file)", isJSON: server.json)
     }
 
+    private func withClient(_ body: (StreamDiffClient) async throws -> ExportSummary) async throws
+      -> ExportSummary
+    {
+      guard let at else {
+        return try await server.connect(reading.consistency).closing { try await body($0) }
+      }
+      return try await server.client().closing { client in
+        try await client.withSnapshot(at: LogIndex(at)) { try await body($0) }
+      }
+    }
+
     private func exportToOutput() async throws {
-      let summary = try await snapshot.withClient(server, reading.consistency) {
+      let summary = try await withClient {
         try await $0.export(toOutputOf: server.observer)
       }
       // Pipes and sockets cannot be synced.
