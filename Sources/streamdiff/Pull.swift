@@ -25,6 +25,7 @@ struct Pull: AsyncParsableCommand {
       Examples:
         streamdiff pull ./copy --keyspace site
         streamdiff pull ./copy --keyspace site --follow
+        streamdiff pull /srv/site --keyspace site --atomic --follow --exec 'systemctl reload nginx'
         streamdiff pull ./copy --keyspace site --dry-run
         streamdiff pull ./copy --keyspace site --exclude '*.log' --exclude /cache/
         streamdiff pull users.ndjson --keyspace users
@@ -37,6 +38,7 @@ struct Pull: AsyncParsableCommand {
       """)
 
   @OptionGroup(title: "Pull") var flags: Flags
+  @OptionGroup(title: "Deployment") var deployment: DeploymentFlags
   @OptionGroup(title: "Connection") var server: ServerOptions
   @OptionGroup(title: "Adaptation (requested from the server)") var tunables: TunableOptions
   @OptionGroup(title: "etcd and Redis") var store: StoreOptions
@@ -96,27 +98,41 @@ struct Pull: AsyncParsableCommand {
       options.format = flags.output.format
       options.keyField = flags.output.key
       options.cache.readsEverything = flags.checksum
+      options.deployment = deployment.options
       options.requestedSettings = tunables.given
       if flags.follow { options.deletionTally = flags.massDeletion.makeTally() }
       let location = try store.location(dest, server, for: .pull(allowsEviction: flags.allowEviction))
-      let observer = TerminalObserver(showsProgress: !server.json, handlesSignals: !flags.follow)
+      // A signal cancels these pulls, which also ends the command of --exec.
+      let isCancelled = flags.follow || deployment.atomic
+      let observer = TerminalObserver(showsProgress: !server.json, handlesSignals: !isCancelled)
       let pull = { @Sendable [options] (client: StreamDiffClient) in
         try await client.pull(flags.keyspace.name, to: location, options: options, observer: observer)
       }
       if flags.follow { return try await SignalHandler.ending { try await follow(pull) }.get() }
-      let result = try await server.client().closing { client in
-        try await flags.snapshot.read(flags.keyspace.name, with: client, pull)
+      let once = { @Sendable in
+        try await server.client().closing { client in
+          try await flags.snapshot.read(flags.keyspace.name, with: client, pull)
+        }
       }
+      let result = isCancelled ? try await SignalHandler.ending(once).get() : try await once()
       report(result)
       if let refusal = result.refusal { throw refusal }
       if result.skippedCount > 0 { throw Exit.partial }
+      if result.deployed?.activationFailure != nil { throw Exit.failed }
     } catch {
+      if server.json, let refusal = error as? ClientFailure, refusal.hasUnfinishedPush {
+        print(DeploymentOutput.json(refusal: refusal).text)
+      }
       throw Exit.because(of: error)
     }
   }
 
   private func report(_ result: PullResult) {
-    if server.json { return print(result.json.text) }
+    let deploys = deployment.atomic && !flags.dryRun
+    defer { DeploymentOutput.complain(about: result.deployed) }
+    if server.json {
+      return print(result.json(adding: deploys ? DeploymentOutput.members(result.deployed) : []).text)
+    }
     for change in result.changes {
       print("would \(change.isDeletion ? "delete" : "write")  \(PathText.listed(change.path))")
     }
@@ -129,8 +145,9 @@ struct Pull: AsyncParsableCommand {
       print("compared, because the server's patch did not apply: \(reason)")
     }
     if result.deleted > 0 { print("\(flags.dryRun ? "would delete" : "deleted") \(result.deleted)") }
+    if deploys { print(DeploymentOutput.text(result.deployed)) }
     guard result.skippedCount > 0 else { return }
-    Output.complain("skipped \(result.skippedCount), and pulled all others:")
+    Output.complain("skipped \(result.skippedCount)\(deploys ? "" : ", and pulled all others"):")
     for entry in result.skipped { Output.note("  \(printable(entry.path)): \(entry.reason)\n") }
     let more = result.skippedCount - result.skipped.count
     if more > 0 { Output.note("  and \(more) more\n") }

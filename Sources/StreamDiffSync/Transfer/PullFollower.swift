@@ -27,7 +27,7 @@ package struct PullFollower: Sendable {
   /// A round waits for this long a pause in the changes, so that it copies them together.
   private static let quietTime = Duration.milliseconds(50)
   private static let longestDelay = Duration.milliseconds(500)
-  /// For skipped files and a full disk. Each round scans the destination, and the cause may be permanent.
+  /// For skipped files, a failed activation and a full disk. Each round scans the destination, and the cause may be permanent.
   private static let incompleteBackoff = Backoff(from: .seconds(1), to: .seconds(60))
 
   private let client: StreamDiffClient
@@ -104,8 +104,13 @@ package struct PullFollower: Sendable {
       } while changes.withLock({ $0 }) > seen && .now < deadline
       do {
         let result = try await pushes.run(round)
-        isIncomplete = result.hasSkippedFiles
+        isIncomplete = result.hasSkippedFiles || result.deployed?.activationFailure != nil
         isUnfinished = result.hasUnfinishedPush
+        pulled = seen
+        outage.succeeded()
+      } catch let failure as ClientFailure where failure.hasUnfinishedPush {
+        warn(failure.detail)
+        isUnfinished = true
         pulled = seen
         outage.succeeded()
       } catch let failure as ClientFailure where failure.isOutOfSpace && pulled > 0 {

@@ -53,7 +53,7 @@ extension PushResult {
 }
 
 extension PullResult {
-  var json: JSON {
+  func json(adding others: [(String, JSON)]) -> JSON {
     var members = summary.members
     members.append(("entries_deleted", .number(deleted)))
     members.append(("unfinished_push", .bool(hasUnfinishedPush)))
@@ -70,6 +70,6 @@ extension PullResult {
       members.append(("patches", .number(patches)))
       if let patchFailure { members.append(("patch_failure", .string(patchFailure))) }
     }
-    return .object(members)
+    return .object(members + others)
   }
 }

@@ -1,0 +1,27 @@
+import StreamDiffService
+
+/// What `pull --atomic` adds to the output of a pull.
+enum DeploymentOutput {
+  static func members(_ tree: DeployedTree?) -> [(String, JSON)] {
+    guard let tree else { return [("switched", .bool(false))] }
+    return [("switched", .bool(tree.isNew)), ("tree", .string(PathText.display(tree.path)))]
+      + (tree.activationFailure.map { [("exec_failure", .string($0))] } ?? [])
+  }
+
+  static func text(_ tree: DeployedTree?) -> String {
+    guard let tree else { return "current stays as it is, because the new tree is incomplete" }
+    return "current \(tree.isNew ? "now leads" : "still leads") to \(PathText.display(tree.path))"
+  }
+
+  static func complain(about tree: DeployedTree?) {
+    guard let failure = tree?.activationFailure else { return }
+    Output.complain("--exec failed (\(failure)); it runs again with the next pull")
+  }
+
+  /// The result of a pull that found an unfinished push.
+  static func json(refusal: ClientFailure) -> JSON {
+    .object([
+      ("switched", .bool(false)), ("unfinished_push", .bool(true)), ("refused", .string(refusal.detail)),
+    ])
+  }
+}
