@@ -15,6 +15,7 @@ from altered_state import Alteration
 from load import Load
 from mixed_health import check_health
 from mixed_history import check_history
+from mixed_member_patches import check_member_patches
 from mixed_pushes import check_unfinished_pushes
 from replica_group import Group
 from streamdiff_tools import BINARY, Server, main, ndjson, require, run, scratch, wait_until
@@ -187,6 +188,7 @@ def check_all() -> None:
             ("SIGUSR2 handover of a single server", check_handover, (old, BINARY, 1)),
             ("SIGUSR2 handover of a group", check_handover, (old, BINARY, 3)),
             ("health with old members", check_health, (old, BINARY)),
+            ("patches between old and new members", check_member_patches, (old, BINARY)),
             ("histories with old members", check_history, (old,)),
             ("unfinished pushes with old members", check_unfinished_pushes, (old,)),
             ("mirror: a detach on record under an old leader", mixed_mirrors.check_detach_record, (old, BINARY)),

@@ -34,6 +34,10 @@ class PeerNetwork:
         with self.lock:
             self.cuts, self.held = set(), set()
 
+    def alter(self, data):
+        """Returns the bytes to forward. A subclass may damage them."""
+        return data
+
     def _accept(self, listener, number, port):
         while True:
             client, address = listener.accept()
@@ -83,7 +87,7 @@ class PeerNetwork:
             while data := source.recv(1 << 16):
                 while is_cut():
                     time.sleep(0.005)
-                destination.sendall(data)
+                destination.sendall(self.alter(data))
                 with self.lock:
                     self.carried += len(data)
         except OSError:

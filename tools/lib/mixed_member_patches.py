@@ -1,0 +1,36 @@
+"""Patches between members in a group whose members run different releases."""
+
+from pathlib import Path
+
+from member_patches import FORCED, ChangingTree, counters, lead
+from streamdiff_tools import require, run
+from versions import mixed_group
+
+
+def check_member_patches(work: Path, old: Path, new: Path) -> None:
+    """A new leader patches for the new follower only, also with an old client. An old leader sends no patches."""
+    tree = ChangingTree(work / "tree")
+    group = mixed_group(work, [new, new, old])
+    for member in group.replicas:
+        member.arguments += FORCED
+    with group:
+        first, second, oldest = group.replicas
+
+        def update(client: Path) -> int:
+            before = counters(second, "received").saved_bytes
+            tree.change()
+            run("push", tree.path, server=group, binary=client)
+            group.agreed()
+            run("verify", tree.path, server=group)
+            return counters(second, "received").saved_bytes - before
+
+        lead(group, first)
+        update(new)
+        size = sum(file.stat().st_size for file in tree.files())
+        for client in (new, old):
+            saved = update(client)
+            require(saved > size / 2, f"patches saved {saved} of {size} bytes with the client {client}")
+        sent, received = counters(first, "sent"), counters(second, "received")
+        require(sent == received, f"the leader sent {sent}, and the new follower received {received}")
+        lead(group, oldest)
+        require(update(new) == 0, "the old leader sent patches")
