@@ -13,6 +13,7 @@ import mixed_mirrors
 import snapshots
 from altered_state import Alteration
 from load import Load
+from mixed_formats import check_downgrade
 from mixed_health import check_health
 from mixed_history import check_history
 from mixed_member_patches import check_member_patches
@@ -190,6 +191,7 @@ def check_all() -> None:
             ("health with old members", check_health, (old, BINARY)),
             ("patches between old and new members", check_member_patches, (old, BINARY)),
             ("histories with old members", check_history, (old,)),
+            ("downgrade before and after the first version", check_downgrade, (old,)),
             ("unfinished pushes with old members", check_unfinished_pushes, (old,)),
             ("mirror: a detach on record under an old leader", mixed_mirrors.check_detach_record, (old, BINARY)),
             ("mirror: attached and detached by an old leader", mixed_mirrors.check_old_leader, (old, BINARY)),

@@ -310,7 +310,8 @@ private struct Site {
   }
 
   private static func changes(from old: Content, to new: Content) -> [Change] {
-    keys.filter { old[$0] != new[$0] }.sorted { KeyOrder.precedes($0, $1) }.map { key in
+    Set(old.keys).union(new.keys).filter { old[$0] != new[$0] }.sorted { KeyOrder.precedes($0, $1) }.map {
+      key in
       Change(key: key, old: old[key].map { record(key, $0) }, new: new[key].map { record(key, $0) })
     }
   }
