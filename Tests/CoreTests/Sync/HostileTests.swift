@@ -309,6 +309,8 @@ private struct Tamperer {
       hint.credit = number()
       return .hint(hint)
     case .signatureRequest(let bytes), .signatures(let bytes): return .signatures(bytes + [0])
+    case .outline(let bytes): return .outline(bytes + [0])
+    case .rootPatch(let bytes): return .rootPatch(bytes + [0])
     case .report(var report):
       report.chunk = UInt32(truncatingIfNeeded: number())
       return .report(report)
