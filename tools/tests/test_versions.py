@@ -16,7 +16,7 @@ from certificates import Authority
 from local_files import write_tree
 from monitoring import metrics, page_status
 from streamdiff_tools import ROOT, Server, keyspace, run, run_json, status, wait_until
-from test_disk_space import MIB, leave_free, tree, wait_for_size
+from test_disk_space import MIB, leave_free, state_bytes, tree, wait_for_size
 
 LARGE = random.Random(1).randbytes(300_000)
 RELEASES = [
@@ -324,7 +324,7 @@ def test_status_and_log_show_a_draft_until_it_is_discarded(tmp_path):
         roots = publish_releases(server, tmp_path)
         with slow_push(server, tmp_path):
             assert "is pushing" in run("version", "log", server=server).stdout
-            assert "another" in run("version", "discard", server=server, codes=(1,)).stderr
+            assert "is being written" in run("version", "discard", server=server, codes=(1,)).stderr
             assert status(server)["versions"][0]["draft"]
         assert "version discard" in run("version", "log", server=server).stdout
         assert [run_json("version", "discard", server=server)["discarded"] for _ in range(2)] == [True, False]
@@ -436,7 +436,7 @@ def test_discard_keep_and_untag_free_a_full_disk(small_disk, tmp_path):
             publish(server, tree(tmp_path / name, 6), *(["--tag", name] if name == "tagged" else []))
         run("push", tree(tmp_path / "large", 120), "--atomic", server=server, codes=(4, 5))
         leave_free(server, 12)
-        assert log(server)["draft"]["retained_bytes"] >= 6 * MIB
+        assert log(server)["draft"] and state_bytes(server) > 30 * MIB
         for command in ("discard", "keep 1", "untag tagged"):
             leave_free(server, 12)
             run("version", *command.split(), server=server)
