@@ -5,7 +5,7 @@ extension StateMachine {
   ) throws(T.StoreError) -> Outcome {
     let name = command.keyspace
     guard var versioned = try transaction.versioned(name) else {
-      guard case .enable(let kind, let note) = command.action else {
+      guard case .enable(let kind, let note) = command.action, transaction.featureLevel >= .versions else {
         return .refused(.version(name, .notVersioned))
       }
       return try enable(name, kind: kind, note, time: command.time, at: index, &transaction)
@@ -41,8 +41,8 @@ extension StateMachine {
         &versioned, to: selector, condition, note, time: command.time, at: index, &transaction)
     case .discard(let interrupts):
       return try discard(&versioned, interrupts: interrupts, time: command.time, at: index, &transaction)
-    case .step(let work):
-      try versioned.step(work, in: &transaction, &hasher)
+    case .step(let work, let size):
+      try versioned.step(work, size: size, in: &transaction, &hasher)
       return .none
     case .finish(let job, let position):
       guard versioned.state.job?.id == job, versioned.state.job?.cursor == nil else { return .none }
@@ -104,7 +104,7 @@ extension StateMachine {
     return .none
   }
 
-  private mutating func revert<T: StateTransaction>(
+  private func revert<T: StateTransaction>(
     _ versioned: inout VersionedKeyspace, to selector: VersionSelector, _ condition: RootCondition,
     _ note: VersionNote, time: LogTime, at index: LogIndex, _ transaction: inout T
   ) throws(T.StoreError) -> Outcome {
@@ -125,11 +125,10 @@ extension StateMachine {
     guard target.root != head.root else { return .published(head, isNew: false) }
     guard versioned.state.draft == nil else { return versioned.refused(.abandonedDraft) }
     versioned.state.job = VersionJob(id: index, goal: .revert(to: target.number, note), cursor: [])
-    try versioned.step(.revert, in: &transaction, &hasher)
     return .none
   }
 
-  private mutating func discard<T: StateTransaction>(
+  private func discard<T: StateTransaction>(
     _ versioned: inout VersionedKeyspace, interrupts: Bool, time: LogTime, at index: LogIndex,
     _ transaction: inout T
   ) throws(T.StoreError) -> Outcome {
@@ -153,14 +152,13 @@ extension StateMachine {
     return .none
   }
 
-  private mutating func startDiscard<T: StateTransaction>(
+  private func startDiscard<T: StateTransaction>(
     of versioned: inout VersionedKeyspace, at index: LogIndex, _ transaction: inout T
   ) throws(T.StoreError) {
     versioned.state.draft = nil
     versioned.state.job = VersionJob(id: index, goal: .discard, cursor: [])
     // The target of a cancelled revert may have expired.
     try versioned.forgetExpired(of: try transaction.versions(in: versioned.history), in: &transaction)
-    try versioned.step(.discard, in: &transaction, &hasher)
   }
 
   /// A revert that did not reproduce the version's root is discarded.

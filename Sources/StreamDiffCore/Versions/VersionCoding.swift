@@ -98,7 +98,7 @@ extension VersionCommand {
   ///     6 keep      count i64
   ///     7 revert    selector text | condition | note
   ///     8 discard   interrupts u8
-  ///     9 step      work u8
+  ///     9 step      work u8 | records u16 | bytes u32
   ///     10 finish   job u64 | position
   func encode() -> [UInt8] {
     var writer = FieldWriter()
@@ -144,7 +144,10 @@ extension VersionCommand {
     case .discard(let interrupts):
       writer.bytes.append(8)
       writer.add(interrupts)
-    case .step(let work): writer.bytes += [9, work.rawValue]
+    case .step(let work, let size):
+      writer.bytes += [9, work.rawValue]
+      writer.bytes.append(littleEndian: size.records)
+      writer.bytes.append(littleEndian: size.bytes)
     case .finish(let job, let position):
       writer.bytes.append(10)
       writer.add(job.rawValue)
@@ -338,7 +341,11 @@ extension LittleEndianReader {
       guard let selector = selector(), let condition = condition(), let note = note() else { return nil }
       return .revert(to: selector, condition, note)
     case 8: return flag().map { .discard(interrupts: $0) }
-    case 9: return u8().flatMap { VersionCommand.Work(rawValue: $0) }.map { .step($0) }
+    case 9:
+      guard let work = u8().flatMap({ VersionCommand.Work(rawValue: $0) }), let records = u16(),
+        let bytes = u32()
+      else { return nil }
+      return .step(work, VersionCommand.StepSize(records: records, bytes: bytes))
     case 10:
       guard let job = index(), let position = position() else { return nil }
       return .finish(job: job, position)

@@ -18,7 +18,7 @@ public struct VersionCommand: Hashable, Sendable {
     /// - Parameter interrupts: whether to do so while a push or a revert is running.
     case discard(interrupts: Bool)
     /// Does a bounded amount of pending work. Has no effect if there is none of this kind.
-    case step(Work)
+    case step(Work, StepSize = StepSize())
     /// Ends a job whose entries are final, with their position as the leader computed it.
     case finish(job: LogIndex, KeyspacePosition)
   }
@@ -27,6 +27,22 @@ public struct VersionCommand: Hashable, Sendable {
     case discard = 1
     case revert = 2
     case forget = 3
+  }
+
+  /// How much one step does. The entry carries it, so that members with different settings reach the same state.
+  public struct StepSize: Hashable, Sendable {
+    /// About how many undo records the step processes. The default takes a few milliseconds.
+    public let records: UInt16
+    /// The step ends when it has copied this many bytes of values.
+    public let bytes: UInt32
+
+    /// - Parameters:
+    ///   - records: raised to 1 if it is 0.
+    ///   - bytes: likewise.
+    public init(records: UInt16 = 1024, bytes: UInt32 = 8 << 20) {
+      self.records = max(1, records)
+      self.bytes = max(1, bytes)
+    }
   }
 
   public var keyspace: KeyspaceName
@@ -41,8 +57,8 @@ public struct VersionCommand: Hashable, Sendable {
 
   var spaceDemand: SpaceDemand {
     switch action {
-    case .enable, .begin, .revert, .step(.revert): .newData
-    case .publish, .tag, .untag, .keep, .discard, .step(.discard), .step(.forget), .finish: .deletion
+    case .enable, .begin, .revert, .step(.revert, _): .newData
+    case .publish, .tag, .untag, .keep, .discard, .step(.discard, _), .step(.forget, _), .finish: .deletion
     }
   }
 }

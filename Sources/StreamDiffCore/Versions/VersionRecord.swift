@@ -10,9 +10,7 @@ package enum VersionLimits {
   package static let messageBytes = 1024
   /// Layers of retained and of forgotten versions. Pushes wait while the leader is this far behind with forgetting.
   package static let layers = 2 * versions
-  /// Undo records that one step of a job processes: a few milliseconds of work.
-  package static let stepRecords = 1024
-  /// Bytes of old values that one log entry copies. The last value may exceed the limit.
+  /// Bytes of old values that one entry of a draft copies. The last value may exceed the limit.
   package static let copiedBytes = 8 << 20
 }
 

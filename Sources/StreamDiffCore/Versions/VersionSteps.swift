@@ -1,19 +1,20 @@
 /// The bounded steps of discard, revert and forget. After each step, every retained version still reads as published.
 extension VersionedKeyspace {
   mutating func step<T: StateTransaction>(
-    _ work: VersionCommand.Work, in transaction: inout T, _ hasher: inout SHA256
+    _ work: VersionCommand.Work, size: VersionCommand.StepSize, in transaction: inout T,
+    _ hasher: inout SHA256
   ) throws(T.StoreError) {
     guard let head = state.head else { return }
     switch (work, state.job?.goal, state.job?.cursor) {
     case (.discard, .discard?, let cursor?):
-      let next = try discard(layer: head, from: cursor, in: &transaction, &hasher)
+      let next = try discard(layer: head, from: cursor, size: size, in: &transaction, &hasher)
       state.job?.cursor = next
       if next == nil { state.job = nil }
     case (.revert, .revert(let target, _)?, let cursor?):
       let layers = state.layers(from: target).filter { $0 < head }
-      let next = try revert(layers: layers, from: cursor, in: &transaction, &hasher)
+      let next = try revert(layers: layers, from: cursor, size: size, in: &transaction, &hasher)
       state.job?.cursor = next
-    case (.forget, _, _): try forget(in: &transaction, &hasher)
+    case (.forget, _, _): try forget(size: size, in: &transaction, &hasher)
     case (.discard, _, _), (.revert, _, _): return
     }
   }
@@ -21,12 +22,13 @@ extension VersionedKeyspace {
   /// Writes records of the head's layer back, and removes them.
   /// - Returns: the key at which to continue; `nil` at the end.
   private mutating func discard<T: StateTransaction>(
-    layer: VersionNumber, from cursor: [UInt8], in transaction: inout T, _ hasher: inout SHA256
+    layer: VersionNumber, from cursor: [UInt8], size: VersionCommand.StepSize, in transaction: inout T,
+    _ hasher: inout SHA256
   ) throws(T.StoreError) -> [UInt8]? {
-    let page = try page(of: [layer], from: cursor, in: transaction)
+    let page = try page(of: [layer], from: cursor, size: size, in: transaction)
     var copied = 0
     for (key, record) in page.records {
-      guard copied < VersionLimits.copiedBytes else { return key }
+      guard copied < size.bytes else { return key }
       let value = try transaction.oldValue(of: record, in: history)
       try transaction.set(key, to: value, in: keyspace, &hasher)
       try remove(record, of: key, from: layer, in: &transaction, &hasher)
@@ -39,12 +41,13 @@ extension VersionedKeyspace {
   /// Writes old values as a push would, so that the head stays readable.
   /// - Returns: the key at which to continue; `nil` at the end.
   private mutating func revert<T: StateTransaction>(
-    layers: [VersionNumber], from cursor: [UInt8], in transaction: inout T, _ hasher: inout SHA256
+    layers: [VersionNumber], from cursor: [UInt8], size: VersionCommand.StepSize, in transaction: inout T,
+    _ hasher: inout SHA256
   ) throws(T.StoreError) -> [UInt8]? {
-    let page = try page(of: layers, from: cursor, in: transaction)
+    let page = try page(of: layers, from: cursor, size: size, in: transaction)
     var copied = 0
     for (key, record) in page.records {
-      guard copied < VersionLimits.copiedBytes else { return key }
+      guard copied < size.bytes else { return key }
       let current = try transaction.digest(of: key.span, in: keyspace)
       guard current != record.digest(of: key, using: &hasher) else { continue }
       copied += try preserve(key, digest: current, in: &transaction, &hasher)
@@ -57,7 +60,9 @@ extension VersionedKeyspace {
 
   /// Empties the oldest forgotten layer. Only the retained version before it, if any, still needs some of its records. No
   /// long value is read or copied, so this works on a full disk.
-  private mutating func forget<T: StateTransaction>(in transaction: inout T, _ hasher: inout SHA256)
+  private mutating func forget<T: StateTransaction>(
+    size: VersionCommand.StepSize, in transaction: inout T, _ hasher: inout SHA256
+  )
     throws(T.StoreError)
   {
     guard let layer = state.forgotten.first else { return }
@@ -65,7 +70,7 @@ extension VersionedKeyspace {
     let later = state.layers(from: layer.next)
     // A forgotten layer gains no records, so nothing is left before the cursor.
     let cursor = state.sweep.flatMap { $0.layer == layer ? $0.cursor : nil } ?? []
-    let page = try page(of: [layer], from: cursor, in: transaction)
+    let page = try page(of: [layer], from: cursor, size: size, in: transaction)
     for (key, record) in page.records {
       try remove(record, of: key, from: layer, in: &transaction, &hasher)
       guard let previous else {
@@ -96,9 +101,11 @@ extension VersionedKeyspace {
     return record.digest(of: key, using: &hasher)
   }
 
-  private func page<T: StateTransaction>(of layers: [VersionNumber], from cursor: [UInt8], in transaction: T)
+  private func page<T: StateTransaction>(
+    of layers: [VersionNumber], from cursor: [UInt8], size: VersionCommand.StepSize, in transaction: T
+  )
     throws(T.StoreError) -> UndoPage
   {
-    try transaction.undoRecords(layers: layers, from: cursor, limit: VersionLimits.stepRecords, in: history)
+    try transaction.undoRecords(layers: layers, from: cursor, limit: Int(size.records), in: history)
   }
 }

@@ -5,6 +5,7 @@ extension EntryPoints {
   /// Parsers of Core: operations, commands, names, and content to cut.
   static let core = [
     operations, command, stateMachine, leafRecord, fastCDC, names, addresses, mirrorHistory, storeProof,
+    versionRecords, versionLog,
     migrationJournal,
   ]
 
@@ -87,6 +88,8 @@ extension EntryPoints {
       try require(
         store.sessionTable().records == store.sessions.count,
         "\(store.sessions.count) sessions are counted as \(store.sessionTable().records)")
+      // Versions copy old values.
+      guard store.featureLevel < .versions else { continue }
       try require(store.bytes - before <= part.count, "a command of \(part.count) bytes stored more")
     }
   }
