@@ -102,6 +102,8 @@ final class ApplyWorker {
     let entries = waiting.prefix(outcomes.count)
     guard let first = entries.first, let last = entries.last else { return 0 }
     precondition(first.id.index == applied + 1, "apply left the order: \(first.id.index) after \(applied)")
+    // Entries of a versioned keyspace can write much more than their own size, and a replay would write it again.
+    let copied = entries.contains { $0.command.requiredLevel == .versions } ? transaction.byteCount : 0
     pushes.willCommit(entries, to: store)
     do throws(StorageError) {
       try store.commit(transaction, appliedIndex: last.id.index, term: last.id.term)
@@ -130,7 +132,7 @@ final class ApplyWorker {
         completion(.success(Applied(index: entry.id.index, outcome: outcome, view: nil)))
       }
     }
-    flush.applied(bytes: entries.reduce(0) { $0 + $1.bytes })
+    flush.applied(bytes: max(copied, entries.reduce(0) { $0 + $1.bytes }))
     return entries.count
   }
 

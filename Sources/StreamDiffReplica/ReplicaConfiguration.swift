@@ -89,6 +89,8 @@ public struct ReplicaLimits: Hashable, Sendable {
   public var segmentBytes = 64 << 20
   /// Bytes in one read of the log during replay.
   public var replayBytes = 4 << 20
+  /// The work of one entry that discards, reverts or forgets a version.
+  package var versionStep = VersionCommand.StepSize()
 
   public init() {}
 

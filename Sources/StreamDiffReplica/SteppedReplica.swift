@@ -142,9 +142,9 @@ package final class SteppedReplica: @unchecked Sendable {  // each part is used 
       propose: { (command, completion) throws(ReplicaError) in
         try inbox.append(Proposal(command: command, payload: command.encode(), completion: completion))
       }, call: { call(.sessions) })
-    let versions = VersionWorker(store: store, trees: trees, clock: clock, status: status, logger: logger) {
-      call(.sessions)
-    }
+    let versions = VersionWorker(
+      store: store, trees: trees, clock: clock, status: status, stepSize: limits.versionStep, logger: logger
+    ) { call(.sessions) }
     self.versions = versions
     self.links = links
     rootNews = RootNews { call(.roots) }

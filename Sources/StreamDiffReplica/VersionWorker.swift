@@ -34,6 +34,7 @@ final class VersionWorker {
   private let trees: TreeWorker
   private let clock: GroupClock
   private let status: ReplicaStatus
+  private let stepSize: VersionCommand.StepSize
   private let logger: Logger
   private let mailbox: Mailbox<[Event]>
   /// Keyspaces that may have work.
@@ -46,13 +47,15 @@ final class VersionWorker {
   private var isClosed = false
 
   init(
-    store: StateStore, trees: TreeWorker, clock: GroupClock, status: ReplicaStatus, logger: Logger,
+    store: StateStore, trees: TreeWorker, clock: GroupClock, status: ReplicaStatus,
+    stepSize: VersionCommand.StepSize, logger: Logger,
     call: @escaping @Sendable () -> Void
   ) {
     self.store = store
     self.trees = trees
     self.clock = clock
     self.status = status
+    self.stepSize = stepSize
     self.logger = logger
     mailbox = Mailbox([], call: call)
     queue = Deque(store.versionedNames)
@@ -121,7 +124,7 @@ final class VersionWorker {
         }
       }
     } else if let work = state.pendingWork {
-      try submit(.step(work), for: name, propose)
+      try submit(.step(work, stepSize), for: name, propose)
     }
   }
 

@@ -6,7 +6,8 @@ import Simulator
 @main struct Simulate: ParsableCommand {
   static let configuration = CommandConfiguration(
     commandName: "simulate", abstract: "Runs replicas on virtual time, with the code that serves.",
-    subcommands: [Histories.self, Groups.self, Linearizable.self, Quorum.self, Speed.self] + fleet)
+    subcommands: [Histories.self, Groups.self, Versions.self, Linearizable.self, Quorum.self, Speed.self]
+      + fleet)
 
   // tools/bench mutations builds this program without the server's modules.
   #if canImport(StreamDiffService)

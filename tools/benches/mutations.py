@@ -225,6 +225,19 @@ UNIT_MUTATIONS = [
         "mirror: the position passes a change after the round's end",
         f"{CORE}/Mirror/MirrorBacklog.swift", "keys.filter { $0.value > end }", "[:]", "MirrorPositionTests",
     ),
+    (
+        "versions: a forgotten layer is dropped although an older version needs it",
+        f"{CORE}/Versions/VersionSteps.swift", "} else if own == nil {", "} else if own == nil, later.isEmpty {", "VersionModelTests",
+    ),
+    (
+        "versions: the second change of a key replaces its undo record",
+        f"{CORE}/Versions/VersionedKeyspace.swift",
+        "guard try transaction.digest(of: recordKey.span, in: history) == nil else", "guard !recordKey.isEmpty else", "VersionModelTests",
+    ),
+    (
+        "versions: a root from before the last write is published",
+        f"{CORE}/Versions/StateMachine+Drafts.swift", "guard isCurrent else", "guard isCurrent || session != nil else", "VersionRuleTests",
+    ),
     ("delta: rebuilt values are not verified", DECODER, "try decoder.verify()", "", "DeltaDecoderTests"),
     (
         "delta: only values outside pieces are verified",
@@ -408,6 +421,8 @@ let package = Package(
         f"Tests/CoreTests/{name}.swift"
         for name in ("Delta/DeltaDecoderTests", "Mirror/MirrorPositionTests", "State/MemoryStore", "Merkle/Reference")
     ]
+    copied += [f"Tests/CoreTests/Versions/{name}.swift" for name in ("VersionedState", "VersionModelTests", "VersionRuleTests")]
+    copied += ["Tests/CoreTests/State/SessionTests.swift", "Tests/CoreTests/Sync/Content.swift"]
     copied += ["Tests/CoreTests/SeededBytes.swift", "Tests/CoreTests/TestSize.swift"]
     build_options = ["--build-tests"]
 

@@ -1,6 +1,6 @@
 """tools/bench simulate: what virtual time costs, and histories of one replica and of groups at full size.
 
-usage: simulate.py [--histories N] [--groups N] [--first N] [--runs N]
+usage: simulate.py [--histories N] [--groups N] [--versions N] [--first N] [--runs N]
 
 Fails when a put costs over 100 µs of CPU, a second of CPU covers fewer virtual seconds than wanted, or a run breaks a rule. Groups
 run on all processors; what happened to them is summed up.
@@ -49,10 +49,24 @@ def groups(first, count):
     return f"{count} groups: {seconds} virtual seconds in a second of CPU (aim 1000), {hourly} seeds an hour of CPU"
 
 
+def versions(first: int, count: int) -> None:
+    """Runs groups with atomic pushes in parts, and prints how often each thing happened."""
+    part = 250
+    parts = [(start, min(part, first + count - start)) for start in range(first, first + count, part)]
+    events: collections.Counter[str] = collections.Counter()
+    with concurrent.futures.ThreadPoolExecutor(os.cpu_count()) as pool:
+        for run in pool.map(lambda each: simulate("versions", "--first", each[0], "--seeds", each[1]), parts):
+            events.update({event: int(times) for times, event in re.findall(r"^(\d+) × (.*)$", run, re.MULTILINE)})
+    for event, times in events.items():
+        print(f"{times} × {event}")
+    print(f"{count} groups with a versioned keyspace: readers saw only published versions", flush=True)
+
+
 def law():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--histories", type=int, default=20_000)
     parser.add_argument("--groups", type=int, default=20_000, help="of 60 virtual seconds, with 3 and 5 replicas")
+    parser.add_argument("--versions", type=int, default=2000, help="further groups, with atomic pushes and reverts")
     parser.add_argument("--first", type=int, default=0, help="the first of them, to go on where an earlier run ended")
     parser.add_argument("--runs", type=int, default=5)
     options = parser.parse_args()
@@ -64,6 +78,7 @@ def law():
         require(seconds >= wanted, f"{seconds} virtual seconds in a second of CPU; wanted {wanted}")
         require(rate == 1 or cost <= 100, f"{cost} µs of CPU a put; wanted 100")
     print(simulate("histories", "--seeds", options.histories))
+    versions(options.first, options.versions)
     return groups(options.first, options.groups)
 
 

@@ -152,6 +152,7 @@ extension VirtualGroup {
       throw Broken("members of a healed group go on without the copies that they need: \(summary)")
     }
     stopsClients = true
+    versions?.hasEnded = true
     try run(for: .seconds(4)) { _ in false }
     // A member that has just joined may have a slow sync before it, and needs a copy then.
     try run(for: .seconds(30)) { $0.agrees || $0.isDisputed }
@@ -169,6 +170,7 @@ extension VirtualGroup {
       throw Broken("a healed group answers no reads: \(summary)")
     }
     try clients.check()
+    try checkSettledVersions(on: leader)
   }
 
   private var leader: VirtualProcess? {

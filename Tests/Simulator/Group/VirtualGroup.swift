@@ -35,6 +35,10 @@ package struct VirtualGroup {
     case restoration(Int)
     /// The others hear a member and a copy of it.
     case discovery
+    /// The next step of an atomic push.
+    case push(client: Int)
+    /// An operator reverts, discards or tags.
+    case changeVersions
   }
 
   static let directory = "data"
@@ -50,6 +54,8 @@ package struct VirtualGroup {
   let changesMembers: Bool
   var network = VirtualNetwork()
   var clients = GroupClients(count: 4)
+  /// `nil` in a run without atomic pushes.
+  var versions: VersionWorkload?
   /// The last client makes calls only where there are two leaders.
   var tempter: Int { clients.count - 1 }
   /// The older of two leaders, until a client has asked it.
@@ -91,7 +97,8 @@ package struct VirtualGroup {
   /// - Parameters:
   ///   - replicas: the voters with which the group begins.
   ///   - spares: others that may become members.
-  package init(replicas: Int, spares: Int = 0, seed: Seed) throws {
+  ///   - pushesVersions: whether further clients use a versioned keyspace.
+  package init(replicas: Int, spares: Int = 0, pushesVersions: Bool = false, seed: Seed) throws {
     var random = SeededRandom(seed: seed.number &* 16 &+ UInt64(replicas))
     simulation = Simulation(seed: random.next())
     let disks = (0..<replicas + spares).map { _ in VirtualDisk(seed: random.next()) }
@@ -112,6 +119,9 @@ package struct VirtualGroup {
     }
     configuration.rootInterval = .milliseconds(Int.random(in: 500...20_000, using: &random))
     configuration.scrubPeriod = .seconds(5)
+    if pushesVersions {
+      configuration.limits.versionStep = .init(records: UInt16(1 + random.below(4)), bytes: 1000)
+    }
     self.configuration = configuration
     let id = GroupID(using: &random)
     members = disks.enumerated().map { (position, disk) in
@@ -137,6 +147,11 @@ package struct VirtualGroup {
     for client in 0..<tempter { simulation.add(.call(client: client), after: .milliseconds(client)) }
     simulation.add(.promises, after: .seconds(1))
     if changesMembers { simulation.add(.change, after: .seconds(1)) }
+    guard pushesVersions else { return }
+    versions = VersionWorkload()
+    for action in [Action.push(client: 0), .push(client: 1), .changeVersions] {
+      simulation.add(action, after: .zero)
+    }
   }
 
   mutating func count(_ event: GroupEvent, _ times: Int = 1) { counts[event, default: 0] += times }
@@ -219,6 +234,7 @@ package struct VirtualGroup {
 
   mutating func end(_ position: Int, losesPower: Bool) {
     tally(position)
+    countInterruptedVersions(of: position, losesPower: losesPower)
     if losesPower, let controls = members[position].process?.replica.store.controls {
       if controls.hasZonesOrMirror { count(.powerCutWithControl) }
       for (_, record) in controls.migrations {
@@ -282,6 +298,8 @@ package struct VirtualGroup {
     case .room(let position): members[position].disk.setCapacity(.max)
     case .restoration(let position): try restore(position)
     case .discovery: try discoverCopy()
+    case .push(let client): try push(by: client)
+    case .changeVersions: try changeVersions()
     }
   }
 
@@ -322,6 +340,7 @@ package struct VirtualGroup {
       guard other == nil || other == state else {
         throw Broken("replica \(position + 1) has another state at entry \(index.rawValue)")
       }
+      try checkVersions(of: position)
     default: return
     }
   }
