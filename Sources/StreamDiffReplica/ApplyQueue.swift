@@ -11,9 +11,6 @@ struct CommittedEntry: Sendable {
   /// `nil` where nobody waits for the result: its proposer belonged to another process or term.
   let completion: ProposalCompletion?
 
-  /// See `StateTransaction`. Readers also get the state at exactly each new version.
-  var needsOwnBatch: Bool { if case .version = command { true } else { false } }
-
   /// Whether somebody needs the state at exactly this entry.
   var wantsView: Bool {
     switch command {
@@ -75,6 +72,19 @@ final class ApplyQueue: Sendable {
         if next.wantsView { break }
       }
       return .entries(batch)
+    }
+  }
+}
+
+extension StateStoreTransaction {
+  /// Whether the batch has to be committed between two consecutive commands.
+  func mustCommit(between previous: Command, and next: Command) -> Bool {
+    switch (previous, next) {
+    // See `StateTransaction`. Watchers also get the state at exactly each new version.
+    case (.version, _), (_, .version): true
+    // The size of a draft's entries does not tell how many old bytes they copy.
+    case (.draft, _): byteCount >= VersionLimits.copiedBytes
+    default: false
     }
   }
 }

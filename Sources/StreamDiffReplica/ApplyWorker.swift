@@ -159,12 +159,14 @@ final class ApplyWorker {
     outcomes.reserveCapacity(entries.count)
     do throws(StorageError) {
       var transaction = try store.transaction()
-      for entry in entries {
-        if entry.needsOwnBatch, !outcomes.isEmpty { break }
+      for position in entries.indices {
+        let entry = entries[position]
+        if !outcomes.isEmpty,
+          transaction.mustCommit(between: entries[position - 1].command, and: entry.command)
+        {
+          break
+        }
         outcomes.append(try machine.apply(entry.command, at: entry.id.index, to: &transaction))
-        if entry.needsOwnBatch { break }
-        // The size of a draft's entries does not tell how many old bytes they copy.
-        if case .draft = entry.command, transaction.byteCount >= VersionLimits.copiedBytes { break }
       }
       return (transaction, outcomes)
     } catch {

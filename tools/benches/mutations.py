@@ -422,7 +422,7 @@ let package = Package(
         for name in ("Delta/DeltaDecoderTests", "Mirror/MirrorPositionTests", "State/MemoryStore", "Merkle/Reference")
     ]
     copied += [f"Tests/CoreTests/Versions/{name}.swift" for name in ("VersionedState", "VersionModelTests", "VersionRuleTests")]
-    copied += ["Tests/CoreTests/State/SessionTests.swift", "Tests/CoreTests/Sync/Content.swift"]
+    copied += [f"Tests/CoreTests/{name}.swift" for name in ("State/SessionTests", "State/StateMachineTests", "Sync/Content")]
     copied += ["Tests/CoreTests/SeededBytes.swift", "Tests/CoreTests/TestSize.swift"]
     build_options = ["--build-tests"]
 

@@ -19,8 +19,16 @@ public struct DifferenceEstimate: Hashable, Sendable {
 
   /// Takes note of a log entry.
   public mutating func add(_ command: Command) {
-    guard let batch = command.batch else { return }
-    let (name, bytes) = (Array(batch.keyspace.description.utf8), batch.operations.bytes)
+    if case .draft(let batch) = command {
+      // The history keeps replaced values, so a key counts once for each push.
+      add(batch, salt: [UInt8](littleEndian: batch.fence.rawValue))
+    } else if let batch = command.batch {
+      add(batch, salt: [])
+    }
+  }
+
+  private mutating func add(_ batch: OperationBatch, salt: [UInt8]) {
+    let (name, bytes) = (Array(batch.keyspace.description.utf8) + salt, batch.operations.bytes)
     for operation in batch.operations {
       let value = operation.kind == .put ? operation.value.count : 0
       add(Self.hash(name + bytes[operation.key]), bytes: operation.key.count + value)

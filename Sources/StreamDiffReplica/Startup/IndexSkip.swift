@@ -61,8 +61,15 @@ package enum IndexSkip {
         throw StorageError(.damaged, "the log lacks the entry after \(store.appliedIndex.rawValue)")
       }
       var transaction = try store.transaction()
+      var previous: (command: Command, entry: EntryID)?
       for entry in entries {
-        _ = try machine.apply(try Command(decoding: entry.payload), at: entry.index, to: &transaction)
+        let command = try Command(decoding: entry.payload)
+        if let previous, transaction.mustCommit(between: previous.command, and: command) {
+          try store.commit(transaction, appliedIndex: previous.entry.index, term: previous.entry.term)
+          transaction = try store.transaction()
+        }
+        _ = try machine.apply(command, at: entry.index, to: &transaction)
+        previous = (command, EntryID(entry.index, term: entry.term))
       }
       try store.commit(transaction, appliedIndex: last.index, term: last.term)
     }

@@ -27,6 +27,17 @@ struct DifferenceEstimateTests {
     #expect(Double(estimate.bytes) < 1.1 * Double(values + keys * 210) + 65_536)
   }
 
+  @Test("atomic pushes of one key all count, since the history keeps their values")
+  func drafts() throws {
+    var estimate = DifferenceEstimate()
+    var batch = try #require(try Self.put(1, 100_000).batch)
+    for push in 1...10 {
+      batch.fence = LogIndex(UInt64(push))
+      estimate.add(.draft(batch))
+    }
+    #expect(!estimate.isCheaper(than: 1_000_000))
+  }
+
   @Test("hot keys are cheaper to compare than to log, and new ones are not")
   func choice() throws {
     var (hot, new, logBytes) = (DifferenceEstimate(), DifferenceEstimate(), UInt64(0))
