@@ -27,11 +27,11 @@ private final class VersionModel {
   private let state: VersionedState
   private var random: SplitMix64
   private let keys: [[UInt8]]
-  private var published: [VersionNumber: Entries] = [:]
-  private var source: Entries = [:]
+  private var published: [VersionNumber: KeyValues] = [:]
+  private var source: KeyValues = [:]
   private var push: VersionedState.Push?
   /// What the stored entries must be when the running revert is published.
-  private var revertTarget: Entries?
+  private var revertTarget: KeyValues?
 
   init(seed: Int) throws {
     self.seed = seed

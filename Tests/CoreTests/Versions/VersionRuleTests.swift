@@ -5,12 +5,12 @@ import Testing
 struct VersionRuleTests {
   private let state: VersionedState
   private let name = VersionedState.name
-  private let one: Entries = [[1]: [1], [2]: [1]]
-  private let two: Entries = [[1]: [2], [3]: [2]]
+  private let one: KeyValues = [[1]: [1], [2]: [1]]
+  private let two: KeyValues = [[1]: [2], [3]: [2]]
 
   init() throws { state = try VersionedState() }
 
-  private func root(_ entries: Entries) -> Digest { VersionedState.position(of: entries).root }
+  private func root(_ entries: KeyValues) -> Digest { VersionedState.position(of: entries).root }
   private func tag(_ text: String) throws -> VersionTag { try #require(VersionTag(text)) }
 
   private func put(_ key: [UInt8]) throws -> StateMachine.Outcome {
@@ -193,7 +193,7 @@ struct VersionRuleTests {
 
   @Test("the longest key with the largest value stays within the limits of the history keyspace")
   func largestEntry() throws {
-    let large: Entries = [
+    let large: KeyValues = [
       Array(repeating: 1, count: Limits.keyBytes): Array(repeating: 2, count: Limits.valueBytes)
     ]
     try state.push(large)

@@ -1,7 +1,7 @@
 import StreamDiffCore
 import Testing
 
-typealias Entries = [[UInt8]: [UInt8]]
+typealias KeyValues = [[UInt8]: [UInt8]]
 
 /// A state machine with one keyspace. It plays the parts of a pushing client, of the leader and of a reader.
 final class VersionedState {
@@ -37,7 +37,7 @@ final class VersionedState {
 
   // MARK: The client
 
-  func opening(_ source: Entries, condition: RootCondition = .any, tag: VersionTag? = nil) -> DraftOpening {
+  func opening(_ source: KeyValues, condition: RootCondition = .any, tag: VersionTag? = nil) -> DraftOpening {
     DraftOpening(
       session: note().session, kind: .plain, writer: "test",
       identity: DraftIdentity(root: Self.position(of: source).root, options: []), condition: condition,
@@ -53,7 +53,7 @@ final class VersionedState {
   }
 
   /// The operations that turn the stored entries into `source`.
-  func operations(toReach source: Entries) -> [Operation] {
+  func operations(toReach source: KeyValues) -> [Operation] {
     let stored = stored
     return Set(stored.keys).union(source.keys).filter { stored[$0] != source[$0] }
       .sorted { KeyOrder.precedes($0, $1) }
@@ -83,7 +83,7 @@ final class VersionedState {
 
   /// A complete atomic push.
   @discardableResult
-  func push(_ source: Entries, tag: VersionTag? = nil) throws -> StateMachine.Outcome {
+  func push(_ source: KeyValues, tag: VersionTag? = nil) throws -> StateMachine.Outcome {
     var push = try begin(opening(source))
     try write(operations(toReach: source), by: &push)
     return try apply(.publish(publication(of: push, tag: tag)))
@@ -105,9 +105,9 @@ final class VersionedState {
 
   // MARK: The reader
 
-  var stored: Entries { base.store.values(of: Self.name) }
+  var stored: KeyValues { base.store.values(of: Self.name) }
   var history: KeyspaceRecord? { base.store.records.first { $0.name == Self.name.history } }
-  var historyEntries: Entries { base.store.values(of: Self.name.history) }
+  var historyEntries: KeyValues { base.store.values(of: Self.name.history) }
 
   func state() throws -> VersionState? { try history.map { try base.store.versionState(in: $0) } }
   func versions() throws -> [VersionRecord] { try history.map { try base.store.versions(in: $0) } ?? [] }
@@ -129,7 +129,7 @@ final class VersionedState {
   }
 
   /// The entries of a version. Also checks that pages are in key order and agree with point lookups.
-  func read(_ number: VersionNumber, pageSize: Int = 1000) throws -> Entries {
+  func read(_ number: VersionNumber, pageSize: Int = 1000) throws -> KeyValues {
     let history = try #require(history)
     let layers = try #require(try state()).layers(from: number)
     let records = try records(of: layers, pageSize: pageSize)
@@ -143,7 +143,7 @@ final class VersionedState {
     return entries
   }
 
-  static func position(of entries: Entries) -> KeyspacePosition {
+  static func position(of entries: KeyValues) -> KeyspacePosition {
     let tree = Content(entries).tree
     return KeyspacePosition(root: tree.root, entries: tree.count, bytes: tree.bytes)
   }
