@@ -105,6 +105,7 @@ def few_changes(work: pathlib.Path, sizes: list[int], rounds: int) -> list[bool]
             run("push", tree.root, "--atomic", server=server)
             cycles.append(functools.partial(cycle, tree, server))
         small, large = alternate(rounds, cycles)
+    require(min(small[1], large[1]) > 0, "the scans vary more than publishing takes: raise --rounds")
     print(f"  the entire push of {FEW} files, with its scan: {large[0]:.3f} s and {small[0]:.3f} s", flush=True)
     return [
         judge(f"{name}, {big * 1000:.1f} ms in {sizes[1]} / {little * 1000:.1f} ms in {sizes[0]}", big / little, 2)
