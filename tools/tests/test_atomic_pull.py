@@ -1,0 +1,261 @@
+"""`pull --atomic`: programs that read through DEST/current get one complete version."""
+
+import os
+import random
+import signal
+import stat
+import subprocess
+import threading
+from types import SimpleNamespace
+
+import pytest
+
+from background_command import BackgroundCommand
+from local_files import run_unprivileged, write_tree
+from slow_network import SlowNetwork
+from streamdiff_tools import BINARY, keyspace, run, run_json
+
+SITE = ["--keyspace", "site"]
+
+
+def release(number, files=12, size=64):
+    """Every file names its release."""
+    return {f"d{index % 3}/f{index}": f"{number:04}".encode() * size for index in range(files)}
+
+
+def content(tree):
+    return {str(path.relative_to(tree)): path.read_bytes() for path in tree.rglob("*") if path.is_file()}
+
+
+def trees(dest):
+    return sorted(os.listdir(dest / "trees"))
+
+
+@pytest.fixture
+def site(server, tmp_path):
+    source, dest = tmp_path / "source", tmp_path / "app"
+
+    def push(files, *flags):
+        return run_json("push", write_tree(source, files), *SITE, *flags, server=server)
+
+    def pull(*flags, code=0):
+        return run_json("pull", dest, "--atomic", *SITE, *flags, server=server, codes=(code,))
+
+    return SimpleNamespace(source=source, dest=dest, current=dest / "current", push=push, pull=pull)
+
+
+def test_each_version_gets_a_tree_and_old_trees_stay_unchanged(site):
+    site.push(release(1) | {"same": b"kept"}, "--atomic")
+    first = site.pull()
+    one = site.current.resolve()
+    assert (first["version"], first["switched"], first["tree"]) == (1, True, str(one))
+    assert not os.readlink(site.current).startswith("/")
+    (site.source / "d0/f0").chmod(0o755)
+    (site.source / "d1/f1").rename(site.source / "moved")
+    site.push({"d2/f2": b"two"})
+    assert site.pull()["version"] == 2
+    assert content(site.current) == content(site.source)
+    assert (site.current / "d0/f0").stat().st_mode & 0o777 == 0o755
+    assert content(one) == release(1) | {"same": b"kept"}
+    assert (one / "d0/f0").stat().st_mode & 0o111 == 0
+    assert (one / "same").stat().st_ino == (site.current / "same").stat().st_ino
+
+    before = trees(site.dest)
+    assert site.pull()["switched"] is False
+    assert trees(site.dest) == before and len(before) == 2
+    assert site.pull("--at", "v1", "--keep", "1")["version"] == 1
+    assert content(site.current) == release(1) | {"same": b"kept"}
+    assert trees(site.dest) == [site.current.resolve().name]
+
+
+def test_unchanged_files_are_not_opened_again(site, server, tmp_path):
+    site.push({f"stable{index}": random.Random(index).randbytes(20_000) for index in range(5)} | release(0))
+    site.pull()
+    for number in range(1, 4):
+        site.push(release(number))
+        calls = tmp_path / "calls"
+        command = [BINARY, "pull", site.dest, "--atomic", *SITE, "--server", server.address]
+        for _ in ("changed", "unchanged"):
+            subprocess.run(["strace", "-f", "-o", calls, "-e", "trace=openat", *command], check=True)
+            assert '"d0"' in calls.read_text() and '"stable' not in calls.read_text()
+        assert content(site.current) == content(site.source)
+
+
+def test_an_edited_tree_is_replaced_even_if_the_edit_hides_its_time(site):
+    site.push(release(1))
+    site.pull()
+    edited = site.current / "d0/f0"
+    times = edited.stat()
+    edited.write_bytes(b"9" * times.st_size)
+    os.utime(edited, ns=(times.st_atime_ns, times.st_mtime_ns))
+    site.push({"new": b"file"})
+    site.pull()
+    assert content(site.current) == content(site.source)
+    (site.current / "new").unlink()
+    assert site.pull()["switched"] is True
+    assert content(site.current) == content(site.source)
+
+
+@pytest.mark.parametrize("flags", [["--atomic"], []])
+def test_a_reader_never_sees_two_versions(site, server, tmp_path, flags):
+    seen, mixed, done = set(), [], threading.Event()
+
+    def read():
+        while not done.wait(0.002):
+            try:
+                files = content(site.current.resolve(strict=True))
+            except FileNotFoundError:
+                continue
+            numbers = {int(value[:4]) for value in files.values()}
+            seen.update(numbers)
+            if len(numbers) != 1 or len(files) != 40:
+                mixed.append(numbers)
+
+    site.push(release(0, 40, 8000), *flags)
+    reader = threading.Thread(target=read)
+    command = ["pull", site.dest, "--atomic", "--follow", "--keep", 100, *SITE]
+    with BackgroundCommand(tmp_path, *command, server=server) as follower:
+        reader.start()
+        try:
+            for number in range(1, 7):
+                site.push(release(number, 40, 8000))
+                if number % 2 == 0:
+                    follower.wait_until(lambda number=number: number in seen, f"release {number}")
+        finally:
+            done.set()
+            reader.join()
+    assert len(seen) >= 3 and not mixed
+
+
+def test_a_killed_pull_leaves_current_and_is_continued(site, server, tmp_path):
+    site.push(release(1))
+    site.pull()
+    site.push({"large": random.Random(1).randbytes(3 << 20)})
+    with SlowNetwork(rate=400_000) as network:
+        slow = SimpleNamespace(address=f"127.0.0.1:{network.proxy(0, server.port)}")
+        with BackgroundCommand(tmp_path, "pull", site.dest, "--atomic", *SITE, server=slow) as pull:
+            pull.wait_until((site.dest / "trees/.next").exists, "the next tree")
+            second = run("pull", site.dest, "--atomic", *SITE, server=server, codes=(5,))
+    assert "another pull" in second.stderr
+    assert content(site.current) == release(1)
+    site.pull()
+    assert content(site.current) == content(site.source)
+    assert len(trees(site.dest)) == 2
+
+
+def test_an_unfinished_push_is_never_deployed(site, server, tmp_path):
+    site.push(release(1))
+    site.pull()
+    before = keyspace(server, "site")["root"]
+    write_tree(site.source, {f"large{index}": random.Random(index).randbytes(1 << 19) for index in range(12)})
+    with SlowNetwork(rate=600_000) as network:
+        slow = SimpleNamespace(address=f"127.0.0.1:{network.proxy(0, server.port)}")
+        with BackgroundCommand(tmp_path, "push", site.source, *SITE, server=slow) as push:
+            push.wait_until(lambda: keyspace(server, "site")["root"] != before, "the push's first change")
+            push.process.send_signal(signal.SIGINT)
+            assert push.process.wait(60) != 0
+    refused = site.pull(code=5)
+    assert (refused["unfinished_push"], refused["switched"]) == (True, False)
+    with BackgroundCommand(tmp_path, "pull", site.dest, "--atomic", "--follow", *SITE, server=server) as follower:
+        follower.wait_until(lambda: "stays as it is" in follower.stderr.read_text(), "the refusal")
+        assert content(site.current) == release(1)
+        site.push({})
+        follower.wait_until((site.current / "large0").exists, "the switch")
+    assert content(site.current) == content(site.source)
+
+
+def test_a_failed_command_is_reported_and_retried_and_keeps_the_tree_in_use(site, server, tmp_path):
+    log, broken = tmp_path / "log", tmp_path / "broken"
+    command = f'test ! -e {broken} && echo "$STREAMDIFF_VERSION $STREAMDIFF_ROOT $STREAMDIFF_TREE" >> {log}'
+    flags = ["--exec", command, "--keep", "1"]
+    root = site.push(release(1), "--atomic")["root"]
+    site.pull(*flags)
+    site.pull(*flags)
+    in_use = site.current.resolve()
+    assert log.read_text() == f"1 {root} {in_use}\n"
+
+    broken.touch()
+    for number in (2, 3):
+        root = site.push(release(number))["root"]
+        assert site.pull(*flags, code=1)["exec_failure"] == "exit code 1"
+    assert content(in_use) == release(1) and len(trees(site.dest)) == 2
+    follow = ["pull", site.dest, "--atomic", "--follow", *flags, *SITE]
+    with BackgroundCommand(tmp_path, *follow, server=server) as follower:
+        follower.wait_until(lambda: "exit code 1" in follower.stderr.read_text(), "the failure")
+        broken.unlink()
+        follower.wait_until(lambda: not in_use.exists(), "the retry")
+    assert log.read_text().splitlines()[1:] == [f"3 {root} {site.current.resolve()}"]
+
+
+def test_the_deletion_guard_protects_the_current_tree(site, server):
+    site.push(release(1))
+    site.pull()
+    for name in list(release(1))[1:]:
+        (site.source / name).unlink()
+    site.push({"d0/f0": b"last"}, "--delete-anyway")
+    assert "--delete-anyway" in run("pull", site.dest, "--atomic", *SITE, server=server, codes=(5,)).stderr
+    assert site.pull("--dry-run", code=5)["entries_deleted"] == 11
+    assert content(site.current) == release(1) and len(trees(site.dest)) == 1
+    site.pull("--delete-anyway")
+    assert content(site.current) == {"d0/f0": b"last"}
+
+
+def test_archives_and_read_only_directories(site, server):
+    write_tree(site.source, release(1))
+    (site.source / "link").symlink_to("d0/f0")
+    os.link(site.source / "d0/f3", site.source / "twin")
+    (site.source / "d1").chmod(0o555)
+    for number in range(3):
+        site.push({"counter": str(number).encode()}, "--archive")
+        run_unprivileged("pull", site.dest, "--atomic", "--keep", "1", *SITE, server=server)
+        assert len(trees(site.dest)) == 1
+        assert stat.S_IMODE((site.current / "d1").stat().st_mode) == 0o555
+        assert (site.current / "twin").samefile(site.current / "d0/f3")
+        run("verify", site.current, *SITE, server=server)
+    (site.source / "d1").chmod(0o755)
+    (site.current / "d1").chmod(0o755)
+
+
+def test_excluded_files_move_to_the_next_tree(site):
+    site.push(release(1))
+    site.pull("--exclude", "*.env")
+    (site.current / "local.env").write_bytes(b"secret")
+    assert site.pull("--exclude", "*.env")["switched"] is False
+    site.push(release(2))
+    site.pull("--exclude", "*.env")
+    assert content(site.current) == release(2) | {"local.env": b"secret"}
+
+
+def test_removing_an_old_tree_does_not_enter_a_mount(site, tmp_path):
+    site.push(release(1))
+    site.pull()
+    uploads, point = write_tree(tmp_path / "uploads", {"photo": b"only copy"}), site.current.resolve() / "d0"
+    if subprocess.run(["mount", "--bind", uploads, point], capture_output=True).returncode:
+        pytest.skip("needs the right to mount")
+    try:
+        site.push(release(2))
+        site.pull("--keep", "1")
+        assert content(site.current) == release(2)
+        assert content(uploads) == {"photo": b"only copy"}
+    finally:
+        (photo,) = (site.dest / "trees").glob("*/d0/photo")
+        subprocess.run(["umount", "--lazy", photo.parent], check=True)
+
+
+def test_destinations_and_flags_that_do_not_fit_are_refused(site, server, tmp_path):
+    def refusal(dest, *flags, code=5):
+        return run("pull", dest, *flags, server=server, codes=(code,)).stderr
+
+    assert "no keyspace" in refusal(site.dest, "--atomic", *SITE, code=1)
+    run("put", "key", "value", server=server)
+    assert "plain keyspace" in refusal(site.dest, "--atomic")
+    site.push(release(1))
+    assert "--no-delete" in refusal(site.dest, "--atomic", "--no-delete", *SITE)
+    assert "needs --atomic" in refusal(site.dest, "--exec", "true", *SITE, code=64)
+    assert not site.dest.exists()
+    taken = write_tree(tmp_path / "taken", {"current/mine": b"data"})
+    assert "move it away" in refusal(taken, "--atomic", *SITE)
+    assert content(taken) == {"current/mine": b"data"}
+    site.pull()
+    assert "add --atomic" in refusal(site.dest, *SITE)
+    assert content(site.current) == release(1)
