@@ -1,26 +1,31 @@
-"""tools/bench delta: bytes and time of a changed push and pull, beside `rsync -az --checksum`.
+"""tools/bench delta: bytes and time of an update, as ratios to `rsync -az --checksum`.
 
-Without --link, both programs use zstd level 3 on loopback, and the bytes are checked against their targets. With
---link, StreamDiff runs with default flags over 20 Mbit/s and 40 ms, and a push must take no longer than rsync's.
+Pushes and pulls run with default flags over 20 Mbit/s and 40 ms, and followers are behind 40 Mbit/s.
+`zstd --patch-from` on two tar files shows what a sender that holds both versions can reach. With --level-3, only the
+bytes of a push are measured, on loopback and at the compression level that rsync uses.
 """
 
 import argparse
 import contextlib
 import json
+import math
+import os
 import random
 import re
 import shutil
 import sqlite3
+import statistics
 import subprocess
 import sys
 import time
 import zipfile
-from collections.abc import Callable
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "lib"))
 from lab import Lab, command, served
+from member_patches import follower_cost
 from rsync import Rsync
 from streamdiff_tools import BINARY, cache_directory, main, require, scratch, trees
 
@@ -95,13 +100,23 @@ def renamed(work: Path) -> Versions:
     return old, work / "new"
 
 
-# The versions of each change, and its target as a ratio to rsync's bytes.
-CHANGES: dict[str, tuple[Callable[[Path], Versions], float]] = {
-    "json": (json_tree, 0.85),
-    "source": (source_tree, 0.85),
-    "libraries": (libraries, 1.0),
-    "sqlite": (database, 0.3),
-    "rename": (renamed, 0.05),
+class Change(NamedTuple):
+    versions: Callable[[Path], Versions]
+    # Targets for the bytes, as ratios to rsync's. That of a push is for --level-3.
+    push: float
+    pull: float
+    follower: float
+    # Where over half of the content gets another name.
+    flags: tuple[str, ...] = ()
+
+
+PULL_TIME = 0.6
+CHANGES = {
+    "json": Change(json_tree, 0.79, 0.35, 0.5),
+    "source": Change(source_tree, 0.64, 0.35, 0.5),
+    "libraries": Change(libraries, 0.9, 0.35, 0.5, ("--delete-anyway",)),
+    "sqlite": Change(database, 0.2, 0.02, 0.1),
+    "rename": Change(renamed, 0.05, 0.02, 0.1, ("--delete-anyway",)),
 }
 
 
@@ -112,75 +127,117 @@ def timed(lab: Lab | None, *arguments: object) -> tuple[str, float]:
     return done.stdout, time.monotonic() - start
 
 
-def ours(work: Path, old: Path, new: Path, lab: Lab | None, flags: tuple[str, ...]) -> list[Cost]:
-    """Returns the costs of a push and of a pull from the old version to the new one."""
-    with served(lab, work / "state") as (_, server):
-
-        def transfer(*arguments: object) -> Cost:
-            output, seconds = timed(lab, BINARY, *arguments, *server, "--json")
-            summary = json.loads(output)
-            return Cost(summary["bytes_sent"] + summary["bytes_received"], seconds)
-
-        if lab:
-            lab.set(*UNLIMITED)
-        transfer("push", old)
-        if lab:
-            lab.set(*LINK)
-        shutil.copytree(old, work / "pulled")
-        costs = [transfer("push", new, *flags), transfer("pull", work / "pulled", *flags)]
-    timed(None, "diff", "-r", new, work / "pulled")
-    return costs
+def median(costs: list[Cost]) -> Cost:
+    return Cost(int(statistics.median(each.size for each in costs)), statistics.median(each.seconds for each in costs))
 
 
-def theirs(work: Path, old: Path, new: Path, lab: Lab | None) -> list[Cost]:
-    daemon = Rsync(work, lab.right.address, lab.right.command, lab.left.command) if lab else Rsync(work)
-    remote = f"rsync://{daemon.address}:{daemon.port}/target/"
+def fresh_copy(old: Path, copy: Path) -> Path:
+    """Neither program should pay for writing the copy back."""
+    shutil.rmtree(copy, ignore_errors=True)
+    shutil.copytree(old, copy)
+    os.sync()
+    return copy
 
-    def transfer(source: str, destination: str) -> Cost:
-        output, seconds = timed(lab, "rsync", "-az", "--checksum", "--delete", "--stats", source, destination)
+
+class Updates:
+    """Both programs' servers, which update one keyspace or directory from the old version to the new one."""
+
+    def __init__(self, work: Path, versions: Versions, lab: Lab | None, server: Sequence[str], daemon: Rsync) -> None:
+        self.work, self.lab, self.server, self.daemon = work, lab, server, daemon
+        self.old, self.new = versions
+        self.remote = f"rsync://{daemon.address}:{daemon.port}/target/"
+
+    def ours(self, *arguments: object) -> tuple[Cost, Any]:
+        output, seconds = timed(self.lab, BINARY, *arguments, *self.server, "--json")
+        summary = json.loads(output)
+        return Cost(summary["bytes_sent"] + summary["bytes_received"], seconds), summary
+
+    def theirs(self, source: str, destination: str) -> Cost:
+        output, seconds = timed(self.lab, "rsync", "-az", "--checksum", "--delete", "--stats", source, destination)
         totals = re.findall(r"Total bytes (?:sent|received): ([\d,]+)", output)
         return Cost(sum(int(each.replace(",", "")) for each in totals), seconds)
 
+    def push(self, flags: Sequence[str]) -> tuple[Cost, Cost]:
+        if self.lab:
+            self.lab.set(*UNLIMITED)
+        self.ours("push", self.old)
+        if self.lab:
+            self.lab.set(*LINK)
+        fresh_copy(self.old, self.daemon.target)
+        return self.ours("push", self.new, *flags)[0], self.theirs(f"{self.new}/", self.remote)
+
+    def pull(self, flags: Sequence[str]) -> tuple[Cost, Cost]:
+        """Each pull gets a new copy, so it has no scan cache and reads every file, as rsync does."""
+        copy = fresh_copy(self.old, self.work / "copy")
+        own, summary = self.ours("pull", copy, *flags)
+        require(summary["patches"] > 0, f"the pull used no patch: {summary}")
+        timed(None, "diff", "-r", self.new, copy)
+        return own, self.theirs(self.remote, f"{fresh_copy(self.old, copy)}/")
+
+
+@contextlib.contextmanager
+def updates(work: Path, versions: Versions, lab: Lab | None) -> Iterator[Updates]:
+    daemon = Rsync(work, lab.right.address, lab.right.command, lab.left.command) if lab else Rsync(work)
     try:
-        for copy in (daemon.target, work / "fetched"):
-            shutil.copytree(old, copy, dirs_exist_ok=True)
-        return [transfer(f"{new}/", remote), transfer(remote, f"{work}/fetched/")]
+        with served(lab, work / "state") as (_, server):
+            yield Updates(work, versions, lab, server, daemon)
     finally:
         daemon.stop()
 
 
-def measure(name: str, lab: Lab | None) -> list[str]:
-    """Prints the rows of one change, and returns those that miss their target."""
-    versions, target = CHANGES[name]
-    # In these two changes, over half of the content gets another name.
-    flags = (() if lab else LEVEL_3) + (("--delete-anyway",) if name in ("rename", "libraries") else ())
-    with scratch() as directory:
-        work = Path(directory)
-        old, new = versions(work)
-        rows = zip(("push", "pull"), ours(work, old, new, lab, flags), theirs(work, old, new, lab), strict=True)
-    missed = []
-    for direction, own, peer in rows:
-        ratio = own.size / peer.size
-        print(
-            f"| {name} | {direction} | {own.size:,} | {peer.size:,} | {ratio:.3f} | {target} "
-            f"| {own.seconds:.2f} | {peer.seconds:.2f} |",
-            flush=True,
-        )
-        is_slower = direction == "push" and own.seconds > peer.seconds
-        if is_slower if lab else ratio > target:
-            missed.append(f"{name} {direction}")
-    return missed
+def zstd_patch_bytes(work: Path, versions: Versions) -> int:
+    archives = [work / "old.tar", work / "new.tar"]
+    for tree, archive in zip(versions, archives, strict=True):
+        timed(None, "tar", "--sort=name", "--mtime=@0", "-cf", archive, "-C", tree, ".")
+    timed(None, "zstd", "-q", "-3", "--long=28", f"--patch-from={archives[0]}", archives[1], "-o", work / "patch")
+    return (work / "patch").stat().st_size
+
+
+def measure(name: str, work: Path, repeats: int) -> list[str]:
+    """Prints the row of one change, and returns the targets that it misses."""
+    change = CHANGES[name]
+    versions = change.versions(work)
+    with Lab(*LINK) as lab, updates(work, versions, lab) as both:
+        push, rsync_push = both.push(change.flags)
+        pairs = [both.pull(change.flags) for _ in range(repeats)]
+    pull, rsync = (median([pair[side] for pair in pairs]) for side in (0, 1))
+    follower = follower_cost(work, *versions, push_flags=change.flags)
+    ratios = {
+        "push bytes": (push.size / rsync_push.size, 1.0),
+        "push time": (push.seconds / rsync_push.seconds, math.inf),
+        "pull bytes": (pull.size / rsync.size, change.pull),
+        "pull time": (pull.seconds / rsync.seconds, PULL_TIME),
+        "follower bytes": (follower.size / rsync.size, change.follower),
+        "zstd": (zstd_patch_bytes(work, versions) / rsync.size, math.inf),
+    }
+    cells = " | ".join(f"{ratio:.3f}" for ratio, _ in ratios.values())
+    print(f"| {name} | {rsync.size / 1e6:.2f} MB, {rsync.seconds:.2f} s | {cells} |", flush=True)
+    return [f"{name} {what}" for what, (ratio, target) in ratios.items() if ratio > target]
+
+
+def measure_level_3(name: str, work: Path) -> list[str]:
+    change = CHANGES[name]
+    with updates(work, change.versions(work), None) as both:
+        own, rsync = both.push(LEVEL_3 + change.flags)
+    print(f"| {name} | {rsync.size / 1e6:.2f} MB | {own.size / rsync.size:.3f} |", flush=True)
+    return [f"{name} push bytes"] if own.size / rsync.size > change.push else []
 
 
 def bench() -> None:
     parser = argparse.ArgumentParser(prog="tools/bench delta", description=__doc__)
     parser.add_argument("--changes", nargs="+", choices=list(CHANGES), default=list(CHANGES))
-    parser.add_argument("--link", action="store_true", help="measure time over an emulated link")
+    parser.add_argument("--repeats", type=int, default=3, help="pairs of pulls, of which the median counts")
+    parser.add_argument("--level-3", action="store_true", help="measure pushes at a fixed level, without a link")
     options = parser.parse_args()
-    print("| change | direction | bytes | rsync's bytes | ratio | target | seconds | rsync's seconds |")
-    print("|---" * 8 + "|")
-    with Lab(*LINK) if options.link else contextlib.nullcontext() as lab:
-        missed = [row for name in options.changes for row in measure(name, lab)]
+    columns = ["change", "rsync", "push, bytes"]
+    if not options.level_3:
+        columns += ["push, time", "pull, bytes", "pull, time", "each follower, bytes", "zstd --patch-from"]
+    print(f"| {' | '.join(columns)} |\n" + "|---" * len(columns) + "|")
+    missed = []
+    for name in options.changes:
+        with scratch() as directory:
+            work = Path(directory)
+            missed += measure_level_3(name, work) if options.level_3 else measure(name, work, options.repeats)
     require(not missed, f"targets missed: {', '.join(missed)}")
 
 

@@ -7,8 +7,6 @@ import sys
 
 from streamdiff_tools import Failure, Server, keyspace, require, run, run_json, scratch, trees
 
-STEPS = ("push old", "push new", "push new again", "pull")
-
 
 def say(text):
     print(f"\n== {text}", flush=True)
@@ -44,7 +42,7 @@ def prove_equal(tree, pulled):
 def table(results):
     row = "{:<15} {:>15} {:>13} {:>12} {:>12} {:>8} {:>8}"
     print("\n" + row.format("", "entries changed", "logical B", "sent B", "received B", "seconds", "MB/s"))
-    for step, result in zip(STEPS, results):
+    for step, result in results.items():
         rate = result["bytes_logical"] / 1e6 / max(result["seconds"], 1e-6)
         numbers = [result[name] for name in ("entries_changed", "bytes_logical", "bytes_sent", "bytes_received")]
         seconds = f"{result['seconds']:.3f}"
@@ -58,25 +56,44 @@ def demo():
     with scratch() as work:
         work = pathlib.Path(work)
         with Server(work / "data") as server:
-            say(f"a server on {server.address}: push the old version, the new one, it again; pull it")
-            in_demo = ("--keyspace", "demo")
+            site, current = work / "site", work / "site/current"
+
+            def transfer(*arguments):
+                return run_json(*arguments, "--atomic", "--keyspace", "demo", server=server)
+
+            def version(*arguments):
+                print(run("version", *arguments, "--keyspace", "demo", server=server).stdout, end="")
+
+            say(f"a server on {server.address}: publish and deploy the old version, then the new one")
             # On loopback, the controller would choose neither deltas nor compression.
             as_on_slow_link = ("--delta", "always", "--policy", "fixed", "--level", "6")
-            results = [run_json("push", old, *in_demo, server=server)]
-            results += [run_json("push", new, *in_demo, *as_on_slow_link, server=server) for _ in range(2)]
-            results.append(run_json("pull", work / "pulled", *in_demo, server=server))
-            say("proof")
-            prove_equal(new, work / "pulled")
-            run("verify", new, *in_demo, server=server)
-            roots = {result["root"] for result in results[1:]} | {keyspace(server, "demo")["root"]}
+            results = {
+                "push old": transfer("push", old, "--tag", "old"),
+                "pull old": transfer("pull", site),
+                "push new": transfer("push", new, "--tag", "new", *as_on_slow_link),
+                "pull new": transfer("pull", site, "--delta", "always"),
+            }
+            require(results["pull new"]["patches"] == 1, "the second pull used no patch")
+            print(f"current -> {os.readlink(current)}")
+            prove_equal(new, current.resolve())
+            run("verify", current, "--keyspace", "demo", server=server)
+            roots = {results["push new"]["root"], results["pull new"]["root"], keyspace(server, "demo")["root"]}
             require(len(roots) == 1, f"roots differ: {sorted(roots)}")
-            print(f"root of both pushes, of what was pulled and of the server: {roots.pop()}")
+            print(f"root of the push, of what was pulled and of the server: {roots.pop()}")
+
+            say("revert to the old version, and deploy that")
+            version("revert", "old")
+            results["pull reverted"] = transfer("pull", site, "--delta", "always")
+            print(f"current -> {os.readlink(current)}")
+            prove_equal(old, current.resolve())
+            version("log")
+
             table(results)
-            change = results[1]
-            traffic, size = change["bytes_sent"] + change["bytes_received"], change["bytes_logical"]
+            push, pull = (results[step]["bytes_sent"] + results[step]["bytes_received"] for step in ("push new", "pull new"))
             print(
-                f"\nWith {' '.join(as_on_slow_link)}, the new version took {traffic / 1e6:.1f} MB in both directions:\n"
-                f"{traffic / size:.1%} of the {size / 1e6:.0f} MB tree. Deltas reused {change['bytes_reused'] / 1e6:.1f} MB."
+                f"\nThe new version of the {results['push new']['bytes_logical'] / 1e6:.0f} MB tree took {push / 1e6:.1f} MB"
+                f" to push, with {' '.join(as_on_slow_link)}.\n"
+                f"It took {pull / 1e6:.1f} MB to pull, as a patch that the server encodes once for all clients."
             )
             require(server.stop() == 0, "the server did not end well")
 
