@@ -47,6 +47,15 @@ def etcd(tmp_path):
         yield store
 
 
+def test_versions_and_migrations_exclude_each_other(etcd, server):
+    source = (etcd.url, "--prefix=app/")
+    assert "published v1" in run("push", *source, "--atomic", "--keyspace=versioned", server=server).stdout
+    for flags in ([], ["--dry-run"]):
+        assert "is versioned" in refusal(server, "start", "--from", *source, "--keyspace=versioned", *flags)
+    start(server, etcd)
+    assert "has a migration" in run("push", *source, "--atomic", server=server, codes=(5,)).stderr
+
+
 def test_a_cutover_leaves_an_etcd_that_has_become_full(etcd, server):
     start(server, etcd)
     etcd.put(b"app/last", b"before the alarm")

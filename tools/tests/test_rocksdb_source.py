@@ -123,6 +123,20 @@ def test_follows_batches_range_deletes_flushes_and_restarts(writer, server, tmp_
     run("verify", writer.source, server=server)
 
 
+def test_an_atomic_follow_publishes_a_version_for_each_round(writer, server, tmp_path):
+    writer.start()
+    writer.fill(10)
+    command = ["push", writer.source, "--follow", "--atomic", "--json"]
+    run(*command, "--tag", "once", server=server, codes=(64,))
+    with BackgroundCommand(tmp_path, *command, server=server) as push:
+        push.wait_until(push.lines, "the first round")
+        first = dict(writer.content)
+        writer("put new 1", "delete 0001", "write")
+        push.wait_until(lambda: len(push.lines()) == 2, "the second round")
+    assert [each["version"] for each in push.lines()] == [1, 2]
+    assert (scan(server, "--at", "v1"), scan(server)) == (first, writer.content)
+
+
 def test_writes_that_the_wal_lacks_arrive_and_deletions_stay_guarded(writer, server, tmp_path):
     writer.start()
     writer.fill(300)

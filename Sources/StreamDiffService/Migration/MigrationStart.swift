@@ -97,6 +97,9 @@ struct MigrationStart {
     try checkSharesNoKeys(plan)
     let kind = keyspace.replica.store.keyspace(named: keyspace.name)?.kind
     guard kind != .directory else { throw refusal("holds a directory, and only plain keyspaces can migrate") }
+    guard !keyspace.replica.store.isVersioned(keyspace.name) else {
+      throw refusal("is versioned, so it cannot be migrated: use another keyspace")
+    }
     guard kind != nil || plan.origin == .store else {
       throw GRPCStatus(.notFound, "there is no keyspace \(keyspace.name)")
     }
