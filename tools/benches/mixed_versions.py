@@ -8,6 +8,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "lib"))
+import mixed_atomic
 import mixed_migrations
 import mixed_mirrors
 import snapshots
@@ -197,6 +198,8 @@ def check_all() -> None:
             ("mirror: attached and detached by an old leader", mixed_mirrors.check_old_leader, (old, BINARY)),
             ("mirror: old client", mixed_mirrors.check_old_client, (old,)),
             ("mirror: old source", mixed_mirrors.check_old_source, (old, BINARY)),
+            ("atomic: old client", mixed_atomic.check_old_client, (old,)),
+            ("atomic: a mixed group refuses", mixed_atomic.check_mixed_group, (old, BINARY)),
             ("migration from etcd: old and new leaders", mixed_migrations.check_continuation, (old, BINARY, "etcd")),
             ("migration from Redis: old and new leaders", mixed_migrations.check_continuation, (old, BINARY, "redis")),
             ("migration: a failover after an old leader", mixed_migrations.check_unproven_failover, (old, BINARY)),

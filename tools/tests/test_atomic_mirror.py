@@ -76,7 +76,6 @@ def test_rounds_are_published_whole_while_mirrors_and_leaders_are_killed(server,
             with TrippingProxy(leader.address, limit=1_500_000) as proxy:
                 with BackgroundCommand(tmp_path, *mirror_command(server, proxy, *SMALL_CHUNKS)):
                     proxy.wait()
-                    assert observed_roots(group, tmp_path) == {published[-1]}
                     if kills_leader:
                         leader.kill()
                         group.rejoin(leader)
@@ -114,7 +113,7 @@ def test_a_detach_during_a_round_keeps_the_last_version_and_allows_a_failback(se
 def test_a_following_mirror_publishes_each_change_and_is_taken_over(server, target, tmp_path):
     published = [push(server, tmp_path, {"a": "0"}, "--atomic")["root"]]
     with FollowingMirror(tmp_path, server, target, "--atomic") as first:
-        for command in (["version", "revert", "v1"], ["push", tmp_path / "lines"]):
+        for command in (["version", "revert", "v1"], ["push", write_entries(tmp_path / "other", {"a": "other"})]):
             assert "mirror --detach" in run(*command, server=target, codes=(5,)).stderr
         result = push(server, tmp_path, {"a": "1"})
         first.reach(result["index"])

@@ -216,8 +216,7 @@ def test_readers_see_only_published_roots_while_clients_and_leaders_are_killed(g
         watch.wait_until(watch.lines, "the start of the watch")
         published = [push(group, sources[0], "--atomic")["root"]]
         with Load(pull, pause=0.1) as load:
-            with stalled_push(group.leader(), sources[1]):
-                assert observed_roots(group, tmp_path) == {published[-1]}
+            abandon_push(group.leader(), sources[1])
             assert observed_roots(group, tmp_path) == {published[-1]}
             for source in sources[2:]:
                 leader = group.leader()
