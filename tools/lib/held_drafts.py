@@ -11,7 +11,7 @@ from unfinished_pushes import HoldingProxy
 
 
 def edition(number: int, count: int = 70, size: int = 2000) -> dict[str, str]:
-    """Each edition changes most values, adds one key and deletes one. Odd values are short enough for an undo record."""
+    """Each edition changes most values, adds a key and deletes one. Every other value fits in an undo record."""
     choice = random.Random(number)
     changed = {f"key-{each:03}": choice.randbytes(20 if each % 2 else size).hex() for each in range(count)}
     return {"constant": "value", f"a-{number}": "added"} | changed
