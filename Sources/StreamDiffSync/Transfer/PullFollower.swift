@@ -67,6 +67,7 @@ package struct PullFollower: Sendable {
     var outage = FollowOutage(warn: warn)
     while true {
       var isFirst = true
+      var hasChange = false
       do throws(ClientFailure) {
         try await client.watch(history.request, warn: warn) { update in
           history.note(update)
@@ -74,7 +75,12 @@ package struct PullFollower: Sendable {
           if isFirst
             || update.events.contains(where: { update.kind != .directory || DirectoryKey.isRecord($0.key) })
           {
+            hasChange = true
+          }
+          // A version can take many messages, and needs one round.
+          if hasChange, !(update.isCollapsed && update.hasMore) {
             changes.update { $0 += 1 }
+            hasChange = false
           }
           isFirst = false
           outage.succeeded()
