@@ -13,8 +13,9 @@ package struct RootPatchFrameWriter: Sendable {
     -> [UInt8]
   {
     let packedPlan = try PrefixCodec.compress(plan, prefix: [], level: level)
+    // Higher levels find better matches by themselves than a dense long-distance index gives them.
     let packedData =
-      data.isEmpty ? [] : try PrefixCodec.compress(data, prefix: prefix, level: level, isThorough: true)
+      data.isEmpty ? [] : try PrefixCodec.compress(data, prefix: prefix, level: level, isThorough: level < 6)
     var frame: [UInt8] = []
     for part in [plan, data, packedPlan, packedData] { frame.append(littleEndian: UInt32(part.count)) }
     frame += packedPlan

@@ -46,6 +46,6 @@ package struct RootPatchPolicy: Hashable, Sendable {
     return replacedBytes >= 256 << 10
   }
 
-  /// The zstd level for a patch. Level 9 saves about a seventh of level 3's bytes, and takes five times as long.
-  package static func level(forPutBytes bytes: Int) -> Int32 { bytes <= 16 << 20 ? 9 : 3 }
+  /// The zstd level for a patch. On edited text, level 9 saves 6 % of level 3's bytes and takes half as long again.
+  package static func level(forPutBytes bytes: Int) -> Int32 { bytes <= 64 << 20 ? 9 : 3 }
 }
