@@ -15,6 +15,7 @@ package final class PushViews: Sendable {
     /// `nil` if the push gets no patch.
     var before: StateView?
     var hasWritten = true
+    var age = 0
   }
 
   /// Pushes that hold a view at one time. A view keeps replaced values of all keyspaces on disk.
@@ -28,12 +29,12 @@ package final class PushViews: Sendable {
 
   package var isEmpty: Bool { pushes.withLock { $0.isEmpty } }
 
-  /// Forgets the pushes that have not written since the last call.
-  package func removeIdle() {
+  /// Forgets the pushes that have not written since the last call, and those that have been writing for `periods` calls.
+  package func expire(afterPeriods periods: Int) {
     let former = pushes.withLock { pushes in
-      exchange(
-        &pushes,
-        with: pushes.filter(\.value.hasWritten).mapValues { Push(before: $0.before, hasWritten: false) })
+      let kept = pushes.filter { $0.value.hasWritten && $0.value.age < periods }
+      return exchange(
+        &pushes, with: kept.mapValues { Push(before: $0.before, hasWritten: false, age: $0.age + 1) })
     }
     // Views are released outside the lock, since that takes time.
     extendLifetime(former)
@@ -45,36 +46,41 @@ package final class PushViews: Sendable {
     for entry in entries {
       // Single puts have no fence, and an empty batch only keeps a session alive.
       guard case .operations(let batch) = entry.command, batch.fence > .zero, !batch.operations.bytes.isEmpty,
-        let listener = listener.current
+        batch.kind == .directory || batch.mirrorPosition == nil, let listener = listener.current
       else { continue }
       let isNew = pushes.withLock { pushes in
-        let known = pushes[batch.keyspace]
-        guard known != nil || pushes.count < Self.maximumPushes else { return false }
-        // A mirror of a busy plain keyspace seals many times a second.
-        let isSkipped =
-          batch.kind == .plain && batch.mirrorPosition != nil || store.keyspace(named: batch.keyspace) == nil
-        pushes[batch.keyspace] = Push(before: isSkipped ? nil : known.map(\.before) ?? (try? store.view()))
-        return known == nil
+        pushes[batch.keyspace]?.hasWritten = true
+        guard pushes[batch.keyspace] == nil, pushes.count < Self.maximumPushes else { return false }
+        pushes[batch.keyspace] = Push(
+          before: store.keyspace(named: batch.keyspace) == nil ? nil : try? store.view())
+        return true
       }
       if isNew { listener(.began) }
     }
   }
 
-  /// A seal ends its batch, so the state is that at the seal.
+  /// A seal ends its batch, so the state is that at the seal. A mirror's round has no seal, and ends with its position.
   func didCommit(_ entries: ArraySlice<CommittedEntry>, to store: StateStore) {
     for entry in entries {
       switch entry.command {
-      case .seal(let name):
-        guard let before = pushes.withLock({ $0.removeValue(forKey: name) })?.before,
-          let keyspace = before.keyspace(named: name), let after = try? store.view(),
-          after.keyspace(named: name) == keyspace
-        else { continue }
-        listener.current?(.sealed(keyspace, before: before, after: after))
+      case .seal(let name): finish(name, in: store)
+      case .operations(let batch) where batch.mirrorPosition != nil:
+        // A mirror of a busy plain keyspace has many rounds a second.
+        if batch.kind == .directory { finish(batch.keyspace, in: store) } else { _ = remove(batch.keyspace) }
       case .dropKeyspace(let name, _):
-        extendLifetime(pushes.withLock { $0.removeValue(forKey: name) })
+        _ = remove(name)
         listener.current?(.droppedKeyspace)
       default: continue
       }
     }
+  }
+
+  private func remove(_ name: KeyspaceName) -> Push? { pushes.withLock { $0.removeValue(forKey: name) } }
+
+  private func finish(_ name: KeyspaceName, in store: StateStore) {
+    guard let before = remove(name)?.before, let keyspace = before.keyspace(named: name),
+      let after = try? store.view(), after.keyspace(named: name) == keyspace
+    else { return }
+    listener.current?(.sealed(keyspace, before: before, after: after))
   }
 }

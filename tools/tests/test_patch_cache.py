@@ -1,5 +1,6 @@
 """Which receivers a server gives patches to, and how mirrors use them."""
 
+import json
 import random
 
 import pytest
@@ -73,6 +74,15 @@ def test_a_patch_beyond_the_cache_is_not_kept(tmp_path, size):
         assert counter(server, "patches_skipped") == (size != "0")
 
 
+def test_a_plain_push_is_compressed_against_the_old_values(server, tmp_path):
+    for suffix in ("old", "new"):
+        lines = [json.dumps({"key": f"{n}", "value": noise(n, 300).hex() + suffix}) + "\n" for n in range(50)]
+        run("push", "-", stdin="".join(lines), server=server)
+        patches = pull(server, tmp_path / "copy.ndjson")
+    assert patches == 1
+    assert counter(server, "patch_sent_bytes") < 1000
+
+
 def test_every_member_encodes_a_push(group, tmp_path):
     push(group, tmp_path, version(1))
     push(group, tmp_path, version(2))
@@ -89,8 +99,9 @@ def test_every_member_encodes_a_push(group, tmp_path):
 
 
 def test_any_retained_version_gets_one_patch_after_a_restart(server, tmp_path):
-    for number in (2, 3, 4):
+    for number in (1, 2, 3, 4):
         push(server, tmp_path, version(number), "--atomic")
+    run("version", "keep", "3", server=server)
     server.stop()
     server.start()
     assert [pull(server, write_tree(tmp_path / f"v{n}", version(n))) for n in (1, 2, 3)] == [0, 1, 1]
@@ -113,6 +124,7 @@ def test_a_mirror_takes_patches_in_its_first_and_later_rounds(server, target, tm
         wait_until(lambda: keyspace(target)["root"] == wanted, 60, "equal roots", pause=0.1)
     assert counter(target, "mirror_patches_decoded") >= 2
     assert counter(target, "mirror_patches_declined") == 0
+    assert pull(target, write_tree(tmp_path / "copy", version(1))) >= 1
 
 
 def test_a_target_that_cannot_decode_gets_an_ordinary_round(server, tmp_path):

@@ -17,6 +17,8 @@ final class RootPatchKeeper: Sendable {
   private static let longestWait = Duration.seconds(5)
   /// An interrupted push keeps its view for one to two of these periods.
   private static let idlePeriod = Duration.seconds(15)
+  /// The periods after which a push that is still writing loses its view: an hour.
+  private static let longestPush = 240
   /// Encodings that wait. Each holds two views.
   private static let maximumJobs = 16
 
@@ -187,7 +189,7 @@ final class RootPatchKeeper: Sendable {
       for release in releases { release() }
       guard !isStopped else { return }
       if .now >= nextExpiry {
-        pushes.removeIdle()
+        pushes.expire(afterPeriods: Self.longestPush)
         nextExpiry = .now + Self.idlePeriod
       }
       if runDueJob() { continue }
