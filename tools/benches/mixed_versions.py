@@ -11,6 +11,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "lib"))
 import mixed_atomic
 import mixed_migrations
 import mixed_mirrors
+import mixed_patches
 import snapshots
 from altered_state import Alteration
 from load import Load
@@ -198,6 +199,7 @@ def check_all() -> None:
             ("mirror: attached and detached by an old leader", mixed_mirrors.check_old_leader, (old, BINARY)),
             ("mirror: old client", mixed_mirrors.check_old_client, (old,)),
             ("mirror: old source", mixed_mirrors.check_old_source, (old, BINARY)),
+            ("mirror: patches and the former release", mixed_patches.check_mirror, (old, BINARY)),
             ("atomic: old client", mixed_atomic.check_old_client, (old,)),
             ("atomic: a mixed group refuses", mixed_atomic.check_mixed_group, (old, BINARY)),
             ("migration from etcd: old and new leaders", mixed_migrations.check_continuation, (old, BINARY, "etcd")),
