@@ -11,9 +11,12 @@ struct EncodingSelector: Sendable {
   static let changeMemory = 10.0
   /// Factor by which an encoding may grow the bytes on the wire without a further gain.
   static let freeGrowth = 1.25
-  /// Share of goodput that it must gain for each further multiple of the bytes, and the most that this can demand.
+  /// Share of goodput that it must gain for each further multiple of the bytes.
   static let gainPerGrowth = 0.3
-  static let maximumDemandedGain = 0.6
+  /// The most that this demands. A network that has not shown `fastRate` bytes per second is more likely the limit than
+  /// the encoder.
+  static let maximumDemandedGain = (slow: 0.6, fast: 0.12)
+  static let fastRate = 8e6
   /// Share of the highest goodput that counts as equal to it; the fastest of these encodings is taken.
   static let tolerance = 0.99
   /// Also switch to an encoding that is this many times as fast, if its predicted goodput is `headroom` times what is
@@ -168,7 +171,9 @@ struct EncodingSelector: Sendable {
   /// a prediction of a few per cent is unreliable on a busy machine.
   private func demandedGain(from old: ChunkEncoding, to new: ChunkEncoding) -> Double {
     let growth = profile.estimate(old).ratio / profile.estimate(new).ratio
-    return 1 + min(Self.maximumDemandedGain, Self.gainPerGrowth * max(0, growth - Self.freeGrowth))
+    let maximum =
+      network.certain < Self.fastRate ? Self.maximumDemandedGain.slow : Self.maximumDemandedGain.fast
+    return 1 + min(maximum, Self.gainPerGrowth * max(0, growth - Self.freeGrowth))
   }
 
   /// - Returns: the highest predicted goodput, and the fastest encoding that comes near it.

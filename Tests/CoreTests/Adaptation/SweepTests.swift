@@ -61,6 +61,22 @@ struct SweepTests {
     #expect(restless <= Self.scale, "\(restless): more than 15 changes in 30 s")
   }
 
+  @Test(
+    "a busy machine keeps compressing where plain bytes would gain a few per cent",
+    arguments: [0.04, 0.08, 0.15])
+  func busyMachine(_ encodingShare: Double) {
+    for seed in Self.seeds(20) {
+      // Everything but the encoder allows 3 MB/s, and the link would carry that uncompressed.
+      var now = VirtualTransfer.Conditions()
+      (now.rtt, now.rate, now.rest) = (0.04, 5e6, 3e6)
+      now.contention = encodingShare * 420e6 / now.rest
+      var transfer = VirtualTransfer(seed: seed)
+      _ = transfer.run(now, seconds: 20, settle: 0)
+      let plain = transfer.decisions.first { $0.settings.encoding == .plain }
+      #expect(plain == nil, "seed \(seed)")
+    }
+  }
+
   @Test("incompressible data is sent without a codec, on any link")
   func incompressible() {
     for seed in Self.seeds(60) {

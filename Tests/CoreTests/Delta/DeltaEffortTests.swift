@@ -2,9 +2,16 @@ import StreamDiffCore
 import Testing
 
 @Suite struct DeltaEffortTests {
-  /// The effort after a second on a link that is idle, or full at `rate` bytes per second.
   private func effort(rtt: Duration, rate: UInt64 = 0, _ tunables: (name: String, text: String)...) throws
     -> DeltaEffort
+  {
+    try controller(rtt: rtt, rate: rate, tunables).deltaEffort
+  }
+
+  /// The controller after a second on a link that is idle, or full at `rate` bytes per second.
+  private func controller(rtt: Duration, rate: UInt64 = 0, _ tunables: [(name: String, text: String)] = [])
+    throws
+    -> TransferController
   {
     var settings = AdaptationSettings()
     try settings.apply(tunables)
@@ -21,7 +28,7 @@ import Testing
       observation.link = link
       _ = controller.receive(observation)
     }
-    return controller.deltaEffort
+    return controller
   }
 
   @Test("distance decides until the link's rate is known")
@@ -30,6 +37,21 @@ import Testing
     #expect(try effort(rtt: .milliseconds(40)) == .whileMatching)
     #expect(try effort(rtt: .microseconds(200), rate: 12_000_000) == .whileMatching)
     #expect(try effort(rtt: .milliseconds(40), rate: 1_000_000_000) == .renames)
+  }
+
+  @Test("a push packs literals on a slow link, and signs twice if that is worth a round trip")
+  func refinement() throws {
+    let slow = try controller(rtt: .milliseconds(40), rate: 2_500_000)
+    #expect(slow.deltaRefinement(changedBytes: 1 << 20) == DeltaRefinement(packingLevel: 3))
+    #expect(
+      slow.deltaRefinement(changedBytes: 40 << 20) == DeltaRefinement(packingLevel: 3, usesTwoSizes: true))
+    #expect(
+      try controller(rtt: .milliseconds(40), rate: 200_000).deltaRefinement(changedBytes: 0).packingLevel == 9
+    )
+    let fast = try controller(rtt: .milliseconds(40), rate: 50_000_000)
+    #expect(fast.deltaRefinement(changedBytes: 1 << 30) == DeltaRefinement())
+    let plain = try controller(rtt: .milliseconds(40), [("codec", "none")])
+    #expect(plain.deltaRefinement(changedBytes: 0).packingLevel == nil)
   }
 
   @Test("settings overrule the link")
