@@ -19,6 +19,7 @@ from mixed_formats import check_downgrade
 from mixed_health import check_health
 from mixed_history import check_history
 from mixed_member_patches import check_member_patches
+from mixed_pulls import check_pulls
 from mixed_pushes import check_unfinished_pushes
 from replica_group import Group
 from streamdiff_tools import BINARY, Server, main, ndjson, require, run, scratch, wait_until
@@ -190,6 +191,8 @@ def check_all() -> None:
         checks += [
             ("SIGUSR2 handover of a single server", check_handover, (old, BINARY, 1)),
             ("SIGUSR2 handover of a group", check_handover, (old, BINARY, 3)),
+            ("pulls: old client", check_pulls, (old, BINARY)),
+            ("pulls: old server", check_pulls, (BINARY, old)),
             ("health with old members", check_health, (old, BINARY)),
             ("patches between old and new members", check_member_patches, (old, BINARY)),
             ("histories with old members", check_history, (old,)),

@@ -15,9 +15,9 @@ def check_pulls(work: Path, client: Path, serving: Path) -> None:
     dest = work / "dest"
     with Server(work / "data", binary=serving) as server:
 
-        def push_and_pull(mode: str) -> None:
-            run("push", source, server=server, binary=client)
-            result = json.loads(run("pull", dest, "--json", server=server, binary=client).stdout)
+        def push_and_pull(mode: str, *flags: str) -> None:
+            run("push", source, "--delete-anyway", server=server, binary=client)
+            result = json.loads(run("pull", dest, "--json", *flags, server=server, binary=client).stdout)
             require(result["mode"] == mode and not result.get("patches"), f"expected {mode} without patches: {result}")
             run("verify", dest, server=server, binary=client)
 
@@ -27,7 +27,8 @@ def check_pulls(work: Path, client: Path, serving: Path) -> None:
         push_and_pull("equal")
         push_and_pull("equal")
         (source / "old").rename(source / "new")
-        push_and_pull("merkle")
+        # The guard of an old client counts renames as deletions.
+        push_and_pull("merkle", *([] if client == BINARY else ["--delete-anyway"]))
         write_tree(source, {"new/0": b"changed"})
         push_and_pull("merkle")
         run("push", write_tree(work / "other", {"a": b"first"}), "--delete-anyway", server=server, binary=client)

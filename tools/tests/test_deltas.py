@@ -11,7 +11,7 @@ import pytest
 from altered_state import DIGESTS, ENTRIES, Alteration, record
 from cutting_proxy import CuttingProxy
 from replica_group import Group
-from streamdiff_tools import run, run_json
+from streamdiff_tools import Server, run, run_json
 from versions import repair
 
 ALWAYS = ("--delta", "always")
@@ -40,6 +40,13 @@ def has_files(root, files):
 
 def traffic(summary):
     return summary["bytes_sent"] + summary["bytes_received"]
+
+
+@pytest.fixture
+def server(tmp_path):
+    """A server without patches, so that pulls use deltas too."""
+    with Server(tmp_path / "data", "--patch-cache", "0") as running:
+        yield running
 
 
 @pytest.fixture

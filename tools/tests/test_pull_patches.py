@@ -111,7 +111,7 @@ def test_the_guard_acts_before_the_first_write_and_discounts_renames(server, tre
 
 def test_options_take_a_patch_or_compare(server, trees, tmp_path):
     source, dest = trees
-    copies = [shutil.copytree(dest, tmp_path / f"copy-{number}") for number in range(3)]
+    copies = [shutil.copytree(dest, tmp_path / f"copy-{number}") for number in range(4)]
     before = files(dest)
     edit(source / "d0/0")
     edit(source / "d1/1")
@@ -125,6 +125,7 @@ def test_options_take_a_patch_or_compare(server, trees, tmp_path):
     assert files(dest) == before | second
     pull(copies[0], server, "--exclude", "/d1/1", patches=0)
     assert files(copies[0]) == second | {"d1/1": before["d1/1"]}
+    pull(copies[3], server, "--delta", "never", patches=0)
 
     edit(source / "d0/3")
     run("push", source, server=server)
@@ -167,6 +168,22 @@ def test_a_chain_of_many_changes_crosses_pages(server, tmp_path):
         run("push", snapshots.write_entries(source, entries), server=server)
     pull(dest, server, patches=2)
     assert {line["key"]: line["value"] for line in map(json.loads, dest.read_text().splitlines())} == entries
+
+
+def test_a_patch_obeys_the_requested_rate(server, trees):
+    source, dest = trees
+    run("push", write_tree(source, {"new": random.Random(1).randbytes(400_000)}), server=server)
+    assert pull(dest, server, "--rate-max", "300kB/s", patches=1)["seconds"] > 0.8
+
+
+def test_versions_are_pulled_by_patch(server, trees):
+    source, dest = trees
+    for number in range(3):
+        edit(source / "d0/0", number)
+        run("push", source, "--atomic", server=server)
+        result = run_json("pull", dest, server=server)
+        assert result["patches"] == 1 and result["version"] == number + 2
+        assert files(dest) == files(source)
 
 
 def test_a_follower_serves_patches(group, tmp_path):

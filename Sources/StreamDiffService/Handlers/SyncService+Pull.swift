@@ -12,7 +12,8 @@ extension SyncService {
   ) async throws -> Bool {
     guard let request = hello.pullRequest, hello.mark == .zero else { return false }
     let isArchive = try await pool.run { try source.keyspace?.kind == .directory && source.hasTopRecord() }
-    let patches = request.takesPatches ? await patches(for: hello, to: source) : []
+    let usesPatches = request.takesPatches && options.tuning.settings.delta != .never
+    let patches = usesPatches ? await patches(for: hello, to: source) : []
     transport.pullResponse = PullResponse(isArchive: isArchive, patchSizes: patches.map { UInt64($0.count) })
     options.pullRequest = request
     guard !patches.isEmpty else { return false }

@@ -1,10 +1,13 @@
 package import StreamDiffCore
+import StreamDiffTransport
 
 /// Carries the patches that a sender's hello announces in place of a comparison.
 package enum PatchStream {
   /// Bytes of a patch in one message. A receiver decodes one message while the next travels.
   private static let messageBytes = 64 << 10
   private static let checksumBytes = 4
+  /// How long a sender waits for the settings that a receiver requests right behind its hello.
+  private static let settingsWait = Duration.seconds(1)
   /// The longest chain that a receiver takes. It keeps a file open for each patch.
   package static let maximumPatches = 128
 
@@ -22,6 +25,11 @@ package enum PatchStream {
     for case .send(let hello) in SyncSender(configuration).start() { try await transport.send(hello) }
     let adaptation = SenderAdaptation(options)
     defer { adaptation.flow.leave() }
+    // A receiver with settings asks for no single round. Without them the first megabytes would ignore its `rate-max`.
+    if peer.pullRequest?.isSingleRound == false {
+      let first = try await withDeadline(.now + settingsWait) { try await transport.receive() }
+      if case .hint(let hint)?? = first { adaptation.receive(hint) }
+    }
     try await withThrowingTaskGroup(of: Void.self) { group in
       defer { group.cancelAll() }
       group.addTask { try await adaptation.run(transport.link) { _ in } }

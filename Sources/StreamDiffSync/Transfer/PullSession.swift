@@ -30,7 +30,7 @@ final class PullSession: Sendable {
 
   private struct State {
     var outcome = Outcome()
-    var takesPatches = true
+    var takesPatches: Bool
     var isSingleRound: Bool
     /// Grows with the outline of the current call.
     var plan: PullPlan?
@@ -56,8 +56,10 @@ final class PullSession: Sendable {
     self.assumption = assumption
     self.client = client
     gate = PullGate(sink)
+    let settings = options.tuning.requestedSettings
+    let never = Setting(name: Tunable.delta.rawValue, value: AdaptationSettings.DeltaChoice.never.rawValue)
     // The server reports rejected settings only after the seal.
-    state = Mutex(State(isSingleRound: options.tuning.requestedSettings.isEmpty))
+    state = Mutex(State(takesPatches: !settings.contains(never), isSingleRound: settings.isEmpty))
   }
 
   /// Whether the destination may have changed.
