@@ -55,7 +55,7 @@ def started_push(
 
 
 def interrupt_push(source: Path, server: Any, how: signal.Signals = signal.SIGTERM, binary: Path = BINARY) -> None:
-    with started_push(source, server, "--rate-max", "200KB", "--chunk-max", "16KiB", binary=binary) as push:
+    with started_push(source, server, "--rate-max", "100KB", "--chunk-max", "16KiB", binary=binary) as push:
         push.send_signal(how)
         require(push.wait(60) != 0, "the push completed")
 

@@ -272,7 +272,7 @@ def test_automatic_snapshots_wait_for_a_running_push(site, new):
 def test_a_killed_push_does_not_hold_up_the_next_one_under_a_new_leader(group, old, new):
     run("push", old, server=group)
     leader = group.leader()
-    with started_push(new, leader, "--rate-max", "100KB") as push:
+    with started_push(new, leader, "--rate-max", "30KB", "--chunk-max", "8KiB") as push:
         assert "is being written" in run("push", old, "--wait", "0s", server=group, codes=(1,)).stderr
         push.kill()
         leader.kill()
