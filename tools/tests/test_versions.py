@@ -207,11 +207,19 @@ def test_every_read_shows_the_chosen_version(site, tmp_path, flags, number):
     run("verify", site.work / f"v{number % 3 + 1}", *flags, server=site, codes=(3,))
 
 
+def test_an_atomic_pull_deploys_an_earlier_version(site, tmp_path):
+    for flags, number in ([], 3), (["--at", "first"], 1):
+        assert run_json("pull", tmp_path / "app", "--atomic", *flags, server=site)["version"] == number
+        assert files((tmp_path / "app/current").resolve()) == RELEASES[number - 1]
+
+
 def test_a_bare_number_still_names_a_snapshot(server, tmp_path):
     publish(server, write_tree(tmp_path / "one", {"file": b"one"}))
     index = run_json("snapshot", "create", server=server)["index"]
     publish(server, write_tree(tmp_path / "two", {"file": b"two"}))
     assert run("get", "file", "--at", index, server=server).stdout == "one"
+    assert run_json("snapshot", "export", tmp_path / "backup", "--at", index, server=server)["index"] == index
+    run("snapshot", "export", tmp_path / "backup", "--at", "v1", server=server, codes=(64,))
     assert "snapshot" in run("get", "file", "--at", "1", server=server, codes=(1, 4)).stderr
 
 
@@ -252,6 +260,8 @@ def test_revert_publishes_old_content_without_moving_it(server, tmp_path):
     after = status(server)["counters"]
     assert sum(after[name] - before[name] for name in ("socket_bytes_sent", "socket_bytes_received")) < len(LARGE) / 10
     assert (new["version"], new["root"], new["message"]) == (4, roots[0], message)
+    again = run_json("version", "revert", "v1", server=server)
+    assert (new["new_version"], again["new_version"], again["version"]) == (True, False, 4)
     run("pull", tmp_path / "copy", server=server)
     assert files(tmp_path / "copy") == RELEASES[0]
     run("verify", tmp_path / "v3", "--at", "v3", server=server)
@@ -340,10 +350,11 @@ def test_status_and_log_show_a_draft_until_it_is_discarded(tmp_path):
         assert {name: scraped[f'{name}{{keyspace="default"}}'] for name in expected} == expected
 
 
-def test_the_draft_of_a_first_push_is_listed_and_can_be_discarded(server, tmp_path):
+@pytest.mark.parametrize("removal", ["version discard", "drop default --yes"])
+def test_the_draft_of_a_first_push_is_listed_and_can_be_removed(server, tmp_path, removal):
     with slow_push(server, tmp_path):
         assert (log(server)["versions"], status(server)["versions"][0]["head"]) == ([], None)
-    assert run_json("version", "discard", server=server)["discarded"]
+    run(*removal.split(), server=server)
     run("version", "log", server=server, codes=(1,))
 
 

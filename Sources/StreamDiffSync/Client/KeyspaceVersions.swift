@@ -50,10 +50,17 @@ public struct KeyspaceVersions: Sendable {
   /// Publishes the content of an earlier version as a new one, and returns when readers see it. The content stays on the
   /// servers. The revert is applied once, however often the connection breaks.
   /// - Parameter ifRoot: the root that the newest version must have; otherwise the revert throws `.refused`.
-  /// - Returns: the new version.
+  /// - Returns: the new version, or the newest one if it has that content already.
   @discardableResult
   public func revert(to version: String, ifRoot: Digest? = nil, message: String = "")
     async throws(ClientFailure) -> VersionLog.Version
+  {
+    try await publish(version, ifRoot: ifRoot, message: message).version
+  }
+
+  /// Reverts, and also tells whether that added a version.
+  package func publish(_ version: String, ifRoot: Digest?, message: String) async throws(ClientFailure)
+    -> (version: VersionLog.Version, isNew: Bool)
   {
     var request = VersionRequest(keyspace: keyspace.description)
     request.version = try Self.nonEmpty(version)
@@ -61,7 +68,8 @@ public struct KeyspaceVersions: Sendable {
     request.message = message
     request.session = .random()
     request.writer = WriterName.current
-    return try await change("Revert", request).subject()
+    let response = try await change("Revert", request)
+    return (try response.subject(), response.hasChanged)
   }
 
   /// Names a version, which then stays until the tag is removed.

@@ -87,9 +87,13 @@ struct Versions: AsyncParsableCommand {
     }
 
     func execute(_ versions: KeyspaceVersions) async throws {
-      let new = try await versions.revert(
-        to: target, ifRoot: ifRoot.flatMap { Digest(hex: $0) }, message: message ?? "")
-      print(new.json, or: "reverted \(keyspace.name) to \(target): published \(new.name), root \(new.root)")
+      let (head, isNew) = try await versions.publish(
+        target, ifRoot: ifRoot.flatMap { Digest(hex: $0) }, message: message ?? "")
+      let text =
+        isNew
+        ? "reverted \(keyspace.name) to \(target): published \(head.name)"
+        : "\(keyspace.name) has the content of \(target) already: \(head.name) stays the newest version"
+      print(head.json + [("new_version", .bool(isNew))], or: "\(text), root \(head.root)")
     }
   }
 
