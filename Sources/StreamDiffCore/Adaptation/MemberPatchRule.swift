@@ -1,8 +1,8 @@
 /// Decides for `--delta auto` whether the link to a follower is slow enough for patches to save time.
 struct MemberPatchRule: Sendable {
-  /// Bytes per second on the wire (200 Mbit/s) above which compressed entries arrive sooner than a leader can read
+  /// Bytes per second on the wire (120 Mbit/s) above which compressed entries arrive sooner than a leader can read
   /// their base and encode patches.
-  private static let breakEvenRate = 25e6
+  private static let breakEvenRate = 15e6
   /// The kernel's round-trip time from which a link counts as slow until its rate is measured.
   private static let distantRTT = Duration.milliseconds(1)
   /// The same for a round trip through a proxy, which includes scheduling delays at both ends.

@@ -80,7 +80,9 @@ package struct BaseSelector: Sendable {
       let key = Array(operations.bytes[operation.key])
       let id = kind == .directory ? ContentID(key: key) : nil
       let path = Array(ContentID.path(of: key))
-      if operation.kind == .delete || id == nil && operation.expectation != .absent {
+      // A piece's key names its value, so a put without an expectation does not change one.
+      let replaces = operation.expectation != .absent && (id == nil || operation.expectation != .any)
+      if operation.kind == .delete || replaces {
         let own = BaseReference(
           key: id?.shortKey(at: path) ?? key, isShort: id != nil,
           use: operation.kind == .put ? .entry : .digest)

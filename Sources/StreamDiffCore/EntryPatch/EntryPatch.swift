@@ -24,7 +24,8 @@ package enum EntryPatch {
   private static let maximumKeyBytes = 2 << 20
   /// Operations that are this many times as large as their base gain more from the link's own compression.
   private static let maximumGrowth = 32
-  private static let level: Int32 = 3
+  /// Patches travel on slow links only, where a better search saves more time than it takes.
+  private static let level: Int32 = 6
 
   /// - Parameter candidates: the base. Those that are absent or exceed the limits are left out.
   /// - Returns: `nil` if the base is too small to help, or the patch is no smaller than the operations.
