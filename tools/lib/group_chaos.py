@@ -11,10 +11,11 @@ import threading
 import time
 
 from group_client import GroupClient
+from member_patches import FORCED, ChangingTree, counters, lag_until_fallback
 from peer_network import PeerNetwork
 from replica_group import Group
 from streamdiff_grpc import stubs
-from streamdiff_tools import BINARY, Failure, require, scratch, wait_until
+from streamdiff_tools import BINARY, Failure, Server, require, run, scratch, wait_until
 
 import grpc
 
@@ -95,6 +96,61 @@ class Client(threading.Thread):
             return False
 
 
+class Pusher(threading.Thread):
+    """Pushes changes of a directory until it is told to end, and counts what followers do with their patches."""
+
+    KEYSPACE = ("--keyspace", "tree")
+
+    def __init__(self, group: Group, work: pathlib.Path, seed: int) -> None:
+        super().__init__(daemon=True)
+        self.group, self.tree = group, ChangingTree(work / "tree", seed)
+        self.ends, self.pushes = False, 0
+        self.failure: Exception | None = None
+        self.patches = self.fallbacks = 0
+
+    def run(self) -> None:
+        try:
+            while not self.ends:
+                self.tree.change()
+                if self.tree.random.random() < 0.2:
+                    self.tree.rename()
+                if run("push", self.tree.path, *self.KEYSPACE, "--delete-anyway", server=self.group, codes=None).returncode == 0:
+                    self.pushes += 1
+                    # A fault may prevent the comparison, but must not change its result.
+                    compared = run("verify", self.tree.path, *self.KEYSPACE, server=self.group, codes=None)
+                    require(compared.returncode != 3, f"an acknowledged push differs: {compared.stdout}{compared.stderr}")
+        except Exception as error:
+            self.failure = error
+
+    def count(self, member: Server) -> None:
+        """Adds a member's counters. Call it once for each of its processes, before that ends."""
+        received = counters(member, "received")
+        self.patches += received.patches
+        self.fallbacks += received.fallbacks
+
+    def finish(self, network: PeerNetwork) -> str:
+        """Checks the pushed content on every member, and that followers have both rebuilt and missed patches."""
+        self.ends = True
+        self.join()
+        if self.failure:
+            raise self.failure
+        require(self.pushes > 1, f"only {self.pushes} pushes succeeded")
+        run("push", self.tree.path, *self.KEYSPACE, "--delete-anyway", server=self.group)
+        during = self.fallbacks + sum(counters(member, "received").fallbacks for member in self.group.replicas)
+        # The faults of a short run may all have hit the leader.
+        if not during:
+            lag_until_fallback(self.group, network, self.tree, self.KEYSPACE[1])
+        self.group.agreed(60)
+        for member in self.group.replicas:
+            self.count(member)
+            run("verify", "--deep", server=member)
+        copy = self.tree.path.with_name("copy")
+        run("pull", copy, *self.KEYSPACE, server=self.group)
+        require(subprocess.run(["diff", "-r", self.tree.path, copy]).returncode == 0, "the pulled directory differs")
+        require(self.patches and self.fallbacks, f"{self.patches} patches were rebuilt, {self.fallbacks} missed")
+        return f"{self.pushes} pushes, {self.patches} patches rebuilt, {self.fallbacks} missed ({during} beside the faults)"
+
+
 def check_isolated_leader(group, leader, modules, history):
     """Waits until a successor acknowledges a write, and then reads that key from the isolated leader."""
     # This client follows no redirect to a replica that it was not given.
@@ -111,13 +167,14 @@ def check_isolated_leader(group, leader, modules, history):
     require(not reader.call(key, None, True), f"the isolated node {leader.number} answered a linearizable read of {key}")
 
 
-def befall(group, network, chance, kind, modules, history):
+def befall(group, network, chance, kind, modules, history, pusher):
     """One fault, and its end."""
     victim = group.leader() if kind == "isolate leader" or chance.random() < 0.6 else chance.choice(group.replicas)
     lasts = chance.uniform(0.2, 2.5)
     if kind.startswith("kill"):
         victims = group.replicas if kind == "kill all" else [victim]
         for replica in victims:
+            pusher.count(replica)
             replica.kill()
         time.sleep(lasts / 3)
         for replica in victims:
@@ -143,9 +200,12 @@ def befall(group, network, chance, kind, modules, history):
 
 
 def disturb(work, options, history):
-    """Clients at work beside faults. At the end each key is read once more, and all replicas have to agree. Returns the faults."""
+    """Clients at work beside faults. At the end each key is read once more, and all replicas have to agree.
+
+    Returns the faults, and a summary of the pushes.
+    """
     chance, network, modules = random.Random(options.seed), PeerNetwork(), stubs(work)
-    with Group(work, count=options.replicas, network=network) as group:
+    with Group(work, count=options.replicas, arguments=FORCED, network=network) as group:
         network.pids = {replica.number: replica.pid for replica in group.replicas}
         group.leader()
         clients = [
@@ -154,15 +214,18 @@ def disturb(work, options, history):
         ]
         for client in clients:
             client.start()
+        pusher = Pusher(group, pathlib.Path(work), options.seed)
+        pusher.start()
         # Every kind comes once before any repeats, so that a short run has them all.
         kinds = (chance.sample(FAULTS, len(FAULTS)) + chance.choices(FAULTS, k=options.rounds))[: options.rounds]
         for kind in kinds:
-            befall(group, network, chance, kind, modules, history)
+            befall(group, network, chance, kind, modules, history, pusher)
         for client in clients:
             client.ends = True
         for client in clients:
             client.join()
         group.leader()
+        pushed = pusher.finish(network)
         for key in list(history.counts):
             tries = 0
             while not clients[0].call(key, None, True):
@@ -170,7 +233,7 @@ def disturb(work, options, history):
                 require(tries < 500, f"{key} cannot be read")
         group.agreed()
         require(any(group.status(replica)["counters"]["follower_reads"] for replica in group.replicas), "no follower served a read")
-    return kinds
+    return kinds, pushed
 
 
 def law(description, rounds, clients, share):
@@ -185,7 +248,7 @@ def law(description, rounds, clients, share):
     history = History(options.seed)
     try:
         with scratch() as work:
-            kinds = disturb(work, options, history)
+            kinds, pushed = disturb(work, options, history)
         checked = history.check()
         require(history.share >= share, f"only {history.share:.1%} of {history.known + history.unknown} calls have a known result")
     except Failure as failure:
@@ -193,4 +256,4 @@ def law(description, rounds, clients, share):
         kept.write_text("\n".join(history.lines) + "\n")
         raise Failure(f"{failure}; the history is in {kept}") from None
     faults = ", ".join(f"{kinds.count(kind)} × {kind}" for kind in sorted(set(kinds)))
-    return f"{faults}; {history.known} calls, {history.share:.1%} with a known result; {checked}"
+    return f"{faults}; {history.known} calls, {history.share:.1%} with a known result; {pushed}; {checked}"

@@ -73,7 +73,7 @@ def lag_until_fallback(group: Group, network: PeerNetwork, tree: ChangingTree, k
         network.cut(leader.number, follower.number)
         for _ in range(3):
             tree.change()
-            run("push", tree.path, "--keyspace", keyspace, server=leader)
+            run("push", tree.path, "--keyspace", keyspace, server=group)
         network.heal()
         group.agreed(60)
         return counters(follower, "received").fallbacks > before

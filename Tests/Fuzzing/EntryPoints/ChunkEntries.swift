@@ -8,7 +8,7 @@ extension EntryPoints {
     [
       chunkEntry("chunks-honest-checksums", fixesChecksums: true),
       chunkEntry("chunks", fixesChecksums: false),
-    ] + deltas
+    ] + deltas + entryPatches
 
   /// - Parameter fixesChecksums: makes the checksums match, as a hostile peer would, so that the code behind them is
   ///   reached.

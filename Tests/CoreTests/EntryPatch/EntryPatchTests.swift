@@ -1,0 +1,228 @@
+import StreamDiffCore
+import Testing
+
+private typealias Change = StreamDiffCore.Operation
+
+/// A keyspace in memory.
+private struct Store: EntryPatchBase {
+  var entries: [[UInt8]: [UInt8]] = [:]
+
+  func digest(of key: [UInt8]) -> Digest {
+    var hash = SHA256()
+    return EntryDigest.of(key: key, value: entries[key] ?? [], using: &hash)
+  }
+
+  func records(in ranges: [(lower: [UInt8], upper: [UInt8]?)], limit: Int) -> [DigestRecord] {
+    let keys = entries.keys.sorted(by: KeyOrder.precedes)
+    return ranges.flatMap { keys.filter(KeyRange(from: $0.lower, to: $0.upper).contains) }.prefix(limit)
+      .map { DigestRecord(key: $0, digest: digest(of: $0), valueBytes: entries[$0]?.count ?? 0) }
+  }
+
+  func values(of keys: [[UInt8]]) -> [[UInt8]?] { keys.map { entries[$0] } }
+
+  func put(_ key: [UInt8], _ value: [UInt8]) -> Change {
+    Change(
+      key: key, expectation: entries[key] == nil ? .absent : .digest(digest(of: key)),
+      change: .put(value: value))
+  }
+
+  func delete(_ key: [UInt8]) -> Change {
+    Change(key: key, expectation: .digest(digest(of: key)), change: .delete)
+  }
+
+  mutating func apply(_ operations: [Change]) {
+    for operation in operations {
+      if case .put(let value) = operation.change {
+        entries[operation.key] = value
+      } else {
+        entries[operation.key] = nil
+      }
+    }
+  }
+}
+
+/// A file of incompressible pieces.
+private struct File {
+  var path: String
+  var pieces: [[UInt8]]
+
+  var recordKey: [UInt8] { Array(path.utf8) + [0] }
+  var keys: [[UInt8]] { pieces.map { recordKey + [2] + SHA256.digest($0).bytes } }
+  var list: [UInt8] { pieces.flatMap { SHA256.digest($0).bytes + [UInt8](littleEndian: UInt32($0.count)) } }
+
+  func puts(into store: Store) -> [Change] { zip(keys, pieces).map(store.put) + [store.put(recordKey, list)] }
+
+  /// Inserts a byte into each piece.
+  func edited(using random: inout SplitMix64) -> File {
+    var file = self
+    for index in pieces.indices {
+      file.pieces[index].insert(7, at: .random(in: 0..<pieces[index].count, using: &random))
+    }
+    return file
+  }
+}
+
+/// A leader in one round of a push, and a follower that applies each command at once.
+private struct Round {
+  let base: Store
+  var follower: Store
+  var selector: BaseSelector
+
+  init(_ base: Store, kind: KeyspaceKind = .directory) {
+    (self.base, follower, selector) = (base, base, BaseSelector(kind: kind))
+  }
+
+  init(_ file: File) {
+    var store = Store()
+    store.apply(file.puts(into: store))
+    self.init(store)
+  }
+
+  mutating func encode(_ changes: [Change]) throws -> (whole: Append, patched: PatchedAppend?) {
+    let operations = try EncodedOperations(changes)
+    let patch = try EntryPatch.encode(
+      operations, against: selector.select(for: operations, in: base), in: base)
+    let batch = OperationBatch(keyspace: .default, kind: .directory, operations: operations)
+    let entries = [Command.noop, .operations(batch)].enumerated().map {
+      LogEntry(index: LogIndex(UInt64($0 + 6)), term: Term(2), payload: $1.encode())
+    }
+    let append = Append(
+      term: Term(2), previous: EntryID(LogIndex(5), term: Term(1)), commit: LogIndex(4), entries: entries)
+    return (append, PatchedAppend(shortening: append) { _ in patch })
+  }
+
+  /// - Returns: the bytes that travel, as a share of the command's.
+  mutating func replicate(_ changes: [Change]) throws -> Double {
+    let (whole, patched) = try encode(changes)
+    defer { follower.apply(changes) }
+    guard let patched else { return 1 }
+    #expect(try patched.rebuild { _ in follower } == whole)
+    return Double(patched.patchBytes) / Double(whole.entries[1].payload.count)
+  }
+}
+
+@Suite struct EntryPatchTests {
+  private func file(pieces: Int, _ random: inout SplitMix64) -> File {
+    File(path: "old/file", pieces: (0..<pieces).map { _ in random.bytes(1000) })
+  }
+
+  @Test("a follower rebuilds any operations exactly", arguments: 0..<20)
+  func roundTrip(seed: Int) throws {
+    var random = SplitMix64(seed: seed)
+    var store = Store()
+    // Some keys of a plain keyspace look like pieces and short keys, and some are prefixes of others.
+    let keys: [[UInt8]] = (0..<30).map { _ in
+      [97, 0, .random(in: 1...2, using: &random)]
+        + random.bytes([0, 1, 6, 32].randomElement(using: &random) ?? 0)
+    }
+    for key in keys.prefix(20) { store.entries[key] = random.bytes(.random(in: 0...600, using: &random)) }
+    var round = Round(store, kind: seed.isMultiple(of: 2) ? .plain : .directory)
+    var shares: [Double] = []
+    for _ in 0..<3 {
+      let changes = keys.shuffled(using: &random).prefix(12).map { key in
+        Int.random(in: 0..<4, using: &random) == 0
+          ? store.delete(key)
+          : store.put(key, (store.entries[key] ?? []) + random.bytes(.random(in: 0...20, using: &random)))
+      }
+      shares.append(try round.replicate(changes))
+    }
+    #expect(shares[0] < 1)
+  }
+
+  @Test("the base follows a changed file through several commands", arguments: [true, false])
+  func changedFile(hasAnchors: Bool) throws {
+    var random = SplitMix64(seed: 1)
+    let old = file(pieces: 120, &random)
+    var round = Round(old)
+    let puts = old.edited(using: &random).puts(into: round.base)
+    round.selector.noteReads(of: old.keys)
+    for start in stride(from: 0, to: 120, by: 30) {
+      if hasAnchors {
+        round.selector.noteReads(of: [old.keys[start + 3], old.keys[start + 20], old.keys[0]])
+      }
+      #expect(try round.replicate(Array(puts[start..<start + 30])) < 0.06)
+    }
+    #expect(try round.replicate(old.keys.map(round.base.delete)) < 0.2)
+  }
+
+  @Test("a small file is its own base, even if the sender used no deltas")
+  func withoutReads() throws {
+    var random = SplitMix64(seed: 2)
+    let old = file(pieces: 20, &random)
+    var round = Round(old)
+    #expect(try round.replicate(old.edited(using: &random).puts(into: round.base)) < 0.06)
+  }
+
+  @Test("a renamed file refers to its old path", arguments: [true, false])
+  func renamed(isEdited: Bool) throws {
+    var random = SplitMix64(seed: 3)
+    let old = file(pieces: 40, &random)
+    var new = isEdited ? old.edited(using: &random) : old
+    new.path = "new/file"
+    var round = Round(old)
+    round.selector.noteReads(of: isEdited ? old.keys + old.keys : old.keys)
+    let puts = new.puts(into: round.base)
+    #expect(try round.replicate(Array(puts.prefix(40))) < 0.06)
+    if !isEdited { #expect(try round.replicate([puts[40]]) < 0.1) }
+  }
+
+  @Test("a new page refers to the old page that lists the same pieces")
+  func pages() throws {
+    var random = SplitMix64(seed: 4)
+    let key = { (page: [UInt8]) in [102, 0, 1] + SHA256.digest(page).bytes }
+    let pages = (0..<4).map { _ in random.bytes(36 * 256) }
+    var round = Round(Store(entries: Dictionary(uniqueKeysWithValues: pages.map { (key($0), $0) })))
+    let page = random.bytes(36) + pages[2]
+    #expect(try round.replicate([round.base.put(key(page), page)]) < 0.03)
+  }
+
+  @Test("a base leaves out what earlier commands have deleted")
+  func deletedBase() throws {
+    var random = SplitMix64(seed: 5)
+    let old = file(pieces: 10, &random)
+    var round = Round(old)
+    _ = try round.replicate(old.keys.prefix(5).map(round.base.delete))
+    #expect((0.4..<0.7).contains(try round.replicate(old.edited(using: &random).puts(into: round.base))))
+  }
+
+  @Test("a missing base, another base and a damaged patch never yield a wrong entry")
+  func misses() throws {
+    var random = SplitMix64(seed: 6)
+    let old = file(pieces: 3, &random)
+    var round = Round(old)
+    let (whole, encoded) = try round.encode(old.edited(using: &random).puts(into: round.base))
+    let patched = try #require(encoded)
+    for value in [nil, random.bytes(1000)] {
+      var other = round.base
+      other.entries[old.keys[1]] = value
+      #expect(throws: (any Error).self) { try patched.rebuild { _ in other } }
+    }
+    for position in patched.patches[0].bytes.indices {
+      var patch = patched.patches[0]
+      patch.bytes[position] ^= 1 << UInt8(position % 8)
+      let damaged = try #require(PatchedAppend(patched.append, patches: [patch]))
+      #expect((try? damaged.rebuild { _ in round.base }) ?? whole == whole)
+    }
+    #expect(patched.probe == Append(term: whole.term, previous: whole.entries[1].id, commit: whole.commit))
+  }
+
+  @Test("the output and the base are bounded")
+  func bounds() throws {
+    let keys = (UInt8(1)...9).map { [$0] }
+    let large = Store(
+      entries: Dictionary(uniqueKeysWithValues: keys.map { ($0, .init(repeating: 0, count: 1 << 20)) }))
+    let small = Store(entries: large.entries.mapValues { Array($0.prefix(100)) })
+    let operations = try EncodedOperations(keys.map { small.put($0, .init(repeating: 0, count: 101)) })
+    let references = keys.map { BaseReference(key: $0, use: .entry) }
+    let patch = try #require(try EntryPatch.encode(operations, against: references, in: small))
+    #expect(try EntryPatch.decode(patch, from: small, limit: operations.bytes.count) == operations.bytes)
+    #expect(throws: EntryPatch.Miss.self) {
+      try EntryPatch.decode(patch, from: small, limit: operations.bytes.count - 1)
+    }
+    #expect(throws: EntryPatch.Miss.self) {
+      try EntryPatch.decode(patch, from: large, limit: Limits.commandBytes)
+    }
+    let fitted = try #require(try EntryPatch.encode(operations, against: references, in: large))
+    #expect(try EntryPatch.decode(fitted, from: large, limit: Limits.commandBytes) == operations.bytes)
+  }
+}

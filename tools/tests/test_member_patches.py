@@ -1,0 +1,166 @@
+"""A leader sends changed entries to its followers as patches, and sends them again if a follower cannot rebuild one."""
+
+import json
+import random
+import subprocess
+
+import pytest
+
+from member_patches import FORCED, ChangingTree, counters, lag_until_fallback
+from mirrors import mirror_command
+from monitoring import HTTP_FLAGS
+from peer_network import PeerNetwork
+from replica_group import Group
+from slow_network import SlowNetwork
+from streamdiff_tools import run, wait_until
+
+TREE_BYTES = 8 * 60_000
+
+
+class DamagingNetwork(PeerNetwork):
+    """Flips a bit in the next patch of the keyspace `damaged`, at `share` of its length."""
+
+    FIELDS = b"\x12\x07damaged\x1a"
+    share = None
+
+    def alter(self, data):
+        start = data.find(self.FIELDS) + len(self.FIELDS)
+        with self.lock:
+            if self.share is None or not len(self.FIELDS) <= start < len(data) - 2:
+                return data
+            position = start + 2 + int(self.share * (data[start] & 0x7F | data[start + 1] << 7))
+            if position >= len(data):
+                return data
+            self.share = None
+        return data[:position] + bytes([data[position] ^ 1]) + data[position + 1 :]
+
+
+@pytest.fixture(scope="module")
+def forced(tmp_path_factory):
+    network = DamagingNetwork()
+    with Group(tmp_path_factory.mktemp("forced"), arguments=FORCED, network=network) as group:
+        network.pids = {member.number: member.pid for member in group.replicas}
+        group.network = network
+        group.leader(90)
+        yield group
+
+
+def total(group, direction, field):
+    return sum(getattr(counters(member, direction), field) for member in group.replicas)
+
+
+def cost(group, update):
+    """Runs an update, checks that followers rebuilt patches, and returns the bytes on the network per follower."""
+    group.agreed()
+    # A redirect would lead the client through the members' proxies.
+    leader = group.leader()
+    before, patches = group.network.carried, total(group, "received", "patches")
+    update(leader)
+    group.agreed()
+    size = (group.network.carried - before) / 2
+    assert total(group, "received", "patches") >= patches + 2
+    return size
+
+
+def assert_stored(group, source, keyspace):
+    group.agreed()
+    copy = source.with_name("copy")
+    run("pull", copy, "--keyspace", keyspace, server=group)
+    assert subprocess.run(["diff", "-r", source, copy]).returncode == 0
+
+
+@pytest.mark.parametrize("flags", [(), ("--delta", "never"), ("--atomic",)], ids=["default", "no-deltas", "atomic"])
+def test_changed_files_travel_as_patches(forced, tmp_path, flags):
+    tree = ChangingTree(tmp_path / "tree")
+    push = ("push", tree.path, "--keyspace", tmp_path.name, *flags)
+    run(*push, server=forced)
+    tree.change()
+    saved = total(forced, "sent", "saved_bytes")
+    assert cost(forced, lambda leader: run(*push, server=leader)) < TREE_BYTES / 5
+    assert total(forced, "sent", "saved_bytes") - saved > TREE_BYTES
+    assert_stored(forced, tree.path, tmp_path.name)
+
+
+def test_a_renamed_directory_travels_as_patches(forced, tmp_path):
+    tree = ChangingTree(tmp_path / "tree")
+    push = ("push", tree.path, "--keyspace", "renamed", "--delete-anyway")
+    run(*push, server=forced)
+    for edit in (lambda: None, tree.change):
+        tree.rename()
+        edit()
+        assert cost(forced, lambda leader: run(*push, server=leader)) < TREE_BYTES / 5
+    assert_stored(forced, tree.path, "renamed")
+
+
+def test_changed_values_travel_as_patches(forced, tmp_path):
+    chance, file = random.Random(1), tmp_path / "values.ndjson"
+    values = [chance.randbytes(400).hex() for _ in range(1000)]
+
+    def write(suffix):
+        lines = (json.dumps({"key": f"k{n}", "value": value + suffix}) for n, value in enumerate(values))
+        file.write_text("\n".join(lines) + "\n")
+
+    write("")
+    run("push", file, "--keyspace", "values", server=forced)
+    write("!")
+    assert cost(forced, lambda leader: run("push", file, "--keyspace", "values", server=leader)) < 400_000 / 5
+    assert run("get", "k7", "--keyspace", "values", server=forced).stdout == values[7] + "!"
+
+
+def test_a_mirror_target_sends_patches(forced, server, tmp_path):
+    tree = ChangingTree(tmp_path / "tree")
+
+    def mirror(target):
+        run(*mirror_command(server, target, "--keyspace", "mirrored"))
+
+    run("push", tree.path, "--keyspace", "mirrored", server=server)
+    mirror(forced)
+    tree.change()
+    run("push", tree.path, "--keyspace", "mirrored", server=server)
+    assert cost(forced, mirror) < TREE_BYTES / 5
+    assert_stored(forced, tree.path, "mirrored")
+
+
+def test_a_damaged_patch_is_sent_again(forced, tmp_path):
+    tree = ChangingTree(tmp_path / "tree")
+    run("push", tree.path, "--keyspace", "damaged", server=forced)
+    # The layout comes first, and the frame of the pieces in the middle.
+    for share in (0.05, 0.6):
+        forced.agreed()
+        sent, received = total(forced, "sent", "fallbacks"), total(forced, "received", "fallbacks")
+        forced.network.share = share
+        tree.change()
+        run("push", tree.path, "--keyspace", "damaged", server=forced)
+        forced.agreed()
+        assert forced.network.share is None
+        assert total(forced, "received", "fallbacks") > received
+        assert total(forced, "sent", "fallbacks") > sent
+    assert_stored(forced, tree.path, "damaged")
+
+
+def test_a_follower_without_the_base_gets_entries_again(forced, tmp_path):
+    tree = ChangingTree(tmp_path / "tree", files=2)
+    lag_until_fallback(forced, forced.network, tree, "lagging")
+    assert_stored(forced, tree.path, "lagging")
+
+
+def test_distant_followers_get_patches_unless_deltas_are_off(tmp_path):
+    tree = ChangingTree(tmp_path / "tree", files=2)
+    with SlowNetwork(delay=0.02, rate=5e6) as network, Group(tmp_path, arguments=HTTP_FLAGS, network=network) as group:
+        group.leader(90)
+
+        def update():
+            tree.change()
+            run("push", tree.path, server=group)
+            group.agreed()
+            return total(group, "sent", "patches")
+
+        assert update() == 0
+        patches = update()
+        assert patches >= 2
+        for member in group.replicas:
+            run("tune", "delta=never", server=member)
+        # A connection adopts a setting at its next sample.
+        counts = [patches]
+        wait_until(lambda: counts.append(update()) or counts[-1] == counts[-2], 60, "an update without patches")
+        assert_stored(group, tree.path, "default")
