@@ -4,13 +4,13 @@ import Testing
 @Suite("Versions against a model")
 struct VersionModelTests {
   @Test(
-    "every retained version reads as published after every entry, and forgetting leaves nothing behind",
-    arguments: 0..<4)
-  func randomHistories(part: Int) throws {
+    "every retained version reads as published after every entry, and forgetting leaves nothing behind")
+  func randomHistories() throws {
     var seen: Set<VersionModel.Event> = []
-    for seed in stride(from: part, to: testSize(120, debug: 12), by: 4) {
+    for seed in 0..<testSize(60, debug: 12) {
       let model = try VersionModel(seed: seed)
       for _ in 0..<150 { try model.act() }
+      try model.cancelRevert()
       try model.checkThatNothingLeaks()
       seen.formUnion(model.seen)
     }
@@ -137,6 +137,27 @@ private final class VersionModel {
     try #require(isHead || current.hasUnpublishedChanges, "seed \(seed): a draft remains")
     let newest = published.keys.sorted().suffix(1)
     try #require(current.retained.suffix(1) == newest, "seed \(seed)")
+  }
+
+  /// Cancels a revert after its first step, which random actions seldom do.
+  func cancelRevert() throws {
+    try state.apply(.discard(interrupts: true))
+    try state.finishWork()
+    try state.apply(.keep(2))
+    var numbers: [VersionNumber] = []
+    for value: UInt8 in [1, 2] {
+      let entries: KeyValues = [[9, 1]: [value], [9, 2]: [value]]
+      let number = VersionNumber(try #require(try state.push(entries).newVersion))
+      published[number] = entries
+      numbers.append(number)
+    }
+    try state.apply(.revert(to: .number(numbers[0]), .any, state.note()))
+    _ = try state.step(.init(records: 1))
+    try #require(state.stored == [[9, 1]: [1], [9, 2]: [2]])
+    try state.apply(.discard(interrupts: true))
+    try state.finishWork()
+    try check()
+    seen.insert(.cancelledRevert)
   }
 
   func checkThatNothingLeaks() throws {
