@@ -41,6 +41,9 @@ final class ScannedFiles: Sendable {
     var errors: [Int: FileError] = [:]
   }
 
+  /// A smaller file takes at most a few milliseconds to read and hash.
+  private static let largeBytes: UInt64 = 1 << 20
+
   private let found: [FoundEntry]
   private let state: Mutex<State>
 
@@ -58,8 +61,10 @@ final class ScannedFiles: Sendable {
     let files = ScannedFiles(found, earlier)
     let unknown = files.state.withLock { state in found.indices.filter { state.entries[$0] == nil } }
     meter.expect(unknown.reduce(0) { $0 + found[$1].bytes })
-    // The largest first, so that no thread has a large one left at the end.
-    try await files.read(unknown.sorted { found[$0].bytes > found[$1].bytes }, in: location, meter)
+    // The largest first, so that no thread has a large one left at the end. The others keep their key order, in which
+    // parent directories stay open.
+    let large = unknown.filter { found[$0].bytes >= largeBytes }.sorted { found[$0].bytes > found[$1].bytes }
+    try await files.read(large + unknown.filter { found[$0].bytes < largeBytes }, in: location, meter)
     for pause in pausesWhileChanging {
       let changing = files.changing
       guard !changing.isEmpty else { break }

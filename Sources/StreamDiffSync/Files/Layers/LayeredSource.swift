@@ -96,6 +96,8 @@ package struct LayeredSource: SyncSource, DeltaBase {
   private func read(
     _ values: [(location: ChangeLayer.Location, bytes: Int)], _ visit: (Int, RawSpan) throws -> Void
   ) throws {
+    // A directory opens a file again for each read, and takes keys in any order. Other bases may require ascending keys.
+    let needsOrder = !(base is DirectoryBase)
     var keys: [[UInt8]] = []
     func readBase(before end: Int) throws {
       guard !keys.isEmpty else { return }
@@ -106,8 +108,7 @@ package struct LayeredSource: SyncSource, DeltaBase {
       let value: [UInt8]
       switch location {
       case .base(let key):
-        // A base may require ascending keys.
-        if let last = keys.last, !KeyOrder.precedes(last, key) { try readBase(before: index) }
+        if needsOrder, let last = keys.last, !KeyOrder.precedes(last, key) { try readBase(before: index) }
         keys.append(key)
         continue
       case .inline(let inline): value = inline
