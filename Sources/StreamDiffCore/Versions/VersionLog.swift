@@ -14,6 +14,8 @@ public struct VersionLog: Hashable, Sendable {
     public package(set) var tags: [String] = []
     /// The size of the replaced entries that the server keeps for this version.
     public package(set) var retainedBytes = 0
+    /// Whether its content comes from an ordinary push that did not finish, so that it may mix two releases.
+    public package(set) var hasUnfinishedPush = false
 
     package init(number: UInt64, root: Digest) {
       self.number = number

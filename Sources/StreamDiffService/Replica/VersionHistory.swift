@@ -65,6 +65,7 @@ struct VersionHistory: Sendable {
     version.message = record.note.message
     if version.message.isEmpty, let target = record.reverted { version.message = "revert to \(target)" }
     version.tags = record.tags.map(\.description)
+    version.hasUnfinishedPush = record.hasUnfinishedPush
     // The head's layer belongs to the draft.
     version.retainedBytes = record.number == state.head ? 0 : layerBytes[record.number] ?? 0
     return version

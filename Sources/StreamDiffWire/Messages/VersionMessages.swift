@@ -223,6 +223,7 @@ extension VersionLog.Version {
     message = try ProtoCoding.string(version.message, "message")
     for position in 0..<version.n_tags { tags.append(try ProtoCoding.string(version.tags[position], "tags")) }
     retainedBytes = try ProtoCoding.count(version.retained_bytes, "retained_bytes")
+    hasUnfinishedPush = version.unfinished_push != 0
   }
 
   fileprivate func fill(_ version: inout Streamdiff__V1__Version, _ arena: inout MessageArena) {
@@ -237,5 +238,6 @@ extension VersionLog.Version {
     version.n_tags = names.count
     version.tags = arena.array(copying: names)
     version.retained_bytes = UInt64(clamping: retainedBytes)
+    version.unfinished_push = hasUnfinishedPush ? 1 : 0
   }
 }

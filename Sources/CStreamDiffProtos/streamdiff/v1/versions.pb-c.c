@@ -612,7 +612,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__version_log__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__version_log__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__version__field_descriptors[9] =
+static const ProtobufCFieldDescriptor streamdiff__v1__version__field_descriptors[10] =
 {
   {
     "number",
@@ -722,6 +722,18 @@ static const ProtobufCFieldDescriptor streamdiff__v1__version__field_descriptors
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "unfinished_push",
+    10,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__Version, unfinished_push),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__version__field_indices_by_name[] = {
   3,   /* field[3] = bytes */
@@ -732,12 +744,13 @@ static const unsigned streamdiff__v1__version__field_indices_by_name[] = {
   8,   /* field[8] = retained_bytes */
   1,   /* field[1] = root */
   7,   /* field[7] = tags */
+  9,   /* field[9] = unfinished_push */
   5,   /* field[5] = writer */
 };
 static const ProtobufCIntRange streamdiff__v1__version__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 9 }
+  { 0, 10 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__version__descriptor =
 {
@@ -747,7 +760,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__version__descriptor =
   "Streamdiff__V1__Version",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__Version),
-  9,
+  10,
   streamdiff__v1__version__field_descriptors,
   streamdiff__v1__version__field_indices_by_name,
   1,  streamdiff__v1__version__number_ranges,

@@ -121,10 +121,14 @@ struct  Streamdiff__V1__Version
    * of the replaced entries that are kept for this version
    */
   uint64_t retained_bytes;
+  /*
+   * its content is that of an ordinary push that did not finish
+   */
+  protobuf_c_boolean unfinished_push;
 };
 #define STREAMDIFF__V1__VERSION__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__version__descriptor) \
-    , 0, {0,NULL}, 0, 0, 0, (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, 0,NULL, 0 }
+    , 0, {0,NULL}, 0, 0, 0, (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, 0,NULL, 0, 0 }
 
 
 struct  Streamdiff__V1__Draft
