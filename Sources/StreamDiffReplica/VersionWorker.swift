@@ -124,7 +124,12 @@ final class VersionWorker {
         }
       }
     } else if let work = state.pendingWork {
-      try submit(.step(work, stepSize), for: name, propose)
+      do {
+        try submit(.step(work, stepSize), for: name, propose)
+      } catch  where work == .revert && !state.forgotten.isEmpty {
+        // A full disk refuses the steps of a revert. Forgetting frees space, so it must not wait for them.
+        try submit(.step(.forget, stepSize), for: name, propose)
+      }
     }
   }
 

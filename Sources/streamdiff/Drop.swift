@@ -28,8 +28,8 @@ struct Drop: AsyncParsableCommand {
       try await server.withClient { client in
         let plan = try await client.planDrop(of: keyspace)
         // Fails for a keyspace without versions, and for a damaged one, which can be dropped too.
-        let versions = try? await client.versions(of: keyspace).log().versions.count
-        let description = describe(plan, versions: versions)
+        let log = try? await client.versions(of: keyspace).log()
+        let description = describe(plan, log)
         if !yes { try confirm(description) }
         let index = try await client.drop(plan)
         guard server.json else { return Output.print("dropped \(description)") }
@@ -38,7 +38,7 @@ struct Drop: AsyncParsableCommand {
             ("keyspace", .string(plan.keyspace.description)), ("id", .number(Int(plan.id))),
             ("entries", plan.entries.map { JSON.number($0) } ?? .null),
             ("bytes", plan.bytes.map { JSON.number($0) } ?? .null), ("index", .number(index.rawValue)),
-            ("versions", versions.map { JSON.number($0) } ?? .null),
+            ("versions", log.map { JSON.number($0.versions.count) } ?? .null),
           ]).text)
       }
     } catch {
@@ -64,8 +64,12 @@ struct Drop: AsyncParsableCommand {
     guard answer == "y" || answer == "yes" else { throw ClientFailure(.failed, "nothing was dropped") }
   }
 
-  private func describe(_ plan: DropPlan, versions: Int?) -> String {
-    let history = versions.map { " and its history of \($0) version\($0 == 1 ? "" : "s")" } ?? ""
+  private func describe(_ plan: DropPlan, _ log: VersionLog?) -> String {
+    var history = ""
+    if let count = log?.versions.count, count > 0 {
+      history = " and its history of \(count) version\(count == 1 ? "" : "s")"
+    }
+    if log?.draft != nil { history += " and an unpublished draft" }
     guard let entries = plan.entries, let bytes = plan.bytes else {
       return "keyspace \(plan.keyspace) (damaged, size unknown)" + history
     }

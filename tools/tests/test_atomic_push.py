@@ -2,6 +2,7 @@
 
 import contextlib
 import json
+import signal
 
 import pytest
 
@@ -140,6 +141,21 @@ def test_a_draft_does_not_get_a_push_past_the_deletion_guard(server, tmp_path):
     for _ in range(2):
         assert "4 of the 4 files" in refusal(server, "push", source)
     assert (len(history(server)), pulled(server, tmp_path)) == (1, old)
+
+
+def test_a_reconnect_after_another_version_does_not_get_a_push_past_the_guard(server, tmp_path):
+    push(server, write_entries(tmp_path / "first", {"mine": "old"}), "--atomic")
+    source = write_entries(tmp_path / "mine", entries("mine"))
+    theirs = write_entries(tmp_path / "theirs", {f"their-{number:05}": "1" for number in range(1000)})
+    with stalled_push(server, source, "--delta", "never", "--inflight-max", "262144") as (running, proxy):
+        running.process.send_signal(signal.SIGSTOP)
+        proxy.cut()
+        root = push(server, theirs, "--delete-anyway")["root"]
+        before = status(server)["counters"]["operations_applied"]
+        running.process.send_signal(signal.SIGCONT)
+        assert running.process.wait(120) == 5
+    assert "1000 of the 1000" in refusal(server, "push", source)
+    assert (keyspace(server)["root"], status(server)["counters"]["operations_applied"]) == (root, before)
 
 
 def test_a_refused_push_leaves_an_ordinary_keyspace_writable(server, tmp_path):

@@ -97,6 +97,18 @@ def test_a_keyspace_is_missing_until_its_first_version(server, tmp_path, source)
     run("check", "--data-dir", server.data_dir)
 
 
+def test_an_empty_keyspace_stays_visible_until_a_push_is_published(server, tmp_path, source):
+    empty = run_json("push", write_entries(tmp_path / "empty", {}), server=server)["root"]
+    with Server(tmp_path / "target") as target, FollowingMirror(tmp_path, server, target) as mirror:
+        with held_draft(server, source(1), "--if-root", "none"):
+            assert (keyspace(server)["root"], scanned(server)) == (empty, {})
+            during = status(server)["applied"]
+        root = publish(server, source(2), "--if-root", "none")
+        mirror.reach(during + 1)
+        assert keyspace(target)["root"] == root
+    run("push", source(1), "--if-root", "none", server=server, codes=(5,))
+
+
 def test_a_restored_keyspace_is_not_versioned_and_a_rollback_is_a_version(server, tmp_path, source):
     first = publish(server, source(1), "--tag", "first")
     with held_draft(server, source(2)) as complete:

@@ -1,8 +1,10 @@
 """`streamdiff version`, reads with `--at`, and the Versions service."""
 
+import base64
 import contextlib
 import json
 import random
+import shutil
 from concurrent.futures import ThreadPoolExecutor
 from types import SimpleNamespace
 
@@ -354,8 +356,17 @@ def test_status_and_log_show_a_draft_until_it_is_discarded(tmp_path):
 def test_the_draft_of_a_first_push_is_listed_and_can_be_removed(server, tmp_path, removal):
     with slow_push(server, tmp_path):
         assert (log(server)["versions"], status(server)["versions"][0]["head"]) == ([], None)
+    assert "unpublished draft" in run("drop", "default", stdin="", server=server, codes=(5,)).stderr
     run(*removal.split(), server=server)
     run("version", "log", server=server, codes=(1,))
+
+
+def test_the_keyspaces_gauge_counts_only_what_readers_see(tmp_path):
+    with Server(tmp_path / "data", "--http", "127.0.0.1:0") as server:
+        run("put", "a", "1", "--keyspace", "other", server=server)
+        with slow_push(server, tmp_path):
+            wait_until(lambda: 'version_head{keyspace="default"}' in metrics(server), 60, "the metrics", pause=0.1)
+            assert metrics(server)["keyspaces"] == 1
 
 
 def test_drop_removes_the_history_and_says_so(server, tmp_path, call):
@@ -454,3 +465,34 @@ def test_discard_keep_and_untag_free_a_full_disk(small_disk, tmp_path):
         assert (numbers(server), log(server)["retained_bytes"]) == ([3], 0)
         wait_for_size(server, 12)
         run("verify", tmp_path / "head", server=server)
+
+
+def leave_above_floor(server, mebibytes):
+    spare = shutil.disk_usage(server.data_dir).free - int(metrics(server)["disk_floor_bytes"])
+    (server.data_dir.parent / "ballast").write_bytes(bytes(spare - mebibytes * MIB))
+
+
+def test_a_revert_that_fills_the_disk_blocks_neither_keep_nor_discard(small_disk, tmp_path):
+    with Server(small_disk(256) / "data", "--http", "127.0.0.1:0") as server:
+        publish(server, tree(tmp_path / "oldest", 1))
+        for name in ("old", "head"):
+            publish(server, tree(tmp_path / name, 30))
+        leave_above_floor(server, 10)
+        assert "read-only" in run("version", "revert", "v2", server=server, codes=(4, 5)).stderr
+        leave_free(server, 30)
+        assert log(server)["job"] == "reverting to v2"
+        run("version", "keep", "2", server=server)
+        assert run_json("version", "discard", server=server)["discarded"]
+        assert (numbers(server), log(server)["draft"], log(server)["job"]) == ([3, 2], None, None)
+        run("verify", tmp_path / "head", server=server)
+
+
+def test_deletions_that_save_more_than_the_disk_holds_stop_at_its_floor(small_disk, tmp_path):
+    numbers = random.Random(1)
+    values = {f"{key}": base64.b64encode(numbers.randbytes(750_000)).decode() for key in range(100)}
+    with Server(small_disk(192) / "data", "--http", "127.0.0.1:0") as server:
+        root = publish(server, lines(tmp_path / "head", values))
+        leave_above_floor(server, 5)
+        run("push", lines(tmp_path / "small", {"a": "1"}), "--delete-anyway", server=server, codes=(5,))
+        assert run_json("version", "discard", server=server)["discarded"]
+        assert keyspace(server)["root"] == root

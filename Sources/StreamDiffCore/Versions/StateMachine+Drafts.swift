@@ -17,7 +17,7 @@ extension StateMachine {
     }
     guard versioned.state.acceptsDraft else { return versioned.refused(.jobRunning) }
     let head = versions.last
-    if let reason = opening.condition.refusal(head: head?.root) { return versioned.refused(reason) }
+    if let reason = opening.condition.refusal(head: head?.conditionRoot) { return versioned.refused(reason) }
     let unchanged = head?.root == opening.identity.root ? head?.number : nil
     if let reason = opening.tag.flatMap({ versions.refusal(toAdd: $0, to: unchanged) }) {
       return versioned.refused(reason)
@@ -102,7 +102,7 @@ extension StateMachine {
       return .published(version, isNew: false)
     }
     guard isCurrent else { return versioned.refused(.draftLost) }
-    if let reason = publication.condition.refusal(head: versions.last?.root)
+    if let reason = publication.condition.refusal(head: versions.last?.conditionRoot)
       ?? publication.tag.flatMap({ versions.refusal(toAdd: $0, to: unchanged?.number) })
     {
       return versioned.refused(reason)

@@ -65,7 +65,7 @@ extension StateMachine {
       return .refused(refusal)
     }
     var state = VersionState(since: index)
-    if let existing, try !transaction.isEmpty(existing) {
+    if existing != nil {
       // The first version has a session of its own, so that a retry of the push does not take it for its result.
       let adopted = VersionNote(
         session: SessionID(high: 0, low: index.rawValue), time: note.time, writer: note.writer,
@@ -190,13 +190,6 @@ extension StateMachine {
 
 extension VersionedKeyspace {
   var nextNumber: VersionNumber { state.head?.next ?? .first }
-}
-
-extension EntrySource {
-  fileprivate func isEmpty(_ keyspace: KeyspaceRecord) throws(StoreError) -> Bool {
-    let aboveAllKeys = [UInt8](repeating: .max, count: Limits.keyBytes + 1)
-    return try entries(in: keyspace, from: [], below: aboveAllKeys, limit: 1).isEmpty
-  }
 }
 
 extension VersionRecord {

@@ -2,7 +2,7 @@
 public struct VersionCommand: Hashable, Sendable {
   public enum Action: Hashable, Sendable {
     /// Makes the keyspace versioned, and creates it if it is missing. Existing content is frozen, and a job publishes it
-    /// as the first version, with this note. An empty keyspace is treated as a new one.
+    /// as the first version, with this note. That includes an empty keyspace, which must stay visible to its readers.
     case enable(KeyspaceKind, VersionNote)
     /// Opens a session as the only writer, with a new or a resumed draft.
     case begin(DraftOpening)

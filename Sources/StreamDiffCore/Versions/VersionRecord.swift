@@ -73,6 +73,10 @@ public struct VersionRecord: Hashable, Sendable {
   }
 
   public var root: Digest { position.root }
+
+  /// The root that a `RootCondition` sees in this head. `.absent` holds for an empty ordinary keyspace, and still does
+  /// after the push has made it versioned.
+  package var conditionRoot: Digest? { isAdopted && position.entries == 0 ? nil : root }
 }
 
 /// The retained versions of a keyspace, oldest first.

@@ -90,7 +90,7 @@ final class AtomicPush: Sendable {
       throw SyncProtocolError(StateMachine.Refusal.wrongKind(keyspace, is: record.kind))
     }
     let version = try await pool.run { [keyspace] in try view.version(of: keyspace) }
-    try await admit(replacing: head, hasVersion: version != nil)
+    try await admit(replacing: head, hasVersion: version?.conditionRoot != nil)
     if let version, version.root == hello.root, !version.hasUnfinishedPush, opening.tag == nil,
       try await !hasDraft(view)
     {

@@ -75,7 +75,11 @@ extension Replica {
     let results = PartResults(count: parts.count, completion: completion)
     for (number, part) in parts.enumerated() {
       await willSubmit(part)
-      try await submitWaiting(.draft(part)) { results.set($0, ofPart: number) }
+      guard number < parts.count - 1 else {
+        return try await submitWaiting(.draft(part)) { results.set($0, ofPart: number) }
+      }
+      // The parts are small entries that write much. Queued together, they would all pass the check of the disk floor.
+      results.set(.success(try await propose(.draft(part))), ofPart: number)
     }
   }
 
@@ -107,11 +111,16 @@ extension Replica {
   }
 
   /// Removes the draft, and waits until the stored entries are the head's again.
-  /// - Parameter interrupts: whether to end a push or a revert that is running.
+  /// - Parameter interrupts: whether to end a push or a revert that is running. A revert that cannot continue, such as
+  ///   one that has filled the disk, is always ended.
   /// - Returns: false if there was no draft.
   func discardDraft(of name: KeyspaceName, interrupts: Bool) async throws -> Bool {
     try await waitUntilCurrent()
     let state = try await waitForVersions(of: name) { _ in true }?.state
+    var interrupts = interrupts
+    if case .revert = state?.job?.goal, readOnly ?? versionProgress.withLock({ $0.failures[name] }) != nil {
+      interrupts = true
+    }
     try await changeVersions(of: name, .discard(interrupts: interrupts))
     try await waitForVersions(of: name) { $0.job?.goal != .discard }
     return state.map { $0.hasUnpublishedChanges || $0.isUnpublished } ?? false

@@ -68,8 +68,12 @@ struct ReplicaMetrics {
   }
 
   private func addKeyspaces(to report: inout StatusReport) {
-    report.add(
-      .gauge("keyspaces", "Keyspaces in the state."), replica.store.keyspaces.count { !$0.name.isHistory })
+    // A versioned keyspace counts from its first version on, when the status begins to list it.
+    let visible = Set(status.keyspaces.map(\.name))
+    let count = replica.store.keyspaces.count {
+      replica.store.isVersioned($0.name) ? visible.contains($0.name.description) : !$0.name.isHistory
+    }
+    report.add(.gauge("keyspaces", "Keyspaces in the state."), count)
     report.add(
       .gauge("unfinished_pushes", "Keyspaces that a running or interrupted directory push has half changed."),
       status.keyspaces.count(where: \.hasUnfinishedPush))

@@ -70,7 +70,15 @@ public final class DeletionGuard: Sendable {
 
   /// Turns the guard off while the receiver resumes a draft. Its deletions have passed against the newest version, and
   /// counting against the draft would give another result.
-  func setWaived(_ isWaived: Bool) { self.isWaived.store(isWaived, ordering: .relaxed) }
+  ///
+  /// A fresh draft must therefore not change before they have passed. An earlier connection may have passed against an
+  /// older version, so the guard starts again.
+  func connect(to draft: DraftContent?) {
+    isWaived.store(draft == .resumed, ordering: .relaxed)
+    guard draft == .fresh else { return }
+    hasPassed.withLock { $0 = false }
+    sent.withLock { $0 = Sent() }
+  }
 
   private var isActive: Bool { !isWaived.load(ordering: .relaxed) }
 
