@@ -1,6 +1,6 @@
 /// Whether the content of a keyspace is the result of a completed push.
 public enum PushState: UInt8, Hashable, Sendable {
-  /// The server is too old to tell, or the content is not from a server.
+  /// The server or the leader of its group is too old to tell, or the content is not from a server.
   case unknown = 0
   /// No directory push has left the keyspace half changed. Plain keyspaces always have this state.
   case finished = 1
@@ -74,6 +74,25 @@ extension StateTransaction {
   }
 }
 
+/// The leaders in a state's past that set marks. They are those that record an `Epoch`: release 0.2.0 does neither.
+package struct MarkingLeaders: Sendable {
+  private let epochs: [Epoch]
+  /// Whether the leader that wrote the last applied entry sets marks.
+  package let includeCurrent: Bool
+
+  /// - Parameter term: the term of the last applied entry.
+  package init(_ history: EpochHistory, term: Term) {
+    epochs = history.epochs
+    includeCurrent = epochs.last?.term == term
+  }
+
+  /// Whether they wrote every entry from `index` on.
+  func haveLed(since index: LogIndex) -> Bool {
+    guard includeCurrent, let first = epochs.lastIndex(where: { $0.start <= index }) else { return false }
+    return zip(epochs[first...], epochs[(first + 1)...]).allSatisfy { $1.previousTerm == $0.term }
+  }
+}
+
 /// The writer records of a state, told apart into pushes and marks.
 package struct WriterRecords: Sendable {
   private let records: [KeyspaceName: KeyspaceWriter]
@@ -94,9 +113,18 @@ package struct WriterRecords: Sendable {
     records.filter { Epoch($0.value, of: $0.key) == nil && PushMark($0.value, of: $0.key) == nil }
   }
 
+  /// Whether a keyspace has no mark, although its writer may have changed it under a leader that sets none.
+  package func hasUnmarkedPush(to keyspace: KeyspaceName, _ leaders: MarkingLeaders) -> Bool {
+    records[keyspace].map { !leaders.haveLed(since: $0.fence) } == true && mark(of: keyspace) == nil
+  }
+
   /// - Parameter keyspace: `nil` if it does not exist. A mark may outlive a dropped keyspace for a moment.
-  package func pushState(of keyspace: KeyspaceRecord?, controls: ControlTable) -> PushState {
-    guard let keyspace, keyspace.kind == .directory, mark(of: keyspace.name) != nil else { return .finished }
+  package func pushState(of keyspace: KeyspaceRecord?, controls: ControlTable, _ leaders: MarkingLeaders)
+    -> PushState
+  {
+    guard let keyspace, keyspace.kind == .directory else { return .finished }
+    if hasUnmarkedPush(to: keyspace.name, leaders) { return .running }
+    guard mark(of: keyspace.name) != nil else { return leaders.includeCurrent ? .finished : .unknown }
     let isHeld = records[keyspace.name] != nil || controls.mirror(of: keyspace.name) != nil
     return isHeld ? .running : .unfinished
   }

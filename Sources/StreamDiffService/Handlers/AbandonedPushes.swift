@@ -12,7 +12,9 @@ enum AbandonedPushes {
       while true {
         try await Task.sleep(for: period)
         guard let replica else { return }
-        guard replica.refusalToLead == nil, replica.readOnly == nil else {
+        guard replica.refusalToLead == nil, replica.readOnly == nil,
+          replica.store.markingLeaders.includeCurrent
+        else {
           sweep = WriterSweep()
           continue
         }
@@ -23,8 +25,11 @@ enum AbandonedPushes {
         let removals = sweep.removals(
           from: writers, connected: registry.connectedSessions.union(mirrors), now: replica.now,
           keepsMark: store.canMark)
+        let marks = writers.pushes.keys.flatMap { store.markingInheritedPush(to: $0, session: .random()) }
         // The next pass finds again what this one cannot propose.
-        for command in removals { try? replica.submit(command) { _ in } }
+        for command in marks + removals {
+          guard (try? replica.submit(command) { _ in }) != nil else { break }
+        }
       }
     }
   }

@@ -36,9 +36,14 @@ final class PushMarker: Sendable {
 
   // MARK: A push
 
-  /// Whether a push has to become the writer although it finds equal roots.
-  func needsSession(for sender: Hello) -> Bool {
-    isActive && sender.canComplete && sender.pushState.isUnfinished != (mark != nil)
+  /// Marks what an earlier writer has changed under a leader that sets no marks.
+  /// - Returns: whether the push has to become the writer even if it finds equal roots.
+  func prepare(for sender: Hello) async throws -> Bool {
+    guard isActive else { return false }
+    for command in replica.store.markingInheritedPush(to: keyspace, session: .random()) {
+      _ = try await replica.propose(command)
+    }
+    return sender.canComplete && sender.pushState.isUnfinished != (mark != nil)
   }
 
   /// - Parameter isEqual: whether the keyspace has the sender's root already, which completes the push.

@@ -68,7 +68,7 @@ public final class ReplicaSink: SyncSink {
   public func open(for sender: Hello?) async throws -> SinkOpening {
     let content = try await content()
     guard let sender, let session, !sender.isCompareOnly,
-      sender.root != content.tree.root || marker.needsSession(for: sender)
+      try await marker.prepare(for: sender) || sender.root != content.tree.root
     else {
       return SinkOpening(content: content)
     }

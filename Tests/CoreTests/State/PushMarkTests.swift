@@ -82,6 +82,31 @@ struct PushMarkTests {
     #expect(removals.isEmpty)
   }
 
+  @Test("a push has no mark to rely on if any leader since its start recorded no epoch")
+  func leadersWithoutMarks() throws {
+    var site = Site()
+    func lead(_ term: UInt64, after previous: UInt64) throws {
+      try site.apply([Epoch.opening(EpochID(high: 3, low: term), term: Term(term), after: Term(previous))])
+    }
+    func isUnmarked(in term: UInt64) -> Bool {
+      let leaders = MarkingLeaders(EpochHistory(site.state.store.sessions.writers), term: Term(term))
+      return site.records.hasUnmarkedPush(to: Self.site, leaders)
+    }
+    let session = SessionID(high: 2, low: 2)
+    try site.openPush(session)
+    var found = [isUnmarked(in: 1)]
+    try lead(2, after: 1)
+    found.append(isUnmarked(in: 2))
+    try site.openPush(session)
+    try lead(4, after: 2)
+    found += [isUnmarked(in: 4), isUnmarked(in: 5)]
+    try lead(6, after: 5)
+    found.append(isUnmarked(in: 6))
+    _ = try site.setMark()
+    found.append(isUnmarked(in: 6))
+    #expect(found == [true, true, false, true, true, false])
+  }
+
   @Test(
     "a follower waits a minute for a running push, and briefly for a stopped one",
     arguments: [(0, 2), (10, 11), (1000, 60)])
