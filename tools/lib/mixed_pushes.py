@@ -4,14 +4,17 @@ import signal
 from pathlib import Path
 
 from altered_state import Alteration
-from streamdiff_tools import BINARY, Server, require, run
-from unfinished_pushes import interrupt_push, is_marked, write_release
+from background_command import BackgroundCommand
+from streamdiff_tools import BINARY, Server, require, run, wait_until
+from unfinished_pushes import HoldingProxy, files_of, interrupt_push, is_marked, started_push, write_release
 from versions import mixed_group, repair, wait_for_success
 
 
 def check_unfinished_pushes(work: Path, old: Path) -> None:
     _check_downgrade(work, old)
     _check_group(work, old)
+    _check_old_leader(work / "old-leader", old)
+    _check_upgrade(work / "upgrade", old)
 
 
 def _check_downgrade(work: Path, old: Path) -> None:
@@ -54,3 +57,49 @@ def _check_group(work: Path, old: Path) -> None:
         for member in group.replicas[1:]:
             status = group.status(member)
             require(status and not status["counters"]["copies_taken"], f"member {member.number} diverged")
+
+
+def _check_old_leader(work: Path, old: Path) -> None:
+    """A new member does not let `pull --atomic` deploy what a leader without marks has half changed."""
+    work.mkdir()
+    first, second, third = (write_release(work / f"release-{number}", number) for number in (1, 2, 3))
+    deploy = ("pull", work / "app", "--atomic")
+    with mixed_group(work, [BINARY, old, BINARY]) as group:
+        new, former, _ = group.replicas
+        wait_for_success(group, "transfer-leader", new.number)
+        run("push", first, server=group)
+        with BackgroundCommand(work, "pull", work / "followed", "--atomic", "--follow", server=new) as follower:
+            follower.wait_until((work / "followed/current").exists, "the first deployment")
+            wait_for_success(group, "transfer-leader", former.number)
+            with HoldingProxy(former) as proxy, started_push(second, former, through=proxy.address) as push:
+                require("unfinished push" in run(*deploy, server=new, codes=(5,)).stderr, "a running push is hidden")
+                proxy.release()
+                require(push.wait(60) == 0, "the held push failed")
+            follower.wait_until(lambda: "too old" in follower.stderr.read_text(), "the refusal")
+            interrupt_push(third, former, signal.SIGTERM)
+            run(*deploy, server=new, codes=(5,))
+            require(not (work / "app").exists(), "content of an old leader was deployed")
+            require(files_of(work / "followed/current") == files_of(first), "the follower deployed it")
+            run("push", third, server=group)
+            wait_for_success(group, "transfer-leader", new.number)
+            wait_until(lambda: files_of(work / "followed/current") == files_of(third), 120, "the next deployment")
+        wait_for_success(group, "verify", "--group")
+
+
+def _check_upgrade(work: Path, old: Path) -> None:
+    """A push that was killed under the old release gets its mark before the new one removes its writer record."""
+    work.mkdir()
+    first, second = (write_release(work / f"release-{number}", number) for number in (1, 2))
+    with Server(work / "data", binary=old) as server:
+        run("push", first, server=server)
+        with started_push(second, server, "--rate-max", "100KB", "--chunk-max", "16KiB"):
+            server.kill()
+        server.binary = BINARY
+        run("pull", work / "app", "--atomic", server=server.start(), codes=(5,))
+        # This push takes over the keyspace, and the deletion guard stops it before its first change.
+        (work / "empty").mkdir()
+        run("push", work / "empty", server=server, codes=(5,))
+        require(is_marked(server), "the mark went with the writer record")
+        run("push", second, server=server)
+        run("pull", work / "app", "--atomic", server=server)
+        require(files_of(work / "app/current") == files_of(second), "the completed push was not deployed")

@@ -2,6 +2,7 @@
 
 import os
 import random
+import shutil
 import signal
 import stat
 import subprocess
@@ -200,6 +201,65 @@ def test_the_deletion_guard_protects_the_current_tree(site, server):
     assert content(site.current) == {"d0/f0": b"last"}
 
 
+def test_an_interrupted_pull_does_not_weaken_the_deletion_guard(site, server):
+    site.push(release(1))
+    site.pull()
+    shutil.rmtree(site.source)
+    site.push({"other": b"content"}, "--delete-anyway")
+    # A pull with --delete-anyway leaves this if it is killed before its switch.
+    write_tree(site.dest / "trees/.next", {"other": b"content"})
+    assert "--delete-anyway" in run("pull", site.dest, "--atomic", *SITE, server=server, codes=(5,)).stderr
+    assert content(site.current) == release(1)
+
+
+def test_a_tree_that_was_never_current_does_not_displace_the_previous_one(site):
+    site.push(release(1))
+    site.pull()
+    previous = site.current.resolve()
+    write_tree(site.dest / "trees/000002-0123456789ab", release(2))
+    site.push(release(3))
+    site.pull()
+    site.pull()
+    assert trees(site.dest) == [previous.name, site.current.resolve().name]
+    assert content(previous) == release(1)
+
+
+def test_a_pull_without_the_command_does_not_count_as_its_success(site, tmp_path):
+    flags = ["--keep", "1", "--exec", f'echo "$STREAMDIFF_TREE" >> {tmp_path / "log"}']
+    site.push(release(1))
+    in_use = site.pull(*flags)["tree"]
+    site.push(release(2))
+    site.pull("--keep", "1")
+    assert os.path.isdir(in_use)
+    site.pull(*flags)
+    assert (tmp_path / "log").read_text().split() == [in_use, str(site.current.resolve())]
+
+
+def test_no_pull_writes_into_a_deployed_tree(site, server):
+    site.push(release(1))
+    site.pull()
+    site.push(release(2))
+    for dest in (site.current, f"{site.current}/", site.current.resolve(), site.current / "new/deeper"):
+        for flags in ([], ["--atomic"]):
+            assert "must not change" in run("pull", dest, *flags, *SITE, server=server, codes=(5,)).stderr
+    assert run_json("pull", site.current, "--dry-run", *SITE, server=server)["entries_changed"] == 12
+    assert content(site.current) == release(1)
+
+
+def test_an_excluded_directory_that_cannot_be_linked_stops_the_switch(site, server):
+    pull = ["pull", site.dest, "--atomic", "--keep", "1", "--exclude", "uploads", *SITE]
+    site.push(release(1))
+    run(*pull, server=server)
+    uploads = write_tree(site.current / "uploads", {"photo": b"only copy"})
+    uploads.chmod(0)
+    site.push(release(2))
+    refused = run_unprivileged(*pull, server=server, code=5)
+    uploads.chmod(0o700)
+    assert "uploads" in refused.stderr
+    run(*pull, server=server)
+    assert content(site.current) == release(2) | {"uploads/photo": b"only copy"}
+
+
 def test_archives_and_read_only_directories(site, server):
     write_tree(site.source, release(1))
     (site.source / "link").symlink_to("d0/f0")
@@ -237,6 +297,10 @@ def test_removing_an_old_tree_does_not_enter_a_mount(site, tmp_path):
         site.pull("--keep", "1")
         assert content(site.current) == release(2)
         assert content(uploads) == {"photo": b"only copy"}
+        # The tree that stays does not keep later ones.
+        site.push(release(3))
+        site.pull("--keep", "1")
+        assert len(trees(site.dest)) == 2
     finally:
         (photo,) = (site.dest / "trees").glob("*/d0/photo")
         subprocess.run(["umount", "--lazy", photo.parent], check=True)

@@ -46,6 +46,8 @@ public struct ClientFailure: Error, Hashable, Sendable, CustomStringConvertible 
   private(set) var isOutOfSpace = false
   /// Whether an atomic pull refused the content of an unfinished push.
   package internal(set) var hasUnfinishedPush = false
+  /// Whether an atomic pull refused content because the server cannot tell whether a push is unfinished.
+  var hasUnknownPushState = false
   /// Whether the call was answered with UNAVAILABLE, which a failed connection is not.
   private(set) var isDeclined = false
 

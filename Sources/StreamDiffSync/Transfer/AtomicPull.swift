@@ -40,6 +40,7 @@ struct AtomicPull {
       throw ClientFailure(
         .refused, "--atomic deploys a directory; a pull replaces a file in one step without it")
     }
+    try Self.checkOutsideTrees(path)
     guard options.deletions != .none else {
       throw ClientFailure(.refused, "--no-delete would mix versions: omit it, or --atomic")
     }
@@ -55,11 +56,19 @@ struct AtomicPull {
 
   /// An ordinary pull would take the deployed files for renamed ones, and move them away under running programs.
   static func checkOrdinaryPull(to dest: TransferLocation, _ options: PullOptions) throws(ClientFailure) {
-    guard case .path(let path) = dest, options.deletions != .allowed, Deployment.exists(at: path) else {
-      return
-    }
+    guard case .path(let path) = dest else { return }
+    if !options.isDryRun { try checkOutsideTrees(path) }
+    guard options.deletions != .allowed, Deployment.exists(at: path) else { return }
     throw ClientFailure(
       .refused, "\(path) holds the trees of `pull --atomic`: add --atomic, or --delete-anyway to replace them"
+    )
+  }
+
+  private static func checkOutsideTrees(_ path: String) throws(ClientFailure) {
+    guard let owner = Deployment.owner(of: path) else { return }
+    throw ClientFailure(
+      .refused,
+      "\(path) leads into the trees of `pull --atomic`, which must not change: pull to \(owner) with --atomic"
     )
   }
 
@@ -79,8 +88,12 @@ struct AtomicPull {
       result = try await check.run { try await deploy(client) }
     } catch  where check.hasRefused {
       guard check.state != .unknown else {
-        throw ClientFailure(
-          .refused, "the server is too old to report unfinished pushes, which --atomic relies on: upgrade it")
+        var failure = ClientFailure(
+          .refused,
+          "the server, or the leader that wrote this content, is too old to report unfinished pushes, "
+            + "which --atomic relies on: upgrade all members")
+        failure.hasUnknownPushState = true
+        throw failure
       }
       var failure = ClientFailure(
         .refused, "\(PushState.warning(about: keyspace)); \(Deployment.currentPath(in: path)) stays as it is")
@@ -105,7 +118,7 @@ struct AtomicPull {
       if result.changes.isEmpty, current.matches(result.summary.root) {
         result.isDryRun = false
         try await FileThreads.run { try deployment.discardNext() }
-        return try await finish(result, current, isNew: false, deployment)
+        return try await finish(result, current, after: current, deployment)
       }
     }
     let result = try await buildNext(in: deployment, client)
@@ -116,7 +129,7 @@ struct AtomicPull {
     let tree = try await FileThreads.run {
       try deployment.switchToNext(version: result.version, root: result.summary.root)
     }
-    return try await finish(result, tree, isNew: true, deployment)
+    return try await finish(result, tree, after: current, deployment)
   }
 
   /// The keyspace's root, without excluded paths.
@@ -133,11 +146,19 @@ struct AtomicPull {
   }
 
   private func buildNext(in deployment: Deployment, _ client: StreamDiffClient) async throws -> PullResult {
-    let omitted = try await FileThreads.run {
-      // An interrupted pull is continued, unless the current tree may have gained excluded files since.
-      deployment.hasNext && (options.exclude.isEmpty || deployment.current == nil)
-        ? SkippedEntries() : try deployment.linkNext()
+    let (current, hasNext) = await FileThreads.run { (deployment.current, deployment.hasNext) }
+    // An interrupted pull is continued, unless the current tree may have gained excluded files since.
+    let continues = hasNext && (options.exclude.isEmpty || current == nil)
+    // The interrupted pull may have had other flags or another keyspace, so its tree cannot stand in for the current one.
+    if continues, options.deletions == .guarded, let current,
+      let refusal = try await pull(to: deployment.path(of: current), isDryRun: true, client).refusal
+    {
+      try await FileThreads.run { try deployment.discardNext() }
+      throw refusal
     }
+    let kept = options.deletions == .guarded ? try Exclusions(sent: options.exclude) : .none
+    let omitted =
+      continues ? SkippedEntries() : try await FileThreads.run { try deployment.linkNext(requiring: kept) }
     if let first = omitted.listed.first {
       observer.warn(
         "\(omitted.count) entries of the current tree cannot be linked, such as \(printable(first.path)) "
@@ -164,15 +185,16 @@ struct AtomicPull {
   }
 
   /// Activates the current tree unless that has succeeded before, and removes old trees.
-  private func finish(_ pulled: PullResult, _ name: TreeName, isNew: Bool, _ deployment: Deployment)
-    async throws -> PullResult
-  {
+  /// - Parameter previous: the current tree before this pull.
+  private func finish(
+    _ pulled: PullResult, _ name: TreeName, after previous: TreeName?, _ deployment: Deployment
+  ) async throws -> PullResult {
     let place = deployment.path(of: name)
     var tree = DeployedTree(
       path: PathText.resolved(place) ?? place, version: pulled.version, root: pulled.summary.root,
-      isNew: isNew)
-    if await FileThreads.run({ deployment.activated }) != name {
-      do { try await deploying.activate?(tree) } catch {
+      isNew: name != previous)
+    if let activate = deploying.activate, await FileThreads.run({ deployment.activated }) != name {
+      do { try await activate(tree) } catch {
         try Task.checkCancellation()
         tree.activationFailure = ClientFailure(error).detail
       }
@@ -180,7 +202,9 @@ struct AtomicPull {
         try await FileThreads.run { try deployment.noteActivation(of: name) }
       }
     }
-    do { try await FileThreads.run { try deployment.prune(keeping: deploying.keptTrees) } } catch {
+    do {
+      try await FileThreads.run { try deployment.prune(keeping: deploying.keptTrees, previous: previous) }
+    } catch {
       observer.warn("an old tree stays, and takes disk space: \(error)")
     }
     var result = pulled

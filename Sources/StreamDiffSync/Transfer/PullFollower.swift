@@ -119,7 +119,9 @@ package struct PullFollower: Sendable {
         isUnfinished = true
         pulled = seen
         outage.succeeded()
-      } catch let failure as ClientFailure where failure.isOutOfSpace && pulled > 0 {
+      } catch let failure as ClientFailure
+        where (failure.isOutOfSpace || failure.hasUnknownPushState) && pulled > 0
+      {
         warn("\(failure.detail); trying again later")
         isIncomplete = true
         pulled = seen

@@ -8,7 +8,7 @@ import StreamDiffCore
 ///     trees/NAME/              complete trees, which never change; see `TreeName`
 ///     trees/.next/             the tree that a pull is writing
 ///     trees/.linking/          a tree that is being linked, and becomes .next when that is done
-///     trees/.removing/         a tree that is being removed
+///     trees/.removing-N/       a tree that is being removed, or that holds something which cannot be removed
 ///     .streamdiff-atomic/      the scan cache, and `activated`: a link to the last tree whose command succeeded
 ///
 /// Each step ends with a rename, so a process that is killed leaves no incomplete tree under a name that others use.
@@ -18,6 +18,7 @@ final class Deployment: Sendable {
   private static let activatedLink = "\(state)/activated"
   private static let trees = "trees/"
   private static let next = "\(trees).next"
+  private static let removing = ".removing-"
 
   let path: String
   private let lock: DestinationLock
@@ -39,6 +40,17 @@ final class Deployment: Sendable {
   static func currentPath(in path: String) -> String { "\(path)/\(currentLink)" }
   static func cache(in path: String) -> ScanCache { ScanCache(ofDeployment: "\(path)/\(state)") }
 
+  /// The deployment into whose trees a path leads. The last components of the path need not exist.
+  static func owner(of path: String) -> String? {
+    var rest = PathText.resolved(path) ?? path
+    while true {
+      let (parent, name) = PathText.split(rest)
+      guard parent != rest else { return nil }
+      if name.elementsEqual(trees.utf8.dropLast()), exists(at: parent) { return parent }
+      rest = PathText.resolved(parent) ?? parent
+    }
+  }
+
   func release() { lock.release() }
 
   /// `nil` before the first switch, and if someone has removed the tree.
@@ -54,22 +66,26 @@ final class Deployment: Sendable {
   var hasNext: Bool { has(Self.next) }
 
   /// Starts the next tree as a copy of the current one.
+  /// - Parameter excluded: paths that the copy must have, because no pull brings them back.
   /// - Returns: the entries that the copy lacks.
-  func linkNext() throws(FileError) -> SkippedEntries {
+  func linkNext(requiring excluded: Exclusions) throws(FileError) -> SkippedEntries {
     let linking = "\(Self.trees).linking"
     try discardNext()
     guard let current else { return SkippedEntries() }
     return try keepingCache { () throws(FileError) in
       try root.removeTree(Array("\(linking)/".utf8))
       try makeDirectory(linking, mode: 0o700)
-      let linker = try TreeLinker(linking: path(of: current), into: "\(path)/\(linking)")
+      let linker = try TreeLinker(linking: path(of: current), into: "\(path)/\(linking)", requiring: excluded)
       try rename(linking, to: Self.next)
       return linker.omitted
     }
   }
 
   func discardNext() throws(FileError) {
-    if hasNext { try keepingCache { () throws(FileError) in try remove(Self.next) } }
+    guard hasNext else { return }
+    try retire(Self.next)
+    // `prune` reports what stays.
+    try? removeRetired()
   }
 
   /// Makes the next tree durable, then the current one.
@@ -85,14 +101,18 @@ final class Deployment: Sendable {
 
   func noteActivation(of tree: TreeName) throws(FileError) { try point(Self.activatedLink, to: tree) }
 
-  /// Removes all but the newest `count` trees. It spares the current tree, and the activated one, which programs may still use.
-  func prune(keeping count: Int) throws(FileError) {
-    let spared = [current, activated]
-    let old = try deployedTrees().dropFirst(count).filter { !spared.contains($0) }
-    guard !old.isEmpty else { return }
-    try keepingCache { () throws(FileError) in
-      for tree in old.reversed() { try remove(Self.place(of: tree)) }
+  /// Removes all but `count` trees, and the activated one, which programs may still use.
+  ///
+  /// The current tree and `previous` come before the newest ones: a pull that was killed just before its switch leaves a newer
+  /// tree, which no program has used.
+  func prune(keeping count: Int, previous: TreeName?) throws(FileError) {
+    let (current, activated) = (current, activated)
+    let trees = try deployedTrees()
+    let used = trees.filter { $0 == current } + trees.filter { $0 == previous && $0 != current }
+    for tree in (used + trees.filter { !used.contains($0) }).dropFirst(count) where tree != activated {
+      try retire(Self.place(of: tree))
     }
+    try removeRetired()
   }
 
   /// Newest first.
@@ -138,11 +158,24 @@ final class Deployment: Sendable {
     guard fsync(parent.descriptor) == 0 else { throw .system("sync", path: path) }
   }
 
-  private func remove(_ name: String) throws(FileError) {
-    let removing = "\(Self.trees).removing"
-    try root.removeTree(Array("\(removing)/".utf8))
-    try rename(name, to: removing)
-    try root.removeTree(Array("\(removing)/".utf8))
+  private func retire(_ name: String) throws(FileError) {
+    try rename(name, to: "\(Self.trees)\(Self.removing)\(UInt64.random(in: 0 ... .max))")
+  }
+
+  /// A tree with a mount, or with another user's directory, does not keep the others from being removed.
+  private func removeRetired() throws(FileError) {
+    let trees = Array(Self.trees.utf8)
+    let retired = try root.names(in: trees).filter { $0.starts(with: Self.removing.utf8) }
+    guard !retired.isEmpty else { return }
+    try keepingCache { () throws(FileError) in
+      var failure: FileError?
+      for name in retired {
+        do throws(FileError) { try root.removeTree(trees + name + [UInt8(ascii: "/")]) } catch {
+          failure = error
+        }
+      }
+      if let failure { throw failure }
+    }
   }
 
   private func rename(_ old: String, to new: String) throws(FileError) {

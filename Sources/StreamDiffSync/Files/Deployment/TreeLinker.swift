@@ -9,11 +9,15 @@ struct TreeLinker {
 
   private let source: RootedDirectory
   private let target: RootedDirectory
+  private let required: Exclusions
   private var linked = 0
   private var lastFailure: FileError?
 
-  /// - Parameter target: an empty directory on the file system of `source`.
-  init(linking source: String, into target: String) throws(FileError) {
+  /// - Parameters:
+  ///   - target: an empty directory on the file system of `source`.
+  ///   - required: paths that must not be omitted.
+  init(linking source: String, into target: String, requiring required: Exclusions) throws(FileError) {
+    self.required = required
     self.source = try RootedDirectory(opening: TreeLocation(directory: source))
     self.target = try RootedDirectory(opening: TreeLocation(directory: target))
     var directories: [[UInt8]] = [[]]
@@ -64,6 +68,12 @@ struct TreeLinker {
     } catch {
       if error.code == .changed { return false }
       guard [EPERM, EACCES, EXDEV, EMLINK].contains(error.errorNumber) else { throw error }
+      guard !required.contains(path) else {
+        throw FileError(
+          .refused, path: source.display(path),
+          "is excluded, and cannot be linked into the next tree (\(error.detail)): "
+            + "move it out of the tree, or use --delete-anyway to deploy without it")
+      }
       omitted.add(path, error.detail)
       lastFailure = error
       return false
