@@ -250,6 +250,33 @@ def test_a_pull_without_temporary_space_compares(server, trees, tmp_path, monkey
     assert files(dest) == files(source)
 
 
+def test_a_pull_that_fits_only_without_its_patch_compares(server, tmp_path, small_disk, monkeypatch):
+    disk = small_disk(8)
+    old, added = text(1, 2_500_000), text(2, 2_000_000)
+    source = write_tree(tmp_path / "source", {"file": old})
+    run("push", source, server=server)
+    dest = shutil.copytree(source, disk / "dest")
+    run("push", write_tree(source, {"file": old + added}), server=server)
+    wait_until(lambda: status(server)["counters"]["patches_encoded"], 60, "the patch")
+    monkeypatch.setenv("TMPDIR", str(disk))
+    assert "held the decoded patches" in run_json("pull", dest, server=server)["patch_failure"]
+    assert files(dest) == files(source)
+
+
+@pytest.mark.parametrize(("pushes", "count", "size"), [(1, 400, 200), (2, 1, 300_000)])
+def test_all_patches_and_their_keys_share_half_of_the_temporary_space(
+    server, trees, small_disk, monkeypatch, pushes, count, size
+):
+    source, dest = trees
+    for number in range(pushes):
+        write_tree(source, {f"{number}-{n:0200}": text(100 + number, size) for n in range(count)})
+        run("push", source, server=server)
+    wait_until(lambda: status(server)["counters"]["patches_encoded"] == pushes, 60, "the patches")
+    monkeypatch.setenv("TMPDIR", str(small_disk(1)))
+    assert "over half of the free space" in run_json("pull", dest, server=server)["patch_failure"]
+    assert files(dest) == files(source)
+
+
 @pytest.mark.idle
 @pytest.mark.parametrize("name", ["file", "renamed"])
 def test_a_stale_scan_cache_leads_to_a_comparison(server, tmp_path, small_disk, name):
@@ -322,6 +349,10 @@ def test_few_files_are_synced_one_by_one_before_they_get_their_names(server, tre
     assert any("fsync" in line and f"/d0/{temporary}>" in line for line in lines[:renamed])
     assert any("fsync" in line and "/d0>" in line for line in lines[renamed:])
     assert not any("syncfs" in line for line in lines)
+
+    edit(source / "d0/0")
+    write_tree(dest, {".streamdiff-0000000000000000.part": b""})
+    assert any("syncfs" in line for line in calls()), "the renames of an interrupted pull may not be durable"
 
     write_tree(source, {f"many/{number}": b"new" for number in range(40)})
     assert sum("syncfs" in line for line in calls()) == 1

@@ -85,14 +85,21 @@ package final class MirrorPatchReceiver<Remote: SyncTransport>: Sendable {
     else {
       throw SyncProtocolError(.protocolViolation, "the source has announced patches that were not requested")
     }
-    let decoder = PatchChainDecoder(base: base, kind: kind, sizes: sizes)
+    // The client hears nothing meanwhile. If it gave up, its next call would bring the same patches.
+    let decoder = PatchChainDecoder(
+      base: base, kind: kind, sizes: sizes, timeLimit: IdleTimeout.serverSilence / 3)
     var missing = Int(sizes.reduce(0, +))
     var failure: (any Error)?
     while missing > 0 {
       guard let bytes = try await PatchStream.next(from: remote, meter: options.meter) else { break }
       missing -= bytes.count
       guard failure == nil else { continue }
-      do { try await pool.run { try decoder.decode(bytes) } } catch { failure = error }
+      await withTaskCancellationHandler {
+        do { try await pool.run { try decoder.decode(bytes) } } catch { failure = error }
+      } onCancel: {
+        decoder.cancel()
+      }
+      try Task.checkCancellation()
     }
     return failure.map { .failure($0) } ?? Result { try decoder.finish(expecting: root) }
   }

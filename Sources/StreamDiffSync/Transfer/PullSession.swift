@@ -19,6 +19,11 @@ final class PullSession: Sendable {
     var patchFailure: String?
   }
 
+  /// A disk became full while it also held decoded patches. The pull begins again without them.
+  struct PatchesTookSpace: Error {
+    let cause: FileError
+  }
+
   /// Why this side has ended a call before the session was over.
   private enum Interruption {
     case noOutline
@@ -45,10 +50,12 @@ final class PullSession: Sendable {
   private let assumption: KeyspaceAssumption
   private let state: Mutex<State>
 
-  /// - Parameter assumption: what `sink` was opened for.
+  /// - Parameters:
+  ///   - assumption: what `sink` was opened for.
+  ///   - patchFailure: why an earlier session of this pull could not use patches. This one then takes none.
   init(
     into sink: LocalSink, _ rules: PullRules, options: SyncOptions, assuming assumption: KeyspaceAssumption,
-    from client: StreamDiffClient
+    from client: StreamDiffClient, patchFailure: String?
   ) {
     self.sink = sink
     self.rules = rules
@@ -59,7 +66,10 @@ final class PullSession: Sendable {
     let settings = options.tuning.requestedSettings
     let never = Setting(name: Tunable.delta.rawValue, value: AdaptationSettings.DeltaChoice.never.rawValue)
     // The server reports rejected settings only after the seal.
-    state = Mutex(State(takesPatches: !settings.contains(never), isSingleRound: settings.isEmpty))
+    state = Mutex(
+      State(
+        outcome: Outcome(patchFailure: patchFailure),
+        takesPatches: patchFailure == nil && !settings.contains(never), isSingleRound: settings.isEmpty))
   }
 
   /// Whether the destination may have changed.
@@ -165,7 +175,11 @@ final class PullSession: Sendable {
           let content = try decoder.finish(expecting: root)
           return .patched(content, patches: sizes.count)
         }
-        try await FileThreads.run { () throws in try decoder.decode(part) }
+        try await withTaskCancellationHandler {
+          try await FileThreads.run { () throws in try decoder.decode(part) }
+        } onCancel: {
+          decoder.cancel()
+        }
       } catch {
         return .patchFailed(error)
       }
@@ -193,6 +207,8 @@ final class PullSession: Sendable {
       }
     } catch let failure as LayeredSource.ReadFailure {
       return fallBack(after: failure.cause)
+    } catch let error as FileError where error.code == .noSpace {
+      throw PatchesTookSpace(cause: error)
     }
     meter.reusedBytes.add(max(0, Int(meter.plainBytes.value) - Int(meter.payloadBytes.value)))
     state.withLock { $0.outcome.patches = patches }

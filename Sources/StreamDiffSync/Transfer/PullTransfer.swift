@@ -128,14 +128,17 @@ struct PullTransfer {
       return try await preview(.nothing, kind, rules, client)
     }
     var mayRetry = true
+    var patchFailure: String?
     while true {
       let sink = try await open(assuming: assumption, rules, client)
       do {
         return try await observer.guarding {
           await sink.close(keepingPartialFiles: options.isDryRun)
         } during: {
-          try await fetch(into: sink, assumption, rules, client)
+          try await fetch(into: sink, assumption, rules, client, patchFailure: patchFailure)
         }
+      } catch let full as PullSession.PatchesTookSpace {
+        patchFailure = "\(full.cause), while TMPDIR held the decoded patches"
       } catch {
         guard mayRetry, case .directory(let directory) = sink, directory.freesSpaceOnClose else {
           throw error
@@ -232,14 +235,16 @@ struct PullTransfer {
   }
 
   private func fetch(
-    into sink: LocalSink, _ assumption: KeyspaceAssumption, _ rules: PullRules, _ client: StreamDiffClient
+    into sink: LocalSink, _ assumption: KeyspaceAssumption, _ rules: PullRules, _ client: StreamDiffClient,
+    patchFailure: String?
   ) async throws -> PullResult {
     let meter = SyncMeter()
     var sync = SyncOptions(keyspace: keyspace, kind: sink.kind, session: .random())
     sync.meter = meter
     sync.tuning = SessionTuning(requested: options.requestedSettings)
     sync.exclusionsThere = rules.exclusions
-    let session = PullSession(into: sink, rules, options: sync, assuming: assumption, from: client)
+    let session = PullSession(
+      into: sink, rules, options: sync, assuming: assumption, from: client, patchFailure: patchFailure)
     do {
       if options.isDryRun {
         var result = try await preview(sink.before, sink.kind, rules, client)

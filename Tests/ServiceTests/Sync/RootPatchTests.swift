@@ -54,6 +54,20 @@ import Testing
     #expect(try roundTrip(old, new, .directory, partBytes: 1) < 400)
   }
 
+  @Test("a decoder stops when it is cancelled or out of time") func interruption() throws {
+    let (old, new) = Self.versions()
+    let patch = try RootPatchEncoder.patch(from: old, to: new, kind: .directory).bytes
+    func decoder(within time: Duration) -> PatchChainDecoder {
+      PatchChainDecoder(base: old, kind: .directory, sizes: [UInt64(patch.count)], timeLimit: time)
+    }
+    let (unhurried, cancelled) = (decoder(within: .seconds(3600)), decoder(within: .seconds(3600)))
+    try unhurried.decode(patch)
+    #expect(try unhurried.finish(expecting: new.tree.root).tree.count == new.tree.count)
+    cancelled.cancel()
+    #expect(throws: CancellationError.self) { try cancelled.decode(patch) }
+    #expect(throws: RootPatchError.self) { try decoder(within: .zero).decode(patch) }
+  }
+
   @Test("no damaged or truncated patch is accepted") func damage() throws {
     var random = SplitMix64(seed: 2)
     let value = Self.noise(200, &random)

@@ -64,7 +64,8 @@ final class DirectoryWriter {
   ) {
     self.tree = tree
     self.rules = rules
-    disk = WritableTree(tree, mayBeNew: scan.content.entries.isEmpty)
+    // An interrupted pull leaves temporary files, and has not synced its last renames.
+    disk = WritableTree(tree, mayBeUnsynced: scan.content.entries.isEmpty || !scan.partialFiles.isEmpty)
     directoriesWithExclusions = scan.directoriesWithExclusions
     unread = Set(scan.unread.map(\.path))
     busy = Set(scan.unread.filter { $0.error.code == .changed }.map(\.path))

@@ -25,10 +25,10 @@ final class WritableTree {
   var opened: Set<[UInt8]> = []
   private var written: UnsyncedChanges
 
-  /// - Parameter mayBeNew: the directory itself may not be durable yet.
-  init(_ tree: RootedDirectory, mayBeNew: Bool) {
+  /// - Parameter mayBeUnsynced: the directory itself, or earlier changes in it, may not be durable yet.
+  init(_ tree: RootedDirectory, mayBeUnsynced: Bool) {
     self.tree = tree
-    written = UnsyncedChanges(areAllKnown: !mayBeNew)
+    written = UnsyncedChanges(areAllKnown: !mayBeUnsynced)
   }
 
   private func parent(of path: [UInt8]) throws(FileError) -> (directory: OpenFile, name: ArraySlice<UInt8>) {

@@ -31,6 +31,8 @@ struct ChangeLayer: Sendable {
   /// For each changed key, its encoded `Put`, or an empty value for a deletion. `nil` if there are no changes.
   fileprivate var index: SortedEntries?
   fileprivate var files: [SpillFile] = []
+  /// The bytes of temporary files that later layers may still take. `nil` before the first change.
+  fileprivate var room: UInt64?
 
   /// At most `limit` changes with `lower <= key < upper`, in key order.
   func changes(from lower: [UInt8], to upper: [UInt8]?, limit: Int) throws -> [Change] {
@@ -59,16 +61,19 @@ struct ChangeLayerWriter {
   private static let sortBytes = 4 << 20
   /// Values up to this size are stored with their keys, which saves a read for each.
   private static let inlineBytes = 256
+  /// During a merge an entry of the index is in a sorted run, in a wider run and in the result.
+  private static let indexCopies = 3
 
   private let below: ChangeLayer
   private var sorter: RunSorter
   private var sequence: UInt64 = 0
   private var values: SpillWriter?
-  /// How many bytes `values` may hold: half of the space that its file system had free.
-  private var room = UInt64.max
+  /// The bytes that temporary files may still take. All layers together get half of the space that was free at first.
+  private var room: UInt64?
 
   init(over below: ChangeLayer) {
     self.below = below
+    room = below.room
     var bounds = SortBounds()
     bounds.heldBytes = Self.sortBytes
     sorter = RunSorter(bounds, sharedBy: 1)
@@ -94,7 +99,7 @@ struct ChangeLayerWriter {
     try values?.flush()
     guard !sorter.runs.isEmpty else { return below }
     let index = try SortedEntries(merging: (below.index.map { [$0.asRun] } ?? []) + sorter.runs)
-    return ChangeLayer(index: index, files: below.files + (values.map { [$0.spill] } ?? []))
+    return ChangeLayer(index: index, files: below.files + (values.map { [$0.spill] } ?? []), room: room)
   }
 
   private mutating func put(_ record: DigestRecord, at location: ChangeLayer.Location) throws {
@@ -103,6 +108,7 @@ struct ChangeLayerWriter {
   }
 
   private mutating func add(_ key: [UInt8], _ value: [UInt8]) throws {
+    try reserve(Self.indexCopies * (RunEntry.headBytes + key.count + value.count))
     sequence += 1
     sorter.add(sequence: sequence) { arena throws(Never) -> (keyBytes: Int, valueBytes: Int?)? in
       arena += key
@@ -113,25 +119,29 @@ struct ChangeLayerWriter {
   }
 
   private mutating func spill(_ value: [UInt8]) throws -> ChangeLayer.Location {
-    var writer = try values.take() ?? openValues()
+    try reserve(value.count)
+    var writer = try values.take() ?? SpillWriter(SpillFile())
     defer { values = writer }
     let offset = writer.offset
-    guard offset + UInt64(value.count) <= room else {
-      throw FileError(
-        .tooLarge, path: writer.spill.path,
-        "the new values need over half of the free space: set TMPDIR to a larger directory")
-    }
     try writer.append { $0 += value }
     return .spilled(file: below.files.count, offset: offset)
   }
 
-  private mutating func openValues() throws -> SpillWriter {
-    let spill = try SpillFile()
-    var volume = statvfs()
-    if fstatvfs(spill.file.descriptor, &volume) == 0, volume.f_blocks > 0 {
-      room = UInt64(volume.f_bavail) * UInt64(volume.f_frsize) / 2
+  private mutating func reserve(_ bytes: Int) throws {
+    let left = try room ?? Self.freeBytes() / 2
+    guard bytes <= left else {
+      throw FileError(
+        .tooLarge, "the changes need over half of the free space in TMPDIR: set it to a larger directory")
     }
-    return SpillWriter(spill)
+    room = left - UInt64(bytes)
+  }
+
+  private static func freeBytes() throws -> UInt64 {
+    let spill = try SpillFile()
+    defer { extendLifetime(spill) }
+    var volume = statvfs()
+    guard fstatvfs(spill.file.descriptor, &volume) == 0, volume.f_blocks > 0 else { return .max }
+    return UInt64(volume.f_bavail) * UInt64(volume.f_frsize)
   }
 }
 

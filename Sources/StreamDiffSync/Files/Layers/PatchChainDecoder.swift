@@ -14,17 +14,26 @@ package final class PatchChainDecoder: Sendable {
   }
 
   private let kind: KeyspaceKind
+  private let limit: WorkLimit
   private let state: Mutex<State>
 
-  /// - Parameter sizes: the bytes of each patch. The first patch starts at the root of `base`.
-  package init(base: LayeredSource.Base, kind: KeyspaceKind, sizes: [UInt64]) {
+  /// - Parameters:
+  ///   - sizes: the bytes of each patch. The first patch starts at the root of `base`.
+  ///   - timeLimit: for all calls of `decode` together.
+  package init(base: LayeredSource.Base, kind: KeyspaceKind, sizes: [UInt64], timeLimit: Duration? = nil) {
     self.kind = kind
+    limit = WorkLimit(timeLimit)
     state = Mutex(State(content: LayeredSource(base), missing: sizes[...]))
   }
+
+  /// Makes the running call of `decode` fail soon, and all later ones. Does not block.
+  package func cancel() { limit.cancel() }
 
   /// Takes the next bytes of the patches, in any split.
   package func decode(_ bytes: [UInt8]) throws {
     try state.withLock { state in
+      limit.resume()
+      defer { limit.pause() }
       var rest = bytes[...]
       while !rest.isEmpty {
         guard let missing = state.missing.first else {
@@ -42,7 +51,7 @@ package final class PatchChainDecoder: Sendable {
     var (decoder, writer) =
       state.open.take()
       ?? (
-        RootPatchDecoder(base: content, root: content.tree.root, kind: kind),
+        RootPatchDecoder(base: content, root: content.tree.root, kind: kind) { [limit] in try limit.check() },
         ChangeLayerWriter(over: content.layer)
       )
     try decoder.decode(part) { change in
@@ -78,5 +87,31 @@ package final class PatchChainDecoder: Sendable {
   private static func check(_ content: LayeredSource, has root: Digest) throws {
     guard content.tree.root != root else { return }
     throw SyncProtocolError(.dataLoss, "the patch leads to root \(content.tree.root) instead of \(root)")
+  }
+}
+
+/// Ends work that was cancelled or has used up its time. The time between `pause` and `resume` does not count.
+private final class WorkLimit: Sendable {
+  private struct State {
+    var spent = Duration.zero
+    var resumed = ContinuousClock.now
+    var isCancelled = false
+  }
+
+  private let time: Duration?
+  private let state = Mutex(State())
+
+  init(_ time: Duration?) { self.time = time }
+
+  func cancel() { state.withLock { $0.isCancelled = true } }
+  func resume() { state.withLock { $0.resumed = .now } }
+  func pause() { state.withLock { $0.spent += .now - $0.resumed } }
+
+  func check() throws {
+    let state = state.withLock { $0 }
+    if state.isCancelled { throw CancellationError() }
+    if let time, state.spent + (.now - state.resumed) >= time {
+      throw RootPatchError("decoding it takes over \(time)")
+    }
   }
 }

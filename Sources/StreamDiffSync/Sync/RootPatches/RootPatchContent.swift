@@ -17,8 +17,12 @@ struct RootPatchContent: Sendable {
     readValues = { try source.readValues(of: $0, $1) }
   }
 
-  init(base: any DeltaBase) {
-    readRecords = { try base.readRecords(from: $0.lower, to: $0.upper, limit: $1, into: &$2) }
+  /// - Parameter check: called before each read of records.
+  init(base: any DeltaBase, check: @escaping RootPatchDecoder.Check) {
+    readRecords = {
+      try check()
+      try base.readRecords(from: $0.lower, to: $0.upper, limit: $1, into: &$2)
+    }
     readValues = { try base.readValues(of: $0, $1) }
   }
 

@@ -7,6 +7,8 @@ package import StreamDiffCore
 /// resulting root with the header's. The base must not change until then.
 package struct RootPatchDecoder: Sendable {
   package typealias Emit = (RootPatchChange) throws -> Void
+  /// Ends the decoding by throwing. A few bytes of a patch can stand for minutes of work.
+  package typealias Check = @Sendable () throws -> Void
 
   /// The file between `beginFile` and `endFile`.
   private struct OpenList: Sendable {
@@ -22,6 +24,7 @@ package struct RootPatchDecoder: Sendable {
   private let root: Digest
   private let kind: KeyspaceKind
   private let outputLimit: Int
+  private let check: Check
   private var base: RootPatchContent
   private var frames = RootPatchFrameReader()
   private var totals = RootPatchTotals()
@@ -32,8 +35,13 @@ package struct RootPatchDecoder: Sendable {
   /// - Parameters:
   ///   - root: the root of `base`.
   ///   - outputLimit: the most bytes of keys and values that the patch may write.
-  package init(base: any DeltaBase, root: Digest, kind: KeyspaceKind, outputLimit: Int = .max) {
-    self.base = RootPatchContent(base: base)
+  ///   - check: called before each step, and while a step searches the base.
+  package init(
+    base: any DeltaBase, root: Digest, kind: KeyspaceKind, outputLimit: Int = .max,
+    check: @escaping Check = {}
+  ) {
+    self.base = RootPatchContent(base: base, check: check)
+    self.check = check
     (self.root, self.kind, self.outputLimit) = (root, kind, outputLimit)
   }
 
@@ -53,7 +61,10 @@ package struct RootPatchDecoder: Sendable {
     }
     while let (plan, data) = try frames.next(prefix: { try base.prefix(of: $0) }) {
       var reader = LittleEndianReader(data)
-      for step in plan.steps { try run(step, &reader, emit) }
+      for step in plan.steps {
+        try check()
+        try run(step, &reader, emit)
+      }
       guard reader.remaining == 0 else { throw RootPatchError("a frame has unused data") }
     }
   }
