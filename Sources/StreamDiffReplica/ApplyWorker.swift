@@ -111,6 +111,7 @@ final class ApplyWorker {
     } catch {
       throw Obstacle(applicable: 0, doing: "the state cannot be written", cause: error)
     }
+    flush.copied(bytes: copied)
     count(outcomes)
     status.traces?.applied(entries)
     changes.publish(entries, outcomes, in: store)

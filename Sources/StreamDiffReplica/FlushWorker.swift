@@ -47,6 +47,10 @@ final class FlushWorker {
     mailbox.add(isWork: { [threshold] in $0.unflushedBytes >= threshold }) { $0.unflushedBytes += bytes }
   }
 
+  /// Reads the free space, on the caller's thread, after entries have copied old values. The log samples it by the size
+  /// of the entries, which is small, and this worker may be busy with a flush.
+  func copied(bytes: Int) { if bytes >= VersionLimits.copiedBytes / 2 { disk.sample() } }
+
   /// Makes a flush due now.
   func hurry() { mailbox.add { [threshold] in $0.unflushedBytes = max($0.unflushedBytes, threshold) } }
 
