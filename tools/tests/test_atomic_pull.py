@@ -235,6 +235,14 @@ def test_a_pull_without_the_command_does_not_count_as_its_success(site, tmp_path
     assert (tmp_path / "log").read_text().split() == [in_use, str(site.current.resolve())]
 
 
+def test_the_first_switch_warns_of_the_files_of_an_ordinary_pull(site, server, tmp_path):
+    site.push(release(1))
+    run("pull", site.dest, *SITE, server=server)
+    pulls = [run("pull", dest, "--atomic", *SITE, server=server) for dest in (site.dest, site.dest, tmp_path / "new")]
+    assert ["has other files" in pull.stderr for pull in pulls] == [True, False, False]
+    assert (site.dest / "d0/f0").exists()
+
+
 def test_no_pull_writes_into_a_deployed_tree(site, server):
     site.push(release(1))
     site.pull()

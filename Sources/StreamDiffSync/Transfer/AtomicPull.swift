@@ -129,6 +129,10 @@ struct AtomicPull {
     let tree = try await FileThreads.run {
       try deployment.switchToNext(version: result.version, root: result.summary.root)
     }
+    if current == nil, await FileThreads.run({ deployment.hasOtherEntries }) {
+      observer.warn(
+        "\(path) has other files, which --atomic does not update: serve \(Deployment.currentPath(in: path))")
+    }
     return try await finish(result, tree, after: current, deployment)
   }
 

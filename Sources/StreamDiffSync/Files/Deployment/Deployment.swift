@@ -58,6 +58,12 @@ final class Deployment: Sendable {
   var activated: TreeName? { target(of: Self.activatedLink) }
   var nextPath: String { "\(path)/\(Self.next)" }
 
+  /// Whether the directory also holds something else, such as the files of an ordinary pull.
+  var hasOtherEntries: Bool {
+    let own = [Self.state, Self.currentLink, String(Self.trees.dropLast()), Volume.lostAndFound]
+    return ((try? root.names(in: [])) ?? []).contains { !own.contains(PathText.string($0)) }
+  }
+
   func path(of tree: TreeName) -> String { "\(path)/\(Self.place(of: tree))" }
 
   // MARK: The next tree
