@@ -63,17 +63,41 @@ class ChangingTree:
         directory.rename(self.path / f"data-{self.random.getrandbits(32):08x}")
 
 
+class DamagingNetwork(PeerNetwork):
+    """Flips a bit in the next patch of the keyspace `damaged`, at `share` of its length; in all with `repeats`."""
+
+    FIELDS = b"\x12\x07damaged\x1a"
+    share: float | None = None
+    repeats = False
+
+    def alter(self, data: bytes) -> bytes:
+        start = data.find(self.FIELDS) + len(self.FIELDS)
+        with self.lock:
+            # The patch's length follows as a varint. One of a single byte is left alone.
+            if self.share is None or not len(self.FIELDS) <= start < len(data) - 2 or data[start] < 0x80:
+                return data
+            position = start + 2 + int(self.share * (data[start] & 0x7F | data[start + 1] << 7))
+            if position >= len(data):
+                return data
+            if not self.repeats:
+                self.share = None
+        return data[:position] + bytes([data[position] ^ 1]) + data[position + 1 :]
+
+
 def lag_until_fallback(group: Group, network: PeerNetwork, tree: ChangingTree, keyspace: str) -> None:
-    """Holds back several pushes from a follower, which then gets patches whose base it has not applied yet."""
+    """Holds back two pushes from a follower, which then gets a patch whose base it has not applied yet.
+
+    Both must end within the five seconds after which members reconnect, because resent entries have no patches.
+    """
 
     def has_fallen_back() -> bool:
         leader = group.leader()
         follower = next(member for member in group.replicas if member is not leader)
         before = counters(follower, "received").fallbacks
         network.cut(leader.number, follower.number)
-        for _ in range(3):
+        for _ in range(2):
             tree.change()
-            run("push", tree.path, "--keyspace", keyspace, server=group)
+            run("push", tree.path, "--keyspace", keyspace, server=leader)
         network.heal()
         group.agreed(60)
         return counters(follower, "received").fallbacks > before

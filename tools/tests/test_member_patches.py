@@ -6,33 +6,14 @@ import subprocess
 
 import pytest
 
-from member_patches import FORCED, ChangingTree, counters, lag_until_fallback
+from member_patches import FORCED, ChangingTree, DamagingNetwork, counters, lag_until_fallback
 from mirrors import mirror_command
 from monitoring import HTTP_FLAGS
-from peer_network import PeerNetwork
 from replica_group import Group
 from slow_network import SlowNetwork
 from streamdiff_tools import run, wait_until
 
 TREE_BYTES = 8 * 60_000
-
-
-class DamagingNetwork(PeerNetwork):
-    """Flips a bit in the next patch of the keyspace `damaged`, at `share` of its length."""
-
-    FIELDS = b"\x12\x07damaged\x1a"
-    share = None
-
-    def alter(self, data):
-        start = data.find(self.FIELDS) + len(self.FIELDS)
-        with self.lock:
-            if self.share is None or not len(self.FIELDS) <= start < len(data) - 2:
-                return data
-            position = start + 2 + int(self.share * (data[start] & 0x7F | data[start + 1] << 7))
-            if position >= len(data):
-                return data
-            self.share = None
-        return data[:position] + bytes([data[position] ^ 1]) + data[position + 1 :]
 
 
 @pytest.fixture(scope="module")
@@ -142,6 +123,28 @@ def test_a_follower_without_the_base_gets_entries_again(forced, tmp_path):
     tree = ChangingTree(tmp_path / "tree", files=2)
     lag_until_fallback(forced, forced.network, tree, "lagging")
     assert_stored(forced, tree.path, "lagging")
+
+
+def test_followers_that_keep_missing_get_no_patches_for_a_while(tmp_path):
+    tree, network = ChangingTree(tmp_path / "tree", files=1), DamagingNetwork()
+    with Group(tmp_path, arguments=FORCED, network=network) as group:
+
+        def update():
+            """Returns how many patches the leader sent for a change."""
+            leader = group.leader(90)
+            before = counters(leader, "sent").patches
+            tree.change()
+            run("push", tree.path, "--keyspace", "damaged", server=leader)
+            return counters(leader, "sent").patches - before
+
+        wait_until(update, 60, "an update with patches")
+        network.share, network.repeats = 0.6, True
+        wait_until(lambda: not update(), 120, "an update without patches")
+        assert total(group, "received", "fallbacks") >= 6
+        network.share = None
+        rebuilt = total(group, "received", "patches")
+        wait_until(lambda: update() and total(group, "received", "patches") > rebuilt, 120, "patches to resume")
+        assert_stored(group, tree.path, "damaged")
 
 
 def test_distant_followers_get_patches_unless_deltas_are_off(tmp_path):

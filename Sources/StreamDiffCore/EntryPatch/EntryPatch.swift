@@ -87,6 +87,14 @@ package enum EntryPatch {
   /// Rebuilds the bytes of the operations. The patch may be damaged or hostile.
   /// - Parameter limit: the maximum size of the result.
   package static func decode(_ patch: [UInt8], from base: some EntryPatchBase, limit: Int) throws -> [UInt8] {
+    var baseRoom = maximumBaseBytes
+    return try decode(patch, from: base, limit: limit, baseRoom: &baseRoom)
+  }
+
+  /// - Parameter baseRoom: the bytes of base that several patches may still read together.
+  static func decode(_ patch: [UInt8], from base: some EntryPatchBase, limit: Int, baseRoom: inout Int) throws
+    -> [UInt8]
+  {
     var reader = PackedReader(patch)
     let layoutBytes = try reader.take(try reader.number("length of the layout"))
     let frame = try reader.take(try reader.number("length of a frame"))
@@ -100,7 +108,10 @@ package enum EntryPatch {
       throw Miss("the layout does not describe at most \(limit) bytes")
     }
 
-    var prefixes = try EntryPatchPrefixes(try find(references, in: base), from: base)
+    let entries = try find(references, in: base)
+    baseRoom -= entries.reduce(0) { $0 + $1.reference.prefixBytes($1.record) }
+    guard baseRoom >= 0 else { throw Miss("the bases of the append are too large") }
+    var prefixes = try EntryPatchPrefixes(entries, from: base)
     let pieces =
       count == 0
       ? [] : try PrefixCodec.decompress(Array(frame), prefix: prefixes.pieces, plainBytes: pieceBytes)

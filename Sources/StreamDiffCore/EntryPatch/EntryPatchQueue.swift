@@ -69,7 +69,16 @@ package struct EntryPatchQueue: Sendable {
     return patch
   }
 
-  private mutating func trim(now: Duration) {
+  /// Removes a recipient from all patches.
+  package mutating func discard(for recipient: NodeID) {
+    guard let count = waiting.removeValue(forKey: recipient), count > 0 else { return }
+    for index in elements.indices { elements[index].recipients.remove(recipient) }
+    elements.removeAll { $0.recipients.isEmpty }
+    bytes = elements.reduce(0) { $0 + $1.patch.count }
+  }
+
+  /// Removes the oldest patches that exceed a limit or have expired.
+  package mutating func trim(now: Duration) {
     while let first = elements.first,
       bytes > Self.maximumBytes || elements.count > Self.maximumCount || now - first.added > Self.lifetime
     {

@@ -17,6 +17,8 @@ public struct PatchedAppend: Hashable, Sendable {
 
   /// Bytes of all rebuilt payloads: an append has one entry of any size, or several of 1 MiB in all.
   private static let maximumBytes = Limits.messageBytes
+  /// Bytes of all bases. Without this limit, the thousands of patches in one message could each read 8 MiB.
+  private static let maximumBaseBytes = 8 * EntryPatch.maximumBaseBytes
 
   /// The payload of a patched entry ends before its operations.
   package private(set) var append: Append
@@ -56,11 +58,12 @@ public struct PatchedAppend: Hashable, Sendable {
   /// Rebuilds the leader's append exactly. Blocks.
   /// - Throws: if a base is missing or differs from the leader's, or a patch is damaged.
   package func rebuild(base: (KeyspaceName) throws -> some EntryPatchBase) throws -> Append {
-    var (result, room) = (append, Self.maximumBytes)
+    var (result, room, baseRoom) = (append, Self.maximumBytes, Self.maximumBaseBytes)
     for patch in patches {
       var payload = append.entries[patch.position].payload
       let limit = min(room, Limits.commandBytes - payload.count)
-      payload += try EntryPatch.decode(patch.bytes, from: base(patch.keyspace), limit: limit)
+      payload += try EntryPatch.decode(
+        patch.bytes, from: base(patch.keyspace), limit: limit, baseRoom: &baseRoom)
       guard SHA256.digest(payload) == patch.digest else {
         throw EntryPatch.Miss("the rebuilt entry does not have the leader's SHA-256")
       }

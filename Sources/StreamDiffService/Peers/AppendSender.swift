@@ -44,7 +44,8 @@ final class AppendSender: Sendable {
   func run(_ queue: PeerQueue, delivered: () -> Void) async throws {
     async let _ = sender.adapt(to: stream.link)
     if let recipient {
-      recipient.patches.register(ObjectIdentifier(self), to: recipient.node) { [sender] in sender.wantsPatches
+      recipient.patches.register(ObjectIdentifier(self), to: recipient.node) { [sender] in
+        sender.wantsPatches && !recipient.isPaused
       }
     }
     defer { recipient?.patches.unregister(ObjectIdentifier(self)) }
@@ -80,10 +81,15 @@ final class AppendSender: Sendable {
 
   func receive(_ answer: AppendAnswer) {
     switch answer.result {
-    case .accepted(let last): sender.acknowledged(through: Ordinal(last.rawValue))
+    case .accepted(let last):
+      sender.acknowledged(through: Ordinal(last.rawValue))
+      recipient?.accepted(through: last)
     case .refused: sender.rejected()
     }
   }
+
+  /// The member could not rebuild the patched append that ends with this entry.
+  func patchMissed(through last: LogIndex) { recipient?.missed(through: last) }
 
   private func expectAnswer(to entries: EncodedEntries) {
     sender.expectAcknowledgement(of: entries.payloadBytes, at: Ordinal(entries.last.index.rawValue))

@@ -211,11 +211,14 @@ extension PeerNetwork {
       case nil, .hello: break
       case .chunk: throw WireError(.malformed, "a chunk contains another chunk")
       case .patchedAppend: throw WireError(.malformed, "a patched append on the control lane")
-      case .patchMissed: handlers.patches.sent.fallbacks.add(1)
+      case .patchMissed(let last): appends?.patchMissed(through: last)
       case .refusal(let refusal):
         handlers.refused(refusal, sender)
         throw refusal
-      case .promise(let promise): if link.isMember { handlers.promised(promise, sender) }
+      case .promise(let promise):
+        if link.isMember { handlers.promised(promise, sender) }
+        // Promises arrive once a second in every role.
+        handlers.patches.expire()
       case .probe(let number): link.queue.add(PeerQueue.Element(message: .probeEcho(number)))
       case .probeEcho(let number): link.probes.withLock { $0.meter.echoed(number, now: now) }
       case .weight(let report): link.probes.withLock { $0.report = (report, now) }

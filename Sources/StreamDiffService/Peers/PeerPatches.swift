@@ -1,11 +1,26 @@
 import StreamDiffCore
 import StreamDiffSync
 import StreamDiffWire
+import Synchronization
 
 /// A member that reads patches, as the connection that sends it appends sees it.
-struct PatchRecipient: Sendable {
+final class PatchRecipient: Sendable {
   let node: NodeID
   let patches: MemberPatches
+  private let backoff = Mutex(EntryPatchBackoff())
+
+  init(node: NodeID, patches: MemberPatches) { (self.node, self.patches) = (node, patches) }
+
+  /// Whether the member has missed so many patches in a row that it gets none for now.
+  var isPaused: Bool { backoff.withLock { $0.isPaused(now: patches.now) } }
+
+  func accepted(through last: LogIndex) { backoff.withLock { $0.accepted(through: last) } }
+
+  func missed(through last: LogIndex) {
+    patches.sent.fallbacks.add(1)
+    backoff.withLock { $0.missed(through: last, now: patches.now) }
+    if isPaused { patches.discard(for: node) }
+  }
 
   /// Whether one of the entries may have a patch. Cheap enough for the node's thread.
   func mayPatch(_ entries: EncodedEntries) -> Bool {
@@ -17,7 +32,9 @@ struct PatchRecipient: Sendable {
     guard let entries = element.entries, mayPatch(entries), case .raft(.append(var append)) = element.message
     else { return nil }
     append.entries = entries.entries
-    return try await MemberPatches.links.run { [append] in patches.shorten(append, for: node) }
+    let patched = try await MemberPatches.links.run { [self, append] in patches.shorten(append, for: node) }
+    if patched != nil { backoff.withLock { $0.sent(through: entries.last.index) } }
+    return patched
   }
 }
 

@@ -36,7 +36,7 @@ final class MemberPatches: Sendable {
   private let connections = Mutex<[ObjectIdentifier: Recipient]>([:])
   private let queue = Mutex(EntryPatchQueue())
 
-  private var now: Duration { start.duration(to: .now) }
+  var now: Duration { start.duration(to: .now) }
 
   /// Registers a connection to a member that reads patches.
   func register(_ connection: ObjectIdentifier, to node: NodeID, wantsPatches: @escaping @Sendable () -> Bool)
@@ -56,6 +56,11 @@ final class MemberPatches: Sendable {
   }
 
   func hasPatches(for node: NodeID) -> Bool { queue.withLock { $0.hasPatches(for: node, now: now) } }
+
+  func discard(for node: NodeID) { queue.withLock { $0.discard(for: node) } }
+
+  /// Frees expired patches. A member that no longer leads sends no appends that would do so.
+  func expire() { queue.withLock { $0.trim(now: now) } }
 
   /// Replaces the entries that have a patch for this member. Blocks.
   func shorten(_ append: Append, for node: NodeID) -> PatchedAppend? {

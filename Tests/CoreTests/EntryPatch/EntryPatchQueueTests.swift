@@ -20,6 +20,18 @@ import Testing
     #expect(!isWaiting && queue.bytes == 0)
   }
 
+  @Test("discarding the patches of one recipient keeps those of the others")
+  func discarded() {
+    var queue = EntryPatchQueue()
+    queue.add([1], of: batch(1), for: [near, far], now: .zero)
+    queue.add([2, 2], of: batch(2), for: [far], now: .zero)
+    queue.discard(for: far)
+    let isWaiting = queue.hasPatches(for: far, now: .zero)
+    #expect(!isWaiting && queue.bytes == 1)
+    let taken = [far, near].map { queue.take(batch(1), for: $0) }
+    #expect(taken == [nil, [1]] && queue.bytes == 0)
+  }
+
   @Test("the oldest patches leave when memory is full or their time is over")
   func bounded() {
     var queue = EntryPatchQueue()

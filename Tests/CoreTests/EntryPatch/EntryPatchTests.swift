@@ -206,6 +206,32 @@ private struct Round {
     #expect(patched.probe == Append(term: whole.term, previous: whole.entries[1].id, commit: whole.commit))
   }
 
+  @Test("the patches of one append read a bounded base together")
+  func manyBases() throws {
+    /// Reports each value as 7 MiB, which spares the test from reading them.
+    struct Inflated: EntryPatchBase {
+      let store: Store
+      func records(in ranges: [(lower: [UInt8], upper: [UInt8]?)], limit: Int) -> [DigestRecord] {
+        store.records(in: ranges, limit: limit).map {
+          DigestRecord(key: $0.key, digest: $0.digest, valueBytes: 7 << 20)
+        }
+      }
+      func values(of keys: [[UInt8]]) -> [[UInt8]?] { store.values(of: keys) }
+    }
+    var random = SplitMix64(seed: 7)
+    let value = random.bytes(1000)
+    var round = Round(Store(entries: [[1]: value]), kind: .plain)
+    let (whole, encoded) = try round.encode([round.base.put([1], value + [1])])
+    let (patch, base) = (try #require(encoded).patches[0].bytes, Inflated(store: round.base))
+    func rebuild(_ count: Int) throws -> Bool {
+      var append = whole
+      append.entries = Array(repeating: whole.entries[1], count: count)
+      return try PatchedAppend(shortening: append) { _ in patch }?.rebuild { _ in base } == append
+    }
+    #expect(try rebuild(9))
+    #expect(throws: EntryPatch.Miss.self) { try rebuild(10) }
+  }
+
   @Test("the output and the base are bounded")
   func bounds() throws {
     let keys = (UInt8(1)...9).map { [$0] }
