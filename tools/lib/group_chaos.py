@@ -11,8 +11,7 @@ import threading
 import time
 
 from group_client import GroupClient
-from member_patches import FORCED, ChangingTree, counters, lag_until_fallback
-from peer_network import PeerNetwork
+from member_patches import FORCED, ChangingTree, DamagingNetwork, counters
 from replica_group import Group
 from streamdiff_grpc import stubs
 from streamdiff_tools import BINARY, Failure, Server, require, run, scratch, wait_until
@@ -99,7 +98,7 @@ class Client(threading.Thread):
 class Pusher(threading.Thread):
     """Pushes changes of a directory until it is told to end, and counts what followers do with their patches."""
 
-    KEYSPACE = ("--keyspace", "tree")
+    KEYSPACE = ("--keyspace", "damaged")
 
     def __init__(self, group: Group, work: pathlib.Path, seed: int) -> None:
         super().__init__(daemon=True)
@@ -128,7 +127,7 @@ class Pusher(threading.Thread):
         self.patches += received.patches
         self.fallbacks += received.fallbacks
 
-    def finish(self, network: PeerNetwork) -> str:
+    def finish(self, network: DamagingNetwork) -> str:
         """Checks the pushed content on every member, and that followers have both rebuilt and missed patches."""
         self.ends = True
         self.join()
@@ -136,10 +135,20 @@ class Pusher(threading.Thread):
             raise self.failure
         require(self.pushes > 1, f"only {self.pushes} pushes succeeded")
         run("push", self.tree.path, *self.KEYSPACE, "--delete-anyway", server=self.group)
-        during = self.fallbacks + sum(counters(member, "received").fallbacks for member in self.group.replicas)
-        # The faults of a short run may all have hit the leader.
+
+        def missed() -> int:
+            return self.fallbacks + sum(counters(member, "received").fallbacks for member in self.group.replicas)
+
+        def misses_a_damaged_patch() -> bool:
+            network.share = 0.6
+            self.tree.change()
+            run("push", self.tree.path, *self.KEYSPACE, server=self.group)
+            return missed() > 0
+
+        during = missed()
+        # In a short run, the faults may have kept every damaged patch from its follower.
         if not during:
-            lag_until_fallback(self.group, network, self.tree, self.KEYSPACE[1])
+            wait_until(misses_a_damaged_patch, 120, "a follower to miss a damaged patch")
         self.group.agreed(60)
         for member in self.group.replicas:
             self.count(member)
@@ -204,7 +213,7 @@ def disturb(work, options, history):
 
     Returns the faults, and a summary of the pushes.
     """
-    chance, network, modules = random.Random(options.seed), PeerNetwork(), stubs(work)
+    chance, network, modules = random.Random(options.seed), DamagingNetwork(), stubs(work)
     with Group(work, count=options.replicas, arguments=FORCED, network=network) as group:
         network.pids = {replica.number: replica.pid for replica in group.replicas}
         group.leader()
@@ -219,6 +228,8 @@ def disturb(work, options, history):
         # Every kind comes once before any repeats, so that a short run has them all.
         kinds = (chance.sample(FAULTS, len(FAULTS)) + chance.choices(FAULTS, k=options.rounds))[: options.rounds]
         for kind in kinds:
+            # Faults alone rarely cause a miss: entries that are sent again have no patches.
+            network.share = 0.6
             befall(group, network, chance, kind, modules, history, pusher)
         for client in clients:
             client.ends = True
