@@ -139,7 +139,8 @@ def test_followers_that_keep_missing_get_no_patches_for_a_while(tmp_path):
 
         wait_until(update, 60, "an update with patches")
         network.share, network.repeats = 0.6, True
-        wait_until(lambda: not update(), 120, "an update without patches")
+        # The pause has to grow until it outlasts the start of a push.
+        wait_until(lambda: not update(), 300, "an update without patches")
         assert total(group, "received", "fallbacks") >= 6
         network.share = None
         rebuilt = total(group, "received", "patches")
