@@ -294,6 +294,20 @@ def test_excluded_files_move_to_the_next_tree(site):
     assert content(site.current) == release(2) | {"local.env": b"secret"}
 
 
+def test_a_tree_with_the_only_copy_of_an_excluded_file_stays(site, server):
+    flags = ["--atomic", "--exclude", "/uploads/", *SITE]
+    site.push(release(1))
+    run("pull", site.dest, *flags, server=server)
+    old = site.current.resolve()
+    site.push(release(2))
+    run("pull", site.dest, *flags, server=server)
+    write_tree(old, {"uploads/late": b"from a request that began before the switch"})
+    assert "uploads/late" in run("pull", site.dest, "--keep", "1", *flags, server=server).stderr
+    (old / "uploads/late").unlink()
+    run("pull", site.dest, "--keep", "1", *flags, server=server)
+    assert not old.exists()
+
+
 def test_removing_an_old_tree_does_not_enter_a_mount(site, tmp_path):
     site.push(release(1))
     site.pull()

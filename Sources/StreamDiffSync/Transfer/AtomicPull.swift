@@ -136,6 +136,11 @@ struct AtomicPull {
     return try await finish(result, tree, after: current, deployment)
   }
 
+  /// The local files that must not get lost between trees.
+  private var keptPaths: Exclusions {
+    get throws { options.deletions == .guarded ? try Exclusions(sent: options.exclude) : .none }
+  }
+
   /// The keyspace's root, without excluded paths.
   private func root(_ client: StreamDiffClient) async throws -> Digest {
     var session = SyncOptions(keyspace: keyspace, kind: .directory, session: .random())
@@ -160,7 +165,7 @@ struct AtomicPull {
       try await FileThreads.run { try deployment.discardNext() }
       throw refusal
     }
-    let kept = options.deletions == .guarded ? try Exclusions(sent: options.exclude) : .none
+    let kept = try keptPaths
     let omitted =
       continues ? SkippedEntries() : try await FileThreads.run { try deployment.linkNext(requiring: kept) }
     if let first = omitted.listed.first {
@@ -207,7 +212,10 @@ struct AtomicPull {
       }
     }
     do {
-      try await FileThreads.run { try deployment.prune(keeping: deploying.keptTrees, previous: previous) }
+      let kept = try keptPaths
+      try await FileThreads.run {
+        try deployment.prune(keeping: deploying.keptTrees, previous: previous, sparing: kept)
+      }
     } catch {
       observer.warn("an old tree stays, and takes disk space: \(error)")
     }

@@ -111,14 +111,24 @@ final class Deployment: Sendable {
   ///
   /// The current tree and `previous` come before the newest ones: a pull that was killed just before its switch leaves a newer
   /// tree, which no program has used.
-  func prune(keeping count: Int, previous: TreeName?) throws(FileError) {
+  /// - Parameter excluded: a tree also stays if it has the only copy of such a file, which a program may have written after
+  ///   the next tree was linked.
+  func prune(keeping count: Int, previous: TreeName?, sparing excluded: Exclusions) throws(FileError) {
     let (current, activated) = (current, activated)
     let trees = try deployedTrees()
     let used = trees.filter { $0 == current } + trees.filter { $0 == previous && $0 != current }
+    var onlyCopy: String?
     for tree in (used + trees.filter { !used.contains($0) }).dropFirst(count) where tree != activated {
-      try retire(Self.place(of: tree))
+      let old = try RootedDirectory(opening: TreeLocation(directory: path(of: tree)))
+      if let file = old.fileWithOneName(matching: excluded) {
+        onlyCopy = old.display(file)
+      } else {
+        try retire(Self.place(of: tree))
+      }
     }
     try removeRetired()
+    guard let onlyCopy else { return }
+    throw FileError(.refused, path: onlyCopy, "is excluded, and no other tree has it: move or delete it")
   }
 
   /// Newest first.
