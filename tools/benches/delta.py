@@ -19,8 +19,8 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "lib"))
+from follower_bytes import follower_cost
 from lab import Lab, command, served
-from member_patches import follower_cost
 from rsync import Rsync
 from streamdiff_tools import BINARY, main, require, scratch
 from update_data import Versions, database, fresh_copy, json_tree, libraries, renamed, source_tree
