@@ -156,7 +156,10 @@ struct Push: AsyncParsableCommand {
     Output.print(result.summary.text("\(what) \(PathText.display(source.text)) to \(flags.keyspace.name)"))
     if result.deleted > 0 { Output.print("\(flags.dryRun ? "would delete" : "deleted") \(result.deleted)") }
     if let version = result.version {
-      Output.print(version.isNew ? "published v\(version.number)" : "unchanged since v\(version.number)")
+      // Existing content that equals SOURCE becomes v1, so a push that changes nothing may have enabled versions.
+      let mayHaveEnabled = versions.atomic && version.number == 1 && !version.isNew
+      Output.print(
+        version.text + (mayHaveEnabled ? "; keyspace \(flags.keyspace.name) is now versioned" : ""))
     }
     guard result.stillDiffers else { return }
     Output.complain("others keep changing the same entries; after three rounds these still differ:")

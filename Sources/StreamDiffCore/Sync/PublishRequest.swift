@@ -26,6 +26,12 @@ package struct PublishRequest: Hashable, Sendable {
     if server.draft != nil, isIncomplete { throw Self.incompleteSource }
   }
 
+  /// Refuses a request that needs versions, and does not enable them, for a keyspace that has none.
+  package static func notVersioned(_ keyspace: KeyspaceName) -> SyncProtocolError {
+    SyncProtocolError(
+      .refused, "keyspace \(keyspace) is not versioned: --if-root, --tag and --message need --atomic")
+  }
+
   package static let incompleteSource = SyncProtocolError(
     .refused, "a push that could not read all of its source publishes nothing")
 }

@@ -36,6 +36,11 @@ public struct VersionTag: Hashable, Comparable, Sendable, CustomStringConvertibl
     description = text
   }
 
+  /// The error message for a text that `init` has rejected.
+  package static func fault(of text: String) -> String {
+    "\"\(printable(text.utf8.prefix(80)))\" is no tag: \(rule)"
+  }
+
   public static func < (left: Self, right: Self) -> Bool { left.description < right.description }
 }
 
@@ -54,6 +59,13 @@ public enum VersionSelector: Hashable, Sendable, CustomStringConvertible {
       let number = UInt64(text.dropFirst()), 1...VersionNumber.maximum.rawValue ~= number
     else { return nil }
     self = .number(VersionNumber(number))
+  }
+
+  /// The error message for a text that `init` has rejected.
+  package static func fault(of text: String) -> String {
+    let isNumber = UInt64(text).map { $0 > 0 } ?? false
+    return "\"\(printable(text.utf8.prefix(80)))\" names no version: "
+      + (isNumber ? "write it as v\(text)" : "give one such as v12, or a tag")
   }
 
   public var description: String {

@@ -81,10 +81,7 @@ final class AtomicPush: Sendable {
       throw SyncProtocolError(refusal)
     }
     let isVersioned = view.isVersioned(keyspace)
-    guard isVersioned || request.enablesVersions else {
-      throw SyncProtocolError(
-        .refused, "keyspace \(keyspace) is not versioned: --if-root, --tag and --message need --atomic")
-    }
+    guard isVersioned || request.enablesVersions else { throw PublishRequest.notVersioned(keyspace) }
     let head = try await published(in: view)
     if let record = head.keyspace, record.kind != opening.kind {
       throw SyncProtocolError(StateMachine.Refusal.wrongKind(keyspace, is: record.kind))

@@ -241,10 +241,7 @@ struct VersionService: Sendable {
   }
 
   private static func tag(_ text: String) throws(GRPCStatus) -> VersionTag {
-    guard let tag = VersionTag(text) else {
-      throw GRPCStatus(
-        .invalidArgument, "\"\(printable(text.utf8.prefix(80)))\" is no tag: \(VersionTag.rule)")
-    }
+    guard let tag = VersionTag(text) else { throw GRPCStatus(.invalidArgument, VersionTag.fault(of: text)) }
     return tag
   }
 

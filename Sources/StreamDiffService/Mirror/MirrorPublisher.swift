@@ -15,6 +15,9 @@ struct MirrorPublisher: Sendable {
     writer = DraftWriter(sink, replica: attachment.host.replica, keyspace: attachment.keyspace)
   }
 
+  /// Whether a round has begun a draft and has not published it.
+  var hasDraft: Bool { writer.isOpen }
+
   /// The entries that the round changes. The draft of an interrupted round is resumed, and that of a push is discarded.
   func content() async throws -> ReplicaContent {
     if !writer.isOpen, try await versions()?.hasUnpublishedChanges == true { try await begin() }

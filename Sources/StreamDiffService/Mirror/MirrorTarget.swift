@@ -43,6 +43,8 @@ final class MirrorTarget: Sendable {
     var options = options
     options.kind = attachment.kind
     sink.patches.request(through: options.tuning)
+    // The session ends with this call, so its draft has no writer. A cancelled task could not propose that.
+    defer { if publisher?.hasDraft == true { Task { [sink] in await sink.leave() } } }
     do {
       while true { try await stream.send(.progress(try await receiveRound(options, pool: pool))) }
     } catch let error as SyncProtocolError where error.code == .busy {

@@ -75,11 +75,7 @@ struct VersionHistory: Sendable {
 extension VersionSelector {
   init(requested name: String) throws(GRPCStatus) {
     guard let selector = VersionSelector(name) else {
-      let isNumber = UInt64(name).map { $0 > 0 } ?? false
-      throw GRPCStatus(
-        .invalidArgument,
-        "\"\(printable(name.utf8.prefix(80)))\" names no version: "
-          + (isNumber ? "write it as v\(name)" : "give one such as v12, or a tag"))
+      throw GRPCStatus(.invalidArgument, Self.fault(of: name))
     }
     self = selector
   }

@@ -8,6 +8,11 @@ import StreamDiffWire
 /// Methods throw `.failed` for a missing keyspace, version or tag, and `.refused` for a keyspace that is not versioned or a
 /// server that needs an upgrade.
 public struct KeyspaceVersions: Sendable {
+  /// How long a revert or a discard waits for another writer. It covers `WriterSweep.grace`, after which the leader
+  /// releases the keyspace of a killed push.
+  private static let writerWait = Duration.seconds(5)
+  private static let writerPollInterval = Duration.milliseconds(250)
+
   let client: StreamDiffClient
   public let keyspace: KeyspaceName
 
@@ -68,7 +73,7 @@ public struct KeyspaceVersions: Sendable {
     request.message = message
     request.session = .random()
     request.writer = WriterName.current
-    let response = try await change("Revert", request)
+    let response = try await changeWhenFree("Revert", request)
     return (try response.subject(), response.hasChanged)
   }
 
@@ -95,7 +100,7 @@ public struct KeyspaceVersions: Sendable {
   /// - Returns: whether there were any.
   @discardableResult
   public func discard() async throws(ClientFailure) -> Bool {
-    try await change("Discard", VersionRequest(keyspace: keyspace.description)).hasChanged
+    try await changeWhenFree("Discard", VersionRequest(keyspace: keyspace.description)).hasChanged
   }
 
   /// Retains the newest `count` versions and the tagged ones from now on, and returns when the others are forgotten.
@@ -143,6 +148,23 @@ public struct KeyspaceVersions: Sendable {
   private static func nextPage(of stream: ClientStream) async throws -> VersionDiff? {
     try await IdleTimeout.run(on: stream) { try await stream.next() }.map {
       try DiffResponse(decoding: $0).page
+    }
+  }
+
+  private func changeWhenFree(_ method: String, _ request: VersionRequest) async throws(ClientFailure)
+    -> VersionChangeResponse
+  {
+    let end = ContinuousClock.now + Self.writerWait
+    while true {
+      do { return try await change(method, request) } catch {
+        guard error.reason == .busy else { throw error }
+        guard .now < end else {
+          throw ClientFailure(
+            .failed, "\(error.detail): wait for that writer to finish, or stop it, and try again",
+            reason: .busy)
+        }
+      }
+      do { try await Task.sleep(for: Self.writerPollInterval) } catch { throw ClientFailure(error) }
     }
   }
 

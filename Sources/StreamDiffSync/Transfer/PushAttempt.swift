@@ -26,9 +26,9 @@ struct PushAttempt {
       outcome = try await compare(log, client).outcome
     }
     if isDryRun {
-      let mismatch = options.publish?.refusal(
+      let mismatch = try await options.publish?.refusal(
         ofDryRunAgainst: outcome.position.content, hasVersion: meter.servedVersion != nil,
-        in: options.keyspace)
+        sourceRoot: local.tree.root, in: client.versions(of: options.keyspace))
       refusal = mismatch ?? refusal
     } else if options.resumeState.writesDraft, options.resumeState.published == nil {
       throw ClientFailure(.verification, "the draft still differs from SOURCE, so nothing was published")

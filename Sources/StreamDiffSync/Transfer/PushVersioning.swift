@@ -18,12 +18,27 @@ extension PushOptions {
 
 extension PublishRequest {
   /// Why a real push would be refused, given the content that a dry run has compared.
-  func refusal(ofDryRunAgainst content: KeyspacePosition, hasVersion: Bool, in keyspace: KeyspaceName)
-    -> ClientFailure?
-  {
-    condition.refusal(head: hasVersion || content.entries > 0 ? content.root : nil).map {
-      ClientFailure(.refused, $0.description(for: keyspace), reason: .conflict)
+  func refusal(
+    ofDryRunAgainst content: KeyspacePosition, hasVersion: Bool, sourceRoot: Digest,
+    in versions: KeyspaceVersions
+  ) async throws(ClientFailure) -> ClientFailure? {
+    let keyspace = versions.keyspace
+    if needsVersions, !enablesVersions, !hasVersion {
+      // A keyspace whose first atomic push has not finished is versioned, although it has no version.
+      do { _ = try await versions.log() } catch {
+        guard error.kind == .failed || error.kind == .refused else { throw error }
+        return ClientFailure(Self.notVersioned(keyspace))
+      }
     }
+    if let mismatch = condition.refusal(head: hasVersion || content.entries > 0 ? content.root : nil) {
+      return ClientFailure(.refused, mismatch.description(for: keyspace), reason: .conflict)
+    }
+    guard let tag, hasVersion else { return nil }
+    let log = try await versions.log()
+    guard let owner = log.versions.first(where: { $0.tags.contains(tag.description) }) else { return nil }
+    if owner == log.head, owner.root == sourceRoot, !owner.hasUnfinishedPush { return nil }
+    let reason = VersionRefusal.tagInUse(tag, VersionNumber(owner.number))
+    return ClientFailure(.refused, reason.description(for: keyspace))
   }
 }
 

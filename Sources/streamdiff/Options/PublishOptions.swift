@@ -16,7 +16,8 @@ struct PublishOptions: ParsableArguments {
 
   func validate() throws {
     if let ifRoot, condition == nil {
-      throw ValidationError("--if-root \(ifRoot): give a root of 64 hexadecimal digits, or none")
+      throw ValidationError(
+        "--if-root \(ifRoot): give a root of 64 hexadecimal digits (see `version log --json`), or none")
     }
     if let tag, VersionTag(tag) == nil { throw ValidationError("--tag: \(VersionTag.rule)") }
     if let message, message.utf8.count > VersionLimits.messageBytes {

@@ -88,9 +88,19 @@ struct SnapshotReadOptions: ParsableArguments {
     _ body: nonisolated(nonsending) (StreamDiffClient) async throws -> Value
   ) async throws -> Value {
     guard let at else { return try await body(client) }
-    if let index = UInt64(at) {
-      return try await client.withSnapshot(at: LogIndex(index)) { try await body($0) }
+    guard let index = UInt64(at) else {
+      return try await client.withVersion(at, of: keyspace) { try await body($0) }
     }
-    return try await client.withVersion(at, of: keyspace) { try await body($0) }
+    var isOpen = false
+    do {
+      return try await client.withSnapshot(at: LogIndex(index)) {
+        isOpen = true
+        return try await body($0)
+      }
+    } catch let failure as ClientFailure where !isOpen && failure.kind == .failed {
+      let log = try? await client.versions(of: keyspace).log()
+      guard log?.versions.contains(where: { $0.number == index }) == true else { throw failure }
+      throw ClientFailure(.failed, "\(failure.detail); for version \(index), write --at v\(index)")
+    }
   }
 }

@@ -145,6 +145,7 @@ extension Snapshot {
       if !server.json, result.deleted > 0 {
         Output.print("\(dryRun ? "would delete" : "deleted") \(result.deleted)")
       }
+      if !server.json, let version = result.version { Output.print(version.text) }
       if let refusal = result.refusal { throw refusal }
       guard result.isComplete else {
         throw ClientFailure(

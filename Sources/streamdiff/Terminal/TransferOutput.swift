@@ -27,6 +27,10 @@ extension TransferSummary {
   }
 }
 
+extension PublishedVersion {
+  var text: String { isNew ? "published v\(number)" : "unchanged since v\(number)" }
+}
+
 extension PushResult {
   var json: JSON {
     var members = summary.members

@@ -20,11 +20,13 @@ extension VersionLog {
     let columns = ["VERSION", "CREATED", "ROOT", "ENTRIES", "SIZE", "RETAINED", "TAGS", "WRITER", "MESSAGE"]
     var lines = versions.isEmpty ? [] : TextTable.lines([columns] + versions.map(\.row), right: [3, 4, 5])
     lines.append(summary)
+    lines += versions.compactMap(\.warning)
     if let job { lines.append("in progress: \(printable(job.utf8))") }
     if let writer = draft?.writer {
       lines.append("draft: \(printable(writer.utf8)) is pushing changes that are not published yet")
     } else if draft != nil, job == nil {
-      lines.append("draft: a push did not finish; run it again, or use `streamdiff version discard`")
+      lines.append(
+        "draft: a push or mirror did not finish; run it again, or use `streamdiff version discard`")
     }
     return lines
   }
@@ -42,7 +44,14 @@ extension VersionLog.Version {
       ("bytes", .number(bytes)), ("retained_bytes", .number(retainedBytes)),
       ("created", .string(readable(timestamp: created))), ("writer", .string(writer)),
       ("message", .string(message)), ("tags", .array(tags.map { .string($0) })),
+      ("unfinished_push", .bool(hasUnfinishedPush)),
     ]
+  }
+
+  var warning: String? {
+    guard hasUnfinishedPush else { return nil }
+    return "warning: \(name) holds an unfinished push, so its files may be from two releases; "
+      + "`pull --atomic` refuses it"
   }
 
   fileprivate var row: [String] {

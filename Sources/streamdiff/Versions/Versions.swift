@@ -60,6 +60,11 @@ struct Versions: AsyncParsableCommand {
 
     var consistency: Consistency { reading.consistency }
 
+    func validate() throws {
+      try check(version: from)
+      if let to { try check(version: to) }
+    }
+
     func execute(_ versions: KeyspaceVersions) async throws {
       var listing = DiffListing(keyspace: keyspace.name, isJSON: server.json)
       try await versions.diff(from: from, to: to) { listing.add($0) }
@@ -81,6 +86,7 @@ struct Versions: AsyncParsableCommand {
     @Option(help: ArgumentHelp("Describe the new version.", valueName: "text")) var message: String?
 
     func validate() throws {
+      try check(version: target)
       if let ifRoot, Digest(hex: ifRoot) == nil {
         throw ValidationError("--if-root: a root has 64 hexadecimal digits; see `version log --json`")
       }
@@ -94,6 +100,7 @@ struct Versions: AsyncParsableCommand {
         ? "reverted \(keyspace.name) to \(target): published \(head.name)"
         : "\(keyspace.name) has the content of \(target) already: \(head.name) stays the newest version"
       print(head.json + [("new_version", .bool(isNew))], or: "\(text), root \(head.root)")
+      if let warning = head.warning { Output.complain(warning) }
     }
   }
 
@@ -106,6 +113,11 @@ struct Versions: AsyncParsableCommand {
     @OptionGroup var keyspace: KeyspaceOptions
     @Argument(help: "A version, such as v12, or a tag.") var target: String
     @Argument(help: "The new tag. It must not look like a number or a version.") var name: String
+
+    func validate() throws {
+      try check(version: target)
+      try check(tag: name)
+    }
 
     func execute(_ versions: KeyspaceVersions) async throws {
       let tagged = try await versions.tag(target, as: name)
@@ -122,6 +134,8 @@ struct Versions: AsyncParsableCommand {
     @OptionGroup var server: ServerOptions
     @OptionGroup var keyspace: KeyspaceOptions
     @Argument(help: "The tag.") var name: String
+
+    func validate() throws { try check(tag: name) }
 
     func execute(_ versions: KeyspaceVersions) async throws {
       let log = try await versions.untag(name)
@@ -155,6 +169,11 @@ struct Versions: AsyncParsableCommand {
     @OptionGroup var keyspace: KeyspaceOptions
     @Argument(help: "How many of the newest versions to retain.") var count: Int
 
+    func validate() throws {
+      if 1...VersionLimits.versions ~= count { return }
+      throw ValidationError(VersionRefusal.keepOutOfRange(count).description(for: keyspace.name))
+    }
+
     func execute(_ versions: KeyspaceVersions) async throws {
       let log = try await versions.keep(count)
       print(log.json, or: "\(keyspace.name): \(log.summary)")
@@ -180,6 +199,14 @@ extension VersionSubcommand {
     } catch {
       throw Exit.because(of: error, json: server.json)
     }
+  }
+
+  fileprivate func check(version name: String) throws {
+    if VersionSelector(name) == nil { throw ValidationError(VersionSelector.fault(of: name)) }
+  }
+
+  fileprivate func check(tag name: String) throws {
+    if VersionTag(name) == nil { throw ValidationError(VersionTag.fault(of: name)) }
   }
 
   fileprivate func print(_ fields: [(String, JSON)], or text: String) {
