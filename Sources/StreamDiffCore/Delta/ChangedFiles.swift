@@ -14,6 +14,8 @@ package struct ChangedFiles: Sendable {
     var seesEarlierFiles = true
 
     var name: ArraySlice<UInt8> { path[(path.lastIndex(of: UInt8(ascii: "/")).map { $0 + 1 } ?? 0)...] }
+    var directory: ArraySlice<UInt8> { path[..<name.startIndex] }
+    var nameExtension: ArraySlice<UInt8> { path[(name.lastIndex(of: UInt8(ascii: ".")) ?? path.count)...] }
 
     /// A high estimate of the new size, from the number of pieces or pages in the record.
     var estimatedBytes: Int {
@@ -26,6 +28,8 @@ package struct ChangedFiles: Sendable {
   private static let samplingInterval = 16
   /// Other files from which one file may copy.
   private static let maximumSources = 8
+  /// The changed files on each side of a new one, in key order, among which a similar file is sought.
+  private static let neighbors = 32
 
   /// In key order.
   private var files: [File] = []
@@ -125,6 +129,24 @@ package struct ChangedFiles: Sendable {
       return moved
     }
     return deletedByName[file.name].flatMap { $0 < files.count ? $0 : nil }
+  }
+
+  /// Guesses the old path of a new file that has a hash in its name, such as `app-9f8e.js`: a deleted file with the same
+  /// directory and extension and with half to twice as many pieces. The most similar name wins, then the closest size.
+  func similarDeletedFile(to path: [UInt8]) -> [UInt8]? {
+    guard let index = index(of: path), files[index].dropped.isEmpty else { return nil }
+    let file = files[index]
+    let pieces = file.added.count
+    guard pieces > 0 else { return nil }
+    func rank(_ other: File) -> (Int, Int) {
+      (zip(other.name, file.name).prefix { $0 == $1 }.count, -abs(other.dropped.count - pieces))
+    }
+    return files[max(0, index - Self.neighbors)..<min(files.count, index + Self.neighbors + 1)]
+      .filter {
+        $0.isDeleted && ((pieces + 1) / 2...2 * pieces).contains($0.dropped.count)
+          && $0.directory == file.directory && $0.nameExtension == file.nameExtension
+      }
+      .max { rank($0) < rank($1) }?.path
   }
 
   private mutating func noteMove(from old: [UInt8], to new: [UInt8]) {
