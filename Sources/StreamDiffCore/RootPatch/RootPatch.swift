@@ -4,8 +4,12 @@ package struct RootPatch: Sendable {
   package let header: RootPatchHeader
   /// The encoded patch, including its header.
   package let bytes: [UInt8]
+  /// What the encoder saw of the changes. It is not part of the format.
+  package let sample: ChangeSample
 
-  package init(header: RootPatchHeader, bytes: [UInt8]) { (self.header, self.bytes) = (header, bytes) }
+  package init(header: RootPatchHeader, bytes: [UInt8], sample: ChangeSample = ChangeSample()) {
+    (self.header, self.bytes, self.sample) = (header, bytes, sample)
+  }
 }
 
 /// A patch is damaged, exceeds a limit, or does not fit the base.

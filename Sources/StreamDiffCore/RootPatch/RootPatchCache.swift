@@ -18,7 +18,7 @@ package struct RootPatchCache: Sendable {
     var patch: RootPatch?
     var lastUse: UInt64
 
-    var bytes: Int { RootPatchCache.entryBytes + (patch?.bytes.count ?? 0) }
+    var bytes: Int { RootPatchCache.entryBytes + (patch.map { $0.bytes.count + $0.sample.memory } ?? 0) }
   }
 
   /// The memory of an entry apart from its patch.

@@ -4,6 +4,8 @@ package struct RootPatchPolicy: Hashable, Sendable {
   package static let chainLength = 16
   /// Up to this size a patch pays even if it saves no bytes, because it saves round trips.
   private static let smallBytes = 4 << 20
+  /// The needless bytes in a chain that are cheaper than the round trips of a comparison.
+  private static let toleratedWaste = 64 << 10
   /// The output after which an encoder gives up on content that does not compress.
   private static let trialBytes = 16 << 20
   /// The most new content in one patch. The encoder takes several seconds for it, and holds two views meanwhile.
@@ -34,6 +36,15 @@ package struct RootPatchPolicy: Hashable, Sendable {
     let written = chain.reduce(0) { $0 + $1.header.putBytes }
     return chain.count == 1
       || bytes <= max(64 << 10, target.bytes / 2) && written <= max(Self.smallBytes, 4 * target.bytes)
+        && !Self.isWasteful(chain)
+  }
+
+  /// Whether a chain spends much on content that a comparison would not send. A comparison sends at most the content
+  /// that is new at the end, and compression and deltas usually save half of that.
+  private static func isWasteful(_ chain: [RootPatch]) -> Bool {
+    let (new, needless) = ChangeSample.estimate(chain.map(\.sample))
+    let waste = zip(chain, needless).reduce(0) { $0 + min($1.0.bytes.count, $1.1) }
+    return waste > toleratedWaste + new / 2
   }
 
   /// Whether a mirror's round of known changes is worth an encoding. Rounds of a few puts come many times a second.

@@ -97,7 +97,7 @@ struct TunableOptions: ParsableArguments {
     name: .long, parsing: .unconditional,
     help: Self.help(
       .delta, "when",
-      "Send changed files and large values as differences from the receiver's versions. `auto`: where that saves time; renamed files are reused on any link. A leader also applies it to the entries for its followers"
+      "Send changed files and large values as differences from the receiver's versions. `auto`: where that saves time; renamed files are reused on any link. `never` also turns patches off. A leader also applies it to the entries for its followers"
     ))
   var delta: String?
 

@@ -9,6 +9,7 @@ package struct RootPatchEncoder {
   private let old: RootPatchContent
   private let new: RootPatchContent
   private let ranges: [KeyRange]
+  private let sample: ChangeSample
   private var files = ChangedFiles(memory: SessionLimits.pulledChangesBytes)
 
   /// Compares the contents, without reading values.
@@ -16,14 +17,17 @@ package struct RootPatchEncoder {
     (old, new) = (RootPatchContent(source: base), RootPatchContent(source: target))
     ranges = target.tree.ranges(differingFrom: base.tree)
     var totals = RootPatchTotals()
+    var sample = ChangeSample()
     var files = files
-    try new.forEachDifference(from: old, in: ranges) { key, _, record in
+    try new.forEachDifference(from: old, in: ranges) { key, before, record in
+      sample.add(from: before, to: record, in: kind)
       if let record { totals.add(put: record) } else { totals.add(deletionOf: key) }
       guard kind == .directory else { return }
       let change = record.map { PlannedOperation.Change.put(valueBytes: $0.valueBytes) } ?? .delete
       files.add([PlannedOperation(key: key, change: change, expectation: .any)])
     }
     self.files = files
+    self.sample = sample
     header = RootPatchHeader(
       kind: kind, from: base.tree.root, to: KeyspacePosition(target.tree), totals: totals)
   }
@@ -49,7 +53,8 @@ package struct RootPatchEncoder {
       }
     } catch is Abandoned { return nil }
     // The copy has no spare capacity, which a cache would not count.
-    return RootPatch(header: encoder.header, bytes: output.withUnsafeBytes { Array($0) })
+    return RootPatch(
+      header: encoder.header, bytes: output.withUnsafeBytes { Array($0) }, sample: encoder.sample)
   }
 
   /// Encodes a patch in memory, whatever its size.
