@@ -103,9 +103,13 @@ def test_the_guard_acts_before_the_first_write_and_discounts_renames(server, tre
     assert status(server)["counters"]["patch_hits"] == patches
     assert files(dest) == before and dest.stat().st_mtime_ns == changed
     for name in ("d1", "d2"):
-        shutil.move(source.parent / name, source / f"new-{name}")
+        shutil.move(source.parent / name, source / name)
+    (source / "a-first").unlink()
     run("push", source, server=server)
-    pull(dest, server, patches=2 * patches)
+    for name in ("d1", "d2"):
+        (source / name).rename(source / f"new-{name}")
+    run("push", source, server=server)
+    pull(dest, server, patches=patches)
     assert files(dest) == files(source)
 
 
