@@ -19,7 +19,10 @@ extension EntryView {
     in keyspace: KeyspaceRecord, ranges: [(lower: [UInt8], upper: [UInt8]?)], limit: Int = .max
   ) throws(StorageError) -> [DigestRecord] {
     var result: [DigestRecord] = []
-    let cursor = DigestCursor(try reads(of: keyspace), keyspace)
+    // Without a bound, each read in a deleted region would step over all deletions that follow it.
+    let uppers = ranges.compactMap(\.upper)
+    let end = uppers.count == ranges.count ? uppers.max { KeyOrder.precedes($0, $1) } : nil
+    let cursor = DigestCursor(try reads(of: keyspace), keyspace, below: end)
     for range in ranges where result.count < limit {
       try cursor.forEach(from: range.lower, to: range.upper) { key, record in
         result.append(DigestRecord(key: Array(key), digest: record.digest, valueBytes: record.valueBytes))
