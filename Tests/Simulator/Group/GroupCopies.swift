@@ -124,12 +124,9 @@ extension VirtualGroup {
     if !view.controls.migrations.isEmpty { count(.copyInMigration) }
     // An entry that no digest knows stays where it is: nobody asks for it.
     let isRight = try states[base.index].map { $0 == image.content } ?? !Self.hasAlteredEntry(image)
-    if !isRight {
-      members[position].alteredPath = path
-    } else if members[position].alteredPath == path {
-      // An earlier copy had not taken the state's place yet.
-      members[position].alteredPath = nil
-    }
+    // The present state stays in use if the process ends before the copy has taken its place.
+    members[position].alteredPaths.formIntersection([members[position].statePath])
+    if !isRight { members[position].alteredPaths.insert(path) }
     try open(position, adopting: copy)
   }
 
@@ -196,7 +193,7 @@ extension VirtualGroup {
         try store.close()
         let entry = withUnsafeBytes(of: keyspace.id.bigEndian) { [1] + Array($0) } + key
         try MemoryEngine("altered", opening: state).alter([(entry, Array(repeating: 0, count: 8) + value)])
-        members[position].alteredPath = members[position].statePath
+        members[position].alteredPaths = [members[position].statePath]
         return count(.alteredRecord)
       }
       let transaction = try store.transaction()
@@ -205,7 +202,7 @@ extension VirtualGroup {
       try transaction.put(key: key.span, value: value.span, digest: digest, in: keyspace)
       try store.commit(transaction, appliedIndex: store.appliedIndex, term: store.appliedTerm)
       try store.close()
-      members[position].alteredPath = members[position].statePath
+      members[position].alteredPaths = [members[position].statePath]
       count(.alteredState)
     } catch {
       throw Broken("a state cannot be altered: \(error)")

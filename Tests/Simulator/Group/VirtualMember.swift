@@ -45,8 +45,8 @@ struct VirtualMember {
   /// Where that is.
   var statePath = ""
   /// Where a state is that another program has changed, or a copy of such a state.
-  var alteredPath: String?
-  var isAltered: Bool { alteredPath == statePath }
+  var alteredPaths: Set<String> = []
+  var isAltered: Bool { alteredPaths.contains(statePath) }
   /// Whether it has asked for a copy of the group's state.
   var awaitsCopy = false
   /// The last entry at which its state was compared with others.
