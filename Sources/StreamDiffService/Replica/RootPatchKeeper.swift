@@ -27,7 +27,15 @@ final class RootPatchKeeper: Sendable {
     /// `nil` until the trees of a push's views have been refreshed.
     var key: RootPatchCache.Key?
     var due: ContinuousClock.Instant
+    /// Whether it gives way to running pushes, which need the processor and the memory. It stops doing so once a receiver asks.
+    var givesWay = false
+    var wasInterrupted = false
     let contents: @Sendable () throws -> (old: ReplicaContent, new: ReplicaContent)?
+
+    mutating func hurry() {
+      due = min(due, .now)
+      givesWay = false
+    }
   }
 
   private struct State: Sendable {
@@ -119,8 +127,9 @@ final class RootPatchKeeper: Sendable {
   private func find(_ key: RootPatchCache.Key, atMost length: Int) async -> [RootPatch]? {
     state.withLock { state in
       for index in state.waiting.indices where state.waiting[index].keyspace.id == key.keyspace {
-        state.waiting[index].due = min(state.waiting[index].due, .now)
+        state.waiting[index].hurry()
       }
+      if state.running?.keyspace.id == key.keyspace { state.running?.givesWay = false }
     }
     bell.ring()
     // The empty chain ends the wait with a miss.
@@ -150,10 +159,18 @@ final class RootPatchKeeper: Sendable {
 
   private func note(_ event: PushViews.Event) {
     switch event {
-    case .began: bell.ring()
+    case .began:
+      state.withLock { state in
+        // Only once, so that frequent pushes cannot make it start over for ever.
+        guard var job = state.running, job.givesWay, !job.wasInterrupted, !state.isCancelled else { return }
+        job.wasInterrupted = true
+        state.isCancelled = true
+        state.waiting.insert(job, at: 0)
+      }
+      bell.ring()
     case .sealed(let keyspace, let before, let after):
       add(
-        Job(keyspace: keyspace, due: .now + Self.delay) {
+        Job(keyspace: keyspace, due: .now + Self.delay, givesWay: true) {
           (
             try ReplicaContent(before, keyspace: keyspace.name),
             try ReplicaContent(after, keyspace: keyspace.name)
@@ -176,7 +193,7 @@ final class RootPatchKeeper: Sendable {
       guard !state.isStopped else { return }
       if state.waiting.count < Self.maximumJobs { state.waiting.append(job) } else { skipped.add(1) }
       // Pushes in quick succession must not fill the queue.
-      if state.waiting.count > Self.maximumJobs / 2 { state.waiting[0].due = min(state.waiting[0].due, .now) }
+      if state.waiting.count > Self.maximumJobs / 2 { state.waiting[0].hurry() }
     }
     bell.ring()
   }
@@ -200,8 +217,12 @@ final class RootPatchKeeper: Sendable {
 
   /// - Returns: whether a job was due.
   private func runDueJob() -> Bool {
+    let isPushRunning = !pushes.isEmpty
     let job = state.withLock { state in
       state.isCancelled = false
+      for index in state.waiting.indices where isPushRunning && state.waiting[index].givesWay {
+        state.waiting[index].due = .now + Self.delay
+      }
       state.running = state.waiting.firstIndex { $0.due <= .now }.map { state.waiting.remove(at: $0) }
       return state.running
     }
@@ -209,7 +230,10 @@ final class RootPatchKeeper: Sendable {
     do {
       try encode(job)
     } catch {
-      skipped.add(1)
+      let isRequeued = state.withLock {
+        $0.waiting.contains { $0.wasInterrupted && $0.keyspace == job.keyspace }
+      }
+      if !isRequeued { skipped.add(1) }
       if !(error is CancellationError) {
         logger.warning("no patch for keyspace \(job.keyspace.name): \(error)")
       }

@@ -42,19 +42,22 @@ package struct RootPatchEncoder {
       return nil
     }
     let encoder = try RootPatchEncoder(from: base, to: target, kind: kind)
-    var (output, content) = ([UInt8](), 0)
+    var (frames, output, content) = ([[UInt8]](), 0, 0)
     do {
       try encoder.encode { bytes, contentBytes in
-        output += bytes
+        frames.append(bytes)
+        output += bytes.count
         content += contentBytes
-        guard policy.isWorthContinuing(encoder.header, content: content, output: output.count) else {
+        guard policy.isWorthContinuing(encoder.header, content: content, output: output) else {
           throw Abandoned()
         }
       }
     } catch is Abandoned { return nil }
-    // The copy has no spare capacity, which a cache would not count.
-    return RootPatch(
-      header: encoder.header, bytes: output.withUnsafeBytes { Array($0) }, sample: encoder.sample)
+    // A growing array would have spare capacity, which a cache would not count.
+    var bytes: [UInt8] = []
+    bytes.reserveCapacity(output)
+    for frame in frames { bytes += frame }
+    return RootPatch(header: encoder.header, bytes: bytes, sample: encoder.sample)
   }
 
   /// Encodes a patch in memory, whatever its size.
