@@ -63,7 +63,9 @@ def await_problem(server, text):
 
 
 def assert_suspended(server, reason, kept):
-    assert await_problem(server, reason)["phase"] == "suspended"
+    # The leader shows the problem before it has committed the suspension.
+    await_problem(server, reason)
+    assert reason in await_suspension(server)
     assert keyspace_entries(server) == kept
 
 

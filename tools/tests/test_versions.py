@@ -479,7 +479,8 @@ def test_a_revert_that_fills_the_disk_blocks_neither_keep_nor_discard(small_disk
             publish(server, tree(tmp_path / name, 30))
         leave_above_floor(server, 10)
         assert "read-only" in run("version", "revert", "v2", server=server, codes=(4, 5)).stderr
-        leave_free(server, 30)
+        # Still below the floor, but with space for the values that the discard writes back.
+        leave_free(server, 55)
         assert log(server)["job"] == "reverting to v2"
         run("version", "keep", "2", server=server)
         assert run_json("version", "discard", server=server)["discarded"]
