@@ -40,8 +40,10 @@ let package = Package(
     system("CISAL", "libisal", "libisal-dev"),
     system("CCrypto", "libcrypto", "libssl-dev"),
     system("CX509", "libcrypto", "libssl-dev"),
+    system("CEVP", "libcrypto", "libssl-dev"),
     system("CJemalloc", "jemalloc", "libjemalloc-dev"),
     .target(name: "CLinux"),
+    .target(name: "CCurl"),
     .target(name: "CRocksDBShims", linkerSettings: [.linkedLibrary("rocksdb"), .linkedLibrary("isal")]),
     .target(name: "CStreamDiffProtos", dependencies: ["CProtobufC"]),
 
@@ -104,6 +106,14 @@ let package = Package(
       ],
       swiftSettings: strict),
     .target(
+      name: "StreamDiffRepository",
+      dependencies: [
+        "StreamDiffCore", "StreamDiffWire", "StreamDiffTransport", "StreamDiffSync", "CCurl", "CEVP",
+        .product(name: "DequeModule", package: "swift-collections"),
+        .product(name: "HeapModule", package: "swift-collections"),
+      ],
+      swiftSettings: strict),
+    .target(
       name: "StreamDiffService",
       dependencies: [
         "StreamDiffCore", "StreamDiffWire", "StreamDiffStorage", "StreamDiffTransport", "StreamDiffReplica",
@@ -118,6 +128,7 @@ let package = Package(
       name: "streamdiff",
       dependencies: [
         "StreamDiffCore", "StreamDiffTransport", "StreamDiffReplica", "StreamDiffService", "StreamDiffStores",
+        "StreamDiffRepository",
         .product(name: "ArgumentParser", package: "swift-argument-parser"),
         .product(name: "Logging", package: "swift-log"),
         .product(name: "NIOCore", package: "swift-nio"),
@@ -157,7 +168,7 @@ let package = Package(
       name: "Fuzzing",
       dependencies: [
         "Simulator", "StreamDiffCore", "StreamDiffWire", "StreamDiffStorage", "StreamDiffTransport",
-        "StreamDiffReplica", "StreamDiffService",
+        "StreamDiffReplica", "StreamDiffService", "StreamDiffRepository",
         .product(name: "NIOCore", package: "swift-nio"),
         .product(name: "Logging", package: "swift-log"),
       ],
@@ -198,6 +209,9 @@ let package = Package(
       swiftSettings: strict),
     .testTarget(
       name: "StorageTests", dependencies: ["Simulator", "StreamDiffStorage", "StreamDiffCore"],
+      swiftSettings: strict),
+    .testTarget(
+      name: "RepositoryTests", dependencies: ["StreamDiffRepository", "StreamDiffSync", "StreamDiffCore"],
       swiftSettings: strict),
     // Uses the released API as another package would. If it compiles, nothing was removed or changed.
     .target(
