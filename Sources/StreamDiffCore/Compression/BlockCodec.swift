@@ -2,9 +2,7 @@ import CZstd
 
 /// Compresses blocks as independent zstd frames, so that each can be read alone.
 package enum BlockCodec {
-  private static let level: Int32 = 1
-
-  package static func compress(_ plain: [UInt8]) throws(CodecError) -> [UInt8] {
+  package static func compress(_ plain: [UInt8], level: Int32 = 1) throws(CodecError) -> [UInt8] {
     var result = 0
     let capacity = ZSTD_compressBound(plain.count)
     let frame = unsafe [UInt8](unsafeUninitializedCapacity: capacity) { buffer, count in

@@ -37,7 +37,8 @@ public struct FileError: Error, Equatable, Sendable, CustomStringConvertible {
   public var description: String { path.map { "\($0): \(detail)" } ?? detail }
 
   /// Makes the error of a system call that has just failed, from `errno`.
-  static func system(_ call: @autoclosure () -> String, path: @autoclosure () -> String) -> FileError {
+  package static func system(_ call: @autoclosure () -> String, path: @autoclosure () -> String) -> FileError
+  {
     let number = errno
     let code: Code = number == ENOSPC || number == EDQUOT ? .noSpace : .io
     var error = FileError(code, path: path(), "\(call()): \(String(cString: strerror(number)))")

@@ -2,13 +2,13 @@ import Glibc
 import StreamDiffCore
 
 /// A temporary file for data that does not fit in memory. It has no name, and is gone with its last owner.
-struct SpillFile: Sendable {
-  let file: OpenFile
+package struct SpillFile: Sendable {
+  package let file: OpenFile
   /// For error messages.
-  let path: String
+  package let path: String
 
   /// Creates the file in `TMPDIR`, else in /var/tmp, which is made for large files.
-  init() throws(FileError) {
+  package init() throws(FileError) {
     let directory = getenv("TMPDIR").map { String(cString: $0) } ?? "/var/tmp"
     path = "\(directory)/streamdiff-sort"
     var template = Array("\(path)-XXXXXX".utf8CString)
