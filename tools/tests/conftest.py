@@ -4,6 +4,8 @@ import subprocess
 
 import pytest
 
+from faulty_proxy import FaultyProxy
+from object_stores import Nginx, s3_server
 from replica_group import Group
 from streamdiff_grpc import stubs
 from streamdiff_tools import Server
@@ -46,6 +48,37 @@ def small_disk(tmp_path):
     yield mount
     for disk in mounted:
         subprocess.run(["umount", "--lazy", disk], check=True)
+
+
+@pytest.fixture(scope="session")
+def object_server(tmp_path_factory):
+    """MinIO, or moto where MinIO is not installed."""
+    with s3_server(tmp_path_factory.mktemp("s3")) as running:
+        yield running
+
+
+@pytest.fixture
+def s3(object_server, monkeypatch):
+    """An empty bucket. The commands that the test starts have its endpoint and credentials."""
+    for name, value in object_server.environment.items():
+        monkeypatch.setenv(name, value)
+    return object_server.new_bucket()
+
+
+@pytest.fixture
+def s3_proxy(s3, monkeypatch):
+    """A proxy through which the commands that the test starts reach the bucket `s3`."""
+    with FaultyProxy(s3.server.port) as proxy:
+        monkeypatch.setenv("AWS_ENDPOINT_URL", proxy.url)
+        yield proxy
+
+
+@pytest.fixture
+def nginx(tmp_path):
+    """A web server that publishes the empty directory `nginx.root`."""
+    (tmp_path / "www").mkdir()
+    with Nginx(tmp_path / "nginx", tmp_path / "www") as running:
+        yield running
 
 
 def pytest_collection_modifyitems(items):
