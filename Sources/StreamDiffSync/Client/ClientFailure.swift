@@ -48,6 +48,8 @@ public struct ClientFailure: Error, Hashable, Sendable, CustomStringConvertible 
   package internal(set) var hasUnfinishedPush = false
   /// Whether an atomic pull refused content because the server cannot tell whether a push is unfinished.
   var hasUnknownPushState = false
+  /// Whether a push could not read its source, or an atomic one could not read all of it.
+  var concernsSource = false
   /// Whether the call was answered with UNAVAILABLE, which a failed connection is not.
   private(set) var isDeclined = false
 

@@ -21,6 +21,12 @@ package struct CachedScan: Sendable {
 
   package var count: Int { entries.count }
 
+  /// Takes the entries of a scan in memory. The result has no tree, and serves only `knownEntries`.
+  init(_ scanned: some Collection<DirectoryEntry>, distrusting paths: Set<[UInt8]>) {
+    let stamps = Set(paths.isEmpty ? [] : scanned.filter { paths.contains($0.path) }.compactMap(\.stamp))
+    entries = scanned.filter { $0.isCacheable && $0.stamp.map(stamps.contains) == false }
+  }
+
   /// Returns the cached content itself if nothing has changed, which saves copying every entry. Not for archives, whose
   /// directories and links have attributes that only a read shows.
   func unchangedContent(_ found: [FoundEntry], in directory: RootedDirectory) -> DirectoryContent? {
@@ -73,11 +79,7 @@ package struct CachedScan: Sendable {
     var tree = tree
     var hasNewStamps = false
     var next = 0
-    func touch(_ entry: DirectoryEntry) {
-      _ = tree.touch(DirectoryKey.record(entry.path))
-      for page in entry.file?.pages ?? [] { _ = tree.touch(DirectoryKey.page(entry.path, page.digest)) }
-      for piece in entry.file?.pieces ?? [] { _ = tree.touch(DirectoryKey.piece(entry.path, piece.digest)) }
-    }
+    func touch(_ entry: DirectoryEntry) { entry.touchKeys(in: &tree) }
     for entry in current {
       while next < entries.count, KeyOrder.precedes(entries[next].path, entry.path) {
         touch(entries[next])
@@ -129,6 +131,7 @@ package struct CachedScan: Sendable {
     if flags & 1 != 0 {
       guard kind == 1, let stamp = FileStamp(from: &reader) else { return nil }
       entry.stamp = stamp
+      entry.isCacheable = true
     }
     if flags & 2 != 0 {
       guard let attributes = FileAttributes(from: &reader) else { return nil }
@@ -217,19 +220,6 @@ package struct CachedScan: Sendable {
     case .file(let file): bytes.append(littleEndian: UInt32(file.pieces.count))
     case .directory: break
     case .link(let target): bytes.append(string: target)
-    }
-  }
-}
-
-extension DirectoryEntry {
-  /// Compares without building the records. An unchanged file shares its array of pieces, which compares at once.
-  fileprivate func hasSameRecord(as other: DirectoryEntry) -> Bool {
-    guard path == other.path, mode == other.mode, attributes == other.attributes else { return false }
-    return switch (content, other.content) {
-    case (.file(let left), .file(let right)): left.pieces == right.pieces
-    case (.link(let left), .link(let right)): left == right
-    case (.directory, .directory): true
-    default: false
     }
   }
 }

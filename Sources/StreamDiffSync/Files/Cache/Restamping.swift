@@ -8,7 +8,7 @@ extension DirectoryContent {
   /// this call changes the stamp as usual.
   /// - Parameter unknown: files that the next scan must read.
   func restamped(in directory: RootedDirectory, except unknown: Set<[UInt8]>) -> DirectoryContent {
-    var entries = entries
+    var entries = Array(entries)
     let hasStamps = StampTrust.isReliable(directory.root)
     for index in entries.indices where entries[index].kind == .file {
       let entry = entries[index]

@@ -9,6 +9,8 @@ public struct ScanCache: Sendable {
   public var readsEverything = false
   /// The trees of a deployment share their inodes and therefore one cache, which also lists the files that a pull wrote.
   private(set) var isOfDeployment = false
+  /// Keeps the scan in memory between the rounds of a continuous transfer.
+  package var watched: WatchedTree?
 
   public init(directory: String?) { self.directory = directory }
 

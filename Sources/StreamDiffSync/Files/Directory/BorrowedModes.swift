@@ -21,6 +21,7 @@ final class BorrowedModes: Sendable {
 
   deinit { restore() }
 
+  var isEmpty: Bool { modes.withLock { $0.isEmpty } }
   var rootMode: UInt16? { modes.withLock { $0[[]] } }
 
   /// Does nothing if the user can list the directory already, or does not own it.

@@ -5,19 +5,16 @@ extension DeletionTally {
   ///
   /// A round can end in the middle of a push, which adds the new name of a renamed file before it deletes the old one. Files
   /// therefore do not count if as many other files keep their content. If more keep it, the content is merely common.
-  func count(removing removed: [DirectoryEntry], from before: Int, leaving staying: [DirectoryEntry])
-    throws(SyncLocalError)
-  {
-    let files = staying.filter { $0.kind != .directory }
-    guard files.count < before else { return }
-    var names: [DirectoryRecord.Content: (removed: Int, staying: Int)] = [:]
-    for entry in removed where entry.kind != .directory {
-      names[entry.record.content, default: (0, 0)].removed += 1
+  func count(removing removed: [DirectoryEntry], leaving staying: PendingContent) throws(SyncLocalError) {
+    let (before, files) = (staying.content.files, staying.files)
+    guard files < before else { return }
+    var names: [DirectoryRecord.Content: Int] = [:]
+    for entry in removed where entry.kind != .directory { names[entry.record.content, default: 0] += 1 }
+    let holders = staying.holders(of: names.keys)
+    let lost = names.reduce(0) { lost, removed in
+      let staying = holders[removed.key] ?? 0
+      return lost + (staying > removed.value ? removed.value : removed.value - staying)
     }
-    for entry in files { names[entry.record.content]?.staying += 1 }
-    let lost = names.values.reduce(0) {
-      $0 + ($1.staying > $1.removed ? $1.removed : $1.removed - $1.staying)
-    }
-    try count(from: min(before, files.count + lost), to: files.count, noun: "files")
+    try count(from: min(before, files + lost), to: files, noun: "files")
   }
 }

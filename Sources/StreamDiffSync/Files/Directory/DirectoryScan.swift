@@ -15,6 +15,8 @@ struct ScanOptions: Sendable {
   var cache = ScanCache(directory: nil)
   /// Set for the destination of a pull.
   var borrowedModes: BorrowedModes?
+  /// Watches each directory before it is listed.
+  var watcher: DirectoryWatcher?
 }
 
 /// Reads a directory tree: first all names, then every file that the cache does not know, several at a time.
@@ -23,19 +25,20 @@ struct DirectoryScan {
   /// What `content` lacks, though it is there. In key order.
   var unread: [UnreadEntry]
   /// Sockets, pipes and devices, which are left out.
-  let skipped: [[UInt8]]
+  var skipped: [[UInt8]]
   /// Paths of partial files, which are left out.
-  let partialFiles: [[UInt8]]
+  var partialFiles: [[UInt8]]
   /// Files that are setuid or setgid; these bits are not transferred.
-  let setIDFiles: [[UInt8]]
-  /// Directories that hold something excluded, at any depth.
-  let directoriesWithExclusions: Set<[UInt8]>
+  var setIDFiles: [[UInt8]]
+  var excluded: ExcludedPaths
   let cache: ScanCacheFile?
 
+  /// - Parameter known: stands in for a missing cache file.
   /// - Throws: a `FileError` where the directory itself cannot be read, or nothing can be.
-  static func run(_ location: TreeLocation, _ options: ScanOptions, meter: ScanMeter) async throws
-    -> DirectoryScan
-  {
+  static func run(
+    _ location: TreeLocation, _ options: ScanOptions, knowing known: CachedScan? = nil, meter: ScanMeter
+  ) async throws -> DirectoryScan {
+    if let watched = options.cache.watched { return try await watched.scan(location, options, meter: meter) }
     if options.isArchive { try Inode.checkAvailable() }
     // A single file is often a database, and writes through a memory mapping may leave its times unchanged.
     let cache = await FileThreads.run {
@@ -50,7 +53,7 @@ struct DirectoryScan {
       }
       if let content { return result(of: walk, content, unread: [], cache) }
     }
-    let files = try await ScannedFiles.read(walk.found, in: location, earlier: earlier, meter)
+    let files = try await ScannedFiles.read(walk.found, in: location, earlier: earlier ?? known, meter)
     let unread = (walk.unread + files.unread).sorted { KeyOrder.precedes($0.path, $1.path) }
     if let top = unread.first, top.path.isEmpty { throw top.error }
     let content = await FileThreads.run {
@@ -67,20 +70,23 @@ struct DirectoryScan {
   ) -> DirectoryScan {
     DirectoryScan(
       content: content, unread: unread, skipped: walk.skipped, partialFiles: walk.partialFiles,
-      setIDFiles: walk.setIDFiles, directoriesWithExclusions: walk.directoriesWithExclusions, cache: cache)
+      setIDFiles: walk.setIDFiles, excluded: ExcludedPaths(walk.excluded), cache: cache)
   }
 }
 
 /// The names and statuses in a directory tree, before any file is read. Links are not followed.
-private struct DirectoryWalk {
+struct DirectoryWalk {
   /// In key order. See `DirectoryScan` for the other results.
   private(set) var found: [FoundEntry] = []
   private(set) var unread: [UnreadEntry] = []
   private(set) var skipped: [[UInt8]] = []
   private(set) var partialFiles: [[UInt8]] = []
   private(set) var setIDFiles: [[UInt8]] = []
-  private(set) var directoriesWithExclusions: Set<[UInt8]> = []
+  private(set) var excluded: [[UInt8]] = []
   private let options: ScanOptions
+
+  /// Begins a walk over parts of a tree, whose results are in the order of its calls.
+  init(_ options: ScanOptions) { self.options = options }
 
   /// Walks everything under `tree` that is not excluded.
   init(_ tree: RootedDirectory, _ options: ScanOptions) throws(FileError) {
@@ -92,17 +98,30 @@ private struct DirectoryWalk {
       }
       return
     }
-    if options.isArchive {
-      var top = FoundEntry([], try tree.status(of: []), isArchive: true)
-      if let mode = options.borrowedModes?.rootMode { top.mode = mode }
-      found.append(top)
-    }
+    try addTop(of: tree)
+    try addAll(list([], of: tree), of: tree)
+  }
+
+  /// Adds the top directory itself to an archive.
+  mutating func addTop(of tree: RootedDirectory) throws(FileError) {
+    guard options.isArchive else { return }
+    var top = FoundEntry([], try tree.status(of: []), isArchive: true)
+    if let mode = options.borrowedModes?.rootMode { top.mode = mode }
+    found.append(top)
+  }
+
+  mutating func add(_ entry: FoundEntry) { found.append(entry) }
+
+  /// Adds entries with everything below them.
+  /// - Parameter entries: in reverse key order.
+  mutating func addAll(_ entries: [FoundEntry], of tree: RootedDirectory) throws(FileError) {
     // A depth-first walk over sorted directories yields key order.
-    var waiting = try list([], of: tree)
+    var waiting = entries
     while let entry = waiting.popLast() {
       found.append(entry)
       guard entry.kind == .directory else { continue }
       options.borrowedModes?.makeListable(entry.path, mode: entry.mode, in: tree)
+      options.watcher?.watch(entry.path, in: tree)
       do throws(FileError) { waiting += try list(entry.path, of: tree) } catch {
         try leaveOut(entry.path, because: error)
       }
@@ -119,22 +138,11 @@ private struct DirectoryWalk {
     entries.reserveCapacity(names.count)
     for name in names {
       let path = directory + name
-      if TemporaryName.matches(name) {
-        partialFiles.append(path)
-      } else if options.exclusions.contains(path) {
-        noteExclusion(of: path)
-      } else {
-        do throws(FileError) {
-          guard path.count < DirectoryKey.maximumPathBytes else {
-            throw FileError(
-              .tooLarge, path: tree.display(path), "a path of over \(DirectoryKey.maximumPathBytes) bytes")
-          }
-          if let entry = entry(path, try tree.status(of: path, named: name[...], in: parent)) {
-            entries.append(entry)
-          }
-        } catch {
-          try leaveOut(path, because: error)
-        }
+      do throws(FileError) {
+        guard try admits(path, named: name[...], in: tree) else { continue }
+        if let entry = entry(path, try tree.status(of: path, named: name[...], in: parent)) { entries.append(entry) }
+      } catch {
+        try leaveOut(path, because: error)
       }
     }
     // The slash after a directory's name can move it.
@@ -142,6 +150,36 @@ private struct DirectoryWalk {
       entries.sort { KeyOrder.precedes($1.path, $0.path) }
     }
     return entries
+  }
+
+  /// Looks at a name that may no longer exist.
+  /// - Returns: `nil` if it does not, or is left out.
+  mutating func look(at path: [UInt8], in tree: RootedDirectory) throws(FileError) -> FoundEntry? {
+    do throws(FileError) {
+      let status = try tree.status(of: path)
+      return try admits(path, named: DirectoryKey.name(of: path), in: tree) ? entry(path, status) : nil
+    } catch {
+      if error.code != .changed, error.errorNumber != ENOTDIR { try leaveOut(path, because: error) }
+      return nil
+    }
+  }
+
+  /// Decides by its name whether an entry belongs to the scan.
+  private mutating func admits(_ path: [UInt8], named name: ArraySlice<UInt8>, in tree: RootedDirectory)
+    throws(FileError) -> Bool
+  {
+    if TemporaryName.matches(name) {
+      partialFiles.append(path)
+      return false
+    }
+    if options.exclusions.contains(path) {
+      excluded.append(path)
+      return false
+    }
+    guard path.count < DirectoryKey.maximumPathBytes else {
+      throw FileError(.tooLarge, path: tree.display(path), "a path of over \(DirectoryKey.maximumPathBytes) bytes")
+    }
+    return true
   }
 
   private mutating func leaveOut(_ path: [UInt8], because error: FileError) throws(FileError) {
@@ -160,7 +198,7 @@ private struct DirectoryWalk {
     case S_IFDIR:
       path.append(UInt8(ascii: "/"))
       guard options.exclusions.contains(path) else { break }
-      noteExclusion(of: path)
+      excluded.append(path)
       return nil
     case S_IFLNK: break
     default:
@@ -169,12 +207,5 @@ private struct DirectoryWalk {
       return nil
     }
     return FoundEntry(path, status, isArchive: options.isArchive)
-  }
-
-  private mutating func noteExclusion(of path: [UInt8]) {
-    var directory = DirectoryKey.directory(of: path)
-    while !directory.isEmpty, directoriesWithExclusions.insert(directory).inserted {
-      directory = DirectoryKey.directory(of: directory)
-    }
   }
 }

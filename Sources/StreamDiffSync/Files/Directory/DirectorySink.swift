@@ -23,6 +23,7 @@ public final class DirectorySink: SyncSink {
 
   private let scanned: DirectoryContent
   private let cache: ScanCacheFile?
+  private let watched: WatchedTree?
   private let suspects = SuspectFiles()
   /// Entries that this user may not read: they are written anew, or stay.
   private let unread: [UnreadEntry]
@@ -46,6 +47,7 @@ public final class DirectorySink: SyncSink {
     hasInheritedPartialFiles = !partialFiles.isEmpty
     scanned = scan.content
     cache = scan.cache
+    watched = rules.cache.watched
     unread = scan.unread
     before = ComparedContent(scan.content, files: scan.content.files)
     let tree = RootedDirectory(root: lock.root, at: location)
@@ -132,6 +134,7 @@ public final class DirectorySink: SyncSink {
         writer = nil
       }
       self.cache?.forget(self.suspects.all, of: self.scanned)
+      self.watched?.distrust(self.suspects.all)
       self.borrowed?.restore()
       self.lock.release()
     }

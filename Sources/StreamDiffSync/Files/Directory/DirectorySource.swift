@@ -10,6 +10,7 @@ public struct DirectorySource: SyncSource {
   /// What a session has found changed since the scan.
   private var changes: SourceChanges
   private let cache: ScanCacheFile?
+  private let options: ScanOptions
 
   /// Sockets, pipes and devices, which are left out. Printable.
   public let skipped: [String]
@@ -32,9 +33,15 @@ public struct DirectorySource: SyncSource {
     -> DirectorySource
   {
     let changes = SourceChanges()
-    let scan = try await DirectoryScan.run(location, options, meter: meter)
-    return DirectorySource(
+    return source(of: try await DirectoryScan.run(location, options, meter: meter), location, options, changes)
+  }
+
+  private static func source(
+    of scan: DirectoryScan, _ location: TreeLocation, _ options: ScanOptions, _ changes: SourceChanges
+  ) -> DirectorySource {
+    DirectorySource(
       location: location, content: scan.content, unread: scan.unread, changes: changes, cache: scan.cache,
+      options: options,
       skipped: scan.skipped.map { printable($0) },
       setIDFiles: scan.setIDFiles.map { printable($0) },
       partialFiles: scan.partialFiles.count)
@@ -49,7 +56,9 @@ public struct DirectorySource: SyncSource {
   public var fileBytes: UInt64 { content.fileBytes }
 
   /// The paths of the entries whose ACLs are not transferred.
-  var accessListPaths: [[UInt8]] { content.entries.filter { $0.accessListBits != nil }.map(\.path) }
+  var accessListPaths: [[UInt8]] {
+ content.hasAccessLists ? content.entries.filter { $0.accessListBits != nil }.map(\.path) : []
+}
 
   /// Finds the setuid and setgid bits of a file in the keyspace where `operation` would change nothing else of it.
   ///
@@ -91,10 +100,11 @@ public struct DirectorySource: SyncSource {
   ///
   /// - Returns: `nil` where no session found a change, or too many did.
   public func renewed() async throws -> DirectorySource? {
+    if let watched = options.cache.watched { return try await renewed(by: watched) }
     await FileThreads.run { cache?.forget(changes.paths, of: content) }
     guard let next = changes.next() else { return nil }
     let look = try await FileThreads.run { () throws(FileError) in
-      try changes.look(at: content.entries, in: location)
+      try changes.look(at: Array(content.entries), in: location)
     }
     let files = try await ScannedFiles.read(look.changed, in: location)
     var renewed = self
@@ -105,6 +115,23 @@ public struct DirectorySource: SyncSource {
     }
     renewed.changes = next
     return renewed
+  }
+
+  /// A watched tree knows what has changed, so nothing else is looked at.
+  private func renewed(by watched: WatchedTree) async throws -> DirectorySource? {
+    watched.distrust(changes.paths)
+    guard let next = changes.next() else { return nil }
+    let (restless, scanned) = (next.restless, content)
+    let busy = try await FileThreads.run { [location, cache, changes] () throws(FileError) in
+      let tree = try RootedDirectory(opening: location)
+      // The cache file is wrong only about a file that has other bytes under its old stamp.
+      let stale = changes.paths.filter { scanned.entry($0)?.stamp == (try? tree.status(of: $0)).map(FileStamp.init) }
+      cache?.forget(stale, of: scanned)
+      return restless.map { UnreadEntry(path: $0, error: tree.changed($0)) }
+    }
+    var scan = try await watched.scan(location, options, meter: ScanMeter())
+    scan.withhold(busy.filter { scan.content.entry($0.path) != nil })
+    return Self.source(of: scan, location, options, next)
   }
 }
 

@@ -20,7 +20,7 @@ final class DirectoryWriter {
   /// Entries that this user may not read: neither `reported` nor `kept` has them.
   private let unread: Set<[UInt8]>
   /// Directories that hold something excluded are not removed.
-  private let directoriesWithExclusions: Set<[UInt8]>
+  private let excluded: ExcludedPaths
   /// The content that the peer compares with its own.
   private(set) var reported: PendingContent
   /// Entries that stay although the peer lacks them, or has others: they are not in `reported`.
@@ -66,14 +66,14 @@ final class DirectoryWriter {
     self.rules = rules
     // An interrupted pull leaves temporary files, and has not synced its last renames.
     disk = WritableTree(tree, mayBeUnsynced: scan.content.entries.isEmpty || !scan.partialFiles.isEmpty)
-    directoriesWithExclusions = scan.directoriesWithExclusions
+    excluded = scan.excluded
     unread = Set(scan.unread.map(\.path))
     busy = Set(scan.unread.filter { $0.error.code == .changed }.map(\.path))
     let content = scan.content
     removalGuard = RemovalGuard(content, isGuarded: rules.isGuarded, tally: rules.deletionTally)
     self.partialFiles = PartialFiles(disk, partialFiles, seed: seed)
     metadata = MetadataWriter(disk, self.partialFiles, withPrivileges: rules.restoresPrivileged)
-    let originals = OriginalFiles(content.entries, tree, self.partialFiles, metadata, suspects)
+    let originals = OriginalFiles(content, tree, self.partialFiles, metadata, suspects)
     staged = StagedChanges(disk, self.partialFiles, originals)
     reported = PendingContent(content)
   }
@@ -121,9 +121,7 @@ final class DirectoryWriter {
     // A piece that no keyspace has keeps the roots apart: a session that finds them equal ends without `settle`.
     let emptyPiece = DirectoryRecord.Item(digest: SHA256.digest([]), length: 0)
     let markers = unsealedPath.map { [DigestRecord(emptyPiece, of: $0, using: &hash)] } ?? []
-    let files = partialFiles.all
-    guard !files.isEmpty || !markers.isEmpty else { return reported.content }
-    return DirectoryContent(reported.content.entries, partialFiles: files, orphans: markers)
+    return reported.content.including(partialFiles: partialFiles.all, orphans: markers)
   }
 
   // MARK: Operations
@@ -184,7 +182,7 @@ final class DirectoryWriter {
     staged.cancelExpectation(of: staged.withdraw(key.path)?.entry.contentKey, at: key.path)
     staged.releasePredecessors(of: key.path)
     reported[key.path] = nil
-    guard !key.path.isEmpty, !rules.keepsOthers, !directoriesWithExclusions.contains(key.path) else {
+    guard !key.path.isEmpty, !rules.keepsOthers, !excluded.hasPath(below: key.path) else {
       kept[key.path] = entry
       return
     }
@@ -410,8 +408,7 @@ final class DirectoryWriter {
     }
     try disk.sync()
     unsealedPath = nil
-    let records = orphans.records + skippedContent.records
-    return records.isEmpty ? content : DirectoryContent(content.entries, orphans: records)
+    return content.including(orphans: orphans.records + skippedContent.records)
   }
 
   /// Runs `body`, and lists the path as skipped when it fails for a reason that no other path shares.
@@ -424,8 +421,6 @@ final class DirectoryWriter {
   /// Returns the complete content, with the entries that are not in `reported`.
   func completeContent() -> DirectoryContent {
     let others = Array(kept.values) + staged.spares.values
-    guard !others.isEmpty else { return reported.content }
-    return DirectoryContent(
-      (reported.content.entries + others).sorted { KeyOrder.precedes($0.path, $1.path) })
+    return reported.content.applying(Dictionary(others.map { ($0.path, $0) }) { first, _ in first })
   }
 }

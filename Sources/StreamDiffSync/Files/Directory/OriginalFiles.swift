@@ -17,18 +17,16 @@ final class OriginalFiles {
   /// The files that the pull is expected to remove or replace; `nil` if they are unknown.
   var leaving: Set<[UInt8]>?
 
-  private let entries: [DirectoryEntry]
+  private let scanned: DirectoryContent
   private let tree: RootedDirectory
   private let partialFiles: PartialFiles
   private let metadata: MetadataWriter
-  /// Content keys with indices of `entries`, sorted.
-  private lazy var index: [(key: Int, entry: Int)] = entries.indices.compactMap { entry in
-    entries[entry].contentKey.map { (key: $0, entry: entry) }
-  }.sorted { ($0.key, $0.entry) < ($1.key, $1.entry) }
+  private lazy var index = scanned.contentIndex
   /// The content keys of the expected leavers, by their paths and by their first pieces or pages.
   private lazy var leavers: (byPath: [[UInt8]: Int], byBeginning: [Digest: Int]) = {
     var (byPath, byBeginning): ([[UInt8]: Int], [Digest: Int]) = ([:], [:])
-    for entry in entries where leaving?.contains(entry.path) ?? true {
+    let known = leaving?.sorted { KeyOrder.precedes($0, $1) }.compactMap { scanned.entry($0) }
+    for entry in known.map(PagedArray.init) ?? scanned.entries {
       guard let key = entry.contentKey, let first = entry.file?.listing.beginning else { continue }
       (byPath[entry.path], byBeginning[first]) = (key, key)
     }
@@ -44,27 +42,23 @@ final class OriginalFiles {
   private var claimedInodes: Set<FileStamp.Identity>?
 
   init(
-    _ entries: [DirectoryEntry], _ tree: RootedDirectory, _ partialFiles: PartialFiles,
+    _ scanned: DirectoryContent, _ tree: RootedDirectory, _ partialFiles: PartialFiles,
     _ metadata: MetadataWriter, _ suspects: SuspectFiles
   ) {
-    self.entries = entries
+    self.scanned = scanned
     self.tree = tree
     self.partialFiles = partialFiles
     self.metadata = metadata
     self.suspects = suspects
   }
 
-  private func holders(of key: Int) -> ArraySlice<(key: Int, entry: Int)> {
-    index[index.partitioningIndex { $0.key >= key }..<index.partitioningIndex { $0.key > key }]
-  }
+  private func files(with key: Int) -> [DirectoryEntry] { index.paths(with: key).compactMap { scanned.entry($0) } }
 
-  private func files(with key: Int) -> [DirectoryEntry] { holders(of: key).map { entries[$0.entry] } }
-
-  func hasContent(_ key: Int) -> Bool { !holders(of: key).isEmpty }
+  func hasContent(_ key: Int) -> Bool { index.count(of: key) > 0 }
 
   /// The content keys of files under other paths that may have grown into `content` before they were rotated to `path`.
   func predecessors(of content: DirectoryRecord.Content, at path: [UInt8]) -> [Int] {
-    guard !entries.isEmpty, let first = content.beginning else { return [] }
+    guard !scanned.entries.isEmpty, let first = content.beginning else { return [] }
     let keys = [leavers.byBeginning[first]] + RotatedName.origins(of: path).map { leavers.byPath[$0] }
     return keys.compactMap(\.self).filter { $0 != leavers.byPath[path] }
   }
@@ -131,7 +125,7 @@ final class OriginalFiles {
     // An archive says which names share an inode.
     if entry.attributes != nil, status.st_nlink > 1 {
       if claimedInodes == nil {
-        claimedInodes = Set(entries.filter { !isLeaving($0.path) }.compactMap { $0.stamp?.identity })
+        claimedInodes = Set(scanned.entries.filter { !isLeaving($0.path) }.compactMap { $0.stamp?.identity })
       }
       guard claimedInodes?.insert(FileStamp(status).identity).inserted == true else { return nil }
     }

@@ -38,10 +38,7 @@ struct RemovalGuard {
     try limit?.check(
       files: deleted.count { $0.kind != .directory }, records: deleted.reduce(0) { $0 + $1.recordCount },
       noun: "files")
-    guard let tally else { return }
-    let paths = changed.union(reported.content.entries.lazy.map(\.path))
-    try tally.count(
-      removing: removed, from: reported.content.files, leaving: paths.compactMap { reported[$0] })
+    try tally?.count(removing: removed, leaving: reported)
   }
 
   private static func key(of entry: DirectoryEntry) -> Int {

@@ -14,11 +14,14 @@ final class SourceChanges: Sendable {
   /// The paths that earlier sessions found changed, and the number of those sessions.
   private let earlier: Set<[UInt8]>
   private let renewals: Int
+  /// The paths that several earlier sessions found changed.
+  let restless: Set<[UInt8]>
 
   /// Create it before the scan.
-  convenience init() { self.init(earlier: [], renewals: 0) }
+  convenience init() { self.init(earlier: [], restless: [], renewals: 0) }
 
-  private init(earlier: Set<[UInt8]>, renewals: Int) {
+  private init(earlier: Set<[UInt8]>, restless: Set<[UInt8]>, renewals: Int) {
+    self.restless = restless
     (self.earlier, self.renewals) = (earlier, renewals)
     var now = timespec()
     clock_gettime(CLOCK_REALTIME_COARSE, &now)
@@ -34,7 +37,7 @@ final class SourceChanges: Sendable {
   func next() -> SourceChanges? {
     let found = found.withLock(\.self)
     guard !found.isEmpty, renewals < Self.maximumRenewals else { return nil }
-    return SourceChanges(earlier: earlier.union(found), renewals: renewals + 1)
+    return SourceChanges(earlier: earlier.union(found), restless: restless.union(earlier.intersection(found)), renewals: renewals + 1)
   }
 
   /// Finds out what has changed. A session stops at the first change that it finds: times tell the others.

@@ -62,6 +62,13 @@ struct TreeLocation: Sendable {
     return pinned
   }
 
+  /// The location without its pin, which would keep the file system from being unmounted.
+  var unpinned: TreeLocation {
+    var location = self
+    location.pin = nil
+    return location
+  }
+
   /// - Parameter access: `O_RDONLY` or `O_PATH`.
   func openDirectory(_ access: Int32) throws(FileError) -> OpenFile {
     defer { withExtendedLifetime(pin) {} }

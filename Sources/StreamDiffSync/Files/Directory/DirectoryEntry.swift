@@ -1,0 +1,237 @@
+import StreamDiffCore
+
+/// A path of a directory tree with its record, and for a file the offsets of its pieces. Holds no file bytes.
+struct DirectoryEntry: Sendable {
+  /// A directory's path ends in "/".
+  let path: [UInt8]
+  var mode: UInt16
+  var content: Content
+  /// Only in an archive.
+  var attributes: FileAttributes?
+  /// The version that a scan found; `nil` for an entry that a pull wrote.
+  var stamp: FileStamp?
+  /// Whether a later scan that finds the same stamp may assume the same content.
+  var isCacheable = false
+  /// Set if the entry has an ACL, which only an archive keeps: the bits of its mode on disk that `mode` omits, because
+  /// they would grant more without the ACL.
+  var accessListBits: UInt16?
+
+  enum Content: Sendable {
+    case file(FileContent)
+    case directory
+    case link(target: [UInt8])
+  }
+
+  enum Kind: UInt8, Sendable {
+    case file = 1
+    case directory
+    case link
+  }
+
+  var kind: Kind {
+    switch content {
+    case .file: .file
+    case .directory: .directory
+    case .link: .link
+    }
+  }
+
+  var record: DirectoryRecord {
+    switch content {
+    case .file(let file): DirectoryRecord(mode: mode, content: file.listing, attributes: attributes)
+    case .directory: DirectoryRecord(mode: mode, content: .directory, attributes: attributes)
+    case .link(let target):
+      DirectoryRecord(mode: mode, content: .link(target: target), attributes: attributes)
+    }
+  }
+
+  var file: FileContent? {
+    if case .file(let file) = content { file } else { nil }
+  }
+
+  /// The number of digest records that `forEachRecord` visits, or slightly more.
+  var recordCount: Int { 1 + (file.map { $0.pages.count + $0.order.count } ?? 0) }
+
+  /// Visits the entry's digest records in key order: its record, its pages, its pieces.
+  func forEachRecord(using hash: inout SHA256, _ body: (DigestRecord) -> Void) {
+    forEachRecord(from: [], using: &hash) { record in
+      body(record)
+      return true
+    }
+  }
+
+  /// Visits the digest records from the key `lower` on, until `body` returns false. It hashes no others.
+  func forEachRecord(from lower: [UInt8], using hash: inout SHA256, while body: (DigestRecord) -> Bool) {
+    let recordKey = DirectoryKey.record(path)
+    let isWhole = !KeyOrder.precedes(recordKey, lower)
+    if isWhole, !body(DigestRecord(key: recordKey, value: record.encode(), using: &hash)) { return }
+    guard let file else { return }
+    if !file.pages.isEmpty, KeyOrder.precedes(lower, recordKey + [DirectoryKey.pieceTag]) {
+      for page in file.pagesInKeyOrder {
+        let key = DirectoryKey.page(path, page.digest)
+        if KeyOrder.precedes(key, lower) { continue }
+        guard body(DigestRecord(key: key, value: file.bytes(of: page), using: &hash)) else { return }
+      }
+    }
+    let first = file.order.partitioningIndex {
+      isWhole || !KeyOrder.precedes(DirectoryKey.piece(path, file.pieces[Int($0)].digest), lower)
+    }
+    for index in file.order[first...] {
+      guard body(DigestRecord(file.pieces[Int(index)].item, of: path, using: &hash)) else { return }
+    }
+  }
+}
+
+extension DirectoryEntry {
+  init(_ path: [UInt8], _ record: DirectoryRecord, content: Content) {
+    self.init(path: path, mode: record.mode, content: content, attributes: record.attributes)
+  }
+
+  mutating func omit(accessListBits bits: UInt16?) {
+    accessListBits = bits
+    mode &= ~(bits ?? 0)
+  }
+
+  /// Compares without building the records. An unchanged file shares its array of pieces, which compares at once.
+  func hasSameRecord(as other: DirectoryEntry) -> Bool {
+    guard path == other.path, mode == other.mode, attributes == other.attributes else { return false }
+    return switch (content, other.content) {
+    case (.file(let left), .file(let right)): left.pieces == right.pieces
+    case (.link(let left), .link(let right)): left == right
+    case (.directory, .directory): true
+    default: false
+    }
+  }
+
+  /// Marks the leaves of all keys of the entry as dirty.
+  func touchKeys(in tree: inout MerkleTree) {
+    _ = tree.touch(DirectoryKey.record(path))
+    for page in file?.pages ?? [] { _ = tree.touch(DirectoryKey.page(path, page.digest)) }
+    for piece in file?.pieces ?? [] { _ = tree.touch(DirectoryKey.piece(path, piece.digest)) }
+  }
+
+  /// Whether `record` is that of a further name of this entry's inode.
+  func isFirstName(of record: DirectoryRecord) -> Bool {
+    var own = self.record
+    own.attributes?.firstName = record.attributes?.firstName
+    return own == record
+  }
+
+  init(_ found: FoundEntry, content: Content) {
+    self.init(
+      path: found.path, mode: found.mode, content: content, attributes: found.attributes, stamp: found.stamp)
+  }
+}
+
+extension DigestRecord {
+  init(key: [UInt8], value: [UInt8], using hash: inout SHA256) {
+    let digest = EntryDigest.of(key: key, value: value, using: &hash)
+    self.init(key: key, digest: digest, valueBytes: value.count)
+  }
+
+  /// Makes the digest record of a piece of the file at `path`, without the piece's bytes.
+  init(_ piece: DirectoryRecord.Item, of path: [UInt8], using hash: inout SHA256) {
+    let key = DirectoryKey.piece(path, piece.digest)
+    let digest = EntryDigest.of(
+      key: key.span.bytes, valueDigest: piece.digest, valueBytes: piece.length, using: &hash)
+    self.init(key: key, digest: digest, valueBytes: piece.length)
+  }
+}
+
+/// The pieces of a file in order, and the pages of a long list of pieces.
+struct FileContent: Sendable {
+  struct Piece: Equatable, Sendable {
+    /// SHA-256 of the bytes.
+    let digest: Digest
+    let offset: UInt64
+    let length: Int
+    /// CRC32C of the bytes; `nil` for a piece that is known from a record alone.
+    var checksum: CRC32C?
+
+    var item: DirectoryRecord.Item { DirectoryRecord.Item(digest: digest, length: length) }
+  }
+
+  struct PieceListPage: Sendable {
+    let digest: Digest
+    /// Indices of the pieces that the page lists.
+    let pieces: Range<Int>
+  }
+
+  /// In the order of the file.
+  let pieces: [Piece]
+  /// Indices of `pieces` in the order of their keys, each digest once.
+  let order: [UInt32]
+  /// In the order of the file; empty where the record holds the list.
+  let pages: [PieceListPage]
+
+  var size: UInt64 { pieces.last.map { $0.offset + UInt64($0.length) } ?? 0 }
+
+  init(pieces: [Piece]) {
+    self.pieces = pieces
+    order = Self.keyOrder(of: pieces)
+    pages =
+      pieces.count <= PieceList.inlineItems
+      ? []
+      : PieceList.pages(of: pieces.map(\.item)).map { range in
+        PieceListPage(digest: SHA256.digest(PieceList.encode(pieces[range].map(\.item)[...])), pieces: range)
+      }
+  }
+
+  /// Makes the content of a file that consists of these pieces.
+  init(_ items: [DirectoryRecord.Item]) {
+    var offset: UInt64 = 0
+    self.init(
+      pieces: items.map { item in
+        defer { offset += UInt64(item.length) }
+        return Piece(digest: item.digest, offset: offset, length: item.length)
+      })
+  }
+
+  private static func keyOrder(of pieces: [Piece]) -> [UInt32] {
+    guard pieces.count > 1 else { return pieces.isEmpty ? [] : [0] }
+    let sorted = pieces.indices.sorted { pieces[$0].digest < pieces[$1].digest }
+    var order: [UInt32] = []
+    order.reserveCapacity(sorted.count)
+    for index in sorted
+    where order.isEmpty || pieces[Int(order[order.count - 1])].digest != pieces[index].digest {
+      order.append(UInt32(index))
+    }
+    return order
+  }
+
+  /// The file's part of its record.
+  var listing: DirectoryRecord.Content {
+    if pages.isEmpty { return .file(depth: 0, size: size, items: pieces.map(\.item)) }
+    let items = pages.map {
+      DirectoryRecord.Item(digest: $0.digest, length: $0.pieces.count * DirectoryRecord.itemBytes)
+    }
+    return .file(depth: 1, size: size, items: items)
+  }
+
+  /// The pages in the order of their keys, each digest once.
+  var pagesInKeyOrder: [PieceListPage] {
+    let sorted = pages.sorted { $0.digest < $1.digest }
+    return sorted.enumerated().filter { $0 == 0 || sorted[$0 - 1].digest != $1.digest }.map(\.element)
+  }
+
+  /// The value under the page's key.
+  func bytes(of page: PieceListPage) -> [UInt8] { PieceList.encode(pieces[page.pieces].map(\.item)[...]) }
+
+  func piece(_ digest: Digest) -> Piece? {
+    let index = order.partitioningIndex { pieces[Int($0)].digest >= digest }
+    guard index < order.count else { return nil }
+    let piece = pieces[Int(order[index])]
+    return piece.digest == digest ? piece : nil
+  }
+
+  func page(_ digest: Digest) -> PieceListPage? { pages.first { $0.digest == digest } }
+
+  /// Whether the file has this page or piece.
+  func lists(_ tail: DirectoryKey.Tail) -> Bool {
+    switch tail {
+    case .record: false
+    case .page(let digest): page(digest) != nil
+    case .piece(let digest): piece(digest) != nil
+    }
+  }
+}

@@ -1,0 +1,256 @@
+import Glibc
+package import StreamDiffCore
+import StreamDiffTransport
+import Synchronization
+
+/// Keeps the scan of a directory between the rounds of a continuous transfer, and reads again only what inotify reports.
+///
+/// A transfer finds it in `ScanCache.watched`. Only one scan may run at a time.
+package final class WatchedTree: Sendable {
+  package enum Role: Sendable {
+    case source
+    case destination
+  }
+
+  /// The last scan, and what it was a scan of.
+  private struct Kept {
+    var scan: KeptScan
+    let root: TreeRoot
+    /// Not pinned.
+    let location: TreeLocation
+    let options: ScanOptions
+  }
+
+  private struct State {
+    var kept: Kept?
+    var history = RootHistory()
+    var distrusted: Set<[UInt8]> = []
+    var lastFullScan = (end: ContinuousClock.now, cost: Duration.zero)
+    var nextWatchAttempt = ContinuousClock.now
+    /// Set while the kept scan shows directories that are readable only during a pull.
+    var hasBorrowedModes = false
+    var pollingReason: String?
+    var fullScans = 0
+  }
+
+  /// How often an idle tree checks what its path leads to. inotify reports neither a switched link nor a new mount.
+  private static let rootCheckInterval = Duration.seconds(1)
+  private static let watchRetryInterval = Duration.seconds(600)
+  /// How often one scan goes on to read the changes that were made while it ran.
+  private static let maximumPasses = 3
+  /// The first scan may read every file, which says little about the cost of later ones.
+  private static let maximumFirstCost = Duration.seconds(1)
+
+  private let role: Role
+  private let warn: @Sendable (String) -> Void
+  private let watcher = DirectoryWatcher()
+  private let mounts = MountTable()
+  private let state = Mutex(State())
+
+  package init(_ role: Role, warn: @escaping @Sendable (String) -> Void) {
+    self.role = role
+    self.warn = warn
+  }
+
+  package var fullScans: Int { state.withLock { $0.fullScans } }
+  /// `nil` before the first scan.
+  var isArchive: Bool? { state.withLock { $0.kept?.options.isArchive } }
+
+  var history: RootHistory {
+    get { state.withLock { $0.history } }
+    set { state.withLock { $0.history = newValue } }
+  }
+
+  /// Whether another directory has taken the place of a source. A push must not delete what it lacks.
+  package var isReplaced: Bool { history.isReplaced }
+
+  /// Makes the next scan read these files, because a read has found other bytes than the last one.
+  func distrust(_ paths: Set<[UInt8]>) { state.withLock { $0.distrusted.formUnion(paths) } }
+
+  // MARK: Scanning
+
+  /// Returns the present content of a directory.
+  package func read(_ path: String, excluding exclusions: Exclusions = .none, isArchive: Bool = false)
+    async throws -> DirectorySource
+  {
+    var options = ScanOptions(exclusions: exclusions, isArchive: isArchive)
+    options.cache.watched = self
+    let location = try await FileThreads.run { () throws in try TreeLocation(directory: path).pinned() }
+    return try await DirectorySource.scan(location, options, meter: ScanMeter())
+  }
+
+  /// Repeats the last scan; `nil` if there was none.
+  func scanAgain() async throws -> DirectoryScan? {
+    guard let kept = state.withLock({ $0.kept }) else { return nil }
+    let location = try await FileThreads.run { () throws in try kept.location.pinned() }
+    return try await scan(location, kept.options, meter: ScanMeter())
+  }
+
+  /// - Throws: as `DirectoryScan.run`, and if a source is unmounted or moves away during the scan.
+  func scan(_ location: TreeLocation, _ given: ScanOptions, meter: ScanMeter) async throws -> DirectoryScan {
+    var options = given
+    options.cache.watched = nil
+    options.watcher = watcher
+    var root = try await observeRoot(of: location, options)
+    var pass = 1
+    while true {
+      var (scan, hasRemovals) = try await catchUp(with: root, location, options, meter)
+      let scanned = exchange(&root, with: try await observeRoot(of: location, options))
+      let isFinal = pass == Self.maximumPasses || location.file != nil || state.withLock { $0.hasBorrowedModes }
+      // What seems to be gone may have been renamed during the pass.
+      let hasVanished = await Self.hasVanished(scan.unread, in: location)
+      if !isFinal, root != scanned || hasVanished || hasRemovals && watcher.hasChanges() {
+        pass += 1
+        continue
+      }
+      guard role == .source else { return scan }
+      guard root == scanned else { throw Self.moved(location) }
+      let reason = FileError(.io, "is no longer mounted; mount it, or start the push again to go on without it")
+      if location.file == nil { scan.withhold(history.unmountedPaths.map { UnreadEntry(path: $0, error: reason) }) }
+      return scan
+    }
+  }
+
+  /// Whether an entry could not be read because it was removed meanwhile, as an editor's temporary file is.
+  private static func hasVanished(_ unread: [UnreadEntry], in location: TreeLocation) async -> Bool {
+    let paths = unread.filter { $0.error.code == .changed || $0.error.errorNumber == ENOENT }.map(\.path)
+    guard !paths.isEmpty else { return false }
+    return await FileThreads.run {
+      let tree = try? RootedDirectory(opening: location)
+      return paths.contains { (try? tree?.status(of: $0)) == nil }
+    }
+  }
+
+  private func observeRoot(of location: TreeLocation, _ options: ScanOptions) async throws -> TreeRoot {
+    let root = try await FileThreads.run { [self] () throws(FileError) in try root(of: location, options) }
+    history.observe(root)
+    if role == .source, let point = history.unmountedRoot {
+      throw FileError(.changed, path: printable(point.dropLast()), "is no longer mounted")
+    }
+    return root
+  }
+
+  private func root(of location: TreeLocation, _ options: ScanOptions) throws(FileError) -> TreeRoot {
+    let tree = try RootedDirectory(opening: location)
+    let status = try tree.root.status(path: location.path)
+    guard let resolved = PathText.resolved(location.path), !location.isSuperseded else { throw Self.moved(location) }
+    let path = PathText.bytes(resolved == "/" ? resolved : resolved + "/")
+    let watch = watcher.watch([], in: tree)
+    return TreeRoot(
+      path: path, identity: [UInt64(status.st_dev), UInt64(status.st_ino), UInt64(watch ?? 0)],
+      mounts: try mounts.mounts(around: path, excluding: options.exclusions))
+  }
+
+  private static func moved(_ location: TreeLocation) -> FileError {
+    FileError(.changed, path: location.path, "was moved, replaced or mounted while it was read")
+  }
+
+  /// Brings the kept scan up to date.
+  /// - Returns: also whether entries may have been removed from it.
+  private func catchUp(with root: TreeRoot, _ location: TreeLocation, _ options: ScanOptions, _ meter: ScanMeter)
+    async throws -> (DirectoryScan, hasRemovals: Bool)
+  {
+    var changes = watcher.take()
+    let before = state.withLock { $0 }
+    if changes.hasOverflowed, role == .source {
+      warn("\(location.path) changed faster than its events could be queued: scanning all of it")
+    }
+    var scan: KeptScan
+    var removed: [[UInt8]]?
+    do {
+      if let kept = before.kept, !changes.needsFullScan, kept.root == root, location.file == nil,
+        kept.options.isArchive == options.isArchive, kept.options.exclusions.texts == options.exclusions.texts, watcher.failure == nil, !before.hasBorrowedModes,
+        .now < nextFullScan
+      {
+        scan = kept.scan
+        removed = try await scan.update(
+          changes.names, distrusting: before.distrusted, in: location, options, meter: meter)
+      } else {
+        changes.requestFullScan(now: .zero)
+        scan = try await scanAll(location, options, after: before, meter)
+      }
+    } catch {
+      watcher.restore(changes)
+      throw error
+    }
+    watcher.unwatch(removed, missingFrom: scan.scan.content)
+    var plain = options
+    plain.borrowedModes = nil
+    state.withLock { [scan, plain] state in
+      state.kept = Kept(scan: scan, root: root, location: location.unpinned, options: plain)
+      state.distrusted = []
+      state.hasBorrowedModes = options.borrowedModes?.isEmpty == false
+    }
+    reportPolling(of: location.path)
+    return (scan.scan, removed.map { !$0.isEmpty } ?? true)
+  }
+
+  private func scanAll(_ location: TreeLocation, _ options: ScanOptions, after before: State, _ meter: ScanMeter)
+    async throws -> KeptScan
+  {
+    let start = ContinuousClock.now
+    let retries = before.nextWatchAttempt <= start
+    let filter = DirectoryWatcher.Filter(
+      exclusions: options.exclusions, isArchive: options.isArchive, tracksExcludedNames: role == .destination,
+      singleFile: location.file?.localName)
+    watcher.beginFullScan(filter, retries: retries)
+    var known: CachedScan?
+    if let kept = before.kept, kept.options.isArchive == options.isArchive, location.file == nil,
+      !options.cache.readsEverything
+    {
+      known = await FileThreads.run { CachedScan(kept.scan.scan.content.entries, distrusting: before.distrusted) }
+    }
+    let scan = try await DirectoryScan.run(location, options, knowing: known, meter: meter)
+    let kept = await FileThreads.run { [role] in KeptScan(scan, isDestination: role == .destination) }
+    let cost = start.duration(to: .now)
+    state.withLock { state in
+      let isEstimate = before.kept == nil && location.file == nil
+      state.lastFullScan = (.now, isEstimate ? min(cost, Self.maximumFirstCost) : cost)
+      state.fullScans += 1
+      if retries { state.nextWatchAttempt = .now + Self.watchRetryInterval }
+    }
+    return kept
+  }
+
+  // MARK: Waiting
+
+  private var pollingReason: String? {
+    watcher.failure ?? (watcher.hasSharedFileSystem ? "inotify misses remote changes on a network or FUSE file system" : nil)
+  }
+
+  private func reportPolling(of path: String) {
+    let reason = pollingReason
+    guard state.withLock({ exchange(&$0.pollingReason, with: reason) }) != reason else { return }
+    warn(reason.map { "polling \(path) for changes, because \($0)" } ?? "watching \(path) with inotify again")
+  }
+
+  private var nextFullScan: ContinuousClock.Instant {
+    let (last, isFile) = state.withLock { ($0.lastFullScan, $0.kept?.location.file != nil) }
+    let pace: RescanPace = pollingReason != nil ? .poll : isFile ? .file : .audit
+    return last.end + pace.interval(after: last.cost)
+  }
+
+  /// Returns when a scan may find something new: changes have settled, the path leads elsewhere, or a full scan is due.
+  /// - Parameter limit: how long to wait for a first change.
+  package func waitForChanges(atMost limit: Duration? = nil) async throws {
+    let end = limit.map { ContinuousClock.now + $0 }
+    while true {
+      try Task.checkCancellation()
+      if let rest = watcher.timeUntilDue {
+        guard rest > .zero else { return }
+        // A writer that closes its file brings the time forward.
+        try await Task.sleep(for: min(rest, ChangeBacklog.quietTime))
+        continue
+      }
+      let kept = state.withLock { $0.kept }
+      let deadline = [end, kept == nil ? nil : nextFullScan].compactMap(\.self).min()
+      if let deadline, deadline <= .now { return }
+      let check = ContinuousClock.now + Self.rootCheckInterval
+      let hasEvent: Void? = try await withDeadline(min(deadline ?? check, check)) { [watcher] in
+        try await watcher.waitForEvent()
+      }
+      guard hasEvent == nil, let kept else { continue }
+      if await FileThreads.run({ [self] in try? root(of: kept.location, kept.options) }) != kept.root { return }
+    }
+  }
+}

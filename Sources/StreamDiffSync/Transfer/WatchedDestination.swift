@@ -1,0 +1,83 @@
+package import StreamDiffCore
+import Synchronization
+
+/// Notices local edits in the destination of a continuous pull.
+///
+/// The pull's own writes are reported like any others. They cause no round, because they lead to the root that it has pulled.
+package final class WatchedDestination: Sendable {
+  /// The pause after the destination could not be read.
+  private static let retryInterval = Duration.seconds(1)
+
+  /// For `ScanCache.watched`.
+  package let tree: WatchedTree
+  private let policy = Mutex(EditPolicy())
+  private let start = ContinuousClock.now
+
+  package init(warn: @escaping @Sendable (String) -> Void) { tree = WatchedTree(.destination, warn: warn) }
+
+  package func roundEnded(_ result: PullResult) {
+    tree.history.forgetLostMounts()
+    policy.withLock { $0.roundEnded(leaving: result.summary.root, now: start.duration(to: .now)) }
+  }
+
+  /// Returns when the destination needs a round. Call it only between rounds.
+  ///
+  /// A destination that is gone or unmounted causes none, because the pull would fill the disk below it.
+  package func waitForEdit() async throws {
+    while true {
+      try await tree.waitForChanges()
+      guard let root = try? await tree.scanAgain()?.content.tree.root else {
+        try await Task.sleep(for: Self.retryInterval)
+        continue
+      }
+      let history = tree.history
+      guard history.unmountedRoot == nil, history.unmountedPaths.isEmpty,
+        let delay = policy.withLock({ $0.delayOfRound(finding: root, now: start.duration(to: .now)) })
+      else { continue }
+      return try await Task.sleep(for: delay)
+    }
+  }
+}
+
+/// Decides whether what a scan finds in a destination calls for a round.
+///
+/// Some destinations never have the pulled root, such as an archive without its owners. Others are rewritten by a program as soon
+/// as the pull has repaired them. Neither may keep the pull busy.
+package struct EditPolicy: Sendable {
+  /// Rounds in a row that may find the same root, in a destination that can have the pulled one.
+  package static let maximumRepeats = 5
+  /// An edit this soon after a round may be the round's own effect.
+  private static let echoTime = Duration.seconds(2)
+  private static let promptRounds = 5
+  package static let longestDelay = Duration.seconds(30)
+
+  private var pulled: (root: Digest, time: Duration)?
+  private var hasMatched = false
+  /// The root that caused the last round, and how many rounds it has caused.
+  private var cause: (root: Digest, rounds: Int)?
+  /// Rounds that followed each other closely, without a scan that found the pulled root.
+  private var streak = 0
+
+  package init() {}
+
+  package mutating func roundEnded(leaving root: Digest, now: Duration) {
+    // With --no-delete, a round accepts new files as they are.
+    if root == cause?.root { (cause, streak) = (nil, 0) }
+    pulled = (root, now)
+  }
+
+  /// - Returns: `nil` if no round is needed.
+  package mutating func delayOfRound(finding root: Digest, now: Duration) -> Duration? {
+    guard let pulled else { return nil }
+    guard root != pulled.root else {
+      (hasMatched, cause, streak) = (true, nil, 0)
+      return nil
+    }
+    let rounds = cause.map { $0.root == root ? $0.rounds : 0 } ?? 0
+    guard rounds < (hasMatched ? Self.maximumRepeats : 1) else { return nil }
+    cause = (root, rounds + 1)
+    streak = now - pulled.time < Self.echoTime ? streak + 1 : 1
+    guard streak > Self.promptRounds else { return .zero }
+    return min(Self.longestDelay, .milliseconds(100 << min(streak - Self.promptRounds, 10)))
+  }
+}
