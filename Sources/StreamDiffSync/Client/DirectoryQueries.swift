@@ -8,7 +8,9 @@ extension StreamDiffClient {
     let top = try await get(DirectoryKey.top, in: keyspace)
     return top.kind == .directory && top.value != nil
   }
+}
 
+extension PullClient {
   /// The path of the only entry of a directory keyspace.
   /// - Throws: `.refused` unless the keyspace holds exactly one regular file.
   func onlyFile(in keyspace: KeyspaceName) async throws -> [UInt8] {
@@ -30,7 +32,9 @@ extension StreamDiffClient {
     }
     return records[0].path
   }
+}
 
+extension StreamDiffClient {
   /// Reads the records of paths, several at a time. A path that is gone has none.
   func forEachRecord(
     of paths: [[UInt8]], in keyspace: KeyspaceName, _ visit: ([UInt8], DirectoryRecord) -> Void

@@ -199,7 +199,7 @@ public final class StreamDiffClient: Sendable {
 
   /// - Parameter wrap: makes the session's transport from that of each call.
   func pull(
-    into sink: some SyncSink, options: SyncOptions, over wrap: (ClientSyncTransport) -> some SyncTransport
+    into sink: some SyncSink, options: SyncOptions, over wrap: (any SyncTransport) -> any SyncTransport
   ) async throws(ClientFailure) -> SyncReport {
     try await session(options, isRead: true) { try await $0.pull(into: sink, options: options, over: wrap) }
   }

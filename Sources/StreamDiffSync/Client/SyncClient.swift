@@ -34,7 +34,7 @@ public struct SyncClient: Sendable {
 
   /// - Parameter wrap: makes the session's transport from that of each call.
   func pull(
-    into sink: some SyncSink, options: SyncOptions, over wrap: (ClientSyncTransport) -> some SyncTransport
+    into sink: some SyncSink, options: SyncOptions, over wrap: (any SyncTransport) -> any SyncTransport
   ) async throws -> SyncReport {
     try await retrying(options, .either) { transport in
       try await SyncSession.runReceiver(sink: sink, over: wrap(transport), options: options, pool: pool)

@@ -52,11 +52,15 @@ package enum PatchStream {
       for start in stride(from: 0, to: patch.count, by: messageBytes) {
         let part = Array(patch[start...].prefix(messageBytes))
         try await adaptation.flow.wait(toSend: part.count + SessionLimits.chunkEnvelope)
-        try await transport.send(.rootPatch([UInt8](littleEndian: CRC32C(part).rawValue) + part))
+        try await transport.send(message(part))
         meter.payloadBytes.add(part.count)
         meter.plainBytes.add(part.count)
       }
     }
+  }
+
+  static func message(_ part: [UInt8]) -> SyncMessage {
+    .rootPatch([UInt8](littleEndian: CRC32C(part).rawValue) + part)
   }
 
   /// - Returns: the next bytes of the patches; `nil` at the end of the call.

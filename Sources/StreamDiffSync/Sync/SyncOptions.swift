@@ -77,6 +77,8 @@ public struct SyncOptions: Sendable {
   package var publish: PublishRequest?
   /// What the receiver has asked for, if this side follows it.
   package var pullRequest: PullRequest?
+  /// Sends a file's new pieces in file order even where no codec or delta gains from it.
+  package var keepsFileOrder = false
   /// A controller that outlives the session (`SessionSeries`).
   var sharedAdaptation: SenderAdaptation?
 

@@ -72,7 +72,7 @@ struct AtomicPull {
     )
   }
 
-  func run(_ client: StreamDiffClient) async throws -> PullResult {
+  func run(_ client: any PullClient) async throws -> PullResult {
     let start = TransferStart(client)
     try await client.open()
     guard try await client.kind(of: keyspace) == .directory else {
@@ -104,7 +104,7 @@ struct AtomicPull {
     return result
   }
 
-  private func deploy(_ client: StreamDiffClient) async throws -> PullResult {
+  private func deploy(_ client: any PullClient) async throws -> PullResult {
     if options.isDryRun {
       return try await pull(to: Deployment.currentPath(in: path), isDryRun: true, client)
     }
@@ -142,19 +142,15 @@ struct AtomicPull {
   }
 
   /// The keyspace's root, without excluded paths.
-  private func root(_ client: StreamDiffClient) async throws -> Digest {
-    var session = SyncOptions(keyspace: keyspace, kind: .directory, session: .random())
-    session.isCompareOnly = true
-    session.deletions = .allowed
-    session.order = .byKey
-    session.ignoresExtraEntries = true
-    do { session.exclusionsThere = try Exclusions(sent: options.exclude) } catch {
+  private func root(_ client: any PullClient) async throws -> Digest {
+    let exclusions: Exclusions
+    do { exclusions = try Exclusions(sent: options.exclude) } catch {
       throw ClientFailure(.refused, "--exclude: \(error)")
     }
-    return try await client.push(ComparedContent.nothing, options: session).outcome.position.content.root
+    return try await client.root(of: keyspace, without: exclusions)
   }
 
-  private func buildNext(in deployment: Deployment, _ client: StreamDiffClient) async throws -> PullResult {
+  private func buildNext(in deployment: Deployment, _ client: any PullClient) async throws -> PullResult {
     let (current, hasNext) = await FileThreads.run { (deployment.current, deployment.hasNext) }
     // An interrupted pull is continued, unless the current tree may have gained excluded files since.
     let continues = hasNext && (options.exclude.isEmpty || current == nil)
@@ -184,7 +180,7 @@ struct AtomicPull {
     }
   }
 
-  private func pull(to tree: String, isDryRun: Bool, _ client: StreamDiffClient) async throws -> PullResult {
+  private func pull(to tree: String, isDryRun: Bool, _ client: any PullClient) async throws -> PullResult {
     var options = options
     options.isDryRun = isDryRun
     options.cache = Deployment.exists(at: path) ? Deployment.cache(in: path) : ScanCache(directory: nil)

@@ -47,13 +47,7 @@ extension StreamDiffClient {
     _ keyspace: KeyspaceName, to destination: TransferLocation, options: PullOptions,
     observer: any TransferObserver
   ) async throws(ClientFailure) -> PullResult {
-    if let deployment = options.deployment {
-      let transfer = try AtomicPull(keyspace, to: destination, options, deployment, observer)
-      do { return try await transfer.run(self) } catch { throw ClientFailure(error) }
-    }
-    try AtomicPull.checkOrdinaryPull(to: destination, options)
-    let transfer = PullTransfer(keyspace: keyspace, dest: destination, options: options, observer: observer)
-    do { return try await transfer.run(self) } catch { throw ClientFailure(error) }
+    try await pull(keyspace, into: destination, options, observer)
   }
 
   /// - Parameter onFound: receives all differences as they are found, without a limit.

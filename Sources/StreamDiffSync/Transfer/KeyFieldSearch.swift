@@ -5,10 +5,10 @@ extension ValuesFormat {
 
   /// Infers the key field from the first entries of a keyspace.
   /// - Parameter named: the field that the user gave, which the entries must confirm.
-  static func sample(_ keyspace: KeyspaceName, named: String?, _ client: StreamDiffClient) async throws
+  static func sample(_ keyspace: KeyspaceName, named: String?, _ client: any PullClient) async throws
     -> ValuesFormat
   {
-    let sample = try await client.entries(limit: sampledEntries, in: keyspace)
+    let sample = try await client.entries(after: [], limit: sampledEntries, in: keyspace)
     var format = ValuesFormat(of: keyspace, sample: sample)
     guard let named else { return format }
     let field = Array(named.utf8)
@@ -22,7 +22,7 @@ extension ValuesFormat {
   }
 
   /// Reads the keyspace until only one field fits its entries, or to its end.
-  func narrowed(_ client: StreamDiffClient) async throws -> ValuesFormat {
+  func narrowed(_ client: any PullClient) async throws -> ValuesFormat {
     var format = self
     var after: [UInt8] = []
     while format.keyFields.count > 1 {

@@ -12,12 +12,12 @@ final class KeyspaceAssumption: Sendable {
   let kind: KeyspaceKind
   let isArchive: Bool
   private let keyspace: KeyspaceName
-  private let client: StreamDiffClient
+  private let client: any PullClient
   private let confirmed: Atomic<Bool>
   private let refuted = Atomic(false)
 
   private init(
-    _ kind: KeyspaceKind, isArchive: Bool, of keyspace: KeyspaceName, _ client: StreamDiffClient,
+    _ kind: KeyspaceKind, isArchive: Bool, of keyspace: KeyspaceName, _ client: any PullClient,
     isKnown: Bool
   ) {
     self.kind = kind
@@ -33,7 +33,7 @@ final class KeyspaceAssumption: Sendable {
   /// Asks the server.
   /// - Parameter expectsDirectory: asks both questions at once.
   static func ask(
-    about keyspace: KeyspaceName, _ client: StreamDiffClient, expectsDirectory: Bool
+    about keyspace: KeyspaceName, _ client: any PullClient, expectsDirectory: Bool
   ) async throws -> KeyspaceAssumption {
     async let early = expectsDirectory ? try? client.isArchive(keyspace) : nil
     let kind = try await client.kind(of: keyspace)
@@ -45,7 +45,7 @@ final class KeyspaceAssumption: Sendable {
   /// Guesses from an existing destination. Blocks.
   /// - Returns: `nil` if a wrong guess could make the pull read all files twice.
   static func guess(
-    about keyspace: KeyspaceName, _ client: StreamDiffClient, from dest: TransferLocation,
+    about keyspace: KeyspaceName, _ client: any PullClient, from dest: TransferLocation,
     _ options: PullOptions, exclusions: Exclusions
   ) -> KeyspaceAssumption? {
     guard dest.exists, !options.isDryRun, options.keyField == nil,

@@ -29,7 +29,7 @@ extension PullRules {
   /// Checks that the keyspace suits the format, and asks the server for what the sink must know in advance.
   mutating func prepare(
     _ options: PullOptions, for keyspace: KeyspaceName, as assumption: KeyspaceAssumption,
-    _ client: StreamDiffClient
+    _ client: any PullClient
   ) async throws {
     let kind = assumption.kind
     func require(_ condition: Bool, _ otherwise: String) throws {

@@ -7,7 +7,7 @@ enum LocalSink {
 
   /// Reads the present content. Creates a missing directory, and changes nothing else.
   static func open(
-    _ path: String, _ kind: KeyspaceKind, _ rules: PullRules, _ client: StreamDiffClient,
+    _ path: String, _ kind: KeyspaceKind, _ rules: PullRules, _ client: any PullClient,
     observer: any TransferObserver
   ) async throws -> LocalSink {
     let meter = ScanMeter()
@@ -36,7 +36,7 @@ enum LocalSink {
   /// Reads a file of NDJSON. If the keys of its lines depend on which key field is the real one, asks the keyspace for
   /// more evidence and reads the file again.
   private static func openLines(
-    _ path: String, _ rules: PullRules, _ meter: ScanMeter, _ client: StreamDiffClient,
+    _ path: String, _ rules: PullRules, _ meter: ScanMeter, _ client: any PullClient,
     _ observer: any TransferObserver
   ) async throws -> NDJSONSink {
     var sink = try await NDJSONSink.open(path, rules: rules, meter: meter)

@@ -48,7 +48,7 @@ struct PullPlan {
   ///   for the guard, or because the files that the pull replaces are too large to keep until its end.
   static func find(
     for before: ComparedContent, of kind: KeyspaceKind, in keyspace: KeyspaceName,
-    without exclusions: Exclusions, isComplete: Bool, isGuarded: Bool, from client: StreamDiffClient
+    without exclusions: Exclusions, isComplete: Bool, isGuarded: Bool, from client: any PullClient
   ) async throws -> PullPlan {
     let plan = try await compare(before, kind, keyspace, exclusions, isComplete ? .digests : .local, client)
     guard !isComplete, plan.needsRenames(isGuarded: isGuarded) else { return plan }
@@ -57,7 +57,7 @@ struct PullPlan {
 
   private static func compare(
     _ before: ComparedContent, _ kind: KeyspaceKind, _ keyspace: KeyspaceName, _ exclusions: Exclusions,
-    _ detail: Detail, _ client: StreamDiffClient
+    _ detail: Detail, _ client: any PullClient
   ) async throws -> PullPlan {
     let empty = PullPlan(before, kind, exclusions, detail)
     let plan = Mutex(empty)
@@ -71,7 +71,7 @@ struct PullPlan {
     options.onCompare = { _ in plan.withLock { $0 = empty } }
     options.onPlan = { _, operations in plan.withLock { $0.add(operations) } }
     options.plansPathsOnly = detail != .digests
-    let report = try await client.push(before, options: options)
+    let report = try await client.compare(before, options: options)
     return try plan.withLock { plan in
       if let path = plan.unexpected {
         throw ClientFailure(
@@ -191,7 +191,7 @@ struct PullPlan {
 
   /// Finds the bytes of files, or of keys and values, that DEST would hold. For a directory it reads the records that differ,
   /// and drops the changes that concern only attributes which the pull does not restore.
-  mutating func measure(_ rules: PullRules, in keyspace: KeyspaceName, from client: StreamDiffClient)
+  mutating func measure(_ rules: PullRules, in keyspace: KeyspaceName, from client: any PullClient)
     async throws -> UInt64
   {
     guard kind == .directory else {

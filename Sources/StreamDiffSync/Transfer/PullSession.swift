@@ -46,7 +46,7 @@ final class PullSession: Sendable {
   private let gate: PullGate
   private let rules: PullRules
   private let options: SyncOptions
-  private let client: StreamDiffClient
+  private let client: any PullClient
   private let assumption: KeyspaceAssumption
   private let state: Mutex<State>
 
@@ -55,7 +55,7 @@ final class PullSession: Sendable {
   ///   - patchFailure: why an earlier session of this pull could not use patches. This one then takes none.
   init(
     into sink: LocalSink, _ rules: PullRules, options: SyncOptions, assuming assumption: KeyspaceAssumption,
-    from client: StreamDiffClient, patchFailure: String?
+    from client: any PullClient, patchFailure: String?
   ) {
     self.sink = sink
     self.rules = rules
@@ -155,7 +155,7 @@ final class PullSession: Sendable {
 
   /// Reads the rest of the call. A broken connection is thrown as it is, so that the client connects again.
   private func decodePatches(
-    of sizes: [UInt64], leadingTo root: Digest, from transport: ClientSyncTransport
+    of sizes: [UInt64], leadingTo root: Digest, from transport: any SyncTransport
   ) async throws -> Interruption {
     guard state.withLock({ exchange(&$0.takesPatches, with: false) }), !gate.isOpen,
       sizes.count <= PatchStream.maximumPatches
@@ -234,7 +234,7 @@ final class PullSession: Sendable {
     }
   }
 
-  private func greet(_ hello: Hello, from transport: ClientSyncTransport) async throws {
+  private func greet(_ hello: Hello, from transport: any SyncTransport) async throws {
     try hello.check(is: .sender, of: options.keyspace, kind: sink.kind)
     guard let root = hello.root else {
       throw SyncProtocolError(.protocolViolation, "the server's hello has no root")
@@ -259,7 +259,7 @@ final class PullSession: Sendable {
 
   /// Handles the messages of a `PullRequest`, and passes all others to the receiver.
   private struct Transport: SyncTransport {
-    let base: ClientSyncTransport
+    let base: any SyncTransport
     let session: PullSession
 
     var link: ConnectionLink? { base.link }

@@ -79,7 +79,7 @@ struct PullTransfer {
   let options: PullOptions
   let observer: any TransferObserver
 
-  func run(_ client: StreamDiffClient) async throws -> PullResult {
+  func run(_ client: any PullClient) async throws -> PullResult {
     let start = TransferStart(client)
     let check = PushStateCheck()
     var result = try await check.run { try await pull(from: client) }
@@ -89,7 +89,7 @@ struct PullTransfer {
     return result
   }
 
-  private func pull(from client: StreamDiffClient) async throws -> PullResult {
+  private func pull(from client: any PullClient) async throws -> PullResult {
     switch dest {
     case .path, .stream: return try await pullFiles(from: client)
     case .export, .external:
@@ -104,7 +104,7 @@ struct PullTransfer {
     }
   }
 
-  private func pullFiles(from client: StreamDiffClient) async throws -> PullResult {
+  private func pullFiles(from client: any PullClient) async throws -> PullResult {
     let rules = try rules()
     let guess = await FileThreads.run { [keyspace, dest, options] in
       KeyspaceAssumption.guess(about: keyspace, client, from: dest, options, exclusions: rules.exclusions)
@@ -117,7 +117,7 @@ struct PullTransfer {
   }
 
   private func pullFiles(
-    assuming assumption: KeyspaceAssumption, _ rules: PullRules, _ client: StreamDiffClient
+    assuming assumption: KeyspaceAssumption, _ rules: PullRules, _ client: any PullClient
   ) async throws -> PullResult {
     let kind = assumption.kind
     var prepared = rules
@@ -151,7 +151,7 @@ struct PullTransfer {
 
   /// Reads the destination. With a guess, it connects meanwhile.
   private func open(
-    assuming assumption: KeyspaceAssumption, _ rules: PullRules, _ client: StreamDiffClient
+    assuming assumption: KeyspaceAssumption, _ rules: PullRules, _ client: any PullClient
   ) async throws -> LocalSink {
     guard !assumption.isConfirmed else {
       return try await LocalSink.open(dest.name, assumption.kind, rules, client, observer: observer)
@@ -190,7 +190,7 @@ struct PullTransfer {
 
   /// Asks the server what the keyspace is.
   /// - Throws: `ClientFailure` if DEST is of another kind.
-  private func ask(_ client: StreamDiffClient) async throws -> KeyspaceAssumption {
+  private func ask(_ client: any PullClient) async throws -> KeyspaceAssumption {
     let answer = try await KeyspaceAssumption.ask(
       about: keyspace, client, expectsDirectory: (try? dest.isDirectory()) == true || options.format == .file)
     let kind = answer.kind
@@ -213,7 +213,7 @@ struct PullTransfer {
 
   /// Finds what a pull would do, for `--dry-run`.
   private func preview(
-    _ before: ComparedContent, _ kind: KeyspaceKind, _ rules: PullRules, _ client: StreamDiffClient
+    _ before: ComparedContent, _ kind: KeyspaceKind, _ rules: PullRules, _ client: any PullClient
   ) async throws -> PullResult {
     var plan = try await PullPlan.find(
       for: before, of: kind, in: keyspace, without: rules.exclusions, isComplete: true,
@@ -235,7 +235,7 @@ struct PullTransfer {
   }
 
   private func fetch(
-    into sink: LocalSink, _ assumption: KeyspaceAssumption, _ rules: PullRules, _ client: StreamDiffClient,
+    into sink: LocalSink, _ assumption: KeyspaceAssumption, _ rules: PullRules, _ client: any PullClient,
     patchFailure: String?
   ) async throws -> PullResult {
     let meter = SyncMeter()

@@ -45,11 +45,11 @@ extension SyncOutcome {
 /// The time and a client's byte counters at the start of a transfer.
 struct TransferStart {
   private let time = ContinuousClock.now
-  private let client: StreamDiffClient
+  private let client: any PullClient
   private let sent: UInt64
   private let received: UInt64
 
-  init(_ client: StreamDiffClient) {
+  init(_ client: any PullClient) {
     self.client = client
     sent = client.bytesSent
     received = client.bytesReceived

@@ -58,7 +58,8 @@ struct BatchPipeline<Source: SyncSource> {
     // Key order is faster to store, so it stays where neither a codec nor a delta would gain.
     let gains =
       adaptation.decision.settings.encoding != .plain || planner != nil && adaptation.deltaEffort > .renames
-    guard options.kind == .directory, gains || !order.withLock({ $0.isEmpty }) else {
+    guard options.kind == .directory, gains || options.keepsFileOrder || !order.withLock({ $0.isEmpty })
+    else {
       return try await makeBatches(operations, dequeues: dequeues)
     }
     order.withLock { $0.add(operations) }

@@ -8,7 +8,7 @@ struct ExternalPull {
   let options: PullOptions
   let observer: any TransferObserver
 
-  func run(_ client: StreamDiffClient) async throws -> PullResult {
+  func run(_ client: any PullClient) async throws -> PullResult {
     let exclusions: Exclusions
     do { exclusions = try Exclusions(sent: options.exclude) } catch {
       throw ClientFailure(.refused, "--exclude: \(error)")
@@ -57,7 +57,7 @@ struct ExternalPull {
   }
 
   private func fetch(
-    over entries: SortedEntries, excluding exclusions: Exclusions, from client: StreamDiffClient
+    over entries: SortedEntries, excluding exclusions: Exclusions, from client: any PullClient
   ) async throws -> SortedEntries {
     let sink = CollectingSink(collector: EntryCollector(startingWith: entries))
     var session = SyncOptions(keyspace: keyspace, kind: .plain, session: .random())
@@ -65,7 +65,7 @@ struct ExternalPull {
     let patterns = exclusions.texts + Exclusions.patterns(outside: destination.prefix)
     session.exclusionsThere = (try? Exclusions(sent: patterns)) ?? exclusions
     let report = try await observer.show(.receiving(session.meter)) {
-      try await client.pull(into: sink, options: session)
+      try await client.pull(into: sink, options: session) { $0 }
     }
     if case .differs = report.outcome {
       throw ClientFailure(.verification, "the fetched entries differ from \(keyspace) after three rounds")

@@ -1,0 +1,113 @@
+package import StreamDiffCore
+package import StreamDiffTransport
+import Synchronization
+
+/// One end of a call whose sender and receiver run in the same process. There is no link to adapt to, so it carries no
+/// reports or requested settings, and no deltas.
+package struct InProcessTransport: SyncTransport {
+  /// The messages of one direction, and the error that ended them.
+  private final class Pipe: Sendable {
+    let messages = BoundedChannel<SyncMessage>(capacity: InProcessTransport.waitingMessages)
+    let failure = Mutex<(any Error)?>(nil)
+  }
+
+  /// With `chunkBytes`, this limits the memory between the two ends.
+  private static let waitingMessages = 4
+  fileprivate static let chunkBytes = 256 << 10
+
+  private let input: Pipe
+  private let output: Pipe
+  package let endsByReturning: Bool
+
+  /// Runs both ends of a call. If `serve` fails, the client receives its error after its last message.
+  package static func call<Value: Sendable>(
+    serving serve: @escaping @Sendable (InProcessTransport) async throws -> Void,
+    _ client: (InProcessTransport) async throws -> Value
+  ) async throws -> Value {
+    let (requests, responses) = (Pipe(), Pipe())
+    return try await withThrowingTaskGroup(of: Void.self) { group in
+      defer { group.cancelAll() }
+      group.addTask {
+        do {
+          try await serve(InProcessTransport(input: requests, output: responses, endsByReturning: true))
+        } catch {
+          responses.failure.withLock { $0 = error }
+        }
+        requests.messages.finish()
+        responses.messages.finish()
+      }
+      return try await client(InProcessTransport(input: responses, output: requests, endsByReturning: false))
+    }
+  }
+
+  package var link: ConnectionLink? { nil }
+
+  package func send(_ message: SyncMessage) async throws {
+    var message = message
+    switch message {
+    case .report: return
+    case .hello(var hello):
+      hello.takesDeltas = false
+      hello.takesFineDeltas = false
+      message = .hello(hello)
+    case .hint(var hint):
+      hint.settings = []
+      message = .hint(hint)
+    default: break
+    }
+    await withTaskCancellationHandler { [message] in
+      await output.messages.put(message)
+    } onCancel: {
+      output.messages.finish()
+    }
+    try Task.checkCancellation()
+  }
+
+  package func receive() async throws -> SyncMessage? {
+    let message = await withTaskCancellationHandler {
+      await input.messages.take()
+    } onCancel: {
+      input.messages.finish()
+    }
+    try Task.checkCancellation()
+    if message == nil, let failure = input.failure.withLock({ $0 }) { throw failure }
+    return message
+  }
+
+  package func finish() async throws -> Bool {
+    guard !endsByReturning else { return false }
+    output.messages.finish()
+    return true
+  }
+}
+
+extension SyncOptions {
+  /// Makes a sender use plain chunks of one size, with each file's pieces in file order.
+  package mutating func adaptToInProcessTransport() {
+    var settings = AdaptationSettings()
+    settings.policy = .fixed
+    settings.chunk = InProcessTransport.chunkBytes
+    settings.codec = .none
+    settings.delta = .never
+    tuning = SessionTuning(settings)
+    keepsFileOrder = true
+  }
+}
+
+extension SyncSession {
+  /// Makes `sink` equal to `source`, within this process.
+  /// - Parameter options: the sender's.
+  package static func copy(
+    _ source: some SyncSource, to sink: some SyncSink, options: SyncOptions, pool: ReadPool
+  ) async throws -> SyncReport {
+    var sending = options
+    sending.adaptToInProcessTransport()
+    let receiving = SyncOptions(keyspace: options.keyspace, kind: options.kind, session: options.session)
+    return try await InProcessTransport.call { transport in
+      let opening = try await transport.receive()
+      _ = try await runReceiver(sink: sink, over: transport, options: receiving, pool: pool, opening: opening)
+    } _: { transport in
+      try await runSender(source: source, over: transport, options: sending, pool: pool)
+    }
+  }
+}

@@ -1,0 +1,70 @@
+import StreamDiffCore
+
+/// What a pull reads a keyspace through: `StreamDiffClient` calls a server, and `StoredClient` needs none.
+protocol PullClient: Sendable {
+  var bytesSent: UInt64 { get }
+  var bytesReceived: UInt64 { get }
+
+  /// Connects, unless it is connected.
+  func open() async throws
+  /// Connects, and chooses the member that serves the reads of a keyspace.
+  func prepareRead(of keyspace: KeyspaceName) async throws
+
+  /// - Throws: `ClientFailure` if there is no such keyspace.
+  func kind(of keyspace: KeyspaceName) async throws -> KeyspaceKind
+  func isArchive(_ keyspace: KeyspaceName) async throws -> Bool
+  /// The root of a directory keyspace without its excluded paths.
+  func root(of keyspace: KeyspaceName, without exclusions: Exclusions) async throws -> Digest
+
+  /// The first entries whose keys follow `key`.
+  func entries(after key: [UInt8], limit: Int, in keyspace: KeyspaceName) async throws
+    -> [(key: [UInt8], value: [UInt8])]
+  /// Reads the records of paths, in any order. A path that is gone has none.
+  func forEachRecord(
+    of paths: [[UInt8]], in keyspace: KeyspaceName, _ visit: ([UInt8], DirectoryRecord) -> Void
+  ) async throws
+
+  /// Runs a session that only compares (`SyncOptions.isCompareOnly`).
+  func compare(_ content: ComparedContent, options: SyncOptions) async throws -> SyncReport
+  /// Makes `sink` equal to the keyspace.
+  /// - Parameter wrap: makes the session's transport from that of each call.
+  func pull(
+    into sink: some SyncSink, options: SyncOptions, over wrap: (any SyncTransport) -> any SyncTransport
+  ) async throws -> SyncReport
+}
+
+extension PullClient {
+  /// Finds a root by comparing the keyspace with nothing.
+  func comparedRoot(of keyspace: KeyspaceName, without exclusions: Exclusions) async throws -> Digest {
+    var session = SyncOptions(keyspace: keyspace, kind: .directory, session: .random())
+    session.isCompareOnly = true
+    session.deletions = .allowed
+    session.order = .byKey
+    session.ignoresExtraEntries = true
+    session.exclusionsThere = exclusions
+    return try await compare(.nothing, options: session).outcome.position.content.root
+  }
+
+  func pull(
+    _ keyspace: KeyspaceName, into destination: TransferLocation, _ options: PullOptions,
+    _ observer: any TransferObserver
+  ) async throws(ClientFailure) -> PullResult {
+    if let deployment = options.deployment {
+      let transfer = try AtomicPull(keyspace, to: destination, options, deployment, observer)
+      do { return try await transfer.run(self) } catch { throw ClientFailure(error) }
+    }
+    try AtomicPull.checkOrdinaryPull(to: destination, options)
+    let transfer = PullTransfer(keyspace: keyspace, dest: destination, options: options, observer: observer)
+    do { return try await transfer.run(self) } catch { throw ClientFailure(error) }
+  }
+}
+
+extension StreamDiffClient: PullClient {
+  func root(of keyspace: KeyspaceName, without exclusions: Exclusions) async throws -> Digest {
+    try await comparedRoot(of: keyspace, without: exclusions)
+  }
+
+  func compare(_ content: ComparedContent, options: SyncOptions) async throws -> SyncReport {
+    try await push(content, options: options)
+  }
+}

@@ -1,0 +1,126 @@
+import StreamDiffCore
+import StreamDiffTransport
+
+extension StoredKeyspace {
+  /// Pulls this state as `StreamDiffClient.pull` pulls a server's.
+  package func pull(
+    to destination: TransferLocation, options: PullOptions, observer: any TransferObserver
+  ) async throws(ClientFailure) -> PullResult {
+    let client = StoredClient(self)
+    defer { client.close() }
+    do {
+      var result = try await withTaskCancellationHandler {
+        try await client.pull(name, into: destination, options, observer)
+      } onCancel: {
+        cancelReads()
+      }
+      result.summary.bytesReceived = bytesFetched
+      return result
+    } catch {
+      throw ClientFailure(error)
+    }
+  }
+}
+
+/// Answers a pull from a stored keyspace, by running a server's end of each session in this process.
+struct StoredClient: PullClient {
+  private let stored: any StoredKeyspace
+  private let pool = ReadPool(threads: 2, queued: 64)
+
+  init(_ stored: any StoredKeyspace) { self.stored = stored }
+
+  func close() { pool.stop() }
+
+  var bytesSent: UInt64 { 0 }
+  var bytesReceived: UInt64 { stored.bytesFetched }
+
+  func open() {}
+  func prepareRead(of keyspace: KeyspaceName) {}
+  func kind(of keyspace: KeyspaceName) -> KeyspaceKind { stored.kind }
+  func isArchive(_ keyspace: KeyspaceName) async throws -> Bool { try await stored.isArchive() }
+
+  func root(of keyspace: KeyspaceName, without exclusions: Exclusions) async throws -> Digest {
+    exclusions.isEmpty ? stored.position.root : try await comparedRoot(of: keyspace, without: exclusions)
+  }
+
+  // MARK: Entries
+
+  func entries(after key: [UInt8], limit: Int, in keyspace: KeyspaceName) async throws
+    -> [(key: [UInt8], value: [UInt8])]
+  {
+    let content = try await stored.content()
+    return try await pool.run {
+      var records: [DigestRecord] = []
+      try content.readRecords(from: key.isEmpty ? [] : key + [0], to: nil, limit: limit, into: &records)
+      let keys = records.map(\.key)
+      var entries: [(key: [UInt8], value: [UInt8])] = []
+      try content.readValues(of: keys) { entries.append((keys[$0], $1.withUnsafeBytes { Array($0) })) }
+      return entries
+    }
+  }
+
+  func forEachRecord(
+    of paths: [[UInt8]], in keyspace: KeyspaceName, _ visit: ([UInt8], DirectoryRecord) -> Void
+  ) async throws {
+    guard !paths.isEmpty else { return }
+    let content = try await stored.content()
+    try await pool.run { try content.expect(paths.map(DirectoryKey.record)) }
+    for start in stride(from: 0, to: paths.count, by: Self.recordsPerRead) {
+      let batch = Array(paths[start...].prefix(Self.recordsPerRead))
+      let records = try await pool.run {
+        var records: [DirectoryRecord] = []
+        try content.readValues(of: batch.map(DirectoryKey.record)) { index, value in
+          records.append(
+            try DirectoryRecord(decoding: value.withUnsafeBytes { Array($0) }, path: batch[index]))
+        }
+        return records
+      }
+      for (path, record) in zip(batch, records) { visit(path, record) }
+    }
+  }
+
+  private static let recordsPerRead = 64
+
+  // MARK: Sessions
+
+  func compare(_ content: ComparedContent, options: SyncOptions) async throws -> SyncReport {
+    try await InProcessTransport.call(serving: serve) { transport in
+      let observed = ObservedTransport(base: transport, meter: options.meter, version: stored.version)
+      return try await SyncSession.runSender(source: content, over: observed, options: options, pool: pool)
+    }
+  }
+
+  func pull(
+    into sink: some SyncSink, options: SyncOptions, over wrap: (any SyncTransport) -> any SyncTransport
+  ) async throws -> SyncReport {
+    try await InProcessTransport.call(serving: serve) { transport in
+      let observed = ObservedTransport(base: transport, meter: options.meter, version: stored.version)
+      return try await SyncSession.runReceiver(sink: sink, over: wrap(observed), options: options, pool: pool)
+    }
+  }
+
+  @Sendable private func serve(_ transport: InProcessTransport) async throws {
+    try await StoredSession(stored: stored, transport: transport, pool: pool).run()
+  }
+}
+
+/// Takes note of the server's hello, as `ClientSyncTransport` does.
+private struct ObservedTransport: SyncTransport {
+  let base: InProcessTransport
+  let meter: SyncMeter
+  let version: UInt64?
+
+  var link: ConnectionLink? { nil }
+
+  func send(_ message: SyncMessage) async throws { try await base.send(message) }
+  func finish() async throws -> Bool { try await base.finish() }
+
+  func receive() async throws -> SyncMessage? {
+    let message = try await base.receive()
+    if case .hello(let hello) = message {
+      meter.update(servedVersion: version)
+      try PushStateCheck.receive(hello)
+    }
+    return message
+  }
+}

@@ -1,0 +1,45 @@
+package import StreamDiffCore
+
+/// One unchanging state of a keyspace that this process reads without a server, such as a version in a repository.
+///
+/// The properties are known in advance. The methods fetch what they return, and verify it.
+package protocol StoredKeyspace: Sendable {
+  var name: KeyspaceName { get }
+  var kind: KeyspaceKind { get }
+  var position: KeyspacePosition { get }
+  var pushState: PushState { get }
+  /// The number by which users name this state.
+  var version: UInt64? { get }
+  /// Bytes fetched from the storage so far, including those that finding this state took.
+  var bytesFetched: UInt64 { get }
+
+  func isArchive() async throws -> Bool
+
+  /// The patches that lead from `root` to this state, in order; none if reading `content` is the better way.
+  func patches(from root: Digest) -> [StoredPatch]
+
+  /// The entries, whose root is that of `position`. Later calls return the same content.
+  func content() async throws -> any StoredContent
+
+  /// Makes the reads of `content` that block a thread fail with `CancellationError`.
+  func cancelReads()
+}
+
+/// A source for which reading many values together is cheaper than reading them one by one.
+package protocol StoredContent: SyncSource {
+  /// Announces keys whose values will be read soon, in about this order. May block.
+  func expect(_ keys: [[UInt8]]) throws
+}
+
+package struct StoredPatch: Sendable {
+  package let size: Int
+  /// Passes the verified bytes to `emit`, in order.
+  package let read: @Sendable (_ emit: ([UInt8]) async throws -> Void) async throws -> Void
+
+  package init(
+    size: Int, read: @escaping @Sendable (_ emit: ([UInt8]) async throws -> Void) async throws -> Void
+  ) {
+    self.size = size
+    self.read = read
+  }
+}

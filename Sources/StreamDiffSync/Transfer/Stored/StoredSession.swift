@@ -1,0 +1,141 @@
+import StreamDiffCore
+import StreamDiffTransport
+import Synchronization
+
+/// The server's end of one pull or comparison with a stored keyspace. It fetches the content only if neither equal roots
+/// nor patches settle the session.
+struct StoredSession {
+  /// Bytes of a patch in one message.
+  private static let patchMessageBytes = 64 << 10
+
+  let stored: any StoredKeyspace
+  let transport: InProcessTransport
+  let pool: ReadPool
+
+  func run() async throws {
+    guard case .hello(let hello)? = try await transport.receive() else {
+      throw SyncProtocolError(.protocolViolation, "the first message is not a hello")
+    }
+    try hello.check(is: hello.role, of: stored.name, kind: stored.kind)
+    var response = PullResponse(isArchive: try await stored.isArchive())
+    if isComplete(hello), let root = hello.root {
+      let isEqual = root == stored.position.root
+      let patches = !isEqual && hello.pullRequest?.takesPatches == true ? stored.patches(from: root) : []
+      if isEqual || (1...PatchStream.maximumPatches).contains(patches.count) {
+        response.patchSizes = patches.map { UInt64($0.size) }
+        try await transport.send(.hello(answer(to: hello, with: response)))
+        return try await send(patches)
+      }
+    }
+    let content = try await stored.content()
+    let planned = PlannedReads(content, pushState: stored.pushState)
+    let source = try await part(of: planned, selectedBy: hello)
+    var options = SyncOptions(keyspace: stored.name, kind: stored.kind, session: .random())
+    guard hello.role == .receiver else {
+      return try await compare(with: source, options, opening: hello)
+    }
+    options.adaptToInProcessTransport()
+    options.deletions = .allowed  // the client has its own limit
+    options.order = .byKey
+    options.pullRequest = hello.pullRequest
+    options.onPlan = { planned.add($1) }
+    _ = try await SyncSession.runSender(
+      source: source, over: AnsweringTransport(base: transport, response: response), options: options,
+      pool: pool, opening: .hello(hello))
+  }
+
+  /// Whether the client reads the entire keyspace.
+  private func isComplete(_ hello: Hello) -> Bool { hello.exclude.isEmpty }
+
+  private func part(of content: PlannedReads, selectedBy hello: Hello) async throws -> any SyncSource {
+    guard !isComplete(hello) else { return content }
+    return try await PartialContent(
+      content, without: try Exclusions(sent: hello.exclude), isDirectory: stored.kind == .directory, on: pool)
+  }
+
+  private func compare(with content: some SyncContent, _ options: SyncOptions, opening: Hello) async throws {
+    _ = try await SyncSession.runReceiver(
+      sink: ComparedSink(compared: content), over: transport, options: options, pool: pool,
+      opening: .hello(opening))
+  }
+
+  /// The hello of a session that needs no comparison.
+  private func answer(to peer: Hello, with response: PullResponse) -> Hello {
+    var hello = Hello(role: peer.role == .sender ? .receiver : .sender, keyspace: stored.name)
+    hello.kind = stored.kind
+    hello.session = peer.session ?? .random()
+    hello.root = stored.position.root
+    hello.entries = UInt64(stored.position.entries)
+    hello.bytes = UInt64(stored.position.bytes)
+    hello.pushState = stored.pushState
+    if peer.pullRequest != nil { hello.pullResponse = response }
+    return hello
+  }
+
+  /// - Throws: `SyncProtocolError` for a damaged or missing patch, which makes the client compare instead.
+  private func send(_ patches: [StoredPatch]) async throws {
+    do {
+      for patch in patches {
+        try await patch.read { bytes in
+          for start in stride(from: 0, to: bytes.count, by: Self.patchMessageBytes) {
+            try await transport.send(
+              PatchStream.message(Array(bytes[start...].prefix(Self.patchMessageBytes))))
+          }
+        }
+      }
+    } catch {
+      let failure = ClientFailure(error)
+      guard failure.kind == .verification else { throw error }
+      throw SyncProtocolError(.dataLoss, failure.detail)
+    }
+  }
+}
+
+/// Announces the puts that a session has planned to the content before its next read, so that it can join their reads.
+private final class PlannedReads: SyncSource {
+  private let content: any StoredContent
+  private let unannounced = Mutex<[[UInt8]]>([])
+  let pushState: PushState
+
+  init(_ content: any StoredContent, pushState: PushState) {
+    self.content = content
+    self.pushState = pushState
+  }
+
+  var index: LogIndex { .zero }
+  var tree: MerkleTree { content.tree }
+
+  func add(_ operations: [PlannedOperation]) {
+    unannounced.withLock { $0 += operations.lazy.filter { $0.change != .delete }.map(\.key) }
+  }
+
+  func readRecords(from lower: [UInt8], to upper: [UInt8]?, limit: Int, into records: inout [DigestRecord])
+    throws
+  {
+    try content.readRecords(from: lower, to: upper, limit: limit, into: &records)
+  }
+
+  func readValues(of keys: [[UInt8]], _ visit: (_ index: Int, _ value: RawSpan) throws -> Void) throws {
+    let planned = unannounced.withLock { exchange(&$0, with: []) }
+    if !planned.isEmpty { try content.expect(planned) }
+    try content.readValues(of: keys, visit)
+  }
+}
+
+/// Adds the response to a `PullRequest` to the sender's hello.
+private struct AnsweringTransport: SyncTransport {
+  let base: InProcessTransport
+  let response: PullResponse
+
+  var link: ConnectionLink? { nil }
+  var endsByReturning: Bool { true }
+
+  func receive() async throws -> SyncMessage? { try await base.receive() }
+  func finish() async throws -> Bool { try await base.finish() }
+
+  func send(_ message: SyncMessage) async throws {
+    guard case .hello(var hello) = message else { return try await base.send(message) }
+    hello.pullResponse = response
+    try await base.send(.hello(hello))
+  }
+}
