@@ -1,0 +1,203 @@
+import CCurl
+import StreamDiffCore
+import Synchronization
+
+/// A libcurl handle, which keeps its connection open between requests. One thread at a time may call `perform`.
+final class CurlConnection: @unchecked Sendable {
+  /// Collects the body of a response for libcurl's write callback.
+  private final class Receiver {
+    let easy: UnsafeMutableRawPointer
+    let limit: Int
+    var body: [UInt8] = []
+    var exceedsLimit = false
+
+    init(easy: UnsafeMutableRawPointer, limit: Int) { (self.easy, self.limit) = (easy, limit) }
+
+    /// - Returns: the number of bytes taken. libcurl ends the transfer if that is not all of them.
+    func receive(_ bytes: UnsafeRawBufferPointer) -> Int {
+      let isSuccess = (200..<300).contains(streamdiff_curl_get_long(easy, CURLINFO_RESPONSE_CODE))
+      let taken = bytes.prefix(max(0, (isSuccess ? limit : StorageLimits.errorBodyBytes) - body.count))
+      body.append(contentsOf: UnsafeRawBufferPointer(rebasing: taken))
+      exceedsLimit = taken.count < bytes.count
+      return taken.count
+    }
+  }
+
+  /// Fewer system calls than with libcurl's default of 16 KiB.
+  private static let bufferBytes = 256 << 10
+  /// A transfer that stays below this many bytes per second for `StorageLimits.stallTimeout` has stalled.
+  private static let stalledRate = 64
+
+  private static let library: Result<streamdiff_curl, ObjectStoreError> = {
+    var functions = streamdiff_curl()
+    guard let reason = streamdiff_curl_load(&functions) else { return .success(functions) }
+    return .failure(
+      ObjectStoreError(
+        .unsupported,
+        "S3 and HTTP need libcurl 7.87 or later (Debian: apt install libcurl4): \(String(cString: reason))"))
+  }()
+
+  private let curl: streamdiff_curl
+  private let easy: UnsafeMutableRawPointer
+  /// Runs the transfers of `easy`, so that another thread can interrupt them.
+  private let multi: UnsafeMutableRawPointer
+  private let errorText: UnsafeMutablePointer<CChar>
+  private let authorities: CertificateAuthorities
+  private let isCancelled = Atomic(false)
+
+  init(authorities: CertificateAuthorities) throws(ObjectStoreError) {
+    curl = try Self.library.get()
+    guard let easy = curl.easy_init(), let multi = curl.multi_init() else {
+      throw ObjectStoreError(.failed, "libcurl is out of memory")
+    }
+    (self.easy, self.multi, self.authorities) = (easy, multi, authorities)
+    errorText = .allocate(capacity: Int(CURL_ERROR_SIZE))
+  }
+
+  deinit {
+    curl.easy_cleanup(easy)
+    _ = curl.multi_cleanup(multi)
+    errorText.deallocate()
+  }
+
+  /// Makes the current and every later request throw `CancellationError`. Any thread may call it.
+  func cancel() {
+    isCancelled.store(true, ordering: .sequentiallyConsistent)
+    _ = curl.multi_wakeup(multi)
+  }
+
+  /// Sends a request, and blocks until its response is complete.
+  func perform(_ request: HTTPRequest) throws -> HTTPResponse {
+    let receiver = Receiver(easy: easy, limit: request.responseLimit)
+    var headers: UnsafeMutablePointer<curl_slist>?
+    defer {
+      curl.easy_reset(easy)
+      curl.slist_free_all(headers)
+      withExtendedLifetime(receiver) {}
+    }
+    for (name, value) in request.headers {
+      guard let longer = curl.slist_append(headers, "\(name): \(value)") else {
+        throw failure(CURLE_OUT_OF_MEMORY)
+      }
+      headers = longer
+    }
+    errorText.initialize(to: 0)
+    try configureTransport()
+    try configure(request)
+    try check(streamdiff_curl_set_pointer(easy, CURLOPT_HTTPHEADER, headers))
+    try deliverBody(to: receiver)
+    let code = try request.body.withUnsafeBytes { body in
+      if request.method == .put {
+        try set(CURLOPT_POSTFIELDSIZE, body.count)
+        // Without a pointer, libcurl would read the body from standard input.
+        try check(
+          streamdiff_curl_set_pointer(
+            easy, CURLOPT_POSTFIELDS, body.baseAddress ?? UnsafeRawPointer(errorText)))
+      }
+      return try transfer()
+    }
+    guard code == CURLE_OK || code == CURLE_WRITE_ERROR && receiver.exceedsLimit else { throw failure(code) }
+    var response = HTTPResponse(
+      status: streamdiff_curl_get_long(easy, CURLINFO_RESPONSE_CODE), body: receiver.body,
+      exceedsLimit: receiver.exceedsLimit)
+    for name in HTTPResponse.Header.allCases { response.headers[name] = header(name.rawValue) }
+    return response
+  }
+
+  private func configureTransport() throws(HTTPFailure) {
+    try check(streamdiff_curl_set_pointer(easy, CURLOPT_ERRORBUFFER, errorText))
+    try set(CURLOPT_NOSIGNAL, 1)
+    try set(CURLOPT_PROTOCOLS_STR, "http,https")
+    // Each handle has one request in flight, so HTTP/2 has nothing to multiplex.
+    try set(CURLOPT_HTTP_VERSION, Int(CURL_HTTP_VERSION_1_1))
+    try set(CURLOPT_USERAGENT, "streamdiff")
+    try set(CURLOPT_TCP_KEEPALIVE, 1)
+    try set(CURLOPT_BUFFERSIZE, Self.bufferBytes)
+    try set(CURLOPT_UPLOAD_BUFFERSIZE, Self.bufferBytes)
+    try set(CURLOPT_CONNECTTIMEOUT, Int(StorageLimits.connectTimeout.components.seconds))
+    try set(CURLOPT_LOW_SPEED_LIMIT, Self.stalledRate)
+    try set(CURLOPT_LOW_SPEED_TIME, Int(StorageLimits.stallTimeout.components.seconds))
+    guard authorities.file != nil || authorities.directory != nil else { return }
+    try set(CURLOPT_CAINFO, authorities.file)
+    try set(CURLOPT_CAPATH, authorities.directory)
+    try set(CURLOPT_PROXY_CAINFO, authorities.file)
+  }
+
+  private func configure(_ request: HTTPRequest) throws(HTTPFailure) {
+    try set(CURLOPT_URL, request.url)
+    if request.method != .get { try set(CURLOPT_CUSTOMREQUEST, request.method.rawValue) }
+    // If a reused connection closes before the response, libcurl silently sends the request again.
+    if !request.isRepeatable { try set(CURLOPT_FRESH_CONNECT, 1) }
+    if let (credentials, region) = request.signer {
+      precondition(!request.followsRedirects, "a redirect would disclose the session token")
+      try set(CURLOPT_AWS_SIGV4, "aws:amz:\(region):s3")
+      try set(CURLOPT_USERNAME, credentials.accessKey)
+      try set(CURLOPT_PASSWORD, credentials.secretKey)
+    }
+    if request.followsRedirects {
+      try set(CURLOPT_FOLLOWLOCATION, 1)
+      try set(CURLOPT_MAXREDIRS, StorageLimits.redirects)
+      try set(CURLOPT_REDIR_PROTOCOLS_STR, request.url.hasPrefix("https:") ? "https" : "http,https")
+    }
+  }
+
+  private func deliverBody(to receiver: Receiver) throws(HTTPFailure) {
+    let writer: curl_write_callback = { bytes, _, count, context in
+      // Unretained is sound: `perform` resets the handle before it releases the receiver.
+      Unmanaged<Receiver>.fromOpaque(context!).takeUnretainedValue()
+        .receive(UnsafeRawBufferPointer(start: bytes, count: count))
+    }
+    try check(streamdiff_curl_set_writer(easy, writer, Unmanaged.passUnretained(receiver).toOpaque()))
+  }
+
+  private func transfer() throws(CancellationError) -> CURLcode {
+    guard curl.multi_add_handle(multi, easy) == CURLM_OK else { return CURLE_FAILED_INIT }
+    defer { _ = curl.multi_remove_handle(multi, easy) }
+    while !isCancelled.load(ordering: .sequentiallyConsistent) {
+      var count: Int32 = 0
+      guard curl.multi_perform(multi, &count) == CURLM_OK else { return CURLE_FAILED_INIT }
+      if let done = curl.multi_info_read(multi, &count) { return done.pointee.data.result }
+      guard curl.multi_poll(multi, nil, 0, 1000, nil) == CURLM_OK else { return CURLE_FAILED_INIT }
+    }
+    throw CancellationError()
+  }
+
+  private func header(_ name: String) -> String? {
+    var header: UnsafeMutablePointer<curl_header>?
+    guard curl.easy_header(easy, name, 0, UInt32(CURLH_HEADER), -1, &header) == CURLHE_OK else { return nil }
+    return header?.pointee.value.map { String(cString: $0) }
+  }
+
+  private func set(_ option: CURLoption, _ value: Int) throws(HTTPFailure) {
+    try check(streamdiff_curl_set_long(easy, option, value))
+  }
+
+  /// libcurl copies the text.
+  private func set(_ option: CURLoption, _ text: String?) throws(HTTPFailure) {
+    try check(
+      text?.withCString { streamdiff_curl_set_pointer(easy, option, $0) }
+        ?? streamdiff_curl_set_pointer(easy, option, nil))
+  }
+
+  private func check(_ code: CURLcode) throws(HTTPFailure) {
+    guard code == CURLE_OK else { throw failure(code) }
+  }
+
+  private func failure(_ code: CURLcode) -> HTTPFailure {
+    let cause: HTTPFailure.Cause =
+      switch code {
+      case CURLE_OPERATION_TIMEDOUT: .timeout
+      case CURLE_COULDNT_RESOLVE_HOST, CURLE_COULDNT_RESOLVE_PROXY, CURLE_COULDNT_CONNECT, CURLE_PROXY,
+        CURLE_SSL_CONNECT_ERROR, CURLE_SEND_ERROR, CURLE_RECV_ERROR, CURLE_GOT_NOTHING, CURLE_PARTIAL_FILE:
+        .network
+      case CURLE_PEER_FAILED_VERIFICATION, CURLE_SSL_CACERT_BADFILE: .certificate
+      default: .permanent
+      }
+    var text = String(cString: errorText)
+    // A message about a malformed proxy address quotes its password.
+    if text.isEmpty || text.contains("@") { text = String(cString: curl.easy_strerror(code)!) }
+    return HTTPFailure(
+      cause: cause, wasSent: streamdiff_curl_get_long(easy, CURLINFO_REQUEST_SIZE) > 0,
+      detail: printable(text.utf8))
+  }
+}

@@ -1,0 +1,75 @@
+import Glibc
+import StreamDiffSync
+import Synchronization
+
+/// Sends requests with libcurl, on threads of its own. libcurl reads the proxy variables.
+final class CurlSender: HTTPSender {
+  private static let threads = ReadPool(threads: StorageLimits.connections, queued: 0)
+
+  /// Joins a request with the connection that a thread picks for it later.
+  private final class Cancellation: Sendable {
+    private let state = Mutex<(isCancelled: Bool, connection: CurlConnection?)>((false, nil))
+
+    func attach(_ connection: CurlConnection) {
+      state.withLock { state in
+        state.connection = connection
+        if state.isCancelled { connection.cancel() }
+      }
+    }
+
+    /// - Returns: whether the connection is still usable.
+    func detach() -> Bool {
+      state.withLock { state in
+        state.connection = nil
+        return !state.isCancelled
+      }
+    }
+
+    func cancel() {
+      state.withLock { state in
+        state.isCancelled = true
+        state.connection?.cancel()
+      }
+    }
+  }
+
+  private let authorities: CertificateAuthorities
+  /// At most one for each thread. The last one was used most recently, and is the most likely to be still open.
+  private let idle = Mutex<[CurlConnection]>([])
+
+  init(authorities: CertificateAuthorities) { self.authorities = authorities }
+
+  func send(_ request: HTTPRequest) async throws -> HTTPResponse {
+    let cancellation = Cancellation()
+    return try await withTaskCancellationHandler {
+      try await Self.threads.run { [self] in
+        let connection = try idle.withLock { $0.popLast() } ?? CurlConnection(authorities: authorities)
+        cancellation.attach(connection)
+        defer { if cancellation.detach() { idle.withLock { $0.append(connection) } } }
+        return try connection.perform(request)
+      }
+    } onCancel: {
+      cancellation.cancel()
+    }
+  }
+}
+
+/// The certificates that an HTTPS server must chain to. Without a file or a directory, libcurl's defaults apply.
+struct CertificateAuthorities: Equatable {
+  /// Where Debian, Fedora and SUSE keep theirs. A bundled libcurl knows only the place of the system that built it.
+  private static let systemFiles = [
+    "/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/ca-bundle.pem",
+  ]
+
+  var file: String?
+  var directory: String?
+
+  /// - Parameter preferred: a file that overrides the variables.
+  init(_ environment: StorageEnvironment, preferred: String? = nil) {
+    file = preferred ?? environment["CURL_CA_BUNDLE"] ?? environment["SSL_CERT_FILE"]
+    directory = preferred == nil ? environment["SSL_CERT_DIR"] : nil
+    if file == nil, directory == nil, access(Self.systemFiles[0], F_OK) != 0 {
+      file = Self.systemFiles.first { access($0, R_OK) == 0 }
+    }
+  }
+}

@@ -1,0 +1,72 @@
+struct HTTPRequest: Sendable {
+  enum Method: String {
+    case get = "GET"
+    case put = "PUT"
+    case delete = "DELETE"
+  }
+
+  var method = Method.get
+  /// Percent-encoded, with its query in the order that a signature needs.
+  var url: String
+  var headers: [String: String] = [:]
+  var body: [UInt8] = []
+  /// The transfer stops when the body of a successful response exceeds this many bytes.
+  var responseLimit = StorageLimits.errorBodyBytes
+  /// Whether a second delivery is harmless. A conditional put would fail its own condition.
+  var isRepeatable = true
+  var followsRedirects = false
+  /// Signs the request with AWS Signature Version 4.
+  var signer: (credentials: AWSCredentials, region: String)?
+}
+
+struct HTTPResponse: Sendable {
+  /// The only headers that are kept.
+  enum Header: String, CaseIterable {
+    case etag
+    case contentRange = "content-range"
+    case retryAfter = "retry-after"
+    case bucketRegion = "x-amz-bucket-region"
+  }
+
+  var status: Int
+  var headers: [Header: String] = [:]
+  var body: [UInt8] = []
+  /// Whether the body went on beyond the request's limit.
+  var exceedsLimit = false
+
+  var isSuccess: Bool { (200..<300).contains(status) }
+
+  /// A tag goes back into a header, so one that is long or not plain text is dropped.
+  var tag: EntityTag? {
+    headers[.etag].flatMap { $0.isVisibleASCII && $0.utf8.count <= 256 ? EntityTag($0) : nil }
+  }
+}
+
+/// A request that ended without a complete response.
+struct HTTPFailure: Error, Equatable {
+  enum Cause {
+    /// The name did not resolve, or the connection failed or broke.
+    case network
+    case timeout
+    /// The server's certificate is not trusted, or the authorities cannot be read.
+    case certificate
+    /// Another attempt would fail in the same way.
+    case permanent
+  }
+
+  var cause: Cause
+  /// Whether the server may have received the request.
+  var wasSent: Bool
+  var detail: String
+}
+
+/// Delivers one request once.
+protocol HTTPSender: Sendable {
+  /// - Throws: `HTTPFailure` or `CancellationError`.
+  func send(_ request: HTTPRequest) async throws -> HTTPResponse
+}
+
+extension String {
+  /// Whether the text is not empty and is safe as the value of a header.
+  var isVisibleASCII: Bool { !isEmpty && utf8.allSatisfy { (0x21...0x7e).contains($0) } }
+}

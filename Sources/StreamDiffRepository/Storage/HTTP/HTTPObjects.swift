@@ -1,0 +1,128 @@
+import StreamDiffCore
+import Synchronization
+
+/// What differs between S3 and a plain web server.
+protocol HTTPDialect: Sendable {
+  func url(of name: String) -> String
+  /// Adds what every request to this server needs.
+  func prepare(_ request: inout HTTPRequest)
+  /// The server's own name for an error.
+  func errorCode(in response: HTTPResponse) -> String?
+  /// Looks for newer credentials after a refusal.
+  /// - Returns: whether the request is worth sending again.
+  func renewCredentials(after response: HTTPResponse, to request: HTTPRequest) -> Bool
+  /// Explains a final response that is not the expected one.
+  func error(for response: HTTPResponse, to request: HTTPRequest, subject: String) -> ObjectStoreError
+  /// The variable that names other certificate authorities.
+  var authoritiesVariable: String { get }
+}
+
+/// Reads objects over HTTP, and repeats requests as `RetryPolicy` allows.
+final class HTTPObjects: Sendable {
+  let address: RepositoryAddress
+  let meter = StorageMeter()
+  private let dialect: any HTTPDialect
+  private let sender: any HTTPSender
+  private let hasResponded = Atomic(false)
+
+  init(address: RepositoryAddress, dialect: any HTTPDialect, sender: any HTTPSender) {
+    (self.address, self.dialect, self.sender) = (address, dialect, sender)
+  }
+
+  func get(_ name: String, limit: Int, unless tag: EntityTag?) async throws -> StoredObject? {
+    var request = try request(.get, name)
+    request.responseLimit = limit
+    request.headers["If-None-Match"] = tag?.text
+    let response = try await send(request, subject: address.describe(name)) {
+      $0 == 200 || $0 == 304 && tag != nil
+    }
+    if response.status == 304 { return nil }
+    guard !response.exceedsLimit else { throw address.tooLarge(name, limit: limit) }
+    return StoredObject(bytes: response.body, tag: response.tag)
+  }
+
+  func get(_ name: String, range: Range<Int>) async throws -> [UInt8] {
+    if range.isEmpty { return [] }
+    var request = try request(.get, name)
+    // A server may ignore the header, and send the object from its start.
+    request.responseLimit = range.upperBound
+    request.headers["Range"] = "bytes=\(range.lowerBound)-\(range.upperBound - 1)"
+    let response = try await send(request, subject: address.describe(name)) { [200, 206, 416].contains($0) }
+    guard response.status != 416 else { throw address.truncated(name, range: range) }
+    // rclone answers with status 200 and only the range.
+    let isPartial = response.status == 206 || response.headers[.contentRange] != nil
+    guard isPartial else {
+      if response.body.count == range.upperBound { return Array(response.body[range]) }
+      throw address.truncated(name, range: range)
+    }
+    guard response.headers[.contentRange]?.hasPrefix("bytes \(range.lowerBound)-") == true,
+      response.body.count <= range.count, !response.exceedsLimit
+    else {
+      throw ObjectStoreError(
+        .failed, "\(address.describe(name)): the server sent another range than requested")
+    }
+    guard response.body.count == range.count else { throw address.truncated(name, range: range) }
+    return response.body
+  }
+
+  func request(_ method: HTTPRequest.Method, _ name: String) throws(ObjectStoreError) -> HTTPRequest {
+    try address.validate(name)
+    return HTTPRequest(method: method, url: dialect.url(of: name))
+  }
+
+  /// Sends a request until its status is an expected one, or the policy gives up.
+  /// - Parameter subject: what the request is about, for error messages.
+  func send(_ request: HTTPRequest, subject: String, expecting: (Int) -> Bool) async throws -> HTTPResponse {
+    var policy = RetryPolicy(isRepeatable: request.isRepeatable)
+    var random = SystemRandomNumberGenerator()
+    var mayRenew = true
+    while true {
+      try Task.checkCancellation()
+      var attempt = request
+      dialect.prepare(&attempt)
+      let delay: Duration?
+      let error: ObjectStoreError
+      switch try await sendOnce(attempt) {
+      case .success(let response):
+        if expecting(response.status) { return response }
+        if mayRenew, dialect.renewCredentials(after: response, to: attempt) {
+          mayRenew = false
+          continue
+        }
+        delay = policy.delay(after: response, code: dialect.errorCode(in: response), using: &random)
+        error = dialect.error(for: response, to: attempt, subject: subject)
+      case .failure(let failure):
+        delay = policy.delay(
+          after: failure, hasResponded: hasResponded.load(ordering: .relaxed), using: &random)
+        error = explain(failure, subject: subject)
+      }
+      guard let delay else {
+        guard policy.mayHaveApplied else { throw error }
+        throw ObjectStoreError(.outcomeUnknown, "\(error.detail); the write may have taken effect")
+      }
+      try await Task.sleep(for: delay)
+    }
+  }
+
+  private func sendOnce(_ request: HTTPRequest) async throws -> Result<HTTPResponse, HTTPFailure> {
+    do {
+      let response = try await sender.send(request)
+      hasResponded.store(true, ordering: .relaxed)
+      meter.countRequest(read: response.body.count, written: request.body.count)
+      return .success(response)
+    } catch let failure as HTTPFailure {
+      if failure.wasSent { meter.countRequest(written: request.body.count) }
+      return .failure(failure)
+    }
+  }
+
+  private func explain(_ failure: HTTPFailure, subject: String) -> ObjectStoreError {
+    let detail = "\(subject): \(failure.detail)"
+    return switch failure.cause {
+    case .network, .timeout: ObjectStoreError(.transient, detail)
+    case .permanent: ObjectStoreError(.failed, detail)
+    case .certificate:
+      ObjectStoreError(.denied, "\(detail); \(dialect.authoritiesVariable) names the certificates to trust")
+    }
+  }
+}

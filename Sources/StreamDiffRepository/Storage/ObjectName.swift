@@ -1,0 +1,22 @@
+/// The names that have a meaning for the stores. A name is a relative path.
+package enum ObjectName {
+  package static let head = "head"
+  /// Written by `honorsConditions`. It stays in the repository.
+  package static let probe = "probe"
+  /// The start of the name of a file that a directory store is still writing.
+  static let uploadPrefix = "tmp/upload-"
+
+  /// Whether the content under this name can change, so that no cache may serve it without asking.
+  package static func isMutable(_ name: String) -> Bool { name == head || name == probe }
+
+  /// Whether a listed object is the remainder of an interrupted writer. Deleting it is always safe.
+  package static func isLeftover(_ name: String) -> Bool { name.utf8.starts(with: uploadPrefix.utf8) }
+
+  /// Whether a name stays inside the repository.
+  static func isValid(_ name: String) -> Bool {
+    name.utf8.count <= StorageLimits.nameBytes && !name.utf8.contains(0)
+      && name.utf8.split(separator: UInt8(ascii: "/"), omittingEmptySubsequences: false).allSatisfy {
+        !$0.isEmpty && !$0.elementsEqual(".".utf8) && !$0.elementsEqual("..".utf8)
+      }
+  }
+}

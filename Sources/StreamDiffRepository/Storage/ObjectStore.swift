@@ -1,0 +1,101 @@
+import Synchronization
+
+/// Named objects that appear complete or not at all: a bucket, a directory, or a web server that publishes either.
+///
+/// Methods throw `ObjectStoreError`, or `CancellationError`. A store repeats requests that are safe to repeat, so an error is
+/// final for a single command. Nothing that a store returns is authenticated.
+package protocol ObjectStore: Sendable {
+  var address: RepositoryAddress { get }
+  var meter: StorageMeter { get }
+
+  /// Reads a whole object of at most `limit` bytes.
+  /// - Returns: `nil` if the object still has `tag`.
+  func get(_ name: String, limit: Int, unless tag: EntityTag?) async throws -> StoredObject?
+
+  /// Reads exactly the bytes in `range`, or throws `.truncated`.
+  func get(_ name: String, range: Range<Int>) async throws -> [UInt8]
+
+  /// Creates or replaces an object, which is durable on return.
+  /// - Returns: the tag of the new content, if the store reports one.
+  /// - Throws: `.preconditionFailed` only if the put had no effect; `.outcomeUnknown` if a conditional put may have had one.
+  @discardableResult
+  func put(_ name: String, _ bytes: [UInt8], if condition: PutCondition) async throws -> EntityTag?
+
+  /// Lists the objects whose names start with `prefix`, at any depth.
+  func list(prefix: String, after cursor: ListingCursor?) async throws -> ListingPage
+
+  /// Removes an object. A missing object is not an error.
+  func delete(_ name: String) async throws
+}
+
+/// Identifies the content of an object (RFC 9110 §8.8.3). Only the store that issued a tag can interpret it.
+package struct EntityTag: Hashable, Sendable {
+  package let text: String
+  package init(_ text: String) { self.text = text }
+}
+
+package struct StoredObject: Equatable, Sendable {
+  package var bytes: [UInt8]
+  /// A store may omit the tag of an immutable object, and a web server may omit any.
+  package var tag: EntityTag?
+  package init(bytes: [UInt8], tag: EntityTag?) { (self.bytes, self.tag) = (bytes, tag) }
+}
+
+package enum PutCondition: Equatable, Sendable {
+  case none
+  case absent
+  /// Some MinIO releases accept this condition for a missing object.
+  case matching(EntityTag)
+}
+
+package struct ListedObject: Hashable, Sendable {
+  /// Relative to the repository. The storage chooses it, so make it printable before showing it.
+  package var name: String
+  package var size: Int
+  package init(name: String, size: Int) { (self.name, self.size) = (name, size) }
+}
+
+package struct ListingCursor: Hashable, Sendable {
+  package let text: String
+  package init(_ text: String) { self.text = text }
+}
+
+package struct ListingPage: Equatable, Sendable {
+  package var objects: [ListedObject]
+  /// `nil` on the last page.
+  package var next: ListingCursor?
+  package init(objects: [ListedObject], next: ListingCursor?) { (self.objects, self.next) = (objects, next) }
+}
+
+/// The traffic of a store, including repeated requests. Bytes are those of bodies, without headers.
+package struct StorageCounts: Equatable, Sendable {
+  package var requests = 0
+  package var bytesRead = 0
+  package var bytesWritten = 0
+
+  package init() {}
+
+  package static func - (later: Self, earlier: Self) -> Self {
+    var difference = later
+    difference.requests -= earlier.requests
+    difference.bytesRead -= earlier.bytesRead
+    difference.bytesWritten -= earlier.bytesWritten
+    return difference
+  }
+}
+
+package final class StorageMeter: Sendable {
+  private let state = Mutex(StorageCounts())
+
+  package init() {}
+
+  package var counts: StorageCounts { state.withLock { $0 } }
+
+  package func countRequest(read: Int = 0, written: Int = 0) {
+    state.withLock { counts in
+      counts.requests += 1
+      counts.bytesRead += read
+      counts.bytesWritten += written
+    }
+  }
+}

@@ -1,0 +1,72 @@
+import StreamDiffCore
+package import StreamDiffSync
+
+/// A failed request to an object store.
+package struct ObjectStoreError: ClientFailureConvertible, Equatable, CustomStringConvertible {
+  package enum Code: Sendable {
+    case missing
+    /// The object exceeds the caller's limit.
+    case tooLarge
+    /// The object ends before the requested range does.
+    case truncated
+    /// The condition of a put did not hold, and nothing was written.
+    case preconditionFailed
+    /// Credentials, rights or certificates were not accepted.
+    case denied
+    /// This store cannot do it, such as a web server that is asked to list.
+    case unsupported
+    /// The store is unreachable or overloaded. A conditional put had no effect.
+    case transient
+    /// A conditional put may have taken effect. Read the object to find out.
+    case outcomeUnknown
+    case failed
+  }
+
+  package let code: Code
+  /// Names the object, the cause and, where one is known, the remedy. It is printable and holds no secret.
+  package let detail: String
+  /// Whether the object is missing, or a read was denied in the way that S3 reports a missing object to a caller who may
+  /// not list the bucket.
+  package let mayBeMissing: Bool
+
+  package init(_ code: Code, _ detail: String, mayBeMissing: Bool = false) {
+    (self.code, self.detail, self.mayBeMissing) = (code, detail, mayBeMissing || code == .missing)
+  }
+
+  package var description: String { detail }
+
+  package var clientFailure: ClientFailure {
+    switch code {
+    case .missing, .tooLarge, .truncated: ClientFailure(.verification, detail)
+    case .preconditionFailed: ClientFailure(.refused, detail, reason: .conflict)
+    case .denied, .unsupported: ClientFailure(.refused, detail)
+    case .transient: ClientFailure(.unreachable, detail, isTransient: true)
+    case .outcomeUnknown: ClientFailure(.unknown, detail, isTransient: true)
+    case .failed: ClientFailure(.failed, detail)
+    }
+  }
+}
+
+extension RepositoryAddress {
+  package func missing(_ name: String) -> ObjectStoreError {
+    ObjectStoreError(.missing, "\(describe(name)) does not exist")
+  }
+
+  package func tooLarge(_ name: String, limit: Int) -> ObjectStoreError {
+    ObjectStoreError(.tooLarge, "\(describe(name)) is larger than the expected \(limit) bytes")
+  }
+
+  package func truncated(_ name: String, range: Range<Int>) -> ObjectStoreError {
+    ObjectStoreError(.truncated, "\(describe(name)) is shorter than the expected \(range.upperBound) bytes")
+  }
+
+  package func changed(_ name: String) -> ObjectStoreError {
+    ObjectStoreError(.preconditionFailed, "\(describe(name)) was changed by another writer")
+  }
+
+  func validate(_ name: String) throws(ObjectStoreError) {
+    guard ObjectName.isValid(name) else {
+      throw ObjectStoreError(.failed, "\(self): '\(printable(name.utf8))' is not a valid object name")
+    }
+  }
+}

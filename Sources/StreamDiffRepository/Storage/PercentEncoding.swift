@@ -1,0 +1,39 @@
+/// Percent-encoding (RFC 3986 §2.1), in the strict form that AWS signatures require.
+enum PercentEncoding {
+  /// Encodes everything except the unreserved characters and those in `kept`.
+  static func encode(_ text: String, keeping kept: String = "") -> String {
+    let digits = Array("0123456789ABCDEF".utf8)
+    var encoded: [UInt8] = []
+    for byte in text.utf8 {
+      if byte.isASCIIAlphanumeric || "-._~".utf8.contains(byte) || kept.utf8.contains(byte) {
+        encoded.append(byte)
+      } else {
+        encoded += [UInt8(ascii: "%"), digits[Int(byte >> 4)], digits[Int(byte & 15)]]
+      }
+    }
+    return String(decoding: encoded, as: UTF8.self)
+  }
+
+  /// - Returns: `nil` if a percent sign is not followed by two hexadecimal digits.
+  static func decode(_ text: some Sequence<UInt8>) -> [UInt8]? {
+    var decoded: [UInt8] = []
+    var rest = text.makeIterator()
+    func digit() -> Int? { rest.next().flatMap { Character(Unicode.Scalar($0)).hexDigitValue } }
+    while let byte = rest.next() {
+      if byte == UInt8(ascii: "%") {
+        guard let high = digit(), let low = digit() else { return nil }
+        decoded.append(UInt8(high << 4 | low))
+      } else {
+        decoded.append(byte)
+      }
+    }
+    return decoded
+  }
+}
+
+extension UInt8 {
+  var isASCIIAlphanumeric: Bool {
+    (UInt8(ascii: "0")...UInt8(ascii: "9")).contains(self)
+      || (UInt8(ascii: "a")...UInt8(ascii: "z")).contains(self | 0x20)
+  }
+}

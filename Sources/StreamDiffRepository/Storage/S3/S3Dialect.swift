@@ -1,0 +1,130 @@
+import StreamDiffCore
+import Synchronization
+
+/// Addresses and signs requests for one bucket, and explains S3's errors.
+final class S3Dialect: HTTPDialect {
+  /// Empty, or ends with a slash.
+  let keyPrefix: String
+  /// The URL of the server, for messages.
+  let endpoint: String
+  let authoritiesVariable = "AWS_CA_BUNDLE"
+  private let bucket: String
+  private let bucketURL: String
+  private let isPathStyle: Bool
+  private let region: String
+  private let environment: StorageEnvironment
+  private let credentials: Mutex<AWSCredentials?>
+
+  init(bucket: String, prefix: String, settings: AWSSettings, environment: StorageEnvironment) {
+    (self.bucket, self.environment, region) = (bucket, environment, settings.region)
+    keyPrefix = prefix.isEmpty ? "" : prefix + "/"
+    credentials = Mutex(settings.credentials)
+    let host = "s3.\(region).amazonaws.com" + (region.hasPrefix("cn-") ? ".cn" : "")
+    endpoint = settings.endpoint ?? "https://\(host)"
+    // AWS's wildcard certificate covers a bucket only if its name is a single DNS label.
+    isPathStyle = settings.endpoint != nil || bucket.contains { $0 == "." || $0 == "_" || $0.isUppercase }
+    bucketURL = isPathStyle ? "\(endpoint)/\(bucket)" : "https://\(bucket).\(host)"
+  }
+
+  func url(of name: String) -> String {
+    "\(bucketURL)/\(PercentEncoding.encode(keyPrefix + name, keeping: "/"))"
+  }
+
+  /// ListObjectsV2. libcurl signs the query as it is given, so the parameters are sorted and none is empty.
+  func listingURL(prefix: String, after cursor: ListingCursor?) -> String {
+    let parameters = [
+      ("continuation-token", cursor?.text ?? ""), ("list-type", "2"), ("prefix", keyPrefix + prefix),
+    ]
+    let query = parameters.filter { !$1.isEmpty }.map { "\($0)=\(PercentEncoding.encode($1))" }
+    return "\(bucketURL)\(isPathStyle ? "" : "/")?\(query.joined(separator: "&"))"
+  }
+
+  func prepare(_ request: inout HTTPRequest) {
+    guard let credentials = credentials.withLock({ $0 }) else { return }
+    request.signer = (credentials, region)
+    request.headers["x-amz-content-sha256"] = SHA256.digest(request.body).description
+    request.headers["x-amz-security-token"] = credentials.sessionToken
+  }
+
+  func errorCode(in response: HTTPResponse) -> String? { S3Fault(xml: response.body)?.code }
+
+  /// Temporary credentials expire during a long run, and the program that issues them rewrites the file.
+  func renewCredentials(after response: HTTPResponse, to request: HTTPRequest) -> Bool {
+    guard response.status == 400 || response.status == 403,
+      let current = try? AWSSettings(environment).credentials, current != request.signer?.credentials
+    else { return false }
+    credentials.withLock { $0 = current }
+    return true
+  }
+
+  func error(for response: HTTPResponse, to request: HTTPRequest, subject: String) -> ObjectStoreError {
+    let fault = S3Fault(xml: response.body)
+    let detail = "\(subject): \(describe(fault, status: response.status, to: request))"
+    let bucketRegion = fault?.region ?? response.headers[.bucketRegion]
+    if (300..<404).contains(response.status), let bucketRegion, bucketRegion != region,
+      AWSSettings.isRegion(bucketRegion), request.signer != nil || response.status < 400
+    {
+      return ObjectStoreError(
+        .denied, "\(subject): the bucket is not in \(region); set AWS_REGION=\(bucketRegion)")
+    }
+    if let advice = advice(for: fault?.code) { return ObjectStoreError(.denied, "\(detail); \(advice)") }
+    let isObjectRead = request.method == .get && !request.url.contains("?")
+    switch response.status {
+    case 404 where isObjectRead || request.method == .delete:
+      return ObjectStoreError(.missing, "\(subject) does not exist")
+    case 404 where request.headers["If-Match"] != nil, 412:
+      return ObjectStoreError(.preconditionFailed, "\(subject) was changed by another writer")
+    case 401, 403:
+      return ObjectStoreError(
+        .denied, "\(detail); \(remedy(forDenied: request, isObjectRead: isObjectRead))",
+        mayBeMissing: isObjectRead)
+    case 501: return ObjectStoreError(.unsupported, detail)
+    case 300..<400: return ObjectStoreError(.failed, "\(detail); check AWS_REGION and AWS_ENDPOINT_URL")
+    default:
+      if RetryPolicy.setback(status: response.status, code: fault?.code) != nil {
+        return ObjectStoreError(.transient, detail)
+      }
+      return ObjectStoreError(.failed, fault == nil ? "\(detail); is \(endpoint) an S3 server?" : detail)
+    }
+  }
+
+  private func advice(for code: String?) -> String? {
+    switch code {
+    case "NoSuchBucket": "create the bucket \(bucket) at \(endpoint), or check AWS_ENDPOINT_URL"
+    case "RequestTimeTooSkewed":
+      "correct this machine's clock, which may differ from the server's by 15 minutes"
+    case "InvalidAccessKeyId": "check AWS_ACCESS_KEY_ID or AWS_PROFILE, and that they belong to \(endpoint)"
+    case "SignatureDoesNotMatch": "check AWS_SECRET_ACCESS_KEY or the profile's secret key"
+    case "ExpiredToken", "InvalidToken", "InvalidTokenId", "TokenRefreshRequired":
+      "renew the temporary credentials, including AWS_SESSION_TOKEN"
+    case "AuthorizationHeaderMalformed", "PermanentRedirect": "check AWS_REGION, which is \(region)"
+    default: nil
+    }
+  }
+
+  private func remedy(forDenied request: HTTPRequest, isObjectRead: Bool) -> String {
+    guard request.signer != nil else {
+      return "no credentials were found: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or AWS_PROFILE"
+    }
+    return switch request.method {
+    case .get where isObjectRead:
+      "the credentials lack s3:GetObject, or the object is missing and they lack s3:ListBucket"
+    case .get: "the credentials need s3:ListBucket"
+    case .put: "the credentials need s3:PutObject"
+    case .delete: "the credentials need s3:DeleteObject"
+    }
+  }
+
+  /// The server's words, shortened and printable. A server may quote the session token, which is then left out with the rest.
+  private func describe(_ fault: S3Fault?, status: Int, to request: HTTPRequest) -> String {
+    guard let fault else { return "HTTP status \(status)" }
+    var text = Array("\(fault.code): \(fault.message)".utf8.prefix(300))
+    if let token = request.signer?.credentials.sessionToken?.utf8.prefix(16),
+      text.indices.contains(where: { text[$0...].starts(with: token) })
+    {
+      return "HTTP status \(status)"
+    }
+    while let last = text.last, ".: ".utf8.contains(last) { text.removeLast() }
+    return printable(text)
+  }
+}
