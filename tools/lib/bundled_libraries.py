@@ -7,7 +7,7 @@ from pathlib import Path
 from streamdiff_tools import Failure
 
 # Every Linux system with glibc has these, and their ABI only grows.
-BASE_SYSTEM = ("ld-linux", "libc.", "libm.", "libpthread.", "libdl.", "librt.", "libstdc++.", "libgcc_s.")
+BASE_SYSTEM = ("ld-linux", "libc.", "libm.", "libpthread.", "libdl.", "librt.", "libresolv.", "libstdc++.", "libgcc_s.")
 # These keep their ABI between Debian releases. The package depends on them, so they get Debian's security updates.
 STABLE = ("libcrypto.", "libnghttp2.", "libz.", "libbz2.", "liblz4.", "libzstd.")
 
@@ -19,6 +19,16 @@ def needed_libraries(binary: Path) -> dict[str, Path]:
         raise Failure(f"{binary} needs {', '.join(missing)}; package it on the machine that built it")
     found = re.findall(r"(\S+) => (/.*) \(0x", listing)
     return {name: Path(path) for name, path in found if not name.startswith(BASE_SYSTEM)}
+
+
+def curl_libraries() -> dict[str, Path]:
+    """libcurl, which the program loads on first use, and the libraries that it needs.
+
+    The tarball contains them, because a newer system's libcurl cannot use the tarball's older libcrypto.
+    """
+    folder = subprocess.check_output(["pkg-config", "--variable=libdir", "libcurl"], text=True).strip()
+    curl = Path(folder, "libcurl.so.4")
+    return {curl.name: curl} | needed_libraries(curl)
 
 
 def is_swift_runtime(library: Path) -> bool:
