@@ -55,6 +55,7 @@ class FaultyProxy:
         self.port = port
         self.requests: list[Request] = []
         self.faults: list[Request] = []
+        self.bytes_returned = 0  # in the bodies of the server's responses
         self._rule: Rule = lambda _: None
         self._before_loss: Callable[[], None] = lambda: None
         self._lock = threading.Lock()
@@ -73,7 +74,7 @@ class FaultyProxy:
     def arm(self, rule: Rule = lambda _: None) -> None:
         """Replaces the rule, and forgets the requests and faults so far."""
         with self._lock:
-            self._rule, self.requests, self.faults = rule, [], []
+            self._rule, self.requests, self.faults, self.bytes_returned = rule, [], [], 0
 
     def fail(self, number: int, fault: Fault) -> None:
         self.arm(lambda request: fault if request.number == number else None)
@@ -139,9 +140,12 @@ class FaultyProxy:
                     server.putheader(name, value)
             server.endheaders(body)
             response = server.getresponse()
-            framing = ("content-length", "transfer-encoding", "connection")
-            headers = {name: value for name, value in response.getheaders() if name.lower() not in framing}
-            return Reply(response.status, response.read(), headers)
+            framing = ("transfer-encoding", "connection")
+            headers = {name.title(): value for name, value in response.getheaders() if name.lower() not in framing}
+            content = response.read()
+        with self._lock:
+            self.bytes_returned += len(content)
+        return Reply(response.status, content, headers)
 
 
 class _Server(http.server.ThreadingHTTPServer):
@@ -161,11 +165,11 @@ class _Handler(http.server.BaseHTTPRequestHandler):
     def do_GET(self) -> None:
         self.server.proxy._serve(self)
 
-    do_PUT = do_POST = do_DELETE = do_GET
+    do_HEAD = do_PUT = do_POST = do_DELETE = do_GET
 
     def reply(self, reply: Reply, is_cut: bool = False) -> None:
         self.send_response_only(reply.status)
-        for name, value in {**reply.headers, "Content-Length": str(len(reply.body))}.items():
+        for name, value in {"Content-Length": str(len(reply.body)), **reply.headers}.items():
             self.send_header(name, value)
         self.end_headers()
         self.wfile.write(reply.body[: len(reply.body) // 2] if is_cut else reply.body)

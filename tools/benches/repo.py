@@ -1,0 +1,250 @@
+"""tools/bench repo: repositories beside restic, on MinIO and nginx over loopback.
+
+  update   bytes and requests to store and to fetch Django 5.1 to 5.2
+  bulk     time and memory to back up and restore 1 GB
+  rounds   a round of ten changed keys in a small and a large keyspace
+  clients  200 clients update through nginx while the server is down
+
+Both programs encrypt in `bulk`. Every result is compared with its source. Exits with 1 if a target is missed.
+"""
+
+import argparse
+import concurrent.futures
+import contextlib
+import json
+import os
+import random
+import shutil
+import statistics
+import subprocess
+import sys
+import time
+from collections.abc import Callable, Iterator, Sequence
+from pathlib import Path
+from typing import NamedTuple
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "lib"))
+from background_command import BackgroundCommand
+from faulty_proxy import FaultyProxy
+from memory import MIB, Sampler, write_files
+from object_stores import Bucket, MinIO, Nginx, required_program
+from streamdiff_tools import BINARY, Server, keyspace, main, ndjson, require, run, scratch
+from update_data import fresh_copy, source_tree
+
+Command = Sequence[str | Path]
+
+
+class Traffic(NamedTuple):
+    requests: int
+    uploaded: int
+    fetched: int
+
+
+class Cost(NamedTuple):
+    seconds: float
+    peak: int
+
+
+def report(what: str, ours: float, unit: str, limit: float | None = None, restic: float | None = None) -> bool:
+    """Prints one figure, and returns whether it meets its target."""
+    is_met = limit is None or ours <= limit
+    peer = f"restic {restic:8.4g} ({ours / restic:.2f}x)" if restic else ""
+    target = "" if limit is None else f"at most {limit:.4g}: {'met' if is_met else 'MISSED'}"
+    print(f"{what:<44} {ours:8.4g} {unit:<9} {peer:<26} {target}".rstrip(), flush=True)
+    return is_met
+
+
+def execute(command: Command, directory: Path | None = None) -> Cost:
+    """Runs a command. The peak is that of its anonymous memory."""
+    start = time.monotonic()
+    process = subprocess.Popen(command, cwd=directory, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True)
+    with Sampler(process.pid) as memory:
+        errors = process.communicate()[1]
+        seconds = time.monotonic() - start
+    require(process.returncode == 0, f"{command}: exit {process.returncode}: {errors}")
+    return Cost(seconds, memory.peak)
+
+
+def restic(endpoint: str, bucket: Bucket, cache: Path) -> Command:
+    return [required_program("restic"), "--repo", f"s3:{endpoint}/{bucket.name}", "--cache-dir", cache, "--quiet"]
+
+
+def require_equal(tree: Path, copy: Path) -> None:
+    require(subprocess.run(["diff", "-rq", tree, copy]).returncode == 0, f"{copy} differs from {tree}")
+
+
+@contextlib.contextmanager
+def machine(folder: Path) -> Iterator[None]:
+    """Gives the commands in the block a cache of their own, so that a reader cannot use a writer's."""
+    former = os.environ["STREAMDIFF_CACHE_DIR"]
+    os.environ["STREAMDIFF_CACHE_DIR"] = str(folder)
+    try:
+        yield
+    finally:
+        os.environ["STREAMDIFF_CACHE_DIR"] = former
+
+
+def signing_key(work: Path) -> list[str | Path]:
+    run("repo", "keygen", work / "sign.key")
+    return ["--sign-key", work / "sign.key"]
+
+
+def update(work: Path, minio: MinIO, _: argparse.Namespace) -> list[bool]:
+    ours, theirs, key = minio.new_bucket(), minio.new_bucket(), signing_key(work)
+    with FaultyProxy(minio.port) as proxy, Server(work / "data") as server:
+        os.environ["AWS_ENDPOINT_URL"] = proxy.url
+
+        def traffic(command: Command, directory: Path | None = None) -> Traffic:
+            proxy.arm()
+            execute(command, directory)
+            return Traffic(len(proxy.requests), sum(each.size for each in proxy.requests), proxy.bytes_returned)
+
+        writer, reader = restic(proxy.url, theirs, work / "writer"), restic(proxy.url, theirs, work / "reader")
+        execute([*writer, "init"])
+        run("repo", "init", ours.url, *key)
+        for tree in source_tree(work):
+            run("push", tree, server=server)
+            stored = traffic([BINARY, "repo", "backup", ours.url, "--all", "--server", server.address, *key])
+            peer_stored = traffic([*writer, "backup", "."], fresh_copy(tree, work / "source"))
+            with machine(work / "client"):
+                fetched = traffic([BINARY, "pull", work / "ours", "--repo", ours.url, "--trust", work / "sign.key.pub"])
+            peer_fetched = traffic([*reader, "restore", "latest", "--target", work / "theirs", "--delete"])
+            require_equal(tree, work / "ours")
+            require_equal(tree, work / "theirs")
+    return [
+        report("update: uploaded", stored.uploaded / 1e6, "MB", 2.4, peer_stored.uploaded / 1e6),
+        report("update: downloaded by the writer", stored.fetched / 1e6, "MB", restic=peer_stored.fetched / 1e6),
+        report("update: requests of the writer", stored.requests, "", restic=peer_stored.requests),
+        report("update: fetched by a client", fetched.fetched / 1e6, "MB", 0.45, peer_fetched.fetched / 1e6),
+        report("update: requests of a client", fetched.requests, "", 4, peer_fetched.requests),
+    ]
+
+
+def bulk(work: Path, minio: MinIO, options: argparse.Namespace) -> list[bool]:
+    """Half of the files compress. Our backup reads a server and our restore makes one; restic uses files."""
+    ours, theirs = minio.new_bucket(), minio.new_bucket()
+    run("repo", "keygen", work / "encrypt.key", "--encryption")
+    keys = [*signing_key(work), "--encrypt-key", work / "encrypt.key"]
+    write_files(work / "source", options.megabytes, 1_000_000)
+    peer = restic(minio.url, theirs, work / "cache")
+    execute([*peer, "init"])
+    run("repo", "init", ours.url, *keys)
+
+    def settled(command: Command, directory: Path | None = None) -> Cost:
+        os.sync()
+        return execute(command, directory)
+
+    with Server(work / "data") as server:
+        run("push", work / "source", server=server)
+        root = keyspace(server)["root"]
+        backup = settled([BINARY, "repo", "backup", ours.url, "--all", "--server", server.address, *keys])
+    shutil.rmtree(work / "data")
+    peer_backup = settled([*peer, "backup", "."], work / "source")
+    with machine(work / "client"):
+        restore = settled([BINARY, "repo", "restore", ours.url, "--data-dir", work / "restored", *keys])
+    peer_restore = settled([*peer, "restore", "latest", "--target", work / "theirs"])
+    require_equal(work / "source", work / "theirs")
+    with Server(work / "restored") as server:
+        require(keyspace(server)["root"] == root, "the restored root differs")
+    results = []
+    for step, cost, peer_cost in (("backup", backup, peer_backup), ("restore", restore, peer_restore)):
+        what = f"bulk: {step} of {options.megabytes:,} MB"
+        results.append(report(what, cost.seconds, "s", peer_cost.seconds, peer_cost.seconds))
+        results.append(report(f"{what}, memory", cost.peak / MIB, "MiB", 256, peer_cost.peak / MIB))
+    return results
+
+
+def wait_for_line(backup: BackgroundCommand, seen: int) -> None:
+    backup.wait_until(lambda: len(backup.lines()) > seen, "the next version")
+
+
+def median_round(work: Path, bucket: Bucket, keys: int, count: int) -> float:
+    """The median time that `backup --follow` reports for a round."""
+    work.mkdir()
+    numbers = random.Random(keys)
+    ndjson(work / "all.ndjson", keys)
+    run("repo", "init", bucket.url)
+    with Server(work / "data") as server:
+        run("push", work / "all.ndjson", server=server)
+        follow = ["repo", "backup", bucket.url, "--all", "--follow", "--interval", "1s", "--json"]
+        with BackgroundCommand(work, *follow, server=server) as backup:
+            wait_for_line(backup, 0)
+            for _ in range(count):
+                seen = len(backup.lines())
+                changes = [
+                    {"key": f"user/{n:09d}", "value": numbers.randbytes(30).hex()}
+                    for n in numbers.sample(range(keys), 10)
+                ]
+                (work / "ten.ndjson").write_text("".join(json.dumps(each) + "\n" for each in changes))
+                run("push", work / "ten.ndjson", "--no-delete", server=server)
+                wait_for_line(backup, seen)
+            return float(statistics.median(line["seconds"] for line in backup.lines()[1:]))
+
+
+def rounds(work: Path, minio: MinIO, options: argparse.Namespace) -> list[bool]:
+    few, many = options.keys
+    small, large = (median_round(work / str(keys), minio.new_bucket(), keys, options.rounds) for keys in (few, many))
+    return [
+        report(f"rounds: ten of {few:,} keys", small * 1e3, "ms"),
+        report(f"rounds: ten of {many:,} keys", large * 1e3, "ms", 2 * small * 1e3),
+    ]
+
+
+def clients(work: Path, _: MinIO, options: argparse.Namespace) -> list[bool]:
+    """Each client is a process with its own directory and cache. The tree is Django's `db` package."""
+    old, new = (tree / "django/db" for tree in source_tree(work))
+    repository, key = work / "repository", signing_key(work)
+    run("repo", "init", repository, *key)
+    homes = [work / f"client-{number}" for number in range(options.clients)]
+    with Nginx(work / "nginx", repository) as nginx:
+
+        def pull(home: Path) -> None:
+            command: Command = [BINARY, "pull", home / "tree", "--repo", nginx.url, "--trust", work / "sign.key.pub"]
+            own = {"STREAMDIFF_CACHE_DIR": str(home / "cache"), "STREAMDIFF_STATE_DIR": str(home / "state")}
+            home.mkdir(exist_ok=True)
+            done = subprocess.run(command, env=os.environ | own, capture_output=True, text=True)
+            require(done.returncode == 0, f"{home.name}: exit {done.returncode}: {done.stderr}")
+
+        for tree in (old, new):
+            with Server(work / "data") as server:
+                run("push", tree, server=server)
+                run("repo", "backup", repository, "--all", *key, server=server)
+                server.stop()
+            start = time.monotonic()
+            with concurrent.futures.ThreadPoolExecutor(len(homes)) as pool:
+                list(pool.map(pull, homes))
+            seconds, requests = time.monotonic() - start, nginx.take_requests()
+    for home in homes:
+        require_equal(new, home / "tree")
+    return [
+        report(f"clients: {len(homes)} updates, with no server running", seconds, "s"),
+        report("clients: requests of each", len(requests) / len(homes), "", 4),
+        report("clients: fetched by each", sum(each.body_bytes for each in requests) / len(homes) / 1e3, "kB"),
+    ]
+
+
+PARTS: dict[str, Callable[[Path, MinIO, argparse.Namespace], list[bool]]] = {
+    part.__name__: part for part in (update, bulk, rounds, clients)
+}
+
+
+def bench() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("parts", nargs="*", metavar="PART", help="default: all")
+    parser.add_argument("--megabytes", type=int, default=1000)
+    parser.add_argument("--keys", type=int, nargs=2, default=[100_000, 1_000_000])
+    parser.add_argument("--rounds", type=int, default=15)
+    parser.add_argument("--clients", type=int, default=200)
+    options = parser.parse_args()
+    if unknown := set(options.parts) - set(PARTS):
+        parser.error(f"no part {', '.join(sorted(unknown))}; choose from {', '.join(PARTS)}")
+    results: list[bool] = []
+    for name in options.parts or PARTS:
+        with scratch() as work, MinIO(Path(work, "minio")) as minio:
+            os.environ.update(minio.environment, RESTIC_PASSWORD="bench")
+            results += PARTS[name](Path(work), minio, options)
+    require(all(results), f"{results.count(False)} targets were missed")
+
+
+if __name__ == "__main__":
+    main(bench)
