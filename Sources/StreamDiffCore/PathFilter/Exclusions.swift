@@ -6,9 +6,11 @@ public struct Exclusions: Sendable {
   /// The limit for all patterns together that a client sends to a server.
   public static let maximumSentBytes = 64 << 10
 
-  private let patterns: [Glob]
+  private var patterns: [Glob]
   /// The patterns as the user wrote them.
   public let texts: [String]
+  /// Everything outside the selection is excluded too.
+  package var selection: PathSelection?
 
   public static let none = Exclusions()
   private init() { (patterns, texts) = ([], []) }
@@ -35,7 +37,23 @@ public struct Exclusions: Sendable {
     (self.patterns, texts) = (globs, patterns)
   }
 
-  public var isEmpty: Bool { patterns.isEmpty }
+  /// What a client asks the server to leave out.
+  package init(requestedIn hello: Hello) throws(SyncProtocolError) {
+    do { try self.init(sent: hello.exclude) } catch { throw .violation("exclude: \(error)") }
+    guard !hello.paths.isEmpty else { return }
+    do { selection = try PathSelection(hello.paths) } catch { throw .violation("paths: \(error)") }
+  }
+
+  public var isEmpty: Bool { patterns.isEmpty && selection == nil }
+
+  /// Also excludes the `lost+found` at the top. That is for a local scan only: `texts` does not tell a peer.
+  package var sparingLostAndFound: Exclusions {
+    var exclusions = self
+    do { exclusions.patterns.append(try Glob("/\(Volume.lostAndFound)/")) } catch {
+      preconditionFailure("\(error)")
+    }
+    return exclusions
+  }
 
   /// The first pattern that matches no path in a directory, because it has an empty name, "." or "..". (Keys of plain keyspaces
   /// may have such names.)
@@ -48,9 +66,11 @@ public struct Exclusions: Sendable {
     }
   }
 
-  /// Whether a pattern matches the path or one of its parent directories.
+  /// Whether a pattern matches the path or one of its parent directories, or the path is outside the selection. A scan asks
+  /// before it knows the type of a name, so the name of a directory above the selection is not excluded even without its "/".
   /// - Parameter path: ends in "/" for a directory.
   public func contains(_ path: some Collection<UInt8>) -> Bool {
+    if let selection, !selection.includes(path), !selection.leadsThrough(path) { return true }
     guard !patterns.isEmpty else { return false }
     let characters = Glob.characters(of: path)
     var start = 0

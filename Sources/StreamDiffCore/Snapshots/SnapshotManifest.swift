@@ -15,6 +15,8 @@ public struct SnapshotManifest: Hashable, Sendable {
     public let kind: KeyspaceKind
     public let root: Digest
     public let entries: Int
+    /// The files and links of a directory keyspace; `nil` unless the server has counted them. It is not stored.
+    package var files: Int?
     /// The total size of keys and values.
     public let bytes: Int
     /// Whether a directory push had changed the keyspace and had not completed.

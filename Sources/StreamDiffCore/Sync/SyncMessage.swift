@@ -84,6 +84,10 @@ public struct Hello: Hashable, Sendable {
   public var awaitsTurn = false
   /// Client: patterns of what the server leaves out of its content.
   public var exclude: [String] = []
+  /// Client: the paths to which the server limits its content; empty for all of it.
+  package var paths: [[UInt8]] = []
+  /// Server: it obeys `paths`.
+  package var takesPaths = false
   /// Receiver: the mark at which it wants the content; zero: as it is now.
   public var mark = LogIndex.zero
   /// Receiver: how many Expands it takes before the response to the first of them; 0 counts as 1.
@@ -108,6 +112,9 @@ public struct Hello: Hashable, Sendable {
   package var pullRequest: PullRequest?
   /// Sender: it follows the receiver's `pullRequest`.
   package var pullResponse: PullResponse?
+
+  /// Whether a client asks the server to leave something out.
+  package var isPartial: Bool { !exclude.isEmpty || !paths.isEmpty }
 
   public init(role: SyncRole, keyspace: KeyspaceName) {
     self.role = role

@@ -21,6 +21,8 @@ public struct SyncReceiver: Sendable {
     public var credit = SyncLimits.credit
     /// Patterns of what the sender leaves out of its content.
     public var exclude: [String] = []
+    /// The paths to which the peer limits its content; empty for all of it.
+    package var paths: [[UInt8]] = []
     /// The mark at which the sender's content is wanted; zero: as it is now.
     public var mark = LogIndex.zero
     /// The caller answers signature requests and rebuilds delta groups.
@@ -73,6 +75,7 @@ public struct SyncReceiver: Sendable {
     hello.lastOrdinal = configuration.lastOrdinal
     hello.credit = UInt64(configuration.credit)
     hello.exclude = configuration.exclude
+    hello.paths = configuration.paths
     hello.mark = configuration.mark
     hello.openRequests = UInt32(SyncLimits.openRequests)
     hello.takesDeltas = configuration.takesDeltas

@@ -27,6 +27,8 @@ public struct SyncSender: Sendable {
     public var writer = ""
     /// Patterns of what the receiver leaves out of its content.
     public var exclude: [String] = []
+    /// The paths to which the peer limits its content; empty for all of it.
+    package var paths: [[UInt8]] = []
     package var pushState = PushState.unknown
     /// Operations in key order that replace the first comparison. The seal still checks the roots.
     package var knownChanges: [PlannedOperation]?
@@ -83,6 +85,7 @@ public struct SyncSender: Sendable {
     hello.resumes = configuration.resumes
     hello.writer = configuration.writer
     hello.exclude = configuration.exclude
+    hello.paths = configuration.paths
     hello.pushState = configuration.pushState
     hello.publish = configuration.publish
     return [.send(.hello(hello))]

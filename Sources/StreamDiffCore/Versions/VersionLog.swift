@@ -5,6 +5,8 @@ public struct VersionLog: Hashable, Sendable {
     public let number: UInt64
     public let root: Digest
     public package(set) var entries = 0
+    /// The files and links of a directory keyspace; `nil` unless the server has counted them.
+    package var files: Int?
     /// The size of the keys and values.
     public package(set) var bytes = 0
     /// Seconds since 1970.
@@ -16,6 +18,8 @@ public struct VersionLog: Hashable, Sendable {
     public package(set) var retainedBytes = 0
     /// Whether its content comes from an ordinary push that did not finish, so that it may mix two releases.
     public package(set) var hasUnfinishedPush = false
+    /// Whether this is the content that the keyspace had before it became versioned.
+    package var isAdopted = false
 
     package init(number: UInt64, root: Digest) {
       self.number = number

@@ -78,6 +78,7 @@ final class ReceiverSession<Sink: SyncSink, Transport: SyncTransport>: Sendable 
     configuration.lastOrdinal = opening.lastOrdinal
     configuration.conflicts = opening.conflicts
     configuration.exclude = options.exclusionsThere.texts
+    configuration.paths = options.exclusionsThere.selection?.paths ?? []
     configuration.mark = options.mark
     // An empty receiver has nothing to reuse.
     let deltas = content.tree.count > 0 && resumeState.allowsDeltas ? DeltaReceiver(content) : nil

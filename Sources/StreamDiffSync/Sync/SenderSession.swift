@@ -53,6 +53,7 @@ final class SenderSession<Source: SyncSource, Transport: SyncTransport>: Sendabl
     configuration.isCompareOnly = options.isCompareOnly
     configuration.ignoresExtraEntries = options.isCompareOnly && options.ignoresExtraEntries
     configuration.exclude = options.exclusionsThere.texts
+    configuration.paths = options.exclusionsThere.selection?.paths ?? []
     configuration.resumes = options.resumeState.hasBegun
     configuration.acknowledged = options.resumeState.acknowledged
     configuration.writer = options.writer

@@ -43,6 +43,18 @@ extension ProtoCoding {
     }
   }
 
+  static func files(_ message: UnsafeMutablePointer<Streamdiff__V1__FileCount>?) throws(WireError) -> Int? {
+    guard let message else { return nil }
+    return try count(message.pointee.files, "files")
+  }
+
+  static func files(_ count: Int?, in arena: inout MessageArena)
+    -> UnsafeMutablePointer<Streamdiff__V1__FileCount>?
+  {
+    guard let count else { return nil }
+    return arena.message(streamdiff__v1__file_count__init) { message, _ in message.files = UInt64(count) }
+  }
+
   static func ordinal(_ value: UInt64, _ field: StaticString) throws(WireError) -> Ordinal {
     guard value <= Ordinal.maximum.rawValue else {
       throw WireError(.malformed, "\(field) is \(value); the maximum is \(Ordinal.maximum.rawValue)")

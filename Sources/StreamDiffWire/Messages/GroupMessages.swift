@@ -9,6 +9,8 @@ public struct StatusRequest: WireMessage {
   public var fromLeader: Bool
   /// Omits sessions and counters, and lets an up-to-date follower answer despite `fromLeader`.
   package var isForReader = false
+  /// Asks for the number of files in each directory keyspace.
+  package var countsFiles = false
 
   public init(skipRoots: Bool = false, fromLeader: Bool = false) {
     (self.skipRoots, self.fromLeader) = (skipRoots, fromLeader)
@@ -18,6 +20,7 @@ public struct StatusRequest: WireMessage {
     self = try ProtoCoding.decode(bytes, streamdiff__v1__status_request__unpack) { message in
       var request = Self(skipRoots: message.skip_roots != 0, fromLeader: message.from_leader != 0)
       request.isForReader = message.for_reader != 0
+      request.countsFiles = message.count_files != 0
       return request
     }
   }
@@ -27,6 +30,7 @@ public struct StatusRequest: WireMessage {
       message, _ in
       (message.skip_roots, message.from_leader) = (skipRoots ? 1 : 0, fromLeader ? 1 : 0)
       message.for_reader = isForReader ? 1 : 0
+      message.count_files = countsFiles ? 1 : 0
     }
   }
 }
@@ -95,6 +99,8 @@ public struct StatusResponse: WireMessage {
     public var damage = ""
     /// Whether a directory push has changed the keyspace and has not completed.
     public var hasUnfinishedPush = false
+    /// The files and links of a directory keyspace; `nil` unless the server has counted them.
+    package var files: Int?
     public init() {}
   }
 
@@ -230,6 +236,7 @@ extension StatusResponse.KeyspaceStatus {
     index = LogIndex(message.index)
     damage = try ProtoCoding.string(message.damage, "damage")
     hasUnfinishedPush = message.unfinished_push != 0
+    files = try ProtoCoding.files(message.files)
   }
 
   fileprivate func fill(_ message: inout Streamdiff__V1__KeyspaceStatus, _ arena: inout MessageArena) {
@@ -241,6 +248,7 @@ extension StatusResponse.KeyspaceStatus {
     message.index = index.rawValue
     message.damage = arena.string(damage)
     message.unfinished_push = hasUnfinishedPush ? 1 : 0
+    message.files = ProtoCoding.files(files, in: &arena)
   }
 }
 

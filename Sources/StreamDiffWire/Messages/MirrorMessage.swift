@@ -33,6 +33,9 @@ package enum MirrorMessage: WireMessage {
     /// `nil` except at the end of a round.
     package var content: KeyspacePosition?
     package var changed = 0
+    /// The files and links of a directory keyspace; `nil` unless the target has counted them.
+    package var files: Int?
+    package var changedFiles = 0
     package var bytesReused: UInt64 = 0
     package var attached: Attached?
     package var isUnfinished = false
@@ -187,6 +190,8 @@ extension MirrorMessage.Progress {
   fileprivate init(_ message: Streamdiff__V1__MirrorProgress) throws(WireError) {
     self.init(index: try ProtoCoding.index(message.index, "index"))
     changed = try ProtoCoding.count(message.changed, "changed")
+    files = try ProtoCoding.files(message.files)
+    changedFiles = try ProtoCoding.count(message.changed_files, "changed_files")
     bytesReused = message.bytes_reused
     isUnfinished = message.unfinished != 0
     version = message.version
@@ -203,6 +208,8 @@ extension MirrorMessage.Progress {
     message.entries = UInt64(content?.entries ?? 0)
     message.bytes = UInt64(content?.bytes ?? 0)
     message.changed = UInt64(changed)
+    message.files = ProtoCoding.files(files, in: &arena)
+    message.changed_files = UInt64(changedFiles)
     message.bytes_reused = bytesReused
     message.unfinished = isUnfinished ? 1 : 0
     message.version = version

@@ -49,6 +49,8 @@ extension Hello {
         isArchive: response.archive != 0,
         patchSizes: Array(response.patch_sizes, count: response.n_patch_sizes))
     }
+    paths = (0..<message.n_paths).map { [UInt8](message.paths[$0]) }
+    takesPaths = message.takes_paths != 0
     exclude.reserveCapacity(message.n_exclude)
     for index in 0..<message.n_exclude {
       guard let pattern = String(validating: [UInt8](message.exclude[index]), as: UTF8.self) else {
@@ -101,6 +103,9 @@ extension Hello {
         response.patch_sizes = arena.array(copying: pullResponse.patchSizes)
       }
     }
+    message.n_paths = paths.count
+    message.paths = arena.array(copying: paths.map { arena.bytes($0) })
+    message.takes_paths = takesPaths ? 1 : 0
     message.n_exclude = exclude.count
     message.exclude = arena.array(copying: exclude.map { arena.bytes(Array($0.utf8)) })
   }

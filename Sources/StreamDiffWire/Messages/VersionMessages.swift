@@ -18,6 +18,7 @@ package struct VersionRequest: WireMessage {
   package var ifRoot: Digest?
   package var message = ""
   package var writer = ""
+  package var countsFiles = false
 
   package init(keyspace: String) { self.keyspace = keyspace }
 
@@ -29,6 +30,7 @@ package struct VersionRequest: WireMessage {
       request.isLocal = message.local != 0
       request.tag = try ProtoCoding.string(message.tag, "tag")
       request.keep = message.keep
+      request.countsFiles = message.count_files != 0
       request.session = try ProtoCoding.session(message.session)
       request.ifRoot = try ProtoCoding.digest(message.if_root, "if_root")
       request.message = try ProtoCoding.string(message.message, "message")
@@ -45,6 +47,7 @@ package struct VersionRequest: WireMessage {
       $0.local = isLocal ? 1 : 0
       $0.tag = $1.string(tag)
       $0.keep = keep
+      $0.count_files = countsFiles ? 1 : 0
       $0.session = $1.bytes(session?.bytes ?? [])
       $0.if_root = $1.bytes(ifRoot?.bytes ?? [])
       $0.message = $1.string(message)
@@ -224,6 +227,8 @@ extension VersionLog.Version {
     for position in 0..<version.n_tags { tags.append(try ProtoCoding.string(version.tags[position], "tags")) }
     retainedBytes = try ProtoCoding.count(version.retained_bytes, "retained_bytes")
     hasUnfinishedPush = version.unfinished_push != 0
+    files = try ProtoCoding.files(version.files)
+    isAdopted = version.adopted != 0
   }
 
   fileprivate func fill(_ version: inout Streamdiff__V1__Version, _ arena: inout MessageArena) {
@@ -239,5 +244,7 @@ extension VersionLog.Version {
     version.tags = arena.array(copying: names)
     version.retained_bytes = UInt64(clamping: retainedBytes)
     version.unfinished_push = hasUnfinishedPush ? 1 : 0
+    version.adopted = isAdopted ? 1 : 0
+    version.files = ProtoCoding.files(files, in: &arena)
   }
 }

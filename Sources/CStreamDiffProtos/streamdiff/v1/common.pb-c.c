@@ -7,6 +7,51 @@
 #endif
 
 #include "streamdiff/v1/common.pb-c.h"
+void   streamdiff__v1__file_count__init
+                     (Streamdiff__V1__FileCount         *message)
+{
+  static const Streamdiff__V1__FileCount init_value = STREAMDIFF__V1__FILE_COUNT__INIT;
+  *message = init_value;
+}
+size_t streamdiff__v1__file_count__get_packed_size
+                     (const Streamdiff__V1__FileCount *message)
+{
+  assert(message->base.descriptor == &streamdiff__v1__file_count__descriptor);
+  return protobuf_c_message_get_packed_size ((const ProtobufCMessage*)(message));
+}
+size_t streamdiff__v1__file_count__pack
+                     (const Streamdiff__V1__FileCount *message,
+                      uint8_t       *out)
+{
+  assert(message->base.descriptor == &streamdiff__v1__file_count__descriptor);
+  return protobuf_c_message_pack ((const ProtobufCMessage*)message, out);
+}
+size_t streamdiff__v1__file_count__pack_to_buffer
+                     (const Streamdiff__V1__FileCount *message,
+                      ProtobufCBuffer *buffer)
+{
+  assert(message->base.descriptor == &streamdiff__v1__file_count__descriptor);
+  return protobuf_c_message_pack_to_buffer ((const ProtobufCMessage*)message, buffer);
+}
+Streamdiff__V1__FileCount *
+       streamdiff__v1__file_count__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data)
+{
+  return (Streamdiff__V1__FileCount *)
+     protobuf_c_message_unpack (&streamdiff__v1__file_count__descriptor,
+                                allocator, len, data);
+}
+void   streamdiff__v1__file_count__free_unpacked
+                     (Streamdiff__V1__FileCount *message,
+                      ProtobufCAllocator *allocator)
+{
+  if(!message)
+    return;
+  assert(message->base.descriptor == &streamdiff__v1__file_count__descriptor);
+  protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
+}
 void   streamdiff__v1__setting__init
                      (Streamdiff__V1__Setting         *message)
 {
@@ -142,6 +187,44 @@ void   streamdiff__v1__link_quality__free_unpacked
   assert(message->base.descriptor == &streamdiff__v1__link_quality__descriptor);
   protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
 }
+static const ProtobufCFieldDescriptor streamdiff__v1__file_count__field_descriptors[1] =
+{
+  {
+    "files",
+    1,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__FileCount, files),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+};
+static const unsigned streamdiff__v1__file_count__field_indices_by_name[] = {
+  0,   /* field[0] = files */
+};
+static const ProtobufCIntRange streamdiff__v1__file_count__number_ranges[1 + 1] =
+{
+  { 1, 0 },
+  { 0, 1 }
+};
+const ProtobufCMessageDescriptor streamdiff__v1__file_count__descriptor =
+{
+  PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.FileCount",
+  "FileCount",
+  "Streamdiff__V1__FileCount",
+  "streamdiff.v1",
+  sizeof(Streamdiff__V1__FileCount),
+  1,
+  streamdiff__v1__file_count__field_descriptors,
+  streamdiff__v1__file_count__field_indices_by_name,
+  1,  streamdiff__v1__file_count__number_ranges,
+  (ProtobufCMessageInit) streamdiff__v1__file_count__init,
+  NULL,NULL,NULL    /* reserved[123] */
+};
 static const ProtobufCFieldDescriptor streamdiff__v1__setting__field_descriptors[2] =
 {
   {

@@ -2005,7 +2005,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__transfer_leadership_response__d
   (ProtobufCMessageInit) streamdiff__v1__transfer_leadership_response__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__status_request__field_descriptors[3] =
+static const ProtobufCFieldDescriptor streamdiff__v1__status_request__field_descriptors[4] =
 {
   {
     "skip_roots",
@@ -2043,8 +2043,21 @@ static const ProtobufCFieldDescriptor streamdiff__v1__status_request__field_desc
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "count_files",
+    66,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__StatusRequest, count_files),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__status_request__field_indices_by_name[] = {
+  3,   /* field[3] = count_files */
   2,   /* field[2] = for_reader */
   1,   /* field[1] = from_leader */
   0,   /* field[0] = skip_roots */
@@ -2053,7 +2066,7 @@ static const ProtobufCIntRange streamdiff__v1__status_request__number_ranges[2 +
 {
   { 1, 0 },
   { 65, 2 },
-  { 0, 3 }
+  { 0, 4 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__status_request__descriptor =
 {
@@ -2063,7 +2076,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__status_request__descriptor =
   "Streamdiff__V1__StatusRequest",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__StatusRequest),
-  3,
+  4,
   streamdiff__v1__status_request__field_descriptors,
   streamdiff__v1__status_request__field_indices_by_name,
   2,  streamdiff__v1__status_request__number_ranges,
@@ -2626,7 +2639,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__snapshot_status__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__snapshot_status__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__keyspace_status__field_descriptors[8] =
+static const ProtobufCFieldDescriptor streamdiff__v1__keyspace_status__field_descriptors[9] =
 {
   {
     "name",
@@ -2724,11 +2737,24 @@ static const ProtobufCFieldDescriptor streamdiff__v1__keyspace_status__field_des
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "files",
+    51,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_MESSAGE,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__KeyspaceStatus, files),
+    &streamdiff__v1__file_count__descriptor,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__keyspace_status__field_indices_by_name[] = {
   3,   /* field[3] = bytes */
   6,   /* field[6] = damage */
   2,   /* field[2] = entries */
+  8,   /* field[8] = files */
   5,   /* field[5] = index */
   4,   /* field[4] = kind */
   0,   /* field[0] = name */
@@ -2739,7 +2765,7 @@ static const ProtobufCIntRange streamdiff__v1__keyspace_status__number_ranges[2 
 {
   { 1, 0 },
   { 50, 7 },
-  { 0, 8 }
+  { 0, 9 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__keyspace_status__descriptor =
 {
@@ -2749,7 +2775,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__keyspace_status__descriptor =
   "Streamdiff__V1__KeyspaceStatus",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__KeyspaceStatus),
-  8,
+  9,
   streamdiff__v1__keyspace_status__field_descriptors,
   streamdiff__v1__keyspace_status__field_indices_by_name,
   2,  streamdiff__v1__keyspace_status__number_ranges,

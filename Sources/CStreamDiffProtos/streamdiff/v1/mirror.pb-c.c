@@ -715,7 +715,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__mirror_count__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__mirror_count__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__mirror_progress__field_descriptors[9] =
+static const ProtobufCFieldDescriptor streamdiff__v1__mirror_progress__field_descriptors[11] =
 {
   {
     "index",
@@ -825,13 +825,39 @@ static const ProtobufCFieldDescriptor streamdiff__v1__mirror_progress__field_des
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "files",
+    10,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_MESSAGE,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MirrorProgress, files),
+    &streamdiff__v1__file_count__descriptor,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "changed_files",
+    11,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MirrorProgress, changed_files),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__mirror_progress__field_indices_by_name[] = {
   6,   /* field[6] = attached */
   3,   /* field[3] = bytes */
   5,   /* field[5] = bytes_reused */
   4,   /* field[4] = changed */
+  10,   /* field[10] = changed_files */
   2,   /* field[2] = entries */
+  9,   /* field[9] = files */
   0,   /* field[0] = index */
   1,   /* field[1] = root */
   7,   /* field[7] = unfinished */
@@ -840,7 +866,7 @@ static const unsigned streamdiff__v1__mirror_progress__field_indices_by_name[] =
 static const ProtobufCIntRange streamdiff__v1__mirror_progress__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 9 }
+  { 0, 11 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__mirror_progress__descriptor =
 {
@@ -850,7 +876,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__mirror_progress__descriptor =
   "Streamdiff__V1__MirrorProgress",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__MirrorProgress),
-  9,
+  11,
   streamdiff__v1__mirror_progress__field_descriptors,
   streamdiff__v1__mirror_progress__field_indices_by_name,
   1,  streamdiff__v1__mirror_progress__number_ranges,

@@ -1264,7 +1264,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__chunk_header__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__chunk_header__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__hello__field_descriptors[29] =
+static const ProtobufCFieldDescriptor streamdiff__v1__hello__field_descriptors[31] =
 {
   {
     "role",
@@ -1591,6 +1591,30 @@ static const ProtobufCFieldDescriptor streamdiff__v1__hello__field_descriptors[2
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
   {
+    "paths",
+    32,
+    PROTOBUF_C_LABEL_REPEATED,
+    PROTOBUF_C_TYPE_BYTES,
+    offsetof(Streamdiff__V1__Hello, n_paths),
+    offsetof(Streamdiff__V1__Hello, paths),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "takes_paths",
+    33,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__Hello, takes_paths),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
     "served_version",
     40,
     PROTOBUF_C_LABEL_NONE,
@@ -1629,19 +1653,21 @@ static const unsigned streamdiff__v1__hello__field_indices_by_name[] = {
   10,   /* field[10] = last_ordinal */
   17,   /* field[17] = mark */
   18,   /* field[18] = open_requests */
+  27,   /* field[27] = paths */
   21,   /* field[21] = publish */
   23,   /* field[23] = published */
   25,   /* field[25] = pull_request */
   26,   /* field[26] = pull_response */
-  28,   /* field[28] = push_state */
+  30,   /* field[30] = push_state */
   13,   /* field[13] = resumes */
   0,   /* field[0] = role */
   5,   /* field[5] = root */
   9,   /* field[9] = salt */
-  27,   /* field[27] = served_version */
+  29,   /* field[29] = served_version */
   4,   /* field[4] = session */
   19,   /* field[19] = takes_deltas */
   24,   /* field[24] = takes_fine_deltas */
+  28,   /* field[28] = takes_paths */
   20,   /* field[20] = takes_snappy */
   1,   /* field[1] = version */
   15,   /* field[15] = writer */
@@ -1650,9 +1676,9 @@ static const ProtobufCIntRange streamdiff__v1__hello__number_ranges[4 + 1] =
 {
   { 1, 0 },
   { 29, 24 },
-  { 40, 27 },
-  { 50, 28 },
-  { 0, 29 }
+  { 40, 29 },
+  { 50, 30 },
+  { 0, 31 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__hello__descriptor =
 {
@@ -1662,7 +1688,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__hello__descriptor =
   "Streamdiff__V1__Hello",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__Hello),
-  29,
+  31,
   streamdiff__v1__hello__field_descriptors,
   streamdiff__v1__hello__field_indices_by_name,
   4,  streamdiff__v1__hello__number_ranges,

@@ -367,7 +367,7 @@ void   streamdiff__v1__version_difference__free_unpacked
   assert(message->base.descriptor == &streamdiff__v1__version_difference__descriptor);
   protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
 }
-static const ProtobufCFieldDescriptor streamdiff__v1__version_request__field_descriptors[9] =
+static const ProtobufCFieldDescriptor streamdiff__v1__version_request__field_descriptors[10] =
 {
   {
     "keyspace",
@@ -477,8 +477,21 @@ static const ProtobufCFieldDescriptor streamdiff__v1__version_request__field_des
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "count_files",
+    10,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__VersionRequest, count_files),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__version_request__field_indices_by_name[] = {
+  9,   /* field[9] = count_files */
   6,   /* field[6] = if_root */
   4,   /* field[4] = keep */
   0,   /* field[0] = keyspace */
@@ -492,7 +505,7 @@ static const unsigned streamdiff__v1__version_request__field_indices_by_name[] =
 static const ProtobufCIntRange streamdiff__v1__version_request__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 9 }
+  { 0, 10 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__version_request__descriptor =
 {
@@ -502,7 +515,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__version_request__descriptor =
   "Streamdiff__V1__VersionRequest",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__VersionRequest),
-  9,
+  10,
   streamdiff__v1__version_request__field_descriptors,
   streamdiff__v1__version_request__field_indices_by_name,
   1,  streamdiff__v1__version_request__number_ranges,
@@ -612,7 +625,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__version_log__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__version_log__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__version__field_descriptors[10] =
+static const ProtobufCFieldDescriptor streamdiff__v1__version__field_descriptors[12] =
 {
   {
     "number",
@@ -734,11 +747,37 @@ static const ProtobufCFieldDescriptor streamdiff__v1__version__field_descriptors
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "files",
+    11,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_MESSAGE,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__Version, files),
+    &streamdiff__v1__file_count__descriptor,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "adopted",
+    12,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__Version, adopted),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__version__field_indices_by_name[] = {
+  11,   /* field[11] = adopted */
   3,   /* field[3] = bytes */
   4,   /* field[4] = created */
   2,   /* field[2] = entries */
+  10,   /* field[10] = files */
   6,   /* field[6] = message */
   0,   /* field[0] = number */
   8,   /* field[8] = retained_bytes */
@@ -750,7 +789,7 @@ static const unsigned streamdiff__v1__version__field_indices_by_name[] = {
 static const ProtobufCIntRange streamdiff__v1__version__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 10 }
+  { 0, 12 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__version__descriptor =
 {
@@ -760,7 +799,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__version__descriptor =
   "Streamdiff__V1__Version",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__Version),
-  10,
+  12,
   streamdiff__v1__version__field_descriptors,
   streamdiff__v1__version__field_indices_by_name,
   1,  streamdiff__v1__version__number_ranges,

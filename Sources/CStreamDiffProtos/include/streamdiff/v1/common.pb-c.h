@@ -15,6 +15,7 @@ PROTOBUF_C__BEGIN_DECLS
 #endif
 
 
+typedef struct Streamdiff__V1__FileCount Streamdiff__V1__FileCount;
 typedef struct Streamdiff__V1__Setting Streamdiff__V1__Setting;
 typedef struct Streamdiff__V1__MemberWeight Streamdiff__V1__MemberWeight;
 typedef struct Streamdiff__V1__LinkQuality Streamdiff__V1__LinkQuality;
@@ -39,6 +40,20 @@ typedef enum _Streamdiff__V1__KeyspaceKind {
 } Streamdiff__V1__KeyspaceKind;
 
 /* --- messages --- */
+
+/*
+ * The files and links of a directory keyspace, whose `entries` also include directories and the pieces of files. It is absent
+ * for a plain keyspace, from release 0.2.0, and if the server could not finish counting in time; a later call continues.
+ */
+struct  Streamdiff__V1__FileCount
+{
+  ProtobufCMessage base;
+  uint64_t files;
+};
+#define STREAMDIFF__V1__FILE_COUNT__INIT \
+ { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__file_count__descriptor) \
+    , 0 }
+
 
 /*
  * A tunable of the adaptive controller and its value, as the command line writes both: `chunk-max`, `64KiB`.
@@ -98,6 +113,25 @@ struct  Streamdiff__V1__LinkQuality
     , 0, 0 }
 
 
+/* Streamdiff__V1__FileCount methods */
+void   streamdiff__v1__file_count__init
+                     (Streamdiff__V1__FileCount         *message);
+size_t streamdiff__v1__file_count__get_packed_size
+                     (const Streamdiff__V1__FileCount   *message);
+size_t streamdiff__v1__file_count__pack
+                     (const Streamdiff__V1__FileCount   *message,
+                      uint8_t             *out);
+size_t streamdiff__v1__file_count__pack_to_buffer
+                     (const Streamdiff__V1__FileCount   *message,
+                      ProtobufCBuffer     *buffer);
+Streamdiff__V1__FileCount *
+       streamdiff__v1__file_count__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data);
+void   streamdiff__v1__file_count__free_unpacked
+                     (Streamdiff__V1__FileCount *message,
+                      ProtobufCAllocator *allocator);
 /* Streamdiff__V1__Setting methods */
 void   streamdiff__v1__setting__init
                      (Streamdiff__V1__Setting         *message);
@@ -157,6 +191,9 @@ void   streamdiff__v1__link_quality__free_unpacked
                       ProtobufCAllocator *allocator);
 /* --- per-message closures --- */
 
+typedef void (*Streamdiff__V1__FileCount_Closure)
+                 (const Streamdiff__V1__FileCount *message,
+                  void *closure_data);
 typedef void (*Streamdiff__V1__Setting_Closure)
                  (const Streamdiff__V1__Setting *message,
                   void *closure_data);
@@ -173,6 +210,7 @@ typedef void (*Streamdiff__V1__LinkQuality_Closure)
 /* --- descriptors --- */
 
 extern const ProtobufCEnumDescriptor    streamdiff__v1__keyspace_kind__descriptor;
+extern const ProtobufCMessageDescriptor streamdiff__v1__file_count__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__setting__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__member_weight__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__link_quality__descriptor;

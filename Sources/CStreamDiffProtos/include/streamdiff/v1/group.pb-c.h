@@ -324,10 +324,14 @@ struct  Streamdiff__V1__StatusRequest
    * from_leader once it has every acknowledged write.
    */
   protobuf_c_boolean for_reader;
+  /*
+   * fills KeyspaceStatus.files, unless skip_roots is set; may take a second longer
+   */
+  protobuf_c_boolean count_files;
 };
 #define STREAMDIFF__V1__STATUS_REQUEST__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__status_request__descriptor) \
-    , 0, 0, 0 }
+    , 0, 0, 0, 0 }
 
 
 struct  Streamdiff__V1__StatusResponse
@@ -489,10 +493,14 @@ struct  Streamdiff__V1__KeyspaceStatus
    * see PushState in streamdiff.proto
    */
   protobuf_c_boolean unfinished_push;
+  /*
+   * only with count_files
+   */
+  Streamdiff__V1__FileCount *files;
 };
 #define STREAMDIFF__V1__KEYSPACE_STATUS__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__keyspace_status__descriptor) \
-    , (char *)protobuf_c_empty_string, {0,NULL}, 0, 0, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED, 0, (char *)protobuf_c_empty_string, 0 }
+    , (char *)protobuf_c_empty_string, {0,NULL}, 0, 0, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED, 0, (char *)protobuf_c_empty_string, 0, NULL }
 
 
 struct  Streamdiff__V1__MemberStatus

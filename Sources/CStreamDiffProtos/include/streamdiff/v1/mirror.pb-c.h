@@ -200,10 +200,18 @@ struct  Streamdiff__V1__MirrorProgress
    * at the end of a round: the target's version with this root; 0 if it has no versions
    */
   uint64_t version;
+  /*
+   * at the end of a round
+   */
+  Streamdiff__V1__FileCount *files;
+  /*
+   * with `files`: the files and links that the round wrote or deleted
+   */
+  uint64_t changed_files;
 };
 #define STREAMDIFF__V1__MIRROR_PROGRESS__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__mirror_progress__descriptor) \
-    , 0, {0,NULL}, 0, 0, 0, 0, NULL, 0, 0 }
+    , 0, {0,NULL}, 0, 0, 0, 0, NULL, 0, 0, NULL, 0 }
 
 
 struct  Streamdiff__V1__MirrorAttached

@@ -403,6 +403,19 @@ struct  Streamdiff__V1__Hello
    */
   protobuf_c_boolean takes_fine_deltas;
   /*
+   * client: limits that content to these paths of a directory keyspace, all below them, and
+   */
+  size_t n_paths;
+  ProtobufCBinaryData *paths;
+  /*
+   * the records of the directories above them. At most 256 and 64 KiB in all; as `exclude`,
+   * not with operations. NOT_FOUND if one of them does not exist
+   */
+  /*
+   * server: it obeys `paths`. A client must check this, because older servers ignore them
+   */
+  protobuf_c_boolean takes_paths;
+  /*
    * sender: it understands versioned keyspaces
    */
   Streamdiff__V1__PublishRequest *publish;
@@ -436,7 +449,7 @@ struct  Streamdiff__V1__Hello
 };
 #define STREAMDIFF__V1__HELLO__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__hello__descriptor) \
-    , STREAMDIFF__V1__ROLE__ROLE_UNSPECIFIED, 0, (char *)protobuf_c_empty_string, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED, {0,NULL}, {0,NULL}, 0, 0, 0, 0, 0, 0, 0, 0, 0,NULL, (char *)protobuf_c_empty_string, 0, 0, 0, 0, 0, 0, NULL, STREAMDIFF__V1__DRAFT_START__DRAFT_START_UNSPECIFIED, NULL, NULL, NULL, 0, STREAMDIFF__V1__PUSH_STATE__PUSH_STATE_UNSPECIFIED }
+    , STREAMDIFF__V1__ROLE__ROLE_UNSPECIFIED, 0, (char *)protobuf_c_empty_string, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED, {0,NULL}, {0,NULL}, 0, 0, 0, 0, 0, 0, 0, 0, 0,NULL, (char *)protobuf_c_empty_string, 0, 0, 0, 0, 0, 0, 0,NULL, 0, NULL, STREAMDIFF__V1__DRAFT_START__DRAFT_START_UNSPECIFIED, NULL, NULL, NULL, 0, STREAMDIFF__V1__PUSH_STATE__PUSH_STATE_UNSPECIFIED }
 
 
 /*

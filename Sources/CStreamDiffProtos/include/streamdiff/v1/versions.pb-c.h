@@ -65,10 +65,14 @@ struct  Streamdiff__V1__VersionRequest
    * Revert: as in Hello
    */
   char *writer;
+  /*
+   * Log: fills Version.files; may take a second longer
+   */
+  protobuf_c_boolean count_files;
 };
 #define STREAMDIFF__V1__VERSION_REQUEST__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__version_request__descriptor) \
-    , (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, 0, (char *)protobuf_c_empty_string, 0, {0,NULL}, {0,NULL}, (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string }
+    , (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, 0, (char *)protobuf_c_empty_string, 0, {0,NULL}, {0,NULL}, (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, 0 }
 
 
 struct  Streamdiff__V1__VersionLog
@@ -125,10 +129,18 @@ struct  Streamdiff__V1__Version
    * its content is that of an ordinary push that did not finish
    */
   protobuf_c_boolean unfinished_push;
+  /*
+   * only with count_files
+   */
+  Streamdiff__V1__FileCount *files;
+  /*
+   * its content is what the keyspace held before it became versioned
+   */
+  protobuf_c_boolean adopted;
 };
 #define STREAMDIFF__V1__VERSION__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__version__descriptor) \
-    , 0, {0,NULL}, 0, 0, 0, (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, 0,NULL, 0, 0 }
+    , 0, {0,NULL}, 0, 0, 0, (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, 0,NULL, 0, 0, NULL, 0 }
 
 
 struct  Streamdiff__V1__Draft

@@ -1,0 +1,91 @@
+/// Reads the patterns of `--exclude-from`: one `Glob` on each line. Blank lines, and lines that begin with "#" or ";", are
+/// comments. Spaces around a pattern do not count.
+///
+/// A pattern that matches nothing protects nothing from deletion. So a line is refused if another tool gives it a meaning that
+/// `Glob` lacks, or if it is most likely a mistake. A backslash makes the offending character literal.
+package enum ExcludeFile {
+  package static let maximumBytes = 1 << 20
+
+  private static let filterRules = [
+    "include", "exclude", "merge", "dir-merge", "hide", "show", "protect", "risk", "syntax:",
+  ]
+  private static let quotes = Set("\"'`“”‘’„".unicodeScalars)
+
+  package static func patterns(in bytes: [UInt8]) throws(ConfigurationText.Problem) -> [String] {
+    var patterns: [String] = []
+    for (number, line) in zip(1..., try ConfigurationText.lines(of: bytes)) {
+      let pattern = trimmed(line)
+      guard let first = pattern.unicodeScalars.first, first != "#", first != ";" else { continue }
+      guard patterns.count < Exclusions.maximumPatterns else {
+        throw .init(line: number, detail: "the limit is \(Exclusions.maximumPatterns) patterns")
+      }
+      if let fault = ConfigurationText.invisibleCharacter(in: pattern) ?? foreignRule(pattern)
+        ?? misleadingCharacter(in: pattern)
+      {
+        throw .init(line: number, detail: "'\(printable(pattern.utf8.prefix(80)))': \(fault)")
+      }
+      do { _ = try Glob(pattern) } catch { throw .init(line: number, detail: "\(error)") }
+      patterns.append(pattern)
+    }
+    return patterns
+  }
+
+  /// Keeps a last space that a backslash escapes.
+  private static func trimmed(_ line: String) -> String {
+    let text = ConfigurationText.trimmed(line)
+    let backslashes = text.unicodeScalars.reversed().prefix { $0 == "\\" }.count
+    let following = line.unicodeScalars.drop(while: \.properties.isWhitespace).dropFirst(
+      text.unicodeScalars.count)
+    return backslashes % 2 == 1 && following.first == " " ? text + " " : text
+  }
+
+  /// Recognizes the rules of gitignore, rsync, rclone and Mercurial that are no plain patterns.
+  private static func foreignRule(_ pattern: String) -> String? {
+    let scalars = pattern.unicodeScalars
+    let word = String(scalars.prefix { !$0.properties.isWhitespace })
+    let hasArgument = word.unicodeScalars.count < scalars.count
+    let hasModifiers = word.unicodeScalars.dropFirst().allSatisfy("/!,Csrpx".unicodeScalars.contains)
+    let literal = "begin a name like this with a backslash"
+    if scalars.first == "!" || scalars.first == "+" && hasModifiers && hasArgument {
+      return "exceptions are not supported; list only what to exclude, or \(literal)"
+    }
+    let isRule =
+      scalars.first == "-" && hasModifiers || [".", ":"].contains(word) || filterRules.contains(word)
+    if isRule && hasArgument || word.hasPrefix("--exclude") {
+      return "options and filter rules are not supported; write only the pattern, or \(literal)"
+    }
+    if scalars.count > 1, [scalars.first, scalars.last].allSatisfy({ $0.map(quotes.contains) == true }) {
+      return "remove the quotes, or \(literal)"
+    }
+    return pattern.hasSuffix("/***") ? "write DIR/ for a directory with its contents" : nil
+  }
+
+  private static func misleadingCharacter(in pattern: String) -> String? {
+    var previous: Unicode.Scalar?
+    var isEscaped = false
+    var braces: (isOpen: Bool, hasComma: Bool) = (false, false)
+    for (position, scalar) in pattern.unicodeScalars.enumerated() {
+      defer { previous = scalar }
+      if exchange(&isEscaped, with: false) {
+        let isPlain = scalar.properties.isAlphabetic || ("0"..."9").contains(scalar) || scalar == "_"
+        guard isPlain, position > 1 else { continue }
+        return "separate names with /, and write \\\\ for a backslash in a name"
+      }
+      switch scalar {
+      case "\\": isEscaped = true
+      case "#" where previous == " ":
+        return "put the comment on a line of its own, or write \\# for a # in a name"
+      case "{": braces = (true, false)
+      case ",": braces.hasComma = braces.isOpen
+      case "}" where braces.hasComma:
+        return "{a,b} is not supported; write one pattern for each alternative, or \\} for a } in a name"
+      case "}": braces = (false, false)
+      case " ": break
+      case _ where scalar.properties.isWhitespace || scalar.properties.generalCategory == .control:
+        return "remove \(ConfigurationText.name(of: scalar)), or put a backslash before it if a name has it"
+      default: break
+      }
+    }
+    return nil
+  }
+}
