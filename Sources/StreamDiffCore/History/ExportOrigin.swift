@@ -16,6 +16,14 @@ package struct ExportOrigin: Hashable, Sendable {
     self.epochs = epochs
   }
 
+  /// How an index of another state relates to the past of this one, which ends at `applied`.
+  package func ancestry(of index: LogIndex, in epoch: EpochID?, applied: LogIndex) -> Ancestry {
+    epochs.ancestry(of: index, in: epoch, applied: EntryID(applied, term: term))
+  }
+
+  /// The epoch of an applied entry; `nil` if none is recorded.
+  package func epoch(at index: LogIndex) -> EpochID? { epochs.epoch(at: index) }
+
   package func encode() -> [UInt8] {
     var bytes: [UInt8] = [Self.version, group == nil ? 0 : 1]
     bytes += group?.bytes ?? []

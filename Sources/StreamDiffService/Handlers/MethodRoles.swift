@@ -40,6 +40,7 @@ enum MethodRoles {
 
     "/streamdiff.v1.Snapshots/List": anyRole,
     "/streamdiff.v1.Snapshots/Acquire": anyRole,
+    "/streamdiff.v1.Snapshots/AcquireView": anyRole,
     "/streamdiff.v1.Snapshots/Renew": anyRole,
     "/streamdiff.v1.Snapshots/Release": anyRole,
     "/streamdiff.v1.Snapshots/Prove": keyed(.reader) { try GetRequest(decoding: $0).keyspace },

@@ -362,6 +362,8 @@ public final class StreamDiffServer: Sendable {
       ).router)
     let snapshotService = SnapshotService(replica: replica, keeper: snapshots)
     router.merge(snapshotService.router)
+    router.merge(
+      ViewService(replica: replica, reads: keyValue.reads, catalog: snapshots.catalog, pool: pool).router)
     router.merge(MigrationService(host: migrationHost, snapshots: snapshotService).router)
     router.merge(
       ExportService(

@@ -8,11 +8,23 @@ import Synchronization
 final class SnapshotCatalog: Sendable {
   /// How long a snapshot without a lease stays open for the next reader.
   private static let linger = Duration.seconds(10)
+  /// Each view of the live state keeps replaced entries on disk.
+  private static let liveViewLimit = 16
+
+  /// A view of the live state, which only the holder of its lease can read.
+  struct LiveView: Sendable {
+    let view: StateView
+    let manifest: SnapshotManifest
+    /// Whether the replica still has this state open. Otherwise the view keeps it from reopening.
+    let isOpen: @Sendable () -> Bool
+  }
 
   private struct State {
     var snapshots: [LogIndex: SnapshotInfo] = [:]
     var leases = LeaseTable()
     var views: [LogIndex: (view: StateView, used: Duration)] = [:]
+    /// By the id of their lease.
+    var liveViews: [String: LiveView] = [:]
   }
 
   let directory: SnapshotDirectory
@@ -63,12 +75,47 @@ final class SnapshotCatalog: Sendable {
   func grant(_ index: LogIndex, to holder: String) throws -> SnapshotLease {
     try state.withLock { state in
       guard state.snapshots[index] != nil else { throw Self.missing(index) }
-      var random = SystemRandomNumberGenerator()
-      guard let lease = state.leases.grant(index, to: holder, now: now, using: &random) else {
+      return try grant(index, to: holder, in: &state.leases)
+    }
+  }
+
+  func grant(_ live: LiveView, to holder: String) throws -> SnapshotLease {
+    try state.withLock { state in
+      guard state.liveViews.count < Self.liveViewLimit else {
         throw GRPCStatus(
-          .resourceExhausted, "\(LeaseTable.capacity) leases are held: try again later, or revoke some")
+          .resourceExhausted,
+          "\(Self.liveViewLimit) backups are reading this member: try again later, or see `streamdiff snapshot leases`"
+        )
       }
+      let lease = try grant(live.manifest.index, to: holder, in: &state.leases)
+      state.liveViews[lease.id] = live
       return lease
+    }
+  }
+
+  private func grant(_ index: LogIndex, to holder: String, in leases: inout LeaseTable) throws
+    -> SnapshotLease
+  {
+    var random = SystemRandomNumberGenerator()
+    guard let lease = leases.grant(index, to: holder, now: now, using: &random) else {
+      throw GRPCStatus(
+        .resourceExhausted, "\(LeaseTable.capacity) leases are held: try again later, or revoke some")
+    }
+    return lease
+  }
+
+  func liveView(of lease: String) -> LiveView? { state.withLock { $0.liveViews[lease] } }
+
+  /// Releases the live views whose lease has ended or whose replica has closed, or `all` of them.
+  func releaseLiveViews(all: Bool = false) {
+    for (id, live) in state.withLock({ $0.liveViews }) {
+      let isKept = !all && live.isOpen()
+      state.withLock { state in
+        if !isKept {
+          state.leases.revoke(because: "the replica has closed its state", now: now) { $0.id == id }
+        }
+        if !state.leases.valid(now: now).contains(where: { $0.id == id }) { state.liveViews[id] = nil }
+      }
     }
   }
 
@@ -82,7 +129,13 @@ final class SnapshotCatalog: Sendable {
     throw GRPCStatus(.failedPrecondition, "the lease on snapshot \(index.rawValue) is lost: \(loss)")
   }
 
-  func release(_ id: String) { state.withLock { $0.leases.release(id) } }
+  func release(_ id: String) {
+    let live = state.withLock { state in
+      state.leases.release(id)
+      return state.liveViews.removeValue(forKey: id)
+    }
+    withExtendedLifetime(live) {}
+  }
 
   func revoke(where matches: (SnapshotLease) -> Bool) -> [SnapshotLease] {
     state.withLock { $0.leases.revoke(because: "an operator revoked it", now: now, where: matches) }

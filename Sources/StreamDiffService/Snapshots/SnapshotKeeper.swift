@@ -84,6 +84,7 @@ final class SnapshotKeeper: Sendable {
     bell.ring()
     thread?.join()
     state.update { $0.jobs = [] }
+    catalog.releaseLiveViews(all: true)
     saved.continuation.finish()
   }
 
@@ -185,6 +186,7 @@ final class SnapshotKeeper: Sendable {
       }
       if state.withLock({ $0.isStopping }) { return }
       catalog.closeIdle()
+      catalog.releaseLiveViews()
       if let context = context() {
         for release in automatic.releases(context) {
           remove(release.index, because: release.reason.rawValue, sparesLeased: release.reason != .diskSpace)

@@ -2,7 +2,7 @@ import StreamDiffCore
 import StreamDiffStorage
 import StreamDiffWire
 
-/// One call's access to a snapshot, under a lease.
+/// One call's access to a snapshot or to a view of the live state, under a lease.
 final class SnapshotRead: Sendable {
   /// How soon a running call notices that its lease is lost.
   private static let checkPeriod = Duration.milliseconds(200)
@@ -11,6 +11,7 @@ final class SnapshotRead: Sendable {
   private let catalog: SnapshotCatalog
   private let lease: String
   private let ownsLease: Bool
+  private let live: StateView?
 
   static func isRequested(by metadata: Metadata) -> Bool { metadata[SnapshotMetadata.index] != nil }
 
@@ -19,8 +20,12 @@ final class SnapshotRead: Sendable {
   /// - Parameter lease: the caller's lease; `nil` takes one for this call.
   init(of index: LogIndex, in catalog: SnapshotCatalog, lease: String?, holder: String) throws {
     if let lease { try catalog.renew(lease, on: index) }
-    guard let snapshot = catalog[index] else { throw SnapshotCatalog.missing(index) }
-    manifest = snapshot.manifest
+    let leased = lease.flatMap(catalog.liveView)
+    guard let manifest = leased?.manifest ?? catalog[index]?.manifest else {
+      throw SnapshotCatalog.missing(index)
+    }
+    self.manifest = manifest
+    live = leased?.view
     self.catalog = catalog
     ownsLease = lease == nil
     self.lease = try lease ?? catalog.grant(index, to: holder).id
@@ -28,8 +33,8 @@ final class SnapshotRead: Sendable {
 
   deinit { if ownsLease { catalog.release(lease) } }
 
-  /// Runs `body` until it returns or the lease is lost. Damage is reported as a status, since a repair of the live state
-  /// would not mend it.
+  /// Runs `body` until it returns or the lease is lost. A snapshot's damage is reported as a status, since a repair of
+  /// the live state would not mend it.
   /// - Parameters:
   ///   - keyspace: a keyspace whose tree `body` needs.
   ///   - progress: renews the lease whenever it is touched.
@@ -37,6 +42,7 @@ final class SnapshotRead: Sendable {
     treeOf keyspace: KeyspaceName? = nil, progress: IdleTimeout? = nil,
     _ body: @escaping @Sendable (StateView) async throws -> Value
   ) async throws -> Value {
+    if let live { return try await holdingLease(progress: progress) { try await body(live) } }
     let index = manifest.index
     do {
       let view = try await holdingLease(progress: nil) { try await self.load(keyspace) }

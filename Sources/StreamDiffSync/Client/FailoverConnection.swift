@@ -96,8 +96,11 @@ final class FailoverConnection: Sendable {
   var isAtOnlyServer: Bool { servers == [state.withLock { $0.server }] }
 
   /// Another connection to the same servers.
-  func sibling(reading version: VersionPin? = nil) throws(ClientFailure) -> FailoverConnection {
-    try FailoverConnection(servers, dialer: dialer, isPatient: isPatient, version: version, notify: notify)
+  func sibling(reading version: VersionPin? = nil, isPatient: Bool = true) throws(ClientFailure)
+    -> FailoverConnection
+  {
+    try FailoverConnection(
+      servers, dialer: dialer, isPatient: isPatient && self.isPatient, version: version, notify: notify)
   }
 
   var snapshot: SnapshotManifest? { state.withLock { $0.pin?.snapshot } }
@@ -107,6 +110,14 @@ final class FailoverConnection: Sendable {
     state.withLock { state in
       state.pin = (snapshot, metadata)
       state.rpc?.attach(metadata)
+    }
+  }
+
+  /// Makes later calls read the present state again.
+  func unpin() {
+    state.withLock { state in
+      state.pin = nil
+      state.rpc?.attach(metadata(for: state.server, state))
     }
   }
 
@@ -200,14 +211,18 @@ final class FailoverConnection: Sendable {
       // Another call may have connected meanwhile.
       if let open = state.open(to: server, after: failed) { return open }
       state.leave()
-      // An address that the caller did not name is used only for the group that named it.
-      let redirect = servers.contains(winner.server) ? nil : state.redirect
-      let metadata = state.pin?.metadata ?? redirect?.metadata ?? Metadata(fields: [Redirect.request])
-      winner.rpc.attach(Metadata(fields: metadata.fields + (version?.fields ?? [])))
+      winner.rpc.attach(metadata(for: winner.server, state))
       state.rpc = winner.rpc
       state.server = winner.server
       return Attempt(winner.rpc, winner.server)
     }
+  }
+
+  private func metadata(for server: ServerAddress, _ state: State) -> Metadata {
+    // An address that the caller did not name is used only for the group that named it.
+    let redirect = servers.contains(server) ? nil : state.redirect
+    let metadata = state.pin?.metadata ?? redirect?.metadata ?? Metadata(fields: [Redirect.request])
+    return Metadata(fields: metadata.fields + (version?.fields ?? []))
   }
 
   /// - Parameter hasAlternative: whether another server could take over. The client then gives up on this one sooner.

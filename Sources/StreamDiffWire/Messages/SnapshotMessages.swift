@@ -85,6 +85,43 @@ package struct SnapshotResponse: WireMessage {
   }
 }
 
+package struct ViewResponse: WireMessage {
+  package var view: LeasedView
+
+  package init(_ view: LeasedView) { self.view = view }
+
+  package init(decoding bytes: ByteBuffer) throws(WireError) {
+    self = try ProtoCoding.decode(bytes, streamdiff__v1__view_response__unpack) { message throws(WireError) in
+      var reader = LittleEndianReader([UInt8](message.origin))
+      guard let snapshot = message.view?.pointee, snapshot.n_keyspaces == message.n_keep,
+        reader.u8() == ExportOrigin.version, let origin = ExportOrigin(reading: &reader)
+      else { throw WireError(.malformed, "a view lacks its keyspaces, their versions or its origin") }
+      var manifest = try SnapshotInfo(message: snapshot).manifest
+      manifest.kind = .export
+      var kept: [KeyspaceName: Int] = [:]
+      for (position, keyspace) in manifest.keyspaces.enumerated() where message.keep[position] > 0 {
+        kept[keyspace.name] = Int(message.keep[position])
+      }
+      return Self(
+        LeasedView(
+          lease: try ProtoCoding.string(message.lease, "lease", limit: 64), manifest: manifest,
+          origin: origin,
+          keptVersions: kept, isComplete: message.complete != 0))
+    }
+  }
+
+  package func encode(into buffer: inout ByteBuffer) {
+    ProtoCoding.encode(into: &buffer, Streamdiff__V1__ViewResponse(), streamdiff__v1__view_response__init) {
+      $0.view = $1.message(streamdiff__v1__snapshot__init) { SnapshotInfo(view.manifest).fill(&$0, &$1) }
+      $0.lease = $1.string(view.lease)
+      $0.complete = view.isComplete ? 1 : 0
+      $0.origin = $1.bytes(view.origin.encode())
+      $0.n_keep = view.manifest.keyspaces.count
+      $0.keep = $1.array(copying: view.manifest.keyspaces.map { UInt32(view.keptVersions[$0.name] ?? 0) })
+    }
+  }
+}
+
 extension SnapshotInfo {
   fileprivate init(message: Streamdiff__V1__Snapshot) throws(WireError) {
     self.init(

@@ -97,6 +97,51 @@ void   streamdiff__v1__snapshot_response__free_unpacked
   assert(message->base.descriptor == &streamdiff__v1__snapshot_response__descriptor);
   protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
 }
+void   streamdiff__v1__view_response__init
+                     (Streamdiff__V1__ViewResponse         *message)
+{
+  static const Streamdiff__V1__ViewResponse init_value = STREAMDIFF__V1__VIEW_RESPONSE__INIT;
+  *message = init_value;
+}
+size_t streamdiff__v1__view_response__get_packed_size
+                     (const Streamdiff__V1__ViewResponse *message)
+{
+  assert(message->base.descriptor == &streamdiff__v1__view_response__descriptor);
+  return protobuf_c_message_get_packed_size ((const ProtobufCMessage*)(message));
+}
+size_t streamdiff__v1__view_response__pack
+                     (const Streamdiff__V1__ViewResponse *message,
+                      uint8_t       *out)
+{
+  assert(message->base.descriptor == &streamdiff__v1__view_response__descriptor);
+  return protobuf_c_message_pack ((const ProtobufCMessage*)message, out);
+}
+size_t streamdiff__v1__view_response__pack_to_buffer
+                     (const Streamdiff__V1__ViewResponse *message,
+                      ProtobufCBuffer *buffer)
+{
+  assert(message->base.descriptor == &streamdiff__v1__view_response__descriptor);
+  return protobuf_c_message_pack_to_buffer ((const ProtobufCMessage*)message, buffer);
+}
+Streamdiff__V1__ViewResponse *
+       streamdiff__v1__view_response__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data)
+{
+  return (Streamdiff__V1__ViewResponse *)
+     protobuf_c_message_unpack (&streamdiff__v1__view_response__descriptor,
+                                allocator, len, data);
+}
+void   streamdiff__v1__view_response__free_unpacked
+                     (Streamdiff__V1__ViewResponse *message,
+                      ProtobufCAllocator *allocator)
+{
+  if(!message)
+    return;
+  assert(message->base.descriptor == &streamdiff__v1__view_response__descriptor);
+  protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
+}
 void   streamdiff__v1__snapshot__init
                      (Streamdiff__V1__Snapshot         *message)
 {
@@ -525,6 +570,96 @@ const ProtobufCMessageDescriptor streamdiff__v1__snapshot_response__descriptor =
   streamdiff__v1__snapshot_response__field_indices_by_name,
   1,  streamdiff__v1__snapshot_response__number_ranges,
   (ProtobufCMessageInit) streamdiff__v1__snapshot_response__init,
+  NULL,NULL,NULL    /* reserved[123] */
+};
+static const ProtobufCFieldDescriptor streamdiff__v1__view_response__field_descriptors[5] =
+{
+  {
+    "view",
+    1,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_MESSAGE,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__ViewResponse, view),
+    &streamdiff__v1__snapshot__descriptor,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "lease",
+    2,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_STRING,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__ViewResponse, lease),
+    NULL,
+    &protobuf_c_empty_string,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "complete",
+    3,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__ViewResponse, complete),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "origin",
+    4,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BYTES,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__ViewResponse, origin),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "keep",
+    5,
+    PROTOBUF_C_LABEL_REPEATED,
+    PROTOBUF_C_TYPE_UINT32,
+    offsetof(Streamdiff__V1__ViewResponse, n_keep),
+    offsetof(Streamdiff__V1__ViewResponse, keep),
+    NULL,
+    NULL,
+    0 | PROTOBUF_C_FIELD_FLAG_PACKED,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+};
+static const unsigned streamdiff__v1__view_response__field_indices_by_name[] = {
+  2,   /* field[2] = complete */
+  4,   /* field[4] = keep */
+  1,   /* field[1] = lease */
+  3,   /* field[3] = origin */
+  0,   /* field[0] = view */
+};
+static const ProtobufCIntRange streamdiff__v1__view_response__number_ranges[1 + 1] =
+{
+  { 1, 0 },
+  { 0, 5 }
+};
+const ProtobufCMessageDescriptor streamdiff__v1__view_response__descriptor =
+{
+  PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.ViewResponse",
+  "ViewResponse",
+  "Streamdiff__V1__ViewResponse",
+  "streamdiff.v1",
+  sizeof(Streamdiff__V1__ViewResponse),
+  5,
+  streamdiff__v1__view_response__field_descriptors,
+  streamdiff__v1__view_response__field_indices_by_name,
+  1,  streamdiff__v1__view_response__number_ranges,
+  (ProtobufCMessageInit) streamdiff__v1__view_response__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
 static const ProtobufCFieldDescriptor streamdiff__v1__snapshot__field_descriptors[6] =
@@ -1093,13 +1228,14 @@ const ProtobufCMessageDescriptor streamdiff__v1__export_response__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__export_response__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCMethodDescriptor streamdiff__v1__snapshots__method_descriptors[11] =
+static const ProtobufCMethodDescriptor streamdiff__v1__snapshots__method_descriptors[12] =
 {
   { "Create", &streamdiff__v1__snapshot_request__descriptor, &streamdiff__v1__snapshot_response__descriptor },
   { "List", &streamdiff__v1__snapshot_request__descriptor, &streamdiff__v1__snapshot_response__descriptor },
   { "Delete", &streamdiff__v1__snapshot_request__descriptor, &streamdiff__v1__snapshot_response__descriptor },
   { "Reset", &streamdiff__v1__snapshot_request__descriptor, &streamdiff__v1__snapshot_response__descriptor },
   { "Acquire", &streamdiff__v1__snapshot_request__descriptor, &streamdiff__v1__snapshot_response__descriptor },
+  { "AcquireView", &streamdiff__v1__snapshot_request__descriptor, &streamdiff__v1__view_response__descriptor },
   { "Renew", &streamdiff__v1__snapshot_request__descriptor, &streamdiff__v1__snapshot_response__descriptor },
   { "Release", &streamdiff__v1__snapshot_request__descriptor, &streamdiff__v1__snapshot_response__descriptor },
   { "Leases", &streamdiff__v1__snapshot_request__descriptor, &streamdiff__v1__snapshot_response__descriptor },
@@ -1109,16 +1245,17 @@ static const ProtobufCMethodDescriptor streamdiff__v1__snapshots__method_descrip
 };
 const unsigned streamdiff__v1__snapshots__method_indices_by_name[] = {
   4,        /* Acquire */
+  5,        /* AcquireView */
   0,        /* Create */
   2,        /* Delete */
-  10,        /* Export */
-  7,        /* Leases */
+  11,        /* Export */
+  8,        /* Leases */
   1,        /* List */
-  9,        /* Prove */
-  6,        /* Release */
-  5,        /* Renew */
+  10,        /* Prove */
+  7,        /* Release */
+  6,        /* Renew */
   3,        /* Reset */
-  8         /* Revoke */
+  9         /* Revoke */
 };
 const ProtobufCServiceDescriptor streamdiff__v1__snapshots__descriptor =
 {
@@ -1127,7 +1264,7 @@ const ProtobufCServiceDescriptor streamdiff__v1__snapshots__descriptor =
   "Snapshots",
   "Streamdiff__V1__Snapshots",
   "streamdiff.v1",
-  11,
+  12,
   streamdiff__v1__snapshots__method_descriptors,
   streamdiff__v1__snapshots__method_indices_by_name
 };
@@ -1171,13 +1308,21 @@ void streamdiff__v1__snapshots__acquire(ProtobufCService *service,
   assert(service->descriptor == &streamdiff__v1__snapshots__descriptor);
   service->invoke(service, 4, (const ProtobufCMessage *) input, (ProtobufCClosure) closure, closure_data);
 }
+void streamdiff__v1__snapshots__acquire_view(ProtobufCService *service,
+                                             const Streamdiff__V1__SnapshotRequest *input,
+                                             Streamdiff__V1__ViewResponse_Closure closure,
+                                             void *closure_data)
+{
+  assert(service->descriptor == &streamdiff__v1__snapshots__descriptor);
+  service->invoke(service, 5, (const ProtobufCMessage *) input, (ProtobufCClosure) closure, closure_data);
+}
 void streamdiff__v1__snapshots__renew(ProtobufCService *service,
                                       const Streamdiff__V1__SnapshotRequest *input,
                                       Streamdiff__V1__SnapshotResponse_Closure closure,
                                       void *closure_data)
 {
   assert(service->descriptor == &streamdiff__v1__snapshots__descriptor);
-  service->invoke(service, 5, (const ProtobufCMessage *) input, (ProtobufCClosure) closure, closure_data);
+  service->invoke(service, 6, (const ProtobufCMessage *) input, (ProtobufCClosure) closure, closure_data);
 }
 void streamdiff__v1__snapshots__release(ProtobufCService *service,
                                         const Streamdiff__V1__SnapshotRequest *input,
@@ -1185,7 +1330,7 @@ void streamdiff__v1__snapshots__release(ProtobufCService *service,
                                         void *closure_data)
 {
   assert(service->descriptor == &streamdiff__v1__snapshots__descriptor);
-  service->invoke(service, 6, (const ProtobufCMessage *) input, (ProtobufCClosure) closure, closure_data);
+  service->invoke(service, 7, (const ProtobufCMessage *) input, (ProtobufCClosure) closure, closure_data);
 }
 void streamdiff__v1__snapshots__leases(ProtobufCService *service,
                                        const Streamdiff__V1__SnapshotRequest *input,
@@ -1193,7 +1338,7 @@ void streamdiff__v1__snapshots__leases(ProtobufCService *service,
                                        void *closure_data)
 {
   assert(service->descriptor == &streamdiff__v1__snapshots__descriptor);
-  service->invoke(service, 7, (const ProtobufCMessage *) input, (ProtobufCClosure) closure, closure_data);
+  service->invoke(service, 8, (const ProtobufCMessage *) input, (ProtobufCClosure) closure, closure_data);
 }
 void streamdiff__v1__snapshots__revoke(ProtobufCService *service,
                                        const Streamdiff__V1__SnapshotRequest *input,
@@ -1201,7 +1346,7 @@ void streamdiff__v1__snapshots__revoke(ProtobufCService *service,
                                        void *closure_data)
 {
   assert(service->descriptor == &streamdiff__v1__snapshots__descriptor);
-  service->invoke(service, 8, (const ProtobufCMessage *) input, (ProtobufCClosure) closure, closure_data);
+  service->invoke(service, 9, (const ProtobufCMessage *) input, (ProtobufCClosure) closure, closure_data);
 }
 void streamdiff__v1__snapshots__prove(ProtobufCService *service,
                                       const Streamdiff__V1__GetRequest *input,
@@ -1209,7 +1354,7 @@ void streamdiff__v1__snapshots__prove(ProtobufCService *service,
                                       void *closure_data)
 {
   assert(service->descriptor == &streamdiff__v1__snapshots__descriptor);
-  service->invoke(service, 9, (const ProtobufCMessage *) input, (ProtobufCClosure) closure, closure_data);
+  service->invoke(service, 10, (const ProtobufCMessage *) input, (ProtobufCClosure) closure, closure_data);
 }
 void streamdiff__v1__snapshots__export(ProtobufCService *service,
                                        const Streamdiff__V1__ExportRequest *input,
@@ -1217,7 +1362,7 @@ void streamdiff__v1__snapshots__export(ProtobufCService *service,
                                        void *closure_data)
 {
   assert(service->descriptor == &streamdiff__v1__snapshots__descriptor);
-  service->invoke(service, 10, (const ProtobufCMessage *) input, (ProtobufCClosure) closure, closure_data);
+  service->invoke(service, 11, (const ProtobufCMessage *) input, (ProtobufCClosure) closure, closure_data);
 }
 void streamdiff__v1__snapshots__init (Streamdiff__V1__Snapshots_Service *service,
                                       Streamdiff__V1__Snapshots_ServiceDestroy destroy)

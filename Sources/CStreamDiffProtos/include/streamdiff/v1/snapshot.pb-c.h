@@ -19,6 +19,7 @@ PROTOBUF_C__BEGIN_DECLS
 
 typedef struct Streamdiff__V1__SnapshotRequest Streamdiff__V1__SnapshotRequest;
 typedef struct Streamdiff__V1__SnapshotResponse Streamdiff__V1__SnapshotResponse;
+typedef struct Streamdiff__V1__ViewResponse Streamdiff__V1__ViewResponse;
 typedef struct Streamdiff__V1__Snapshot Streamdiff__V1__Snapshot;
 typedef struct Streamdiff__V1__SnapshotKeyspace Streamdiff__V1__SnapshotKeyspace;
 typedef struct Streamdiff__V1__Lease Streamdiff__V1__Lease;
@@ -56,6 +57,33 @@ struct  Streamdiff__V1__SnapshotResponse
 #define STREAMDIFF__V1__SNAPSHOT_RESPONSE__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__snapshot_response__descriptor) \
     , 0,NULL, 0,NULL }
+
+
+struct  Streamdiff__V1__ViewResponse
+{
+  ProtobufCMessage base;
+  /*
+   * lists only the keyspaces that the caller may read
+   */
+  Streamdiff__V1__Snapshot *view;
+  char *lease;
+  /*
+   * whether the caller may read every keyspace
+   */
+  protobuf_c_boolean complete;
+  /*
+   * the group and its epochs, encoded as in an export file
+   */
+  ProtobufCBinaryData origin;
+  /*
+   * for each keyspace of `view`, how many versions it keeps; 0 if it is not versioned
+   */
+  size_t n_keep;
+  uint32_t *keep;
+};
+#define STREAMDIFF__V1__VIEW_RESPONSE__INIT \
+ { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__view_response__descriptor) \
+    , NULL, (char *)protobuf_c_empty_string, 0, {0,NULL}, 0,NULL }
 
 
 struct  Streamdiff__V1__Snapshot
@@ -231,6 +259,25 @@ Streamdiff__V1__SnapshotResponse *
 void   streamdiff__v1__snapshot_response__free_unpacked
                      (Streamdiff__V1__SnapshotResponse *message,
                       ProtobufCAllocator *allocator);
+/* Streamdiff__V1__ViewResponse methods */
+void   streamdiff__v1__view_response__init
+                     (Streamdiff__V1__ViewResponse         *message);
+size_t streamdiff__v1__view_response__get_packed_size
+                     (const Streamdiff__V1__ViewResponse   *message);
+size_t streamdiff__v1__view_response__pack
+                     (const Streamdiff__V1__ViewResponse   *message,
+                      uint8_t             *out);
+size_t streamdiff__v1__view_response__pack_to_buffer
+                     (const Streamdiff__V1__ViewResponse   *message,
+                      ProtobufCBuffer     *buffer);
+Streamdiff__V1__ViewResponse *
+       streamdiff__v1__view_response__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data);
+void   streamdiff__v1__view_response__free_unpacked
+                     (Streamdiff__V1__ViewResponse *message,
+                      ProtobufCAllocator *allocator);
 /* Streamdiff__V1__Snapshot methods */
 void   streamdiff__v1__snapshot__init
                      (Streamdiff__V1__Snapshot         *message);
@@ -372,6 +419,9 @@ typedef void (*Streamdiff__V1__SnapshotRequest_Closure)
 typedef void (*Streamdiff__V1__SnapshotResponse_Closure)
                  (const Streamdiff__V1__SnapshotResponse *message,
                   void *closure_data);
+typedef void (*Streamdiff__V1__ViewResponse_Closure)
+                 (const Streamdiff__V1__ViewResponse *message,
+                  void *closure_data);
 typedef void (*Streamdiff__V1__Snapshot_Closure)
                  (const Streamdiff__V1__Snapshot *message,
                   void *closure_data);
@@ -420,6 +470,10 @@ struct Streamdiff__V1__Snapshots_Service
                   const Streamdiff__V1__SnapshotRequest *input,
                   Streamdiff__V1__SnapshotResponse_Closure closure,
                   void *closure_data);
+  void (*acquire_view)(Streamdiff__V1__Snapshots_Service *service,
+                       const Streamdiff__V1__SnapshotRequest *input,
+                       Streamdiff__V1__ViewResponse_Closure closure,
+                       void *closure_data);
   void (*renew)(Streamdiff__V1__Snapshots_Service *service,
                 const Streamdiff__V1__SnapshotRequest *input,
                 Streamdiff__V1__SnapshotResponse_Closure closure,
@@ -457,6 +511,7 @@ void streamdiff__v1__snapshots__init (Streamdiff__V1__Snapshots_Service *service
       function_prefix__ ## delete,\
       function_prefix__ ## reset,\
       function_prefix__ ## acquire,\
+      function_prefix__ ## acquire_view,\
       function_prefix__ ## renew,\
       function_prefix__ ## release,\
       function_prefix__ ## leases,\
@@ -483,6 +538,10 @@ void streamdiff__v1__snapshots__acquire(ProtobufCService *service,
                                         const Streamdiff__V1__SnapshotRequest *input,
                                         Streamdiff__V1__SnapshotResponse_Closure closure,
                                         void *closure_data);
+void streamdiff__v1__snapshots__acquire_view(ProtobufCService *service,
+                                             const Streamdiff__V1__SnapshotRequest *input,
+                                             Streamdiff__V1__ViewResponse_Closure closure,
+                                             void *closure_data);
 void streamdiff__v1__snapshots__renew(ProtobufCService *service,
                                       const Streamdiff__V1__SnapshotRequest *input,
                                       Streamdiff__V1__SnapshotResponse_Closure closure,
@@ -512,6 +571,7 @@ void streamdiff__v1__snapshots__export(ProtobufCService *service,
 
 extern const ProtobufCMessageDescriptor streamdiff__v1__snapshot_request__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__snapshot_response__descriptor;
+extern const ProtobufCMessageDescriptor streamdiff__v1__view_response__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__snapshot__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__snapshot_keyspace__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__lease__descriptor;

@@ -1,0 +1,23 @@
+/// The state of a replica at one index, which it keeps readable for the holder of a lease. Unlike a snapshot, a view needs
+/// no log entry and no flush, and ends with its lease.
+package struct LeasedView: Hashable, Sendable {
+  package var lease: String
+  /// Lists only the keyspaces that the holder may read.
+  package var manifest: SnapshotManifest
+  package var origin: ExportOrigin
+  /// For each versioned keyspace, how many versions it keeps. The view shows the published one.
+  package var keptVersions: [KeyspaceName: Int]
+  /// Whether the holder may read every keyspace, including those that do not exist yet.
+  package var isComplete: Bool
+
+  package init(
+    lease: String, manifest: SnapshotManifest, origin: ExportOrigin, keptVersions: [KeyspaceName: Int],
+    isComplete: Bool
+  ) {
+    self.lease = lease
+    self.manifest = manifest
+    self.origin = origin
+    self.keptVersions = keptVersions
+    self.isComplete = isComplete
+  }
+}
