@@ -41,6 +41,7 @@ ALLOWED = {
     "Group/DropKeyspace": OPERATORS,
     "Snapshots/List": ANY_ROLE,
     "Snapshots/Acquire": ANY_ROLE,
+    "Snapshots/AcquireView": ANY_ROLE,
     "Snapshots/Renew": ANY_ROLE,
     "Snapshots/Release": ANY_ROLE,
     "Snapshots/Prove": READERS,

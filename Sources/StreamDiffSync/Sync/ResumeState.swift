@@ -60,6 +60,9 @@ public final class ResumeState: Sendable {
   var writesDraft: Bool { state.withLock { $0.writesDraft } }
   var published: PublishedVersion? { state.withLock { $0.published } }
 
+  /// Records a version that was published after the session, not by its receiver.
+  package func note(_ version: PublishedVersion) { state.withLock { $0.published = version } }
+
   func noteVersion(in message: SyncMessage) {
     switch message {
     case .hello(let hello):

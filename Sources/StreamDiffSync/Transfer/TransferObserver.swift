@@ -4,6 +4,8 @@ package enum TransferPhase: Sendable {
   /// The total is known only if everything is sent; otherwise differences are found on the way.
   case sending(SyncMeter, of: UInt64, PlanSummary)
   case receiving(SyncMeter)
+  /// A backup passes what it receives on to a repository. The total is 0 if it is unknown.
+  case uploading(SyncMeter, of: UInt64)
 }
 
 /// Connects a transfer to the program that runs it. An observer makes no decision about data.

@@ -26,6 +26,8 @@ enum ProgressBar {
           ? Reading(done: min(meter.rebuiltBytes, all), total: all)
           : Reading(done: meter.rebuiltBytes, total: 0)
       case .transfer(.receiving(let meter)): Reading(done: meter.rebuiltBytes, total: 0)
+      case .transfer(.uploading(let meter, let all)):
+        Reading(done: all > 0 ? min(meter.rebuiltBytes, all) : meter.rebuiltBytes, total: all)
       case .checking(let meter): Reading(done: meter.done, total: meter.total)
       case .reading(let meter): meter.reading
       }
@@ -36,6 +38,7 @@ enum ProgressBar {
       case .transfer(.scan), .reading: "reading"
       case .transfer(.sending): "sending"
       case .transfer(.receiving): "receiving"
+      case .transfer(.uploading): "uploading"
       case .checking: "checking"
       }
     }

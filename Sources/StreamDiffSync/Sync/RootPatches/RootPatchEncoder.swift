@@ -33,18 +33,21 @@ package struct RootPatchEncoder {
   }
 
   /// Encodes a patch in memory.
+  /// - Parameter level: chooses zstd's level once the changes are known, or returns `nil` to encode nothing.
   /// - Returns: `nil` as soon as `policy` finds that the patch does not pay.
   package static func patch(
-    from base: any SyncSource, to target: any SyncSource, kind: KeyspaceKind, policy: RootPatchPolicy
+    from base: any SyncSource, to target: any SyncSource, kind: KeyspaceKind, policy: RootPatchPolicy,
+    level: (RootPatchHeader) -> Int32? = { RootPatchPolicy.level(forPutBytes: $0.putBytes) }
   ) throws -> RootPatch? {
     struct Abandoned: Error {}
     guard policy.isWorthEncoding(from: KeyspacePosition(base.tree), to: KeyspacePosition(target.tree)) else {
       return nil
     }
     let encoder = try RootPatchEncoder(from: base, to: target, kind: kind)
+    guard let level = level(encoder.header) else { return nil }
     var (frames, output, content) = ([[UInt8]](), 0, 0)
     do {
-      try encoder.encode { bytes, contentBytes in
+      try encoder.encode(level: level) { bytes, contentBytes in
         frames.append(bytes)
         output += bytes.count
         content += contentBytes
