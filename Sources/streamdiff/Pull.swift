@@ -57,6 +57,7 @@ struct Pull: AsyncParsableCommand {
     var allowEviction = false
     @Flag(help: "Only list what would be written and deleted.") var dryRun = false
     @Flag(help: "Keep running, and pull again after every change.") var follow = false
+    @Flag(help: "With --follow, wait for the first push.") var waitForKeyspace = false
     @Option(
       help: ArgumentHelp(
         "With --follow, how long a round waits for a running directory push. The default is 60s.",
@@ -79,6 +80,7 @@ struct Pull: AsyncParsableCommand {
     }
     try flags.massDeletion.validate(follows: flags.follow, deletesAnyway: flags.deleteAnyway)
     guard flags.follow || flags.wait == nil else { throw ValidationError("--wait needs --follow") }
+    guard flags.follow || !flags.waitForKeyspace else { throw ValidationError("--wait-for-keyspace needs --follow") }
     guard flags.trace == nil else {
       throw ValidationError(
         "--trace: in a pull the server decides; use its `serve --trace DIR`")
@@ -108,7 +110,7 @@ struct Pull: AsyncParsableCommand {
       let pull = { @Sendable [options] (client: StreamDiffClient) in
         try await client.pull(flags.keyspace.name, to: location, options: options, observer: observer)
       }
-      if flags.follow { return try await SignalHandler.ending { try await follow(pull) }.get() }
+      if flags.follow { return try await SignalHandler.ending { [options] in try await follow(to: location, options, observer) }.get() }
       let once = { @Sendable in
         try await server.client().closing { client in
           try await flags.snapshot.read(flags.keyspace.name, with: client, pull)
@@ -153,16 +155,14 @@ struct Pull: AsyncParsableCommand {
     if more > 0 { Output.note("  and \(more) more\n") }
   }
 
-  private func follow(_ pull: @escaping @Sendable (StreamDiffClient) async throws -> PullResult) async throws
-  {
+  private func follow(to location: TransferLocation, _ options: PullOptions, _ observer: TerminalObserver) async throws {
     try await server.client().closing { client in
       let follower = PullFollower(
         client, flags.keyspace.name, wait: flags.wait?.duration ?? PushWait.defaultLimit
       ) { Output.complain($0) }
-      try await follower.run {
-        let result = try await pull(client)
-        report(result)
-        return result
+      if flags.waitForKeyspace { try await follower.waitForKeyspace() }
+      try await follower.run(options, onRound: { report($0) }) {
+        try await client.pull(flags.keyspace.name, to: location, options: $0, observer: observer)
       }
     }
   }

@@ -72,7 +72,7 @@ struct Push: AsyncParsableCommand {
         valueName: "10m|30s"))
     var wait = TimeSpan(.seconds(600))
     @Flag(help: "Only report what would be sent and deleted.") var dryRun = false
-    @Flag(help: "With rocksdb:DIR, keep running and send every change.") var follow = false
+    @Flag(help: "Keep running, and push again after every change.") var follow = false
     @OptionGroup var massDeletion: MassDeletionOptions
     @Option(
       parsing: .singleValue,
@@ -86,8 +86,8 @@ struct Push: AsyncParsableCommand {
 
   func validate() throws {
     try store.validate(for: source, hasFormat: flags.input.format != .automatic)
-    if flags.follow, flags.dryRun || source.rocksDBDirectory == nil {
-      throw ValidationError("--follow needs the SOURCE rocksdb:DIR, and cannot be used with --dry-run")
+    if flags.follow, flags.dryRun || source.isStream || source.local == nil && source.rocksDBDirectory == nil {
+      throw ValidationError("--follow needs a directory, --file or rocksdb:DIR, and cannot be used with --dry-run")
     }
     if flags.follow, versions.ifRoot != nil || versions.tag != nil {
       throw ValidationError("--follow publishes many versions: leave out --if-root and --tag")
@@ -144,6 +144,7 @@ struct Push: AsyncParsableCommand {
       ?? store.location(source, server, for: .push(allowsStale: flags.allowStale))
     return try await server.client().closing {
       if let followed { try await follow(followed, options, $0) }
+      if flags.follow { try await follow(files: location, options, $0) }
       return try await $0.push(location, to: flags.keyspace.name, options: options, observer: server.observer)
     }
   }
@@ -181,6 +182,13 @@ struct Push: AsyncParsableCommand {
       skipped = result.unsupported.count
       return result
     }
+  }
+
+  private func follow(files: TransferLocation, _ options: PushOptions, _ client: StreamDiffClient) async throws {
+    let outages = Task { try await client.reportOutages(to: Output.complain) }
+    defer { outages.cancel() }
+    try await PushFollower(options: options, observer: server.observer).run(
+      { try await client.push(files, to: flags.keyspace.name, options: $0, observer: $1) }, onChange: report)
   }
 
   private func complain(of unread: [UnreadEntry]) {

@@ -4,7 +4,7 @@ import json
 import pathlib
 import subprocess
 import tempfile
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Any
 
 from streamdiff_tools import BINARY, require, wait_until
@@ -13,11 +13,11 @@ from streamdiff_tools import BINARY, require, wait_until
 class BackgroundCommand:
     """Collects the command's output in files below `work`, and kills it at the end of the `with` block."""
 
-    def __init__(self, work: pathlib.Path, *arguments: object, server: Any = None) -> None:
+    def __init__(self, work: pathlib.Path, *arguments: object, server: Any = None, prefix: Sequence[str] = ()) -> None:
         folder = pathlib.Path(tempfile.mkdtemp(dir=work))
         self.stdout = folder / "stdout"
         self.stderr = folder / "stderr"
-        command = [str(BINARY), *map(str, arguments), *(["--server", server.address] if server else [])]
+        command = [*prefix, str(BINARY), *map(str, arguments), *(["--server", server.address] if server else [])]
         with self.stdout.open("wb") as stdout, self.stderr.open("wb") as stderr:
             self.process = subprocess.Popen(command, stdout=stdout, stderr=stderr)
 

@@ -50,6 +50,8 @@ public struct ClientFailure: Error, Hashable, Sendable, CustomStringConvertible 
   var hasUnknownPushState = false
   /// Whether a push could not read its source, or an atomic one could not read all of it.
   var concernsSource = false
+  /// Whether `kind(of:)` has found no such keyspace.
+  var isMissingKeyspace = false
   /// Whether the call was answered with UNAVAILABLE, which a failed connection is not.
   private(set) var isDeclined = false
 

@@ -256,7 +256,9 @@ public final class StreamDiffClient: Sendable {
     guard let kind = keyspaces.first(where: { $0.name == keyspace.description })?.kind else {
       // The status omits keyspaces that the caller may not read. A read tells the two cases apart.
       if tls != nil { _ = try await get([0], in: keyspace) }
-      throw ClientFailure(.failed, "there is no keyspace \(keyspace)")
+      var failure = ClientFailure(.failed, "there is no keyspace \(keyspace)")
+      failure.isMissingKeyspace = true
+      throw failure
     }
     return kind
   }

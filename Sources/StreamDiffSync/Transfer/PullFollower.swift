@@ -2,7 +2,7 @@ public import StreamDiffCore
 import StreamDiffTransport
 
 extension StreamDiffClient {
-  /// Pulls now and after every change of the keyspace, until the task is cancelled. Once the first round has succeeded, it waits
+  /// Pulls now and after every change of the keyspace or of a destination directory, until the task is cancelled. Once the first round has succeeded, it waits
   /// for unreachable servers. The deletion guard applies to each round, and `stopsOnMassDeletion` to their sum.
   /// - Throws: the errors of `pull`, the reason `.keyspaceDropped`, or the reason `.historyLost` if the server was restored
   ///   or rolled back. Calling it again accepts the server's content.
@@ -13,25 +13,25 @@ extension StreamDiffClient {
   ) async throws(ClientFailure) {
     var options = options
     options.deletionTally = DeletionTally(stops: options.stopsOnMassDeletion, warn: onWarning)
-    try await PullFollower(self, keyspace, wait: options.wait, warn: onWarning).run { [options] in
-      let result = try await self.pull(keyspace, to: destination, options: options, onWarning: onWarning)
-      onRound(result)
-      return result
+    try await PullFollower(self, keyspace, wait: options.wait, warn: onWarning).run(options, onRound: onRound) {
+      try await self.pull(keyspace, to: destination, options: $0, onWarning: onWarning)
     }
   }
 }
 
-/// Repeats a pull whenever a watch reports changes, and from time to time while the destination is incomplete. Each round
+/// Repeats a pull whenever a watch reports changes or the destination is edited, and from time to time while the destination is incomplete. Each round
 /// compares Merkle trees, so no position has to be stored.
 package struct PullFollower: Sendable {
   /// A round waits for this long a pause in the changes, so that it copies them together.
   private static let quietTime = Duration.milliseconds(50)
   private static let longestDelay = Duration.milliseconds(500)
-  /// For skipped files, a failed activation and a full disk. Each round scans the destination, and the cause may be permanent.
+  /// For skipped files, a failed activation and a full disk. The cause may be permanent.
   private static let incompleteBackoff = Backoff(from: .seconds(1), to: .seconds(60))
 
   private let client: StreamDiffClient
+  private let keyspace: KeyspaceName
   private let warn: @Sendable (String) -> Void
+  private let destination: WatchedDestination
   private let history: FollowedHistory
   private let pushes: PushWaiter
   /// Counts the reasons for a round.
@@ -44,17 +44,50 @@ package struct PullFollower: Sendable {
   ) {
     pushes = PushWaiter(client, keyspace, limit: wait, warn: warn)
     self.client = client
+    self.keyspace = keyspace
+    destination = WatchedDestination(warn: warn)
     history = FollowedHistory(of: keyspace)
     self.warn = warn
   }
 
-  package func run(_ round: @escaping @Sendable () async throws -> PullResult) async throws(ClientFailure) {
+  /// Returns when the keyspace exists. Once a server has answered, it waits for unreachable ones.
+  package func waitForKeyspace() async throws {
+    var outage = FollowOutage(warn: warn)
+    var backoff = Backoff.resume
+    var hasWarned = false
+    try await client.open()
+    while true {
+      do throws(ClientFailure) {
+        _ = try await client.kind(of: keyspace)
+        return
+      } catch {
+        guard error.isMissingKeyspace else {
+          try await outage.wait(after: error)
+          continue
+        }
+        outage.succeeded()
+        if !exchange(&hasWarned, with: true) { warn("\(error.detail) yet: waiting for the first push") }
+        try await backoff.wait()
+      }
+    }
+  }
+
+  /// - Parameters:
+  ///   - onRound: takes the result of each round, unless a local edit has caused it and it had nothing to do.
+  ///   - round: pulls with `options`, which then hold the destination's tree.
+  package func run(
+    _ options: PullOptions, onRound: @escaping @Sendable (PullResult) -> Void,
+    _ round: @escaping @Sendable (PullOptions) async throws -> PullResult
+  ) async throws(ClientFailure) {
+    var options = options
+    options.cache.watched = destination.tree
     do {
       try await client.open()
       try await withThrowingTaskGroup(of: Void.self) { group in
         defer { group.cancelAll() }
         group.addTask { try await watch() }
-        group.addTask { try await FollowedHistory.$current.withValue(history) { try await pull(round) } }
+        group.addTask { [options] in
+ try await FollowedHistory.$current.withValue(history) { try await pull({ try await round(options) }, onRound) } }
         try await group.next()
       }
     } catch {
@@ -92,24 +125,33 @@ package struct PullFollower: Sendable {
     }
   }
 
-  private func pull(_ round: () async throws -> PullResult) async throws {
+  private func pull(_ round: () async throws -> PullResult, _ onRound: (PullResult) -> Void) async throws {
     var outage = FollowOutage(warn: warn)
     var pulled = 0
     var isIncomplete = false
     var isUnfinished = false
+    var isEdited = false
+    var lastRoot: Digest?
     var backoff = Self.incompleteBackoff
     while true {
       if !isIncomplete { backoff.reset() }
-      try await waitForChange(
-        after: pulled, atMost: isIncomplete ? backoff.next() : nil, orEndOfPush: isUnfinished)
-      var seen: Int
+      if !isEdited {
+        isEdited = try await waitForReason(
+          after: pulled, atMost: isIncomplete ? backoff.next() : nil, orEndOfPush: isUnfinished)
+      }
+      var seen = changes.withLock { $0 }
       let deadline = ContinuousClock.now + Self.longestDelay
-      repeat {
-        seen = changes.withLock { $0 }
+      while seen > pulled {
         try await Task.sleep(for: Self.quietTime)
-      } while changes.withLock({ $0 }) > seen && .now < deadline
+        guard changes.withLock({ $0 }) > seen, .now < deadline else { break }
+        seen = changes.withLock { $0 }
+      }
+      let isOnlyEdited = exchange(&isEdited, with: false) && seen == pulled
       do {
         let result = try await pushes.run(round)
+        destination.roundEnded(result)
+        let isSame = exchange(&lastRoot, with: result.summary.root) == result.summary.root
+        if !(isOnlyEdited && isSame && result.summary.entriesChanged == 0 && result.isComplete) { onRound(result) }
         isIncomplete = result.hasSkippedFiles || result.deployed?.activationFailure != nil
         isUnfinished = result.hasUnfinishedPush
         pulled = seen
@@ -127,20 +169,31 @@ package struct PullFollower: Sendable {
         pulled = seen
       } catch {
         try await outage.wait(after: ClientFailure(error))
+        isEdited = isOnlyEdited
       }
     }
   }
 
-  private func waitForChange(after count: Int, atMost limit: Duration?, orEndOfPush: Bool) async throws {
-    guard orEndOfPush else { return try await waitForChange(after: count, atMost: limit) }
-    try await withThrowingTaskGroup(of: Void.self) { group in
+  /// - Returns: whether the reason is an edit of the destination.
+  private func waitForReason(after count: Int, atMost limit: Duration?, orEndOfPush: Bool) async throws -> Bool {
+    try await withThrowingTaskGroup(of: Bool.self) { group in
       defer { group.cancelAll() }
-      group.addTask { try await waitForChange(after: count, atMost: limit) }
       group.addTask {
-        try await pushes.waitUntilFinished()
-        changes.update { $0 += 1 }
+        try await waitForChange(after: count, atMost: limit)
+        return false
       }
-      try await group.next()
+      group.addTask {
+        try await destination.waitForEdit()
+        return true
+      }
+      if orEndOfPush {
+        group.addTask {
+          try await pushes.waitUntilFinished()
+          changes.update { $0 += 1 }
+          return false
+        }
+      }
+      return try await group.next() ?? false
     }
   }
 

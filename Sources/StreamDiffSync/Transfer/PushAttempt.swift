@@ -81,7 +81,7 @@ struct PushAttempt {
       } catch {
         let writesDraft = options.resumeState.writesDraft
         if writesDraft, !local.unread.isEmpty { throw ClientFailure(unpublished: local.unread) }
-        guard error.reason == .sourceChanged, let renewed = try await local.renewed() else { throw error }
+        guard error.reason == .sourceChanged, let renewed = try await ClientFailure.readingSource(local.renewed) else { throw error }
         local = renewed
         log.beginAgain(without: local.unread.map(\.path))
         guard writesDraft, local.unread.isEmpty else { continue }

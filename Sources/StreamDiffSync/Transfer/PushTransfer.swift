@@ -88,10 +88,16 @@ struct PushTransfer {
     // An unreachable server is reported before another database is read.
     if case .external = source { try await client.open() }
     var queue = WriterQueue(patience: options.wait, client: client, observer: observer)
-    var format = options.format
+    let watched = options.cache.watched
+    var format = watched?.isArchive == true ? .archive : options.format
     while true {
-      let local = try await scan(as: format, excluding: exclusions)
+      let local = try await ClientFailure.readingSource { try await scan(as: format, excluding: exclusions) }
       var session = session(local.kind, exclusions)
+      if watched?.isReplaced == true, session.deletions == .guarded, format != .file {
+        observer.warn(
+          "\(source.name) is another directory now, so what it lacks stays in the keyspace: start the push again to delete that")
+        session.deletions = .none
+      }
       if case .export(let export) = local, export.isPartial {
         observer.warn("\(source.name) is a partial export, so nothing is deleted")
         session.deletions = .none
@@ -108,6 +114,7 @@ struct PushTransfer {
           local: local, observer: observer, options: session, isDryRun: options.isDryRun)
         var result = try await attempt.run(client)
         result.unsupported = local.unsupported
+        if result.summary.root == local.tree.root { watched?.history.isReplaced = false }
         start.finish(&result.summary)
         return result
       } catch let failure as ClientFailure where failure.reason == .busy {
@@ -127,6 +134,11 @@ struct PushTransfer {
       if options.exportedKeyspace != nil {
         guard case .export = opened else {
           throw ClientFailure(.refused, "--from-keyspace needs an export file, which \(source.name) is not")
+        }
+      }
+      if options.cache.watched != nil {
+        guard case .tree = opened else {
+          throw ClientFailure(.refused, "--follow needs a directory, or --file: \(source.name) is not a directory")
         }
       }
       // A release that has been switched out may be half removed, and the push would delete what it lacks.

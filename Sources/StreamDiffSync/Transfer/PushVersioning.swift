@@ -54,5 +54,15 @@ extension ClientFailure {
       .failed,
       "could not read \(unread.count) of SOURCE, so nothing was published; fix or --exclude them: "
         + names.joined(separator: "; "))
+    concernsSource = true
+  }
+
+  /// Marks the failures of `read` as those of the source, which a continuous push outlasts.
+  static func readingSource<Value>(_ read: () async throws -> Value) async throws(ClientFailure) -> Value {
+    do { return try await read() } catch {
+      var failure = ClientFailure(error)
+      failure.concernsSource = true
+      throw failure
+    }
   }
 }
