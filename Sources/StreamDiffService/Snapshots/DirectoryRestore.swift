@@ -3,10 +3,13 @@ import StreamDiffCore
 import StreamDiffReplica
 import StreamDiffStorage
 
-/// Builds the data directory of a new single server from an export file. Members, ids and sessions are not restored,
-/// and the log continues at a far later index, so that no index of the former group is valid in the new one.
+/// Builds the data directory of a new single server from an export file or a repository. Members, ids and sessions are
+/// not restored, and the log continues at a far later index, so that no index of the former group is valid in the new one.
 public enum DirectoryRestore {
   private static let batchBytes = 4 << 20
+  /// Less than a server uses, which leaves memory for the source's buffers. A restore reads almost nothing twice.
+  private static let writeBufferBytes = 32 << 20
+  private static let cacheBytes = 8 << 20
   /// The log starts without entries, and the server sizes its later segments itself.
   private static let segmentBytes = 4 << 20
   /// As after a repair, the state starts at an index that the log never held.
@@ -26,40 +29,43 @@ public enum DirectoryRestore {
   package static func run(
     into directory: String, meter: ScanMeter, from open: @escaping @Sendable () throws -> ExportReader
   ) async throws(ClientFailure) -> ExportSummary {
-    do {
-      return try await FileThreads.run { () throws in
-        let reader = try open()
-        try restore(reader, into: directory, meter)
-        return ExportSummary(reader)
-      }
-    } catch {
-      throw ClientFailure(error)
-    }
+    let reader: ExportReader
+    do { reader = try await FileThreads.run(open) } catch { throw ClientFailure(error) }
+    try await run(reader, into: directory, meter: meter)
+    return ExportSummary(reader)
   }
 
-  private static func restore(_ reader: ExportReader, into path: String, _ meter: ScanMeter) throws {
+  package static func run(
+    _ source: some RestoreSource, into path: String, meter: ScanMeter
+  ) async throws(ClientFailure) {
     let files = PosixFileSystem()
     let existed = access(path, F_OK) == 0
     var lock: (any FileLock)?
     defer { withExtendedLifetime(lock) {} }
     do {
-      lock = try DataDirectory.lockForRestore(path, files)
-      try clear(path)
-      try DataDirectory.beginRestore(in: path, files)
-      var random = SystemRandomNumberGenerator()
-      let base = EntryID(reader.manifest.index.afterGap(using: &random), term: Term(1))
-      try writeState(reader, at: base, to: DataDirectory.statePath(stateNumber, in: path), meter)
-      let log = try WriteAheadLog(
-        opening: path + "/wal", fileSystem: files, segmentBytes: segmentBytes, preparesSpares: false)
-      defer { log.close() }
-      try log.begin(with: StateRecord(number: stateNumber, base: base))
-      try DataDirectory.finishRestore(in: path, files)
-    } catch {
-      if lock != nil, (try? clear(path)) != nil {
-        for name in [DataDirectory.restoreMarker, "LOCK"] { unlink(path + "/" + name) }
+      lock = try await FileThreads.run { () throws in try DataDirectory.lockForRestore(path, files) }
+      try await FileThreads.run { () throws in
+        try clear(path)
+        try DataDirectory.beginRestore(in: path, files)
       }
-      if !existed { rmdir(path) }
-      throw error
+      var random = SystemRandomNumberGenerator()
+      let base = EntryID(source.manifest.index.afterGap(using: &random), term: Term(1))
+      try await writeState(source, at: base, to: DataDirectory.statePath(stateNumber, in: path), meter)
+      try await FileThreads.run { () throws in
+        let log = try WriteAheadLog(
+          opening: path + "/wal", fileSystem: files, segmentBytes: segmentBytes, preparesSpares: false)
+        defer { log.close() }
+        try log.begin(with: StateRecord(number: stateNumber, base: base))
+        try DataDirectory.finishRestore(in: path, files)
+      }
+    } catch {
+      await FileThreads.run { [isLocked = lock != nil] in
+        if isLocked, (try? clear(path)) != nil {
+          for name in [DataDirectory.restoreMarker, "LOCK"] { unlink(path + "/" + name) }
+        }
+        if !existed { rmdir(path) }
+      }
+      throw ClientFailure(error)
     }
   }
 
@@ -72,30 +78,62 @@ public enum DirectoryRestore {
   }
 
   private static func writeState(
-    _ reader: ExportReader, at base: EntryID, to path: String, _ meter: ScanMeter
-  ) throws {
-    meter.expect(UInt64(clamping: reader.manifest.bytes))
-    try PosixFileSystem().createDirectory(path)
-    let store = try StateStore.open(path)
-    try store.startCompaction()
-    var transaction = try store.transaction()
-    for keyspace in reader.manifest.keyspaces {
-      let record = try transaction.createKeyspace(keyspace.name, kind: keyspace.kind)
-      if keyspace.hasUnfinishedPush {
-        let mark = PushMark(on: keyspace.name, session: .random(), at: base.index)
-        try transaction.setWriter(mark.record, of: PushMark.recordName(of: keyspace.name))
+    _ source: some RestoreSource, at base: EntryID, to path: String, _ meter: ScanMeter
+  ) async throws {
+    meter.expect(UInt64(clamping: source.manifest.bytes))
+    let store = try await FileThreads.run { () throws in
+      try PosixFileSystem().createDirectory(path)
+      var options = StateStore.Options()
+      (options.writeBufferBytes, options.cacheBytes) = (writeBufferBytes, cacheBytes)
+      let store = try StateStore.open(path, options: options)
+      try store.startCompaction()
+      return store
+    }
+    do {
+      for keyspace in source.manifest.keyspaces {
+        let record = try await FileThreads.run { () throws in try create(keyspace, in: store, at: base) }
+        try await source.readBatches(of: keyspace, meter: meter) { batch in
+          try await FileThreads.run { () throws in try write(batch, to: record, in: store, at: base) }
+        }
       }
-      try reader.read(keyspace, meter: meter) { key, value, digest in
-        try transaction.put(key: key, value: value, digest: digest, in: record)
-        guard transaction.byteCount >= batchBytes else { return }
-        try store.commit(transaction, appliedIndex: base.index, term: base.term)
-        transaction = try store.transaction()
+      try await FileThreads.run { () throws in
+        // Without keyspaces, nothing else sets the applied index.
+        try store.commit(store.transaction(), appliedIndex: base.index, term: base.term)
+        guard try store.refreshedView().manifestKeyspaces() == source.manifest.keyspaces else {
+          throw StorageError(.damaged, path: path, "the restored roots differ from those of the backup")
+        }
       }
+    } catch {
+      // Its background threads would otherwise write while the directory is removed.
+      await FileThreads.run { try? store.close() }
+      throw error
+    }
+    try await FileThreads.run { () throws in try store.close() }
+  }
+
+  private static func create(
+    _ keyspace: SnapshotManifest.Keyspace, in store: StateStore, at base: EntryID
+  ) throws -> KeyspaceRecord {
+    let transaction = try store.transaction()
+    let record = try transaction.createKeyspace(keyspace.name, kind: keyspace.kind)
+    if keyspace.hasUnfinishedPush {
+      let mark = PushMark(on: keyspace.name, session: .random(), at: base.index)
+      try transaction.setWriter(mark.record, of: PushMark.recordName(of: keyspace.name))
     }
     try store.commit(transaction, appliedIndex: base.index, term: base.term)
-    guard try store.refreshedView().manifestKeyspaces() == reader.manifest.keyspaces else {
-      throw StorageError(.damaged, path: path, "the restored roots differ from those of the export")
+    return record
+  }
+
+  private static func write(
+    _ batch: RestoreSource.Batch, to record: KeyspaceRecord, in store: StateStore, at base: EntryID
+  ) throws {
+    var transaction = try store.transaction()
+    try batch { key, value, digest in
+      try transaction.put(key: key, value: value, digest: digest, in: record)
+      guard transaction.byteCount >= batchBytes else { return }
+      try store.commit(transaction, appliedIndex: base.index, term: base.term)
+      transaction = try store.transaction()
     }
-    try store.close()
+    try store.commit(transaction, appliedIndex: base.index, term: base.term)
   }
 }
