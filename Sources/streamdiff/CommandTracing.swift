@@ -9,6 +9,10 @@ extension StreamDiff {
 
   /// Parses the command line and runs the command as one trace, or as part of the one in `TRACEPARENT`.
   static func runTraced() async throws {
+    if let message = CommandSuggestion.message(for: Array(CommandLine.arguments.dropFirst())) {
+      Output.complain(message)
+      throw ExitCode.validationFailure
+    }
     var parsed = try await asyncParseAsRoot(RawArguments.checked())
     guard var command = parsed as? any AsyncParsableCommand else { return try parsed.run() }
     let name = CommandLine.arguments.dropFirst().first ?? ""

@@ -24,8 +24,12 @@ struct MirrorCommand: AsyncParsableCommand {
       \(Exit.table)
       """)
 
-  @Option(help: ArgumentHelp("Servers of the source group.", valueName: "host:port[,…]")) var from: String?
-  @Option(help: ArgumentHelp("Servers of the target group.", valueName: "host:port[,…]")) var to: String
+  @Option(help: ArgumentHelp("Servers of the source group.", valueName: "host:port,…")) var from: String?
+  @Option(help: ArgumentHelp("Servers of the target group.", valueName: "host:port,…")) var to: String?
+  @Option(help: ArgumentHelp("Take the source's servers and TLS files from a remote.", valueName: "name"))
+  var fromRemote: String?
+  @Option(help: ArgumentHelp("Take the target's servers and TLS files from a remote.", valueName: "name"))
+  var toRemote: String?
   @OptionGroup var keyspace: KeyspaceOptions
   @Flag(help: "Keep copying changes until interrupted.") var follow = false
   @Flag(help: "Publish each round as one version of the target. The target remembers this.") var atomic =
@@ -56,7 +60,12 @@ struct MirrorCommand: AsyncParsableCommand {
   private enum Side { case from, to }
 
   func validate() throws {
-    guard detach || from != nil else { throw ValidationError("name the source with --from") }
+    guard (to ?? toRemote) != nil else { throw ValidationError("name the target with --to or --to-remote") }
+    guard detach || (from ?? fromRemote) != nil else {
+      throw ValidationError("name the source with --from or --from-remote")
+    }
+    let remotes = try [fromRemote, toRemote].compactMap(\.self).map(Remotes.named)
+    try keyspace.requireFlagIfConfigured(for: "mirror", remotes: remotes)
     guard !detach || !(follow || atomic || deleteAnyway || acceptLoss) else {
       throw ValidationError(
         "--detach copies nothing: leave out --follow, --atomic, --delete-anyway and --accept-loss")
@@ -105,21 +114,26 @@ struct MirrorCommand: AsyncParsableCommand {
   // MARK: Connections
 
   private func client(_ side: Side) throws -> StreamDiffClient {
-    let (servers, files) = try endpoint(side)
+    let (servers, files, insecure) = try endpoint(side)
     return try StreamDiffClient(
       servers, dialer: Dialer(allowsCleartext: insecure, files: files), readsLocally: false
     ) { _ in }
   }
 
-  private func endpoint(_ side: Side) throws -> ([ServerAddress], TLSFiles?) {
+  private func endpoint(_ side: Side) throws -> ([ServerAddress], TLSFiles?, insecure: Bool) {
     let isSource = side == .from
     var tls = security
     tls.tlsCert = (isSource ? sides.fromTlsCert : sides.toTlsCert) ?? security.tlsCert
     tls.tlsKey = (isSource ? sides.fromTlsKey : sides.toTlsKey) ?? security.tlsKey
     tls.tlsCa = (isSource ? sides.fromTlsCa : sides.toTlsCa) ?? security.tlsCa
     tls.tls = (isSource ? sides.fromTls : sides.toTls) ?? security.tls
+    let remote = try (isSource ? fromRemote : toRemote).map(Remotes.named)
     do throws(ValidationError) {
-      return (try ServerOptions.addresses(in: isSource ? from ?? "" : to), try tls.files())
+      let given = try (isSource ? from : to).map(ServerOptions.addresses)
+      let servers = given ?? remote?.servers ?? []
+      return (
+        servers, try tls.files(remote: remote), insecure || remote?.allowsCleartext(to: servers) == true
+      )
     } catch {
       throw ValidationError("--\(side): \(error.message)")
     }

@@ -10,6 +10,7 @@ enum Program {
     var failure: (any Error)?
     do { try await StreamDiff.runTraced() } catch { failure = error }
     await Tracing.flush()
+    if let help = failure.flatMap(StreamDiff.shortHelp) { return Output.print(help) }
     StreamDiff.exit(withError: failure)
   }
 }
@@ -34,12 +35,16 @@ struct StreamDiff: AsyncParsableCommand {
       \(Exit.table)
       """,
     version: version,
-    subcommands: [
-      Serve.self, Push.self, Pull.self, MirrorCommand.self, Verify.self, Get.self, Put.self, Delete.self,
-      Scan.self, Watch.self,
-      Status.self, Health.self,
-      Versions.self, Snapshot.self, Drop.self, Compact.self, Tune.self, Member.self, TransferLeader.self,
-      Check.self,
-      Certs.self, Migrate.self,
+    groupedSubcommands: [
+      CommandGroup(name: "Transfer", subcommands: [Push.self, Pull.self, Verify.self, Versions.self]),
+      CommandGroup(
+        name: "Key and file", subcommands: [Get.self, Put.self, Delete.self, Scan.self, Watch.self]),
+      CommandGroup(
+        name: "Server",
+        subcommands: [Serve.self, Status.self, Health.self, Member.self, TransferLeader.self, Certs.self]),
+      CommandGroup(
+        name: "Backup and migration",
+        subcommands: [Repo.self, Snapshot.self, MirrorCommand.self, Migrate.self]),
+      CommandGroup(name: "Maintenance", subcommands: [Drop.self, Compact.self, Tune.self, Check.self]),
     ])
 }

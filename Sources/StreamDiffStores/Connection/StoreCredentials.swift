@@ -48,7 +48,7 @@ package struct StoreCredentials: Sendable {
       throw StoreError(.unsuitable, "\(path), \(error)")
     }
     for (index, line) in lines.enumerated() {
-      do { try take(ConfigurationText.trimmed(line), directory: directory) } catch {
+      do { try take(line, directory: directory) } catch {
         throw StoreError(.unsuitable, "\(path), line \(index + 1): \(error)")
       }
     }
@@ -70,33 +70,19 @@ package struct StoreCredentials: Sendable {
   }
 
   private mutating func take(_ line: String, directory: String) throws(StoreError) {
-    guard !line.isEmpty, !line.hasPrefix("#") else { return }
-    let isSection = line.hasPrefix("[") && line.hasSuffix("]")
-    let scalars = line.unicodeScalars
-    let equals = scalars.firstIndex(of: "=")
-    let name = ConfigurationText.trimmed(Substring(scalars[..<(equals ?? scalars.endIndex)]))
-    var value = ConfigurationText.trimmed(Substring(scalars[(equals ?? scalars.endIndex)...].dropFirst()))
-    let isQuoted = value.count >= 2 && value.hasPrefix("\"") && value.hasSuffix("\"")
-    if let advice = ConfigurationText.invisibleCharacter(in: isQuoted ? name : line) {
-      throw StoreError(.unsuitable, "\(advice), or put double quotes around a value that needs it")
+    let parsed: SettingsLine?
+    do { parsed = try SettingsLine(line, section: "STORE") } catch {
+      throw StoreError(.unsuitable, error.description)
     }
-    if isSection {
-      let address = try StoreAddress(ConfigurationText.trimmed(line.dropFirst().dropLast()))
+    if case .section(let text) = parsed {
+      let address = try StoreAddress(text)
       guard !sections.contains(where: { $0.address == address }) else {
         throw StoreError(
           .unsuitable, "an earlier section has the same address, so this one would never apply")
       }
       return sections.append((address, Login()))
     }
-    guard equals != nil else { throw StoreError(.unsuitable, "expected NAME = VALUE or [STORE]") }
-    if isQuoted {
-      value = String(value.dropFirst().dropLast())
-    } else if zip(value, value.dropFirst()).contains(where: { $0.isWhitespace && $1 == "#" }),
-      !name.hasSuffix("password")
-    {
-      throw StoreError(.unsuitable, "put a comment on a line of its own, or double quotes around the value")
-    }
-    guard !value.isEmpty else { throw StoreError(.unsuitable, "the value is empty") }
+    guard case .setting(let name, let value) = parsed else { return }
     let path = value.hasPrefix("/") ? value : directory + value
     var login = sections.last?.login ?? fallback
     switch name {

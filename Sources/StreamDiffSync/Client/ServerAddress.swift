@@ -1,3 +1,5 @@
+import StreamDiffCore
+
 /// The address of a server: `HOST:PORT`, `[V6]:PORT`, or a host alone with the default port.
 public struct ServerAddress: Hashable, Sendable, CustomStringConvertible {
   public static let defaultPort = 7400
@@ -28,8 +30,16 @@ public struct ServerAddress: Hashable, Sendable, CustomStringConvertible {
 
   /// Explains why `text` is no address.
   public static func fault(of text: some StringProtocol) -> String {
+    if let scheme = text.firstRange(of: "://") {
+      // A URL may hold a password, so only its host and port are repeated.
+      let authority = text[scheme.upperBound...].split(separator: "@").last?.prefix { !"/?#".contains($0) }
+      let example = authority.flatMap { ServerAddress($0) == nil ? nil : String($0) } ?? "HOST:PORT"
+      let tls = text.lowercased().hasPrefix("https:") ? ", and turn TLS on with --tls-ca" : ""
+      return "a server's address is not a URL: write \(example)\(tls)"
+    }
     let isBare = text.count { $0 == ":" } > 1 && !text.contains("[")
-    return "'\(text)' is no HOST:PORT\(isBare ? "; an IPv6 address stands in brackets: [::1]:7400" : "")"
+    let advice = isBare ? "; an IPv6 address stands in brackets: [::1]:7400" : ""
+    return "'\(printable(text.utf8))' is no HOST:PORT\(advice)"
   }
 
   public var description: String { host.contains(":") ? "[\(host)]:\(port)" : "\(host):\(port)" }

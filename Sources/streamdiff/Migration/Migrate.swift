@@ -202,6 +202,8 @@ struct MigrationTarget: ParsableArguments {
   @OptionGroup var server: ServerOptions
   @OptionGroup var keyspace: KeyspaceOptions
 
+  func validate() throws { try keyspace.requireFlagIfConfigured(for: "migrate") }
+
   func run(_ body: (Migration) async throws -> Void) async throws {
     do { try await server.withClient { try await body($0.migration(of: keyspace.name)) } } catch {
       throw Exit.because(of: error)

@@ -10,12 +10,15 @@ struct ServerOptions: ParsableArguments {
   @Option(
     name: .long,
     help: ArgumentHelp(
-      """
-      Addresses of servers, such as the replicas of a group, tried in order: the next one is used when one does not \
-      respond. The leader is found through any replica. Also STREAMDIFF_SERVER.
-      """,
-      valueName: "host:port[,host:port…]"))
+      "Servers, tried in order until one responds. Any member finds the leader. Also STREAMDIFF_SERVER.",
+      valueName: "host:port,…"))
   var server: String?
+
+  @Option(
+    help: ArgumentHelp(
+      "Take servers, TLS files and a default keyspace from [NAME] in ~/.config/streamdiff/config.",
+      valueName: "name"))
+  var remote: String?
 
   @Option(
     help: ArgumentHelp(
@@ -32,18 +35,21 @@ struct ServerOptions: ParsableArguments {
   @OptionGroup(title: "TLS") var security: TLSOptions
 
   func validate() throws {
+    try Remotes.select(remote)
+    _ = try security.files(remote: Remotes.selected)
     _ = try addresses()
     _ = try ownZone()
   }
 
   private func ownZone() throws(ValidationError) -> ZoneName? {
+    let zone = zone ?? Remotes.selected?.zone
     guard zone == nil, let text = getenv("STREAMDIFF_ZONE").map({ String(cString: $0) }), !text.isEmpty else {
       return zone
     }
-    guard let zone = ZoneName(text) else {
+    guard let named = ZoneName(text) else {
       throw ValidationError("STREAMDIFF_ZONE: a zone's name is \(ZoneName.rule)")
     }
-    return zone
+    return named
   }
 
   /// Connects to the first server that can be reached. A person at a terminal is told why a command waits.
@@ -61,11 +67,12 @@ struct ServerOptions: ParsableArguments {
     let zone: ZoneName?
     do {
       addresses = try self.addresses()
-      files = try security.files()
+      files = try security.files(remote: Remotes.selected)
       zone = try ownZone()
     } catch {
       throw ClientFailure(.failed, "\(error)")
     }
+    let insecure = insecure || Remotes.selected?.allowsCleartext(to: addresses) == true
     let isTold = !json && Output.isTerminal
     let last = Mutex("")
     return try StreamDiffClient(
@@ -104,6 +111,7 @@ struct ServerOptions: ParsableArguments {
   }
 
   private func addresses() throws(ValidationError) -> [ServerAddress] {
+    if server == nil, let remote = Remotes.selected { return remote.servers }
     let text = server ?? getenv("STREAMDIFF_SERVER").map { String(cString: $0) } ?? "127.0.0.1"
     return try Self.addresses(in: text)
   }
@@ -138,18 +146,43 @@ struct ConsistencyOptions: ParsableArguments {
   var consistency = Consistency.linearizable
 }
 
-/// The option `--keyspace`.
+/// The option `--keyspace`. Without it the keyspace is that of `--remote`, or STREAMDIFF_KEYSPACE, or `default`.
 struct KeyspaceOptions: ParsableArguments {
-  @Option(name: .long, help: "The keyspace: 1 to 128 of A-Z a-z 0-9 . _ -")
-  var keyspace = "default"
+  @Option(
+    name: .customLong("keyspace"),
+    help: ArgumentHelp(
+      "The keyspace. Default: that of --remote, or STREAMDIFF_KEYSPACE, or `default`.", valueName: "name"))
+  var given: String?
 
   func validate() throws {
-    guard !keyspace.isEmpty, KeyspaceName(keyspace) != nil else {
-      throw ValidationError("'\(keyspace)' is not a keyspace name: 1 to 128 of A-Z a-z 0-9 . _ -")
-    }
+    guard let text = given ?? Self.variable, text.isEmpty || KeyspaceName(text) == nil else { return }
+    throw ValidationError(
+      (given == nil ? "STREAMDIFF_KEYSPACE: " : "")
+        + "'\(printable(text.utf8))' is not a keyspace name: 1 to 128 of A-Z a-z 0-9 . _ -")
   }
 
-  var name: KeyspaceName { KeyspaceName(keyspace) ?? .default }
+  var name: KeyspaceName {
+    given.flatMap { KeyspaceName($0) } ?? Remotes.selected?.keyspace ?? Self.variable.flatMap {
+      KeyspaceName($0)
+    }
+      ?? .default
+  }
+
+  var keyspace: String { name.description }
+
+  /// For a command that overwrites a keyspace, or takes it over, without a source on its command line that shows which one
+  /// is meant. A configured default neither chooses the keyspace nor is silently ignored.
+  /// - Parameter remotes: those that the command names in other ways than `--remote`.
+  func requireFlagIfConfigured(for command: String, remotes: [Remote] = []) throws(ValidationError) {
+    guard given == nil, let other = (remotes.compactMap(\.keyspace) + [name]).first(where: { $0 != .default })
+    else { return }
+    throw ValidationError(
+      "`\(command)` does not take its keyspace from a remote or from STREAMDIFF_KEYSPACE: add --keyspace \(other) if you "
+        + "mean that one")
+  }
+
+  /// An empty value is an error, not the default keyspace: it usually comes from an unset shell variable.
+  private static var variable: String? { getenv("STREAMDIFF_KEYSPACE").map { String(cString: $0) } }
 }
 
 /// Converts a key or prefix from the command line to bytes.

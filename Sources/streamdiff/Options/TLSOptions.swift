@@ -1,8 +1,10 @@
 import ArgumentParser
 import Glibc
+import StreamDiffService
 import StreamDiffTransport
 
-/// The TLS options of `serve` and of every client command. A flag takes precedence over its environment variable.
+/// The TLS options of `serve` and of every client command. A flag takes precedence over a remote, and that over the
+/// environment.
 struct TLSOptions: ParsableArguments {
   @Option(help: ArgumentHelp("Certificate to present (PEM). Also STREAMDIFF_TLS_CERT.", valueName: "file"))
   var tlsCert: String?
@@ -21,26 +23,28 @@ struct TLSOptions: ParsableArguments {
       """, valueName: "mode"))
   var tls: String?
 
-  func validate() throws { _ = try files() }
-
   /// - Returns: `nil` for cleartext.
-  func files() throws(ValidationError) -> TLSFiles? {
-    let name = tls ?? Self.variable("STREAMDIFF_TLS")
+  func files(remote: Remote? = nil) throws(ValidationError) -> TLSFiles? {
+    let remoteHasFiles = (remote?.ca ?? remote?.certificate) != nil
+    let name = tls ?? remote?.tls ?? (remoteHasFiles ? nil : Self.variable("STREAMDIFF_TLS"))
     guard name != "off" else {
       guard tls != nil || (tlsCert ?? tlsKey ?? tlsCa) == nil else {
-        throw ValidationError("STREAMDIFF_TLS=off contradicts the TLS flags: unset it, or add --tls required")
+        throw ValidationError(
+          remote?.tls == nil
+            ? "STREAMDIFF_TLS=off contradicts the TLS flags: unset it, or add --tls required"
+            : "the remote's tls = off contradicts the TLS flags: add --tls required")
       }
       return nil
     }
     guard let mode = TLSFiles.Mode(rawValue: name ?? "required") else {
       throw ValidationError("--tls \(name ?? ""): choose required, optional or off")
     }
-    let certificate = tlsCert ?? Self.variable("STREAMDIFF_TLS_CERT")
-    let key = tlsKey ?? Self.variable("STREAMDIFF_TLS_KEY")
+    let certificate = tlsCert ?? remote?.certificate ?? Self.variable("STREAMDIFF_TLS_CERT")
+    let key = tlsKey ?? remote?.key ?? Self.variable("STREAMDIFF_TLS_KEY")
     guard (certificate == nil) == (key == nil) else {
       throw ValidationError("--tls-cert and --tls-key must be given together")
     }
-    guard let ca = tlsCa ?? Self.variable("STREAMDIFF_TLS_CA") else {
+    guard let ca = tlsCa ?? remote?.ca ?? Self.variable("STREAMDIFF_TLS_CA") else {
       if name == nil, certificate == nil { return nil }
       throw ValidationError(
         "TLS needs --tls-ca to verify the other side; `streamdiff certs` creates the files")

@@ -125,6 +125,7 @@ extension Snapshot {
     @Flag(help: "Only report what would be written and deleted.") var dryRun = false
 
     func validate() throws {
+      try keyspace.requireFlagIfConfigured(for: "snapshot rollback")
       guard !(noDelete && deleteAnyway) else {
         throw ValidationError("--no-delete and --delete-anyway contradict each other")
       }
