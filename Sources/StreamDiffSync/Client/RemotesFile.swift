@@ -1,5 +1,5 @@
 package import StreamDiffCore
-package import StreamDiffTransport
+import StreamDiffTransport
 
 /// How to reach one group, as a section of the user's configuration file describes it.
 package struct Remote: Equatable, Sendable {
