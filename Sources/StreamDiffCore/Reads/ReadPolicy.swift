@@ -7,6 +7,8 @@ package enum ReadPolicy {
     case get, scan, proof, watch
     /// A pull or a comparison.
     case pull
+    /// A call of the `Files` service.
+    case files
     case export
     /// One round of a mirror, at its source.
     case mirror
@@ -14,7 +16,7 @@ package enum ReadPolicy {
     /// Whether a follower may answer a linearizable read of this kind.
     package var isServedByFollowers: Bool {
       switch self {
-      case .get, .scan, .watch, .pull: true
+      case .get, .scan, .watch, .pull, .files: true
       case .proof, .export, .mirror: false
       }
     }
@@ -99,10 +101,11 @@ package enum ReadPolicy {
     }
   }
 
-  /// Pulls and exports always read the group's copy, so that an operator can rescue it.
+  /// Pulls and exports always read the group's copy, so that an operator can rescue it. No store holds files.
   private static func leaderRoute(_ kind: Kind, of keyspace: KeyspaceState) -> Route {
     switch (kind, keyspace) {
-    case (_, .ordinary), (_, .groupOwns), (.pull, _), (.export, _), (.watch, .storeOwns): .serve(.state)
+    case (_, .ordinary), (_, .groupOwns), (.pull, _), (.files, _), (.export, _), (.watch, .storeOwns):
+      .serve(.state)
     case (_, .moved): .refuse(.moved)
     case (_, .storeSuspended): .refuse(.suspended)
     case (.get, _), (.scan, _): .serve(.store)
@@ -116,7 +119,7 @@ package enum ReadPolicy {
   private static func localRoute(_ kind: Kind, of keyspace: KeyspaceState) -> Route {
     switch kind {
     case .get, .scan, .proof: keyspace == .moved ? .refuse(.moved) : .serve(.state)
-    case .watch, .pull, .export, .mirror: leaderRoute(kind, of: keyspace)
+    case .watch, .pull, .files, .export, .mirror: leaderRoute(kind, of: keyspace)
     }
   }
 }

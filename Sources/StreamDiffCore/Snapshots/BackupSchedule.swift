@@ -3,9 +3,18 @@
 /// A backup dates from the moment of the state that it holds, not from the moment when it was written.
 package struct BackupSchedule: Sendable {
   package enum Problem: Hashable, Sendable {
-    /// The last run of the hook failed for this reason.
+    /// The last attempt failed for this reason.
     case failed(String)
     case overdue(age: Duration)
+
+    init?(failure: String?, age: Duration, interval: Duration?, timeout: Duration) {
+      if let failure {
+        self = .failed(failure)
+      } else {
+        guard let interval, age > interval * 2 + timeout else { return nil }
+        self = .overdue(age: age)
+      }
+    }
   }
 
   /// The wait before a request is repeated that has produced no snapshot, for example because the leader changed.
@@ -39,9 +48,7 @@ package struct BackupSchedule: Sendable {
   ///   - interval: `nil` without a schedule.
   ///   - timeout: the longest time that the hook may take.
   package func problem(every interval: Duration?, timeout: Duration, now: Duration) -> Problem? {
-    if let failure { return .failed(failure) }
-    guard let interval, age(now: now) > interval * 2 + timeout else { return nil }
-    return .overdue(age: age(now: now))
+    Problem(failure: failure, age: age(now: now), interval: interval, timeout: timeout)
   }
 
   package mutating func snapshotRequested(now: Duration) { pendingRequest = now }

@@ -25,6 +25,8 @@ public struct WeightReport: Hashable, Sendable {
   /// Time since the sender gave up its leadership because it was degraded; `nil` if it has not.
   package var sinceTransfer: Duration?
   package var stores: StoreReach
+  /// The sender's `RepositoryLedger`.
+  package var backups: [RepositoryBackup] = []
 
   package init(
     weight: MemberWeight, linkLoss: Double, sinceTransfer: Duration?, stores: StoreReach = StoreReach()

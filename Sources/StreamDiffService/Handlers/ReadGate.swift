@@ -29,7 +29,7 @@ struct ReadCall: Sendable {
     guard version != nil else { return nil }
     if consistency == .snapshot { return VersionRead.snapshotRefusal }
     switch kind {
-    case .get, .scan, .proof, .pull: return nil
+    case .get, .scan, .proof, .pull, .files: return nil
     case .watch, .export, .mirror:
       return GRPCStatus(.invalidArgument, "\(kind) cannot read an earlier version: scan or pull it instead")
     }

@@ -9,6 +9,8 @@ public struct GetRequest: WireMessage {
   public var key: [UInt8]
   /// Read the state of the replica that is asked, which may lag behind its leader.
   public var isLocal: Bool
+  /// Asks for `GetResponse.digest`.
+  package var wantsDigest = false
 
   public init(keyspace: String = "", key: [UInt8], isLocal: Bool = false) {
     (self.keyspace, self.key, self.isLocal) = (keyspace, key, isLocal)
@@ -16,9 +18,11 @@ public struct GetRequest: WireMessage {
 
   public init(decoding bytes: ByteBuffer) throws(WireError) {
     self = try ProtoCoding.decode(bytes, streamdiff__v1__get_request__unpack) { message throws(WireError) in
-      Self(
+      var request = Self(
         keyspace: try ProtoCoding.string(message.keyspace, "keyspace"), key: [UInt8](message.key),
         isLocal: message.local != 0)
+      request.wantsDigest = message.with_digest != 0
+      return request
     }
   }
 
@@ -27,6 +31,7 @@ public struct GetRequest: WireMessage {
       $0.keyspace = $1.string(keyspace)
       $0.key = $1.bytes(key)
       $0.local = isLocal ? 1 : 0
+      $0.with_digest = wantsDigest ? 1 : 0
     }
   }
 }
@@ -40,17 +45,20 @@ public struct GetResponse: WireMessage {
   public var kind: KeyspaceKind?
   /// The version that was read; `nil` if the keyspace is not versioned.
   package var version: UInt64?
+  /// The entry's digest, if the request asked for it and the key exists.
+  package var digest: Digest?
 
   public init(value: [UInt8]?, index: LogIndex, kind: KeyspaceKind?) {
     (self.value, self.index, self.kind) = (value, index, kind)
   }
 
   public init(decoding bytes: ByteBuffer) throws(WireError) {
-    self = try ProtoCoding.decode(bytes, streamdiff__v1__get_response__unpack) { message in
+    self = try ProtoCoding.decode(bytes, streamdiff__v1__get_response__unpack) { message throws(WireError) in
       var response = Self(
         value: message.found != 0 ? [UInt8](message.value) : nil, index: LogIndex(message.index),
         kind: KeyspaceKind(message.kind))
       response.version = message.version == 0 ? nil : message.version
+      response.digest = try ProtoCoding.digest(message.digest, "digest")
       return response
     }
   }
@@ -58,12 +66,13 @@ public struct GetResponse: WireMessage {
   public func encode(into buffer: inout ByteBuffer) {
     ProtoCoding.lend(value ?? []) { value in
       ProtoCoding.encode(into: &buffer, Streamdiff__V1__GetResponse(), streamdiff__v1__get_response__init) {
-        message, _ in
+        message, arena in
         message.found = self.value == nil ? 0 : 1
         message.value = value
         message.index = index.rawValue
         message.kind = .init(kind)
         message.version = version ?? 0
+        message.digest = arena.bytes(digest?.bytes ?? [])
       }
     }
   }
@@ -187,6 +196,8 @@ public struct PutResponse: WireMessage {
 public struct DeleteResponse: WireMessage {
   /// The log index at which the write was applied.
   public var index: LogIndex
+  /// Whether the keyspace does not exist. Release 0.2.0 does not report that.
+  package var lacksKeyspace = false
 
   public init(index: LogIndex) {
     self.index = index
@@ -194,14 +205,19 @@ public struct DeleteResponse: WireMessage {
 
   public init(decoding bytes: ByteBuffer) throws(WireError) {
     self = try ProtoCoding.decode(bytes, streamdiff__v1__delete_response__unpack) { message in
-      Self(index: LogIndex(message.index))
+      var response = Self(index: LogIndex(message.index))
+      response.lacksKeyspace = message.no_keyspace != 0
+      return response
     }
   }
 
   public func encode(into buffer: inout ByteBuffer) {
     ProtoCoding.encode(
       into: &buffer, Streamdiff__V1__DeleteResponse(), streamdiff__v1__delete_response__init
-    ) { message, _ in message.index = index.rawValue }
+    ) { message, _ in
+      message.index = index.rawValue
+      message.no_keyspace = lacksKeyspace ? 1 : 0
+    }
   }
 }
 

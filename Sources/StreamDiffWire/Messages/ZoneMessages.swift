@@ -103,6 +103,7 @@ extension WeightReport {
       stores: StoreReach(
         reached: Set(Array(message.reached_stores, count: message.n_reached_stores)),
         missed: Set(Array(message.missed_stores, count: message.n_missed_stores))))
+    backups = try RepositoryBackup.list(message.backups, count: message.n_backups)
   }
 
   func fill(_ message: inout Streamdiff__V1__WeightReport, _ arena: inout MessageArena) {
@@ -114,6 +115,8 @@ extension WeightReport {
     message.reached_stores = arena.array(copying: stores.reached.sorted())
     message.n_missed_stores = stores.missed.count
     message.missed_stores = arena.array(copying: stores.missed.sorted())
+    message.n_backups = backups.count
+    message.backups = arena.messages(backups, streamdiff__v1__repository_backup__init) { $1.fill(&$0, &$2) }
   }
 }
 

@@ -33,6 +33,12 @@ struct ReadPolicyTests {
     pull   local              leader,follower,unconfirmed    state      state      state      state         state          state
     pull   local              withdrawn                      !withdrawn !withdrawn !withdrawn !withdrawn    !withdrawn     !withdrawn
     pull   snapshot           *                              snapshot   snapshot   snapshot   snapshot      snapshot       snapshot
+    files  linearizable       leader                         state      state      state      state         state          state
+    files  linearizable       follower                       state      leader     leader     leader        leader         leader
+    files  linearizable       unconfirmed,withdrawn          leader     leader     leader     leader        leader         leader
+    files  local              leader,follower,unconfirmed    state      state      state      state         state          state
+    files  local              withdrawn                      !withdrawn !withdrawn !withdrawn !withdrawn    !withdrawn     !withdrawn
+    files  snapshot           *                              snapshot   snapshot   snapshot   snapshot      snapshot       snapshot
     export linearizable       leader                         state      state      state      state         state          state
     export linearizable       follower,unconfirmed,withdrawn leader     leader     leader     leader        leader         leader
     export local              leader,follower,unconfirmed    state      state      state      state         state          state

@@ -10,7 +10,8 @@ struct ReflectionCatalogTests {
     #expect(
       catalog.services == [
         "grpc.health.v1.Health", "grpc.reflection.v1.ServerReflection",
-        "grpc.reflection.v1alpha.ServerReflection", "streamdiff.v1.Group", "streamdiff.v1.KeyValue",
+        "grpc.reflection.v1alpha.ServerReflection", "streamdiff.v1.Backups", "streamdiff.v1.Files",
+        "streamdiff.v1.Group", "streamdiff.v1.KeyValue",
         "streamdiff.v1.Migration", "streamdiff.v1.Mirror",
         "streamdiff.v1.Peer", "streamdiff.v1.Snapshots", "streamdiff.v1.StreamDiff", "streamdiff.v1.Tuning",
         "streamdiff.v1.Versions", "streamdiff.v1.Zones",

@@ -547,7 +547,7 @@ void   streamdiff__v1__watch_event__free_unpacked
   assert(message->base.descriptor == &streamdiff__v1__watch_event__descriptor);
   protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
 }
-static const ProtobufCFieldDescriptor streamdiff__v1__get_request__field_descriptors[3] =
+static const ProtobufCFieldDescriptor streamdiff__v1__get_request__field_descriptors[4] =
 {
   {
     "keyspace",
@@ -585,16 +585,29 @@ static const ProtobufCFieldDescriptor streamdiff__v1__get_request__field_descrip
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "with_digest",
+    4,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__GetRequest, with_digest),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__get_request__field_indices_by_name[] = {
   1,   /* field[1] = key */
   0,   /* field[0] = keyspace */
   2,   /* field[2] = local */
+  3,   /* field[3] = with_digest */
 };
 static const ProtobufCIntRange streamdiff__v1__get_request__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 3 }
+  { 0, 4 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__get_request__descriptor =
 {
@@ -604,14 +617,14 @@ const ProtobufCMessageDescriptor streamdiff__v1__get_request__descriptor =
   "Streamdiff__V1__GetRequest",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__GetRequest),
-  3,
+  4,
   streamdiff__v1__get_request__field_descriptors,
   streamdiff__v1__get_request__field_indices_by_name,
   1,  streamdiff__v1__get_request__number_ranges,
   (ProtobufCMessageInit) streamdiff__v1__get_request__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__get_response__field_descriptors[5] =
+static const ProtobufCFieldDescriptor streamdiff__v1__get_response__field_descriptors[6] =
 {
   {
     "found",
@@ -673,8 +686,21 @@ static const ProtobufCFieldDescriptor streamdiff__v1__get_response__field_descri
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "digest",
+    6,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BYTES,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__GetResponse, digest),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__get_response__field_indices_by_name[] = {
+  5,   /* field[5] = digest */
   0,   /* field[0] = found */
   2,   /* field[2] = index */
   3,   /* field[3] = kind */
@@ -684,7 +710,7 @@ static const unsigned streamdiff__v1__get_response__field_indices_by_name[] = {
 static const ProtobufCIntRange streamdiff__v1__get_response__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 5 }
+  { 0, 6 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__get_response__descriptor =
 {
@@ -694,7 +720,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__get_response__descriptor =
   "Streamdiff__V1__GetResponse",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__GetResponse),
-  5,
+  6,
   streamdiff__v1__get_response__field_descriptors,
   streamdiff__v1__get_response__field_indices_by_name,
   1,  streamdiff__v1__get_response__number_ranges,
@@ -934,7 +960,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__delete_request__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__delete_request__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__delete_response__field_descriptors[1] =
+static const ProtobufCFieldDescriptor streamdiff__v1__delete_response__field_descriptors[2] =
 {
   {
     "index",
@@ -948,14 +974,27 @@ static const ProtobufCFieldDescriptor streamdiff__v1__delete_response__field_des
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "no_keyspace",
+    2,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__DeleteResponse, no_keyspace),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__delete_response__field_indices_by_name[] = {
   0,   /* field[0] = index */
+  1,   /* field[1] = no_keyspace */
 };
 static const ProtobufCIntRange streamdiff__v1__delete_response__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 1 }
+  { 0, 2 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__delete_response__descriptor =
 {
@@ -965,7 +1004,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__delete_response__descriptor =
   "Streamdiff__V1__DeleteResponse",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__DeleteResponse),
-  1,
+  2,
   streamdiff__v1__delete_response__field_descriptors,
   streamdiff__v1__delete_response__field_indices_by_name,
   1,  streamdiff__v1__delete_response__number_ranges,

@@ -2919,7 +2919,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__append_refusal__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__append_refusal__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__weight_report__field_descriptors[6] =
+static const ProtobufCFieldDescriptor streamdiff__v1__weight_report__field_descriptors[7] =
 {
   {
     "weight",
@@ -2993,8 +2993,21 @@ static const ProtobufCFieldDescriptor streamdiff__v1__weight_report__field_descr
     0 | PROTOBUF_C_FIELD_FLAG_PACKED,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "backups",
+    7,
+    PROTOBUF_C_LABEL_REPEATED,
+    PROTOBUF_C_TYPE_MESSAGE,
+    offsetof(Streamdiff__V1__WeightReport, n_backups),
+    offsetof(Streamdiff__V1__WeightReport, backups),
+    &streamdiff__v1__repository_backup__descriptor,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__weight_report__field_indices_by_name[] = {
+  6,   /* field[6] = backups */
   2,   /* field[2] = has_transferred */
   1,   /* field[1] = link_loss_ppm */
   5,   /* field[5] = missed_stores */
@@ -3005,7 +3018,7 @@ static const unsigned streamdiff__v1__weight_report__field_indices_by_name[] = {
 static const ProtobufCIntRange streamdiff__v1__weight_report__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 6 }
+  { 0, 7 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__weight_report__descriptor =
 {
@@ -3015,7 +3028,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__weight_report__descriptor =
   "Streamdiff__V1__WeightReport",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__WeightReport),
-  6,
+  7,
   streamdiff__v1__weight_report__field_descriptors,
   streamdiff__v1__weight_report__field_indices_by_name,
   1,  streamdiff__v1__weight_report__number_ranges,

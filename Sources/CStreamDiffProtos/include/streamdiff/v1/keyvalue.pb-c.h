@@ -47,10 +47,14 @@ struct  Streamdiff__V1__GetRequest
    * from the state of the replica that is asked, which may lag behind its leader
    */
   protobuf_c_boolean local;
+  /*
+   * asks for GetResponse.digest
+   */
+  protobuf_c_boolean with_digest;
 };
 #define STREAMDIFF__V1__GET_REQUEST__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__get_request__descriptor) \
-    , (char *)protobuf_c_empty_string, {0,NULL}, 0 }
+    , (char *)protobuf_c_empty_string, {0,NULL}, 0, 0 }
 
 
 struct  Streamdiff__V1__GetResponse
@@ -62,15 +66,23 @@ struct  Streamdiff__V1__GetResponse
    * the applied index it was served at
    */
   uint64_t index;
+  /*
+   * if it is DIRECTORY, use the Files service
+   */
   Streamdiff__V1__KeyspaceKind kind;
   /*
    * of a versioned keyspace: the version that was read; else 0. See versions.proto
    */
   uint64_t version;
+  /*
+   * With `with_digest`: what a conditional put or delete sends as `expected`, so 32 bytes, or empty for an absent key.
+   * Release 0.2.0 always leaves it empty.
+   */
+  ProtobufCBinaryData digest;
 };
 #define STREAMDIFF__V1__GET_RESPONSE__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__get_response__descriptor) \
-    , 0, {0,NULL}, 0, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED, 0 }
+    , 0, {0,NULL}, 0, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED, 0, {0,NULL} }
 
 
 typedef enum {
@@ -105,7 +117,7 @@ struct  Streamdiff__V1__PutRequest
   Streamdiff__V1__PutRequest__ConditionCase condition_case;
   union {
     /*
-     * entry digest to replace (32 bytes); empty: the key is absent
+     * entry digest to replace (32 bytes, GetResponse.digest); empty: the key is absent
      */
     ProtobufCBinaryData expected;
   };
@@ -155,10 +167,14 @@ struct  Streamdiff__V1__DeleteResponse
 {
   ProtobufCMessage base;
   uint64_t index;
+  /*
+   * the keyspace does not exist, so its name may be mistyped
+   */
+  protobuf_c_boolean no_keyspace;
 };
 #define STREAMDIFF__V1__DELETE_RESPONSE__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__delete_response__descriptor) \
-    , 0 }
+    , 0, 0 }
 
 
 struct  Streamdiff__V1__ScanRequest

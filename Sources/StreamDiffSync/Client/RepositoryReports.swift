@@ -1,0 +1,91 @@
+package import StreamDiffCore
+import StreamDiffTransport
+import StreamDiffWire
+
+/// Tells a group how current its backup in one repository is, for the status and the metrics.
+///
+/// A report writes no log entry. If no member's release keeps such records, it has no effect.
+package struct RepositoryBackupReporter: Sendable {
+  /// A backup must not wait long for a report.
+  private static let timeout = Duration.seconds(10)
+
+  fileprivate let client: StreamDiffClient
+  fileprivate let name: String
+
+  /// Reports that the repository holds the state through `index`.
+  /// - Parameters:
+  ///   - age: the time since that state was known to be the latest.
+  ///   - interval: the time between the reports of a continuous backup. The group raises an alarm when they stop.
+  package func current(through index: LogIndex, age: Duration = .zero, every interval: Duration? = nil)
+    async throws(ClientFailure)
+  {
+    var backup = RepositoryBackup(repository: name)
+    backup.index = index
+    backup.age = age
+    backup.interval = interval
+    _ = try await send("Report", backup)
+  }
+
+  /// Reports a failed attempt. The age of the last success keeps growing.
+  package func failed(_ reason: String, every interval: Duration? = nil) async throws(ClientFailure) {
+    var backup = RepositoryBackup(repository: name)
+    backup.failure = Self.fitted(reason.isEmpty ? "no reason was given" : reason)
+    backup.interval = interval
+    _ = try await send("Report", backup)
+  }
+
+  /// Removes the repository from the status until its next report.
+  package func forget() async throws(ClientFailure) {
+    guard try await send("Forget", RepositoryBackup(repository: name)) else {
+      throw ClientFailure(.refused, "this server's release keeps no records of repository backups")
+    }
+  }
+
+  /// Calls the connected member. If its release is too old, calls the others until one takes the call.
+  /// - Returns: whether a member took it.
+  private func send(_ method: String, _ backup: RepositoryBackup) async throws(ClientFailure) -> Bool {
+    let message = BackupRequest(backup).encode()
+    let path = StreamDiffClient.path("Backups/\(method)")
+    do {
+      do {
+        _ = try await client.connection.run(until: .now + Self.timeout) { rpc in
+          try await rpc.unary(path, message, timeout: Self.timeout)
+        }
+        return true
+      } catch let error as RPCError where error.status.code == .unimplemented {}
+      let status = try await client.status(roots: false)
+      for member in status.members where member.nodeID != status.nodeID && !member.isUnreachable {
+        guard let address = ServerAddress(member.address),
+          let rpc = try? await client.connection.dialer.connect(to: address, timeout: .seconds(2))
+        else { continue }
+        defer { withExtendedLifetime(rpc) {} }
+        rpc.attach(Redirect(leader: address, group: status.group).metadata)
+        do {
+          _ = try await rpc.unary(path, message, timeout: Self.timeout)
+          return true
+        } catch {
+          guard error.status.code == .unimplemented || ServerFailure(error) != nil else { throw error }
+        }
+      }
+      return false
+    } catch {
+      throw ClientFailure(error)
+    }
+  }
+
+  /// Escapes control characters, and shortens the text to the limit. A digest keeps shortened texts distinct.
+  fileprivate static func fitted(_ text: String) -> String {
+    var fitted = text.utf8.contains { $0 < 0x20 || $0 == 0x7f } ? printable(text.utf8) : text
+    guard fitted.utf8.count > RepositoryBackup.maximumTextBytes else { return fitted }
+    let mark = "… " + "\(SHA256.digest(Array(text.utf8)))".prefix(8)
+    while fitted.utf8.count + mark.utf8.count > RepositoryBackup.maximumTextBytes { fitted.removeLast() }
+    return fitted + mark
+  }
+}
+
+extension StreamDiffClient {
+  /// - Parameter name: the repository's location, without credentials.
+  package func repositoryBackup(named name: String) -> RepositoryBackupReporter {
+    RepositoryBackupReporter(client: self, name: RepositoryBackupReporter.fitted(name))
+  }
+}
