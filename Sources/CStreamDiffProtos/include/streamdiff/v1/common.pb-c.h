@@ -33,7 +33,7 @@ typedef enum _Streamdiff__V1__KeyspaceKind {
    */
   STREAMDIFF__V1__KEYSPACE_KIND__PLAIN = 1,
   /*
-   * files as records and pieces; written by Sync only
+   * files as records and pieces; written by Sync only, and read with the Files service
    */
   STREAMDIFF__V1__KEYSPACE_KIND__DIRECTORY = 2
     PROTOBUF_C__FORCE_ENUM_TO_BE_INT_SIZE(STREAMDIFF__V1__KEYSPACE_KIND)
