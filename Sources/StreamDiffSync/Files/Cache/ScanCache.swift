@@ -38,7 +38,6 @@ struct ScanCacheFile: Sendable {
   /// Limits for the caches of other trees.
   private static let maximumFiles = 256
   private static let maximumBytes = 1 << 30
-  private static let maximumIdleSeconds = 30 * 86400
 
   private let directory: String
   private let path: String
@@ -70,30 +69,20 @@ struct ScanCacheFile: Sendable {
   var exists: Bool { PathText.exists(path) }
 
   func load() -> CachedScan? {
-    let descriptor = open(PathText.cString(path), O_RDONLY | O_NOFOLLOW | O_NONBLOCK | O_CLOEXEC)
-    guard descriptor >= 0 else { return nil }
-    let file = OpenFile(owning: descriptor)
-    // Another user's file could hide changes.
-    guard let status = try? file.status(path: path), status.st_mode & S_IFMT == S_IFREG,
-      status.st_uid == geteuid(),
-      status.st_size <= Self.maximumBytes
-    else { return nil }
-    futimens(descriptor, nil)  // `prune` goes by the time of the last use
-    let bytes = [UInt8](unsafeUninitializedCapacity: Int(status.st_size)) { buffer, count in
-      count = (try? file.read(into: UnsafeMutableRawBufferPointer(buffer), at: 0, path: path)) ?? 0
-    }
-    return CachedScan(decoding: bytes)
+    PrivateDirectory.read(path, limit: Self.maximumBytes).flatMap { CachedScan(decoding: $0) }
   }
 
   func save(_ content: DirectoryContent) {
     // Exceeding `ulimit -f` would kill the process.
     var limit = rlimit()
     getrlimit(__rlimit_resource_t(RLIMIT_FSIZE.rawValue), &limit)
-    guard limit.rlim_cur == .max, content.entries.contains(where: \.isCacheable), Self.create(directory)
+    guard limit.rlim_cur == .max, content.entries.contains(where: \.isCacheable),
+      PrivateDirectory.create(directory)
     else {
       return remove()
     }
-    prune()
+    PrivateDirectory(directory, suffix: Self.suffix).prune(
+      keepingFiles: Self.maximumFiles, bytes: Self.maximumBytes)
     let name = SHA256.digest([UInt8](littleEndian: UInt64.random(in: 0 ... .max)))
     let temporary = PathText.cString("\(directory)/\(name)\(Self.suffix)")
     let descriptor = open(temporary, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0o600)
@@ -114,32 +103,4 @@ struct ScanCacheFile: Sendable {
   }
 
   func remove() { unlink(PathText.cString(path)) }
-
-  private static func create(_ directory: String) -> Bool {
-    if PathText.exists(directory) { return true }
-    let parent = PathText.split(directory).directory
-    var status = stat()
-    // Under `sudo`, a new directory in another user's home would lock that user out.
-    guard parent != directory, create(parent), stat(PathText.cString(parent), &status) == 0,
-      status.st_uid == geteuid() || status.st_uid == 0
-    else { return false }
-    return mkdir(PathText.cString(directory), 0o700) == 0 || errno == EEXIST
-  }
-
-  /// Removes the least recently used caches.
-  private func prune() {
-    guard let tree = try? RootedDirectory(opening: TreeLocation(directory: directory)),
-      let names = try? tree.names(in: [])
-    else { return }
-    let files = names.filter { $0.dropFirst(2 * Digest.byteCount).elementsEqual(Self.suffix.utf8) }
-      .compactMap { name in (try? tree.status(of: name)).map { (name: name, status: $0) } }
-      .sorted { $0.status.st_mtim.tv_sec > $1.status.st_mtim.tv_sec }
-    var bytes = 0
-    for (rank, file) in files.enumerated() {
-      bytes += Int(file.status.st_size)
-      let isIdle = file.status.st_mtim.tv_sec < time(nil) - Self.maximumIdleSeconds
-      guard isIdle || rank >= Self.maximumFiles || bytes > Self.maximumBytes else { continue }
-      _ = withCString(file.name) { unlinkat(tree.root.descriptor, $0, 0) }
-    }
-  }
 }

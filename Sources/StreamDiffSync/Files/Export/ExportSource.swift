@@ -1,4 +1,4 @@
-import StreamDiffCore
+package import StreamDiffCore
 import Synchronization
 
 /// One keyspace of an export file, as the source of a push.
@@ -47,9 +47,7 @@ final class ExportSource: SyncSource {
     self.exclusions = exclusions
   }
 
-  func sorter(_ options: SyncOptions) -> any OperationSorter {
-    if kind == .directory { DirectorySorter(self, options) } else { EntrySorter(options) }
-  }
+  func sorter(_ options: SyncOptions) -> any OperationSorter { sorter(of: kind, options) }
 
   func readRecords(from lower: [UInt8], to upper: [UInt8]?, limit: Int, into records: inout [DigestRecord])
     throws
@@ -107,5 +105,12 @@ final class ExportSource: SyncSource {
       if cache.count > Self.cachedBlocks { cache.removeFirst() }
     }
     return entries
+  }
+}
+
+extension SyncSource {
+  /// The sorter of a source that may hold either kind of keyspace.
+  package func sorter(of kind: KeyspaceKind, _ options: SyncOptions) -> any OperationSorter {
+    if kind == .directory { DirectorySorter(self, options) } else { EntrySorter(options) }
   }
 }

@@ -1,0 +1,176 @@
+package import StreamDiffCore
+import StreamDiffSync
+import Synchronization
+
+/// A repository as one authenticated head shows it. Everything that it returns is tied to that head by hashes.
+package struct Catalog: Sendable {
+  package let repository: Repository
+  package let head: RepositoryHead
+  /// The key that has signed the head. It means something only if the user's keys name it.
+  package let signer: VerifyingKey?
+  let seen: SeenHead
+  let tag: EntityTag?
+
+  init(
+    _ repository: Repository, _ head: RepositoryHead, signer: VerifyingKey?, seen: SeenHead, tag: EntityTag?
+  ) {
+    (self.repository, self.head, self.signer, self.seen, self.tag) = (repository, head, signer, seen, tag)
+  }
+
+  package var isEncrypted: Bool { repository.keys.encryption != nil }
+
+  var codec: ObjectCodec { ObjectCodec(repository: head.id, encryption: repository.keys.encryption) }
+
+  // MARK: Reading
+
+  package func manifest(at selector: RepositoryHead.Selector) async throws -> RepositoryManifest {
+    try await manifest(of: head.version(selector))
+  }
+
+  /// - Returns: `nil` if the repository has no version.
+  package func latestManifest() async throws -> RepositoryManifest? {
+    guard let version = head.versions.last else { return nil }
+    return try await manifest(of: version)
+  }
+
+  package func manifest(of version: RepositoryHead.Version) async throws -> RepositoryManifest {
+    if let last = repository.lastManifest.withLock({ $0 }), last.object == version.manifest {
+      return last.manifest
+    }
+    let envelope = try Envelope(
+      opening: try await object(version.manifest), as: .manifest, keys: repository.keys)
+    let manifest = try RepositoryManifest(decoding: envelope.body)
+    guard envelope.id == head.id, envelope.signer == signer, manifest.version == version.number,
+      manifest.time == version.time
+    else { throw version.manifest.damage("is not the manifest of version \(version.number)") }
+    repository.lastManifest.withLock { $0 = (version.manifest, manifest) }
+    return manifest
+  }
+
+  /// Fetches the stored bytes of an object from the storage, and checks their hash.
+  package func object(_ object: ObjectReference) async throws -> [UInt8] {
+    try await repository.source.object(object)
+  }
+
+  package func patchPart(_ part: ObjectReference) async throws -> [UInt8] {
+    try codec.part(part, as: .patch, stored: try await object(part))
+  }
+
+  /// The size of a patch once its parts are decrypted.
+  package func plainBytes(of patch: RepositoryManifest.Patch) -> Int {
+    let overhead = isEncrypted ? ObjectCipher.saltBytes + ObjectCipher.tagBytes : 0
+    return patch.parts.reduce(0) { $0 + max(0, $1.bytes - overhead) }
+  }
+
+  /// Lists all objects of a layer, by reading its table.
+  package func objects(of layer: RepositoryManifest.Layer) async throws -> [ObjectReference] {
+    layer.table + (try await LayerReader.table(of: layer, repository.source, codec)).objects
+  }
+
+  /// Fetches a keyspace's indexes, and checks them against its root.
+  /// - Parameter earlier: content of this repository whose layers and tree need not be read again.
+  package func content(of keyspace: RepositoryManifest.Keyspace, reusing earlier: RepositoryContent? = nil)
+    async throws -> RepositoryContent
+  {
+    var content = try await content(of: keyspace, lowestLayers: keyspace.layers.count, reusing: earlier)
+    let hasTop = try await CodecThreads.pool.run { [content] in try content.hasTopRecord() }
+    guard content.position == keyspace.position, keyspace.isArchive == (hasTop && keyspace.kind == .directory)
+    else {
+      throw RepositoryError(
+        .damaged,
+        "the layers of keyspace \(keyspace.name) have root \(content.position.root) and contradict the manifest, "
+          + "which records \(keyspace.position.root): choose another version")
+    }
+    if keyspace.hasUnfinishedPush { content.pushState = .unfinished }
+    return content
+  }
+
+  /// The content below the layers that a merge replaces. No root is recorded for it.
+  package func content(
+    of keyspace: RepositoryManifest.Keyspace, lowestLayers count: Int,
+    reusing earlier: RepositoryContent? = nil
+  ) async throws -> RepositoryContent {
+    let known = earlier?.readers ?? []
+    let readers = try await CodecThreads.map(Array(keyspace.layers.prefix(count))) { layer in
+      if let reader = known.first(where: { $0.layer == layer }) { return reader }
+      return try await LayerReader(opening: layer, repository.source, codec)
+    }
+    return try await (earlier ?? RepositoryContent(emptyOf: keyspace.kind)).changed(
+      to: readers, kind: keyspace.kind)
+  }
+
+  // MARK: Writing
+
+  /// Refuses a writer that would have to drop the signature.
+  package func checkWritable() throws(RepositoryError) {
+    guard let signer, signer != repository.keys.signing?.verifyingKey else { return }
+    throw RepositoryError(
+      .refused, "\(repository.store.address) is signed by \(signer): give its private key with --sign-key")
+  }
+
+  package func layerWriter(uploader: ObjectUploader) -> LayerWriter {
+    LayerWriter(repository.source, codec, generation: head.generation, uploader: uploader)
+  }
+
+  /// - Parameter bytes: an encoded `RootPatch`.
+  package func writePatch(_ bytes: [UInt8], from: Digest, to: Digest, uploader: ObjectUploader) async throws
+    -> RepositoryManifest.Patch
+  {
+    var patch = RepositoryManifest.Patch(from: from, to: to, parts: [])
+    for (object, stored) in codec.parts(of: bytes, as: .patch, generation: head.generation) {
+      try await uploader.add(object.name, stored)
+      patch.parts.append(object)
+    }
+    return patch
+  }
+
+  /// Adds a version. Its objects must be durable, and either written through this catalog or part of the latest version.
+  /// - Throws: `.conflict` if another writer was first. A prune may then delete the new objects, so write them again.
+  package func publish(
+    _ keyspaces: [RepositoryManifest.Keyspace], origin: RepositoryManifest.Origin, time: UInt64,
+    message: String
+  ) async throws -> (catalog: Catalog, manifest: RepositoryManifest) {
+    try checkWritable()
+    try head.checkSpace()
+    let manifest = RepositoryManifest(
+      version: head.nextVersion, time: time, message: message, origin: origin, keyspaces: keyspaces)
+    try await checkReferences(of: manifest)
+    let body = manifest.encoded
+    let stored = Envelope.seal(body, as: .manifest, id: head.id, keys: repository.keys)
+    do throws(RepositoryError) {
+      _ = try RepositoryManifest(decoding: body)
+      guard stored.count <= RepositoryLimits.objectBytes else {
+        throw RepositoryError(
+          .refused, "its manifest is too large: spread the keyspaces over several repositories")
+      }
+    } catch {
+      throw RepositoryError(.refused, "the new version exceeds a limit of the format: \(error)")
+    }
+    let object = ObjectReference(naming: stored, generation: head.generation)
+    try await repository.store.put(object.name, stored)
+    let next = try head.adding(object, time: time, token: .random(in: 0 ... .max))
+    let catalog = try await repository.swap(to: next, from: self)
+    repository.lastManifest.withLock { $0 = (object, manifest) }
+    return (catalog, manifest)
+  }
+
+  /// A prune may already have deleted any other object.
+  private func checkReferences(of manifest: RepositoryManifest) async throws {
+    let inherited = manifest.references.filter { $0.generation != head.generation }
+    guard !inherited.isEmpty else { return }
+    let kept = Set(try await latestManifest()?.references ?? [])
+    if let stray = inherited.first(where: { !kept.contains($0) }) {
+      throw RepositoryError(
+        .conflict, "\(stray.name) was written for another head of the repository: try again")
+    }
+  }
+
+  /// Swaps the head for a prune. Afterwards, unreferenced objects below the new generation can be deleted.
+  package func replaceVersions(_ versions: [RepositoryHead.Version], retired: [RepositoryHead.Retired])
+    async throws
+    -> Catalog
+  {
+    try await repository.swap(
+      to: head.keeping(versions, retired: retired, token: .random(in: 0 ... .max)), from: self)
+  }
+}

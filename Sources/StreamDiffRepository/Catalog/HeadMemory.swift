@@ -1,0 +1,146 @@
+import Glibc
+import StreamDiffCore
+import StreamDiffSync
+import Synchronization
+
+/// What identifies a head among all that a repository has had or could have had.
+package struct SeenHead: Hashable, Sendable {
+  let id: RepositoryID
+  let generation: UInt64
+  let token: UInt64
+  /// The SHA-256 of the stored head.
+  let digest: Digest
+
+  init(_ head: RepositoryHead, stored: [UInt8]) {
+    (id, generation, token, digest) = (head.id, head.generation, head.token, SHA256.digest(stored))
+  }
+
+  /// - Parameter line: `ID GENERATION TOKEN SHA256`
+  package init?(line: [UInt8]) {
+    let words = String(decoding: line, as: UTF8.self).split(whereSeparator: \.isWhitespace)
+    guard words.count == 4, let id = RepositoryID(words[0]), let generation = UInt64(words[1]),
+      let token = UInt64(words[2]), let digest = Digest(hex: words[3])
+    else { return nil }
+    (self.id, self.generation, self.token, self.digest) = (id, generation, token, digest)
+  }
+
+  package var line: [UInt8] { Array("\(id) \(generation) \(token) \(digest)\n".utf8) }
+
+  /// Why `head` cannot be this head or a successor of it; `nil` if it can.
+  func objection(to head: RepositoryHead, _ seen: SeenHead) -> RepositoryError? {
+    if head.id != id {
+      return RepositoryError(.untrusted, "it is repository \(head.id), but \(id) was there before")
+    }
+    if head.generation < generation {
+      return RepositoryError(
+        .stale, "its head has generation \(head.generation), but this machine has already seen \(generation)")
+    }
+    if head.generation == generation ? seen != self : head.token(at: generation) ?? token != token {
+      return RepositoryError(
+        .untrusted, "its head does not descend from the generation \(generation) that this machine has seen")
+    }
+    return nil
+  }
+}
+
+/// Remembers the newest head that was seen at one address under one key, since an old head has a valid signature too.
+/// Calls block.
+final class HeadMemory: Sendable {
+  private static let suffix = ".head"
+
+  private let address: RepositoryAddress
+  /// Holds the files of all keys for this address.
+  private let directory: PrivateDirectory?
+  private let name: Digest
+  private let warn: @Sendable (String) -> Void
+  private let state = Mutex<(newest: SeenHead?, hasWarned: Bool)>((nil, false))
+
+  init(
+    of address: RepositoryAddress, keys: RepositoryKeys, in root: String?,
+    warn: @escaping @Sendable (String) -> Void
+  ) {
+    self.address = address
+    self.warn = warn
+    directory = root.map {
+      PrivateDirectory("\($0)/\(SHA256.digest(Self.identity(of: address)))", suffix: Self.suffix)
+    }
+    // Each key has its own file, so that a head which nobody authenticated cannot displace one that was.
+    name = SHA256.digest(keys.signer?.raw ?? keys.encryption?.fingerprint ?? [])
+  }
+
+  /// Symbolic links are not resolved, because whoever controls the storage may change them.
+  private static func identity(of address: RepositoryAddress) -> [UInt8] {
+    switch address.location {
+    case .web: return Array(address.description.utf8)
+    case .s3:
+      let endpoint = ["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"].compactMap(LocalState.variable).first {
+        !$0.isEmpty
+      }
+      return Array("\(address) \(endpoint ?? "")".utf8)
+    case .directory(let path):
+      let current = getcwd(nil, 0)
+      defer { free(current) }
+      let start = path.hasPrefix("/") ? "" : current.map { PathText.string(cString: $0) } ?? ""
+      var components: [ArraySlice<UInt8>] = []
+      for name in PathText.bytes("\(start)/\(path)").split(separator: UInt8(ascii: "/")) {
+        if name.elementsEqual("..".utf8) {
+          _ = components.popLast()
+        } else if !name.elementsEqual(".".utf8) {
+          components.append(name)
+        }
+      }
+      return components.flatMap { [UInt8(ascii: "/")] + $0 }
+    }
+  }
+
+  private var shownPath: String? { directory.map { printable(PathText.bytes($0.path(of: name))) } }
+
+  /// What this process and the disk remember. Call it before fetching the head, because another process may see a newer one
+  /// meanwhile.
+  func recall() throws(RepositoryError) -> [SeenHead] {
+    [state.withLock { $0.newest }, try stored()].compactMap(\.self)
+  }
+
+  private func stored() throws(RepositoryError) -> SeenHead? {
+    guard let line = directory?.read(name, limit: 1 << 10) else { return nil }
+    guard let seen = SeenHead(line: line) else {
+      throw RepositoryError(
+        .refused, "\(shownPath ?? "") is damaged: delete it to accept the present head of \(address)")
+    }
+    return seen
+  }
+
+  func check(_ head: RepositoryHead, _ seen: SeenHead, against recalled: [SeenHead]) throws(RepositoryError) {
+    guard var error = recalled.lazy.compactMap({ $0.objection(to: head, seen) }).first else { return }
+    let cause = error.code == .stale ? "is out of date or was rolled back" : "was replaced"
+    let remedy = shownPath.map { "delete \($0) and run the command again" } ?? "run the command again"
+    error.detail = "\(address) \(cause): \(error.detail). If that is intended, \(remedy)"
+    throw error
+  }
+
+  func remember(_ seen: SeenHead) {
+    let isNew = state.withLock { state in
+      guard state.newest.map({ $0.generation < seen.generation }) ?? true else { return false }
+      state.newest = seen
+      return true
+    }
+    guard isNew, let directory else { return }
+    do {
+      try directory.withLock {
+        if let known = try stored(), known.id != seen.id || known.generation >= seen.generation { return }
+        try directory.write(seen.line, as: name, isDurable: true)
+      }
+    } catch {
+      guard !state.withLock({ exchange(&$0.hasWarned, with: true) }) else { return }
+      warn(
+        "cannot record the head of \(address), so a later rollback may go unnoticed (\(error)); "
+          + "set XDG_STATE_HOME to a writable directory")
+    }
+  }
+
+  /// Forgets the address under all keys, because the user has created a new repository there.
+  func forget() {
+    state.withLock { $0.newest = nil }
+    directory?.prune(keepingFiles: 0, bytes: 0)
+  }
+}

@@ -1,0 +1,129 @@
+import Glibc
+import StreamDiffCore
+import StreamDiffSync
+
+extension RepositoryKeys {
+  /// Reads the keys that the options name.
+  /// - Parameter trust: a file with a public key, or the key's text.
+  package init(signKeyFile: String?, trust: String?, encryptKeyFile: String?) throws {
+    self.init(
+      signing: try signKeyFile.map(SigningKey.init(file:)),
+      trusted: try trust.map(VerifyingKey.init(fileOrText:)),
+      encryption: try encryptKeyFile.map(EncryptionKey.init(file:)))
+    if let signing, let trusted, signing.verifyingKey != trusted {
+      throw RepositoryError(
+        .refused, "--sign-key belongs to \(signing.verifyingKey), but --trust names \(trusted): give only one"
+      )
+    }
+  }
+}
+
+extension SigningKey {
+  package init(file path: String) throws {
+    let text = try KeyFile.read(path)
+    guard let key = SigningKey(pem: text) else {
+      throw KeyFile.mismatch(path, text, expected: "an Ed25519 private key in PEM form, without a passphrase")
+    }
+    self = key
+  }
+
+  /// Creates a file that only its owner can read. Never replaces a file.
+  package func write(to path: String) throws { try KeyFile.create(path, pem, mode: 0o600) }
+}
+
+extension VerifyingKey {
+  package init(fileOrText argument: String) throws {
+    if argument.hasPrefix(Self.textPrefix) || argument.hasPrefix("-----BEGIN PUBLIC") {
+      guard let key = VerifyingKey(text: Array(argument.utf8)) else {
+        throw RepositoryError(
+          .refused, "--trust is not a complete key: expected \(Self.textPrefix) and 44 characters of base64")
+      }
+      self = key
+      return
+    }
+    let text = try KeyFile.read(argument)
+    guard let key = VerifyingKey(text: text) else {
+      throw KeyFile.mismatch(argument, text, expected: "an Ed25519 public key")
+    }
+    self = key
+  }
+
+  /// Never replaces a file.
+  package func write(to path: String) throws { try KeyFile.create(path, pem, mode: 0o644) }
+}
+
+extension EncryptionKey {
+  package init(file path: String) throws {
+    let text = try KeyFile.read(path)
+    guard let key = EncryptionKey(text: text) else {
+      throw KeyFile.mismatch(path, text, expected: "an encryption key")
+    }
+    self = key
+  }
+
+  /// Creates a file that only its owner can read. Never replaces a file.
+  package func write(to path: String) throws { try KeyFile.create(path, fileText, mode: 0o600) }
+}
+
+private enum KeyFile {
+  private static let maximumBytes = 16 << 10
+  private static let byteOrderMark: [UInt8] = [0xef, 0xbb, 0xbf]
+
+  /// Also reads a pipe, so that a secret need not be on a disk.
+  static func read(_ path: String) throws -> [UInt8] {
+    // The error of a missing file would print the secret.
+    guard !path.hasPrefix("-----BEGIN"), !path.hasPrefix(EncryptionKey.textPrefix) else {
+      throw RepositoryError(
+        .refused, "a secret key is given as an argument: give the name of its file instead")
+    }
+    let shown = printable(PathText.bytes(path))
+    let descriptor = open(PathText.cString(path), O_RDONLY | O_CLOEXEC)
+    guard descriptor >= 0 else { throw FileError.system("open the key file", path: shown) }
+    defer { close(descriptor) }
+    var (text, buffer) = ([UInt8](), [UInt8](repeating: 0, count: maximumBytes))
+    while text.count <= maximumBytes {
+      let count = Glibc.read(descriptor, &buffer, maximumBytes)
+      if count == 0 { return text.starts(with: byteOrderMark) ? Array(text.dropFirst(3)) : text }
+      guard count > 0 || errno == EINTR else { throw FileError.system("read the key file", path: shown) }
+      text += buffer.prefix(max(0, count))
+    }
+    throw RepositoryError(.refused, "\(shown) is no key file: it has over \(maximumBytes) bytes")
+  }
+
+  static func mismatch(_ path: String, _ text: [UInt8], expected: String) -> RepositoryError {
+    let remedy =
+      if SigningKey(pem: text) != nil {
+        "it is a private key, for --sign-key"
+      } else if VerifyingKey(text: text) != nil {
+        "it is a public key, for --trust"
+      } else if EncryptionKey(text: text) != nil {
+        "it is an encryption key, for --encrypt-key"
+      } else {
+        "`streamdiff repo keygen` makes one"
+      }
+    return RepositoryError(.refused, "\(printable(PathText.bytes(path))) is not \(expected): \(remedy)")
+  }
+
+  static func create(_ path: String, _ text: [UInt8], mode: mode_t) throws {
+    let shown = printable(PathText.bytes(path))
+    let descriptor = open(PathText.cString(path), O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, mode)
+    guard descriptor >= 0 else {
+      guard errno == EEXIST else { throw FileError.system("create", path: shown) }
+      throw RepositoryError(.refused, "\(shown) exists, and a key is never overwritten: choose another name")
+    }
+    let file = OpenFile(owning: descriptor)
+    defer { extendLifetime(file) }
+    do {
+      try text.withUnsafeBytes { try file.write($0, at: 0, path: shown) }
+      guard fsync(descriptor) == 0 else { throw FileError.system("sync", path: shown) }
+    } catch {
+      unlink(PathText.cString(path))
+      throw error
+    }
+    let directory = path.lastIndex(of: "/").map { String(path[...$0]) } ?? "."
+    let parent = open(PathText.cString(directory), O_RDONLY | O_DIRECTORY | O_CLOEXEC)
+    guard parent >= 0 else { return }
+    defer { close(parent) }
+    guard fsync(parent) == 0 else { throw FileError.system("sync the directory", path: shown) }
+  }
+}

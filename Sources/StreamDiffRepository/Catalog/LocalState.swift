@@ -1,0 +1,28 @@
+import Glibc
+import StreamDiffSync
+
+/// Where this machine keeps what it knows about repositories.
+package struct LocalState: Hashable, Sendable {
+  /// Holds the newest head that was seen of each repository. With `nil`, only the process remembers it.
+  package var stateDirectory: String?
+  /// Holds copies of indexes. `nil` turns the cache off.
+  package var cacheDirectory: String?
+
+  package init(stateDirectory: String?, cacheDirectory: String?) {
+    (self.stateDirectory, self.cacheDirectory) = (stateDirectory, cacheDirectory)
+  }
+
+  package static let none = LocalState(stateDirectory: nil, cacheDirectory: nil)
+
+  /// `streamdiff/repositories` in the user's state directory, and `indexes` in the directory of the scan cache.
+  package static var standard: LocalState {
+    let bases = [variable("XDG_STATE_HOME"), variable("HOME").map { $0 + "/.local/state" }]
+    return LocalState(
+      stateDirectory: bases.compactMap(\.self).first { $0.hasPrefix("/") }.map {
+        $0 + "/streamdiff/repositories"
+      },
+      cacheDirectory: ScanCache.standard.directory.map { $0 + "/indexes" })
+  }
+
+  static func variable(_ name: String) -> String? { getenv(name).map { PathText.string(cString: $0) } }
+}

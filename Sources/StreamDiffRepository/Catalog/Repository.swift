@@ -1,0 +1,188 @@
+import StreamDiffCore
+import StreamDiffSync
+import Synchronization
+
+/// A repository on untrusted storage, with the user's keys. It reads and replaces the head; a `Catalog` does the rest.
+package final class Repository: Sendable {
+  /// How often a swap is sent while the head stays unchanged.
+  private static let swapAttempts = 4
+
+  package let store: any ObjectStore
+  package let keys: RepositoryKeys
+  let source: ObjectSource
+  /// The manifest that was read or written last. A writer needs it again for the next version.
+  let lastManifest = Mutex<(object: ObjectReference, manifest: RepositoryManifest)?>(nil)
+  private let memory: HeadMemory
+
+  /// Makes no request.
+  package init(
+    _ store: any ObjectStore, keys: RepositoryKeys, local: LocalState = .standard,
+    warn: @escaping @Sendable (String) -> Void = { _ in }
+  ) {
+    self.store = store
+    self.keys = keys
+    source = ObjectSource(store, cacheDirectory: local.cacheDirectory)
+    memory = HeadMemory(of: store.address, keys: keys, in: local.stateDirectory, warn: warn)
+  }
+
+  // MARK: Reading the head
+
+  /// Fetches and authenticates the head, and refuses one that is older than any seen before.
+  package func read() async throws -> Catalog { try await read(reusing: nil) }
+
+  /// - Returns: `nil` if the head has not changed.
+  package func read(ifChangedSince known: Catalog) async throws -> Catalog? {
+    let catalog = try await read(reusing: known)
+    return catalog.seen == known.seen ? nil : catalog
+  }
+
+  package func readForWriting() async throws -> Catalog {
+    let catalog = try await read()
+    try catalog.checkWritable()
+    return catalog
+  }
+
+  private func read(reusing known: Catalog?) async throws -> Catalog {
+    let recalled = try await CodecThreads.pool.run { try self.memory.recall() }
+    guard let catalog = try await fetch(reusing: known) else {
+      throw recalled.isEmpty
+        ? RepositoryError(
+          .notFound,
+          "there is no repository at \(store.address): check the address, or create one with `streamdiff repo init`"
+        )
+        : lostHead
+    }
+    try memory.check(catalog.head, catalog.seen, against: recalled)
+    await remember(catalog)
+    return catalog
+  }
+
+  private var lostHead: RepositoryError {
+    RepositoryError(
+      .damaged,
+      "\(store.address.describe(ObjectName.head)) is missing, although this machine has seen it: "
+        + "the repository has been deleted or damaged")
+  }
+
+  /// - Returns: `nil` if there is no head; `known` if the storage reports no change.
+  private func fetch(reusing known: Catalog?) async throws -> Catalog? {
+    let object: StoredObject?
+    do {
+      object = try await store.get(ObjectName.head, limit: RepositoryLimits.headBytes, unless: known?.tag)
+    } catch let error as ObjectStoreError where error.code == .missing {
+      return nil
+    }
+    guard let object else { return known }
+    let envelope = try Envelope(opening: object.bytes, as: .head, keys: keys)
+    let head = try RepositoryHead(decoding: envelope.body, id: envelope.id)
+    return Catalog(
+      self, head, signer: envelope.signer, seen: SeenHead(head, stored: object.bytes), tag: object.tag)
+  }
+
+  /// Runs also in a cancelled task.
+  private func remember(_ catalog: Catalog) async {
+    _ = await CodecThreads.start { self.memory.remember(catalog.seen) }.result
+  }
+
+  // MARK: Writing the head
+
+  /// Creates an empty repository, which is signed and encrypted as the keys say.
+  /// - Parameter isSingleWriter: the user's promise that writers never overlap, for storage without conditional writes.
+  package func create(isSingleWriter: Bool) async throws -> Catalog {
+    guard keys.signer == keys.signing?.verifyingKey else {
+      throw RepositoryError(.refused, "a signed repository is created with its private key: give --sign-key")
+    }
+    try await checkVacant()
+    if !isSingleWriter, try await !store.honorsConditions() {
+      throw RepositoryError(
+        .refused,
+        "\(store.address) does not enforce conditional writes, so two writers at once could destroy versions: "
+          + "if only one backup, push or prune ever runs at a time, pass --single-writer")
+    }
+    var random = SystemRandomNumberGenerator()
+    let head = RepositoryHead(
+      id: RepositoryID(using: &random), isSingleWriter: isSingleWriter, token: random.next())
+    let catalog = try await put(head, over: nil)
+    _ = await CodecThreads.start { self.memory.forget() }.result
+    await remember(catalog)
+    return catalog
+  }
+
+  private func checkVacant() async throws {
+    do {
+      _ = try await store.get(ObjectName.head, limit: RepositoryLimits.headBytes)
+      throw RepositoryError(.refused, "\(store.address) already has a repository")
+    } catch let error as ObjectStoreError where error.code == .missing {}
+    // A new head would let the next prune delete what could still be rescued.
+    let objects = try await store.list(prefix: ObjectReference.prefix, after: nil).objects
+    guard objects.allSatisfy({ ObjectReference.generation(ofName: $0.name) == nil }) else {
+      throw RepositoryError(
+        .refused,
+        "\(store.address) has the objects of a repository, but no head: restore the head, or choose another address"
+      )
+    }
+  }
+
+  /// Replaces the head of `base`, unless another writer has done so.
+  func swap(to next: RepositoryHead, from base: Catalog) async throws -> Catalog {
+    try base.checkWritable()
+    // The condition of the put is not enough: a single writer sends none, and MinIO accepts it for a deleted head.
+    guard let current = try await fetch(reusing: base) else { throw lostHead }
+    guard current.seen == base.seen else { throw conflict }
+    let catalog = try await put(next, over: current)
+    await remember(catalog)
+    return catalog
+  }
+
+  private var conflict: RepositoryError {
+    RepositoryError(.conflict, "another writer has changed \(store.address) meanwhile: try again")
+  }
+
+  /// After a lost reply, the tokens in the head tell whether the put took effect, even if others have built on it since.
+  private func put(_ next: RepositoryHead, over base: Catalog?) async throws -> Catalog {
+    let stored = Envelope.seal(next.encoded, as: .head, id: next.id, keys: keys)
+    // Never write what no reader would accept.
+    _ = try RepositoryHead(decoding: next.encoded, id: next.id)
+    func result(tag: EntityTag?) -> Catalog {
+      Catalog(self, next, signer: keys.signing?.verifyingKey, seen: SeenHead(next, stored: stored), tag: tag)
+    }
+    var (replaced, mayHaveLanded) = (base, false)
+    var failure: any Error = conflict
+    do {
+      for _ in 0..<Self.swapAttempts {
+        do {
+          let tag = try await store.put(ObjectName.head, stored, if: condition(replacing: replaced, by: next))
+          return result(tag: tag)
+        } catch let error as ObjectStoreError
+          where [.outcomeUnknown, .preconditionFailed].contains(error.code)
+        {
+          mayHaveLanded = mayHaveLanded || error.code == .outcomeUnknown
+          guard mayHaveLanded else { throw conflict }
+          failure = error
+        }
+        replaced = try await fetch(reusing: nil)
+        // The put may still be on its way. Sending the same bytes again is safe, because at most one of the two succeeds.
+        if replaced?.seen == base?.seen { continue }
+        guard let current = replaced else { throw lostHead }
+        guard let token = current.head.token(at: next.generation) else { break }
+        guard token == next.token, current.head.id == next.id else { throw conflict }
+        return result(tag: current.head == next ? current.tag : nil)
+      }
+    } catch let error as ObjectStoreError where mayHaveLanded {
+      failure = error
+    }
+    throw RepositoryError(
+      .outcomeUnknown,
+      "cannot tell whether \(store.address) has taken the change (\(failure)): `streamdiff repo log` shows it"
+    )
+  }
+
+  private func condition(replacing base: Catalog?, by next: RepositoryHead) throws -> PutCondition {
+    if next.isSingleWriter { return .none }
+    guard let base else { return .absent }
+    guard let tag = base.tag else {
+      throw RepositoryError(.refused, "\(store.address) sends no ETag, so its head cannot be replaced safely")
+    }
+    return .matching(tag)
+  }
+}

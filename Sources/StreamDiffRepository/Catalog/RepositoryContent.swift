@@ -1,0 +1,141 @@
+package import StreamDiffCore
+package import StreamDiffSync
+import Synchronization
+
+/// One keyspace of one version. Records come from the indexes on this machine, and values from the storage. Calls that are
+/// not `async` block.
+package struct RepositoryContent: SyncSource, DeltaBase {
+  /// A checked entry, with its `EntryDigest`.
+  package typealias Entry = (key: [UInt8], value: ArraySlice<UInt8>, digest: Digest)
+
+  private final class FileCount: Sendable {
+    let value = Mutex<Int?>(nil)
+  }
+
+  package let kind: KeyspaceKind
+  package let tree: MerkleTree
+  package internal(set) var pushState = PushState.finished
+  private let merged: MergedIndex
+  private let values: ValueReader
+  private let fileCount = FileCount()
+
+  package init(emptyOf kind: KeyspaceKind) { self.init(kind, MergedIndex(readers: []), tree: MerkleTree()) }
+
+  private init(_ kind: KeyspaceKind, _ merged: MergedIndex, tree: MerkleTree) {
+    (self.kind, self.merged, self.tree) = (kind, merged, tree)
+    values = ValueReader(merged.readers)
+  }
+
+  package var index: LogIndex { .zero }
+  package var position: KeyspacePosition {
+    KeyspacePosition(root: tree.root, entries: tree.count, bytes: tree.bytes)
+  }
+  /// The base first.
+  package var layers: [RepositoryManifest.Layer] { merged.readers.map(\.layer) }
+  var readers: [LayerReader] { merged.readers }
+
+  // MARK: Other layers
+
+  /// Costs as much as the new layer's keys, and makes no request. Its values are readable once they have been uploaded.
+  package func adding(_ layer: WrittenLayer) async throws -> RepositoryContent {
+    try await changed(to: readers + [layer.reader], kind: kind)
+  }
+
+  /// Replaces the layers from `first` on by their merge, and checks that the content stays the same.
+  /// - Parameter layer: `nil` if those layers cancel each other.
+  package func replacingLayers(from first: Int, with layer: WrittenLayer?) async throws -> RepositoryContent {
+    let content = try await changed(to: readers.prefix(first) + (layer.map { [$0.reader] } ?? []), kind: kind)
+    guard content.position == position else {
+      throw RepositoryError(
+        .damaged, "merging layers would change the root from \(tree.root) to \(content.tree.root)")
+    }
+    return content
+  }
+
+  func changed(to readers: [LayerReader], kind: KeyspaceKind) async throws -> RepositoryContent {
+    let next = MergedIndex(readers: readers)
+    return RepositoryContent(
+      kind, next, tree: try await CodecThreads.pool.run { try next.tree(from: tree, of: merged) })
+  }
+
+  // MARK: Records
+
+  package func readRecords(
+    from lower: [UInt8], to upper: [UInt8]?, limit: Int, into records: inout [DigestRecord]
+  )
+    throws
+  {
+    guard limit > 0 else { return }
+    var hash = SHA256()
+    var left = limit
+    try merged.scan(from: lower, to: upper) { key, place in
+      let digest = place.value.entryDigest(key: key, using: &hash)
+      records.append(DigestRecord(key: Array(key), digest: digest, valueBytes: place.value.bytes))
+      left -= 1
+      return left > 0
+    }
+  }
+
+  package var countedEntries: Int {
+    guard kind == .directory else { return tree.count }
+    return fileCount.value.withLock { known in
+      if let known { return known }
+      var files = 0
+      // An unreadable index fails the transfer elsewhere. Until then, a count that is too low only makes guards stricter.
+      try? merged.scan(from: [], to: nil) { key, _ in
+        let isRecord = key.count > 1 && key.firstIndex(of: 0) == key.count - 1
+        if isRecord, key[key.count - 2] != UInt8(ascii: "/") { files += 1 }
+        return true
+      }
+      known = files
+      return files
+    }
+  }
+
+  package func sorter(_ options: SyncOptions) -> any OperationSorter { sorter(of: kind, options) }
+
+  package func expectations(of keys: [[UInt8]]) -> [Expectation] { keys.map { _ in .any } }
+
+  // MARK: Values
+
+  /// Takes keys in any order.
+  package func readValues(of keys: [[UInt8]], _ visit: (_ index: Int, _ value: RawSpan) throws -> Void) throws
+  {
+    let places = try zip(keys, merged.places(of: keys)).map { key, place in
+      guard let place else { throw SyncLocalError(.sourceFailed, "the repository lacks \(printable(key))") }
+      return place
+    }
+    for (index, value) in try values.values(at: places, keys: keys).enumerated() {
+      try visit(index, value.span.bytes)
+    }
+  }
+
+  /// Announces keys that will be read, so that requests can be joined across calls of `readValues`.
+  package func expect(_ keys: [[UInt8]]) throws {
+    values.expect(try merged.places(of: keys).compactMap(\.self))
+  }
+
+  /// Makes present and later calls of `readValues` throw `CancellationError`, also on copies of this value.
+  package func cancelReads() { values.cancel() }
+
+  /// Visits every entry once, in batches of a few MiB: layer by layer, in the order in which the values were written. The next
+  /// batches are fetched and checked meanwhile.
+  package func forEachEntry(
+    isolation: isolated (any Actor)? = #isolation,
+    _ visit: ([Entry]) async throws -> Void
+  ) async throws {
+    let order = try await CodecThreads.pool.run { try StorageOrder(merged) }
+    try await CodecThreads.pipeline(order.batches, { try await order.read($0) }, consume: visit)
+  }
+}
+
+extension RepositoryContent: DigestReader {
+  package func forEachRecord(
+    from lower: [UInt8], to upper: [UInt8]?,
+    _ body: (_ key: Span<UInt8>, _ digest: Digest, _ valueBytes: Int) -> Void
+  ) throws {
+    try merged.forEachRecord(from: lower, to: upper, body)
+  }
+
+  package func disagreement(from lower: [UInt8]) -> any Error { merged.disagreement(from: lower) }
+}

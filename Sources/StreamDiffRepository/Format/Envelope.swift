@@ -1,0 +1,121 @@
+import StreamDiffCore
+
+/// The keys that the user gave. They decide whether a repository must be signed or encrypted; the storage never does.
+package struct RepositoryKeys: Hashable, Sendable {
+  package var signing: SigningKey?
+  package var trusted: VerifyingKey?
+  package var encryption: EncryptionKey?
+
+  package init(signing: SigningKey? = nil, trusted: VerifyingKey? = nil, encryption: EncryptionKey? = nil) {
+    (self.signing, self.trusted, self.encryption) = (signing, trusted, encryption)
+  }
+
+  /// The key whose signature a head must have.
+  package var signer: VerifyingKey? { trusted ?? signing?.verifyingKey }
+
+  /// Whether these keys detect a head that the storage has made up.
+  package var authenticates: Bool { signer != nil || encryption != nil }
+}
+
+/// The signed and encrypted wrapping of a head or a manifest.
+///
+///     magic 4 | format u8 | flags u8 (1: signed, 2: encrypted) | repository id 16 | [public key 32] | [salt 32]
+///       | body | [signature 64] | SHA-256 of all before
+///
+/// Later formats keep the signature and the checksum in place, so that a forged format number counts as a forgery.
+package struct Envelope: Sendable {
+  private static let format: UInt8 = 1
+  private static let signed: UInt8 = 1
+  private static let encrypted: UInt8 = 2
+
+  package let id: RepositoryID
+  /// The key that has signed it. It is the user's, unless the user gave none.
+  package let signer: VerifyingKey?
+  package let body: [UInt8]
+
+  static func magic(of kind: ObjectKind) -> [UInt8] { Array((kind == .head ? "SDRH" : "SDRM").utf8) }
+
+  package static func seal(_ body: [UInt8], as kind: ObjectKind, id: RepositoryID, keys: RepositoryKeys)
+    -> [UInt8]
+  {
+    let flags = (keys.signing == nil ? 0 : signed) | (keys.encryption == nil ? 0 : encrypted)
+    var bytes = magic(of: kind) + [format, flags] + id.bytes
+    bytes += keys.signing?.verifyingKey.raw ?? []
+    if let key = keys.encryption {
+      let salt = randomBytes(ObjectCipher.saltBytes)
+      bytes += salt
+      let sealed = ObjectCipher(key, salt: salt, kind: kind, repository: id).seal(
+        body[...], associated: bytes)
+      bytes += sealed
+    } else {
+      bytes += body
+    }
+    if let signature = keys.signing?.signature(of: kind.context + bytes) { bytes += signature }
+    SHA256.digest(bytes).append(to: &bytes)
+    return bytes
+  }
+
+  /// Checks the checksum, the signature and the encryption, in this order.
+  package init(opening stored: [UInt8], as kind: ObjectKind, keys: RepositoryKeys) throws(RepositoryError) {
+    let subject = kind == .head ? "the repository's head" : "a manifest of the repository"
+    let content = Array(stored.dropLast(Digest.byteCount))
+    guard SHA256.digest(content).bytes == stored.suffix(Digest.byteCount) else {
+      throw RepositoryError(
+        .damaged, "\(subject) fails its checksum: it is damaged, or this is no repository")
+    }
+    let unsigned = content.dropLast(SigningKey.signatureBytes)
+    func isSigned(by key: VerifyingKey) -> Bool {
+      key.accepts(content.suffix(SigningKey.signatureBytes), of: kind.context + unsigned)
+    }
+    if let expected = keys.signer, !isSigned(by: expected) {
+      let isUnsigned = content.count > 5 && content[5] & Self.signed == 0
+      throw RepositoryError(
+        .untrusted,
+        "\(subject) is not signed\(isUnsigned ? "" : " by this key"), although \(expected) is required: "
+          + "check the key and the address; if both are right, the storage has been tampered with")
+    }
+
+    var reader = FieldReader(content[...], of: kind == .head ? "the head" : "a manifest")
+    guard try reader.raw(4).elementsEqual(Self.magic(of: kind)) else { throw reader.malformed("wrong magic") }
+    let format = try reader.number("format")
+    guard format == Self.format else {
+      throw RepositoryError(
+        .unsupported, "\(subject) has format \(format); this release reads 1: upgrade streamdiff")
+    }
+    let flags = UInt8(try reader.number("set of flags", atMost: Int(Self.signed | Self.encrypted)))
+    id = try reader.id()
+    let signer =
+      flags & Self.signed == 0 ? nil : VerifyingKey(raw: Array(try reader.raw(VerifyingKey.byteCount)))
+    guard keys.signer.map({ $0 == signer }) ?? signer.map(isSigned) ?? true else {
+      throw RepositoryError(
+        .untrusted, "\(subject) has an invalid signature: the storage has been tampered with")
+    }
+    self.signer = signer
+    let salt = flags & Self.encrypted == 0 ? nil : Array(try reader.raw(ObjectCipher.saltBytes))
+    let header = Array(content.dropLast(reader.rest.count))
+    let payload = reader.rest.dropLast(signer == nil ? 0 : SigningKey.signatureBytes)
+
+    switch (salt, keys.encryption) {
+    case (nil, nil): body = Array(payload)
+    case (_?, nil):
+      throw RepositoryError(.refused, "the repository is encrypted: give its key with --encrypt-key")
+    case (nil, _?):
+      throw RepositoryError(
+        .untrusted,
+        "\(subject) is not encrypted, although --encrypt-key is given: "
+          + "check the address; if the repository was created with this key, the storage has been tampered with"
+      )
+    case (let salt?, let key?):
+      guard
+        let plain = ObjectCipher(key, salt: salt, kind: kind, repository: id).open(
+          payload, associated: header)
+      else {
+        throw RepositoryError(
+          .untrusted,
+          "\(subject) cannot be decrypted: check --encrypt-key; if it is right, the storage has been tampered with"
+        )
+      }
+      body = plain
+    }
+  }
+}

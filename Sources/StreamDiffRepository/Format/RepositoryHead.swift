@@ -1,0 +1,157 @@
+import StreamDiffCore
+
+/// Identifies a repository. It is drawn when the repository is created, and signatures and encryption are bound to it.
+package struct RepositoryID: RandomID {
+  package let high: UInt64
+  package let low: UInt64
+
+  package init(high: UInt64, low: UInt64) { (self.high, self.low) = (high, low) }
+}
+
+/// The only mutable object of a repository: it lists the versions.
+package struct RepositoryHead: Hashable, Sendable {
+  package struct Version: Hashable, Sendable {
+    package let number: UInt64
+    /// Unix seconds on the writer's clock.
+    package let time: UInt64
+    package let manifest: ObjectReference
+
+    package init(number: UInt64, time: UInt64, manifest: ObjectReference) {
+      (self.number, self.time, self.manifest) = (number, time, manifest)
+    }
+  }
+
+  /// A pruned version whose objects stay, because a reader may still be fetching them.
+  package struct Retired: Hashable, Sendable {
+    package let version: Version
+    /// Unix seconds.
+    package let since: UInt64
+
+    package init(version: Version, since: UInt64) { (self.version, self.since) = (version, since) }
+  }
+
+  /// How many generations a head can tell its ancestors of.
+  static let rememberedSwaps = 32
+
+  package let id: RepositoryID
+  /// Starts at 1 and rises with every swap.
+  package private(set) var generation: UInt64 = 1
+  /// Whether the user has promised that writers never run at the same time. Swaps are then unconditional.
+  package let isSingleWriter: Bool
+  /// In ascending order.
+  package private(set) var versions: [Version] = []
+  package private(set) var retired: [Retired] = []
+  /// Numbers are not used again after a prune.
+  package private(set) var nextVersion: UInt64 = 1
+  /// The random tokens of the latest generations, this one last.
+  private var tokens: [UInt64]
+
+  package init(id: RepositoryID, isSingleWriter: Bool, token: UInt64) {
+    (self.id, self.isSingleWriter, tokens) = (id, isSingleWriter, [token])
+  }
+
+  /// Tells this head from any other of its generation.
+  var token: UInt64 { tokens[tokens.count - 1] }
+
+  /// The token that this head, or its ancestor, had at `generation`; `nil` if that is too long ago, or in the future.
+  func token(at generation: UInt64) -> UInt64? {
+    guard generation <= self.generation, self.generation - generation < tokens.count else { return nil }
+    return tokens[tokens.count - 1 - Int(self.generation - generation)]
+  }
+
+  /// Refuses a head that has no space for another version.
+  package func checkSpace() throws(RepositoryError) {
+    guard versions.count + retired.count >= RepositoryLimits.versions else { return }
+    throw RepositoryError(
+      .refused,
+      "the repository has \(RepositoryLimits.versions) versions, which is the limit: remove some with "
+        + "`streamdiff repo prune` (pruned versions count until their grace period ends)")
+  }
+
+  package func adding(_ manifest: ObjectReference, time: UInt64, token: UInt64) throws(RepositoryError)
+    -> RepositoryHead
+  {
+    try checkSpace()
+    var next = successor(token)
+    next.versions.append(Version(number: nextVersion, time: time, manifest: manifest))
+    next.nextVersion += 1
+    return next
+  }
+
+  /// - Parameter versions: some of this head's, in order. A retired version may have lost its objects, so it never returns.
+  package func keeping(_ versions: [Version], retired: [Retired], token: UInt64) -> RepositoryHead {
+    let known = Set(self.versions + self.retired.map(\.version))
+    precondition(Set(versions).isSubset(of: self.versions), "a prune cannot add versions")
+    precondition(retired.allSatisfy { known.contains($0.version) }, "only a known version can be retired")
+    var next = successor(token)
+    (next.versions, next.retired) = (versions, retired)
+    return next
+  }
+
+  private func successor(_ token: UInt64) -> RepositoryHead {
+    var next = self
+    next.generation += 1
+    next.tokens = (tokens + [token]).suffix(Self.rememberedSwaps)
+    return next
+  }
+}
+
+///     features | generation | single writer | tokens | next version | versions | retired
+extension RepositoryHead {
+  package var encoded: [UInt8] {
+    var writer = FieldWriter()
+    writer.requiredFeatures()
+    writer.number(generation)
+    writer.flag(isSingleWriter)
+    writer.list(tokens) { $1.number($0) }
+    writer.number(nextVersion)
+    writer.list(versions) { $0.write(to: &$1) }
+    writer.list(retired) { retired, writer in
+      retired.version.write(to: &writer)
+      writer.number(retired.since)
+    }
+    return writer.bytes
+  }
+
+  package init(decoding body: [UInt8], id: RepositoryID) throws(RepositoryError) {
+    var reader = FieldReader(body[...], of: "the head")
+    try reader.requiredFeatures()
+    self.id = id
+    generation = UInt64(try reader.number("generation"))
+    isSingleWriter = try reader.flag()
+    tokens = try reader.list("number of tokens", atMost: Self.rememberedSwaps) {
+      reader throws(RepositoryError) in
+      try reader.wideNumber()
+    }
+    nextVersion = UInt64(try reader.number("next version"))
+    versions = try reader.list("number of versions", atMost: RepositoryLimits.versions, Version.read)
+    retired = try reader.list(
+      "number of retired versions", atMost: RepositoryLimits.versions - versions.count
+    ) {
+      reader throws(RepositoryError) in
+      Retired(version: try Version.read(from: &reader), since: UInt64(try reader.number("time")))
+    }
+    try reader.end()
+    let all = versions + retired.map(\.version)
+    guard !tokens.isEmpty, tokens.count <= generation, nextVersion > 0,
+      zip(versions, versions.dropFirst()).allSatisfy({ $0.number < $1.number }),
+      Set(all.map(\.number)).count == all.count,
+      all.allSatisfy({ (1..<nextVersion).contains($0.number) && $0.manifest.generation < generation })
+    else { throw reader.malformed("its versions and generations contradict each other") }
+  }
+}
+
+/// `number | time | manifest`
+extension RepositoryHead.Version {
+  fileprivate func write(to writer: inout FieldWriter) {
+    writer.number(number)
+    writer.number(time)
+    manifest.write(to: &writer)
+  }
+
+  fileprivate static func read(from reader: inout FieldReader) throws(RepositoryError) -> Self {
+    Self(
+      number: UInt64(try reader.number("version")), time: UInt64(try reader.number("time")),
+      manifest: try ObjectReference.read(from: &reader))
+  }
+}
