@@ -1,0 +1,256 @@
+package import StreamDiffCore
+package import StreamDiffSync
+import Synchronization
+
+/// The choices of a backup.
+package struct BackupOptions: Sendable {
+  /// `nil` for all keyspaces.
+  package var keyspaces: [KeyspaceName]?
+  /// Lets the first version come from a history that does not continue the repository's.
+  package var acceptsNewHistory = false
+  /// Makes the first version independent of all earlier objects.
+  package var isFull = false
+  package var writesPatches = true
+  /// Keeps the trees in memory for later rounds.
+  package var isContinuous = false
+  package var message = ""
+
+  package init() {}
+}
+
+/// The result of one round of a backup.
+package struct BackupResult: Sendable {
+  /// The version that holds the state; `nil` if neither the server nor the repository has a keyspace.
+  package let manifest: RepositoryManifest?
+  package let isNew: Bool
+  /// The index at which the round read the server.
+  package let index: LogIndex
+  package let readAt: ContinuousClock.Instant
+  /// The keyspaces whose content differs from the version before.
+  package var changed: [KeyspaceName] = []
+  /// The round's traffic with the storage.
+  package var requests = 0
+  package var bytesUploaded = 0
+  package var bytesDownloaded = 0
+  package var duration = Duration.zero
+}
+
+/// Where a backup reads a group's state.
+package protocol BackupSource: Sendable {
+  /// Makes a sink equal to a keyspace of the view.
+  typealias Pull = @Sendable (any SyncSink, SyncOptions) async throws -> Void
+
+  /// Runs `body` with a view that has every write acknowledged before the call.
+  func withView<Value>(_ body: (LeasedView, Pull) async throws -> Value) async throws -> Value
+}
+
+extension ViewClient: BackupSource {
+  package func withView<Value>(_ body: (LeasedView, Pull) async throws -> Value) async throws -> Value {
+    try await withView { (reader: ViewReader) in
+      try await body(reader.view) { sink, options in _ = try await reader.pull(into: sink, options: options) }
+    }
+  }
+}
+
+/// Copies a group's keyspaces, as they are at one index, into a new version. Each round is a pull into the latest version.
+package final class GroupBackup: Sendable {
+  private struct State {
+    var options: BackupOptions
+    var hasSucceeded = false
+    /// The last point at which the server still had the content of a version.
+    var confirmed: (version: UInt64, point: Succession.Point)?
+  }
+
+  let writer: VersionWriter
+  private let source: any BackupSource
+  private let observer: any TransferObserver
+  private let state: Mutex<State>
+
+  package init(
+    of source: any BackupSource, to repository: Repository, options: BackupOptions,
+    observer: any TransferObserver
+  ) {
+    writer = VersionWriter(repository)
+    self.source = source
+    self.observer = observer
+    state = Mutex(State(options: options))
+  }
+
+  var hasSucceeded: Bool { state.withLock { $0.hasSucceeded } }
+
+  private var address: RepositoryAddress { writer.repository.store.address }
+
+  /// Runs one round. After the first, a round that finds no change makes no request to the storage.
+  package func run() async throws -> BackupResult {
+    let meter = writer.repository.store.meter
+    let (start, before) = (ContinuousClock.now, meter.counts)
+    var result = try await writer.retryingLostSwaps(warn: observer.warn) {
+      // Another writer's version may be newer than a view that was taken before the head was read.
+      if let latest = writer.remembered, let idle = try await round(after: latest, mayWrite: false) {
+        return idle
+      }
+      guard let result = try await round(after: writer.read(), mayWrite: true) else {
+        preconditionFailure("a round that may write has a result")
+      }
+      return result
+    }
+    state.withLock { state in
+      state.options.acceptsNewHistory = false
+      state.options.isFull = false
+      state.hasSucceeded = true
+    }
+    let after = meter.counts
+    result.requests = after.requests - before.requests
+    result.bytesUploaded = after.bytesWritten - before.bytesWritten
+    result.bytesDownloaded = after.bytesRead - before.bytesRead
+    result.duration = start.duration(to: .now)
+    return result
+  }
+
+  /// - Returns: `nil` if the state differs from `latest`, and `mayWrite` is not set.
+  private func round(after latest: VersionWriter.Latest, mayWrite: Bool) async throws -> BackupResult? {
+    let readAt = ContinuousClock.now
+    let (options, confirmed) = state.withLock { ($0.options, $0.confirmed) }
+    let previous = latest.manifest
+    return try await source.withView { view, pull in
+      let gap = try gap(between: previous, and: view, confirmed: confirmed)
+      let selected = try Self.select(options.keyspaces, from: view)
+      let point = Succession.Point(view)
+      let isCurrent =
+        (previous?.keyspaces ?? []).elementsEqual(selected) { $0 == $0.describing($1, in: view) }
+      if isCurrent, gap == nil, !options.isFull || previous == nil {
+        state.withLock { $0.confirmed = previous.map { ($0.version, point) } }
+        return BackupResult(manifest: previous, isNew: false, index: point.index, readAt: readAt)
+      }
+      guard mayWrite else { return nil }
+      if let previous {
+        if let gap, !options.acceptsNewHistory { throw refusal(of: previous, because: gap) }
+        Succession.losses(from: previous, to: selected, visible: view.manifest).forEach(observer.warn)
+      }
+      let keyspaces = try await write(selected, of: view, pull, after: latest, options)
+      let manifest = try await writer.publish(
+        keyspaces, after: latest, origin: .backup(index: point.index, history: point.history),
+        message: options.message)
+      return BackupResult(
+        manifest: manifest, isNew: true, index: point.index, readAt: readAt,
+        changed: keyspaces.filter { $0.position != previous?[$0.name]?.position }.map(\.name))
+    }
+  }
+
+  private func gap(
+    between previous: RepositoryManifest?, and view: LeasedView,
+    confirmed: (version: UInt64, point: Succession.Point)?
+  ) throws(ClientFailure) -> String? {
+    guard let previous else { return nil }
+    guard case .backup(let index, let history) = previous.origin else {
+      throw Succession.mixture(in: address, holdsBackups: false)
+    }
+    return Succession.gap(
+      between: Succession.Point(index: index, history: history),
+      seen: confirmed?.version == previous.version ? confirmed?.point : nil, and: view)
+  }
+
+  private func refusal(of previous: RepositoryManifest, because gap: String) -> ClientFailure {
+    ClientFailure(
+      .refused,
+      "this backup would not continue v\(previous.version) of \(address), because \(gap). That version may hold data "
+        + "that the server has lost. Check --server; to continue from the server's state, give --after-restore once",
+      reason: .historyLost)
+  }
+
+  private static func select(_ names: [KeyspaceName]?, from view: LeasedView) throws(ClientFailure)
+    -> [SnapshotManifest.Keyspace]
+  {
+    guard let names else {
+      guard view.isComplete else {
+        throw ClientFailure(
+          .refused,
+          "--all needs the role reader in all keyspaces, because the server hides the others: "
+            + "grant that role, or name the keyspaces with --keyspace")
+      }
+      return view.manifest.keyspaces.sorted { $0.name < $1.name }
+    }
+    return try Set(names).sorted().map { name throws(ClientFailure) in
+      if let keyspace = view.manifest[name] { return keyspace }
+      throw view.isComplete
+        ? ClientFailure(.failed, "there is no keyspace \(name)")
+        : ClientFailure(.refused, "there is no keyspace \(name) that this client's roles allow it to read")
+    }
+  }
+
+  /// Uploads what the keyspaces need beyond the latest version.
+  private func write(
+    _ selected: [SnapshotManifest.Keyspace], of view: LeasedView, _ pull: BackupSource.Pull,
+    after latest: VersionWriter.Latest, _ options: BackupOptions
+  ) async throws -> [RepositoryManifest.Keyspace] {
+    let previous = options.isFull ? nil : latest.manifest
+    let meter = SyncMeter()
+    // Differences are found on the way, so only a first backup knows its size.
+    let total = previous == nil ? UInt64(selected.reduce(0) { $0 + $1.bytes }) : 0
+    return try await observer.show(.uploading(meter, of: total)) {
+      try await withUploads(to: writer.repository.store) { uploader in
+        var entries: [RepositoryManifest.Keyspace] = []
+        for keyspace in selected {
+          let old = previous?[keyspace.name]
+          if let old, old.kind == keyspace.kind, old.position == keyspace.position {
+            entries.append(old.describing(keyspace, in: view))
+            continue
+          }
+          let update = KeyspaceUpdate(
+            of: keyspace.name, keyspace.kind, after: old, in: latest.catalog, cache: writer.cache)
+          let content = try await copy(keyspace, pull, with: update, meter, uploader)
+          let entry = try await update.entry(for: content, patches: options.writesPatches, uploader: uploader)
+          entries.append(entry.describing(keyspace, in: view))
+          if keyspace.hasUnfinishedPush { observer.warn(Self.warning(ofUnfinishedPushIn: keyspace.name)) }
+          if !options.isContinuous { writer.cache.forget(keyspace.name) }
+        }
+        return entries
+      }
+    }
+  }
+
+  /// Pulls a keyspace over the layers that it keeps. One pull thus writes the changes, and replaces the other layers.
+  private func copy(
+    _ keyspace: SnapshotManifest.Keyspace, _ pull: BackupSource.Pull, with update: KeyspaceUpdate,
+    _ meter: SyncMeter, _ uploader: ObjectUploader
+  ) async throws -> RepositoryContent {
+    var session = SyncOptions(keyspace: keyspace.name, kind: keyspace.kind, session: .random())
+    session.meter = meter
+    let base = try await update.content(layers: update.keptLayers(liveBytes: keyspace.bytes))
+    let content = try await update.write(over: base, uploader: uploader) { try await pull($0, session) }
+      .content
+    guard content.position == keyspace.position else {
+      throw ClientFailure(
+        .verification,
+        "keyspace \(keyspace.name) arrived with root \(content.position.root) instead of \(keyspace.root), "
+          + "so no version was written: check the server with `streamdiff verify --deep`")
+    }
+    return content
+  }
+
+  private static func warning(ofUnfinishedPushIn keyspace: KeyspaceName) -> String {
+    "keyspace \(keyspace) has an unfinished push, so its files may be from two versions; the backup records that"
+  }
+}
+
+extension Succession.Point {
+  init(_ view: LeasedView) {
+    let index = view.manifest.index
+    self.init(
+      index: index,
+      history: view.origin.group.map { HistoryID(group: $0, epoch: view.origin.epoch(at: index)) })
+  }
+}
+
+extension RepositoryManifest.Keyspace {
+  /// This entry's layers and patches, with everything else as the server reports it.
+  fileprivate func describing(_ keyspace: SnapshotManifest.Keyspace, in view: LeasedView) -> Self {
+    var entry = Self(name: keyspace.name, kind: keyspace.kind, position: keyspace.position)
+    entry.isArchive = isArchive
+    entry.keptVersions = view.keptVersions[keyspace.name]
+    entry.hasUnfinishedPush = keyspace.hasUnfinishedPush
+    entry.layers = layers
+    entry.patches = patches
+    return entry
+  }
+}

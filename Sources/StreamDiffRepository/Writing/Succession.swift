@@ -1,0 +1,69 @@
+import StreamDiffCore
+import StreamDiffSync
+
+/// Decides whether a new version may follow a repository's latest one. Pruning removes old versions, so a version that does
+/// not continue its predecessor would in time replace the only good copy.
+enum Succession {
+  /// A point in a group's log.
+  struct Point: Hashable, Sendable {
+    let index: LogIndex
+    let history: HistoryID?
+  }
+
+  /// Why a state cannot be shown to continue a version.
+  /// - Parameter seen: a later point than the version's, which is known to continue it.
+  /// - Returns: `nil` if it continues the version.
+  static func gap(between version: Point, seen: Point?, and view: LeasedView) -> String? {
+    let index = view.manifest.index
+    func ancestry(of point: Point) -> Ancestry {
+      view.origin.ancestry(of: point.index, in: point.history?.epoch, applied: index)
+    }
+    let isSameGroup = view.origin.group == version.history?.group
+    switch ancestry(of: version) {
+    // A single server gets another id when it becomes a group, but keeps its epochs.
+    case .shared: return nil
+    case .unknown where isSameGroup: return nil
+    case .forgotten where seen.map(ancestry) == .shared: return nil
+    case _ where !isSameGroup: return "it is from another group, or from this one before it was restored"
+    case .ahead:
+      return
+        "its index \(version.index.rawValue) is higher than the server's \(index.rawValue): the server was rolled back"
+    case .unknown, .diverged:
+      return "it is from another history of this group: the server was restored or rolled back"
+    case .forgotten:
+      return
+        "it is more than \(EpochHistory.capacity) elections old, so the server cannot confirm its history"
+    }
+  }
+
+  /// What a new version lacks, compared with its predecessor.
+  /// - Parameter visible: the keyspaces that the server shows, whether they are backed up or not.
+  static func losses(
+    from previous: RepositoryManifest, to selected: [SnapshotManifest.Keyspace], visible: SnapshotManifest
+  ) -> [String] {
+    let entries = Dictionary(selected.map { ($0.name, $0.entries) }) { first, _ in first }
+    return previous.keyspaces.compactMap { old in
+      let former = "v\(previous.version)"
+      let remedy = "restore \(former) to get it back, before a prune removes that version"
+      switch entries[old.name] {
+      case nil where visible[old.name] != nil:
+        return
+          "keyspace \(old.name) is in \(former), but this backup does not select it: the new version lacks it, "
+          + "and a prune will remove its last copy. Give each selection its own repository"
+      case nil: return "keyspace \(old.name) is in \(former), but no longer on the server: \(remedy)"
+      case 0 where old.position.entries > 0:
+        return
+          "keyspace \(old.name) has \(old.position.entries) entries in \(former), but is now empty: \(remedy)"
+      default: return nil
+      }
+    }
+  }
+
+  static func mixture(in repository: RepositoryAddress, holdsBackups: Bool) -> ClientFailure {
+    let (held, new) = holdsBackups ? ("backups of a group", "push") : ("pushed versions", "backup")
+    return ClientFailure(
+      .refused,
+      "\(repository) holds \(held), which a \(new) would supersede and a prune would then remove: "
+        + "give the \(new) its own repository")
+  }
+}

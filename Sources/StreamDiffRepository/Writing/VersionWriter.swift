@@ -1,0 +1,99 @@
+import Glibc
+import StreamDiffCore
+import StreamDiffSync
+import Synchronization
+
+/// Adds versions to a repository, one at a time. Between them it remembers the head, the latest manifest and the trees.
+final class VersionWriter: Sendable {
+  /// A head, and the manifest of its latest version.
+  struct Latest: Sendable {
+    let catalog: Catalog
+    let manifest: RepositoryManifest?
+  }
+
+  /// How often a writer loses the head before it gives up.
+  static let attempts = 8
+
+  let repository: Repository
+  let cache = ContentCache()
+  private let known = Mutex<Latest?>(nil)
+
+  init(_ repository: Repository) { self.repository = repository }
+
+  /// What this writer saw last; `nil` at first and after a failure.
+  var remembered: Latest? { known.withLock { $0 } }
+
+  /// Reads the head, and the latest manifest unless it is known.
+  func read() async throws -> Latest {
+    let old = remembered
+    let catalog: Catalog
+    if let old {
+      guard let changed = try await repository.read(ifChangedSince: old.catalog) else { return old }
+      try changed.checkWritable()
+      catalog = changed
+    } else {
+      catalog = try await repository.readForWriting()
+    }
+    if let old, old.catalog.head.versions.last == catalog.head.versions.last {
+      return remember(Latest(catalog: catalog, manifest: old.manifest))
+    }
+    return remember(Latest(catalog: catalog, manifest: try await catalog.latestManifest()))
+  }
+
+  /// Lists a new version in the head. Its objects must be durable.
+  func publish(
+    _ keyspaces: [RepositoryManifest.Keyspace], after latest: Latest, origin: RepositoryManifest.Origin,
+    message: String
+  ) async throws -> RepositoryManifest {
+    let (catalog, manifest) = try await latest.catalog.publish(
+      keyspaces.sorted { $0.name < $1.name }, origin: origin, time: UInt64(clamping: time(nil)),
+      message: message)
+    remember(Latest(catalog: catalog, manifest: manifest))
+    return manifest
+  }
+
+  /// Lets `change` replace the remembered head by one with the same latest version, as a prune does.
+  func maintain(_ change: (Catalog, _ unixTime: UInt64) async throws -> Catalog) async throws {
+    guard let old = known.withLock({ $0.take() }) else { return }
+    let catalog = try await change(old.catalog, UInt64(clamping: time(nil)))
+    guard catalog.head.versions.last == old.catalog.head.versions.last else { return }
+    remember(Latest(catalog: catalog, manifest: old.manifest))
+  }
+
+  /// Runs `body` again whenever another writer or a prune has changed the head under it.
+  func retryingLostSwaps<Value>(warn: (String) -> Void, _ body: () async throws -> Value) async throws
+    -> Value
+  {
+    var backoff = Backoff(from: .milliseconds(50), to: .seconds(2))
+    var random = SystemRandomNumberGenerator()
+    for _ in 0..<Self.attempts {
+      do { return try await body() } catch {
+        guard await isLostSwap(error) else { throw error }
+        warn("another writer has changed \(repository.store.address) meanwhile; starting again")
+      }
+      try await Task.sleep(for: backoff.next(using: &random))
+    }
+    throw ClientFailure(
+      .failed,
+      "other writers changed \(repository.store.address) during each of \(Self.attempts) attempts: "
+        + "let one of them write at a time")
+  }
+
+  private func isLostSwap(_ error: any Error) async -> Bool {
+    let old = known.withLock { $0.take() }
+    cache.keepParts(of: old?.manifest)
+    if (error as? RepositoryError)?.code == .conflict { return true }
+    // After a swap, a prune deletes objects that an earlier head listed or that its writers had uploaded.
+    guard ClientFailure(error).kind == .verification, let old, let now = try? await repository.read() else {
+      return false
+    }
+    return now.head.generation > old.catalog.head.generation
+  }
+
+  @discardableResult
+  private func remember(_ latest: Latest) -> Latest {
+    known.withLock { $0 = latest }
+    cache.keepParts(of: latest.manifest)
+    return latest
+  }
+}
