@@ -12,7 +12,7 @@ struct Certs: ParsableCommand {
     subcommands: [Init.self, Node.self, Client.self, Show.self])
 
   private static func help(_ text: String, _ examples: String...) -> String {
-    "\(text)\n\nExamples:\n\(examples.map { "  streamdiff certs \($0)\n" }.joined())\n\(Exit.table)"
+    "Examples:\n\(examples.map { "  streamdiff certs \($0)\n" }.joined())\n\(text)\n\n\(Exit.table)"
   }
 
   struct Common: ParsableArguments {

@@ -7,17 +7,17 @@ struct Check: AsyncParsableCommand {
     abstract:
       "Read a data directory that is not being served and list all damage in it; or replay a trace.",
     discussion: """
+      Examples:
+        streamdiff check --data-dir /var/lib/streamdiff
+        streamdiff check --data-dir ./data --json | jq .damages
+        streamdiff check --trace push.ndjson
+
       Reads every byte of the log and of the state, and changes none: each sector, record and command of \
       the log; each block of the state; every value against its digest, and the Merkle trees. Each line \
       names a file and an offset, or a key. What a killed process leaves behind is a note, not damage.
 
       --trace runs the controller again on the inputs in a trace. Each decision must be exactly the one that was \
       written; the first line that is not is named (exit code 3; with --json as `line` and `reason`).
-
-      Examples:
-        streamdiff check --data-dir /var/lib/streamdiff
-        streamdiff check --data-dir ./data --json | jq .damages
-        streamdiff check --trace push.ndjson
 
       Exit codes: 0 sound, 1 cannot be read, 3 damaged, or a decision differs, 5 refused (in use, or of a newer format), 64 wrong usage.
       """)

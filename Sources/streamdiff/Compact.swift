@@ -6,11 +6,11 @@ struct Compact: AsyncParsableCommand {
   static let configuration = CommandConfiguration(
     abstract: "Reclaim the disk space of deleted and overwritten entries now.",
     discussion: """
-      Compacts each replica in --server, one after another. Reads and writes continue meanwhile. Replicas also compact by \
-      themselves after large deletions.
-
       Example:
         streamdiff compact --server 127.0.0.1:7401,127.0.0.1:7402,127.0.0.1:7403
+
+      Compacts each replica in --server, one after another. Reads and writes continue meanwhile. Replicas also compact by \
+      themselves after large deletions.
 
       \(Exit.table)
       """)

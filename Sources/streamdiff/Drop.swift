@@ -7,13 +7,13 @@ struct Drop: AsyncParsableCommand {
   static let configuration = CommandConfiguration(
     abstract: "Remove a keyspace with all its entries and versions.",
     discussion: """
+      Example:
+        streamdiff drop old-builds --yes
+
       Shows the size of the keyspace and asks before it removes anything. Running pushes to the keyspace end. Works below \
       the disk floor, and every member reclaims the disk space by itself.
 
       All members must support drop. After the first drop, release 0.1.0 can no longer open their data directories.
-
-      Example:
-        streamdiff drop old-builds --yes
 
       \(Exit.table)
       """)

@@ -6,12 +6,12 @@ struct Health: AsyncParsableCommand {
   static let configuration = CommandConfiguration(
     abstract: "Check every member of a group, and exit with 0 only if all are healthy.",
     discussion: """
-      Finds the members through any of them, asks each one directly, and lists all alarms with their remedies. It needs \
-      no quorum, and any role may run it.
-
       Examples:
         streamdiff health --server 10.0.0.1:7400
         streamdiff health --json | jq -r '.members[].version'
+
+      Finds the members through any of them, asks each one directly, and lists all alarms with their remedies. It needs \
+      no quorum, and any role may run it.
 
       Exit codes: 0 healthy, 1 a member has an alarm or does not answer, 4 no server answers, 5 refused (certificates), \
       64 wrong usage.

@@ -7,13 +7,13 @@ struct Member: AsyncParsableCommand {
   static let configuration = CommandConfiguration(
     abstract: "List, add, promote, remove and drain the members of a group.",
     discussion: """
-      A new member first receives the group's data and does not vote. It is promoted once it keeps up. A server that was \
-      always alone becomes a group when the first member is added.
-
-      From one replica to three:
+      Example:
         streamdiff serve --data-dir ./b --listen 127.0.0.1:7402 --node-id 2 --join
         streamdiff serve --data-dir ./c --listen 127.0.0.1:7403 --node-id 3 --join
         streamdiff member add 2=127.0.0.1:7402 3=127.0.0.1:7403 --promote
+
+      The example grows one replica to three. A new member first receives the group's data and does not vote. \
+      It is promoted once it keeps up. A server that was always alone becomes a group when the first member is added.
 
       \(Exit.table)
       """,

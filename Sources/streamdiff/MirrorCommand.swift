@@ -8,6 +8,10 @@ struct MirrorCommand: AsyncParsableCommand {
     commandName: "mirror",
     abstract: "Copy a keyspace from one group to another, once or continuously.",
     discussion: """
+      Examples:
+        streamdiff mirror --from a1,a2,a3 --to b1,b2,b3 --keyspace users --follow
+        streamdiff mirror --detach --to b1,b2,b3 --keyspace users
+
       Only what differs is sent, deletions included. The target stores its position, so the same command resumes from \
       any machine. The target keyspace refuses other writers and `drop` until --detach.
 
@@ -16,10 +20,6 @@ struct MirrorCommand: AsyncParsableCommand {
       The mirror stops with exit code 5 if it would erase writes that the source never received: those of a detached \
       target, of a former source, or of a source that was rolled back or replaced. It also stops at a loop, and if a \
       comparison would delete more than half of the target. `status` on the target shows the lag.
-
-      Examples:
-        streamdiff mirror --from a1,a2,a3 --to b1,b2,b3 --keyspace users --follow
-        streamdiff mirror --detach --to b1,b2,b3 --keyspace users
 
       \(Exit.table)
       """)

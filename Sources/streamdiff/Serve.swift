@@ -11,6 +11,12 @@ struct Serve: AsyncParsableCommand {
   static let configuration = CommandConfiguration(
     abstract: "Serve a data directory.",
     discussion: """
+      Examples:
+        streamdiff serve --data-dir /var/lib/streamdiff
+        streamdiff serve --data-dir ./data --listen 127.0.0.1:0
+        streamdiff serve --data-dir ./data --listen 0.0.0.0:7400 --insecure
+        streamdiff serve --data-dir ./data --listen 0.0.0.0:7400 --tls-cert node.crt --tls-key node.key --tls-ca ca.crt
+
       Prints `ready listen=HOST:PORT` once it serves. SIGTERM and SIGINT stop it gracefully: open calls finish, \
       and everything accepted is on disk. SIGHUP makes it read DIR/tunables.conf, the TLS files and the roles again. \
       SIGUSR2 upgrades it to the binary that is now at its path, without closing its ports.
@@ -20,12 +26,6 @@ struct Serve: AsyncParsableCommand {
       made by `tune` or in the file. The file (`name = value`, `[peer ADDRESS]`, `#` comments) takes precedence over \
       flags, and `tune` over the file; settings for one peer take precedence over those for all. With an invalid \
       file the server does not start, and SIGHUP changes nothing.
-
-      Examples:
-        streamdiff serve --data-dir /var/lib/streamdiff
-        streamdiff serve --data-dir ./data --listen 127.0.0.1:0
-        streamdiff serve --data-dir ./data --listen 0.0.0.0:7400 --insecure
-        streamdiff serve --data-dir ./data --listen 0.0.0.0:7400 --tls-cert node.crt --tls-key node.key --tls-ca ca.crt
 
       \(Exit.table)
       """)

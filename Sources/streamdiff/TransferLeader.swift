@@ -6,11 +6,11 @@ struct TransferLeader: AsyncParsableCommand {
   static let configuration = CommandConfiguration(
     abstract: "Make another replica the leader of its group.",
     discussion: """
-      Nothing is lost, and writes wait for some milliseconds. If the new leader does not take over within a second, the \
-      old one goes on. A leader that is stopped hands over by itself.
-
       Example:
         streamdiff transfer-leader 2
+
+      Nothing is lost, and writes wait for some milliseconds. If the new leader does not take over within a second, the \
+      old one goes on. A leader that is stopped hands over by itself.
 
       \(Exit.table)
       """)

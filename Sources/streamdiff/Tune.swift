@@ -6,6 +6,12 @@ struct Tune: AsyncParsableCommand {
   static let configuration = CommandConfiguration(
     abstract: "Show or change how the sessions of a running server adapt.",
     discussion: """
+      Examples:
+        streamdiff tune
+        streamdiff tune chunk-max=32KiB level-max=6 --persist
+        streamdiff tune rate-max=50Mbit --peer 10.0.0.7
+        streamdiff tune rate-max= --peer 10.0.0.7
+
       Without arguments it prints all tunables. NAME=VALUE sets one. NAME= or --reset NAME removes the setting, so \
       that the next of these applies again: DATA_DIR/tunables.conf, the flags of `serve`, the default; with \
       --persist it is removed from the file too. --reset all removes all settings, without --peer also those for \
@@ -18,12 +24,6 @@ struct Tune: AsyncParsableCommand {
 
       Tunables:
       \(Self.ranges)
-
-      Examples:
-        streamdiff tune
-        streamdiff tune chunk-max=32KiB level-max=6 --persist
-        streamdiff tune rate-max=50Mbit --peer 10.0.0.7
-        streamdiff tune rate-max= --peer 10.0.0.7
 
       \(Exit.table)
       """)

@@ -6,6 +6,10 @@ struct Watch: AsyncParsableCommand {
   static let configuration = CommandConfiguration(
     abstract: "Print changes as they happen, as NDJSON.",
     discussion: """
+      Examples:
+        streamdiff watch user/
+        streamdiff watch --keyspace site --after 1042 --progress
+
       Prints {"index":…,"key":…,"value":…} for a put and {"index":…,"key":…,"deleted":true} for a delete, with \
       key_base64 and value_base64 for bytes that are not UTF-8. In a directory keyspace it prints "path" and no value.
 
@@ -14,10 +18,6 @@ struct Watch: AsyncParsableCommand {
       servers no longer have the changes or have another history: then run `scan --json`, and watch after its index and history.
 
       Several lines can have the same index. To resume later, save the index and the history of a --progress line.
-
-      Examples:
-        streamdiff watch user/
-        streamdiff watch --keyspace site --after 1042 --progress
 
       \(Exit.table)
       """)

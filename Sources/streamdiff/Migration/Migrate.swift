@@ -7,14 +7,14 @@ struct Migrate: AsyncParsableCommand {
   static let configuration = CommandConfiguration(
     abstract: "Move a keyspace from or to etcd or Redis while clients keep using it.",
     discussion: """
-      One side owns the data and the other is a copy. The group serves the keyspace throughout, and forwards calls while \
-      the store owns. The leader does the work, and every command can be repeated.
-
       Example:
         streamdiff migrate start --from etcd://127.0.0.1:2379 --prefix /app/
         streamdiff migrate status --watch
         streamdiff migrate cutover
         streamdiff migrate finish
+
+      One side owns the data and the other is a copy. The group serves the keyspace throughout, and forwards calls while \
+      the store owns. The leader does the work, and every command can be repeated.
 
       \(Exit.table)
       """,

@@ -6,13 +6,13 @@ struct Snapshot: AsyncParsableCommand {
   static let configuration = CommandConfiguration(
     abstract: "Keep earlier versions, and back up and restore a group.",
     discussion: """
-      A snapshot stays on the replicas' disks; `pull`, `get`, `scan` and `verify` read it with --at. An export is a \
-      backup in one file on this machine.
-
       Examples:
         streamdiff snapshot create
         streamdiff snapshot export backup.sdx
         streamdiff snapshot restore backup.sdx --data-dir ./restored
+
+      A snapshot stays on the replicas' disks; `pull`, `get`, `scan` and `verify` read it with --at. An export is a \
+      backup in one file on this machine.
 
       \(Exit.table)
       """,

@@ -7,13 +7,13 @@ struct Versions: AsyncParsableCommand {
     commandName: "version",
     abstract: "List, compare and revert the versions of a keyspace.",
     discussion: """
-      Each `push --atomic` publishes a version. Name one by its number, as in v12, or by a tag; `pull`, `get`, `scan` \
-      and `verify` read it with --at. Without a subcommand, this prints the version of the program.
-
       Examples:
         streamdiff version log --keyspace site
         streamdiff version diff v11 --keyspace site
         streamdiff version revert v11 --keyspace site
+
+      Each `push --atomic` publishes a version. Name one by its number, as in v12, or by a tag; `pull`, `get`, `scan` \
+      and `verify` read it with --at. Without a subcommand, this prints the version of the program.
 
       \(Exit.table)
       """,
