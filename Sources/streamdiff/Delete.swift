@@ -22,8 +22,9 @@ struct Delete: AsyncParsableCommand {
     do {
       let key = try keyBytes(key)
       let client = try await server.connect()
-      let index = try await client.delete(key, in: keyspace.name)
+      let (index, lacksKeyspace) = try await client.deletion(of: key, in: keyspace.name)
       await client.close()
+      if lacksKeyspace { Output.complain("warning: there is no keyspace \(keyspace.name)") }
       if server.json {
         Output.print(JSON.object([("outcome", "applied"), ("index", .number(index.rawValue))]).text)
       }

@@ -7,7 +7,7 @@ struct Get: AsyncParsableCommand {
     abstract: "Print the value of a key and nothing else.",
     discussion: """
       In a directory keyspace the key is a path: the bytes of the file, or the target of the link, are \
-      printed.
+      printed. `ls` lists the paths. Other gRPC clients read files with the Files service, not with KeyValue.Get.
 
       Examples:
         streamdiff get colour

@@ -13,14 +13,24 @@ struct Put: AsyncParsableCommand {
       Examples:
         streamdiff put colour blue
         streamdiff put picture - < picture.png
+        streamdiff put lock alice --if-absent
+        streamdiff put colour green --if-value blue
 
       \(Exit.table)
+      A condition that does not hold is 5.
       """)
 
   @OptionGroup var server: ServerOptions
   @OptionGroup var keyspace: KeyspaceOptions
   @Argument(help: "1 byte to 8 KiB.") var key: String
   @Argument(help: "At most 1 MiB; - reads it from stdin.") var value = "-"
+  @Flag(help: "Write only if the key does not exist.") var ifAbsent = false
+  @Option(help: ArgumentHelp("Write only if the key holds this value.", valueName: "value")) var ifValue:
+    String?
+
+  func validate() throws {
+    if ifAbsent, ifValue != nil { throw ValidationError("give --if-absent or --if-value, not both") }
+  }
 
   func run() async throws {
     do {
@@ -30,13 +40,30 @@ struct Put: AsyncParsableCommand {
         throw ClientFailure(.refused, "the value is larger than \(Limits.valueBytes) bytes")
       }
       let client = try await server.connect()
-      let index = try await client.put(key, bytes, in: keyspace.name)
+      let index = try await write(key, bytes, with: client)
       await client.close()
       if server.json {
         Output.print(JSON.object([("outcome", "applied"), ("index", .number(index.rawValue))]).text)
       }
     } catch {
       throw Exit.because(of: error, json: server.json)
+    }
+  }
+
+  private func write(_ key: [UInt8], _ bytes: [UInt8], with client: StreamDiffClient)
+    async throws(ClientFailure)
+    -> LogIndex
+  {
+    guard ifAbsent || ifValue != nil else { return try await client.put(key, bytes, in: keyspace.name) }
+    do {
+      return try await client.put(key, bytes, replacing: ifValue.map { Array($0.utf8) }, in: keyspace.name)
+    } catch {
+      guard error.reason == .conflict else { throw error }
+      if server.json { Output.print(JSON.object([("outcome", "conflict")]).text) }
+      let problem = ifAbsent ? "already exists" : "is absent or holds another value"
+      throw ClientFailure(
+        .refused, "\(printable(key)) \(problem) in \(keyspace.name), so nothing was written",
+        reason: .conflict)
     }
   }
 

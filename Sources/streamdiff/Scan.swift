@@ -12,6 +12,7 @@ struct Scan: AsyncParsableCommand {
       Examples:
         streamdiff scan user/
         streamdiff scan > all.ndjson
+        streamdiff scan user/ --keys-only --limit 10
         streamdiff scan css/ --keyspace site
 
       \(Exit.table)
@@ -22,17 +23,33 @@ struct Scan: AsyncParsableCommand {
   @OptionGroup var reading: ConsistencyOptions
   @OptionGroup var snapshot: SnapshotReadOptions
   @Argument(help: "Only keys that begin with this.") var prefix = ""
+  @Flag(help: "Print keys without their values.") var keysOnly = false
+  @Option(help: ArgumentHelp("Stop after this many entries or paths.", valueName: "count")) var limit: Int?
+
+  func validate() throws {
+    if let limit, limit < 1 { throw ValidationError("--limit must be at least 1") }
+  }
 
   func run() async throws {
     do {
       let prefix = try keyBytes(prefix)
       try await snapshot.withClient(server, of: keyspace.name, reading.consistency) { client in
         let kind = try await client.get(prefix.isEmpty ? [0] : prefix, in: keyspace.name).kind
-        var lines = Lines(isJSON: server.json, isDirectory: kind == .directory)
-        try await client.scan(prefix: prefix, keysOnly: kind == .directory, in: keyspace.name) {
-          lines.add($0)
+        let isDirectory = kind == .directory
+        var lines = Lines(
+          isJSON: server.json, isDirectory: isDirectory, keysOnly: keysOnly, limit: limit ?? .max)
+        var exists = false
+        // The server would count the pieces of files too.
+        try await client.scan(
+          prefix: prefix, keysOnly: keysOnly || isDirectory, limit: isDirectory ? nil : limit,
+          in: keyspace.name
+        ) { page in
+          exists = page.kind != nil
+          lines.add(page)
+          return !lines.isFull
         }
         lines.finish()
+        if !exists { Output.complain("warning: there is no keyspace \(keyspace.name)") }
       }
     } catch {
       throw Exit.because(of: error)
@@ -43,26 +60,32 @@ struct Scan: AsyncParsableCommand {
   private struct Lines {
     let isJSON: Bool
     let isDirectory: Bool
+    let keysOnly: Bool
+    let limit: Int
     private var index: LogIndex = .zero
     private var history: HistoryID?
     private var version: UInt64?
     private var count = 0
 
-    init(isJSON: Bool, isDirectory: Bool) {
+    var isFull: Bool { count == limit }
+
+    init(isJSON: Bool, isDirectory: Bool, keysOnly: Bool, limit: Int) {
       (self.isJSON, self.isDirectory) = (isJSON, isDirectory)
+      self.keysOnly = keysOnly
+      self.limit = limit
       if isJSON { Output.write(Array("{\"entries\":[".utf8)) }
     }
 
     mutating func add(_ page: StreamDiffClient.Page) {
       var text: [UInt8] = []
-      for (key, value) in page.entries {
+      for (key, value) in page.entries where !isFull {
         if isDirectory {
           guard let path = DirectoryListing.path(ofRecord: key) else { continue }
           begin(&text)
           text += isJSON ? JSONText.object("path", path) : Array(PathText.listed(path).utf8)
         } else {
           begin(&text)
-          text += JSONText.entry(key: key, value: value)
+          text += keysOnly ? JSONText.object("key", key) : JSONText.entry(key: key, value: value)
         }
         if !isJSON { text.append(0x0a) }
       }

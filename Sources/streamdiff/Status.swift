@@ -28,6 +28,11 @@ struct Status: AsyncParsableCommand {
       "Repeat every second, until interrupted or the server is unreachable (4). With --json, one object per line."
   )
   var watch = false
+  @Option(
+    help: ArgumentHelp(
+      "First remove a repository that is no longer used from the list of backups. The repository is not changed.",
+      valueName: "name"))
+  var forgetRepository: String?
 
   /// Time between two updates of `--watch`.
   private static let interval = Duration.seconds(1)
@@ -36,6 +41,7 @@ struct Status: AsyncParsableCommand {
     do {
       let client = try await server.connect()
       for warning in client.tls?.warnings ?? [] { Output.complain(warning) }
+      if let forgetRepository { try await client.repositoryBackup(named: forgetRepository).forget() }
       guard watch else {
         let lines = try await lines(of: client)
         await client.close()

@@ -38,7 +38,8 @@ struct StreamDiff: AsyncParsableCommand {
     groupedSubcommands: [
       CommandGroup(name: "Transfer", subcommands: [Push.self, Pull.self, Verify.self, Versions.self]),
       CommandGroup(
-        name: "Key and file", subcommands: [Get.self, Put.self, Delete.self, Scan.self, Watch.self]),
+        name: "Key and file",
+        subcommands: [ListFiles.self, Get.self, Put.self, Delete.self, Scan.self, Watch.self]),
       CommandGroup(
         name: "Server",
         subcommands: [Serve.self, Status.self, Health.self, Member.self, TransferLeader.self, Certs.self]),

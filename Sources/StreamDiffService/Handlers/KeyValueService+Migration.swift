@@ -20,7 +20,7 @@ extension KeyValueService {
         do {
           let value = try await migrations.get(request.key, in: name, deadline: call.deadline)
           counters.get.add(1)
-          call.respond(GetResponse(value: value, index: replica.applied, kind: .plain).encode())
+          call.respond(request.response(value: value, index: replica.applied, kind: .plain).encode())
         } catch {
           fail(call, "Get", error)
         }

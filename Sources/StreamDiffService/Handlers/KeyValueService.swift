@@ -83,14 +83,16 @@ public final class KeyValueService: Sendable {
     let read = try await snapshot(call.metadata, by: call.peer)
     counters.get.add(1)
     return try await read.run { [pool] view in
-      try await pool.run { try Self.get(request.key, in: name, ServedView(view, of: name, at: nil)) }
+      try await pool.run { try Self.get(request, in: name, ServedView(view, of: name, at: nil)) }
     }
   }
 
-  private static func get(_ key: [UInt8], in name: KeyspaceName, _ served: ServedView) throws -> GetResponse {
+  private static func get(_ request: GetRequest, in name: KeyspaceName, _ served: ServedView) throws
+    -> GetResponse
+  {
     let keyspace = served.view.keyspace(named: name)
-    let value = try keyspace.flatMap { try served.view.get(key, in: $0) }
-    var response = GetResponse(value: value, index: served.view.index, kind: keyspace?.kind)
+    let value = try keyspace.flatMap { try served.view.get(request.key, in: $0) }
+    var response = request.response(value: value, index: served.view.index, kind: keyspace?.kind)
     response.version = served.version
     return response
   }
@@ -110,17 +112,19 @@ public final class KeyValueService: Sendable {
       // This also refuses a key in a damaged range.
       let cached = try replica.get(request.key, in: keyspace, blocking: false)
       let needsView = read.version != nil || replica.store.isVersioned(keyspace)
-      if !needsView, respond(to: call, cached, keyspace) { return }
+      if !needsView, respond(to: call, request, cached, keyspace) { return }
       let isTaken = pool.submit { [self] in
         do {
           if needsView {
             let served = try ServedView(replica.view(), of: keyspace, at: read.version)
-            let response = try Self.get(request.key, in: keyspace, served)
+            let response = try Self.get(request, in: keyspace, served)
             counters.get.add(1)
             return call.respond(response.encode())
           }
           let found = try replica.get(request.key, in: keyspace, blocking: true)
-          guard respond(to: call, found, keyspace) else { preconditionFailure("a blocking read would block") }
+          guard respond(to: call, request, found, keyspace) else {
+            preconditionFailure("a blocking read would block")
+          }
         } catch {
           fail(call, read, error)
         }
@@ -142,11 +146,13 @@ public final class KeyValueService: Sendable {
   }
 
   /// - Returns: `false` when the read would have to wait for the disk.
-  private func respond(to call: UnaryCall, _ read: ReadResult, _ keyspace: KeyspaceName) -> Bool {
+  private func respond(
+    to call: UnaryCall, _ request: GetRequest, _ read: ReadResult, _ keyspace: KeyspaceName
+  ) -> Bool {
     let response: GetResponse
     let kind = replica.store.keyspace(named: keyspace)?.kind
     switch read {
-    case .found(let value, let index): response = GetResponse(value: value, index: index, kind: kind)
+    case .found(let value, let index): response = request.response(value: value, index: index, kind: kind)
     case .absent(let index): response = GetResponse(value: nil, index: index, kind: kind)
     case .wouldBlock: return false
     }
@@ -190,9 +196,13 @@ public final class KeyValueService: Sendable {
   private func deleteNow(_ call: UnaryCall) throws {
     let request = try DeleteRequest(decoding: call.request)
     let operation = Operation(key: request.key, expectation: request.expectation, change: .delete)
-    try write(operation, request.keyspace, request.session, request.ordinal, call) { [counters] index in
+    try write(operation, request.keyspace, request.session, request.ordinal, call) { [self] index in
       counters.delete.add(1)
-      return DeleteResponse(index: index).encode()
+      var response = DeleteResponse(index: index)
+      if let name = KeyspaceName(request.keyspace), replica.store.keyspace(named: name) == nil {
+        response.lacksKeyspace = migrations?.record(of: name) == nil
+      }
+      return response.encode()
     }
   }
 
@@ -226,9 +236,13 @@ public final class KeyValueService: Sendable {
 
   /// Ends a call with `error`, or forwards it if the error only says that another member leads.
   func fail(_ call: UnaryCall, _ method: String, _ error: any Error) {
+    fail(call, path: "/\(Self.name)/\(method)", error)
+  }
+
+  func fail(_ call: UnaryCall, path: String, _ error: any Error) {
     let failure = RPCError(mapping: error)
     if let forwarding, let target = LeaderForwarding.target(after: failure, call.metadata) {
-      return forwarding.forward(call, "/\(Self.name)/\(method)", to: target)
+      return forwarding.forward(call, path, to: target)
     }
     call.fail(failure.status, trailers: failure.trailers)
   }
@@ -276,6 +290,17 @@ public final class KeyValueService: Sendable {
     guard !key.isEmpty, key.count <= Limits.keyBytes else {
       throw GRPCStatus(.invalidArgument, "a key of \(key.count) bytes: it takes 1 to \(Limits.keyBytes)")
     }
+  }
+}
+
+extension GetRequest {
+  /// The response, with the entry's digest if this request asks for it.
+  func response(value: [UInt8]?, index: LogIndex, kind: KeyspaceKind?) -> GetResponse {
+    var response = GetResponse(value: value, index: index, kind: kind)
+    guard wantsDigest, let value else { return response }
+    var hash = SHA256()
+    response.digest = EntryDigest.of(key: key, value: value, using: &hash)
+    return response
   }
 }
 

@@ -21,6 +21,16 @@ enum MethodRoles {
     "/streamdiff.v1.KeyValue/Delete": keyed(.writer) { try DeleteRequest(decoding: $0).keyspace },
     "/streamdiff.v1.StreamDiff/Sync": .byOpening(permissions(forSync:)),
 
+    "/streamdiff.v1.Files/Stat": keyed(.reader) { try StatRequest(decoding: $0).keyspace },
+    "/streamdiff.v1.Files/List": keyed(.reader) { try ListRequest(decoding: $0).keyspace },
+    "/streamdiff.v1.Files/Read": keyed(.reader) { try ReadRequest(decoding: $0).keyspace },
+
+    // A report can end an alarm for the whole group, so a role in single keyspaces is not enough.
+    "/streamdiff.v1.Backups/Report": .needs(Permission(.reader)),
+    "/streamdiff.v1.Backups/Forget": .operatorAction {
+      "status --forget-repository \(try BackupRequest(decoding: $0).backup.repository)"
+    },
+
     "/streamdiff.v1.Group/ChangeMembers": .operatorAction(describe(memberChange:)),
     "/streamdiff.v1.Group/TransferLeadership": .operatorAction {
       "transfer-leader \(try TransferLeadershipRequest(decoding: $0).target.rawValue)"

@@ -20,10 +20,12 @@ extension PeerLink {
     queue.add(PeerQueue.Element(message: .probe(number)))
   }
 
-  func send(_ weight: MemberWeight, sinceTransfer: Duration?, stores: StoreReach) {
+  func send(_ weight: MemberWeight, sinceTransfer: Duration?, stores: StoreReach, backups: [RepositoryBackup])
+  {
     guard hello.supportsRouting else { return }
     let loss = probes.withLock { $0.meter.quality?.loss ?? 0 }
-    let report = WeightReport(weight: weight, linkLoss: loss, sinceTransfer: sinceTransfer, stores: stores)
+    var report = WeightReport(weight: weight, linkLoss: loss, sinceTransfer: sinceTransfer, stores: stores)
+    if isMember { report.backups = backups }
     queue.add(PeerQueue.Element(message: .weight(report)))
   }
 

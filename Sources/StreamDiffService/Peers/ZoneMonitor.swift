@@ -4,6 +4,13 @@ import StreamDiffReplica
 import StreamDiffStorage
 import Synchronization
 
+/// The records of repository backups, which travel with the members' weights.
+protocol SharedBackups: Sendable {
+  var all: [RepositoryBackup] { get }
+  /// Takes another member's records, which are `age` old. Must not block.
+  func merge(_ records: [RepositoryBackup], age: Duration)
+}
+
 /// Probes a member's links, exchanges weights with its peers, and starts the transfers that `LeaderPlacement` asks for.
 final class ZoneMonitor: Sendable {
   private struct State {
@@ -14,6 +21,7 @@ final class ZoneMonitor: Sendable {
     /// The zones that peers have reported. They outlast a connection.
     var zones: [NodeID: ZoneName] = [:]
     var stores = StoreReach()
+    var backups: (any SharedBackups)?
     var namesZones = false
     var servesReads = true
     var task: Task<Void, Never>?
@@ -46,6 +54,8 @@ final class ZoneMonitor: Sendable {
 
   /// Sets what this member tells the others about the stores of migrations.
   func report(_ stores: StoreReach) { state.withLock { $0.stores = stores } }
+
+  func share(_ backups: any SharedBackups) { state.withLock { $0.backups = backups } }
 
   var leaderMissesStore: Bool { reportedStores.values.contains { !$0.missed.isEmpty } }
 
@@ -125,7 +135,8 @@ final class ZoneMonitor: Sendable {
     }
     // The report goes first, so that the next leader knows of the cooldown.
     let sinceTransfer = state.withLock { $0.placement.sinceTransfer(now: now) }
-    for link in links { link.send(own, sinceTransfer: sinceTransfer, stores: ownStores) }
+    let backups = mergeBackups(from: links, now: now)
+    for link in links { link.send(own, sinceTransfer: sinceTransfer, stores: ownStores, backups: backups) }
     guard let successor else { return }
     let reason =
       if table[raft.id]?.isDrained == true {
@@ -140,6 +151,16 @@ final class ZoneMonitor: Sendable {
       state.withLock { $0.placement.transferEnded(now: network.now) }
       if let failure { logger.warning("\(failure.detail)") }
     }
+  }
+
+  /// - Returns: this member's records afterwards.
+  private func mergeBackups(from links: [PeerLink], now: Duration) -> [RepositoryBackup] {
+    guard let backups = state.withLock({ $0.backups }) else { return [] }
+    for link in links where link.isMember {
+      guard let report = link.probes.withLock({ $0.report }) else { continue }
+      backups.merge(report.content.backups, age: max(.zero, now - report.received))
+    }
+    return backups.all
   }
 
   private func updateWeight(among members: Members, _ links: [PeerLink], now: Duration) -> MemberWeight {

@@ -240,6 +240,7 @@ public final class StreamDiffServer: Sendable {
   private func configure(_ replica: Replica) {
     let replication = supervisor.membership?.network.replication
     let zones = supervisor.membership?.zones
+    zones?.share(backups.repositories)
     tuning.follow { [weak replica, unowned tuning] settings in
       replica?.keepLog(bytes: settings.logKeep)
       replication?.follow(tuning.table)
@@ -346,6 +347,8 @@ public final class StreamDiffServer: Sendable {
       followerReads: followerReads, migrations: MigrationRouter(migrationHost), snapshots: snapshots)
     var router = keyValue.router
     router.merge(WatchService(keyValue: keyValue, background: background).router)
+    router.merge(FileService(keyValue: keyValue).router)
+    router.merge(BackupService(records: backups.repositories).router)
     router.merge(group.router)
     router.merge(ZoneService(replica: replica, zones: zones).router)
     router.merge(VersionService(replica: replica, reads: keyValue.reads, pool: pool).router)

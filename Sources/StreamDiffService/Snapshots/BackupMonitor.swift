@@ -7,10 +7,14 @@ import Synchronization
 /// Runs the snapshot hook, and reports the age and the failures of backups.
 ///
 /// On a server with a snapshot hook, a backup is a successful run of the hook. On any other it is a completely sent export.
+/// Backups in repositories are made by clients, which report them.
 final class BackupMonitor: Sendable {
   /// Holds the Unix time of the last backup, in decimal, so that a restart neither hides nor postpones a late one.
   private static let recordName = "last-backup"
+  /// The time that a round of a continuous repository backup may take, besides two intervals, before it is overdue.
+  private static let roundTimeout = Duration.seconds(300)
 
+  let repositories: RepositoryRecords
   private let start = ContinuousClock.now
   private let schedule = Mutex(BackupSchedule(now: .zero))
   /// The time in the record. The lock is held while the file is written.
@@ -23,6 +27,7 @@ final class BackupMonitor: Sendable {
 
   init(directory: String, files: any FileSystem, hookTimeout: Duration?, logger: Logger) {
     path = directory + "/" + Self.recordName
+    repositories = RepositoryRecords(directory: directory, files: files, logger: logger)
     self.files = files
     self.hookTimeout = hookTimeout
     self.logger = logger
@@ -35,6 +40,7 @@ final class BackupMonitor: Sendable {
 
   /// Reads the record. A missing or damaged one counts as no backup. Blocks.
   func load() {
+    repositories.load()
     guard let bytes = try? files.readFile(path, limit: 32),
       let time = UInt64(String(decoding: bytes.dropLast(), as: UTF8.self))
     else { return }
@@ -98,6 +104,7 @@ final class BackupMonitor: Sendable {
   }
 
   func report(_ settings: SnapshotSettings, to report: inout StatusReport) {
+    reportRepositories(to: &report)
     let schedule = schedule.withLock { $0 }
     let interval = interval(settings)
     if hookTimeout != nil || schedule.lastBackup != nil {
@@ -126,5 +133,52 @@ final class BackupMonitor: Sendable {
       )
     case nil: break
     }
+  }
+
+  private func reportRepositories(to report: inout StatusReport) {
+    var rows: [StatusRow] = []
+    for backup in repositories.all where !backup.isForgotten {
+      let labels = ["repository": backup.repository]
+      let age = UInt64(max(0, backup.age.seconds))
+      report.add(
+        .gauge(
+          "repository_backup_age_seconds",
+          "Age of the state in a repository; time since the first attempt if none has succeeded."), age,
+        labels)
+      report.add(
+        .gauge("repository_backup_failing", "1 if the last backup to a repository failed."),
+        backup.failure != nil, labels)
+      if let interval = backup.interval {
+        report.add(
+          .gauge("repository_backup_interval_seconds", "Time between the rounds of repo backup --follow."),
+          interval.seconds, labels)
+      }
+      let problem = backup.problem(timeout: Self.roundTimeout)
+      let hasSucceeded = backup.index != .zero || backup.failure == nil
+      rows.append(
+        StatusRow(
+          problem == nil ? .ok : .warning,
+          [
+            "repository": .text(backup.repository), "age_seconds": hasSucceeded ? .integer(age) : .unknown,
+            "index": hasSucceeded ? .integer(backup.index.rawValue) : .unknown,
+            "interval_seconds": backup.interval.map { .number($0.seconds) } ?? .unknown,
+            "failing": .flag(backup.failure != nil),
+          ]))
+      let forget =
+        "If the repository is no longer used, remove it with `streamdiff status --forget-repository`."
+      switch problem {
+      case .failed(let reason):
+        // The reason may name any keyspace.
+        report.alarm(
+          .warning, "the last backup to \(backup.repository) failed: \(reason)",
+          remedy: "Remove the cause, then run `streamdiff repo backup` again. \(forget)", keyspace: "(all)")
+      case .overdue:
+        report.alarm(
+          .warning, "the backup to \(backup.repository) is overdue: there has been none for \(age) s",
+          remedy: "Check that `streamdiff repo backup --follow` is running. \(forget)")
+      case nil: break
+      }
+    }
+    report.table("repository_backups", rows)
   }
 }

@@ -14,7 +14,7 @@ public enum DirectoryListing {
     guard let value = try await client.get(DirectoryKey.record(name), in: keyspace).value else {
       let directory = DirectoryKey.record(name + [UInt8(ascii: "/")])
       guard try await client.get(directory, in: keyspace).value == nil else {
-        throw ClientFailure(.failed, "\(printable(name)) is a directory; `scan` lists what it holds")
+        throw ClientFailure(.failed, "\(printable(name)) is a directory; `ls` lists what it holds")
       }
       return false
     }
@@ -28,7 +28,7 @@ public enum DirectoryListing {
     _ emit: ([UInt8]) throws -> Void
   ) async throws {
     switch try DirectoryRecord(decoding: value, path: name).content {
-    case .directory: throw ClientFailure(.failed, "/ is a directory; `scan` lists what it holds")
+    case .directory: throw ClientFailure(.failed, "/ is a directory; `ls` lists what it holds")
     case .link(let target): try emit(target)
     case .file(let depth, _, let items):
       for item in items {

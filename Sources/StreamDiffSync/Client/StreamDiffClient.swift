@@ -155,8 +155,22 @@ public final class StreamDiffClient: Sendable {
     prefix: [UInt8], keysOnly: Bool = false, in keyspace: KeyspaceName = .default,
     _ visit: (Page) throws -> Void
   ) async throws(ClientFailure) {
+    try await scan(prefix: prefix, keysOnly: keysOnly, limit: nil, in: keyspace) { page in
+      try visit(page)
+      return true
+    }
+  }
+
+  /// Scans until `visit` returns `false`.
+  /// - Parameter limit: the entries after which a member stops. One that continues an interrupted scan counts anew.
+  package nonisolated(nonsending) func scan(
+    prefix: [UInt8], keysOnly: Bool, limit: Int?, in keyspace: KeyspaceName,
+    while visit: (Page) throws -> Bool
+  ) async throws(ClientFailure) {
+    struct Enough: Error {}
     var request = ScanRequest(
-      keyspace: keyspace.description, prefix: prefix, keysOnly: keysOnly, isLocal: readsLocally)
+      keyspace: keyspace.description, prefix: prefix, limit: UInt64(limit ?? 0), keysOnly: keysOnly,
+      isLocal: readsLocally)
     request.wantsRoot = !readsLocally
     var reader = ScanReader(request, over: await reads.routed())
     do {
@@ -164,11 +178,13 @@ public final class StreamDiffClient: Sendable {
         try checkSnapshot(of: response.index)
         try checkVersion(response.version)
         let entries = response.entries.map { (key: $0.key, value: $0.value) }
-        try visit(
-          Page(
-            entries: entries, kind: response.kind, index: response.index, history: response.history,
-            version: response.version))
+        let page = Page(
+          entries: entries, kind: response.kind, index: response.index, history: response.history,
+          version: response.version)
+        guard try visit(page) else { throw Enough() }
       }
+    } catch is Enough {
+      return
     } catch {
       throw ClientFailure(error)
     }

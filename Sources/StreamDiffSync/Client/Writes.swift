@@ -54,11 +54,18 @@ extension StreamDiffClient {
   public func delete(_ key: [UInt8], in keyspace: KeyspaceName = .default) async throws(ClientFailure)
     -> LogIndex
   {
+    try await deletion(of: key, in: keyspace).index
+  }
+
+  /// Deletes a key, and also tells whether the server has reported that the keyspace does not exist.
+  package func deletion(of key: [UInt8], in keyspace: KeyspaceName) async throws(ClientFailure)
+    -> (index: LogIndex, lacksKeyspace: Bool)
+  {
     let response: DeleteResponse = try await write("KeyValue/Delete") { id in
       DeleteRequest(
         keyspace: keyspace.description, key: key, session: id.session, ordinal: id.ordinal)
     }
-    return response.index
+    return (response.index, response.lacksKeyspace)
   }
 
   private func write<Response: WireMessage>(

@@ -4,7 +4,7 @@ import StreamDiffService
 
 /// Reads the command line as bytes. Swift replaces invalid UTF-8, so two different keys or paths could become the same.
 enum RawArguments {
-  /// Converts the path of a transfer with `PathText`, and exits if any other argument is not UTF-8.
+  /// Converts the path of a transfer or of `ls` with `PathText`, and exits if any other argument is not UTF-8.
   static func checked() -> [String] {
     let raw = (0..<Int(CommandLine.argc)).dropFirst().compactMap { CommandLine.unsafeArgv[$0] }
     let converted = raw.map { PathText.string(cString: $0) }
@@ -26,6 +26,7 @@ enum RawArguments {
   private static func transferPath(in arguments: [String]) -> String? {
     do {
       let command = try StreamDiff.parseAsRoot(arguments)
+      if let listing = command as? ListFiles { return listing.path }
       return ((command as? Push)?.source ?? (command as? Pull)?.dest ?? (command as? Verify)?.path)?.text
     } catch {
       StreamDiff.exit(withError: error)

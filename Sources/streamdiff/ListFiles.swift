@@ -1,0 +1,95 @@
+import ArgumentParser
+import StreamDiffCore
+import StreamDiffService
+
+struct ListFiles: AsyncParsableCommand {
+  static let configuration = CommandConfiguration(
+    commandName: "ls",
+    abstract: "List files with their modes and sizes, or the keyspaces.",
+    discussion: """
+      Examples:
+        streamdiff ls --keyspace site
+        streamdiff ls css --keyspace site --recursive --at v12
+        streamdiff ls --keyspaces
+
+      Prints the mode, the size in bytes and the path, all from one consistent view. An archive also has owners and \
+      modification times. Directories end in "/", and bytes that are not printable appear as \\xNN.
+
+      \(Exit.table)
+      An absent path is 1.
+      """)
+
+  @OptionGroup var server: ServerOptions
+  @OptionGroup var keyspace: KeyspaceOptions
+  @OptionGroup var reading: ConsistencyOptions
+  @OptionGroup var snapshot: SnapshotReadOptions
+  @Argument(help: "A directory or a file; the top directory by default.") var path: String?
+  @Flag(name: [.customShort("R"), .long], help: "Also list what the subdirectories hold.") var recursive =
+    false
+  @Flag(help: "List the keyspaces instead of files.") var keyspaces = false
+
+  func validate() throws {
+    guard keyspaces, path != nil || recursive || snapshot.at != nil else { return }
+    throw ValidationError("--keyspaces lists the present keyspaces: omit the path, --recursive and --at")
+  }
+
+  func run() async throws {
+    do {
+      try await snapshot.withClient(server, of: keyspace.name, reading.consistency) { client in
+        if keyspaces { try await listKeyspaces(client) } else { try await listFiles(client) }
+      }
+    } catch {
+      throw Exit.because(of: error)
+    }
+  }
+
+  private func listFiles(_ client: StreamDiffClient) async throws {
+    var shown: FileView?
+    var count = 0
+    try await client.list(PathText.bytes(path ?? ""), isRecursive: recursive, in: keyspace.name) {
+      files, view in
+      var text = server.json && shown == nil ? "{\"files\":[" : ""
+      for file in files {
+        text += server.json ? (count == 0 ? "" : ",") + file.json.text : file.line + "\n"
+        count += 1
+      }
+      shown = view
+      Output.write(Array(text.utf8))
+    }
+    guard let shown else { return }
+    if server.json {
+      let summary = JSON.object([
+        ("count", .number(count)), ("index", .number(shown.index.rawValue)),
+        ("version", shown.version.map { .number($0) } ?? .null),
+        ("unfinished_push", .bool(shown.pushState.isUnfinished)),
+      ])
+      Output.print("]," + summary.text.dropFirst())
+    }
+    if shown.pushState.isUnfinished {
+      Output.complain(
+        "warning: \(keyspace.name) has an unfinished push, so its files may be from two versions")
+    }
+  }
+
+  private func listKeyspaces(_ client: StreamDiffClient) async throws {
+    let listed = try await client.keyspaces()
+    guard !server.json else {
+      return Output.print(JSON.object([("keyspaces", .array(listed.map(\.listedJSON)))]).text)
+    }
+    for line in TextTable.lines(listed.map(\.columns), right: [2]) { Output.print(line) }
+  }
+}
+
+extension ServerStatus.Keyspace {
+  fileprivate var columns: [String] {
+    let note = damage != nil ? ["(damaged)"] : hasUnfinishedPush ? ["(unfinished push)"] : []
+    return [printable(name.utf8), kind?.name ?? "new", damage == nil ? readable(bytes: bytes) : "-"] + note
+  }
+
+  fileprivate var listedJSON: JSON {
+    .object([
+      ("name", .string(name)), ("kind", kind.map { .string($0.name) } ?? .null),
+      ("bytes", damage == nil ? .number(bytes) : .null), ("unfinished_push", .bool(hasUnfinishedPush)),
+    ])
+  }
+}
