@@ -1,0 +1,73 @@
+import ArgumentParser
+import StreamDiffRepository
+
+/// The keys of a command that only reads a repository.
+struct RepositoryReadKeys: ParsableArguments {
+  @Option(help: ArgumentHelp("Public key that must have signed the repository.", valueName: "key|file"))
+  var trust: String?
+  @Option(help: ArgumentHelp("Key of an encrypted repository.", valueName: "file"))
+  var encryptKey: String?
+
+  var areGiven: Bool { trust != nil || encryptKey != nil }
+
+  /// Reads the key files, but makes no request.
+  func open(_ url: String, signKey: String? = nil) throws -> Repository {
+    let keys = try RepositoryKeys(signKeyFile: signKey, trust: trust, encryptKeyFile: encryptKey)
+    return Repository(try RepositoryAddress(url).open(), keys: keys) { Output.complain($0) }
+  }
+}
+
+/// The keys of a command that may write to a repository.
+struct RepositoryKeyOptions: ParsableArguments {
+  @Option(help: ArgumentHelp("Private key that signs the repository.", valueName: "file"))
+  var signKey: String?
+  @OptionGroup var reading: RepositoryReadKeys
+
+  var areGiven: Bool { signKey != nil || reading.areGiven }
+
+  /// Reads the key files, but makes no request.
+  func open(_ url: String) throws -> Repository { try reading.open(url, signKey: signKey) }
+}
+
+/// The repository that a subcommand of `repo` works on.
+struct RepositoryOptions: ParsableArguments {
+  @Argument(help: "A directory, s3://BUCKET/PREFIX, or for reading an http(s):// URL.") var url: String
+  @OptionGroup(title: "Keys") var keys: RepositoryKeyOptions
+
+  func open() throws -> Repository { try keys.open(url) }
+}
+
+/// `--json`, for commands without `ServerOptions`.
+struct JSONOption: ParsableArguments {
+  @Flag(help: "Print the result as one JSON object.") var json = false
+}
+
+/// `push --repo`.
+struct PushRepositoryOptions: ParsableArguments {
+  @Option(help: ArgumentHelp("Publish to this repository instead of a server.", valueName: "url"))
+  var repo: String?
+  @OptionGroup var keys: RepositoryKeyOptions
+
+  func validate() throws {
+    guard repo != nil || !keys.areGiven else {
+      throw ValidationError("--sign-key, --trust and --encrypt-key need --repo")
+    }
+  }
+
+  func open() throws -> Repository? { try repo.map(keys.open) }
+}
+
+/// `pull --repo`.
+struct PullRepositoryOptions: ParsableArguments {
+  @Option(help: ArgumentHelp("Pull from this repository instead of a server.", valueName: "url"))
+  var repo: String?
+  @OptionGroup var keys: RepositoryReadKeys
+
+  func validate() throws {
+    guard repo != nil || !keys.areGiven else {
+      throw ValidationError("--trust and --encrypt-key need --repo")
+    }
+  }
+
+  func open() throws -> Repository? { try repo.map { try keys.open($0) } }
+}
