@@ -96,7 +96,8 @@ package final class WatchedTree: Sendable {
     while true {
       var (scan, hasRemovals) = try await catchUp(with: root, location, options, meter)
       let scanned = exchange(&root, with: try await observeRoot(of: location, options))
-      let isFinal = pass == Self.maximumPasses || location.file != nil || state.withLock { $0.hasBorrowedModes }
+      let isFinal =
+        pass == Self.maximumPasses || location.file != nil || state.withLock { $0.hasBorrowedModes }
       // What seems to be gone may have been renamed during the pass.
       let hasVanished = await Self.hasVanished(scan.unread, in: location)
       if !isFinal, root != scanned || hasVanished || hasRemovals && watcher.hasChanges() {
@@ -105,8 +106,11 @@ package final class WatchedTree: Sendable {
       }
       guard role == .source else { return scan }
       guard root == scanned else { throw Self.moved(location) }
-      let reason = FileError(.io, "is no longer mounted; mount it, or start the push again to go on without it")
-      if location.file == nil { scan.withhold(history.unmountedPaths.map { UnreadEntry(path: $0, error: reason) }) }
+      let reason = FileError(
+        .io, "is no longer mounted; mount it, or start the push again to go on without it")
+      if location.file == nil {
+        scan.withhold(history.unmountedPaths.map { UnreadEntry(path: $0, error: reason) })
+      }
       return scan
     }
   }
@@ -122,7 +126,9 @@ package final class WatchedTree: Sendable {
   }
 
   private func observeRoot(of location: TreeLocation, _ options: ScanOptions) async throws -> TreeRoot {
-    let root = try await FileThreads.run { [self] () throws(FileError) in try root(of: location, options) }
+    let root = try await FileThreads.run { () throws(FileError) -> TreeRoot in
+      try self.root(of: location, options)
+    }
     history.observe(root)
     if role == .source, let point = history.unmountedRoot {
       throw FileError(.changed, path: printable(point.dropLast()), "is no longer mounted")
@@ -133,7 +139,9 @@ package final class WatchedTree: Sendable {
   private func root(of location: TreeLocation, _ options: ScanOptions) throws(FileError) -> TreeRoot {
     let tree = try RootedDirectory(opening: location)
     let status = try tree.root.status(path: location.path)
-    guard let resolved = PathText.resolved(location.path), !location.isSuperseded else { throw Self.moved(location) }
+    guard let resolved = PathText.resolved(location.path), !location.isSuperseded else {
+      throw Self.moved(location)
+    }
     let path = PathText.bytes(resolved == "/" ? resolved : resolved + "/")
     let watch = watcher.watch([], in: tree)
     return TreeRoot(
@@ -147,7 +155,9 @@ package final class WatchedTree: Sendable {
 
   /// Brings the kept scan up to date.
   /// - Returns: also whether entries may have been removed from it.
-  private func catchUp(with root: TreeRoot, _ location: TreeLocation, _ options: ScanOptions, _ meter: ScanMeter)
+  private func catchUp(
+    with root: TreeRoot, _ location: TreeLocation, _ options: ScanOptions, _ meter: ScanMeter
+  )
     async throws -> (DirectoryScan, hasRemovals: Bool)
   {
     var changes = watcher.take()
@@ -159,7 +169,9 @@ package final class WatchedTree: Sendable {
     var removed: [[UInt8]]?
     do {
       if let kept = before.kept, !changes.needsFullScan, kept.root == root, location.file == nil,
-        kept.options.isArchive == options.isArchive, kept.options.exclusions.texts == options.exclusions.texts, watcher.failure == nil, !before.hasBorrowedModes,
+        kept.options.isArchive == options.isArchive,
+        kept.options.exclusions.texts == options.exclusions.texts, watcher.failure == nil,
+        !before.hasBorrowedModes,
         .now < nextFullScan
       {
         scan = kept.scan
@@ -185,7 +197,9 @@ package final class WatchedTree: Sendable {
     return (scan.scan, removed.map { !$0.isEmpty } ?? true)
   }
 
-  private func scanAll(_ location: TreeLocation, _ options: ScanOptions, after before: State, _ meter: ScanMeter)
+  private func scanAll(
+    _ location: TreeLocation, _ options: ScanOptions, after before: State, _ meter: ScanMeter
+  )
     async throws -> KeptScan
   {
     let start = ContinuousClock.now
@@ -198,7 +212,9 @@ package final class WatchedTree: Sendable {
     if let kept = before.kept, kept.options.isArchive == options.isArchive, location.file == nil,
       !options.cache.readsEverything
     {
-      known = await FileThreads.run { CachedScan(kept.scan.scan.content.entries, distrusting: before.distrusted) }
+      known = await FileThreads.run {
+        CachedScan(kept.scan.scan.content.entries, distrusting: before.distrusted)
+      }
     }
     let scan = try await DirectoryScan.run(location, options, knowing: known, meter: meter)
     let kept = await FileThreads.run { [role] in KeptScan(scan, isDestination: role == .destination) }
@@ -215,7 +231,9 @@ package final class WatchedTree: Sendable {
   // MARK: Waiting
 
   private var pollingReason: String? {
-    watcher.failure ?? (watcher.hasSharedFileSystem ? "inotify misses remote changes on a network or FUSE file system" : nil)
+    watcher.failure
+      ?? (watcher.hasSharedFileSystem
+        ? "inotify misses remote changes on a network or FUSE file system" : nil)
   }
 
   private func reportPolling(of path: String) {
@@ -250,7 +268,9 @@ package final class WatchedTree: Sendable {
         try await watcher.waitForEvent()
       }
       guard hasEvent == nil, let kept else { continue }
-      if await FileThreads.run({ [self] in try? root(of: kept.location, kept.options) }) != kept.root { return }
+      if await FileThreads.run({ [self] in try? root(of: kept.location, kept.options) }) != kept.root {
+        return
+      }
     }
   }
 }
