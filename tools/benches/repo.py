@@ -200,7 +200,7 @@ def clients(work: Path, _: MinIO, options: argparse.Namespace) -> list[bool]:
 
         def pull(home: Path) -> None:
             command: Command = [BINARY, "pull", home / "tree", "--repo", nginx.url, "--trust", work / "sign.key.pub"]
-            own = {"STREAMDIFF_CACHE_DIR": str(home / "cache"), "STREAMDIFF_STATE_DIR": str(home / "state")}
+            own = {"STREAMDIFF_CACHE_DIR": str(home / "cache"), "XDG_STATE_HOME": str(home / "state")}
             home.mkdir(exist_ok=True)
             done = subprocess.run(command, env=os.environ | own, capture_output=True, text=True)
             require(done.returncode == 0, f"{home.name}: exit {done.returncode}: {done.stderr}")

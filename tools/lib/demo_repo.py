@@ -2,6 +2,7 @@
 
 import contextlib
 import json
+import os
 import shutil
 import sys
 from pathlib import Path
@@ -61,6 +62,7 @@ if __name__ == "__main__":
     try:
         first, second, _ = trees()
         with scratch() as directory, contextlib.chdir(directory):
+            os.environ["XDG_STATE_HOME"] = directory
             demo(first, second)
     except Failure as failure:
         sys.exit(f"FAILED demo: {failure}")

@@ -15,6 +15,7 @@ import secrets
 import shutil
 import socket
 import subprocess
+import tempfile
 import time
 from collections.abc import Mapping, Sequence
 from pathlib import Path
@@ -41,6 +42,9 @@ def isolate_environment() -> None:
 
 
 isolate_environment()
+# Commands remember the newest head of each repository here, not in the user's home.
+_state = tempfile.TemporaryDirectory(prefix="streamdiff-state-", ignore_cleanup_errors=True)
+os.environ["XDG_STATE_HOME"] = _state.name
 
 
 def program(name: str) -> Path | None:
