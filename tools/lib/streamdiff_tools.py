@@ -26,6 +26,10 @@ if "STREAMDIFF_CACHE_DIR" not in os.environ:
     _scans = tempfile.TemporaryDirectory(prefix="streamdiff-scans-", ignore_cleanup_errors=True)
     os.environ["STREAMDIFF_CACHE_DIR"] = _scans.name
 
+# The same holds for the heads of repositories that clients remember. A user may have set this variable, so it is replaced.
+_state = tempfile.TemporaryDirectory(prefix="streamdiff-state-", ignore_cleanup_errors=True)
+os.environ["XDG_STATE_HOME"] = _state.name
+
 
 class Failure(Exception):
     """A law did not hold; the message says which."""

@@ -93,12 +93,7 @@ package final class Repository: Sendable {
       throw RepositoryError(.refused, "a signed repository is created with its private key: give --sign-key")
     }
     try await checkVacant()
-    if !isSingleWriter, try await !store.honorsConditions() {
-      throw RepositoryError(
-        .refused,
-        "\(store.address) does not enforce conditional writes, so two writers at once could destroy versions: "
-          + "if only one backup, push or prune ever runs at a time, pass --single-writer")
-    }
+    try await checkConditions(isSingleWriter: isSingleWriter)
     var random = SystemRandomNumberGenerator()
     let head = RepositoryHead(
       id: RepositoryID(using: &random), isSingleWriter: isSingleWriter, token: random.next())
@@ -106,6 +101,16 @@ package final class Repository: Sendable {
     _ = await CodecThreads.start { self.memory.forget() }.result
     await remember(catalog)
     return catalog
+  }
+
+  /// Refuses storage that ignores conditional writes, unless the user promises a single writer.
+  func checkConditions(isSingleWriter: Bool) async throws {
+    if !isSingleWriter, try await !store.honorsConditions() {
+      throw RepositoryError(
+        .refused,
+        "\(store.address) does not enforce conditional writes, so two writers at once could destroy versions: "
+          + "if only one backup, push or prune ever runs at a time, pass --single-writer")
+    }
   }
 
   private func checkVacant() async throws {

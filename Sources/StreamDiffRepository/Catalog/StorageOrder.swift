@@ -6,7 +6,7 @@ import StreamDiffSync
 struct StorageOrder: Sendable {
   struct Batch: Sendable {
     fileprivate var layer = 0
-    fileprivate var run = BlockRun()
+    fileprivate(set) var run = BlockRun()
     /// Where its entries are in the file.
     fileprivate var entries = 0..<0
   }
@@ -63,7 +63,12 @@ struct StorageOrder: Sendable {
   }
 
   func read(_ batch: Batch) async throws -> [RepositoryContent.Entry] {
-    let blocks = try await readers[batch.layer].blocks(batch.run)
+    try entries(of: batch, in: await readers[batch.layer].blocks(batch.run))
+  }
+
+  /// Blocks.
+  /// - Parameter blocks: the decoded blocks of `batch.run`, by number.
+  func entries(of batch: Batch, in blocks: [Int: [UInt8]]) throws -> [RepositoryContent.Entry] {
     var reader = FieldReader(try spill.bytes(in: batch.entries)[...], of: "a temporary file")
     var entries: [RepositoryContent.Entry] = []
     var hash = SHA256()

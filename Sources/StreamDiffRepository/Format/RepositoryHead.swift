@@ -50,6 +50,15 @@ package struct RepositoryHead: Hashable, Sendable {
     (self.id, self.isSingleWriter, tokens) = (id, isSingleWriter, [token])
   }
 
+  /// A head that replaces a lost one, and so knows no ancestors.
+  init(
+    rebuilding id: RepositoryID, generation: UInt64, versions: [Version], nextVersion: UInt64,
+    isSingleWriter: Bool, token: UInt64
+  ) {
+    self.init(id: id, isSingleWriter: isSingleWriter, token: token)
+    (self.generation, self.versions, self.nextVersion) = (generation, versions, nextVersion)
+  }
+
   /// Tells this head from any other of its generation.
   var token: UInt64 { tokens[tokens.count - 1] }
 
