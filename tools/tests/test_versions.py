@@ -18,7 +18,7 @@ from certificates import Authority
 from local_files import write_tree
 from monitoring import metrics, page_status
 from streamdiff_tools import ROOT, Server, keyspace, run, run_json, status, wait_until
-from test_disk_space import MIB, leave_free, state_bytes, tree, wait_for_size
+from test_disk_space import MIB, leave_free, state_bytes, tree
 
 LARGE = random.Random(1).randbytes(300_000)
 RELEASES = [
@@ -463,7 +463,14 @@ def test_discard_keep_and_untag_free_a_full_disk(small_disk, tmp_path):
             leave_free(server, 12)
             run("version", *command.split(), server=server)
         assert (numbers(server), log(server)["retained_bytes"]) == ([3], 0)
-        wait_for_size(server, 12)
+
+        def is_reclaimed():
+            # An earlier compaction may have ended the shortage, and a disk with space tolerates 8 MiB of garbage.
+            if not status(server)["read_only"]:
+                leave_free(server, 12)
+            return state_bytes(server) < 12 * MIB
+
+        wait_until(is_reclaimed, 60, "a state below 12 MiB", pause=0.1)
         run("verify", tmp_path / "head", server=server)
 
 
