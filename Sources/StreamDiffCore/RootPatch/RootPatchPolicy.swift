@@ -29,6 +29,11 @@ package struct RootPatchPolicy: Hashable, Sendable {
       && output <= max(Self.trialBytes, content / 10 * 9)
   }
 
+  /// Whether an encoding that continues will probably pay, so that its output is worth the memory.
+  package func isPromising(content: Int, output: Int) -> Bool {
+    output <= max(Self.smallBytes, content / 10 * 9)
+  }
+
   /// Whether to send these patches in a row. A long chain may rewrite the same content many times.
   package func pays(_ chain: [RootPatch]) -> Bool {
     guard let target = chain.last?.header.to, chain.count <= Self.chainLength else { return false }

@@ -45,6 +45,20 @@ import Testing
     return (PatchedEntries(old), PatchedEntries(new))
   }
 
+  @Test("a patch that starts with incompressible values is complete if it pays in the end")
+  func unpromisingStart() throws {
+    var random = SplitMix64(seed: 2)
+    let old = PatchedEntries([[0]: [0]])
+    var entries = old.entries
+    for key in UInt8(1)...10 {
+      entries[[key]] = key <= 6 ? Self.noise(1 << 20, &random) : [UInt8](repeating: key, count: 1 << 20)
+    }
+    let (new, policy) = (PatchedEntries(entries), RootPatchPolicy(patchBytes: 32 << 20))
+    #expect(!policy.isPromising(content: 6 << 20, output: 6 << 20))
+    let patch = try #require(try RootPatchEncoder.patch(from: old, to: new, kind: .plain, policy: policy))
+    #expect(try old.applying(patch.bytes, .plain, partBytes: 1 << 16).tree.root == new.tree.root)
+  }
+
   @Test("a patch of format 1 still decodes") func storedPatch() throws {
     let (old, new) = Self.versions()
     if ProcessInfo.processInfo.environment["REWRITE"] == "1" {

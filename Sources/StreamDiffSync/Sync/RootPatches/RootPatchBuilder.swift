@@ -120,7 +120,7 @@ struct RootPatchBuilder {
     plan.isLast = isLast
     plan.references = frame.references.map { .init(key: $0.key, pieces: Self.runs(of: $0.pieces)) }
     plan.steps = stepsWithCheckedCuts(data)
-    let prefix = data.isEmpty ? [] : try base.prefix(of: plan)
+    let prefix = data.isEmpty ? [] : try base.prefix(of: plan, expectedBytes: frame.prefixBytes)
     try write(writer.frame(plan: plan.encoded, data: data, prefix: prefix, level: level), data.count)
     frame = Frame()
     frameNumber += 1

@@ -61,8 +61,10 @@ struct RootPatchContent: Sendable {
   }
 
   /// The referenced pieces, followed by the values that the plan replaces.
-  mutating func prefix(of plan: RootPatchPlan) throws -> [UInt8] {
+  /// - Parameter expectedBytes: the size of the result, if the caller knows it.
+  mutating func prefix(of plan: RootPatchPlan, expectedBytes: Int = 0) throws -> [UInt8] {
     var prefix: [UInt8] = []
+    prefix.reserveCapacity(expectedBytes)
     var keys: [[UInt8]] = []
     let read = readValues
     func readKeys() throws {

@@ -45,12 +45,15 @@ package struct RootPatchEncoder {
     }
     let encoder = try RootPatchEncoder(from: base, to: target, kind: kind)
     guard let level = level(encoder.header) else { return nil }
-    var (frames, output, content) = ([[UInt8]](), 0, 0)
+    var (output, content) = (0, 0)
+    // A trial that will probably fail only counts its output. If it succeeds, the patch is encoded again.
+    var frames: [[UInt8]]? = []
     do {
       try encoder.encode(level: level) { bytes, contentBytes in
-        frames.append(bytes)
+        frames?.append(bytes)
         output += bytes.count
         content += contentBytes
+        if !policy.isPromising(content: content, output: output) { frames = nil }
         guard policy.isWorthContinuing(encoder.header, content: content, output: output) else {
           throw Abandoned()
         }
@@ -59,7 +62,11 @@ package struct RootPatchEncoder {
     // A growing array would have spare capacity, which a cache would not count.
     var bytes: [UInt8] = []
     bytes.reserveCapacity(output)
-    for frame in frames { bytes += frame }
+    if let frames {
+      for frame in frames { bytes += frame }
+    } else {
+      try encoder.encode(level: level) { frame, _ in bytes += frame }
+    }
     return RootPatch(header: encoder.header, bytes: bytes, sample: encoder.sample)
   }
 
