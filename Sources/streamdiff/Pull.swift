@@ -56,6 +56,7 @@ struct Pull: AsyncParsableCommand {
     @Flag(help: "Write to a Redis that lacks the space. If it evicts keys, the exit code is still 1.")
     var allowEviction = false
     @Flag(help: "Only list what would be written and deleted.") var dryRun = false
+    @Flag(name: .shortAndLong, help: "List each change as it is made.") var verbose = false
     @Flag(help: "Keep running, and pull again after every change.") var follow = false
     @Flag(help: "With --follow, wait for the first push.") var waitForKeyspace = false
     @Option(
@@ -65,9 +66,10 @@ struct Pull: AsyncParsableCommand {
     var wait: TimeSpan?
     @OptionGroup var massDeletion: MassDeletionOptions
     @Option(
-      parsing: .singleValue,
-      help: ArgumentHelp("Skip paths that match. Repeatable.", valueName: "glob"))
-    var exclude: [String] = []
+      name: .customLong("path"), parsing: .singleValue,
+      help: ArgumentHelp("Pull only this part, to DEST/SUBDIR. Repeatable.", valueName: "subdir"))
+    var paths: [String] = []
+    @OptionGroup var exclusions: ExcludeOptions
     @Option(help: .hidden) var trace: String?
   }
 
@@ -80,7 +82,9 @@ struct Pull: AsyncParsableCommand {
     }
     try flags.massDeletion.validate(follows: flags.follow, deletesAnyway: flags.deleteAnyway)
     guard flags.follow || flags.wait == nil else { throw ValidationError("--wait needs --follow") }
-    guard flags.follow || !flags.waitForKeyspace else { throw ValidationError("--wait-for-keyspace needs --follow") }
+    guard flags.follow || !flags.waitForKeyspace else {
+      throw ValidationError("--wait-for-keyspace needs --follow")
+    }
     guard flags.trace == nil else {
       throw ValidationError(
         "--trace: in a pull the server decides; use its `serve --trace DIR`")
@@ -89,13 +93,15 @@ struct Pull: AsyncParsableCommand {
       throw ValidationError("--no-delete and --delete-anyway contradict each other")
     }
     _ = try tunables.requested()
-    do { _ = try Exclusions(sent: flags.exclude) } catch { throw ValidationError("--exclude: \(error)") }
   }
 
   func run() async throws {
+    let patterns = try flags.exclusions.sent(selecting: flags.paths).texts
     tunables.warnWithoutEffect(isRequest: true)
     do {
-      var options = PullOptions(exclude: flags.exclude, isDryRun: flags.dryRun)
+      var options = PullOptions(exclude: patterns, isDryRun: flags.dryRun)
+      options.paths = flags.paths
+      if flags.verbose { options.onChange = { print($0.line(isJSON: server.json)) } }
       options.deletions = flags.noDelete ? .none : flags.deleteAnyway ? .allowed : .guarded
       options.format = flags.output.format
       options.keyField = flags.output.key
@@ -106,11 +112,15 @@ struct Pull: AsyncParsableCommand {
       let location = try store.location(dest, server, for: .pull(allowsEviction: flags.allowEviction))
       // A signal cancels these pulls, which also ends the command of --exec.
       let isCancelled = flags.follow || deployment.atomic
-      let observer = TerminalObserver(showsProgress: !server.json, handlesSignals: !isCancelled)
+      let observer = TerminalObserver(
+        showsProgress: !server.json && !flags.verbose, handlesSignals: !isCancelled)
       let pull = { @Sendable [options] (client: StreamDiffClient) in
         try await client.pull(flags.keyspace.name, to: location, options: options, observer: observer)
       }
-      if flags.follow { return try await SignalHandler.ending { [options] in try await follow(to: location, options, observer) }.get() }
+      if flags.follow {
+        return try await SignalHandler.ending { [options] in try await follow(to: location, options, observer)
+        }.get()
+      }
       let once = { @Sendable in
         try await server.client().closing { client in
           try await flags.snapshot.read(flags.keyspace.name, with: client, pull)
@@ -135,11 +145,12 @@ struct Pull: AsyncParsableCommand {
     if server.json {
       return print(result.json(adding: deploys ? DeploymentOutput.members(result.deployed) : []).text)
     }
-    for change in result.changes {
-      print("would \(change.isDeletion ? "delete" : "write")  \(PathText.listed(change.path))")
-    }
+    for change in result.changes { print(change.plannedText) }
     let what = flags.dryRun ? "would pull" : "pulled"
-    print(result.summary.text("\(what) \(flags.keyspace.name) to \(PathText.display(dest.text))"))
+    let part =
+      flags.paths.map { printable(PathText.bytes($0)) }.joined(separator: ", ")
+      + (flags.paths.isEmpty ? "" : " of ")
+    print(result.summary.text("\(what) \(part)\(flags.keyspace.name) to \(PathText.display(dest.text))"))
     if result.patches > 0 {
       print("applied \(result.patches == 1 ? "a patch" : "\(result.patches) patches")")
     }
@@ -155,12 +166,14 @@ struct Pull: AsyncParsableCommand {
     if more > 0 { Output.note("  and \(more) more\n") }
   }
 
-  private func follow(to location: TransferLocation, _ options: PullOptions, _ observer: TerminalObserver) async throws {
+  private func follow(to location: TransferLocation, _ options: PullOptions, _ observer: TerminalObserver)
+    async throws
+  {
     try await server.client().closing { client in
       let follower = PullFollower(
         client, flags.keyspace.name, wait: flags.wait?.duration ?? PushWait.defaultLimit
       ) { Output.complain($0) }
-      if flags.waitForKeyspace { try await follower.waitForKeyspace() }
+      if flags.waitForKeyspace { try await follower.waitForKeyspace(andPush: !flags.paths.isEmpty) }
       try await follower.run(options, onRound: { report($0) }) {
         try await client.pull(flags.keyspace.name, to: location, options: $0, observer: observer)
       }

@@ -71,13 +71,11 @@ struct Push: AsyncParsableCommand {
         "How long to wait for another push that writes the same directory keyspace; 0s: do not wait.",
         valueName: "10m|30s"))
     var wait = TimeSpan(.seconds(600))
-    @Flag(help: "Only report what would be sent and deleted.") var dryRun = false
+    @Flag(help: "Only list what would be written and deleted.") var dryRun = false
+    @Flag(name: .shortAndLong, help: "List each change as it is sent.") var verbose = false
     @Flag(help: "Keep running, and push again after every change.") var follow = false
     @OptionGroup var massDeletion: MassDeletionOptions
-    @Option(
-      parsing: .singleValue,
-      help: ArgumentHelp("Skip paths that match, on both sides. Repeatable.", valueName: "glob"))
-    var exclude: [String] = []
+    @OptionGroup var exclusions: ExcludeOptions
     @Option(
       help: ArgumentHelp(
         "Write every decision of the controller and its inputs, as NDJSON.", valueName: "file"))
@@ -86,8 +84,10 @@ struct Push: AsyncParsableCommand {
 
   func validate() throws {
     try store.validate(for: source, hasFormat: flags.input.format != .automatic)
-    if flags.follow, flags.dryRun || source.isStream || source.local == nil && source.rocksDBDirectory == nil {
-      throw ValidationError("--follow needs a directory, --file or rocksdb:DIR, and cannot be used with --dry-run")
+    if flags.follow, flags.dryRun || source.isStream || source.local == nil && source.rocksDBDirectory == nil
+    {
+      throw ValidationError(
+        "--follow needs a directory, --file or rocksdb:DIR, and cannot be used with --dry-run")
     }
     if flags.follow, versions.ifRoot != nil || versions.tag != nil {
       throw ValidationError("--follow publishes many versions: leave out --if-root and --tag")
@@ -103,18 +103,27 @@ struct Push: AsyncParsableCommand {
       throw ValidationError("--trace \(trace) is inside SOURCE, \(source.text): choose another path")
     }
     _ = try tunables.settings()
-    do { _ = try PushOptions(exclude: flags.exclude).exclusions(for: source.local) } catch {
-      throw ValidationError(error.detail)
-    }
   }
 
+  private func patterns() throws -> [String] {
+    let patterns = try flags.exclusions.patterns()
+    do { _ = try PushOptions(exclude: patterns).exclusions(for: source.local) } catch {
+      throw ValidationError(error.detail)
+    }
+    return patterns
+  }
+
+  /// A progress bar would garble the list of `--verbose`.
+  private var observer: TerminalObserver { TerminalObserver(showsProgress: !server.json && !flags.verbose) }
+
   func run() async throws {
+    let patterns = try patterns()
     tunables.warnWithoutEffect()
     do {
       let file = try flags.trace.map { path throws(ClientFailure) in
         try TraceFile(path) { Output.complain($0) }
       }
-      let outcome = await SignalHandler.ending { try await push(file?.trace) }
+      let outcome = await SignalHandler.ending { try await push(excluding: patterns, file?.trace) }
       await file?.close()
       let result = try outcome.get()
       report(result)
@@ -126,8 +135,9 @@ struct Push: AsyncParsableCommand {
     }
   }
 
-  private func push(_ trace: AdaptationTrace?) async throws -> PushResult {
-    var options = PushOptions(exclude: flags.exclude, isDryRun: flags.dryRun)
+  private func push(excluding patterns: [String], _ trace: AdaptationTrace?) async throws -> PushResult {
+    var options = PushOptions(exclude: patterns, isDryRun: flags.dryRun)
+    if flags.verbose { options.onChange = { Output.print($0.line(isJSON: server.json)) } }
     options.deletions = flags.noDelete ? .none : flags.deleteAnyway ? .allowed : .guarded
     options.format = flags.input.format
     options.cache.readsEverything = flags.checksum
@@ -145,14 +155,15 @@ struct Push: AsyncParsableCommand {
     return try await server.client().closing {
       if let followed { try await follow(followed, options, $0) }
       if flags.follow { try await follow(files: location, options, $0) }
-      return try await $0.push(location, to: flags.keyspace.name, options: options, observer: server.observer)
+      return try await $0.push(location, to: flags.keyspace.name, options: options, observer: observer)
     }
   }
 
   private func report(_ result: PushResult) {
     complain(of: result.unread)
     result.unsupported.complain()
-    if server.json { return Output.print(result.json.text) }
+    if server.json { return Output.print(result.json(isDryRun: flags.dryRun).text) }
+    for change in result.changes { Output.print(change.plannedText) }
     let what = flags.dryRun ? "would push" : "pushed"
     Output.print(result.summary.text("\(what) \(PathText.display(source.text)) to \(flags.keyspace.name)"))
     if result.deleted > 0 { Output.print("\(flags.dryRun ? "would delete" : "deleted") \(result.deleted)") }
@@ -175,7 +186,7 @@ struct Push: AsyncParsableCommand {
     var skipped: Int?
     try await database.follow {
       let result = try await client.push(
-        .external(database), to: flags.keyspace.name, options: options, observer: server.observer)
+        .external(database), to: flags.keyspace.name, options: options, observer: observer)
       if result.summary.entriesChanged + result.deleted > 0 || result.unsupported.count != skipped {
         report(result)
       }
@@ -184,10 +195,12 @@ struct Push: AsyncParsableCommand {
     }
   }
 
-  private func follow(files: TransferLocation, _ options: PushOptions, _ client: StreamDiffClient) async throws {
+  private func follow(files: TransferLocation, _ options: PushOptions, _ client: StreamDiffClient)
+    async throws
+  {
     let outages = Task { try await client.reportOutages(to: Output.complain) }
     defer { outages.cancel() }
-    try await PushFollower(options: options, observer: server.observer).run(
+    try await PushFollower(options: options, observer: observer).run(
       { try await client.push(files, to: flags.keyspace.name, options: $0, observer: $1) }, onChange: report)
   }
 

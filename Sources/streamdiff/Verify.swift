@@ -33,6 +33,12 @@ struct Verify: AsyncParsableCommand {
   @OptionGroup var keyspace: KeyspaceOptions
   @OptionGroup var snapshot: SnapshotReadOptions
   @OptionGroup var input: SourceFormatOptions
+  @OptionGroup var exclusions: ExcludeOptions
+  @Option(
+    name: .customLong("path"), parsing: .singleValue,
+    help: ArgumentHelp("Compare only this part of the keyspace and of PATH. Repeatable.", valueName: "subdir")
+  )
+  var paths: [String] = []
   @OptionGroup(title: "etcd and Redis") var store: StoreOptions
   @Argument(help: "A directory, a file of NDJSON, an export file, etcd://HOST:PORT or redis://HOST:PORT.")
   var path: LocationArgument?
@@ -43,6 +49,9 @@ struct Verify: AsyncParsableCommand {
   func validate() throws {
     try store.validate(for: path, hasFormat: input.format != .automatic)
     guard snapshot.at == nil || path != nil else { throw ValidationError("--at needs PATH") }
+    guard !exclusions.isGiven && paths.isEmpty || path != nil else {
+      throw ValidationError("--exclude, --exclude-from and --path need PATH")
+    }
     guard [path != nil, group, deep].count(where: \.self) == 1 else {
       throw ValidationError("give either PATH, --group or --deep")
     }
@@ -71,6 +80,7 @@ struct Verify: AsyncParsableCommand {
   }
 
   private func compare(_ path: LocationArgument) async throws {
+    let exclusions = try exclusions.sent(selecting: paths)
     do {
       let location = try store.location(path, server)
       let list = { @Sendable (found: [VerifyResult.Difference]) in
@@ -80,7 +90,8 @@ struct Verify: AsyncParsableCommand {
       }
       let result = try await snapshot.withClient(server, of: keyspace.name) { client in
         try await client.verify(
-          location, against: keyspace.name, format: input.format, observer: server.observer, onFound: list)
+          location, against: keyspace.name, format: input.format, excluding: exclusions,
+          observer: server.observer, onFound: list)
       }
       result.unsupported.complain()
       if server.json {
@@ -97,10 +108,13 @@ struct Verify: AsyncParsableCommand {
             ("skipped", .array(result.unsupported.json)),
           ]).text)
       } else if result.isEqual {
-        Output.print("equal: \(result.entries) entries, root \(result.root)")
+        Output.print(
+          "equal: \(EntryCount(result.entries, areFiles: result.countsFiles)), root \(result.root)")
       } else {
+        // The differences of a directory include its subdirectories.
+        let (one, many) = result.countsFiles ? ("path", "paths") : ("entry", "entries")
         Output.complain(
-          result.differenceCount == 1 ? "1 entry differs" : "\(result.differenceCount) entries differ")
+          result.differenceCount == 1 ? "1 \(one) differs" : "\(result.differenceCount) \(many) differ")
       }
       if !result.isEqual { throw Exit.verification }
       if result.unsupported.count > 0 { throw Exit.partial }

@@ -40,7 +40,7 @@ final class AtomicPush: Sendable {
         .refused,
         "keyspace \(hello.keyspace) is versioned, which this client cannot write: upgrade the client")
     }
-    guard let session = hello.session, let root = hello.root, hello.exclude.isEmpty else {
+    guard let session = hello.session, let root = hello.root, !hello.isPartial else {
       throw SyncProtocolError(.protocolViolation, "an atomic push needs a session and a root, and no exclude")
     }
     self.hello = hello

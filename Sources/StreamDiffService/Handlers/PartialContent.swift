@@ -2,23 +2,20 @@ import StreamDiffCore
 import StreamDiffReplica
 import StreamDiffStorage
 
-/// Serves clients that exclude a part of a keyspace (`Hello.exclude`).
+/// Serves clients that exclude a part of a keyspace (`Hello.exclude` and `Hello.paths`).
 extension SyncService {
   /// - Returns: `nil` where the client excludes nothing.
   /// - Throws: `SyncProtocolError` for an invalid pattern, or too many.
   func contentWithoutExcluded(
     _ hello: Hello, of content: ReplicaContent? = nil
   ) async throws -> PartialContent<ReplicaContent>? {
-    guard !hello.exclude.isEmpty else { return nil }
+    guard hello.isPartial else { return nil }
     guard hello.role == .receiver || hello.isCompareOnly else {
       throw SyncProtocolError(
         .protocolViolation,
         "exclude from a sender that brings operations: it leaves out by itself what it likes")
     }
-    let exclusions: Exclusions
-    do { exclusions = try Exclusions(sent: hello.exclude) } catch {
-      throw SyncProtocolError(.protocolViolation, "exclude: \(error)")
-    }
+    let exclusions = try Exclusions(requestedIn: hello)
     let complete: ReplicaContent
     if let content {
       complete = content

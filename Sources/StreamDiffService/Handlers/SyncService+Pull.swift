@@ -23,7 +23,7 @@ extension SyncService {
 
   private func patches(for hello: Hello, to source: ReplicaContent) async -> [[UInt8]] {
     // A patch would reveal and change the excluded paths.
-    guard let root = hello.root, root != source.tree.root, hello.exclude.isEmpty,
+    guard let root = hello.root, root != source.tree.root, !hello.isPartial,
       let chain = await replica.patches.chain(from: root, to: source),
       chain.count <= PatchStream.maximumPatches
     else { return [] }

@@ -69,7 +69,7 @@ public struct SyncClient: Sendable {
     var (failures, progress) = (0, state.progress)
     while true {
       do {
-        return try await attempt(options.meter, claim, run)
+        return try await attempt(options, claim, run)
       } catch {
         let isExpired = (error as? RPCError)?.sessionEnd == .expired
         guard isExpired || Self.isDamage(error) else { throw error }
@@ -82,10 +82,12 @@ public struct SyncClient: Sendable {
   }
 
   private func attempt(
-    _ meter: SyncMeter, _ claim: ArchiveClaim, _ run: (ClientSyncTransport) async throws -> SyncReport
+    _ options: SyncOptions, _ claim: ArchiveClaim, _ run: (ClientSyncTransport) async throws -> SyncReport
   ) async throws -> SyncReport {
     let stream = try await client.open(Self.path, metadata: claim.added(to: StreamHeartbeat.metadata))
+    let meter = options.meter
     var transport = ClientSyncTransport(stream, meter: meter)
+    transport.selectsPaths = options.exclusionsThere.selection != nil
     transport.writesArchive = claim == .yes
     transport.pinnedVersion = pinnedVersion
     let heartbeat = StreamHeartbeat.begin(on: stream)

@@ -21,6 +21,13 @@ public struct PullRules: Sendable {
   var lines = LineFormat.entries
   /// Drops an incomplete last line of a file of NDJSON, which is otherwise an error.
   var dropsCutLine = false
+  /// Leaves out the `lost+found` at the top of a directory.
+  var sparesLostAndFound = false
+  /// Called for each file, link or line once it has been written or deleted.
+  var onChange: (@Sendable (PullResult.Change) -> Void)?
+
+  /// What the scan of the destination leaves out.
+  var scanExclusions: Exclusions { sparesLostAndFound ? exclusions.sparingLostAndFound : exclusions }
 
   public init() {}
 
@@ -28,6 +35,9 @@ public struct PullRules: Sendable {
   ///
   /// - Throws: `.refused` for an excluded path.
   func check(_ path: some Collection<UInt8>) throws(FileError) {
+    if exclusions.selection?.includes(path) == false {
+      throw FileError(.refused, path: printable(path), "is outside --path, and stays as it is")
+    }
     guard exclusions.contains(path) else { return }
     throw FileError(
       .refused, path: printable(path),

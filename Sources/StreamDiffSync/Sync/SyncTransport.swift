@@ -47,6 +47,7 @@ package struct ServerSyncTransport: SyncTransport {
     if case .hello(var hello) = message {
       hello.servedVersion = servedVersion ?? hello.servedVersion
       hello.pullResponse = pullResponse
+      hello.takesPaths = true
       message = .hello(hello)
     }
     try await stream.send(message.encode())
@@ -79,6 +80,8 @@ public struct ClientSyncTransport: SyncTransport {
   var writesArchive = false
   /// Refuses a server that serves anything but this version.
   var pinnedVersion: UInt64?
+  /// Refuses a server that would ignore `Hello.paths`.
+  var selectsPaths = false
 
   /// - Parameter meter: counts messages received.
   public init(_ stream: ClientStream, meter: SyncMeter) { (self.stream, self.meter) = (stream, meter) }
@@ -95,6 +98,9 @@ public struct ClientSyncTransport: SyncTransport {
     if case .hello(let hello) = message {
       if let pinnedVersion, hello.servedVersion != pinnedVersion {
         throw SyncProtocolError(ignoredVersion: pinnedVersion)
+      }
+      if selectsPaths, !hello.takesPaths {
+        throw SyncProtocolError(.refused, "the server is older and does not support --path: upgrade it")
       }
       meter.update(servedVersion: hello.servedVersion)
       try PushStateCheck.receive(hello)

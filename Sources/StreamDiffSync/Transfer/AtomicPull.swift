@@ -105,6 +105,7 @@ struct AtomicPull {
   }
 
   private func deploy(_ client: any PullClient) async throws -> PullResult {
+    try await checkSelection()
     if options.isDryRun {
       return try await pull(to: Deployment.currentPath(in: path), isDryRun: true, client)
     }
@@ -143,17 +144,29 @@ struct AtomicPull {
 
   /// The keyspace's root, without excluded paths.
   private func root(_ client: any PullClient) async throws -> Digest {
-    let exclusions: Exclusions
-    do { exclusions = try Exclusions(sent: options.exclude) } catch {
-      throw ClientFailure(.refused, "--exclude: \(error)")
-    }
-    return try await client.root(of: keyspace, without: exclusions)
+    try await client.root(of: keyspace, without: try options.exclusions())
+  }
+
+  /// Some entry of a tree that --path leaves out, and that would therefore stay at its old version.
+  private func unselectedEntry(in tree: String) async throws -> [UInt8]? {
+    let exclusions = try options.exclusions()
+    return try await FileThreads.run { try exclusions.unselectedEntry(in: tree) }
+  }
+
+  private func checkSelection() async throws {
+    let current = Deployment.currentPath(in: path)
+    guard let other = try await unselectedEntry(in: current) else { return }
+    throw ClientFailure(
+      .refused,
+      "\(current) has \(printable(other)), which --path would leave at its old version: select or --exclude it, "
+        + "or choose another DEST")
   }
 
   private func buildNext(in deployment: Deployment, _ client: any PullClient) async throws -> PullResult {
     let (current, hasNext) = await FileThreads.run { (deployment.current, deployment.hasNext) }
     // An interrupted pull is continued, unless the current tree may have gained excluded files since.
-    let continues = hasNext && (options.exclude.isEmpty || current == nil)
+    let isSelected = try await unselectedEntry(in: deployment.nextPath) == nil
+    let continues = hasNext && isSelected && (options.exclude.isEmpty || current == nil)
     // The interrupted pull may have had other flags or another keyspace, so its tree cannot stand in for the current one.
     if continues, options.deletions == .guarded, let current,
       let refusal = try await pull(to: deployment.path(of: current), isDryRun: true, client).refusal

@@ -53,11 +53,12 @@ extension StreamDiffClient {
   /// - Parameter onFound: receives all differences as they are found, without a limit.
   package func verify(
     _ location: TransferLocation, against keyspace: KeyspaceName, format: SourceFormat = .automatic,
-    observer: any TransferObserver,
+    excluding exclusions: Exclusions = .none, observer: any TransferObserver,
     onFound: @escaping @Sendable ([VerifyResult.Difference]) -> Void
   ) async throws(ClientFailure) -> VerifyResult {
     let verification = Verification(
-      location: location, keyspace: keyspace, format: format, observer: observer, onFound: onFound)
+      location: location, keyspace: keyspace, format: format, exclusions: exclusions, observer: observer,
+      onFound: onFound)
     do { return try await verification.run(self) } catch { throw ClientFailure(error) }
   }
 }

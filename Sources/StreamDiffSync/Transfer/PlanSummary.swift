@@ -15,12 +15,21 @@ package final class PlanSummary: Sendable {
     var isEmpty = true
     var keys: [[UInt8]] = []
     var comparedAt: [LogIndex] = []
+    /// Whether each changed name is deleted; only with `listsChanges`.
+    var changes: [[UInt8]: Bool] = [:]
+    /// A hash of each change that `firstSent` has returned.
+    var sent: Set<UInt64> = []
   }
 
   private let kind: KeyspaceKind
+  private let listsChanges: Bool
   private let state = Mutex(State())
 
-  init(_ kind: KeyspaceKind) { self.kind = kind }
+  /// - Parameter listsChanges: keeps all names for `changes`.
+  init(_ kind: KeyspaceKind, listsChanges: Bool = false) {
+    self.kind = kind
+    self.listsChanges = listsChanges
+  }
 
   func add(_ operations: [PlannedOperation]) {
     state.withLock { state in
@@ -32,10 +41,33 @@ package final class PlanSummary: Sendable {
           let hash = Self.hash(name)
           state.changed.insert(hash)
           if operation.change == .delete { state.deleted.insert(hash) }
+          if listsChanges { state.changes[name] = operation.change == .delete }
         }
         if state.keys.count < Self.listed { state.keys.append(name) }
       }
     }
+  }
+
+  /// The changes among operations that are about to be sent. It leaves out those that an earlier connection has sent, and the
+  /// spare names of renames, which were never planned.
+  func firstSent(_ operations: [PlannedOperation]) -> [PullResult.Change] {
+    state.withLock { state in
+      operations.compactMap { operation in
+        guard let name = name(of: operation.key) else { return nil }
+        let hash = Self.hash(name)
+        let isDeletion = operation.change == .delete
+        guard state.changed.contains(hash), state.sent.insert(isDeletion ? ~hash : hash).inserted else {
+          return nil
+        }
+        return PullResult.Change(path: name, isDeletion: isDeletion)
+      }
+    }
+  }
+
+  /// The changed files and links, or lines, in key order.
+  var changes: [PullResult.Change] {
+    state.withLock { $0.changes }.map { PullResult.Change(path: $0.key, isDeletion: $0.value) }
+      .sorted { KeyOrder.precedes($0.path, $1.path) }
   }
 
   func compares(at index: LogIndex) { state.withLock { $0.comparedAt.append(index) } }
@@ -65,7 +97,11 @@ package final class PlanSummary: Sendable {
     state.withLock { state in
       state.changed.subtract(state.deleted)
       state.deleted = []
-      for name in names { state.changed.remove(Self.hash(name)) }
+      state.changes = state.changes.filter { !$0.value }
+      for name in names {
+        state.changed.remove(Self.hash(name))
+        state.changes[name] = nil
+      }
     }
   }
 

@@ -13,7 +13,8 @@ extension StreamDiffClient {
   ) async throws(ClientFailure) {
     var options = options
     options.deletionTally = DeletionTally(stops: options.stopsOnMassDeletion, warn: onWarning)
-    try await PullFollower(self, keyspace, wait: options.wait, warn: onWarning).run(options, onRound: onRound) {
+    try await PullFollower(self, keyspace, wait: options.wait, warn: onWarning).run(options, onRound: onRound)
+    {
       try await self.pull(keyspace, to: destination, options: $0, onWarning: onWarning)
     }
   }
@@ -51,7 +52,8 @@ package struct PullFollower: Sendable {
   }
 
   /// Returns when the keyspace exists. Once a server has answered, it waits for unreachable ones.
-  package func waitForKeyspace() async throws {
+  /// - Parameter andPush: also waits until its push has finished, before which a selected path may be missing.
+  package func waitForKeyspace(andPush: Bool = false) async throws {
     var outage = FollowOutage(warn: warn)
     var backoff = Backoff.resume
     var hasWarned = false
@@ -59,7 +61,7 @@ package struct PullFollower: Sendable {
     while true {
       do throws(ClientFailure) {
         _ = try await client.kind(of: keyspace)
-        return
+        break
       } catch {
         guard error.isMissingKeyspace else {
           try await outage.wait(after: error)
@@ -70,6 +72,7 @@ package struct PullFollower: Sendable {
         try await backoff.wait()
       }
     }
+    if andPush { try await pushes.waitUntilFinished() }
   }
 
   /// - Parameters:
@@ -81,13 +84,17 @@ package struct PullFollower: Sendable {
   ) async throws(ClientFailure) {
     var options = options
     options.cache.watched = destination.tree
+    let selection = try options.exclusions().selection
     do {
       try await client.open()
       try await withThrowingTaskGroup(of: Void.self) { group in
         defer { group.cancelAll() }
-        group.addTask { try await watch() }
+        group.addTask { try await watch(selection) }
         group.addTask { [options] in
- try await FollowedHistory.$current.withValue(history) { try await pull({ try await round(options) }, onRound) } }
+          try await FollowedHistory.$current.withValue(history) {
+            try await pull({ try await round(options) }, onRound)
+          }
+        }
         try await group.next()
       }
     } catch {
@@ -96,7 +103,7 @@ package struct PullFollower: Sendable {
   }
 
   /// The first update of each watch triggers a round, which covers everything before the watch began.
-  private func watch() async throws {
+  private func watch(_ selection: PathSelection?) async throws {
     var outage = FollowOutage(warn: warn)
     while true {
       var isFirst = true
@@ -105,11 +112,11 @@ package struct PullFollower: Sendable {
         try await client.watch(history.request, warn: warn) { update in
           history.note(update)
           // Pieces arrive before the record that makes them visible.
-          if isFirst
-            || update.events.contains(where: { update.kind != .directory || DirectoryKey.isRecord($0.key) })
-          {
-            hasChange = true
+          let isVisible = { (key: [UInt8]) in
+            update.kind != .directory
+              || DirectoryKey.isRecord(key) && selection?.includes(key.dropLast()) != false
           }
+          if isFirst || update.events.contains(where: { isVisible($0.key) }) { hasChange = true }
           // A version can take many messages, and needs one round.
           if hasChange, !(update.isCollapsed && update.hasMore) {
             changes.update { $0 += 1 }
@@ -151,7 +158,9 @@ package struct PullFollower: Sendable {
         let result = try await pushes.run(round)
         destination.roundEnded(result)
         let isSame = exchange(&lastRoot, with: result.summary.root) == result.summary.root
-        if !(isOnlyEdited && isSame && result.summary.entriesChanged == 0 && result.isComplete) { onRound(result) }
+        if !(isOnlyEdited && isSame && result.summary.entriesChanged == 0 && result.isComplete) {
+          onRound(result)
+        }
         isIncomplete = result.hasSkippedFiles || result.deployed?.activationFailure != nil
         isUnfinished = result.hasUnfinishedPush
         pulled = seen
@@ -175,7 +184,9 @@ package struct PullFollower: Sendable {
   }
 
   /// - Returns: whether the reason is an edit of the destination.
-  private func waitForReason(after count: Int, atMost limit: Duration?, orEndOfPush: Bool) async throws -> Bool {
+  private func waitForReason(after count: Int, atMost limit: Duration?, orEndOfPush: Bool) async throws
+    -> Bool
+  {
     try await withThrowingTaskGroup(of: Bool.self) { group in
       defer { group.cancelAll() }
       group.addTask {

@@ -7,6 +7,8 @@ public struct PullOptions: Sendable {
   public var deletions: SyncOptions.Deletions
   /// Glob patterns of paths that are neither fetched nor deleted.
   public var exclude: [String]
+  /// Limits the pull to these files and directories of the keyspace, which keep their paths in the destination. Empty for all.
+  public var paths: [String] = []
   /// Lists what would change, and changes nothing.
   public var isDryRun: Bool
   public var format = DestinationFormat.automatic
@@ -19,6 +21,8 @@ public struct PullOptions: Sendable {
   public var wait: Duration = PushWait.defaultLimit
   /// Set for an atomic pull, which keeps trees in the destination and switches its link `current`.
   public var deployment: DeploymentOptions?
+  /// Called from any thread for each file, link or line that the pull has written or deleted. The pull waits for it.
+  package var onChange: (@Sendable (PullResult.Change) -> Void)?
   package var requestedSettings: [Setting] = []
   /// Shared by the rounds of a continuous pull. It counts only guarded deletions.
   package var deletionTally: DeletionTally?
@@ -96,6 +100,7 @@ struct PullTransfer {
       guard case .external(let database) = dest, let destination = database.destination else {
         throw ClientFailure(.refused, "\(dest.name) can only be read")
       }
+      guard options.paths.isEmpty else { throw ClientFailure(.refused, Exclusions.pathsNeedDirectory) }
       try await client.open()
       try database.check(try await client.kind(of: keyspace), of: keyspace)
       return try await ExternalPull(
@@ -122,8 +127,8 @@ struct PullTransfer {
     let kind = assumption.kind
     var prepared = rules
     try await prepared.prepare(options, for: keyspace, as: assumption, client)
+    if kind == .directory { try await checkDirectory(&prepared, client) }
     let rules = prepared
-    if kind == .directory { try rules.exclusions.checkForDirectory() }
     if options.isDryRun, !dest.exists {
       return try await preview(.nothing, kind, rules, client)
     }
@@ -146,6 +151,20 @@ struct PullTransfer {
         mayRetry = false
         observer.warn("\(dest.name) is full: removed the partial files of an earlier pull; trying again")
       }
+    }
+  }
+
+  /// Finds what a pull into a directory must leave alone, before it reads or creates the directory.
+  private func checkDirectory(_ rules: inout PullRules, _ client: any PullClient) async throws {
+    let exclusions = rules.exclusions
+    try exclusions.checkForDirectory()
+    guard rules.singleFile == nil else { return }
+    if exclusions.selection != nil {
+      try await FileThreads.run { () throws in try exclusions.checkAncestors(in: dest.name) }
+      // A mistyped path must not leave an empty destination behind.
+      if !dest.exists, !options.isDryRun { _ = try await client.root(of: keyspace, without: exclusions) }
+    } else if options.deployment == nil {
+      rules.sparesLostAndFound = try await LostAndFound.isLocal(to: dest.name, keyspace, client)
     }
   }
 
@@ -176,9 +195,8 @@ struct PullTransfer {
 
   private func rules() throws -> PullRules {
     var rules = PullRules()
-    do { rules.exclusions = try Exclusions(sent: options.exclude) } catch {
-      throw ClientFailure(.refused, "--exclude: \(error)")
-    }
+    rules.exclusions = try options.exclusions()
+    if !options.isDryRun { rules.onChange = options.onChange }
     rules.keepsOthers = options.deletions == .none
     rules.isGuarded = options.deletions == .guarded
     if rules.isGuarded { rules.deletionTally = options.deletionTally }
@@ -228,7 +246,7 @@ struct PullTransfer {
     let summary = TransferSummary(
       mode: plan.isEqual ? .equal : before.tree.count == 0 ? .full : .merkle, entriesTotal: plan.entries,
       entriesChanged: plan.changes.count, conflicts: 0, bytesLogical: bytes,
-      root: plan.position.content.root)
+      root: plan.position.content.root, countsFiles: kind == .directory)
     return PullResult(
       summary: summary, deleted: plan.deleted, renamed: plan.renamed, isDryRun: true, changes: plan.changes,
       refusal: refusal, version: plan.version)
@@ -279,7 +297,7 @@ struct PullTransfer {
       let summary = TransferSummary(
         mode: isEqual ? .equal : sink.before.tree.count == 0 ? .full : .merkle, entriesTotal: there.entries,
         entriesChanged: there.changed, conflicts: 0, bytesLogical: there.bytes,
-        bytesReused: meter.reusedBytes.value, root: there.root)
+        bytesReused: meter.reusedBytes.value, root: there.root, countsFiles: sink.kind == .directory)
       return PullResult(
         summary: summary, deleted: there.deleted, renamed: there.renamed, skipped: there.skipped,
         skippedCount: there.skippedCount, hasSkippedFiles: there.skippedCount > 0, patches: outcome.patches,

@@ -6,9 +6,10 @@ struct PushAttempt {
   let observer: any TransferObserver
   let options: SyncOptions
   let isDryRun: Bool
+  var onChange: (@Sendable (PullResult.Change) -> Void)?
 
   mutating func run(_ client: StreamDiffClient) async throws -> PushResult {
-    let log = PlanSummary(local.kind)
+    let log = PlanSummary(local.kind, listsChanges: isDryRun)
     let meter = SyncMeter()
     var refusal: ClientFailure?
     var outcome: SyncOutcome
@@ -45,11 +46,11 @@ struct PushAttempt {
       mode: outcome.mode(changed: log.changed, isFull: log.isFull), entriesTotal: local.entries,
       entriesChanged: log.changed, conflicts: conflicts, bytesLogical: local.bytes,
       bytesReused: meter.reusedBytes.value,
-      root: outcome.position.content.root)
+      root: outcome.position.content.root, countsFiles: local.kind == .directory)
     return PushResult(
       summary: summary, deleted: log.deleted, comparedAt: log.comparedAt, index: outcome.position.index,
       differing: differing, stillDiffers: stillDiffers, unread: local.unread, refusal: refusal,
-      version: options.resumeState.published)
+      version: options.resumeState.published, changes: log.changes)
   }
 
   /// A session for one push or comparison, over as many connections as it takes.
@@ -58,6 +59,7 @@ struct PushAttempt {
     options.session = .random()
     options.meter = meter
     options.onPlan = { log.add($1) }
+    if let onChange { options.onSend = { log.firstSent($0).forEach(onChange) } }
     options.plansPathsOnly = true
     options.onCompare = { log.compares(at: $0) }
     return options
@@ -81,7 +83,9 @@ struct PushAttempt {
       } catch {
         let writesDraft = options.resumeState.writesDraft
         if writesDraft, !local.unread.isEmpty { throw ClientFailure(unpublished: local.unread) }
-        guard error.reason == .sourceChanged, let renewed = try await ClientFailure.readingSource(local.renewed) else { throw error }
+        guard error.reason == .sourceChanged,
+          let renewed = try await ClientFailure.readingSource(local.renewed)
+        else { throw error }
         local = renewed
         log.beginAgain(without: local.unread.map(\.path))
         guard writesDraft, local.unread.isEmpty else { continue }

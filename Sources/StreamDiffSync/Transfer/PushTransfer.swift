@@ -25,6 +25,8 @@ public struct PushOptions: Sendable {
   public var tag: VersionTag?
   /// The version keeps the first 1,024 bytes.
   public var message: String?
+  /// Called from any thread for each file, link or line when its change is sent. The push waits for it.
+  package var onChange: (@Sendable (PullResult.Change) -> Void)?
   package var settings = AdaptationSettings()
   package var trace: AdaptationTrace?
   /// Shared by the rounds of a continuous push. It counts only guarded deletions.
@@ -65,6 +67,8 @@ public struct PushResult: Sendable {
   public internal(set) var refusal: ClientFailure?
   /// `nil` in a dry run, and if the keyspace is not versioned.
   public internal(set) var version: PublishedVersion?
+  /// Planned changes in key order; only in a dry run.
+  public internal(set) var changes: [PullResult.Change] = []
   package internal(set) var unsupported = UnsupportedKeys()
 
   /// Whether the whole source arrived. If not, `unread`, `differing` or `refusal` gives the reason.
@@ -95,7 +99,8 @@ struct PushTransfer {
       var session = session(local.kind, exclusions)
       if watched?.isReplaced == true, session.deletions == .guarded, format != .file {
         observer.warn(
-          "\(source.name) is another directory now, so what it lacks stays in the keyspace: start the push again to delete that")
+          "\(source.name) is another directory now, so what it lacks stays in the keyspace: start the push again to delete that"
+        )
         session.deletions = .none
       }
       if case .export(let export) = local, export.isPartial {
@@ -111,7 +116,8 @@ struct PushTransfer {
       local.warnOfOmissions(observer)
       do {
         var attempt = PushAttempt(
-          local: local, observer: observer, options: session, isDryRun: options.isDryRun)
+          local: local, observer: observer, options: session, isDryRun: options.isDryRun,
+          onChange: options.onChange)
         var result = try await attempt.run(client)
         result.unsupported = local.unsupported
         if result.summary.root == local.tree.root { watched?.history.isReplaced = false }
@@ -138,7 +144,8 @@ struct PushTransfer {
       }
       if options.cache.watched != nil {
         guard case .tree = opened else {
-          throw ClientFailure(.refused, "--follow needs a directory, or --file: \(source.name) is not a directory")
+          throw ClientFailure(
+            .refused, "--follow needs a directory, or --file: \(source.name) is not a directory")
         }
       }
       // A release that has been switched out may be half removed, and the push would delete what it lacks.

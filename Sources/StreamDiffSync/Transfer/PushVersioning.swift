@@ -30,7 +30,12 @@ extension PublishRequest {
         return ClientFailure(Self.notVersioned(keyspace))
       }
     }
-    if let mismatch = condition.refusal(head: hasVersion || content.entries > 0 ? content.root : nil) {
+    var hasHead = hasVersion || content.entries > 0
+    // An empty ordinary keyspace has no head for a condition, nor has the v1 that it has become.
+    if condition == .absent, hasVersion, content.entries == 0 {
+      hasHead = try await versions.log().head?.isAdopted != true
+    }
+    if let mismatch = condition.refusal(head: hasHead ? content.root : nil) {
       return ClientFailure(.refused, mismatch.description(for: keyspace), reason: .conflict)
     }
     guard let tag, hasVersion else { return nil }

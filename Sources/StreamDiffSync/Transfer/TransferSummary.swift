@@ -23,6 +23,8 @@ public struct TransferSummary: Sendable {
   public internal(set) var bytesReceived: UInt64 = 0
   public internal(set) var seconds: Double = 0
   public internal(set) var root: Digest
+  /// Whether the entries are the files and links of a directory.
+  package internal(set) var countsFiles = false
 }
 
 extension SyncOutcome {

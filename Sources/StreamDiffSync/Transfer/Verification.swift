@@ -30,6 +30,8 @@ public struct VerifyResult: Sendable {
   /// Whether a directory push was running or had been interrupted, so that the keyspace may mix two versions.
   public let hasUnfinishedPush: Bool
   package internal(set) var unsupported = UnsupportedKeys()
+  /// Whether the entries are the files and links of a directory.
+  package internal(set) var countsFiles = false
 }
 
 /// Reads every byte of a location and compares it with a keyspace. It writes nothing on either side.
@@ -37,6 +39,7 @@ struct Verification {
   let location: TransferLocation
   let keyspace: KeyspaceName
   let format: SourceFormat
+  let exclusions: Exclusions
   let observer: any TransferObserver
   let onFound: @Sendable ([VerifyResult.Difference]) -> Void
 
@@ -50,13 +53,15 @@ struct Verification {
       format = .archive
     }
     let local = try await LocalSource.scan(
-      opened, keyspace: keyspace, as: format, isComplete: true, observer: observer)
+      opened, keyspace: keyspace, as: format, excluding: try await localExclusions(opened, kind, client),
+      isComplete: true, observer: observer)
     local.warnOfOmissions(observer)
     let found = Differences(local, onFound: onFound)
     var options = SyncOptions(keyspace: keyspace, kind: local.kind, session: .random())
     options.isCompareOnly = true
     options.deletions = .allowed
     options.order = .byKey
+    options.exclusionsThere = exclusions
     // A comparison that breaks off begins again.
     options.onCompare = { _ in found.begin() }
     options.onPlan = { _, operations in found.add(operations) }
@@ -72,7 +77,24 @@ struct Verification {
     return VerifyResult(
       isEqual: isEqual, differences: found.listed, differenceCount: found.count, entries: local.entries,
       root: root, localRoot: local.tree.root, hasUnfinishedPush: check.state.isUnfinished,
-      unsupported: local.unsupported)
+      unsupported: local.unsupported, countsFiles: local.kind == .directory)
+  }
+
+  private func localExclusions(_ opened: OpenedSource, _ kind: KeyspaceKind, _ client: StreamDiffClient)
+    async throws -> Exclusions
+  {
+    if exclusions.selection != nil, kind != .directory {
+      throw ClientFailure(.refused, Exclusions.pathsNeedDirectory)
+    }
+    if format == .file, !exclusions.isEmpty {
+      throw ClientFailure(.refused, "--exclude and --path have no meaning with --file")
+    }
+    guard case .tree(let tree) = opened, tree.file == nil, kind == .directory else { return exclusions }
+    try exclusions.checkForDirectory()
+    guard exclusions.selection == nil, try await LostAndFound.isLocal(to: tree.path, keyspace, client) else {
+      return exclusions
+    }
+    return exclusions.sparingLostAndFound
   }
 }
 

@@ -18,7 +18,7 @@ extension TransferSummary {
     let rate = readable(bytes: UInt64(seconds > 0 ? Double(bytesLogical) / seconds : 0))
     let (sent, received) = (readable(bytes: bytesSent), readable(bytes: bytesReceived))
     return """
-      \(what): \(entriesChanged) changed, \(entriesTotal) entries of \(readable(bytes: bytesLogical)) in all
+      \(what): \(entriesChanged) changed, \(EntryCount(entriesTotal, areFiles: countsFiles)) of \(readable(bytes: bytesLogical)) in all
       sent \(sent), received \(received) in \(fixed(seconds, digits: 2)) s (\(rate)/s)\
       \(bytesReused > 0 ? ", reused \(readable(bytes: bytesReused))" : "")\
       \(conflicts > 0 ? ", \(conflicts) conflicts" : "")
@@ -32,7 +32,7 @@ extension PublishedVersion {
 }
 
 extension PushResult {
-  var json: JSON {
+  func json(isDryRun: Bool) -> JSON {
     var members = summary.members
     members += [
       ("entries_deleted", .number(deleted)), ("index", .number(index.rawValue)),
@@ -45,6 +45,7 @@ extension PushResult {
             + unsupported.json)
       ),
     ]
+    if isDryRun { members.append(("keys", .array(changes.map(\.json)))) }
     if let version {
       members += [("version", .number(version.number)), ("new_version", .bool(version.isNew))]
     }
@@ -63,10 +64,7 @@ extension PullResult {
     members.append(("unfinished_push", .bool(hasUnfinishedPush)))
     members.append(("version", version.map { .number($0) } ?? .null))
     if isDryRun {
-      let keys = changes.map { change in
-        JSON.object(JSON.key(change.path) + [("how", .string(change.isDeletion ? "delete" : "write"))])
-      }
-      members.append(("keys", .array(keys)))
+      members.append(("keys", .array(changes.map(\.json))))
       if let refusal { members.append(("refused", .string(refusal.detail))) }
     } else {
       let entries = skipped.map { JSON.skipped($0.path, $0.reason) }

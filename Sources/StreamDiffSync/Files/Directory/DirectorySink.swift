@@ -74,7 +74,8 @@ public final class DirectorySink: SyncSink {
       return (location, borrowed, try DestinationLock(location, isDryRun: rules.isDryRun))
     }
     let options = ScanOptions(
-      exclusions: rules.exclusions, isArchive: rules.isArchive, cache: rules.cache, borrowedModes: borrowed)
+      exclusions: rules.scanExclusions, isArchive: rules.isArchive, cache: rules.cache,
+      borrowedModes: borrowed)
     let found = try await DirectoryScan.run(location, options, meter: meter)
     return try await FileThreads.run { () throws(FileError) in
       let tree = RootedDirectory(root: lock.root, at: location)
@@ -91,7 +92,8 @@ public final class DirectorySink: SyncSink {
       // A temporary file belongs to one journal entry at most, and the journal itself to none: or a file would be
       // removed that another entry needs.
       var used = Set(PullJournal(tree).names)
-      let partialFiles = try PullJournal(tree).read().compactMap { PartialFile($0, in: tree) }.filter {
+      let journal = try PullJournal(tree).read().filter { !rules.exclusions.contains($0.path) }
+      let partialFiles = journal.compactMap { PartialFile($0, in: tree) }.filter {
         used.insert($0.temporaryPath).inserted
       }
       return DirectorySink(

@@ -75,6 +75,7 @@ final class DirectoryWriter {
     metadata = MetadataWriter(disk, self.partialFiles, withPrivileges: rules.restoresPrivileged)
     let originals = OriginalFiles(content, tree, self.partialFiles, metadata, suspects)
     staged = StagedChanges(disk, self.partialFiles, originals)
+    staged.onChange = rules.onChange
     reported = PendingContent(content)
   }
 
@@ -322,9 +323,13 @@ final class DirectoryWriter {
     guard let old = reported[path] else { return false }
     let update = try metadata.update(old, to: record, in: reported)
     if update == .needsRewrite { return false }
-    if update == .changed { changedFiles.insert(path) }
+    if update == .changed { noteChange(inPlace: path) }
     reported[path] = DirectoryEntry(path, record, content: old.content)
     return true
+  }
+
+  private func noteChange(inPlace path: [UInt8]) {
+    if changedFiles.insert(path).inserted { staged.report(path) }
   }
 
   /// Writes a symbolic link or a special file.
@@ -397,7 +402,7 @@ final class DirectoryWriter {
     let isArchive = content.entry([]) != nil
     unsettledModes.formUnion(borrowed?.take(includingRoot: isArchive) ?? [])
     if isArchive {
-      changedFiles.formUnion(try metadata.joinHardLinks(in: content))
+      for path in try metadata.joinHardLinks(in: content) { noteChange(inPlace: path) }
       // Any new or removed name has changed the time of its directory.
       unsettledModes.formUnion(content.entries.lazy.map(\.path).filter(DirectoryKey.isDirectory))
     }

@@ -114,7 +114,9 @@ struct RoundCommit {
     guard let entry = staged.removals.removeValue(forKey: path) else { return }
     do throws(FileError) {
       try staged.disk.remove(path)
-      if !DirectoryKey.isDirectory(path) { deleted.append(path) }
+      guard !DirectoryKey.isDirectory(path) else { return }
+      deleted.append(path)
+      staged.report(path, isDeletion: true)
     } catch {
       guard error.concernsOneEntry(path) else { throw error }
       staged.setbacks.append(.notRemoved(entry, reason: error.detail))

@@ -48,6 +48,7 @@ final class StagedChanges {
   private(set) var spares: [Int: DirectoryEntry] = [:]
   /// The caller removes them when it has handled them.
   var setbacks: [Setback] = []
+  var onChange: (@Sendable (PullResult.Change) -> Void)?
   private var spareDirectories: Set<[UInt8]> = []
   private var batch: [[UInt8]] = []
   private var batchBytes: UInt64 = 0
@@ -56,6 +57,10 @@ final class StagedChanges {
     self.disk = disk
     self.partialFiles = partialFiles
     self.originals = originals
+  }
+
+  func report(_ path: [UInt8], isDeletion: Bool = false) {
+    onChange?(.init(path: path, isDeletion: isDeletion))
   }
 
   func isLeaving(_ path: [UInt8]) -> Bool { files[path] != nil || removals[path] != nil }
@@ -209,6 +214,7 @@ final class StagedChanges {
     if file.old != nil, file.destroyedKey == nil { partialFiles.remove(number, of: path) }
     files[path] = nil
     releasePredecessors(of: path)
+    report(path)
     if !newNames.isEmpty, let key = file.entry.contentKey { newNames[key] = nil }
     return nil
   }

@@ -225,7 +225,18 @@ public final class NDJSONSink: SyncSink {
         defer { self.isPublishing.store(false, ordering: .relaxed) }
         state.stamp = try writer.replace(state.stamp, with: state.fileEntries, as: self.rules.lines)
         state.hasChanges = false
+        try self.reportChanges(to: state.reported)
       }
+    }
+  }
+
+  private func reportChanges(to entries: SortedEntries) throws {
+    guard let onChange = rules.onChange else { return }
+    var old = RecordCursor(entries: scanned)
+    var new = RecordCursor(entries: entries)
+    while let pair = try old.merge(&new) {
+      guard pair.differs, pair.right != nil || !rules.keepsOthers else { continue }
+      onChange(PullResult.Change(path: pair.key, isDeletion: pair.right == nil))
     }
   }
 

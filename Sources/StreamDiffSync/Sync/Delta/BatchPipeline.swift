@@ -79,6 +79,7 @@ struct BatchPipeline<Source: SyncSource> {
     guard let batch = planner?.plan(operations, effort: .off) else {
       preconditionFailure("the receiver takes no groups")
     }
+    options.onSend?(operations)
     try await match(batch, signatures: nil, groupBytes: .max)
     try await flush()
   }
@@ -107,6 +108,7 @@ struct BatchPipeline<Source: SyncSource> {
       let limit = effort > .renames ? DeltaLimits.batchBytes : SessionLimits.batchBytes(forChunks: chunkBytes)
       let next = Self.takeBatch(
         from: &rest, bytes: limit, keepsFiles: effort > .renames && options.kind == .directory)
+      options.onSend?(next)
       let usesTwoSizes = effort > .renames && refinement.usesTwoSizes
       planner?.refines = usesTwoSizes
       guard let batch = planner?.plan(next, effort: effort) else {

@@ -88,7 +88,11 @@ struct ExternalPull {
       }
       guard !batch.isEmpty else { return refused }
       remaining = rest
-      for case (let operation, let reason?) in zip(batch, try await destination.write(batch)) {
+      for (operation, reason) in zip(batch, try await destination.write(batch)) {
+        guard let reason else {
+          options.onChange?(PullResult.Change(path: operation.key, isDeletion: deletions))
+          continue
+        }
         skipped.add(operation.key, reason)
         refused += 1
       }

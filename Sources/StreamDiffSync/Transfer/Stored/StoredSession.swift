@@ -45,12 +45,12 @@ struct StoredSession {
   }
 
   /// Whether the client reads the entire keyspace.
-  private func isComplete(_ hello: Hello) -> Bool { hello.exclude.isEmpty }
+  private func isComplete(_ hello: Hello) -> Bool { !hello.isPartial }
 
   private func part(of content: PlannedReads, selectedBy hello: Hello) async throws -> any SyncSource {
     guard !isComplete(hello) else { return content }
     return try await PartialContent(
-      content, without: try Exclusions(sent: hello.exclude), isDirectory: stored.kind == .directory, on: pool)
+      content, without: try Exclusions(requestedIn: hello), isDirectory: stored.kind == .directory, on: pool)
   }
 
   private func compare(with content: some SyncContent, _ options: SyncOptions, opening: Hello) async throws {
