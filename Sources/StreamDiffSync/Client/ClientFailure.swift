@@ -43,7 +43,7 @@ public struct ClientFailure: Error, Hashable, Sendable, CustomStringConvertible 
   /// those that last too long for a single command to wait, such as a server's full disk.
   package private(set) var isResumable: Bool
   /// Whether a disk of this machine is full.
-  private(set) var isOutOfSpace = false
+  package private(set) var isOutOfSpace = false
   /// Whether an atomic pull refused the content of an unfinished push.
   package internal(set) var hasUnfinishedPush = false
   /// Whether an atomic pull refused content because the server cannot tell whether a push is unfinished.

@@ -50,7 +50,7 @@ public struct PullResult: Sendable {
   public internal(set) var skipped: [SkippedEntry] = []
   public internal(set) var skippedCount = 0
   /// Whether `skipped` lists files, which a later pull may be able to write. Skipped keys of a store stay unsupported.
-  var hasSkippedFiles = false
+  package internal(set) var hasSkippedFiles = false
   public internal(set) var isDryRun = false
   /// Planned changes; only in a dry run.
   public internal(set) var changes: [Change] = []

@@ -1,0 +1,109 @@
+import StreamDiffCore
+import StreamDiffSync
+import Synchronization
+
+extension RepositoryContent: StoredContent {}
+
+/// One keyspace of one version, as a pull reads it. The indexes are fetched when they are first needed.
+final class RepositoryKeyspace: StoredKeyspace {
+  private let catalog: Catalog
+  private let listed: RepositoryManifest.Keyspace
+  private let believesManifest: Bool
+  private let bytesBefore: UInt64
+  private let earlier: RepositoryContent?
+  private let loaded = Mutex<RepositoryContent?>(nil)
+  let version: UInt64?
+
+  /// - Parameters:
+  ///   - believesManifest: `false` if only the keyspace's root is trusted.
+  ///   - earlier: the content of an earlier version, whose layers need not be fetched again.
+  ///   - bytesBefore: what the storage had delivered before this pull.
+  init(
+    _ listed: RepositoryManifest.Keyspace, version: UInt64, in catalog: Catalog, believesManifest: Bool,
+    reusing earlier: RepositoryContent?, bytesBefore: UInt64
+  ) {
+    self.listed = listed
+    self.version = believesManifest ? version : nil
+    self.catalog = catalog
+    self.believesManifest = believesManifest
+    self.earlier = earlier
+    self.bytesBefore = bytesBefore
+  }
+
+  var name: KeyspaceName { listed.name }
+  var kind: KeyspaceKind { listed.kind }
+  var position: KeyspacePosition { listed.position }
+  var pushState: PushState { listed.hasUnfinishedPush ? .unfinished : .finished }
+  var bytesFetched: UInt64 { UInt64(catalog.repository.store.meter.counts.bytesRead) - bytesBefore }
+
+  /// The newest content whose indexes are at hand.
+  var reusableContent: RepositoryContent? { loaded.withLock { $0 } ?? earlier }
+
+  func isArchive() async throws -> Bool {
+    // An archive may set owners and make devices, so the root must confirm it first.
+    if listed.isArchive, !believesManifest { _ = try await content() }
+    return listed.isArchive
+  }
+
+  func patches(from root: Digest) -> [StoredPatch] {
+    listed.patchChain(from: root).map { patch in
+      StoredPatch(size: catalog.plainBytes(of: patch)) { [catalog] emit in
+        for part in patch.parts { try await emit(try await catalog.patchPart(part)) }
+      }
+    }
+  }
+
+  func content() async throws -> any StoredContent {
+    if let content = loaded.withLock({ $0 }) { return content }
+    let content = try await catalog.content(of: listed, reusing: earlier)
+    loaded.withLock { $0 = content }
+    if !believesManifest {
+      try await FileThreads.run { [listed] () throws in try Self.check(listed, against: content) }
+    }
+    return content
+  }
+
+  func cancelReads() { loaded.withLock { $0 }?.cancelReads() }
+
+  /// Checks what a manifest says about the kind of a keyspace against its first entry, which the root covers.
+  private static func check(_ listed: RepositoryManifest.Keyspace, against content: RepositoryContent) throws
+  {
+    var records: [DigestRecord] = []
+    try content.readRecords(from: [], to: nil, limit: 1, into: &records)
+    let first = records.first?.key
+    var isDirectory = false
+    if let first, DirectoryKey.isRecord(first) {
+      // A false claim of a directory fails at the first record that is written.
+      isDirectory = listed.kind == .directory
+      if !isDirectory {
+        try content.readValues(of: [first]) { _, value in
+          let bytes = value.withUnsafeBytes { Array($0) }
+          isDirectory = (try? DirectoryRecord(decoding: bytes, path: Array(first.dropLast()))) != nil
+        }
+      }
+    }
+    guard first == nil || isDirectory == (listed.kind == .directory),
+      listed.isArchive == (isDirectory && first == DirectoryKey.top)
+    else {
+      throw RepositoryError(
+        .untrusted, "the manifest describes \(listed.name) as another kind of keyspace than its root holds")
+    }
+  }
+}
+
+extension RepositoryManifest.Keyspace {
+  /// The patches with the fewest bytes that lead from `root` to this keyspace's root. None if there are no such patches,
+  /// or if they are larger than all layers together.
+  func patchChain(from root: Digest) -> [RepositoryManifest.Patch] {
+    var routes: [Digest: (bytes: Int, chain: [RepositoryManifest.Patch])] = [position.root: (0, [])]
+    for patch in patches.reversed() {
+      guard let rest = routes[patch.to] else { continue }
+      let bytes = rest.bytes + patch.storedBytes
+      if bytes < routes[patch.from]?.bytes ?? .max { routes[patch.from] = (bytes, [patch] + rest.chain) }
+    }
+    guard let route = routes[root], route.bytes <= layers.reduce(0, { $0 &+ $1.storedBytes }) else {
+      return []
+    }
+    return route.chain
+  }
+}

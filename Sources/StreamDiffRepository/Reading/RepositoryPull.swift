@@ -1,0 +1,92 @@
+package import StreamDiffCore
+package import StreamDiffSync
+
+/// Pulls a keyspace from a repository, with the destinations and guards of a pull from a server.
+package struct RepositoryPull: Sendable {
+  package struct Result: Sendable {
+    package let keyspace: KeyspaceName
+    package let pulled: PullResult
+    /// Requests to the storage, including those for the head and the manifest.
+    package let requests: Int
+  }
+
+  /// A keyspace as one manifest lists it.
+  struct Choice: Sendable {
+    let catalog: Catalog
+    let version: UInt64
+    let keyspace: RepositoryManifest.Keyspace
+  }
+
+  private static let listedNames = 10
+
+  let repository: Repository
+  /// `nil` takes the only keyspace, or else the one named `default`.
+  package var keyspace: KeyspaceName?
+  /// `nil` takes the latest version, or the latest one that has `root`.
+  package var version: RepositoryHead.Selector?
+  /// The root that the keyspace must have. Without a trusted key, nothing else is believed.
+  package var root: Digest?
+
+  package init(_ repository: Repository) { self.repository = repository }
+
+  package func run(
+    to destination: TransferLocation, options: PullOptions, observer: any TransferObserver
+  ) async throws -> Result {
+    let start = repository.store.meter.counts
+    let choice = try await choose(in: try await repository.read())
+    return try await pull(open(choice, reusing: nil, since: start), to: destination, options, observer, start)
+  }
+
+  func open(_ choice: Choice, reusing earlier: RepositoryContent?, since start: StorageCounts)
+    -> RepositoryKeyspace
+  {
+    RepositoryKeyspace(
+      choice.keyspace, version: choice.version, in: choice.catalog,
+      believesManifest: root == nil || repository.keys.trusted != nil, reusing: earlier,
+      bytesBefore: UInt64(start.bytesRead))
+  }
+
+  func pull(
+    _ stored: RepositoryKeyspace, to destination: TransferLocation, _ options: PullOptions,
+    _ observer: any TransferObserver, _ start: StorageCounts
+  ) async throws -> Result {
+    let pulled = try await stored.pull(to: destination, options: options, observer: observer)
+    if let reason = pulled.patchFailure {
+      observer.warn("read the layers, because the repository's patch did not apply: \(reason)")
+    }
+    return Result(
+      keyspace: stored.name, pulled: pulled, requests: (repository.store.meter.counts - start).requests)
+  }
+
+  func choose(in catalog: Catalog) async throws -> Choice {
+    if let root { return try await find(root, in: catalog) }
+    let manifest = try await catalog.manifest(at: version ?? .latest)
+    let only = manifest.keyspaces.count == 1 ? manifest.keyspaces[0].name : nil
+    guard let listed = manifest[keyspace ?? only ?? .default] else {
+      let names = manifest.keyspaces.map(\.name.description)
+      let list = names.prefix(Self.listedNames).joined(separator: ", ")
+      let more = names.count > Self.listedNames ? " and \(names.count - Self.listedNames) more" : ""
+      let problem = keyspace.map { "no keyspace \($0)" } ?? "\(names.count) keyspaces"
+      throw RepositoryError(
+        .notFound,
+        "v\(manifest.version) of \(repository.store.address) has \(problem)"
+          + (names.isEmpty ? "" : ": choose one of \(list)\(more) with --keyspace"))
+    }
+    return Choice(catalog: catalog, version: manifest.version, keyspace: listed)
+  }
+
+  /// Searches the manifests, from the latest one back.
+  private func find(_ root: Digest, in catalog: Catalog) async throws -> Choice {
+    let searched = try version.map { [try catalog.head.version($0)] } ?? catalog.head.versions
+    for version in searched.reversed() {
+      let manifest = try await catalog.manifest(of: version)
+      let listed = manifest.keyspaces.first { $0.position.root == root && $0.name == keyspace ?? $0.name }
+      if let listed { return Choice(catalog: catalog, version: version.number, keyspace: listed) }
+    }
+    let place = version == nil ? "any version" : "v\(searched[0].number)"
+    throw ClientFailure(
+      .verification,
+      "\(keyspace.map { "keyspace \($0) does not have" } ?? "no keyspace has") the root \(root) in \(place) of "
+        + "\(repository.store.address): `repo log` lists the roots")
+  }
+}

@@ -1,0 +1,38 @@
+package import StreamDiffCore
+package import StreamDiffSync
+
+/// One version of a repository, as a restore reads it. It reads layers only, and no patches.
+package struct RepositoryRestoreSource: RestoreSource {
+  private let catalog: Catalog
+  package let version: RepositoryManifest
+  package let manifest: SnapshotManifest
+
+  /// Reads the head and the version's manifest.
+  package init(_ repository: Repository, at selector: RepositoryHead.Selector) async throws {
+    catalog = try await repository.read()
+    version = try await catalog.manifest(at: selector)
+    var index = LogIndex.zero
+    if case .backup(let backedUp, _) = version.origin { index = backedUp }
+    let keyspaces = version.keyspaces.map {
+      SnapshotManifest.Keyspace(
+        name: $0.name, kind: $0.kind, position: $0.position, hasUnfinishedPush: $0.hasUnfinishedPush)
+    }
+    manifest = SnapshotManifest(index: index, kind: .export, created: version.time, keyspaces: keyspaces)
+  }
+
+  package func readBatches(
+    of keyspace: SnapshotManifest.Keyspace, meter: ScanMeter,
+    _ consume: (@escaping Batch) async throws -> Void
+  ) async throws {
+    guard let listed = version[keyspace.name] else { preconditionFailure("\(keyspace.name) is not listed") }
+    try await catalog.content(of: listed).forEachEntry { entries in
+      try await consume { visit in
+        for entry in entries {
+          let (key, value) = (entry.key, entry.value)
+          try visit(key.span, value.span, entry.digest)
+        }
+        meter.advance(UInt64(entries.reduce(0) { $0 + $1.key.count + $1.value.count }))
+      }
+    }
+  }
+}
