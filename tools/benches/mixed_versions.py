@@ -15,6 +15,7 @@ import mixed_patches
 import snapshots
 from altered_state import Alteration
 from load import Load
+from mixed_files import check_files
 from mixed_formats import check_downgrade
 from mixed_health import check_health
 from mixed_history import check_history
@@ -194,6 +195,7 @@ def check_all() -> None:
             ("pulls: old client", check_pulls, (old, BINARY)),
             ("pulls: old server", check_pulls, (BINARY, old)),
             ("health with old members", check_health, (old, BINARY)),
+            ("files and keys with old members", check_files, (old, BINARY)),
             ("patches between old and new members", check_member_patches, (old, BINARY)),
             ("histories with old members", check_history, (old,)),
             ("downgrade before and after the first version", check_downgrade, (old,)),

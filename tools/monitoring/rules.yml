@@ -117,6 +117,31 @@ groups:
         annotations:
           summary: "The snapshot hook of {{ $labels.instance }} has failed."
           description: The server's log has the hook's output. Remove the cause, then run streamdiff snapshot create.
+      - alert: StreamDiffRepositoryBackupOverdue
+        expr: >-
+          min by (job, repository) (streamdiff_repository_backup_age_seconds)
+          > 2 * max by (job, repository) (streamdiff_repository_backup_interval_seconds) + 300
+        for: 15m
+        labels: {severity: critical}
+        annotations:
+          summary: "The continuous backup of {{ $labels.job }} to {{ $labels.repository }} has stopped."
+          description: Check that streamdiff repo backup --follow is running. streamdiff status shows its last failure.
+      - alert: StreamDiffRepositoryBackupOld
+        expr: >-
+          min by (job, repository) (streamdiff_repository_backup_age_seconds) > 2 * 86400
+          unless on (job, repository) streamdiff_repository_backup_interval_seconds
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.repository }} has had no backup of {{ $labels.job }} for two days."
+          description: Run streamdiff repo backup. If the repository is no longer used, run streamdiff status --forget-repository.
+      - alert: StreamDiffRepositoryBackupFailing
+        expr: max by (job, repository) (streamdiff_repository_backup_failing) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The last backup of {{ $labels.job }} to {{ $labels.repository }} has failed."
+          description: streamdiff status gives the reason.
       - alert: StreamDiffSnapshotsFailing
         expr: streamdiff_snapshot_breaker_state{state="closed"} == 0
         for: 10m

@@ -284,6 +284,27 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'streamdiff_repository_backup_age_seconds{instance="a",job="streamdiff",repository="followed"}', values: 5x60 60+60x90}
+      - {series: 'streamdiff_repository_backup_interval_seconds{instance="a",job="streamdiff",repository="followed"}', values: 10x150}
+      - {series: 'streamdiff_repository_backup_age_seconds{instance="a",job="streamdiff",repository="nightly"}', values: 169200+60x150}
+      - {series: 'streamdiff_repository_backup_failing{instance="a",job="streamdiff",repository="nightly"}', values: 0x60 1x90}
+    alert_rule_test:
+      - {alertname: StreamDiffRepositoryBackupOverdue, eval_time: 1h, exp_alerts: []}
+      - {alertname: StreamDiffRepositoryBackupOld, eval_time: 1h, exp_alerts: []}
+      - {alertname: StreamDiffRepositoryBackupFailing, eval_time: 1h, exp_alerts: []}
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="StreamDiffRepositoryBackupOverdue",alertstate="firing"})
+        eval_time: 150m
+        exp_samples: [{labels: "{}", value: 1}]
+      - expr: count(ALERTS{alertname="StreamDiffRepositoryBackupOld",alertstate="firing"})
+        eval_time: 150m
+        exp_samples: [{labels: "{}", value: 1}]
+      - expr: count(ALERTS{alertname="StreamDiffRepositoryBackupFailing",alertstate="firing"})
+        eval_time: 150m
+        exp_samples: [{labels: "{}", value: 1}]
+
+  - interval: 1m
+    input_series:
       - {series: 'streamdiff_backup_failing{instance="a",job="streamdiff"}', values: 0x60 1x90}
     alert_rule_test:
       - {alertname: StreamDiffBackupFailing, eval_time: 1h, exp_alerts: []}

@@ -7,6 +7,7 @@ import pytest
 from faulty_proxy import FaultyProxy
 from object_stores import Nginx, s3_server
 from replica_group import Group
+from stock_files import generate
 from streamdiff_grpc import stubs
 from streamdiff_tools import Server
 
@@ -30,6 +31,12 @@ def group(tmp_path):
 def modules(tmp_path_factory):
     """The messages and the service of a stock gRPC client for `KeyValue`."""
     return stubs(tmp_path_factory.mktemp("stubs"))
+
+
+@pytest.fixture(scope="session")
+def all_stubs(tmp_path_factory):
+    """Generates the modules that `stock_files` needs."""
+    generate(tmp_path_factory.mktemp("all-stubs"))
 
 
 @pytest.fixture

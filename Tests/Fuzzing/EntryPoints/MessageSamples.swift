@@ -29,6 +29,36 @@ enum MessageSamples {
       index: LogIndex(7), kind: .plain),
   ]
 
+  static let files: [any WireMessage] = {
+    var view = FileView()
+    view.index = LogIndex(7)
+    view.version = 2
+    view.root = digest
+    view.pushState = .running
+    var link = FileInfo(path: [97, 255], kind: .link)
+    link.mode = 0o777
+    link.target = [98]
+    link.digest = digest
+    link.archive = FileInfo.Archive()
+    link.archive?.seconds = -1
+    var list = ListRequest(keyspace: "k", path: [97])
+    list.after = [97, 47]
+    list.limit = 3
+    var read = ReadRequest(keyspace: "k", path: [97])
+    read.offset = .max
+    read.ifDigest = digest
+    var backup = RepositoryBackup(repository: "s3://b/p")
+    backup.age = .seconds(3)
+    backup.interval = .seconds(1)
+    backup.failure = "denied"
+    let stat = StatResponse(view: view, file: link)
+    return [
+      StatRequest(keyspace: "k", path: [97]), stat, list,
+      ListResponse(view: view, files: [link, FileInfo(path: [97, 47], kind: .directory)]), read,
+      ReadResponse(head: stat, data: [1, 2]), BackupRequest(backup), RepositoryBackups([backup, backup]),
+    ]
+  }()
+
   static let group: [any WireMessage] = {
     var status = StatusResponse()
     (status.nodeID, status.leader, status.role) = (NodeID(1), NodeID(2), "follower")
