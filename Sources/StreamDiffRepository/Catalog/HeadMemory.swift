@@ -127,7 +127,12 @@ final class HeadMemory: Sendable {
     guard isNew, let directory else { return }
     do {
       try directory.withLock {
-        if let known = try stored(), known.id != seen.id || known.generation >= seen.generation { return }
+        if let known = try stored() {
+          guard known.id == seen.id, known.generation < seen.generation else { return }
+        } else if access(PathText.cString(directory.path(of: name)), F_OK) == 0 {
+          // Replacing it, for example under `sudo`, would erase what its owner has seen.
+          throw RepositoryError(.refused, "\(shownPath ?? "") is unreadable or belongs to another user")
+        }
         try directory.write(seen.line, as: name, isDurable: true)
       }
     } catch {
