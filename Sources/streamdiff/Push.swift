@@ -21,6 +21,9 @@ struct Push: AsyncParsableCommand {
       the next one, later pushes are atomic too, and put and delete are refused. A push that fails, or cannot read a \
       file, publishes nothing. See `streamdiff help version`.
 
+      --repo publishes SOURCE as a new version of a repository, without a server and with the rules of --atomic. Its \
+      other keyspaces stay. See `streamdiff help repo`.
+
       --exclude skips matching paths on both sides: they are not read, sent or deleted. A pattern without "/" \
       matches any name in a path, one with "/" the path relative to SOURCE; everything below a matching directory \
       is excluded too. "*" and "?" match characters except "/", "**" any characters, "**/" any number of \
@@ -45,6 +48,7 @@ struct Push: AsyncParsableCommand {
 
   @OptionGroup(title: "Push") var flags: Flags
   @OptionGroup(title: "Versions") var versions: PublishOptions
+  @OptionGroup(title: "Repository") var repository: PushRepositoryOptions
   @OptionGroup(title: "Connection") var server: ServerOptions
   @OptionGroup(title: "Adaptation") var tunables: TunableOptions
   @OptionGroup(title: "etcd, Redis and RocksDB") var store: StoreOptions
@@ -103,6 +107,7 @@ struct Push: AsyncParsableCommand {
       throw ValidationError("--trace \(trace) is inside SOURCE, \(source.text): choose another path")
     }
     _ = try tunables.settings()
+    try validateRepository()
   }
 
   private func patterns() throws -> [String] {
@@ -147,12 +152,13 @@ struct Push: AsyncParsableCommand {
     options.settings = try tunables.settings()
     options.trace = trace
     versions.apply(to: &options)
+    if repository.repo != nil { options.isAtomic = true }
     if flags.follow { options.deletionTally = flags.massDeletion.makeTally() }
     let followed = try (flags.follow ? source.rocksDBDirectory : nil).map(store.rocksDB)
     let location =
       try followed.map { TransferLocation.external($0) }
       ?? store.location(source, server, for: .push(allowsStale: flags.allowStale))
-    return try await server.client().closing {
+    return try await withDestination {
       if let followed { try await follow(followed, options, $0) }
       if flags.follow { try await follow(files: location, options, $0) }
       return try await $0.push(location, to: flags.keyspace.name, options: options, observer: observer)
@@ -169,7 +175,7 @@ struct Push: AsyncParsableCommand {
     if result.deleted > 0 { Output.print("\(flags.dryRun ? "would delete" : "deleted") \(result.deleted)") }
     if let version = result.version {
       // Existing content that equals SOURCE becomes v1, so a push that changes nothing may have enabled versions.
-      let mayHaveEnabled = versions.atomic && version.number == 1 && !version.isNew
+      let mayHaveEnabled = versions.atomic && repository.repo == nil && version.number == 1 && !version.isNew
       Output.print(
         version.text + (mayHaveEnabled ? "; keyspace \(flags.keyspace.name) is now versioned" : ""))
     }
@@ -178,11 +184,9 @@ struct Push: AsyncParsableCommand {
     for name in result.differing { Output.note("  \(printable(name))\n") }
   }
 
-  private func follow(_ database: RocksDBSource, _ options: PushOptions, _ client: StreamDiffClient)
+  private func follow(_ database: RocksDBSource, _ options: PushOptions, _ client: any PushClient)
     async throws
   {
-    let outages = Task { try await client.reportOutages(to: Output.complain) }
-    defer { outages.cancel() }
     var skipped: Int?
     try await database.follow {
       let result = try await client.push(
@@ -195,11 +199,9 @@ struct Push: AsyncParsableCommand {
     }
   }
 
-  private func follow(files: TransferLocation, _ options: PushOptions, _ client: StreamDiffClient)
+  private func follow(files: TransferLocation, _ options: PushOptions, _ client: any PushClient)
     async throws
   {
-    let outages = Task { try await client.reportOutages(to: Output.complain) }
-    defer { outages.cancel() }
     try await PushFollower(options: options, observer: observer).run(
       { try await client.push(files, to: flags.keyspace.name, options: $0, observer: $1) }, onChange: report)
   }

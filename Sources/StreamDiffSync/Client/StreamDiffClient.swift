@@ -76,7 +76,7 @@ public final class StreamDiffClient: Sendable {
   }
 
   /// Connects unless a connection is open, trying each server once.
-  func open() async throws(ClientFailure) {
+  package func open() async throws(ClientFailure) {
     do { try await reads.connection.run(isPatient: false) { _ in } } catch { throw ClientFailure(error) }
   }
 

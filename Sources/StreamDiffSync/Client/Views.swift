@@ -37,6 +37,7 @@ package final class ViewClient: Sendable {
     var metadata = Metadata()
     try metadata.add(SnapshotMetadata.index, "\(lease.index.rawValue)")
     try metadata.add(SnapshotMetadata.lease, lease.lease)
+    try metadata.add(ServerSyncTransport.fileOrder.name, ServerSyncTransport.fileOrder.value)
     client.connection.pin(view.manifest, metadata)
     // Uploads and local work are progress that the server cannot see.
     let renewal = Task {

@@ -68,6 +68,10 @@ package struct ServerSyncTransport: SyncTransport {
 
   package var archiveClaim: ArchiveClaim? { ArchiveClaim(stream.metadata) }
 
+  /// Whether the client stores values in the order of their arrival, and so wants each file's pieces in file order.
+  package var wantsFileOrder: Bool { stream.metadata[Self.fileOrder.name] == Self.fileOrder.value }
+  static let fileOrder = (name: "streamdiff-order", value: "file")
+
   /// Whether the connection broke under the call: its client may come back.
   package var isLost: Bool { if case .lost? = stream.ending { true } else { false } }
 }

@@ -35,14 +35,6 @@ extension StreamDiffClient {
     }
   }
 
-  package func push(
-    _ source: TransferLocation, to keyspace: KeyspaceName, options: PushOptions,
-    observer: any TransferObserver
-  ) async throws(ClientFailure) -> PushResult {
-    let transfer = PushTransfer(source: source, keyspace: keyspace, options: options, observer: observer)
-    do { return try await transfer.run(self) } catch { throw ClientFailure(error) }
-  }
-
   package func pull(
     _ keyspace: KeyspaceName, to destination: TransferLocation, options: PullOptions,
     observer: any TransferObserver

@@ -157,7 +157,7 @@ enum LocalSource {
     }
   }
 
-  func push(to client: StreamDiffClient, options: SyncOptions) async throws(ClientFailure) -> SyncReport {
+  func push(to client: any PushClient, options: SyncOptions) async throws(ClientFailure) -> SyncReport {
     switch self {
     case .directory(let source): try await client.push(source, options: options)
     case .entries(let source): try await client.push(source, options: options)

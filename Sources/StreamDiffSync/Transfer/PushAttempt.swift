@@ -8,7 +8,7 @@ struct PushAttempt {
   let isDryRun: Bool
   var onChange: (@Sendable (PullResult.Change) -> Void)?
 
-  mutating func run(_ client: StreamDiffClient) async throws -> PushResult {
+  mutating func run(_ client: any PushClient) async throws -> PushResult {
     let log = PlanSummary(local.kind, listsChanges: isDryRun)
     let meter = SyncMeter()
     var refusal: ClientFailure?
@@ -27,10 +27,10 @@ struct PushAttempt {
       outcome = try await compare(log, client).outcome
     }
     if isDryRun {
-      let mismatch = try await options.publish?.refusal(
-        ofDryRunAgainst: outcome.position.content, hasVersion: meter.servedVersion != nil,
-        sourceRoot: local.tree.root, in: client.versions(of: options.keyspace))
-      refusal = mismatch ?? refusal
+      let run = DryRun(
+        content: outcome.position.content, hasVersion: meter.servedVersion != nil, sourceRoot: local.tree.root
+      )
+      refusal = try await client.refusal(ofDryRun: options, run) ?? refusal
     } else if options.resumeState.writesDraft, options.resumeState.published == nil {
       throw ClientFailure(.verification, "the draft still differs from SOURCE, so nothing was published")
     }
@@ -68,7 +68,7 @@ struct PushAttempt {
   /// Sends the source, and in the same session what has changed since it was scanned.
   /// - Returns: also the source as it was sent.
   private static func push(
-    _ scanned: LocalSource, to client: StreamDiffClient, _ options: SyncOptions, _ log: PlanSummary
+    _ scanned: LocalSource, to client: any PushClient, _ options: SyncOptions, _ log: PlanSummary
   ) async throws -> (SyncReport, LocalSource) {
     var (local, options) = (scanned, options)
     while true {
@@ -96,7 +96,7 @@ struct PushAttempt {
   }
 
   /// Runs the deletion guard against the newest version, before a draft continues with a source that has changed.
-  private static func checkDeletions(of local: LocalSource, _ client: StreamDiffClient, _ push: SyncOptions)
+  private static func checkDeletions(of local: LocalSource, _ client: any PushClient, _ push: SyncOptions)
     async throws
   {
     guard push.deletions == .guarded else { return }
@@ -107,7 +107,7 @@ struct PushAttempt {
   }
 
   /// Compares without sending, and without limits for deletions.
-  private func compare(_ log: PlanSummary, _ client: StreamDiffClient) async throws -> SyncReport {
+  private func compare(_ log: PlanSummary, _ client: any PushClient) async throws -> SyncReport {
     var options = session(log, SyncMeter())
     options.isCompareOnly = true
     if options.deletions == .guarded { options.deletions = .allowed }

@@ -86,8 +86,8 @@ struct PushTransfer {
   let options: PushOptions
   let observer: any TransferObserver
 
-  func run(_ client: StreamDiffClient) async throws -> PushResult {
-    let start = TransferStart(client)
+  func run(_ client: any PushClient) async throws -> PushResult {
+    let start = TransferStart(pushingTo: client)
     let exclusions = try options.exclusions(for: source)
     // An unreachable server is reported before another database is read.
     if case .external = source { try await client.open() }

@@ -47,19 +47,23 @@ extension SyncOutcome {
 /// The time and a client's byte counters at the start of a transfer.
 struct TransferStart {
   private let time = ContinuousClock.now
-  private let client: any PullClient
-  private let sent: UInt64
-  private let received: UInt64
+  private let counters: @Sendable () -> (sent: UInt64, received: UInt64)
+  private let before: (sent: UInt64, received: UInt64)
 
   init(_ client: any PullClient) {
-    self.client = client
-    sent = client.bytesSent
-    received = client.bytesReceived
+    counters = { (client.bytesSent, client.bytesReceived) }
+    before = counters()
+  }
+
+  init(pushingTo client: any PushClient) {
+    counters = { (client.bytesSent, client.bytesReceived) }
+    before = counters()
   }
 
   func finish(_ summary: inout TransferSummary) {
-    summary.bytesSent = client.bytesSent - sent
-    summary.bytesReceived = client.bytesReceived - received
+    let now = counters()
+    summary.bytesSent = now.sent - before.sent
+    summary.bytesReceived = now.received - before.received
     summary.seconds = time.duration(to: .now).seconds
   }
 }

@@ -4,7 +4,7 @@ import StreamDiffCore
 struct WriterQueue {
   /// The longest wait, counted from the first time that another writer was found.
   let patience: Duration
-  let client: StreamDiffClient
+  let client: any PushClient
   let observer: any TransferObserver
   var end: ContinuousClock.Instant?
 

@@ -1,0 +1,145 @@
+package import StreamDiffCore
+package import StreamDiffSync
+
+/// Takes pushes in place of a server, and publishes each as a version. Other keyspaces stay as they are.
+package final class RepositoryPush: PushClient {
+  private let writer: VersionWriter
+  private let warn: @Sendable (String) -> Void
+  private let pool = ReadPool(threads: 2, queued: 64)
+
+  private init(to repository: Repository, warn: @escaping @Sendable (String) -> Void) {
+    writer = VersionWriter(repository)
+    self.warn = warn
+  }
+
+  /// Runs `body` once the head has been read, so that a wrong URL or key fails before any source is scanned.
+  package static func with<Value>(
+    _ repository: Repository, warn: @escaping @Sendable (String) -> Void,
+    _ body: (RepositoryPush) async throws -> Value
+  ) async throws -> Value {
+    let push = RepositoryPush(to: repository, warn: warn)
+    let outcome: Result<Value, any Error>
+    do {
+      try await push.open()
+      let value = try await body(push)
+      outcome = .success(value)
+    } catch {
+      outcome = .failure(error)
+    }
+    await FileThreads.run { push.pool.stop() }
+    return try outcome.get()
+  }
+
+  package var bytesSent: UInt64 { UInt64(writer.repository.store.meter.counts.bytesWritten) }
+  package var bytesReceived: UInt64 { UInt64(writer.repository.store.meter.counts.bytesRead) }
+
+  package func open() async throws(ClientFailure) {
+    do { _ = try await latest(isFresh: true) } catch { throw ClientFailure(error) }
+  }
+
+  package func isArchive(_ keyspace: KeyspaceName) async throws -> Bool {
+    try await latest().manifest?[keyspace]?.isArchive == true
+  }
+
+  /// Writers do not wait for each other: the one that loses the head starts again.
+  package func awaitTurn(_ options: SyncOptions) -> Bool { true }
+
+  package func refusal(ofDryRun options: SyncOptions, _ run: DryRun) async throws -> ClientFailure? {
+    Self.refusal(of: options, after: try await latest().manifest?[options.keyspace])
+  }
+
+  package func push(_ source: some SyncSource, options: SyncOptions) async throws(ClientFailure) -> SyncReport
+  {
+    do {
+      if options.publish?.isIncomplete == true { throw PublishRequest.incompleteSource }
+      return try await writer.retryingLostSwaps(warn: warn) {
+        // Each attempt starts from a published version, so its deletions are counted anew.
+        var session = options
+        session.session = .random()
+        session.deletionGuard = DeletionGuard()
+        session.publish = nil
+        return try await push(source, options, in: session, after: latest())
+      }
+    } catch {
+      throw ClientFailure(error)
+    }
+  }
+
+  private func latest(isFresh: Bool = false) async throws -> VersionWriter.Latest {
+    let latest = if !isFresh, let known = writer.remembered { known } else { try await writer.read() }
+    if case .backup? = latest.manifest?.origin {
+      throw Succession.mixture(in: writer.repository.store.address, holdsBackups: true)
+    }
+    return latest
+  }
+
+  private func push(
+    _ source: some SyncSource, _ options: SyncOptions, in session: SyncOptions,
+    after latest: VersionWriter.Latest
+  ) async throws -> SyncReport {
+    let previous = latest.manifest?[options.keyspace]
+    let kind = options.kind ?? .plain
+    if let previous { try await checkKind(of: source, kind, against: previous) }
+    if !options.isCompareOnly, let refusal = Self.refusal(of: options, after: previous) { throw refusal }
+    let update = KeyspaceUpdate(
+      of: options.keyspace, kind, after: previous, in: latest.catalog, cache: writer.cache)
+    let base = try await update.content(layers: update.layerCount)
+    let (report, entry) = try await withUploads(to: writer.repository.store) { uploader in
+      let (content, report) = try await update.write(over: base, uploader: uploader) {
+        try await SyncSession.copy(source, to: $0, options: session, pool: pool)
+      }
+      guard !options.isCompareOnly, content.position != previous?.position else {
+        return (report, RepositoryManifest.Keyspace?.none)
+      }
+      try Self.check(report.outcome, content, against: source, options)
+      var entry = try await update.entry(for: content, patches: true, uploader: uploader)
+      entry.hasUnfinishedPush = source.pushState.isUnfinished
+      return (report, try await update.mergingEarlierLayers(of: entry, uploader: uploader, pool: pool))
+    }
+    if let entry {
+      let others = latest.manifest?.keyspaces.filter { $0.name != entry.name } ?? []
+      let manifest = try await writer.publish(
+        others + [entry], after: latest, origin: .push, message: options.publish?.message ?? "")
+      options.resumeState.note(PublishedVersion(number: manifest.version, isNew: true))
+    } else if !options.isCompareOnly, let manifest = latest.manifest {
+      options.resumeState.note(PublishedVersion(number: manifest.version, isNew: false))
+    }
+    return report
+  }
+
+  private static func refusal(of options: SyncOptions, after previous: RepositoryManifest.Keyspace?)
+    -> ClientFailure?
+  {
+    options.publish?.condition.refusal(head: previous?.position.root).map {
+      ClientFailure(.refused, $0.description(for: options.keyspace), reason: .conflict)
+    }
+  }
+
+  private func checkKind(
+    of source: some SyncSource, _ kind: KeyspaceKind, against previous: RepositoryManifest.Keyspace
+  )
+    async throws
+  {
+    let isArchive = try await pool.run { try kind == .directory && source.hasTopRecord() }
+    let difference: String
+    if kind != previous.kind {
+      difference = "is a \(previous.kind) keyspace, and the source would make it a \(kind) keyspace"
+    } else if isArchive != previous.isArchive, previous.position.entries > 0 {
+      difference = isArchive ? "was created without --archive" : "is an archive, and the source is not"
+    } else {
+      return
+    }
+    throw ClientFailure(.refused, "keyspace \(previous.name) \(difference): choose another --keyspace")
+  }
+
+  /// Compares the root of what was written with the source's, unless the push leaves other entries in place.
+  private static func check(
+    _ outcome: SyncOutcome, _ content: RepositoryContent, against source: some SyncSource,
+    _ options: SyncOptions
+  ) throws(ClientFailure) {
+    let isExact = options.deletions != .none && options.exclusions.isEmpty
+    if case .sealed = outcome, !isExact { return }
+    guard content.position.root != source.tree.root else { return }
+    throw ClientFailure(.verification, "what was written still differs from SOURCE, so nothing was published")
+  }
+}

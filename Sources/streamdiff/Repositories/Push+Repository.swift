@@ -1,0 +1,41 @@
+import ArgumentParser
+import StreamDiffRepository
+import StreamDiffService
+
+extension Push {
+  /// Refuses what `--repo` cannot honor, and paths that the push would publish by mistake.
+  func validateRepository() throws {
+    guard let url = repository.repo else { return }
+    let forServers = [
+      ("--server", server.server != nil), ("--remote", server.remote != nil), ("--zone", server.zone != nil),
+      ("--force", flags.force), ("--trace", flags.trace != nil),
+    ]
+    if let flag = forServers.first(where: \.1)?.0 ?? tunables.given.first.map({ "--\($0.name)" }) {
+      throw ValidationError("\(flag) has no effect with --repo, which needs no server")
+    }
+    if versions.tag != nil {
+      throw ValidationError("--tag cannot be used with --repo: a repository has no tags, but keeps --message")
+    }
+    guard source.local != nil, !source.isStream else { return }
+    var paths = [
+      ("--sign-key", repository.keys.signKey), ("--encrypt-key", repository.keys.reading.encryptKey),
+    ]
+    if case .directory(let path)? = try? RepositoryAddress(url).location { paths.append(("--repo", path)) }
+    for case (let flag, let path?) in paths where PathIdentity.isWithin(path, source.text) {
+      throw ValidationError(
+        "\(flag) \(PathText.display(path)) is inside SOURCE, so the push would publish it: move it elsewhere")
+    }
+  }
+
+  /// Runs `body` with the repository, or else with the server.
+  func withDestination(_ body: (any PushClient) async throws -> PushResult) async throws -> PushResult {
+    guard let target = try repository.open() else {
+      return try await server.client().closing { client in
+        let outages = Task { if flags.follow { try await client.reportOutages(to: Output.complain) } }
+        defer { outages.cancel() }
+        return try await body(client)
+      }
+    }
+    return try await RepositoryPush.with(target, warn: { Output.complain($0) }) { try await body($0) }
+  }
+}
