@@ -1,5 +1,6 @@
 import ArgumentParser
 import StreamDiffCore
+import StreamDiffRepository
 import StreamDiffService
 import StreamDiffStores
 
@@ -22,6 +23,9 @@ struct Pull: AsyncParsableCommand {
       The server sends, so the tunables are requests to it. Its own limits apply too, and settings of its operator \
       take precedence; what it does not do is printed.
 
+      --repo reads a repository instead of a server: a directory, s3://BUCKET/PREFIX, or an http(s):// URL, which \
+      needs --trust or --root. If the repository has only one keyspace, --keyspace is not needed.
+
       Examples:
         streamdiff pull ./copy --keyspace site
         streamdiff pull ./copy --keyspace site --follow
@@ -39,6 +43,8 @@ struct Pull: AsyncParsableCommand {
 
   @OptionGroup(title: "Pull") var flags: Flags
   @OptionGroup(title: "Deployment") var deployment: DeploymentFlags
+  @OptionGroup(title: "Repository") var repository: PullRepositoryOptions
+  @OptionGroup(title: "Repository") var reading: RepositoryReadFlags
   @OptionGroup(title: "Connection") var server: ServerOptions
   @OptionGroup(title: "Adaptation (requested from the server)") var tunables: TunableOptions
   @OptionGroup(title: "etcd and Redis") var store: StoreOptions
@@ -48,7 +54,11 @@ struct Pull: AsyncParsableCommand {
 
   struct Flags: ParsableArguments {
     @OptionGroup var keyspace: KeyspaceOptions
-    @OptionGroup var snapshot: SnapshotReadOptions
+    @Option(
+      help: ArgumentHelp(
+        "Read a version (v12 or a tag) or a snapshot (its index); with --repo, a version or a time.",
+        valueName: "version"))
+    var at: String?
     @OptionGroup var output: DestinationFormatOptions
     @Flag(help: "Read every file of DEST, even if the scan cache shows it unchanged.") var checksum = false
     @Flag(help: "Keep what only DEST has.") var noDelete = false
@@ -71,12 +81,19 @@ struct Pull: AsyncParsableCommand {
     var paths: [String] = []
     @OptionGroup var exclusions: ExcludeOptions
     @Option(help: .hidden) var trace: String?
+
+    /// What `--at` means to a server.
+    var snapshot: SnapshotReadOptions {
+      var options = SnapshotReadOptions()
+      options.at = at
+      return options
+    }
   }
 
   func validate() throws {
     try store.validate(for: dest, hasFormat: flags.output.format != .automatic)
     guard dest.rocksDBDirectory == nil else { throw ValidationError("rocksdb:DIR can only be read") }
-    if flags.follow, flags.dryRun || flags.snapshot.at != nil || dest.isStream {
+    if flags.follow, flags.dryRun || flags.at != nil || dest.isStream {
       throw ValidationError(
         "--follow cannot be used with --dry-run, --at or standard output; see `streamdiff watch`")
     }
@@ -92,6 +109,7 @@ struct Pull: AsyncParsableCommand {
     guard !(flags.noDelete && flags.deleteAnyway) else {
       throw ValidationError("--no-delete and --delete-anyway contradict each other")
     }
+    try validateRepository()
     _ = try tunables.requested()
   }
 
@@ -117,17 +135,26 @@ struct Pull: AsyncParsableCommand {
       let pull = { @Sendable [options] (client: StreamDiffClient) in
         try await client.pull(flags.keyspace.name, to: location, options: options, observer: observer)
       }
+      let stored = try repositoryPull()
       if flags.follow {
-        return try await SignalHandler.ending { [options] in try await follow(to: location, options, observer)
+        return try await SignalHandler.ending { [options] in
+          if let stored { return try await follow(stored, to: location, options, observer) }
+          try await follow(to: location, options, observer)
         }.get()
       }
-      let once = { @Sendable in
-        try await server.client().closing { client in
+      let once = { @Sendable [options] () -> PullResult in
+        if let stored {
+          let result = try await stored.run(to: location, options: options, observer: observer)
+          report(result)
+          return result.pulled
+        }
+        let result = try await server.client().closing { client in
           try await flags.snapshot.read(flags.keyspace.name, with: client, pull)
         }
+        report(result, of: flags.keyspace.name)
+        return result
       }
       let result = isCancelled ? try await SignalHandler.ending(once).get() : try await once()
-      report(result)
       if let refusal = result.refusal { throw refusal }
       if result.skippedCount > 0 { throw Exit.partial }
       if result.deployed?.activationFailure != nil { throw Exit.failed }
@@ -139,22 +166,28 @@ struct Pull: AsyncParsableCommand {
     }
   }
 
-  private func report(_ result: PullResult) {
+  /// - Parameter requests: those to a repository; `nil` for a pull from a server.
+  func report(_ result: PullResult, of keyspace: KeyspaceName, requests: Int? = nil) {
     let deploys = deployment.atomic && !flags.dryRun
     defer { DeploymentOutput.complain(about: result.deployed) }
     if server.json {
-      return print(result.json(adding: deploys ? DeploymentOutput.members(result.deployed) : []).text)
+      var members = deploys ? DeploymentOutput.members(result.deployed) : []
+      if let requests { members += [("keyspace", .string("\(keyspace)")), ("requests", .number(requests))] }
+      return print(result.json(adding: members).text)
     }
     for change in result.changes { print(change.plannedText) }
     let what = flags.dryRun ? "would pull" : "pulled"
     let part =
       flags.paths.map { printable(PathText.bytes($0)) }.joined(separator: ", ")
       + (flags.paths.isEmpty ? "" : " of ")
-    print(result.summary.text("\(what) \(part)\(flags.keyspace.name) to \(PathText.display(dest.text))"))
+    print(result.summary.text("\(what) \(part)\(keyspace) to \(PathText.display(dest.text))"))
+    if let requests {
+      print("read \(result.version.map { "v\($0) of " } ?? "")the repository in \(requests) requests")
+    }
     if result.patches > 0 {
       print("applied \(result.patches == 1 ? "a patch" : "\(result.patches) patches")")
     }
-    if let reason = result.patchFailure {
+    if let reason = result.patchFailure, requests == nil {
       print("compared, because the server's patch did not apply: \(reason)")
     }
     if result.deleted > 0 { print("\(flags.dryRun ? "would delete" : "deleted") \(result.deleted)") }
@@ -174,7 +207,7 @@ struct Pull: AsyncParsableCommand {
         client, flags.keyspace.name, wait: flags.wait?.duration ?? PushWait.defaultLimit
       ) { Output.complain($0) }
       if flags.waitForKeyspace { try await follower.waitForKeyspace(andPush: !flags.paths.isEmpty) }
-      try await follower.run(options, onRound: { report($0) }) {
+      try await follower.run(options, onRound: { report($0, of: flags.keyspace.name) }) {
         try await client.pull(flags.keyspace.name, to: location, options: $0, observer: observer)
       }
     }

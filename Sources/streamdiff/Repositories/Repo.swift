@@ -16,7 +16,7 @@ struct Repo: AsyncParsableCommand {
 
       \(Exit.table)
       """,
-    subcommands: [])
+    subcommands: [Restore.self])
 
   /// - Parameter examples: command lines without `streamdiff repo`.
   static func command(_ abstract: String, _ details: String, examples: String...) -> CommandConfiguration {

@@ -11,9 +11,9 @@ struct RepositoryReadKeys: ParsableArguments {
   var areGiven: Bool { trust != nil || encryptKey != nil }
 
   /// Reads the key files, but makes no request.
-  func open(_ url: String, signKey: String? = nil) throws -> Repository {
+  func open(_ url: String, signKey: String? = nil, local: LocalState = .standard) throws -> Repository {
     let keys = try RepositoryKeys(signKeyFile: signKey, trust: trust, encryptKeyFile: encryptKey)
-    return Repository(try RepositoryAddress(url).open(), keys: keys) { Output.complain($0) }
+    return Repository(try RepositoryAddress(url).open(), keys: keys, local: local) { Output.complain($0) }
   }
 }
 

@@ -1,0 +1,77 @@
+import ArgumentParser
+import StreamDiffCore
+import StreamDiffRepository
+import StreamDiffService
+
+/// The flags that only `pull --repo` has.
+struct RepositoryReadFlags: ParsableArguments {
+  @Option(
+    help: ArgumentHelp("Pull only the content that has this root.", valueName: "hex"),
+    transform: { text in
+      guard let root = Digest(hex: text) else { throw ValidationError("a root has 64 hexadecimal digits") }
+      return root
+    })
+  var root: Digest?
+
+  @Option(help: ArgumentHelp("With --follow, the time between polls. Default: 10s.", valueName: "time"))
+  var interval: TimeSpan?
+}
+
+extension Pull {
+  func validateRepository() throws {
+    func refuse(_ condition: Bool, _ message: String) throws {
+      if condition { throw ValidationError(message) }
+    }
+    guard let url = repository.repo else {
+      try refuse(reading.root != nil, "--root needs --repo")
+      try refuse(reading.interval != nil, "--interval needs --repo: a server reports each change at once")
+      return try flags.snapshot.validate()
+    }
+    do { _ = try flags.at.map(RepositoryHead.Selector.parse) } catch {
+      throw ValidationError("--at: \(error)")
+    }
+    try refuse(
+      server.server != nil || server.remote != nil || server.zone != nil,
+      "--repo needs no server: omit --server, --remote and --zone")
+    if let setting = tunables.given.first {
+      throw ValidationError("--\(setting.name) is a request to a server, and has no effect with --repo")
+    }
+    try refuse(reading.interval != nil && !flags.follow, "--interval needs --follow")
+    try refuse(reading.interval?.duration == .zero, "--interval must be above zero")
+    try refuse(
+      reading.root != nil && flags.follow, "--root names one state, so --follow needs --trust instead")
+    try refuse(
+      (try? RepositoryAddress(url))?.isWeb == true && repository.keys.trust == nil && reading.root == nil,
+      "a web server is not trusted: add --trust with the repository's public key, or --root")
+  }
+
+  /// - Returns: `nil` without `--repo`.
+  func repositoryPull() throws -> RepositoryPull? {
+    guard let url = repository.repo else { return nil }
+    var local = LocalState.standard
+    // A head that nothing authenticates must neither be remembered nor stand in the way of a root.
+    if reading.root != nil, repository.keys.trust == nil { local.stateDirectory = nil }
+    var pull = RepositoryPull(try repository.keys.open(url, local: local))
+    let name = flags.keyspace.name
+    pull.keyspace = flags.keyspace.given == nil && name == .default ? nil : name
+    pull.version = try flags.at.map(RepositoryHead.Selector.parse)
+    pull.root = reading.root
+    return pull
+  }
+
+  func follow(
+    _ pull: RepositoryPull, to location: TransferLocation, _ options: PullOptions,
+    _ observer: TerminalObserver
+  ) async throws {
+    var options = options
+    if let wait = flags.wait { options.wait = wait.duration }
+    var follower = RepositoryFollower(pull, to: location, options: options, observer: observer)
+    if let interval = reading.interval { follower.interval = interval.duration }
+    follower.waitsForKeyspace = flags.waitForKeyspace
+    try await follower.run { report($0) }
+  }
+
+  func report(_ result: RepositoryPull.Result) {
+    report(result.pulled, of: result.keyspace, requests: result.requests)
+  }
+}

@@ -1,0 +1,79 @@
+import ArgumentParser
+import StreamDiffCore
+import StreamDiffRepository
+import StreamDiffService
+
+extension Repo {
+  struct Restore: RepoSubcommand {
+    static let configuration = Repo.command(
+      "Make a new data directory from a version.",
+      "`serve` starts it as a new group of one, which `member add` can grow. Every root is checked, and no server accepts "
+        + "the directory of a restore that failed or was killed. To restore one keyspace into a running group, use "
+        + "`pull --repo` and `push`.",
+      examples: "restore s3://b/prod --data-dir ./restored --trust key.pub",
+      "restore /mnt/repo --data-dir ./restored --at 2026-03-01T06:00")
+
+    @OptionGroup var repository: RepositoryOptions
+    @Option(help: ArgumentHelp("A directory that is missing or empty.", valueName: "dir")) var dataDir: String
+    @Option(
+      help: ArgumentHelp(
+        "A version such as v12, or the last one up to a time (UTC by default). Default: the latest.",
+        valueName: "version|time"), transform: RepositoryHead.Selector.parse)
+    var at: RepositoryHead.Selector?
+    @OptionGroup var output: JSONOption
+
+    func validate() throws { guard !dataDir.isEmpty else { throw ValidationError("--data-dir is empty") } }
+
+    func execute() async throws {
+      let opened = try repository.open()
+      guard !opened.store.address.isWeb || opened.keys.authenticates else {
+        throw ClientFailure(
+          .refused, "a web server is not trusted: add --trust with the repository's public key")
+      }
+      let source = try await RepositoryRestoreSource(opened, at: at ?? .latest)
+      let meter = ScanMeter()
+      try await TerminalObserver(showsProgress: !output.json).show(.scan(meter)) {
+        try await DirectoryRestore.run(source, into: dataDir, meter: meter)
+      }
+      report(source, from: opened)
+    }
+
+    private func report(_ source: RepositoryRestoreSource, from opened: Repository) {
+      let version = source.version
+      let counts = opened.store.meter.counts
+      let unversioned = version.keyspaces.filter { $0.keptVersions != nil }.map(\.name)
+      source.manifest.warnOfUnfinishedPushes(in: "v\(version.version)")
+      guard !output.json else {
+        let own: [(String, JSON)] = [
+          ("version", .number(version.version)), ("requests", .number(counts.requests)),
+          ("bytes_received", .number(counts.bytesRead)),
+          ("no_longer_versioned", .array(unversioned.map { .string($0.description) })),
+        ]
+        return Output.print(JSON.object(source.manifest.json + own).text)
+      }
+      Output.print(
+        source.manifest.text(
+          "restored \(PathText.display(dataDir)) from v\(version.version) of \(readable(timestamp: version.time)): "
+            + "fetched \(readable(bytes: counts.bytesRead)) in \(counts.requests) requests"))
+      for name in unversioned {
+        Output.print(
+          "keyspace \(name) has only its last published version, and is not versioned until the next `push --atomic`"
+        )
+      }
+      guard case .backup = version.origin else { return }
+      Output.print(
+        "this is a new group: to continue its backups in this repository, add --after-restore to the next `repo backup`"
+      )
+    }
+  }
+}
+
+extension RepositoryHead.Selector {
+  static func parse(_ text: String) throws -> Self {
+    guard let selector = Self(text) else {
+      throw ValidationError(
+        "a repository's version is a number such as v12, or a time such as 2026-03-01T06:00")
+    }
+    return selector
+  }
+}
