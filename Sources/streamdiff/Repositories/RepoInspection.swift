@@ -1,0 +1,148 @@
+import ArgumentParser
+import StreamDiffCore
+import StreamDiffRepository
+import StreamDiffService
+
+extension Repo {
+  struct Log: RepoSubcommand {
+    static let configuration = Repo.command(
+      "List the versions, the newest first.",
+      """
+      SIZE is that of all keys and values. INDEX is the group's log index, for a backup. --json has each keyspace with its \
+      complete root.
+      """,
+      examples: "log ./backups", "log https://cdn.example.com/site --trust sign.key.pub --limit 1 --json")
+
+    @OptionGroup var repository: RepositoryOptions
+    @Option(help: ArgumentHelp("List only the newest N versions.", valueName: "n")) var limit: Int?
+    @OptionGroup var output: JSONOption
+
+    func validate() throws {
+      if let limit, limit < 1 { throw ValidationError("--limit \(limit): choose at least 1") }
+    }
+
+    func execute() async throws {
+      let catalog = try await repository.openToInspect().read()
+      let versions = Array(catalog.head.versions.reversed().prefix(limit ?? .max))
+      let listed = Array(zip(versions, try await catalog.manifests(of: versions)))
+      if output.json {
+        Output.print(JSON.object(catalog.jsonMembers + [("versions", .array(listed.map(Self.json)))]).text)
+      } else {
+        let header = ["VERSION", "TIME", "INDEX", "SIZE", "KEYSPACES", "MESSAGE"]
+        let table =
+          listed.isEmpty
+          ? ["no versions yet"] : TextTable.lines([header] + listed.map(Self.row), right: [2, 3])
+        Output.print(([catalog.headline] + table).joined(separator: "\n"))
+      }
+      let damaged = listed.filter { $0.1 == nil }.map(\.0.number).sorted()
+      guard damaged.isEmpty else {
+        throw ClientFailure(
+          .verification,
+          "cannot read the manifest of \(Repo.ranges(of: damaged)); see `streamdiff repo verify`")
+      }
+    }
+
+    private static func row(_ version: RepositoryHead.Version, _ manifest: RepositoryManifest?) -> [String] {
+      let start = ["v\(version.number)", readable(timestamp: version.time)]
+      guard let manifest else { return start + ["-", "-", "(damaged)"] }
+      let names = manifest.keyspaces.map(\.name.description)
+      let shown =
+        names.prefix(3).joined(separator: ",") + (names.count > 3 ? " and \(names.count - 3) more" : "")
+      let bytes = manifest.keyspaces.reduce(0) { $0 + $1.position.bytes }
+      return start + [index(of: manifest).map { "\($0)" } ?? "-", readable(bytes: bytes), shown]
+        + (manifest.message.isEmpty ? [] : [printable(manifest.message.utf8)])
+    }
+
+    private static func json(_ version: RepositoryHead.Version, _ manifest: RepositoryManifest?) -> JSON {
+      let keyspaces = manifest?.keyspaces.map {
+        JSON.object([
+          ("name", .string($0.name.description)), ("root", .string($0.position.root.description)),
+          ("entries", .number($0.position.entries)), ("bytes", .number($0.position.bytes)),
+          ("layers", .number($0.layers.count)), ("patches", .number($0.patches.count)),
+        ])
+      }
+      return .object([
+        ("version", .number(version.number)), ("time", .string(readable(timestamp: version.time))),
+        ("index", manifest.flatMap(index).map { .number($0) } ?? .null),
+        ("message", manifest.map { .string($0.message) } ?? .null),
+        ("keyspaces", keyspaces.map { .array($0) } ?? .null),
+      ])
+    }
+
+    private static func index(of manifest: RepositoryManifest) -> UInt64? {
+      if case .backup(let index, _) = manifest.origin { index.rawValue } else { nil }
+    }
+  }
+
+  struct Verify: RepoSubcommand {
+    static let configuration = Repo.command(
+      "Check that every version can be restored.",
+      """
+      Reads every object of every version from the storage, checks each value against its hash, and computes each \
+      keyspace's root. It changes nothing. Each line names a damage and the versions that it affects; the exit code is then 3.
+      """,
+      examples: "verify ./backups", "verify s3://backups/prod --trust sign.key.pub --quick")
+
+    @OptionGroup var repository: RepositoryOptions
+    @Flag(help: "Read only manifests and tables, and check that the other objects exist with the right size.")
+    var quick = false
+    @OptionGroup var output: JSONOption
+
+    func execute() async throws {
+      let (opened, meter) = (try repository.openToInspect(), ScanMeter())
+      let result = try await TerminalObserver(showsProgress: !output.json).show(.scan(meter)) {
+        try await RepositoryCheck.run(on: opened, isQuick: quick, meter: meter)
+      }
+      Output.print(output.json ? json(result).text : text(result).joined(separator: "\n"))
+      if !result.damages.isEmpty { throw Exit.verification }
+    }
+
+    private func text(_ result: RepositoryCheck.Result) -> [String] {
+      let versions = result.catalog.head.versions.map(\.number)
+      var lines = [result.catalog.headline]
+      for damage in result.damages {
+        let effect = damage.isInPatch ? "a patch of " : ""
+        lines.append("damaged  \(damage.detail); affects \(effect)\(Repo.ranges(of: damage.versions))")
+      }
+      lines.append(
+        "\(quick ? "looked for" : "checked") \(Repo.count(result.objects, "object")) of "
+          + "\(Repo.count(versions.count, "version")), \(readable(bytes: result.bytes)): "
+          + (result.damages.isEmpty ? "no damage found" : Repo.count(result.damages.count, "damage")))
+      guard !result.damages.isEmpty else { return lines }
+      let lost = Set(result.damagedVersions)
+      let usable = versions.filter { !lost.contains($0) }
+      return lines + [
+        lost.isEmpty
+          ? "restores need no patches, so all versions remain usable"
+          : "unaffected: \(usable.isEmpty ? "none" : Repo.ranges(of: usable))"
+      ]
+    }
+
+    private func json(_ result: RepositoryCheck.Result) -> JSON {
+      let damages = result.damages.map {
+        JSON.object([
+          ("object", $0.object.map { .string($0) } ?? .null), ("reason", .string($0.detail)),
+          ("patch", .bool($0.isInPatch)), ("versions", .array($0.versions.map { .number($0) })),
+        ])
+      }
+      return .object(
+        result.catalog.jsonMembers + [
+          ("quick", .bool(quick)), ("versions", .number(result.catalog.head.versions.count)),
+          ("objects", .number(result.objects)), ("bytes", .number(result.bytes)),
+          ("damages", .array(damages)),
+          ("damaged_versions", .array(result.damagedVersions.map { .number($0) })),
+        ])
+    }
+  }
+}
+
+extension RepositoryOptions {
+  fileprivate func openToInspect() throws -> Repository {
+    let repository = try open()
+    guard !repository.store.address.isWeb || repository.keys.authenticates else {
+      throw ClientFailure(
+        .refused, "over HTTP the repository must be authenticated: give its public key with --trust")
+    }
+    return repository
+  }
+}

@@ -1,0 +1,43 @@
+import StreamDiffCore
+import StreamDiffRepository
+import StreamDiffService
+
+extension Repo {
+  /// "1 version", "2 versions".
+  static func count(_ count: Int, _ noun: String) -> String { "\(count) \(noun)\(count == 1 ? "" : "s")" }
+
+  /// Joins ascending version numbers: "v1-v4, v7".
+  static func ranges(of numbers: [UInt64]) -> String {
+    var runs: [ClosedRange<UInt64>] = []
+    for number in numbers {
+      if let last = runs.last, last.upperBound + 1 == number {
+        runs[runs.count - 1] = last.lowerBound...number
+      } else {
+        runs.append(number...number)
+      }
+    }
+    return runs.map { "v\($0.lowerBound)" + ($0.count == 1 ? "" : "-v\($0.upperBound)") }.joined(
+      separator: ", ")
+  }
+}
+
+extension Catalog {
+  var headline: String {
+    let checked = repository.keys.signer == nil ? " (not checked without --trust)" : ""
+    let traits = [
+      signer.map { "signed by \($0)\(checked)" } ?? "not signed", isEncrypted ? "encrypted" : "not encrypted",
+      head.isSingleWriter ? "single writer" : nil,
+    ]
+    return "repository \(PathText.display("\(repository.store.address)")): "
+      + traits.compactMap(\.self).joined(separator: ", ")
+  }
+
+  var jsonMembers: [(String, JSON)] {
+    [
+      ("id", .string("\(head.id)")), ("generation", .number(head.generation)),
+      ("signer", signer.map { .string($0.description) } ?? .null),
+      ("authenticated", .bool(repository.keys.authenticates)), ("encrypted", .bool(isEncrypted)),
+      ("single_writer", .bool(head.isSingleWriter)),
+    ]
+  }
+}

@@ -1,0 +1,156 @@
+import ArgumentParser
+import Glibc
+import StreamDiffCore
+import StreamDiffRepository
+import StreamDiffService
+
+extension Repo {
+  struct Prune: RepoSubcommand {
+    static let configuration = Repo.command(
+      "Remove old versions, and delete the objects that none needs.",
+      """
+      A version stays if any --keep option keeps it; without one, all stay and only leftovers are deleted. The newest version \
+      always stays, and so does the last one with each keyspace. Days, weeks, months and years are those of UTC.
+
+      The objects of a removed version are deleted by the first prune after --grace. Prune is safe beside readers and writers, \
+      but makes a running upload start again: give the --keep options to `repo backup --follow` instead.
+      """,
+      examples: "prune ./backups --keep-last 10 --keep-daily 30 --dry-run",
+      "prune s3://backups/prod --keep-within 7d --sign-key sign.key")
+
+    @OptionGroup var repository: RepositoryOptions
+    @OptionGroup(title: "Retention") var retention: RetentionOptions
+    @Option(
+      help: ArgumentHelp(
+        "Remove this version at once, even if it is damaged or the last with a keyspace. Repeatable.",
+        valueName: "version"), transform: Self.number)
+    var forget: [UInt64] = []
+    @Flag(help: "Only report what would be removed and deleted.") var dryRun = false
+    @OptionGroup var output: JSONOption
+
+    func execute() async throws {
+      var policy = retention.rules
+      policy.forgottenVersions = Set(forget)
+      let catalog = try await repository.open().read()
+      let result = try await Pruner(policy).prune(catalog, now: UInt64(time(nil)), isDryRun: dryRun)
+      if output.json { return Output.print(result.json(isDryRun: dryRun).text) }
+      Output.print((result.table + result.text(isDryRun: dryRun)).joined(separator: "\n"))
+    }
+
+    private static func number(_ text: String) throws -> UInt64 {
+      guard case .number(let number) = RepositoryHead.Selector(text) else {
+        throw ValidationError("give a version such as v12")
+      }
+      return number
+    }
+  }
+}
+
+/// The `--keep` options of `repo prune` and `repo backup`.
+struct RetentionOptions: ParsableArguments {
+  @Option(help: ArgumentHelp("Keep the newest N versions.", valueName: "n")) var keepLast: Int?
+  @Option(help: Self.help("hours")) var keepHourly: Int?
+  @Option(help: Self.help("days")) var keepDaily: Int?
+  @Option(help: Self.help("weeks")) var keepWeekly: Int?
+  @Option(help: Self.help("months")) var keepMonthly: Int?
+  @Option(help: Self.help("years")) var keepYearly: Int?
+  @Option(help: ArgumentHelp("Keep all versions this close to the newest.", valueName: "36h|7d"))
+  var keepWithin: TimeSpan?
+  @Option(help: ArgumentHelp("How long readers can still finish a removed version.", valueName: "time"))
+  var grace = TimeSpan(.seconds(RetentionPolicy().grace))
+  @Option(help: ArgumentHelp("Let the last version with this keyspace go. Repeatable.", valueName: "name"))
+  var forgetKeyspace: [String] = []
+
+  private static func help(_ periods: String) -> ArgumentHelp {
+    ArgumentHelp("Keep the newest version of each of the last N \(periods) that have one.", valueName: "n")
+  }
+
+  private var periods: [RetentionPolicy.Period: Int] {
+    [.hourly: keepHourly, .daily: keepDaily, .weekly: keepWeekly, .monthly: keepMonthly, .yearly: keepYearly]
+      .compactMapValues(\.self)
+  }
+
+  func validate() throws {
+    let counts = [keepLast].compactMap(\.self) + periods.values
+    guard counts.allSatisfy({ $0 >= 0 }) else { throw ValidationError("a --keep option cannot be negative") }
+    guard counts.isEmpty || rules.hasRules else {
+      throw ValidationError("these --keep options keep nothing; --keep-last 1 keeps only the newest version")
+    }
+    guard forgetKeyspace.isEmpty || rules.hasRules else {
+      throw ValidationError("--forget-keyspace needs a --keep option")
+    }
+    if let name = forgetKeyspace.first(where: { $0.isEmpty || KeyspaceName($0) == nil }) {
+      throw ValidationError("--forget-keyspace: '\(printable(name.utf8))' is not a keyspace name")
+    }
+  }
+
+  var rules: RetentionPolicy {
+    var policy = RetentionPolicy()
+    policy.last = keepLast ?? 0
+    policy.periods = periods
+    policy.within = keepWithin.map { UInt64($0.duration.components.seconds) }
+    policy.grace = UInt64(grace.duration.components.seconds)
+    policy.forgottenKeyspaces = Set(forgetKeyspace.compactMap { KeyspaceName($0) })
+    return policy
+  }
+
+  /// `nil` without a `--keep` option.
+  var policy: RetentionPolicy? { rules.hasRules ? rules : nil }
+}
+
+extension PruneResult {
+  var text: [String] { text(isDryRun: false) }
+  var json: JSON { json(isDryRun: false) }
+
+  /// The versions that stay, and why. Empty without a policy.
+  fileprivate var table: [String] {
+    guard !kept.isEmpty, !kept.contains(where: { $0.reasons == [.unrestricted] }) else { return [] }
+    let rows = kept.reversed().map { version, reasons in
+      [
+        "v\(version.number)", readable(timestamp: version.time),
+        reasons.map(\.description).joined(separator: ", "),
+      ]
+    }
+    return TextTable.lines([["KEEP", "TIME", "REASON"]] + rows)
+  }
+
+  fileprivate func text(isDryRun: Bool) -> [String] {
+    let names = removed.isEmpty ? "" : " (\(Repo.ranges(of: removed.map(\.number))))"
+    var lines = [
+      "\(isDryRun ? "would remove" : "removed") \(Repo.count(removed.count, "version"))\(names), "
+        + "\(isDryRun ? "keep" : "kept") \(kept.count)",
+      "\(isDryRun ? "would delete" : "deleted") \(Repo.count(deletedObjects, "object")), \(readable(bytes: deletedBytes))",
+    ]
+    if !retired.isEmpty {
+      lines.append(
+        "the objects of \(Repo.count(retired.count, "removed version")) stay until a prune after the grace period"
+      )
+    }
+    for (version, reasons) in kept {
+      for case .lastWith(let keyspace) in reasons {
+        lines.append(
+          "v\(version.number) stays as the last version with keyspace \(keyspace); --forget-keyspace \(keyspace) lets it go"
+        )
+      }
+    }
+    if foreignObjects > 0 {
+      lines.append("ignored \(Repo.count(foreignObjects, "file")) that the repository does not own")
+    }
+    return lines
+  }
+
+  fileprivate func json(isDryRun: Bool) -> JSON {
+    let kept = kept.map { version, reasons in
+      JSON.object([
+        ("version", .number(version.number)), ("reasons", .array(reasons.map { .string($0.description) })),
+      ])
+    }
+    return .object([
+      ("dry_run", .bool(isDryRun)), ("kept", .array(kept)),
+      ("removed", .array(removed.map { .number($0.number) })),
+      ("in_grace", .array(retired.map { .number($0.version.number) })),
+      ("objects_deleted", .number(deletedObjects)),
+      ("bytes_deleted", .number(deletedBytes)), ("foreign_objects", .number(foreignObjects)),
+    ])
+  }
+}

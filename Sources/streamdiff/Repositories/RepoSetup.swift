@@ -1,0 +1,119 @@
+import ArgumentParser
+import Glibc
+import StreamDiffCore
+import StreamDiffRepository
+import StreamDiffService
+
+extension Repo {
+  struct Init: RepoSubcommand {
+    static let configuration = Repo.command(
+      "Create an empty repository.",
+      """
+      The keys given here sign and encrypt the repository permanently; `repo keygen` makes them. An existing repository is \
+      never overwritten. The bucket must exist.
+
+      Writers exclude each other with conditional writes. Storage that ignores them is refused without --single-writer.
+      """,
+      examples: "init ./backups", "init s3://backups/prod --sign-key sign.key --encrypt-key data.key")
+
+    @OptionGroup var repository: RepositoryOptions
+    @OptionGroup var writers: SingleWriterOption
+    @OptionGroup var output: JSONOption
+
+    func execute() async throws {
+      let catalog = try await repository.open().create(isSingleWriter: writers.singleWriter)
+      if output.json { return Output.print(JSON.object(catalog.jsonMembers).text) }
+      Output.print("created \(catalog.headline)")
+    }
+  }
+
+  struct Keygen: RepoSubcommand {
+    static let configuration = Repo.command(
+      "Make a key that signs or encrypts a repository.",
+      """
+      FILE is the private key for --sign-key, and FILE.pub the public key that readers give to --trust. With --encryption, \
+      FILE is the secret for --encrypt-key, which writers and readers need. No file is ever overwritten.
+      """,
+      examples: "keygen sign.key", "keygen data.key --encryption")
+
+    @Argument(help: "Where to write the key, with mode 0600.") var file: String
+    @Flag(help: "Make an encryption key instead of a signing key.") var encryption = false
+    @OptionGroup var output: JSONOption
+
+    func validate() throws {
+      guard !file.isEmpty, file != "-" else {
+        throw ValidationError("name a file: private keys are never printed")
+      }
+    }
+
+    func execute() async throws {
+      guard encryption else { return try makeSigningKey() }
+      try EncryptionKey.generate().write(to: file)
+      if output.json { return Output.print(JSON.object([("key_file", .string(file))]).text) }
+      Output.print(
+        "wrote \(PathText.display(file)) for --encrypt-key\nkeep a copy elsewhere: without it the repository cannot be read"
+      )
+    }
+
+    private func makeSigningKey() throws {
+      let (key, publicFile) = (SigningKey.generate(), file + ".pub")
+      try key.write(to: file)
+      do { try key.verifyingKey.write(to: publicFile) } catch {
+        unlink(file)
+        throw error
+      }
+      guard output.json else {
+        return Output.print(
+          "wrote \(PathText.display(file)) for --sign-key, and \(PathText.display(publicFile)) for --trust\n"
+            + "public key \(key.verifyingKey)")
+      }
+      Output.print(
+        JSON.object([
+          ("key_file", .string(file)), ("public_key_file", .string(publicFile)),
+          ("public_key", .string(key.verifyingKey.description)),
+        ]).text)
+    }
+  }
+
+  struct Rebuild: RepoSubcommand {
+    static let configuration = Repo.command(
+      "Replace a lost or damaged head, from the manifests.",
+      """
+      Stop all writers first. The new head lists each version whose manifest passes the check of the given keys and whose \
+      objects exist. That may include pruned versions, and a last one whose writer was stopped just before it published. \
+      Nothing is deleted, and an intact head is never replaced. If versions are left out, the exit code is 2.
+      """,
+      examples: "rebuild s3://backups/prod --sign-key sign.key --dry-run")
+
+    @OptionGroup var repository: RepositoryOptions
+    @OptionGroup var writers: SingleWriterOption
+    @Flag(help: "Only report which versions the head would list.") var dryRun = false
+    @OptionGroup var output: JSONOption
+
+    func execute() async throws {
+      let rebuild = try await HeadRebuild(
+        of: repository.open(), isSingleWriter: writers.singleWriter, now: UInt64(time(nil)))
+      if !dryRun { try await rebuild.write() }
+      let numbers = rebuild.head.versions.map(\.number)
+      for reason in rebuild.omissions { Output.complain("left out \(reason)") }
+      if output.json {
+        Output.print(
+          JSON.object([
+            ("dry_run", .bool(dryRun)), ("versions", .array(numbers.map { .number($0) })),
+            ("left_out", .array(rebuild.omissions.map { .string($0) })),
+          ]).text)
+      } else {
+        Output.print(
+          "\(dryRun ? "would write" : "wrote") a head with \(Repo.count(numbers.count, "version")) (\(Repo.ranges(of: numbers)))"
+            + (dryRun ? "" : "\ncheck them with `streamdiff repo verify`"))
+      }
+      if !rebuild.omissions.isEmpty { throw Exit.partial }
+    }
+  }
+
+  struct SingleWriterOption: ParsableArguments {
+    @Flag(
+      help: "Promise that no two writers or prunes ever run at once, for storage without conditional writes.")
+    var singleWriter = false
+  }
+}
