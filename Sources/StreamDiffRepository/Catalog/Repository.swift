@@ -61,7 +61,7 @@ package final class Repository: Sendable {
     RepositoryError(
       .damaged,
       "\(store.address.describe(ObjectName.head)) is missing, although this machine has seen it: "
-        + "the repository has been deleted or damaged")
+        + "the repository has been deleted or damaged. If its objects remain, see `streamdiff repo rebuild`")
   }
 
   /// - Returns: `nil` if there is no head; `known` if the storage reports no change.
@@ -123,7 +123,8 @@ package final class Repository: Sendable {
     guard objects.allSatisfy({ ObjectReference.generation(ofName: $0.name) == nil }) else {
       throw RepositoryError(
         .refused,
-        "\(store.address) has the objects of a repository, but no head: restore the head, or choose another address"
+        "\(store.address) has the objects of a repository, but no head: "
+          + "run `streamdiff repo rebuild`, or choose another address"
       )
     }
   }

@@ -61,7 +61,9 @@ package struct Envelope: Sendable {
     let content = Array(stored.dropLast(Digest.byteCount))
     guard SHA256.digest(content).bytes == stored.suffix(Digest.byteCount) else {
       throw RepositoryError(
-        .damaged, "\(subject) fails its checksum: it is damaged, or this is no repository")
+        .damaged,
+        "\(subject) fails its checksum: it is damaged, or this is no repository"
+          + (kind == .head ? "; `streamdiff repo rebuild` replaces a damaged head" : ""))
     }
     let unsigned = content.dropLast(SigningKey.signatureBytes)
     func isSigned(by key: VerifyingKey) -> Bool {

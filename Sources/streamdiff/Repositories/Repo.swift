@@ -16,7 +16,7 @@ struct Repo: AsyncParsableCommand {
 
       \(Exit.table)
       """,
-    subcommands: [Restore.self])
+    subcommands: [Keygen.self, Init.self, Restore.self, Log.self, Verify.self, Prune.self, Rebuild.self])
 
   /// - Parameter examples: command lines without `streamdiff repo`.
   static func command(_ abstract: String, _ details: String, examples: String...) -> CommandConfiguration {
