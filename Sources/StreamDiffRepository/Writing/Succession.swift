@@ -44,16 +44,18 @@ enum Succession {
     let entries = Dictionary(selected.map { ($0.name, $0.entries) }) { first, _ in first }
     return previous.keyspaces.compactMap { old in
       let former = "v\(previous.version)"
-      let remedy = "restore \(former) to get it back, before a prune removes that version"
       switch entries[old.name] {
       case nil where visible[old.name] != nil:
         return
-          "keyspace \(old.name) is in \(former), but this backup does not select it: the new version lacks it, "
-          + "and a prune will remove its last copy. Give each selection its own repository"
-      case nil: return "keyspace \(old.name) is in \(former), but no longer on the server: \(remedy)"
+          "keyspace \(old.name) is in \(former), but this backup does not select it, so the new version lacks it: "
+          + "give each selection its own repository"
+      case nil:
+        return
+          "keyspace \(old.name) is in \(former), but the server no longer shows it, so the new version lacks it"
       case 0 where old.position.entries > 0:
         return
-          "keyspace \(old.name) has \(old.position.entries) entries in \(former), but is now empty: \(remedy)"
+          "keyspace \(old.name) is now empty: if that is a mistake, restore its \(old.position.entries) entries "
+          + "from \(former) before a prune removes that version"
       default: return nil
       }
     }

@@ -16,7 +16,9 @@ struct Repo: AsyncParsableCommand {
 
       \(Exit.table)
       """,
-    subcommands: [Keygen.self, Init.self, Restore.self, Log.self, Verify.self, Prune.self, Rebuild.self])
+    subcommands: [
+      Keygen.self, Init.self, Backup.self, Restore.self, Log.self, Verify.self, Prune.self, Rebuild.self,
+    ])
 
   /// - Parameter examples: command lines without `streamdiff repo`.
   static func command(_ abstract: String, _ details: String, examples: String...) -> CommandConfiguration {
