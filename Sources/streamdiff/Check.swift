@@ -105,7 +105,8 @@ struct Check: AsyncParsableCommand {
         "state    applied \(state.applied), \(state.files) files of \(readable(bytes: state.fileBytes))")
       for keyspace in state.keyspaces {
         let content = keyspace.position.map {
-          "\($0.entries) entries, \(readable(bytes: $0.bytes)), root \($0.root)"
+          "\(EntryCount(keyspace.record.kind, entries: $0.entries, files: nil)), "
+            + "\(readable(bytes: $0.bytes)), root \($0.root)"
         }
         lines.append(
           "keyspace \(keyspace.record.name)   \(keyspace.record.kind.name), "

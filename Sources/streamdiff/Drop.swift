@@ -29,7 +29,8 @@ struct Drop: AsyncParsableCommand {
         let plan = try await client.planDrop(of: keyspace)
         // Fails for a keyspace without versions, and for a damaged one, which can be dropped too.
         let log = try? await client.versions(of: keyspace).log()
-        let description = describe(plan, log)
+        let status = try? await client.status().keyspaces.first { $0.name == keyspace.description }
+        let description = describe(plan, log, status)
         if !yes { try confirm(description) }
         let index = try await client.drop(plan)
         guard server.json else { return Output.print("dropped \(description)") }
@@ -64,7 +65,7 @@ struct Drop: AsyncParsableCommand {
     guard answer == "y" || answer == "yes" else { throw ClientFailure(.failed, "nothing was dropped") }
   }
 
-  private func describe(_ plan: DropPlan, _ log: VersionLog?) -> String {
+  private func describe(_ plan: DropPlan, _ log: VersionLog?, _ status: ServerStatus.Keyspace?) -> String {
     var history = ""
     if let count = log?.versions.count, count > 0 {
       history = " and its history of \(count) version\(count == 1 ? "" : "s")"
@@ -73,8 +74,11 @@ struct Drop: AsyncParsableCommand {
     guard let entries = plan.entries, let bytes = plan.bytes else {
       return "keyspace \(plan.keyspace) (damaged, size unknown)" + history
     }
+    // The status may come from a member that lags.
+    let isCurrent = status?.entries == entries && status?.bytes == bytes
+    let count = EntryCount(status?.kind, entries: entries, files: isCurrent ? status?.files : nil)
     return
-      "keyspace \(plan.keyspace) (\(entries) \(entries == 1 ? "entry" : "entries"), \(readable(bytes: bytes)))"
+      "keyspace \(plan.keyspace) (\(count), \(readable(bytes: bytes)))"
       + history
   }
 }

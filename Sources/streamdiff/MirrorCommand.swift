@@ -143,10 +143,14 @@ struct MirrorCommand: AsyncParsableCommand {
 
   private func report(_ round: MirrorResult) {
     guard json else {
+      // Without a count of files, this may be a directory of an older target, whose entries include pieces.
+      let total =
+        round.files.map { "\(EntryCount($0.total, areFiles: true))" }
+        ?? "\(round.entriesTotal) stored entries"
       return Output.print(
         """
-        mirrored \(keyspace.name) at source index \(round.sourceIndex.rawValue): \(round.entriesChanged) changed, \
-        \(round.entriesTotal) entries of \(readable(bytes: round.bytesLogical)) in all
+        mirrored \(keyspace.name) at source index \(round.sourceIndex.rawValue): \
+        \(round.files?.changed ?? round.entriesChanged) changed, \(total) of \(readable(bytes: round.bytesLogical)) in all
         sent \(readable(bytes: round.bytesSent)), received \(readable(bytes: round.bytesReceived)) in \
         \(fixed(round.seconds, digits: 2)) s
         root \(round.root)\(round.version.map { ", version v\($0)" } ?? "")
@@ -158,6 +162,8 @@ struct MirrorCommand: AsyncParsableCommand {
         ("keyspace", .string(keyspace.keyspace)), ("mode", .string(mode)),
         ("source_index", .number(round.sourceIndex.rawValue)),
         ("entries_total", .number(round.entriesTotal)), ("entries_changed", .number(round.entriesChanged)),
+        ("files_total", round.files.map { .number($0.total) } ?? .null),
+        ("files_changed", round.files.map { .number($0.changed) } ?? .null),
         ("bytes_logical", .number(round.bytesLogical)), ("bytes_sent", .number(round.bytesSent)),
         ("bytes_received", .number(round.bytesReceived)), ("bytes_reused", .number(round.bytesReused)),
         ("seconds", .decimal(round.seconds)), ("root", .string(round.root.description)),

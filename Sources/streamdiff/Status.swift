@@ -91,7 +91,8 @@ struct Status: AsyncParsableCommand {
         continue
       }
       lines.append(
-        "keyspace \(keyspace.name)   \(keyspace.kind?.name ?? "new"), \(keyspace.entries) entries, "
+        "keyspace \(keyspace.name)   \(keyspace.kind?.name ?? "new"), "
+          + "\(EntryCount(keyspace.kind, entries: keyspace.entries, files: keyspace.files)), "
           + "\(readable(bytes: keyspace.bytes)), root \(keyspace.root?.description ?? "unknown")"
           + (keyspace.hasUnfinishedPush ? "; warning: unfinished push, files may be from two versions" : ""))
     }

@@ -1,6 +1,6 @@
 /// The paths that a push or a pull ignores on both sides: those that match a pattern, and everything below a
 /// directory that matches one. Keys of plain keyspaces count as paths.
-public struct Exclusions: Sendable {
+public struct Exclusions: Equatable, Sendable {
   /// Each pattern takes time for each path.
   public static let maximumPatterns = 1000
   /// The limit for all patterns together that a client sends to a server.

@@ -19,6 +19,8 @@ final class KeyspaceCache: Sendable {
   /// A refresh that takes longer is followed by a pause of `pauseFactor` times the excess.
   private static let cheapRefresh = Duration.milliseconds(5)
   private static let pauseFactor = 50
+  /// How long a refresh counts files. The next one continues.
+  private static let countingTime = Duration.milliseconds(100)
   private static let longestPause = Duration.seconds(30)
 
   let group: GroupService
@@ -44,14 +46,19 @@ final class KeyspaceCache: Sendable {
       return
     }
     group.replica.refreshedView(of: nil) { [group, state] view in
-      let keyspaces = (try? view.get()).map { group.builder.keyspaces($0, roots: true) }
       let versions = (try? view.get()).map(VersionStatus.init) ?? VersionStatus()
       let pause = min((start.duration(to: .now) - Self.cheapRefresh) * Self.pauseFactor, Self.longestPause)
-      state.update { state in
-        state.keyspaces = keyspaces
-        state.versions = versions
-        state.isRefreshing = false
-        state.nextRefresh = .now + pause
+      Task {
+        var keyspaces: [StatusResponse.KeyspaceStatus]?
+        if case .success(let view) = view {
+          keyspaces = await group.builder.countedKeyspaces(view, on: group.pool, within: Self.countingTime)
+        }
+        state.update { [keyspaces] state in
+          state.keyspaces = keyspaces
+          state.versions = versions
+          state.isRefreshing = false
+          state.nextRefresh = .now + pause
+        }
       }
     }
   }

@@ -145,17 +145,21 @@ extension StatusPage {
       const agreeing = status.members.filter(member => member.agreement === "agrees").length;
       const aside = status.members.length < 2 ? "" : !status.compared_index ? "roots not compared yet"
         : `roots confirmed equal on ${agreeing} of ${status.members.length} members at index ${count(status.compared_index)}`;
+      const counted = (number, one, many) => `${count(number)} ${number === 1 ? one : many}`;
+      const contents = ({ files, entries, kind }) => files != null ? counted(files, "file", "files")
+        : kind === "directory" ? counted(entries, "record", "records and pieces") : counted(entries, "entry", "entries");
       const rows = [...status.keyspaces].sort((a, b) => b.bytes - a.bytes).map(keyspace => [
         element("b", keyspace.name),
         keyspace.unfinished_push ? element("span", `${keyspace.kind} `, badge("warning", "unfinished push"))
           : keyspace.kind ?? "new",
-        known(keyspace.damage ? null : keyspace.entries, count), known(keyspace.damage ? null : keyspace.bytes, bytes),
+        known(keyspace.damage ? null : keyspace.entries, () => contents(keyspace)),
+        known(keyspace.damage ? null : keyspace.bytes, bytes),
         keyspace.damage ? badge("critical", "damaged")
           : known(keyspace.root, root => Object.assign(element("code", root.slice(0, 16)), { title: root })),
       ]);
       const empty = status.counters.keyspaces === 0 ? "No keyspaces yet. A push or a put creates one." : "Unknown.";
       return section("keyspaces", "Keyspaces", aside,
-        rows.length ? table(["Name", "Kind", "Entries", "Size", "Root"], rows) : note(empty));
+        rows.length ? table(["Name", "Kind", "Contents", "Size", "Root"], rows) : note(empty));
     }
 
     function snapshots({ snapshots, counters }) {

@@ -116,7 +116,15 @@ public struct GroupService: Sendable {
       let whenReady = isMember ? { $0(nil) } : replica.whenCurrent
       whenReady { stale in
         guard request.skipRoots || stale != nil else {
-          return replica.refreshedView(of: nil) { respond(to: call, try? $0.get(), roots: true) }
+          return replica.refreshedView(of: nil) { refreshed in
+            guard request.countsFiles, let view = try? refreshed.get() else {
+              return respond(to: call, try? refreshed.get(), roots: true)
+            }
+            Task {
+              let keyspaces = await builder.countedKeyspaces(view, on: pool, within: FileCounter.timeLimit)
+              respond(to: call, view, keyspaces, isBrief: false)
+            }
+          }
         }
         let isTaken = pool.submit {
           respond(to: call, try? replica.view(), roots: false, isBrief: request.isForReader)
@@ -131,8 +139,14 @@ public struct GroupService: Sendable {
   }
 
   private func respond(to call: UnaryCall, _ view: StateView?, roots: Bool, isBrief: Bool = false) {
+    respond(to: call, view, view.map { builder.keyspaces($0, roots: roots) } ?? [], isBrief: isBrief)
+  }
+
+  private func respond(
+    to call: UnaryCall, _ view: StateView?, _ keyspaces: [StatusResponse.KeyspaceStatus], isBrief: Bool
+  ) {
     counters.status.add(1)
-    var status = builder.status(with: view.map { builder.keyspaces($0, roots: roots) } ?? [])
+    var status = builder.status(with: keyspaces)
     if let view { status.applied = view.index }
     if isBrief {
       status.sessions = []

@@ -1,6 +1,7 @@
 import NIOCore
 import StreamDiffCore
 import StreamDiffReplica
+import StreamDiffStorage
 import StreamDiffTransport
 import StreamDiffWire
 
@@ -10,6 +11,7 @@ struct SnapshotService: Sendable {
 
   let replica: Replica
   let keeper: SnapshotKeeper
+  let pool: ReadPool
 
   private var catalog: SnapshotCatalog { keeper.catalog }
 
@@ -23,7 +25,10 @@ struct SnapshotService: Sendable {
         "/\(Self.name)/\(method)",
         .unary { call in
           call.respondLater {
-            try await body(SnapshotRequest(decoding: call.request), call).restricted(to: call.caller)
+            let request = try SnapshotRequest(decoding: call.request)
+            var response = try await body(request, call).restricted(to: call.caller)
+            if request.countsFiles { await countFiles(in: &response.snapshots, for: call.peer) }
+            return response
           }
         })
     }
@@ -67,6 +72,28 @@ struct SnapshotService: Sendable {
       // Other members may have succeeded, and would keep a snapshot that the caller does not know.
       if catalog[index] == nil { _ = try? await replica.propose(SnapshotMark.delete(index).command) }
       throw error
+    }
+  }
+
+  /// Counts the newest snapshot first, and opens only those with a root that has not been counted.
+  private func countFiles(in snapshots: inout [SnapshotInfo], for holder: String) async {
+    let deadline = ContinuousClock.now + FileCounter.timeLimit
+    let counter = replica.fileCounter
+    for position in snapshots.indices.reversed() where snapshots[position].damage == nil {
+      let manifest = snapshots[position].manifest
+      for (index, keyspace) in manifest.keyspaces.enumerated() where keyspace.kind == .directory {
+        var files = counter[keyspace.root]
+        if files == nil, .now < deadline {
+          let read = try? SnapshotRead(of: manifest.index, in: catalog, lease: nil, holder: holder)
+          files = try? await read?.run(treeOf: keyspace.name) { view in
+            // Opening the snapshot may have used up the time, and each call is to make progress.
+            let end = max(deadline, .now + FileCounter.timeLimit / 4)
+            return await counter.files(
+              in: keyspace.name, withRoot: keyspace.root, of: view, on: pool, until: end)
+          }
+        }
+        snapshots[position].manifest.keyspaces[index].files = files
+      }
     }
   }
 

@@ -38,10 +38,14 @@ struct VersionService: Sendable {
 
   private func log(_ call: UnaryCall) async throws -> VersionLogResponse {
     let request = try VersionRequest(decoding: call.request)
-    return try await reading(request.keyspace, call.metadata, isLocal: request.isLocal) { history, _ in
+    return try await reading(request.keyspace, call.metadata, isLocal: request.isLocal) { history, view in
       var log = try await describe(history)
+      if request.countsFiles, log.kind == .directory {
+        await replica.fileCounter.count(&log.versions, of: history.keyspace.name, in: view, on: pool)
+      }
       if !request.version.isEmpty {
-        log.versions = [history.describe(try history.version(named: request.version))]
+        let number = try history.version(named: request.version).number.rawValue
+        log.versions.removeAll { $0.number != number }
       }
       return VersionLogResponse(log)
     }

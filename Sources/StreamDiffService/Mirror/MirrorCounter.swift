@@ -9,15 +9,17 @@ struct MirrorCounter: Sendable {
   private var reported: Int?
 
   /// - Parameter changes: the exact difference from the content of the previous call, if it is known.
-  mutating func count(_ content: ReplicaContent, changes: [PlannedOperation]?, on pool: ReadPool) async throws
+  mutating func count(
+    _ content: ReplicaContent, changes: [PlannedOperation]?, by counter: FileCounter, on pool: ReadPool
+  ) async throws
     -> Int
   {
     guard var count = exact, let changes, content.keyspace?.kind == .directory else {
-      let count = try await content.userEntries(on: pool)
+      let count = try await content.userEntries(by: counter, on: pool)
       exact = count
       return count
     }
-    for operation in changes where isFile(operation.key) {
+    for operation in changes where DirectoryKey.isFileRecord(operation.key) {
       count += operation.change == .delete ? -1 : operation.expectation == .absent ? 1 : 0
     }
     exact = count
@@ -35,26 +37,7 @@ struct MirrorCounter: Sendable {
 
 extension ReplicaContent {
   /// The number of entries as a user counts them: in a directory, files and links.
-  func userEntries(on pool: ReadPool) async throws -> Int {
-    guard keyspace?.kind == .directory else { return tree.count }
-    var count = 0
-    var next: [UInt8]? = []
-    while let lower = next {
-      try Task.checkCancellation()
-      let page = try await pool.run {
-        var page: [DigestRecord] = []
-        try readRecords(from: lower, to: nil, limit: SyncLimits.recordsPerRead, into: &page)
-        return page
-      }
-      count += page.count { isFile($0.key) }
-      // Skips the remaining pieces of the last file.
-      next = page.last.map { DirectoryListing.path(of: $0.key) + [1] }
-    }
-    return count
+  func userEntries(by counter: FileCounter, on pool: ReadPool) async throws -> Int {
+    keyspace?.kind == .directory ? try await counter.files(in: self, on: pool) : tree.count
   }
-}
-
-/// Whether a key of a directory keyspace is the record of a file or a link.
-private func isFile(_ key: [UInt8]) -> Bool {
-  DirectoryListing.path(ofRecord: key).map { $0.last != UInt8(ascii: "/") } ?? false
 }

@@ -17,7 +17,8 @@ struct MirrorHandshake {
     var attached = attachment.report
     if start.counts, progress.index > .zero {
       let view = try await host.replica.refreshedView(of: start.keyspace)
-      attached.count = try await ReplicaContent(view, keyspace: start.keyspace).userEntries(on: host.pool)
+      attached.count = try await ReplicaContent(view, keyspace: start.keyspace).userEntries(
+        by: host.replica.fileCounter, on: host.pool)
     }
     progress.attached = attached
     try await stream.send(.progress(progress))

@@ -101,7 +101,8 @@ struct MirrorSource: Sendable {
     let entries = try ReplicaContent(view, keyspace: start.keyspace)
     var content = MirroredContent(entries)
     if start.counts || options.deletions == .guarded {
-      content.countedEntries = try await counter.count(entries, changes: options.knownChanges, on: pool)
+      content.countedEntries = try await counter.count(
+        entries, changes: options.knownChanges, by: replica.fileCounter, on: pool)
     }
     if start.counts { origin.count = counter.report(content.countedEntries) }
     if options.deletions == .guarded { origin.guardedCount = content.countedEntries }

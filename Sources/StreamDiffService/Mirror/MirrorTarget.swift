@@ -13,6 +13,7 @@ final class MirrorTarget: Sendable {
     var isInHistory = false
     var isCommitted = false
     var seals = 0
+    var changedFiles = 0
     var sourceRoot: Digest?
     var sourcePushState = PushState.unknown
   }
@@ -81,8 +82,22 @@ final class MirrorTarget: Sendable {
     }
     progress.content = content
     progress.changed = report.operations
+    if attachment.kind == .directory {
+      progress.files = await files(withRoot: content.root, on: pool)
+      progress.changedFiles = round.changedFiles
+    }
     progress.bytesReused = options.meter.reusedBytes.value - reused
     return progress
+  }
+
+  private func files(withRoot root: Digest, on pool: ReadPool) async -> Int? {
+    let counter = attachment.host.replica.fileCounter
+    if let known = counter[root] { return known }
+    guard let view = try? await attachment.host.replica.refreshedView(of: attachment.keyspace) else {
+      return nil
+    }
+    return await counter.files(
+      in: attachment.keyspace, withRoot: root, of: view, on: pool, until: .now + FileCounter.timeLimit)
   }
 
   private func addRoundToHistory() async throws {
@@ -138,6 +153,10 @@ extension MirrorTarget: SyncSink {
     try await addRoundToHistory()
     lastOrdinal.withLock { $0 = run.lastOrdinal }
     round.withLock { $0?.isCommitted = run.endsPatch }
+    if attachment.kind == .directory {
+      let files = run.operations.count { DirectoryKey.isFileRecord(Array(run.operations.bytes[$0.key])) }
+      round.withLock { $0?.changedFiles += files }
+    }
     if let publisher {
       try await publisher.apply(run, done: done)
     } else {

@@ -21,6 +21,7 @@ public final class Replica: Sendable {
   private let parts: SteppedReplica
   let watches: WatchHub
   let patches: RootPatchKeeper
+  let fileCounter = FileCounter()
   /// `nil` without other members.
   let memberPatches = Mutex<MemberPatches?>(nil)
   private let threads: Mutex<[WorkerThread]>

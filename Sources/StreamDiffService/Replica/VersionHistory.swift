@@ -66,6 +66,7 @@ struct VersionHistory: Sendable {
     if version.message.isEmpty, let target = record.reverted { version.message = "revert to \(target)" }
     version.tags = record.tags.map(\.description)
     version.hasUnfinishedPush = record.hasUnfinishedPush
+    version.isAdopted = record.isAdopted
     // The head's layer belongs to the draft.
     version.retainedBytes = record.number == state.head ? 0 : layerBytes[record.number] ?? 0
     return version

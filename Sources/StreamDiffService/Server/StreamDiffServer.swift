@@ -363,7 +363,7 @@ public final class StreamDiffServer: Sendable {
         replica: replica, pool: pool, background: background, counters: counters, registry: registry,
         tuning: tuning, traces: traces, governor: governor, snapshots: snapshots, reads: keyValue.reads
       ).router)
-    let snapshotService = SnapshotService(replica: replica, keeper: snapshots)
+    let snapshotService = SnapshotService(replica: replica, keeper: snapshots, pool: pool)
     router.merge(snapshotService.router)
     router.merge(
       ViewService(replica: replica, reads: keyValue.reads, catalog: snapshots.catalog, pool: pool).router)

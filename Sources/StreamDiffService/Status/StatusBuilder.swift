@@ -93,6 +93,25 @@ struct StatusBuilder: Sendable {
     member.lagTime = lagClock.lag(behind: member.match, now: now)
   }
 
+  /// The keyspaces with their roots, and with the files of each directory that can be counted within `limit`.
+  func countedKeyspaces(_ view: StateView, on pool: ReadPool, within limit: Duration) async
+    -> [StatusResponse.KeyspaceStatus]
+  {
+    let deadline = ContinuousClock.now + limit
+    let counter = replica.fileCounter
+    var statuses = keyspaces(view, roots: true)
+    // The small ones first, so that a large one does not use up their time.
+    for index in statuses.indices.sorted(by: { statuses[$0].entries < statuses[$1].entries }) {
+      let status = statuses[index]
+      guard status.kind == .directory, let root = status.root, let name = KeyspaceName(status.name) else {
+        continue
+      }
+      statuses[index].files = await counter.files(
+        in: name, withRoot: root, of: view, on: pool, until: deadline)
+    }
+    return statuses
+  }
+
   func keyspaces(_ view: StateView, roots: Bool) -> [StatusResponse.KeyspaceStatus] {
     view.keyspaces.map { keyspace in
       var status = StatusResponse.KeyspaceStatus()

@@ -19,6 +19,11 @@ public struct KeyspaceVersions: Sendable {
   /// The retained versions, and any draft or running job.
   public func log() async throws(ClientFailure) -> VersionLog { try await log(of: "") }
 
+  /// As `log`, with the number of files in each version of a directory.
+  package func countedLog() async throws(ClientFailure) -> VersionLog {
+    try await log(of: "", countsFiles: true)
+  }
+
   /// Lists the files or keys that differ, and hands them to `visit` page by page. There is at least one page.
   ///
   /// If the member fails meanwhile, another one sends the rest.
@@ -120,9 +125,10 @@ public struct KeyspaceVersions: Sendable {
     return version
   }
 
-  private func log(of version: String) async throws(ClientFailure) -> VersionLog {
+  private func log(of version: String, countsFiles: Bool = false) async throws(ClientFailure) -> VersionLog {
     var request = VersionRequest(keyspace: keyspace.description)
     request.version = version
+    request.countsFiles = countsFiles
     request.isLocal = client.readsLocally
     do {
       let bytes = try await client.reads.routed().run { rpc in

@@ -8,6 +8,8 @@ public struct ServerStatus: Sendable {
     /// `nil` when roots were not requested.
     public let root: Digest?
     public let entries: Int
+    /// The files and links of a directory keyspace; `nil` if the server has not counted them.
+    public let files: Int?
     /// Size of keys and values.
     public let bytes: Int
     public let kind: KeyspaceKind?
@@ -123,7 +125,7 @@ public struct ServerStatus: Sendable {
     alarm = response.alarm.isEmpty ? nil : response.alarm
     keyspaces = response.keyspaces.map {
       Keyspace(
-        name: $0.name, root: $0.root, entries: $0.entries, bytes: $0.bytes, kind: $0.kind,
+        name: $0.name, root: $0.root, entries: $0.entries, files: $0.files, bytes: $0.bytes, kind: $0.kind,
         index: $0.index.rawValue, damage: $0.damage.isEmpty ? nil : $0.damage,
         hasUnfinishedPush: $0.hasUnfinishedPush)
     }

@@ -22,6 +22,18 @@ extension StreamDiffClient {
     try await snapshotCall("List").snapshots
   }
 
+  /// As `createSnapshot`, with the number of files in each directory keyspace.
+  package func createCountedSnapshot() async throws(ClientFailure) -> SnapshotManifest {
+    let response = try await snapshotCall("Create", SnapshotRequest(countsFiles: true))
+    guard let snapshot = response.snapshots.first else { throw Self.emptyResponse }
+    return snapshot.manifest
+  }
+
+  /// As `snapshots`, with the number of files in each directory keyspace.
+  package func countedSnapshots() async throws(ClientFailure) -> [SnapshotInfo] {
+    try await snapshotCall("List", SnapshotRequest(countsFiles: true)).snapshots
+  }
+
   /// Deletes a snapshot on every member, or `locally` on the connected one. Its readers lose their leases.
   public func deleteSnapshot(_ index: LogIndex, locally: Bool = false) async throws(ClientFailure) {
     _ = try await snapshotCall("Delete", SnapshotRequest(index: index, isLocal: locally))

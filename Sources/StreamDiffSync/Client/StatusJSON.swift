@@ -26,6 +26,7 @@ extension ServerStatus.Keyspace {
   fileprivate var json: JSON {
     .object([
       ("name", .string(name)), ("root", .optional(root?.description)), ("entries", .number(entries)),
+      ("files", files.map { .number($0) } ?? .null),
       ("bytes", .number(bytes)), ("kind", .optional(kind.map { "\($0)" })), ("index", .number(index)),
       ("damage", .optional(damage)), ("unfinished_push", .bool(hasUnfinishedPush)),
     ])

@@ -250,10 +250,12 @@ public final class StreamDiffClient: Sendable {
 
   // MARK: The server
 
-  /// - Parameter roots: whether to include the roots of keyspaces; the server updates its trees for that.
+  /// - Parameter roots: whether to include the roots and file counts of keyspaces; the server updates its trees for that.
   public func status(roots: Bool = true) async throws(ClientFailure) -> ServerStatus {
+    var request = StatusRequest(skipRoots: !roots)
+    request.countsFiles = roots
     let response: StatusResponse = try await call(
-      "Group/Status", StatusRequest(skipRoots: !roots), timeout: roots ? Self.rootsTimeout : Self.readTimeout)
+      "Group/Status", request, timeout: roots ? Self.rootsTimeout : Self.readTimeout)
     return ServerStatus(response)
   }
 

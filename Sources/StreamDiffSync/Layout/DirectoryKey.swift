@@ -135,6 +135,11 @@ public struct DirectoryKey: Hashable {
 
   /// Whether the key is that of a record: nothing follows the NUL.
   package static func isRecord(_ key: [UInt8]) -> Bool { key.firstIndex(of: 0) == key.count - 1 }
+
+  /// Whether the key is the record of a file or a link, which is what users count.
+  package static func isFileRecord(_ key: [UInt8]) -> Bool {
+    isRecord(key) && key.count > top.count && key[key.count - 2] != UInt8(ascii: "/")
+  }
 }
 
 /// Names that hold renamed content while its old name is taken and its new one is not yet free. An interrupted transfer may

@@ -38,6 +38,8 @@ public struct MirrorResult: Sendable {
   public let entriesTotal: Int
   /// The number of puts and deletes.
   public let entriesChanged: Int
+  /// Files and links: all of them, and those written or deleted. `nil` unless the target has counted those of a directory.
+  package let files: (total: Int, changed: Int)?
   public let bytesLogical: Int
   /// Bytes that the target took from old values and renamed files.
   public let bytesReused: UInt64
@@ -185,7 +187,8 @@ private struct MirrorTransfer {
       }
       let result = MirrorResult(
         sourceIndex: progress.index, root: content.root, compared: compared, entriesTotal: content.entries,
-        entriesChanged: progress.changed, bytesLogical: content.bytes, bytesReused: progress.bytesReused,
+        entriesChanged: progress.changed, files: progress.files.map { ($0, progress.changedFiles) },
+        bytesLogical: content.bytes, bytesReused: progress.bytesReused,
         bytesSent: target.bytesSent - sentBefore, bytesReceived: target.bytesReceived - receivedBefore,
         seconds: began.duration(to: .now).seconds, snapshot: snapshot,
         version: progress.version > 0 ? progress.version : nil)

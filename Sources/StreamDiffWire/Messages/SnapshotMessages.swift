@@ -12,11 +12,14 @@ package struct SnapshotRequest: WireMessage {
   package var index: LogIndex
   package var lease: String
   package var isLocal: Bool
+  package var countsFiles: Bool
 
-  package init(index: LogIndex = .zero, lease: String = "", isLocal: Bool = false) {
+  package init(index: LogIndex = .zero, lease: String = "", isLocal: Bool = false, countsFiles: Bool = false)
+  {
     self.index = index
     self.lease = lease
     self.isLocal = isLocal
+    self.countsFiles = countsFiles
   }
 
   package init(decoding bytes: ByteBuffer) throws(WireError) {
@@ -24,7 +27,8 @@ package struct SnapshotRequest: WireMessage {
       message throws(WireError) in
       Self(
         index: try ProtoCoding.index(message.index, "index"),
-        lease: try ProtoCoding.string(message.lease, "lease", limit: 64), isLocal: message.local != 0)
+        lease: try ProtoCoding.string(message.lease, "lease", limit: 64), isLocal: message.local != 0,
+        countsFiles: message.count_files != 0)
     }
   }
 
@@ -35,6 +39,7 @@ package struct SnapshotRequest: WireMessage {
       $0.index = index.rawValue
       $0.lease = $1.string(lease)
       $0.local = isLocal ? 1 : 0
+      $0.count_files = countsFiles ? 1 : 0
     }
   }
 }
@@ -143,6 +148,7 @@ extension SnapshotInfo {
       manifest.keyspaces.append(
         SnapshotManifest.Keyspace(
           name: name, kind: kind, position: position, hasUnfinishedPush: keyspace.unfinished_push != 0))
+      manifest.keyspaces[number].files = try ProtoCoding.files(keyspace.files)
     }
   }
 
@@ -160,6 +166,7 @@ extension SnapshotInfo {
       $0.entries = UInt64($1.entries)
       $0.bytes = UInt64($1.bytes)
       $0.unfinished_push = $1.hasUnfinishedPush ? 1 : 0
+      $0.files = ProtoCoding.files($1.files, in: &$2)
     }
   }
 }

@@ -36,7 +36,7 @@ struct Snapshot: AsyncParsableCommand {
     @OptionGroup var server: ServerOptions
 
     func execute() async throws {
-      let manifest = try await server.withClient { try await $0.createSnapshot() }
+      let manifest = try await server.withClient { try await $0.createCountedSnapshot() }
       manifest.warnOfUnfinishedPushes(in: "snapshot \(manifest.index.rawValue)")
       Output.print(
         server.json
@@ -53,12 +53,12 @@ struct Snapshot: AsyncParsableCommand {
     @OptionGroup var server: ServerOptions
 
     func execute() async throws {
-      let snapshots = try await server.withClient { try await $0.snapshots() }
+      let snapshots = try await server.withClient { try await $0.countedSnapshots() }
       for manifest in snapshots.map(\.manifest) {
         manifest.warnOfUnfinishedPushes(in: "snapshot \(manifest.index.rawValue)")
       }
       if server.json { return Output.print(JSON.object([("snapshots", .array(snapshots.map(\.json)))]).text) }
-      let table = TextTable.lines([SnapshotInfo.columns] + snapshots.map(\.row), right: [0, 3, 4, 5, 6])
+      let table = TextTable.lines([SnapshotInfo.columns] + snapshots.map(\.row), right: [0, 3, 5, 6])
       Output.print(snapshots.isEmpty ? "no snapshots" : table.joined(separator: "\n"))
     }
   }

@@ -8,6 +8,7 @@ extension SnapshotManifest {
         ("name", .string($0.name.description)), ("kind", .string($0.kind.name)),
         ("root", .string($0.root.description)),
         ("entries", .number($0.entries)), ("bytes", .number($0.bytes)),
+        ("files", $0.files.map { .number($0) } ?? .null),
         ("unfinished_push", .bool($0.hasUnfinishedPush)),
       ])
     }
@@ -26,21 +27,26 @@ extension SnapshotManifest {
 
   func text(_ headline: String) -> String {
     let lines = keyspaces.map {
-      "keyspace \($0.name)   \($0.kind.name), \($0.entries) entries, \(readable(bytes: $0.bytes)), root \($0.root)"
+      "keyspace \($0.name)   \($0.kind.name), \(EntryCount($0.kind, entries: $0.entries, files: $0.files)), "
+        + "\(readable(bytes: $0.bytes)), root \($0.root)"
     }
     return ([headline] + lines).joined(separator: "\n")
+  }
+
+  fileprivate var contents: String {
+    EntryCount.total(of: keyspaces.map { EntryCount($0.kind, entries: $0.entries, files: $0.files) })
   }
 
   fileprivate var timestamp: String { readable(timestamp: created) }
 }
 
 extension SnapshotInfo {
-  static let columns = ["INDEX", "KIND", "CREATED", "KEYSPACES", "ENTRIES", "SIZE", "PINNED"]
+  static let columns = ["INDEX", "KIND", "CREATED", "KEYSPACES", "CONTENTS", "SIZE", "PINNED"]
 
   var row: [String] {
     let cells: [String] = [
       "\(manifest.index.rawValue)", "\(manifest.kind)", manifest.timestamp, "\(manifest.keyspaces.count)",
-      "\(manifest.entries)", readable(bytes: manifest.bytes), readable(bytes: pinnedBytes),
+      manifest.contents, readable(bytes: manifest.bytes), readable(bytes: pinnedBytes),
     ]
     return damage.map { cells + [printable($0.utf8)] } ?? cells
   }

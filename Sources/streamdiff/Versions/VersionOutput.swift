@@ -17,8 +17,12 @@ extension VersionLog {
   }
 
   var lines: [String] {
-    let columns = ["VERSION", "CREATED", "ROOT", "ENTRIES", "SIZE", "RETAINED", "TAGS", "WRITER", "MESSAGE"]
-    var lines = versions.isEmpty ? [] : TextTable.lines([columns] + versions.map(\.row), right: [3, 4, 5])
+    let columns = [
+      "VERSION", "CREATED", "ROOT", kind == .directory ? "FILES" : "ENTRIES", "SIZE", "RETAINED", "TAGS",
+      "WRITER", "MESSAGE",
+    ]
+    var lines =
+      versions.isEmpty ? [] : TextTable.lines([columns] + versions.map { $0.row(kind) }, right: [3, 4, 5])
     lines.append(summary)
     lines += versions.compactMap(\.warning)
     if let job { lines.append("in progress: \(printable(job.utf8))") }
@@ -41,6 +45,7 @@ extension VersionLog.Version {
   var json: [(String, JSON)] {
     [
       ("version", .number(number)), ("root", .string("\(root)")), ("entries", .number(entries)),
+      ("files", files.map { .number($0) } ?? .null),
       ("bytes", .number(bytes)), ("retained_bytes", .number(retainedBytes)),
       ("created", .string(readable(timestamp: created))), ("writer", .string(writer)),
       ("message", .string(message)), ("tags", .array(tags.map { .string($0) })),
@@ -54,9 +59,10 @@ extension VersionLog.Version {
       + "`pull --atomic` refuses it"
   }
 
-  fileprivate var row: [String] {
+  fileprivate func row(_ kind: KeyspaceKind) -> [String] {
+    let count = EntryCount(kind, entries: entries, files: files)
     let cells = [
-      name, readable(timestamp: created), String("\(root)".prefix(12)), "\(entries)", readable(bytes: bytes),
+      name, readable(timestamp: created), String("\(root)".prefix(12)), count.cell, readable(bytes: bytes),
       readable(bytes: retainedBytes), tags.joined(separator: ","), writer, message,
     ]
     return cells.map { $0.isEmpty ? "-" : printable($0.utf8) }
@@ -69,6 +75,8 @@ struct DiffListing {
   private let isJSON: Bool
   private var names: String?
   private var counts: [VersionDiff.Change.Kind: Int] = [:]
+  /// The part of `counts` that is directories, which the text leaves out of its totals.
+  private var directories: [VersionDiff.Change.Kind: Int] = [:]
 
   init(keyspace: KeyspaceName, isJSON: Bool) {
     self.keyspace = keyspace
@@ -93,12 +101,15 @@ struct DiffListing {
         text += "\(change.kind.rawValue)\(change.kind == .added ? "    " : "  ")\(PathText.listed(key))\n"
       }
       counts[change.kind, default: 0] += 1
+      if page.kind == .directory, key.last == UInt8(ascii: "/") { directories[change.kind, default: 0] += 1 }
     }
     Output.write(Array(text.utf8))
   }
 
   func finish() {
-    let totals = [VersionDiff.Change.Kind.added, .changed, .deleted].map { ($0.rawValue, counts[$0] ?? 0) }
+    let totals = [VersionDiff.Change.Kind.added, .changed, .deleted].map {
+      ($0.rawValue, (counts[$0] ?? 0) - (isJSON ? 0 : directories[$0] ?? 0))
+    }
     if isJSON { return Output.print("]," + totals.map { "\"\($0)\":\($1)" }.joined(separator: ",") + "}") }
     Output.note("\(names ?? "diff"): \(totals.map { "\($1) \($0)" }.joined(separator: ", "))\n")
   }

@@ -41,7 +41,7 @@ struct Versions: AsyncParsableCommand {
     var consistency: Consistency { reading.consistency }
 
     func execute(_ versions: KeyspaceVersions) async throws {
-      let log = try await versions.log()
+      let log = try await versions.countedLog()
       print(log.json, or: log.lines.joined(separator: "\n"))
     }
   }

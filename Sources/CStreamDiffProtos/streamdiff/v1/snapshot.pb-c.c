@@ -457,7 +457,7 @@ void   streamdiff__v1__export_response__free_unpacked
   assert(message->base.descriptor == &streamdiff__v1__export_response__descriptor);
   protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
 }
-static const ProtobufCFieldDescriptor streamdiff__v1__snapshot_request__field_descriptors[3] =
+static const ProtobufCFieldDescriptor streamdiff__v1__snapshot_request__field_descriptors[4] =
 {
   {
     "index",
@@ -495,16 +495,30 @@ static const ProtobufCFieldDescriptor streamdiff__v1__snapshot_request__field_de
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "count_files",
+    20,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__SnapshotRequest, count_files),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__snapshot_request__field_indices_by_name[] = {
+  3,   /* field[3] = count_files */
   0,   /* field[0] = index */
   1,   /* field[1] = lease */
   2,   /* field[2] = local */
 };
-static const ProtobufCIntRange streamdiff__v1__snapshot_request__number_ranges[1 + 1] =
+static const ProtobufCIntRange streamdiff__v1__snapshot_request__number_ranges[2 + 1] =
 {
   { 1, 0 },
-  { 0, 3 }
+  { 20, 3 },
+  { 0, 4 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__snapshot_request__descriptor =
 {
@@ -514,10 +528,10 @@ const ProtobufCMessageDescriptor streamdiff__v1__snapshot_request__descriptor =
   "Streamdiff__V1__SnapshotRequest",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__SnapshotRequest),
-  3,
+  4,
   streamdiff__v1__snapshot_request__field_descriptors,
   streamdiff__v1__snapshot_request__field_indices_by_name,
-  1,  streamdiff__v1__snapshot_request__number_ranges,
+  2,  streamdiff__v1__snapshot_request__number_ranges,
   (ProtobufCMessageInit) streamdiff__v1__snapshot_request__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
@@ -765,7 +779,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__snapshot__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__snapshot__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__snapshot_keyspace__field_descriptors[6] =
+static const ProtobufCFieldDescriptor streamdiff__v1__snapshot_keyspace__field_descriptors[7] =
 {
   {
     "name",
@@ -839,10 +853,23 @@ static const ProtobufCFieldDescriptor streamdiff__v1__snapshot_keyspace__field_d
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "files",
+    51,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_MESSAGE,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__SnapshotKeyspace, files),
+    &streamdiff__v1__file_count__descriptor,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__snapshot_keyspace__field_indices_by_name[] = {
   4,   /* field[4] = bytes */
   3,   /* field[3] = entries */
+  6,   /* field[6] = files */
   1,   /* field[1] = kind */
   0,   /* field[0] = name */
   2,   /* field[2] = root */
@@ -852,7 +879,7 @@ static const ProtobufCIntRange streamdiff__v1__snapshot_keyspace__number_ranges[
 {
   { 1, 0 },
   { 50, 5 },
-  { 0, 6 }
+  { 0, 7 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__snapshot_keyspace__descriptor =
 {
@@ -862,7 +889,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__snapshot_keyspace__descriptor =
   "Streamdiff__V1__SnapshotKeyspace",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__SnapshotKeyspace),
-  6,
+  7,
   streamdiff__v1__snapshot_keyspace__field_descriptors,
   streamdiff__v1__snapshot_keyspace__field_indices_by_name,
   2,  streamdiff__v1__snapshot_keyspace__number_ranges,

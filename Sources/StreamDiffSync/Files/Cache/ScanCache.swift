@@ -52,8 +52,10 @@ struct ScanCacheFile: Sendable {
     let own = PathText.bytes(directory + "/")
     guard !own.starts(with: root) || options.exclusions.contains(own[root.count...]) else { return nil }
     isOfDeployment = options.cache.isOfDeployment
+    // A selection has a cache of its own, so that it neither loads nor replaces that of the entire tree.
+    let selected: [UInt8] = (options.exclusions.selection?.paths ?? []).flatMap(DirectoryKey.record)
     let identity =
-      (isOfDeployment ? [] : root + [options.isArchive ? 1 : 0]) + [UInt8](littleEndian: geteuid())
+      (isOfDeployment ? [] : root + [options.isArchive ? 1 : 0]) + [UInt8](littleEndian: geteuid()) + selected
     self.directory = directory
     path = "\(directory)/\(SHA256.digest(identity))\(Self.suffix)"
   }

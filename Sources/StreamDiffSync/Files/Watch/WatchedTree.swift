@@ -170,7 +170,7 @@ package final class WatchedTree: Sendable {
     do {
       if let kept = before.kept, !changes.needsFullScan, kept.root == root, location.file == nil,
         kept.options.isArchive == options.isArchive,
-        kept.options.exclusions.texts == options.exclusions.texts, watcher.failure == nil,
+        kept.options.exclusions == options.exclusions, watcher.failure == nil,
         !before.hasBorrowedModes,
         .now < nextFullScan
       {

@@ -40,10 +40,14 @@ struct  Streamdiff__V1__SnapshotRequest
   uint64_t index;
   char *lease;
   protobuf_c_boolean local;
+  /*
+   * Create and List: fills SnapshotKeyspace.files; may take a second longer
+   */
+  protobuf_c_boolean count_files;
 };
 #define STREAMDIFF__V1__SNAPSHOT_REQUEST__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__snapshot_request__descriptor) \
-    , 0, (char *)protobuf_c_empty_string, 0 }
+    , 0, (char *)protobuf_c_empty_string, 0, 0 }
 
 
 struct  Streamdiff__V1__SnapshotResponse
@@ -123,10 +127,14 @@ struct  Streamdiff__V1__SnapshotKeyspace
    * see PushState in streamdiff.proto
    */
   protobuf_c_boolean unfinished_push;
+  /*
+   * only with count_files
+   */
+  Streamdiff__V1__FileCount *files;
 };
 #define STREAMDIFF__V1__SNAPSHOT_KEYSPACE__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__snapshot_keyspace__descriptor) \
-    , (char *)protobuf_c_empty_string, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED, {0,NULL}, 0, 0, 0 }
+    , (char *)protobuf_c_empty_string, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED, {0,NULL}, 0, 0, 0, NULL }
 
 
 struct  Streamdiff__V1__Lease
