@@ -6,10 +6,10 @@ struct Delete: AsyncParsableCommand {
   static let configuration = CommandConfiguration(
     abstract: "Remove a key.",
     discussion: """
-      Removing an absent key succeeds.
-
       Example:
         streamdiff delete colour
+
+      Removing an absent key succeeds.
 
       \(Exit.table)
       """)

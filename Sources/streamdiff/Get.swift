@@ -6,12 +6,12 @@ struct Get: AsyncParsableCommand {
   static let configuration = CommandConfiguration(
     abstract: "Print the value of a key and nothing else.",
     discussion: """
-      In a directory keyspace the key is a path: the bytes of the file, or the target of the link, are \
-      printed. `ls` lists the paths. Other gRPC clients read files with the Files service, not with KeyValue.Get.
-
       Examples:
         streamdiff get colour
         streamdiff get css/site.css --keyspace site > site.css
+
+      In a directory keyspace the key is a path: the bytes of the file, or the target of the link, are \
+      printed. `ls` lists the paths. Other gRPC clients read files with the Files service, not with KeyValue.Get.
 
       \(Exit.table)
       An absent key is 1.

@@ -8,8 +8,16 @@ struct Pull: AsyncParsableCommand {
   static let configuration = CommandConfiguration(
     abstract: "Make a directory, a file of NDJSON, etcd or Redis equal to a keyspace, deletions included.",
     discussion: """
-      Only what differs is fetched. Each file has either its old or its new content, whatever happens; after \
-      an interruption, run the same command again: it continues partial files. A DEST that does not exist is \
+      Examples:
+        streamdiff pull ./copy --keyspace site
+        streamdiff pull ./copy --keyspace site --follow
+        streamdiff pull users.ndjson --keyspace users
+        streamdiff pull ./copy --repo https://cdn.example.com/site --trust key.pub
+
+      Only what differs is fetched, and each file has its old or its new content, whatever happens. A pull that would \
+      delete more than half of DEST changes nothing and exits with 5.
+
+      After an interruption, run the same command again: it continues partial files. A DEST that does not exist is \
       created: a directory, or a file of NDJSON in key order. If DEST is a link to a file, that file is written; "-" \
       prints the lines.
 
@@ -26,13 +34,10 @@ struct Pull: AsyncParsableCommand {
       --repo reads a repository instead of a server: a directory, s3://BUCKET/PREFIX, or an http(s):// URL, which \
       needs --trust or --root. If the repository has only one keyspace, --keyspace is not needed.
 
-      Examples:
-        streamdiff pull ./copy --keyspace site
-        streamdiff pull ./copy --keyspace site --follow
+      More examples:
         streamdiff pull /srv/site --keyspace site --atomic --follow --exec 'systemctl reload nginx'
         streamdiff pull ./copy --keyspace site --dry-run
         streamdiff pull ./copy --keyspace site --exclude '*.log' --exclude /cache/
-        streamdiff pull users.ndjson --keyspace users
         streamdiff pull orders.ndjson --values --keyspace orders
         streamdiff pull disk.img --file --keyspace disk
         streamdiff pull - --keyspace users | grep berlin

@@ -7,8 +7,17 @@ struct Push: AsyncParsableCommand {
   static let configuration = CommandConfiguration(
     abstract: "Make a keyspace equal to a directory, a file of NDJSON, etcd or Redis, deletions included.",
     discussion: """
+      Examples:
+        streamdiff push ./site
+        streamdiff push ./site --follow --exclude '*.log'
+        streamdiff push ./site --atomic --tag release-42 --message 'New prices'
+        streamdiff push users.ndjson --keyspace users
+
+      Only what differs is sent. A push that would delete more than half of the keyspace changes nothing and exits \
+      with 5.
+
       SOURCE is a directory, or a file of lines {"key":…,"value":…} (key_base64, value_base64 for binary; the \
-      last line of a key wins). Only what differs is sent. SOURCE wins over what others write meanwhile: such entries are \
+      last line of a key wins). SOURCE wins over what others write meanwhile: such entries are \
       compared again before they are overwritten, at most three times, and listed if they still differ. A directory \
       keyspace has one writer at a time: another push waits, then reads SOURCE again.
 
@@ -30,16 +39,14 @@ struct Push: AsyncParsableCommand {
       directories, [a-z] and [!a-z] a set; a trailing "/" matches only directories; "\\" escapes the next \
       character. In NDJSON, keys are treated as paths.
 
-      Examples:
-        streamdiff push ./site
-        streamdiff push ./site --atomic --tag release-42 --message 'New prices'
-        streamdiff push users.ndjson --keyspace users
+      More examples:
         streamdiff push orders.ndjson --key id --keyspace orders
         streamdiff push disk.img --file --keyspace disk
         streamdiff push /srv/root --archive --keyspace root
         zcat users.ndjson.gz | streamdiff push - --keyspace users
         streamdiff push etcd://127.0.0.1:2379 --prefix /app/ --keyspace app
         streamdiff push rocksdb:/var/lib/app/db --follow --keyspace app
+        streamdiff push ./site --repo s3://www/site --sign-key sign.key
         streamdiff push ./site --dry-run
         streamdiff push ./site --exclude '*.log' --exclude /cache/
 

@@ -7,14 +7,14 @@ struct Put: AsyncParsableCommand {
   static let configuration = CommandConfiguration(
     abstract: "Write the value of a key.",
     discussion: """
-      Returns when the value is on disk and visible. If the connection breaks, the write is sent again and \
-      applied once. Without a response for 30 seconds its outcome is unknown (4).
-
       Examples:
         streamdiff put colour blue
         streamdiff put picture - < picture.png
         streamdiff put lock alice --if-absent
         streamdiff put colour green --if-value blue
+
+      Returns when the value is on disk and visible. If the connection breaks, the write is sent again and \
+      applied once. Without a response for 30 seconds its outcome is unknown (4).
 
       \(Exit.table)
       A condition that does not hold is 5.

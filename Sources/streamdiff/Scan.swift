@@ -6,14 +6,14 @@ struct Scan: AsyncParsableCommand {
   static let configuration = CommandConfiguration(
     abstract: "List entries in key order, from one consistent view.",
     discussion: """
-      Prints one line per entry, in the format that `push` reads: {"key":…,"value":…}, or key_base64 and \
-      value_base64 for bytes that are not UTF-8. In a directory keyspace it prints paths; directories end in "/".
-
       Examples:
         streamdiff scan user/
         streamdiff scan > all.ndjson
         streamdiff scan user/ --keys-only --limit 10
         streamdiff scan css/ --keyspace site
+
+      Prints one line per entry, in the format that `push` reads: {"key":…,"value":…}, or key_base64 and \
+      value_base64 for bytes that are not UTF-8. In a directory keyspace it prints paths; directories end in "/".
 
       \(Exit.table)
       """)

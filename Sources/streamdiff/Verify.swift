@@ -7,6 +7,13 @@ struct Verify: AsyncParsableCommand {
     abstract:
       "Compare a directory, a file of NDJSON, etcd or Redis with a keyspace, or replicas with each other or their own digests.",
     discussion: """
+      Examples:
+        streamdiff verify ./site
+        streamdiff verify users.ndjson --keyspace users --json
+        streamdiff verify etcd://127.0.0.1:2379 --prefix /app/ --keyspace app
+        streamdiff verify --group
+        streamdiff verify --deep --server 10.0.0.1:7400,10.0.0.2:7400,10.0.0.3:7400
+
       Reads every byte of PATH and writes nothing on either side. Each line names one difference: `differs`, \
       `missing` (only the keyspace has it) or `extra` (only PATH has it). Pieces that an interrupted push left in the keyspace \
       are no difference.
@@ -18,13 +25,6 @@ struct Verify: AsyncParsableCommand {
       --deep has each replica that --server names read everything that it holds, as `serve` does by itself every \
       --scrub-period: one line says how much that was and how fast, and one each names what is damaged. A member of a \
       group then repairs itself from the others.
-
-      Examples:
-        streamdiff verify ./site
-        streamdiff verify users.ndjson --keyspace users --json
-        streamdiff verify etcd://127.0.0.1:2379 --prefix /app/ --keyspace app
-        streamdiff verify --group
-        streamdiff verify --deep --server 10.0.0.1:7400,10.0.0.2:7400,10.0.0.3:7400
 
       \(Exit.table)
       """)

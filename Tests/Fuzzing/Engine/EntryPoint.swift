@@ -79,7 +79,7 @@ public enum EntryPoints {
   public static let all: [EntryPoint] =
     core + selection + chunks + sync + wire + http2 + storage + state + entryFiles + unfinishedFiles + service
     + exports + adapters + tuning + access + tracing + rootPatches + repositoryFormat
-    + [rocksDBRecord, rocksDBBatch, rocksDBFile, storeCredentials, clusterNodes, peerChunks]
+    + [rocksDBRecord, rocksDBBatch, rocksDBFile, storeCredentials, remotes, clusterNodes, peerChunks]
 
   public static func named(_ name: String) -> EntryPoint? { (all + live).first { $0.name == name } }
 }
