@@ -142,7 +142,7 @@ extension Snapshot {
       }
       let result = try outcome.get()
       let headline = "\(dryRun ? "would roll" : "rolled") \(keyspace.name) back to snapshot \(index)"
-      Output.print(server.json ? result.json.text : result.summary.text(headline))
+      Output.print(server.json ? result.json(isDryRun: dryRun).text : result.summary.text(headline))
       if !server.json, result.deleted > 0 {
         Output.print("\(dryRun ? "would delete" : "deleted") \(result.deleted)")
       }
