@@ -78,7 +78,7 @@ public struct Observation {
 public enum EntryPoints {
   public static let all: [EntryPoint] =
     core + selection + chunks + sync + wire + http2 + storage + state + entryFiles + unfinishedFiles + service
-    + exports + adapters + tuning + access + tracing + rootPatches + repositoryFormat
+    + exports + adapters + tuning + access + tracing + rootPatches + repositoryFormat + objectStores
     + [rocksDBRecord, rocksDBBatch, rocksDBFile, storeCredentials, remotes, clusterNodes, peerChunks]
 
   public static func named(_ name: String) -> EntryPoint? { (all + live).first { $0.name == name } }
