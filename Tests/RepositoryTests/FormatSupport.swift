@@ -59,7 +59,8 @@ struct LayeredHistory {
   }
 
   static func root(of entries: Entries) -> Digest {
-    var (builder, hash) = (MerkleTreeBuilder(), SHA256())
+    var builder = MerkleTreeBuilder()
+    var hash = SHA256()
     for (key, value) in entries.sorted(by: { KeyOrder.precedes($0.key, $1.key) }) {
       builder.append(
         key: key, digest: EntryDigest.of(key: key, value: value, using: &hash), valueBytes: value.count)
