@@ -186,6 +186,24 @@ struct HeadTests {
     #expect(warnings.withLock { $0 } == 1)
   }
 
+  @Test("a record of the head that cannot be used is reported, and stays as it is", arguments: [1, 2000])
+  func unusableRecord(bytes: Int) async throws {
+    let (store, state, warnings) = (MemoryStore(), try TestDirectory(), AsyncCondition(0))
+    defer { extendLifetime(state) }
+    _ = try await open(store, state: state).create(isSingleWriter: false)
+    let names = try FileManager.default.subpathsOfDirectory(atPath: state.path)
+    let file = URL(fileURLWithPath: "\(state.path)/\(try #require(names.first { $0.hasSuffix(".head") }))")
+    let content = Data(repeating: 120, count: bytes)
+    try content.write(to: file)
+    let reader = Repository(
+      store, keys: RepositoryKeys(), local: LocalState(stateDirectory: state.path, cacheDirectory: nil)
+    ) { _ in warnings.update { $0 += 1 } }
+    // A file of the wrong size is not read at all, like that of another user.
+    #expect(try await repositoryFailure { try await reader.read() } == (bytes == 1 ? .refused : nil))
+    #expect(warnings.withLock { $0 } == (bytes == 1 ? 0 : 1))
+    #expect(try Data(contentsOf: file) == content)
+  }
+
   // MARK: Swaps
 
   @Test("a lost request or reply adds the version once", arguments: [false, true])
@@ -227,6 +245,36 @@ struct HeadTests {
     let client = store.client { if $0.number == number { try await add("winner", to: open(store).read()) } }
     #expect(try await repositoryFailure { try await add("loser", to: open(client).read()) } == .conflict)
     #expect(try await messages(in: store) == ["winner"])
+  }
+
+  @Test(
+    "racing writers that lose messages add each version exactly once", arguments: 0..<12 as Range<UInt64>)
+  func races(seed: UInt64) async throws {
+    var random = SplitMix64(seed: seed)
+    let store = MemoryStore()
+    _ = try await open(store).create(isSingleWriter: false)
+    // Before some requests of a writer, the next one runs to its end. So the seed decides the order.
+    let plans = (0..<4).map { _ in
+      let number = Int.random(in: 1...4, using: &random)
+      return (
+        fault: Bool.random(using: &random) ? MemoryStore.Fault.lostReply(number) : .lostRequest(number),
+        overtakenAt: [Int.random(in: 1...4, using: &random), Int.random(in: 5...8, using: &random)]
+      )
+    }
+    let added = AsyncCondition([String]())
+    @Sendable func write(_ message: String, level: Int) async throws {
+      let client = store.client(fault: plans[level].fault) { request in
+        guard level + 1 < plans.count, plans[level].overtakenAt.contains(request.number) else { return }
+        try await write("\(message).\(request.number)", level: level + 1)
+      }
+      while let code = try await repositoryFailure({ try await add(message, to: open(client).read()) }) {
+        try #require(code == .conflict)
+      }
+      #expect(client.faultHappened)
+      added.update { $0.append(message) }
+    }
+    try await write("first", level: 0)
+    #expect(try await messages(in: store).sorted() == added.withLock { $0 }.sorted())
   }
 
   @Test("a layer that was written for an earlier head cannot be published")

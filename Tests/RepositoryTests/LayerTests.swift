@@ -14,7 +14,7 @@ struct LayerTests {
     var random = SplitMix64(seed: UInt64(seed))
     var history = try await LayeredHistory(Protection.allCases[seed])
     var follower: RepositoryContent?
-    for count in [1500, 40, 1, 600, 25] {
+    for count in [2200, 40, 1, 600, 25] {
       let changes = (0..<count).map { _ -> LayeredHistory.Change in
         let size =
           Int.random(in: 0..<300, using: &random) == 0 ? 100_000 : Int.random(in: 0..<40, using: &random)

@@ -98,8 +98,10 @@ final class ValueReader: Sendable {
     // Reading ahead by at most half of a streak bounds the share of wasted bytes.
     for layer in Set(blocks.map(\.layer)) {
       guard let streak = state.streaks[layer], streak.count >= Self.streakBlocks else { continue }
-      let end = min(
-        streak.upperBound + min(streak.count / 2, Self.aheadBlocks), readers[layer].table.values.blockCount)
+      let window = min(streak.count / 2, Self.aheadBlocks)
+      // Moving the window with every block would cost a request for each.
+      if state.ahead.contains(BlockID(layer: layer, number: streak.upperBound + window / 2)) { continue }
+      let end = min(streak.upperBound + window, readers[layer].table.values.blockCount)
       for number in streak.upperBound..<end { Self.expect(BlockID(layer: layer, number: number), &state) }
     }
   }
