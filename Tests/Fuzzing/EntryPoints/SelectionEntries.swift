@@ -1,8 +1,8 @@
 import StreamDiffCore
 
 extension EntryPoints {
-  /// Patterns of `--exclude`, matched against names from a disk or a peer.
-  static let selection = [exclusions]
+  /// Patterns of `--exclude` and paths of `--path`, matched against names from a disk or a peer.
+  static let selection = [exclusions, excludeFile, pathSelection]
 
   /// Takes patterns as parts, and a path as the last one.
   static let exclusions = EntryPoint(

@@ -1,0 +1,48 @@
+import StreamDiffCore
+
+extension EntryPoints {
+  static let excludeFile = EntryPoint(
+    "exclude-file", shape: .lines,
+    dictionary: [
+      "#", ";", "!", "+ ", "- ", "\\", "\\ ", "**/", "/***", "{a,b}", "'", "\u{a0}", "\u{feff}", "\r",
+    ].map {
+      Array($0.utf8)
+    },
+    seeds: { ["# logs\n*.log\n\n/build/\n", "\u{feff}\\#a\r\n  [a-z]? b\\ \r\n"].map { Array($0.utf8) } }
+  ) { input, seen in
+    let lines = input.split(separator: UInt8(ascii: "\n"), omittingEmptySubsequences: false)
+    let patterns: [String]
+    do throws(ConfigurationText.Problem) {
+      patterns = try ExcludeFile.patterns(in: input)
+    } catch {
+      try require(1...lines.count ~= error.line, "line \(error.line) of \(lines.count)")
+      try require(error.detail.utf8.allSatisfy { $0 >= 0x20 }, "the message has a control character")
+      return seen.note(String(error.detail.suffix(16)))
+    }
+    seen.note(count: patterns.count)
+    try require((try? Exclusions(patterns)) != nil, "an accepted pattern is invalid")
+    let windows = try? ExcludeFile.patterns(in: Array(lines.joined(separator: "\r\n".utf8)))
+    try require(windows == patterns, "CRLF changes the patterns")
+    let written = try? ExcludeFile.patterns(in: Array(patterns.map { "\t\($0) \n" }.joined().utf8))
+    try require(written == patterns, "the patterns do not read back")
+  }
+
+  /// Takes the paths of `--path` as parts, and a path of the keyspace as the last one.
+  static let pathSelection = EntryPoint(
+    "path-selection", shape: .parts, dictionary: ["/", "./", "..", "a/b", "0"].map { Array($0.utf8) },
+    seeds: {
+      [["a/b", "a/b/c"], ["./a//b/", "c", "a/"], ["a/b", "a/b0"]].map { paths in
+        paths.flatMap { Shape.parts.part(Array($0.utf8)) }
+      }
+    }
+  ) { input, seen in
+    var parts = Shape.parts.split(input).map { Array($0.dropFirst(2)) }
+    guard let path = parts.popLast(), !path.contains(0), let selection = try? PathSelection(parts) else {
+      return seen.note("refused")
+    }
+    let ranges = selection.ranges.count { $0.contains(path + [0]) }
+    seen.note(count: ranges)
+    try require(ranges == (selection.includes(path) ? 1 : 0), "\(ranges) ranges have \(printable(path))")
+    try require((try? PathSelection(selection.paths)) == selection, "the server reads another selection")
+  }
+}
