@@ -60,7 +60,7 @@ import Testing
 }
 
 @Suite struct RootHistoryTests {
-  private func root(_ path: String = "/m/tree/", inode: UInt64 = 1, _ mounts: [UInt8: String]) -> TreeRoot {
+  private func root(at path: String = "/m/tree/", inode: UInt64 = 1, _ mounts: [UInt8: String]) -> TreeRoot {
     TreeRoot(
       path: Array(path.utf8), identity: [inode], mounts: mounts.map { Mount(id: [$0], point: Array($1.utf8)) })
   }
@@ -74,7 +74,7 @@ import Testing
   @Test("a new directory is a replacement, unless a link was switched to it")
   func replacement() {
     #expect(history(root([:]), root(inode: 2, [:]), root(inode: 2, [:])).isReplaced)
-    #expect(!history(root([:]), root(inode: 2, [:]), root("/v2/", inode: 3, [:])).isReplaced)
+    #expect(!history(root([:]), root(inode: 2, [:]), root(at: "/v2/", inode: 3, [:])).isReplaced)
   }
 
   @Test("a mount is lost until another one takes its place, and not when it moves")
