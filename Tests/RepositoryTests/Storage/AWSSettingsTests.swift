@@ -1,0 +1,86 @@
+import Foundation
+import StreamDiffSync
+import Testing
+
+@testable import StreamDiffRepository
+
+struct AWSSettingsTests {
+  private func settings(
+    _ variables: [String: String] = [:], credentials: [UInt8] = [], config: String = ""
+  ) throws -> AWSSettings {
+    let files = ["/home/.aws/credentials": credentials, "/home/.aws/config": Array(config.utf8)]
+    return try AWSSettings(
+      StorageEnvironment(variable: { $0 == "HOME" ? "/home" : variables[$0] }, file: { files[$0] }))
+  }
+
+  private static let plain = "[default]\naws_access_key_id=key\naws_secret_access_key = s#e;c=\n"
+
+  private static let variants: [[UInt8]] = [
+    Array(plain.utf8), Array(plain.utf8.dropLast()),
+    Array(("\u{feff}" + plain.replacingOccurrences(of: "\n", with: "\r\n")).utf8),
+    [0xff, 0xfe] + plain.utf8.flatMap { [$0, UInt8(0)] },
+    Array(
+      "; old\n [ default ] # main\n\tAWS_ACCESS_KEY_ID: key ; new\n\taws_secret_access_key = \"s#e;c=\""
+        .utf8),
+  ]
+
+  @Test("a credentials file is read however it was saved", arguments: variants)
+  func files(content: [UInt8]) throws {
+    let expected = AWSCredentials(accessKey: "key", secretKey: "s#e;c=", sessionToken: nil)
+    #expect(try settings(credentials: content).credentials == expected)
+  }
+
+  @Test("variables override the profile, and its token does not join their keys")
+  func precedence() throws {
+    let config = """
+      [default]
+      region = wrong
+      [profile work]
+      aws_access_key_id = a
+      aws_secret_access_key = b
+      aws_session_token = c
+      services = local
+      endpoint_url = http://127.0.0.1:1
+      s3 =
+        region = wrong
+      region = eu-west-1
+      ca_bundle = ~/ca.pem
+      [services local]
+      s3 =
+        endpoint_url = http://127.0.0.1:2/
+      """
+    let profile = try settings(["AWS_PROFILE": "work", "AWS_REGION": ""], config: config)
+    #expect(profile.credentials == AWSCredentials(accessKey: "a", secretKey: "b", sessionToken: "c"))
+    #expect(profile.region == "eu-west-1" && profile.endpoint == "http://127.0.0.1:2")
+    #expect(profile.certificateFile == "/home/ca.pem")
+    let variables = [
+      "AWS_PROFILE": "work", "AWS_ACCESS_KEY_ID": "x\r", "AWS_SECRET_ACCESS_KEY": "y",
+      "AWS_DEFAULT_REGION": "auto",
+      "AWS_ENDPOINT_URL": "http://127.0.0.1:3", "AWS_ENDPOINT_URL_S3": "http://127.0.0.1:4",
+    ]
+    let overridden = try settings(variables, config: config)
+    #expect(overridden.credentials == AWSCredentials(accessKey: "x", secretKey: "y", sessionToken: nil))
+    #expect(overridden.region == "auto" && overridden.endpoint == "http://127.0.0.1:4")
+    #expect(try settings().credentials == nil)
+  }
+
+  @Test(
+    "a wrong setting is refused by name, without its secret",
+    arguments: [
+      (["AWS_SECRET_ACCESS_KEY": "hunter2"], "AWS_ACCESS_KEY_ID"),
+      (["AWS_ACCESS_KEY_ID": "a"], "AWS_SECRET_ACCESS_KEY"),
+      (
+        ["AWS_ACCESS_KEY_ID": "a", "AWS_SECRET_ACCESS_KEY": "b", "AWS_SESSION_TOKEN": "hunter2\r\nx: y"],
+        "token"
+      ),
+      (["AWS_PROFILE": "typo"], "AWS_PROFILE"), (["AWS_PROFILE": "sso"], "export-credentials"),
+      (["AWS_REGION": "a.b/"], "AWS_REGION"), (["AWS_ENDPOINT_URL": "localhost:9000"], "AWS_ENDPOINT_URL"),
+      (["AWS_ENDPOINT_URL": "http://u:hunter2@localhost"], "AWS_ENDPOINT_URL"),
+    ])
+  func refusals(variables: [String: String], mentioned: String) throws {
+    let failure = try #require(throws: ClientFailure.self) {
+      try settings(variables, config: "[profile sso]\nsso_session = s")
+    }
+    #expect(failure.detail.contains(mentioned) && !failure.detail.contains("hunter2"))
+  }
+}
