@@ -59,7 +59,7 @@ package struct BackupRunner {
         backoff.reset()
       } catch {
         let failure = try await report(error, every: interval)
-        if Self.isFinal(failure) { throw failure }
+        if await isFinal(failure) { throw failure }
         if outage?.reason != failure.detail { warn("the backup failed: \(failure.detail); trying again") }
         outage = (outage?.since ?? began, failure.detail)
       }
@@ -67,8 +67,10 @@ package struct BackupRunner {
   }
 
   /// A refusal or damage needs an operator. Anything else may pass, such as a full disk or a directory that is not mounted.
-  private static func isFinal(_ failure: ClientFailure) -> Bool {
-    !failure.isResumable && (failure.kind == .refused || failure.kind == .verification)
+  private func isFinal(_ failure: ClientFailure) async -> Bool {
+    guard !failure.isResumable else { return false }
+    guard failure.kind == .verification else { return failure.kind == .refused }
+    return await backup.writer.canReachHead()
   }
 
   private mutating func firstRound(every interval: Duration?) async throws {

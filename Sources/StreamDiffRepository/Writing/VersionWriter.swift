@@ -40,6 +40,11 @@ final class VersionWriter: Sendable {
     return remember(Latest(catalog: catalog, manifest: try await catalog.latestManifest()))
   }
 
+  /// Whether the storage serves a head at all, valid or not.
+  func canReachHead() async -> Bool {
+    (try? await repository.store.get(ObjectName.head, range: 0..<1)) != nil
+  }
+
   /// Lists a new version in the head. Its objects must be durable.
   func publish(
     _ keyspaces: [RepositoryManifest.Keyspace], after latest: Latest, origin: RepositoryManifest.Origin,
