@@ -56,7 +56,7 @@ struct Verification {
       opened, keyspace: keyspace, as: format, excluding: try await localExclusions(opened, kind, client),
       isComplete: true, observer: observer)
     local.warnOfOmissions(observer)
-    let found = Differences(local, onFound: onFound)
+    let found = Differences(local, defersFiles: format == .archive && !exclusions.isEmpty, onFound: onFound)
     var options = SyncOptions(keyspace: keyspace, kind: local.kind, session: .random())
     options.isCompareOnly = true
     options.deletions = .allowed
@@ -67,6 +67,7 @@ struct Verification {
     options.onPlan = { _, operations in found.add(operations) }
     let check = PushStateCheck()
     let report = try await check.run { try await local.push(to: client, options: options) }
+    try await judgeDeferredFiles(in: found, local, client)
     let root = report.outcome.position.content.root
     if check.state.isUnfinished { observer.warn(PushState.warning(about: keyspace)) }
     observer.warn(ofStrays: found.strays.count)
@@ -78,6 +79,22 @@ struct Verification {
       isEqual: isEqual, differences: found.listed, differenceCount: found.count, entries: local.entries,
       root: root, localRoot: local.tree.root, hasUnfinishedPush: check.state.isUnfinished,
       unsupported: local.unsupported, countsFiles: local.kind == .directory)
+  }
+
+  /// The record of a hard link names the first path of its inode. If that path is left out, no local record can name it.
+  private func judgeDeferredFiles(in found: Differences, _ local: LocalSource, _ client: StreamDiffClient)
+    async throws
+  {
+    guard case .directory(let source) = local else { return }
+    var equal: Set<[UInt8]> = []
+    try await client.forEachRecord(of: found.deferred, in: keyspace) { path, stored in
+      guard let first = stored.attributes?.firstName, exclusions.contains(first),
+        var record = source.record(of: path)
+      else { return }
+      record.attributes?.firstName = first
+      if record == stored { equal.insert(path) }
+    }
+    found.reportDeferred(except: equal)
   }
 
   private func localExclusions(_ opened: OpenedSource, _ kind: KeyspaceKind, _ client: StreamDiffClient)
@@ -115,15 +132,20 @@ private final class Differences: Sendable {
     /// Pieces in the keyspace that no file lists.
     var strays: [DigestRecord] = []
     var hasUncoveredKeys = false
+    /// Files whose records differ, and which are not reported yet.
+    var deferred: [[UInt8]] = []
   }
 
   private let local: LocalSource
   private var kind: KeyspaceKind { local.kind }
+  private let defersFiles: Bool
   private let onFound: @Sendable ([Difference]) -> Void
   private let state = Mutex(State())
 
-  init(_ local: LocalSource, onFound: @escaping @Sendable ([Difference]) -> Void) {
+  /// - Parameter defersFiles: holds back the files that differ only in their records, until `reportDeferred`.
+  init(_ local: LocalSource, defersFiles: Bool, onFound: @escaping @Sendable ([Difference]) -> Void) {
     self.local = local
+    self.defersFiles = defersFiles
     self.onFound = onFound
   }
 
@@ -132,6 +154,19 @@ private final class Differences: Sendable {
   var rights: [[UInt8]: UInt16] { state.withLock { $0.rights } }
   var strays: [DigestRecord] { state.withLock { $0.strays } }
   var hasUncoveredKeys: Bool { state.withLock { $0.hasUncoveredKeys } }
+
+  var deferred: [[UInt8]] { state.withLock { $0.deferred } }
+
+  func reportDeferred(except equal: Set<[UInt8]>) {
+    state.withLock { state in
+      let found = state.deferred.filter { !equal.contains($0) }.map { Difference(key: $0, kind: .differs) }
+      if !equal.isEmpty { state.hasUncoveredKeys = true }
+      state.count += found.count
+      let all = (state.listed + found).sorted { KeyOrder.precedes($0.key, $1.key) }
+      if !found.isEmpty { state.listed = Array(all.prefix(VerifyResult.maximumListed)) }
+      onFound(found)
+    }
+  }
 
   /// Forgets everything, before another comparison.
   func begin() { state.withLock { $0 = State() } }
@@ -152,8 +187,16 @@ private final class Differences: Sendable {
           continue
         }
         let isWhole = kind == .plain || DirectoryKey.isRecord(operation.key)
+        if defersFiles, DirectoryKey.isFileRecord(operation.key), Self.how(operation) == .differs {
+          state.deferred.append(name)
+          continue
+        }
+        // A piece differs too.
+        let wasDeferred = state.deferred.last == name
+        if wasDeferred { state.deferred.removeLast() }
         // The record is the same, and lists only what both sides have.
-        if !isWhole, operation.change == .delete, case .digest(let digest) = operation.expectation,
+        if !isWhole, !wasDeferred, operation.change == .delete,
+          case .digest(let digest) = operation.expectation,
           state.strays.count < Self.maximumStrays
         {
           state.strays.append(DigestRecord(key: operation.key, digest: digest, valueBytes: 0))

@@ -4,16 +4,20 @@ import StreamDiffService
 
 /// Reads the command line as bytes. Swift replaces invalid UTF-8, so two different keys or paths could become the same.
 enum RawArguments {
-  /// Converts the path of a transfer or of `ls` with `PathText`, and exits if any other argument is not UTF-8.
+  /// Converts the paths of a transfer or of `ls` with `PathText`, and exits if any other argument is not UTF-8.
   static func checked() -> [String] {
     let raw = (0..<Int(CommandLine.argc)).dropFirst().compactMap { CommandLine.unsafeArgv[$0] }
     let converted = raw.map { PathText.string(cString: $0) }
     let texts = raw.map { String(validatingCString: $0) }
     guard texts != converted else { return converted }
-    let path = transferPath(in: converted)
+    var paths = transferPaths(in: converted)
     return raw.indices.map { index in
-      if converted[index] == path, converted.firstIndex(of: converted[index]) == index {
-        return converted[index]
+      let argument = converted[index]
+      if let use = paths.firstIndex(where: {
+        [$0, "--path=\($0)", "--exclude-from=\($0)"].contains(argument)
+      }) {
+        paths.remove(at: use)
+        return argument
       }
       if let text = texts[index] { return text }
       Output.complain(
@@ -23,11 +27,16 @@ enum RawArguments {
     }
   }
 
-  private static func transferPath(in arguments: [String]) -> String? {
+  private static func transferPaths(in arguments: [String]) -> [String] {
     do {
-      let command = try StreamDiff.parseAsRoot(arguments)
-      if let listing = command as? ListFiles { return listing.path }
-      return ((command as? Push)?.source ?? (command as? Pull)?.dest ?? (command as? Verify)?.path)?.text
+      switch try StreamDiff.parseAsRoot(arguments) {
+      case let listing as ListFiles: return [listing.path].compactMap(\.self)
+      case let push as Push: return [push.source.text] + push.flags.exclusions.excludeFrom
+      case let pull as Pull: return [pull.dest.text] + pull.flags.paths + pull.flags.exclusions.excludeFrom
+      case let verify as Verify:
+        return [verify.path?.text].compactMap(\.self) + verify.paths + verify.exclusions.excludeFrom
+      default: return []
+      }
     } catch {
       StreamDiff.exit(withError: error)
     }

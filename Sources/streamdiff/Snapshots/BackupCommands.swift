@@ -122,7 +122,7 @@ extension Snapshot {
     @Argument(help: "The snapshot's index.") var index: UInt64
     @Flag(help: "Keep entries that were added since the snapshot.") var noDelete = false
     @Flag(help: "Allow deletion of more than half of the keyspace.") var deleteAnyway = false
-    @Flag(help: "Only report what would be written and deleted.") var dryRun = false
+    @Flag(help: "Only list what would be written and deleted.") var dryRun = false
 
     func validate() throws {
       try keyspace.requireFlagIfConfigured(for: "snapshot rollback")
@@ -142,6 +142,7 @@ extension Snapshot {
       }
       let result = try outcome.get()
       let headline = "\(dryRun ? "would roll" : "rolled") \(keyspace.name) back to snapshot \(index)"
+      if !server.json { for change in result.changes { Output.print(change.plannedText) } }
       Output.print(server.json ? result.json(isDryRun: dryRun).text : result.summary.text(headline))
       if !server.json, result.deleted > 0 {
         Output.print("\(dryRun ? "would delete" : "deleted") \(result.deleted)")

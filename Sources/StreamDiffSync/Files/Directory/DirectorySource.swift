@@ -33,7 +33,8 @@ public struct DirectorySource: SyncSource {
     -> DirectorySource
   {
     let changes = SourceChanges()
-    return source(of: try await DirectoryScan.run(location, options, meter: meter), location, options, changes)
+    return source(
+      of: try await DirectoryScan.run(location, options, meter: meter), location, options, changes)
   }
 
   private static func source(
@@ -57,8 +58,8 @@ public struct DirectorySource: SyncSource {
 
   /// The paths of the entries whose ACLs are not transferred.
   var accessListPaths: [[UInt8]] {
- content.hasAccessLists ? content.entries.filter { $0.accessListBits != nil }.map(\.path) : []
-}
+    content.hasAccessLists ? content.entries.filter { $0.accessListBits != nil }.map(\.path) : []
+  }
 
   /// Finds the setuid and setgid bits of a file in the keyspace where `operation` would change nothing else of it.
   ///
@@ -79,6 +80,8 @@ public struct DirectorySource: SyncSource {
       }, orphans: strays
     ).tree.root
   }
+
+  func record(of path: [UInt8]) -> DirectoryRecord? { content.entry(path)?.record }
 
   public func readRecords(
     from lower: [UInt8], to upper: [UInt8]?, limit: Int, into records: inout [DigestRecord]
@@ -125,7 +128,9 @@ public struct DirectorySource: SyncSource {
     let busy = try await FileThreads.run { [location, cache, changes] () throws(FileError) in
       let tree = try RootedDirectory(opening: location)
       // The cache file is wrong only about a file that has other bytes under its old stamp.
-      let stale = changes.paths.filter { scanned.entry($0)?.stamp == (try? tree.status(of: $0)).map(FileStamp.init) }
+      let stale = changes.paths.filter {
+        scanned.entry($0)?.stamp == (try? tree.status(of: $0)).map(FileStamp.init)
+      }
       cache?.forget(stale, of: scanned)
       return restless.map { UnreadEntry(path: $0, error: tree.changed($0)) }
     }
