@@ -11,6 +11,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "lib"))
 import mixed_atomic
 import mixed_migrations
 import mixed_mirrors
+import mixed_parts
 import mixed_patches
 import snapshots
 from altered_state import Alteration
@@ -194,6 +195,7 @@ def check_all() -> None:
             ("SIGUSR2 handover of a group", check_handover, (old, BINARY, 3)),
             ("pulls: old client", check_pulls, (old, BINARY)),
             ("pulls: old server", check_pulls, (BINARY, old)),
+            ("--path and counts of files: old server", mixed_parts.check_old_server, (old,)),
             ("health with old members", check_health, (old, BINARY)),
             ("files and keys with old members", check_files, (old, BINARY)),
             ("patches between old and new members", check_member_patches, (old, BINARY)),
