@@ -6,7 +6,6 @@ import hashlib
 import os
 import random
 import re
-import signal
 import stat
 import subprocess
 import sys
@@ -16,9 +15,9 @@ import pytest
 
 from altered_state import Alteration
 from certificates import Authority
-from stock_files import FilesClient
+from stock_files import FilesClient, module
 from streamdiff_tools import ROOT, Server, run, run_json, wait_until
-from unfinished_pushes import files_of, interrupt_push, write_release
+from unfinished_pushes import described, interrupt_push
 
 pytestmark = pytest.mark.usefixtures("all_stubs")
 Code = grpc.StatusCode
@@ -176,20 +175,40 @@ def test_every_member_reads_versions_and_snapshots(group, tmp_path):
         assert files.read(b"page", local=True) == b"two"
 
 
-def test_an_unfinished_push_is_reported_and_its_incomplete_file_refused(server, tmp_path):
-    old = write_release(tmp_path / "old", 1)
-    run("push", old, server=server)
-    new = write(tmp_path / "new", files_of(old) | {b"a-large": LARGE[: 4 << 20]})
-    interrupt_push(new, server, signal.SIGKILL)
+def test_an_unfinished_push_is_reported_and_an_incomplete_file_refused(server, tmp_path):
+    # The last piece of "first" is removed below. Zeros are cut into pieces of the largest size.
+    tree = write(tmp_path / "tree", {b"first": bytes(10 << 15) + b"end", b"intact": b"content"})
+    run("push", tree, server=server)
+    before = described(server)["bytes"]
+    interrupt_push(write(tree, {b"large": LARGE[: 4 << 20]}), server)
+    assert described(server)["bytes"] > before
     with connected(server) as files:
-        answer = files.stat(b"a-large")
-        assert answer.file.incomplete
-        assert answer.view.push_state in (2, 3)
-        assert failure(next, files.parts(b"a-large")) == Code.FAILED_PRECONDITION
-        assert files.read(b"file-00") == (old / "file-00").read_bytes()
+        # A push writes a file's record after its pieces.
+        assert files.paths() == files.paths(recursive=True) == [b"first", b"intact"]
+        answer = files.stat(b"first")
+        assert answer.view.push_state != module("streamdiff_pb2").PUSH_STATE_FINISHED
+        assert not answer.file.incomplete
+    server.stop()
+    Alteration(tmp_path).remove_entry(server, b"first\0\2" + hashlib.sha256(b"end").digest())
+    server.start()
+    with connected(server) as files:
+        assert files.stat(b"first").file.incomplete
+        assert failure(next, files.parts(b"first")) == Code.FAILED_PRECONDITION
+        assert files.read(b"first", length=10) == bytes(10)
     listed = run("ls", server=server)
-    assert re.findall(r"(\S+) +\(incomplete\)", listed.stdout) == ["a-large"]
+    assert re.findall(r"(\S+) +\(incomplete\)", listed.stdout) == ["first"]
     assert "unfinished push" in listed.stderr
+
+
+def test_a_directory_without_its_record_is_incomplete(server, tmp_path):
+    run("push", write(tmp_path / "tree", {b"lost/file": b"content"}), server=server)
+    server.stop()
+    Alteration(tmp_path).remove_entry(server, b"lost/\0")
+    server.start()
+    assert run("ls", server=server).stdout.split() == ["d?????????", "-", "lost/", "(incomplete)"]
+    with connected(server) as files:
+        assert files.stat(b"lost").file.incomplete
+        assert files.paths(b"lost") == files.paths(recursive=True) == [b"lost/file"]
 
 
 def test_damage_gives_an_error_and_no_wrong_byte(server, tmp_path):

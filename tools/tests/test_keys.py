@@ -13,12 +13,12 @@ from tripping_proxy import TrippingProxy
 
 
 def assert_conditions_hold(server):
-    assert "is absent" in run("put", "k", "no", "--if-value=", server=server, codes=(5,)).stderr
+    assert "is absent" in run("put", "k", "no", "--if-value", "", server=server, codes=(5,)).stderr
     run("put", "k", "", "--if-absent", server=server)
     assert "already exists" in run("put", "k", "no", "--if-absent", server=server, codes=(5,)).stderr
     assert run_json("put", "k", "no", "--if-value=other", server=server, codes=(5,)) == {"outcome": "conflict"}
     assert run("get", "k", server=server).stdout == ""
-    assert run_json("put", "k", "new", "--if-value=", server=server)["outcome"] == "applied"
+    assert run_json("put", "k", "new", "--if-value", "", server=server)["outcome"] == "applied"
     assert run("get", "k", server=server).stdout == "new"
 
 

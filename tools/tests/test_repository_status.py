@@ -1,11 +1,13 @@
 """The age of repository backups in the status and the metrics."""
 
+import subprocess
+
 import grpc
 import pytest
 
 from monitoring import HTTP_FLAGS, metrics
 from stock_files import report_backup
-from streamdiff_tools import Server, run, status, wait_until
+from streamdiff_tools import BINARY, Server, run, status, wait_until
 
 pytestmark = pytest.mark.usefixtures("all_stubs")
 NAME = "s3://bucket/prefix"
@@ -45,6 +47,29 @@ def test_reports_show_in_the_status_and_outlast_a_crash(tmp_path):
 
         assert NAME not in run("status", "--forget-repository", NAME, server=server).stdout
         assert "no backup to" in run("status", "--forget-repository", NAME, server=server, codes=(1,)).stderr
+
+
+def test_a_following_backup_reports_idle_rounds_and_its_age_grows_when_it_dies(server, tmp_path):
+    def wait_for(condition, what):
+        wait_until(lambda: any(map(condition, backups(server).values())), 60, what, pause=0.05)
+
+    run("put", "k", "v", server=server)
+    repository = tmp_path / "repository"
+    run("repo", "init", repository)
+    applied = status(server)["applied"]
+    command = [BINARY, "repo", "backup", repository, "--all", "--follow", "--interval=1s", "--server", server.address]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as backup:
+        try:
+            wait_for(lambda row: row["index"] == applied, "the first report")
+            # Only the report of an idle round can replace this one.
+            report_backup(server.address, str(repository), index=applied, age_ms=HOUR_MS)
+            wait_for(lambda row: row["age_seconds"] < 3600 and row["interval_seconds"] == 1, "an idle round")
+        finally:
+            backup.kill()
+        assert backup.communicate()[0].count("backed up") == 1
+    assert status(server)["applied"] == applied
+    age = backups(server)[str(repository)]["age_seconds"]
+    wait_for(lambda row: row["age_seconds"] > age, "the age to grow")
 
 
 def test_members_learn_what_they_missed(group):
