@@ -91,6 +91,29 @@ struct LayerTests {
     #expect(one.requests == 1 && one.bytesRead < storedBytes / 50)
   }
 
+  @Test("one more layer costs its own objects, and the pages around its keys")
+  func advance() async throws {
+    var history = try await LayeredHistory()
+    try await history.commit((0..<12_000).map { (Self.key($0), [0]) })
+    let earlier = history.content
+    try await history.commit([(Self.key(6000), [1]), (Self.key(6001), nil)])
+
+    let client = history.store.client()
+    let catalog = try await Repository(client, keys: history.keys, local: .none).read()
+    let content = try await catalog.content(of: history.keyspace, reusing: earlier)
+    #expect(content.tree.root == LayeredHistory.root(of: history.expected))
+    #expect(client.requests.count == 3, "the head, and the new layer's table and index")
+
+    // A new reader has decoded no page yet, so the cache shows what the step reads.
+    let source = catalog.repository.source
+    let base = try await LayerReader(opening: earlier.layers[0], source, catalog.codec)
+    #expect(
+      try await earlier.changed(to: [base, content.readers[1]], kind: .plain).position == content.position)
+    let pages = base.table.firstKeys.indices
+    let decoded = pages.count { source.pages.value(for: .init(layer: base.id, number: $0)) != nil }
+    #expect(pages.count > 10 && (1...2).contains(decoded))
+  }
+
   @Test("a merge that changes the content is refused")
   func merge() async throws {
     var history = try await LayeredHistory()
