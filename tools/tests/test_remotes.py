@@ -80,7 +80,7 @@ def test_commands_that_replace_a_keyspace_take_no_default(config, monkeypatch, c
         ("[prod]\nserver = a\n\n[prod]\nserver = b\n", "line 4: [prod] is already defined in line 1"),
         ("[prod]\nserver = a\nserver = b\n", "line 3: server is already set in line 2"),
         ("server = a\n", "line 1: start with the name of a remote"),
-        ("# prod\n[prod]\nkeyspace = a\n", "line 2: [prod] needs a line such as server ="),
+        ("# prod\n[prod]\nkeyspace = b\n", "line 2: [prod] needs a line such as server ="),
         ("[prod]\nserver = a\ncert = c\n", "line 1: [prod] must set cert and key together"),
         ("[prod]\nserver = http://a:7400\n", "line 2: a server's address is not a URL: write a:7400"),
         ("[prod]\nserver = 'a'\n", "line 2: only a pair of straight double quotes"),

@@ -28,9 +28,10 @@ enum CommandSuggestion {
     return nil
   }
 
-  /// In this order: a synonym, subcommands of that name one level down, the closest spellings, and completions.
+  /// In this order: the word in lower case, a synonym, subcommands of that name one level down, the closest spellings, and completions.
   private static func guesses(for word: String, among commands: [any ParsableCommand.Type]) -> [String] {
     let names = commands.map { $0._commandName }
+    if names.contains(word) { return [word] }
     if let synonym = synonyms[word], names.contains(synonym) { return [synonym] }
     let parents = commands.filter { $0.configuration.subcommands.contains { $0._commandName == word } }
     if !parents.isEmpty { return parents.map { "\($0._commandName) \(word)" } }

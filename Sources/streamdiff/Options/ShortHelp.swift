@@ -17,8 +17,8 @@ extension ShortHelpCommand {
     let entries = paragraphs.dropFirst(introduction.count + 1).flatMap(HelpEntry.entries)
     let arguments = entries.filter { $0.name.hasPrefix("<") }
     let common = commonOptions.compactMap { name in entries.first { $0.name == name } }
-    let others = entries.filter { $0.name.hasPrefix("--") && $0.name != "--version" && !$0.isTunable }
-      .map(\.name).filter { !commonOptions.contains($0) }
+    let others = entries.filter { $0.name.hasPrefix("--") && !$0.isTunable }
+      .map(\.name).filter { !(commonOptions + ["--help", "--version"]).contains($0) }
     let usage = paragraphs.dropFirst(introduction.count).prefix(1).joined()
     let described = ([usage] + (arguments + common).map(\.text)).joined(separator: "\n")
     let more =
@@ -49,12 +49,13 @@ private struct HelpEntry {
   var text: String
 
   /// A section has a title, then labels that are indented by two spaces, with descriptions that are indented further.
+  /// Of several names, as in `-v, --verbose`, the last one counts.
   static func entries(in section: Substring) -> [HelpEntry] {
     var entries: [HelpEntry] = []
     for line in section.split(separator: "\n").dropFirst() {
       if line.hasPrefix("   "), !entries.isEmpty {
         entries[entries.count - 1].text += "\n" + line
-      } else if let name = line.split(separator: " ").first {
+      } else if let name = line.split(separator: " ").first(where: { !$0.hasSuffix(",") }) {
         entries.append(
           HelpEntry(name: String(name), isTunable: section.hasPrefix("ADAPTATION"), text: String(line)))
       }
@@ -76,16 +77,15 @@ extension StreamDiff {
 extension Push: ShortHelpCommand {
   static let commonOptions = [
     "--keyspace", "--dry-run", "--verbose", "--follow", "--atomic", "--exclude", "--exclude-from",
-    "--no-delete",
-    "--delete-anyway", "--file", "--archive", "--server", "--remote", "--repo", "--sign-key", "--json",
+    "--no-delete", "--delete-anyway", "--file", "--archive", "--server", "--remote", "--repo", "--sign-key",
+    "--json",
   ]
 }
 
 extension Pull: ShortHelpCommand {
   static let commonOptions = [
     "--keyspace", "--path", "--at", "--dry-run", "--verbose", "--follow", "--atomic", "--exclude",
-    "--exclude-from",
-    "--no-delete", "--delete-anyway", "--server", "--remote", "--repo", "--trust", "--json",
+    "--exclude-from", "--no-delete", "--delete-anyway", "--server", "--remote", "--repo", "--trust", "--json",
   ]
 }
 
