@@ -8,6 +8,7 @@ import pytest
 from local_files import write_tree
 from mirrors import mirror_command
 from monitoring import page_status
+from stores import Redis
 from streamdiff_tools import Server, keyspace, run, run_json
 
 STAYING = {f"stays/{number}": b"%d" % number for number in range(8)}
@@ -76,6 +77,16 @@ def test_lines_are_listed_by_their_keys(tmp_path, server):
     assert listed(run("pull", tmp_path / "lines", "--verbose", "--no-delete", server=server)) == ["write  c/"]
     assert listed(run("pull", tmp_path / "lines", "--verbose", server=server)) == ["delete  b"]
     assert "plain, 3 entries" in run("status", server=server).stdout and keyspace(server)["files"] is None
+
+
+def test_a_pull_into_a_store_lists_its_writes(tmp_path, server):
+    run("push", "-", stdin='{"key":"same","value":"1"}\n{"key":"new","value":"2"}\n', server=server)
+    (tmp_path / "redis").mkdir()
+    with Redis(tmp_path / "redis") as redis:
+        redis.load({b"same": b"1", b"old": b""})
+        assert listed(run("pull", redis.url, "--verbose", server=server)) == ["write  new", "delete  old"]
+        redis.put(b"ignored.tmp", b"")
+        run("verify", redis.url, "--exclude", "*.tmp", server=server)
 
 
 def test_every_command_counts_files(tmp_path, source):

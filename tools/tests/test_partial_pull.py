@@ -55,7 +55,7 @@ def test_files_links_and_any_bytes_can_be_selected(tmp_path, server, source):
     run("pull", dest, *paths, "--exclude", "/a/b/two", server=server)
     assert sorted(files(dest)) == sorted(["a/b.txt", f"{odd}/file", "a/b/one", "a/b/deep/three"])
     assert os.readlink(dest / "link") == "a"
-    assert "has no link/b" in run("pull", dest, "--path", "link/b", server=server, codes=(1,)).stderr
+    assert "has no link/b" in run("pull", tmp_path / "new", "--path", "link/b", server=server, codes=(1,)).stderr
 
 
 def test_a_wrong_path_changes_nothing(tmp_path, server, source):
@@ -203,3 +203,16 @@ def test_lost_and_found_stays_unless_the_keyspace_has_one(tmp_path, server, sour
     run("push", write_tree(source, {"lost+found/#13": b"pushed"}), server=server)
     run("pull", dest, server=server)
     assert files(dest) == files(source)
+
+
+def test_a_part_of_a_repository(tmp_path):
+    repository = ("--repo", tmp_path / "repository")
+    run("repo", "init", tmp_path / "repository")
+    source = write_tree(tmp_path / "source", PART | OTHERS)
+    planned = run_json("push", source, *repository, "--dry-run")["keys"]
+    assert [change["key"] for change in planned] == sorted(PART | OTHERS)
+    assert run("push", source, *repository, "--verbose").stdout.count("write  ") == len(planned)
+    dest = write_tree(tmp_path / "dest", {"top": b"mine", "a/typo": b"mine"})
+    assert run("pull", dest, *repository, "--path", "a/b", "--verbose").stdout.count("write  a/b/") == len(PART)
+    assert "has no a/typo" in run("pull", dest, *repository, "--path", "a/typo", codes=(1,)).stderr
+    assert files(dest) == PART | {"top": b"mine", "a/typo": b"mine"}
