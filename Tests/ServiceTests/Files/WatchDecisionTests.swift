@@ -62,7 +62,8 @@ import Testing
 @Suite struct RootHistoryTests {
   private func root(at path: String = "/m/tree/", inode: UInt64 = 1, _ mounts: [UInt8: String]) -> TreeRoot {
     TreeRoot(
-      path: Array(path.utf8), identity: [inode], mounts: mounts.map { Mount(id: [$0], point: Array($1.utf8)) })
+      path: Array(path.utf8), identity: [inode], mounts: mounts.map { Mount(id: [$0], point: Array($1.utf8)) }
+    )
   }
 
   private func history(_ roots: TreeRoot...) -> RootHistory {

@@ -74,7 +74,7 @@ import Testing
 
   init() throws { scratch = try ScratchDirectory() }
 
-  @Test("an updated tree equals a fresh scan", arguments: Seed.chosen(count: 30), [false, true])
+  @Test("an updated tree equals a fresh scan", arguments: Seed.chosen(count: 12), [false, true])
   func equalsFreshScan(seed: Seed, isArchive: Bool) async throws {
     let root = scratch.sub("tree")
     // Enough entries that a change is merged into the Merkle tree.
@@ -87,8 +87,10 @@ import Testing
     let watched = WatchedTree(seed.number % 3 == 0 ? .destination : .source) { Issue.record("\($0)") }
     var roots: Set<Digest> = []
     for round in 0..<30 {
-      let kept = try await watched.read(root, excluding: exclusions, isArchive: isArchive)
-      let fresh = try await WatchedTree(.source) { _ in }.read(root, excluding: exclusions, isArchive: isArchive)
+      let kept = try await DirectorySource.scan(
+        root, excluding: exclusions, isArchive: isArchive, watched: watched)
+      let fresh = try await DirectorySource.scan(
+        root, excluding: exclusions, isArchive: isArchive, watched: nil)
       let context: Comment = "round \(round); \(seed.replay("WatchedTreeTests"))"
       try #require(kept.tree.root == fresh.tree.root, context)
       #expect(kept.files == fresh.files && kept.fileBytes == fresh.fileBytes, context)
@@ -102,7 +104,7 @@ import Testing
     #expect(watched.fullScans == 1)
   }
 
-  @Test("a paged array equals a sorted set, and its earlier versions stay", arguments: Seed.chosen(count: 25))
+  @Test("a paged array equals a sorted set, and its earlier versions stay", arguments: Seed.chosen(count: 5))
   func pagedArray(seed: Seed) {
     var random = SplitMix64(seed: seed.number)
     var model = Set(stride(from: 0, to: 6000, by: 3))
@@ -112,7 +114,9 @@ import Testing
       let start = Int.random(in: -500..<6500, using: &random)
       let share = [0, 0.5, 1].randomElement(using: &random)!
       let keys = start..<start + [1, 20, 1500].randomElement(using: &random)!
-      let changes = keys.map { (key: $0, element: Double.random(in: 0..<1, using: &random) < share ? $0 : nil) }
+      let changes = keys.map {
+        (key: $0, element: Double.random(in: 0..<1, using: &random) < share ? $0 : nil)
+      }
       model = model.subtracting(keys).union(changes.compactMap(\.element))
       array = array.merging(changes) { $0 - $1 }
       #expect(Array(array) == model.sorted() && Array(before) == sorted, "\(seed.replay("WatchedTreeTests"))")

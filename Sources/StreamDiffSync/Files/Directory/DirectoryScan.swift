@@ -140,7 +140,9 @@ struct DirectoryWalk {
       let path = directory + name
       do throws(FileError) {
         guard try admits(path, named: name[...], in: tree) else { continue }
-        if let entry = entry(path, try tree.status(of: path, named: name[...], in: parent)) { entries.append(entry) }
+        if let entry = entry(path, try tree.status(of: path, named: name[...], in: parent)) {
+          entries.append(entry)
+        }
       } catch {
         try leaveOut(path, because: error)
       }
@@ -177,7 +179,8 @@ struct DirectoryWalk {
       return false
     }
     guard path.count < DirectoryKey.maximumPathBytes else {
-      throw FileError(.tooLarge, path: tree.display(path), "a path of over \(DirectoryKey.maximumPathBytes) bytes")
+      throw FileError(
+        .tooLarge, path: tree.display(path), "a path of over \(DirectoryKey.maximumPathBytes) bytes")
     }
     return true
   }

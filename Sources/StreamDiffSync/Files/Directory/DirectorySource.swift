@@ -25,8 +25,18 @@ public struct DirectorySource: SyncSource {
   public static func scan(
     _ path: String, excluding exclusions: Exclusions = .none, meter: ScanMeter = ScanMeter()
   ) async throws -> DirectorySource {
+    try await scan(path, excluding: exclusions, isArchive: false, watched: nil, meter: meter)
+  }
+
+  /// - Parameter watched: the tree that has the last scan of this directory.
+  package static func scan(
+    _ path: String, excluding exclusions: Exclusions, isArchive: Bool, watched: WatchedTree?,
+    meter: ScanMeter = ScanMeter()
+  ) async throws -> DirectorySource {
+    var options = ScanOptions(exclusions: exclusions, isArchive: isArchive)
+    options.cache.watched = watched
     let location = try await FileThreads.run { () throws in try TreeLocation(directory: path).pinned() }
-    return try await scan(location, ScanOptions(exclusions: exclusions), meter: meter)
+    return try await scan(location, options, meter: meter)
   }
 
   static func scan(_ location: TreeLocation, _ options: ScanOptions, meter: ScanMeter) async throws

@@ -52,7 +52,9 @@ final class OriginalFiles {
     self.suspects = suspects
   }
 
-  private func files(with key: Int) -> [DirectoryEntry] { index.paths(with: key).compactMap { scanned.entry($0) } }
+  private func files(with key: Int) -> [DirectoryEntry] {
+    index.paths(with: key).compactMap { scanned.entry($0) }
+  }
 
   func hasContent(_ key: Int) -> Bool { index.count(of: key) > 0 }
 

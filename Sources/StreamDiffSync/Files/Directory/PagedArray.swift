@@ -26,7 +26,9 @@ package struct PagedArray<Element: Sendable>: RandomAccessCollection, Sendable {
   /// - Parameters:
   ///   - changes: sorted, each key once. `nil` removes the element with that key, if there is one.
   ///   - compare: negative if the element precedes the key, and zero if it has that key.
-  package func merging<Key>(_ changes: [(key: Key, element: Element?)], compare: (Element, Key) -> Int) -> Self {
+  package func merging<Key>(_ changes: [(key: Key, element: Element?)], compare: (Element, Key) -> Int)
+    -> Self
+  {
     guard !changes.isEmpty else { return self }
     var result = Self()
     var rest = changes[...]

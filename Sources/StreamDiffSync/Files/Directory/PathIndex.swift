@@ -18,7 +18,8 @@ struct PathIndex: Sendable {
 
   private init(_ entries: some Sequence<DirectoryEntry>, key: @escaping @Sendable (DirectoryEntry) -> Int?) {
     self.key = key
-    items = PagedArray(entries.compactMap { entry in key(entry).map { Item(key: $0, path: entry.path) } }.sorted())
+    items = PagedArray(
+      entries.compactMap { entry in key(entry).map { Item(key: $0, path: entry.path) } }.sorted())
   }
 
   /// The keys are the hash values of `DirectoryRecord.Content`.
@@ -55,7 +56,9 @@ struct PathIndex: Sendable {
 extension PagedArray {
   /// The elements whose paths begin with `prefix`, in an array that is sorted by path.
   func elements(under prefix: [UInt8], path: (Element) -> [UInt8]) -> Slice<Self> {
-    self[partitioningIndex { !KeyOrder.precedes(path($0), prefix) }...].prefix { path($0).starts(with: prefix) }
+    self[partitioningIndex { !KeyOrder.precedes(path($0), prefix) }...].prefix {
+      path($0).starts(with: prefix)
+    }
   }
 }
 

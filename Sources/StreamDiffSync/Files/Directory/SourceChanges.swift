@@ -37,7 +37,9 @@ final class SourceChanges: Sendable {
   func next() -> SourceChanges? {
     let found = found.withLock(\.self)
     guard !found.isEmpty, renewals < Self.maximumRenewals else { return nil }
-    return SourceChanges(earlier: earlier.union(found), restless: restless.union(earlier.intersection(found)), renewals: renewals + 1)
+    return SourceChanges(
+      earlier: earlier.union(found), restless: restless.union(earlier.intersection(found)),
+      renewals: renewals + 1)
   }
 
   /// Finds out what has changed. A session stops at the first change that it finds: times tell the others.

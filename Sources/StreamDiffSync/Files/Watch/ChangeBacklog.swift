@@ -94,7 +94,9 @@ package struct ChangeBacklog: Sendable {
 
   /// Takes back the changes of a scan that has failed.
   package mutating func restore(_ earlier: ChangeBacklog, now: Duration) {
-    for (name, change) in earlier.changes { note(change.isReplaced ? .renamed : .touched, of: name, now: now) }
+    for (name, change) in earlier.changes {
+      note(change.isReplaced ? .renamed : .touched, of: name, now: now)
+    }
     if earlier.needsFullScan { requestFullScan(now: now) }
   }
 

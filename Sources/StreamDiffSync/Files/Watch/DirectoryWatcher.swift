@@ -106,7 +106,8 @@ final class DirectoryWatcher: Sendable {
   /// - Returns: the watch descriptor. It tells a new directory from a removed one that had the same inode number.
   @discardableResult
   func watch(_ path: [UInt8], in tree: RootedDirectory) -> Int32? {
-    guard case .success(let queue) = queue, path.isEmpty || failure == nil, let directory = try? tree.handle(path)
+    guard case .success(let queue) = queue, path.isEmpty || failure == nil,
+      let directory = try? tree.handle(path)
     else { return nil }
     defer { withExtendedLifetime(directory) {} }
     let isShared = Self.shared.contains(streamdiff_file_system_type(directory.descriptor))
@@ -144,7 +145,9 @@ final class DirectoryWatcher: Sendable {
   }
 
   private func unwatch(_ path: [UInt8], _ state: inout State) {
-    guard let watch = state.watches.removeValue(forKey: path), case .success(let queue) = queue else { return }
+    guard let watch = state.watches.removeValue(forKey: path), case .success(let queue) = queue else {
+      return
+    }
     state.paths[watch]?.removeAll { $0 == path }
     guard state.paths[watch]?.isEmpty == true else { return }
     state.paths[watch] = nil
@@ -156,7 +159,9 @@ final class DirectoryWatcher: Sendable {
   /// The time until the changes have settled, which may be negative; `nil` if there are none.
   var timeUntilDue: Duration? { state.withLock { $0.backlog.dueTime }.map { $0 - now } }
 
-  func waitForEvent() async throws { _ = try await state.waitUnlessCancelled { $0.backlog.isEmpty ? nil : true } }
+  func waitForEvent() async throws {
+    _ = try await state.waitUnlessCancelled { $0.backlog.isEmpty ? nil : true }
+  }
 
   /// Whether anything has changed since `take`.
   func hasChanges() -> Bool {
@@ -200,7 +205,9 @@ final class DirectoryWatcher: Sendable {
     }
   }
 
-  private static func note(_ mask: Int32, of name: [UInt8], in directory: [UInt8], _ state: inout State, now: Duration) {
+  private static func note(
+    _ mask: Int32, of name: [UInt8], in directory: [UInt8], _ state: inout State, now: Duration
+  ) {
     let filter = state.filter
     guard !name.isEmpty else {
       if mask & IN_UNMOUNT != 0 || directory.isEmpty && mask & (IN_DELETE_SELF | IN_MOVE_SELF) != 0 {
@@ -219,6 +226,8 @@ final class DirectoryWatcher: Sendable {
     let isLeftOut =
       TemporaryName.matches(name)
       || filter.exclusions.contains(mask & IN_ISDIR == 0 ? path : path + [UInt8(ascii: "/")])
-    if !isLeftOut || changesName && filter.tracksExcludedNames { state.backlog.note(event, of: path, now: now) }
+    if !isLeftOut || changesName && filter.tracksExcludedNames {
+      state.backlog.note(event, of: path, now: now)
+    }
   }
 }

@@ -37,13 +37,15 @@ struct KeptScan: Sendable {
     let files = try await ScannedFiles.read(found, in: location, earlier: known, meter)
     self = await FileThreads.run { [self] in
       var updated = self
-      updated.replace(part, with: options.isArchive ? files.entries.markingHardLinks() : files.entries, files.unread)
+      updated.replace(
+        part, with: options.isArchive ? files.entries.markingHardLinks() : files.entries, files.unread)
       return updated
     }
     return part.old.map(\.path).filter { scan.content.entry($0) == nil }
   }
 
-  private mutating func replace(_ part: PartialWalk, with entries: [DirectoryEntry], _ unread: [UnreadEntry]) {
+  private mutating func replace(_ part: PartialWalk, with entries: [DirectoryEntry], _ unread: [UnreadEntry])
+  {
     var changes: [[UInt8]: DirectoryEntry?] = [:]
     for entry in part.old { changes.updateValue(nil, forKey: entry.path) }
     for var entry in entries {
@@ -80,7 +82,8 @@ private struct PartialWalk: Sendable {
     var starts: [[UInt8]: Bool] = [:]
     for var (name, isDeep) in changed {
       // An entry needs its directory, whose own event may not have arrived yet.
-      while case let parent = DirectoryKey.directory(of: name), !parent.isEmpty, content.entry(parent) == nil {
+      while case let parent = DirectoryKey.directory(of: name), !parent.isEmpty, content.entry(parent) == nil
+      {
         (name, isDeep) = (DirectoryKey.withoutSlash(parent), true)
       }
       starts[name] = isDeep || starts[name] == true
@@ -99,7 +102,9 @@ private struct PartialWalk: Sendable {
   func covers(_ path: [UInt8]) -> Bool {
     if names.contains(path) { return true }
     var directory = DirectoryKey.directory(of: path)
-    while !directory.isEmpty, !subtrees.contains(directory) { directory = DirectoryKey.directory(of: directory) }
+    while !directory.isEmpty, !subtrees.contains(directory) {
+      directory = DirectoryKey.directory(of: directory)
+    }
     return !directory.isEmpty
   }
 
@@ -136,10 +141,14 @@ extension DirectoryScan {
     }
     content = content.applying(changes)
     let paths = Set(entries.map(\.path))
-    unread = (unread.filter { !paths.contains($0.path) } + entries).sorted { KeyOrder.precedes($0.path, $1.path) }
+    unread = (unread.filter { !paths.contains($0.path) } + entries).sorted {
+      KeyOrder.precedes($0.path, $1.path)
+    }
   }
 }
 
 extension DirectoryKey {
-  fileprivate static func withoutSlash(_ path: [UInt8]) -> [UInt8] { isDirectory(path) ? path.dropLast() : path }
+  fileprivate static func withoutSlash(_ path: [UInt8]) -> [UInt8] {
+    isDirectory(path) ? path.dropLast() : path
+  }
 }

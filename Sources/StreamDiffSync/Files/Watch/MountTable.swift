@@ -20,7 +20,9 @@ package struct Mount: Hashable, Sendable {
     var point: [UInt8] = []
     var rest = fields[4]
     while let byte = rest.popFirst() {
-      if byte == UInt8(ascii: "\\"), let code = UInt8(String(decoding: rest.prefix(3), as: UTF8.self), radix: 8) {
+      if byte == UInt8(ascii: "\\"),
+        let code = UInt8(String(decoding: rest.prefix(3), as: UTF8.self), radix: 8)
+      {
         point.append(code)
         rest = rest.dropFirst(3)
       } else {
@@ -45,7 +47,8 @@ final class MountTable: Sendable {
   /// - Parameter root: absolute, without links, and ends in "/".
   func mounts(around root: [UInt8], excluding exclusions: Exclusions) throws(FileError) -> [Mount] {
     try all().filter {
-      root.starts(with: $0.point) || $0.point.starts(with: root) && !exclusions.contains($0.point[root.count...])
+      root.starts(with: $0.point)
+        || $0.point.starts(with: root) && !exclusions.contains($0.point[root.count...])
     }
   }
 

@@ -1,5 +1,5 @@
 import Glibc
-package import StreamDiffCore
+import StreamDiffCore
 import StreamDiffTransport
 import Synchronization
 
@@ -68,16 +68,6 @@ package final class WatchedTree: Sendable {
   func distrust(_ paths: Set<[UInt8]>) { state.withLock { $0.distrusted.formUnion(paths) } }
 
   // MARK: Scanning
-
-  /// Returns the present content of a directory.
-  package func read(_ path: String, excluding exclusions: Exclusions = .none, isArchive: Bool = false)
-    async throws -> DirectorySource
-  {
-    var options = ScanOptions(exclusions: exclusions, isArchive: isArchive)
-    options.cache.watched = self
-    let location = try await FileThreads.run { () throws in try TreeLocation(directory: path).pinned() }
-    return try await DirectorySource.scan(location, options, meter: ScanMeter())
-  }
 
   /// Repeats the last scan; `nil` if there was none.
   func scanAgain() async throws -> DirectoryScan? {
