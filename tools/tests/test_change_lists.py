@@ -105,7 +105,8 @@ def test_every_command_counts_files(tmp_path, source):
         server.start()
         assert [each["files"] for each in run_json("version", "log", server=server)["versions"]] == [14, 13, 12]
         assert run("version", "log", server=server).stdout.split()[3] == "FILES"
-        assert run("version", "diff", "v1", server=server).stderr == "v1 to v3: 4 added, 2 changed, 2 deleted\n"
+        totals = run("version", "diff", "v1", server=server).stderr
+        assert totals == "v1 to v3: 4 added, 2 changed, 2 deleted; also 2 directories\n"
         server.stop()
         server.start()
         assert "12 files" in run("snapshot", "list", server=server).stdout

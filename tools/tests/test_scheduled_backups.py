@@ -248,7 +248,7 @@ def test_a_volume_with_only_lost_and_found_is_empty(tmp_path):
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can set owners")
-def test_a_later_pull_reports_lost_and_found_only_if_it_has_content(server, tmp_path):
+def test_a_later_pull_leaves_lost_and_found_alone(server, tmp_path):
     source = write_tree(tmp_path / "site", 2, 100)
     volume = new_volume(tmp_path / "volume")
     os.chown(volume / "lost+found", 65534, 65534)
@@ -256,9 +256,11 @@ def test_a_later_pull_reports_lost_and_found_only_if_it_has_content(server, tmp_
     run_unprivileged("pull", volume, server=server)
     run_unprivileged("pull", volume, server=server)
     run("verify", volume, server=server)
+    assert (volume / "lost+found").is_dir()
 
-    recovered = new_volume(volume) / "lost+found/#12"
+    recovered = volume / "lost+found/#12"
     recovered.write_text("recovered")
     os.chown(recovered.parent, 65534, 65534)
-    assert "lost+found" in run_unprivileged("pull", volume, server=server, code=2).stderr
+    assert run_unprivileged("pull", volume, server=server).stderr == ""
+    assert run_json("pull", volume, server=server)["mode"] == "equal"
     assert recovered.read_text() == "recovered"

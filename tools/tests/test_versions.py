@@ -171,7 +171,7 @@ def test_diff_names_files_and_not_pieces(site):
     assert diff("v2", "v2") == {}
     printed = run("version", "diff", "v1", server=site)
     assert len(printed.stdout.splitlines()) == 5
-    assert printed.stderr == "v1 to v3: 1 added, 2 changed, 2 deleted\n"
+    assert printed.stderr == "v1 to v3: 1 added, 2 changed, 1 deleted; also 1 directory\n"
 
 
 def test_diff_of_a_plain_keyspace_has_pages_and_resumes(server, tmp_path, call):

@@ -75,7 +75,7 @@ struct DiffListing {
   private let isJSON: Bool
   private var names: String?
   private var counts: [VersionDiff.Change.Kind: Int] = [:]
-  /// The part of `counts` that is directories, which the text leaves out of its totals.
+  /// The part of `counts` that is directories, which the text counts apart from the files.
   private var directories: [VersionDiff.Change.Kind: Int] = [:]
 
   init(keyspace: KeyspaceName, isJSON: Bool) {
@@ -111,6 +111,8 @@ struct DiffListing {
       ($0.rawValue, (counts[$0] ?? 0) - (isJSON ? 0 : directories[$0] ?? 0))
     }
     if isJSON { return Output.print("]," + totals.map { "\"\($0)\":\($1)" }.joined(separator: ",") + "}") }
-    Output.note("\(names ?? "diff"): \(totals.map { "\($1) \($0)" }.joined(separator: ", "))\n")
+    let others = directories.values.reduce(0, +)
+    let rest = others == 0 ? "" : "; also \(others) \(others == 1 ? "directory" : "directories")"
+    Output.note("\(names ?? "diff"): \(totals.map { "\($1) \($0)" }.joined(separator: ", "))\(rest)\n")
   }
 }
