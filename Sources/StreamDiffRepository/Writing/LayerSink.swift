@@ -60,7 +60,7 @@ final class LayerSink: SyncSink {
 
   private func writing(_ body: () async throws -> Void) async throws {
     if let failure { throw failure }
-    do { try await body() } catch {
+    do { try await FileThreads.countingAsBusy(body) } catch {
       state.withLock { $0.failure = error }
       throw error
     }

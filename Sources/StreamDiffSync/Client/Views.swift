@@ -32,7 +32,9 @@ package final class ViewClient: Sendable {
   /// Runs `body` with a view from the leader, and renews its lease meanwhile.
   /// - Throws: a transient `ClientFailure` if `body` failed after the lease was lost.
   package func withView<Value>(_ body: (ViewReader) async throws -> Value) async throws -> Value {
-    let view = try await acquire()
+    try Task.checkCancellation()
+    // A cancelled call could leave a lease behind whose id nobody knows.
+    let view = try await Task { try await acquire() }.value
     let lease = SnapshotRequest(index: view.manifest.index, lease: view.lease)
     var metadata = Metadata()
     try metadata.add(SnapshotMetadata.index, "\(lease.index.rawValue)")

@@ -10,6 +10,13 @@ package enum FileThreads {
   /// Whether files of this process are being read or written.
   static var isBusy: Bool { running.load(ordering: .relaxed) > 0 }
 
+  /// Counts `body` as work on files, such as an upload, so that a session does not blame the wait on its server.
+  package static func countingAsBusy(_ body: () async throws -> Void) async rethrows {
+    running.add(1, ordering: .relaxed)
+    defer { running.subtract(1, ordering: .relaxed) }
+    try await body()
+  }
+
   /// Runs `body`, which may block, and returns or throws what it does.
   package static func run<Value: Sendable, Failure: Error>(
     _ body: @escaping @Sendable () throws(Failure) -> Value

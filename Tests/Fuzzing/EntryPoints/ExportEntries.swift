@@ -32,6 +32,11 @@ extension EntryPoints {
       SnapshotRequest(index: lease.index, lease: lease.id), proven,
       ExportRequest(isLocal: true, rollback: "users"),
       SnapshotResponse(snapshots: [SnapshotInfo(ExportSample.manifest)], leases: [lease]),
+      ViewResponse(
+        LeasedView(
+          lease: lease.id, manifest: ExportSample.manifest,
+          origin: ExportOrigin(group: GroupID(high: 1, low: 2), term: Term(3), epochs: EpochHistory([:])),
+          keptVersions: [.default: 10], isComplete: true)),
       ExportResponse(data: [1, 2], bytesRead: 3, bytesTotal: 4),
     ]
   }
