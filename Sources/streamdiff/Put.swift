@@ -55,16 +55,23 @@ struct Put: AsyncParsableCommand {
     -> LogIndex
   {
     guard ifAbsent || ifValue != nil else { return try await client.put(key, bytes, in: keyspace.name) }
+    // Even a put that fails its condition would create the keyspace.
+    if ifValue != nil, try await client.get(key, in: keyspace.name).kind == nil {
+      throw conflict("there is no keyspace \(keyspace.name)")
+    }
     do {
       return try await client.put(key, bytes, replacing: ifValue.map { Array($0.utf8) }, in: keyspace.name)
     } catch {
       guard error.reason == .conflict else { throw error }
-      if server.json { Output.print(JSON.object([("outcome", "conflict")]).text) }
       let problem = ifAbsent ? "already exists" : "is absent or holds another value"
-      throw ClientFailure(
-        .refused, "\(printable(key)) \(problem) in \(keyspace.name), so nothing was written",
-        reason: .conflict)
+      throw conflict("\(printable(key)) \(problem) in \(keyspace.name)")
     }
+  }
+
+  /// Prints the outcome for `--json`, and returns the failure.
+  private func conflict(_ problem: String) -> ClientFailure {
+    if server.json { Output.print(JSON.object([("outcome", "conflict")]).text) }
+    return ClientFailure(.refused, "\(problem), so nothing was written", reason: .conflict)
   }
 
   /// Reads at least one byte more than the limit if there is one, so that the caller sees a value that is too large.

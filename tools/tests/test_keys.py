@@ -23,6 +23,9 @@ def assert_conditions_hold(server):
 
 
 def test_a_put_writes_only_if_its_condition_holds(server):
+    assert "no keyspace" in run("put", "k", "v", "--if-value=old", server=server, codes=(5,)).stderr
+    assert run("ls", "--keyspaces", server=server).stdout == ""
+    run("put", "other", "value", server=server)
     assert_conditions_hold(server)
     run("put", "k", "v", "--if-absent", "--if-value=new", server=server, codes=(64,))
 
