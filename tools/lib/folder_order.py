@@ -10,7 +10,7 @@ import re
 # Target -> its folders in order.
 FOLDERS = {
     "Sources/StreamDiffSync": ["Platform", "Layout", "Sync", "Files", "Client", "Transfer"],
-    "Sources/StreamDiffRepository": ["Storage", "Format", "Catalog", "Reading", "Writing", "Maintenance"],
+    "Sources/StreamDiffRepository": ["Storage", "Format", "Catalog", "Reading", "Maintenance", "Writing"],
     "Sources/StreamDiffService": ["Replica", "Peers", "Repair", "Snapshots", "Foreign", "Trace", "Mirror", "Migration", "Status", "Handlers", "HTTP", "Server"],
 }
 

@@ -261,8 +261,11 @@ def test_follow_outlasts_a_leader_and_the_storage_and_ends_on_a_signal(group, re
         run("put", "k", "during the outage", server=group)
         follower.wait_until(lambda: str(repo) in follower.stderr.read_text(), "a report of the outage")
         assert not repo.exists()
+        follower.wait_until(lambda: status(group)["repository_backups"][0]["failing"], "the failure in the status")
         (tmp_path / "unmounted").rename(repo)
         wait_for_put(follower, group, "last")
+        follower.wait_until(lambda: not status(group)["repository_backups"][0]["failing"], "the recovery in the status")
+        assert status(group)["repository_backups"][0]["repository"] == str(repo)
         follower.process.send_signal(signal.SIGTERM)
         assert follower.process.wait(60) == -signal.SIGTERM
     assert pulled(repo) == {"k": "last"}
