@@ -22,7 +22,7 @@ extension Repo {
     }
 
     func execute() async throws {
-      let catalog = try await repository.openToInspect().read()
+      let catalog = try await repository.openToRead().read()
       let versions = Array(catalog.head.versions.reversed().prefix(limit ?? .max))
       let listed = Array(zip(versions, try await catalog.manifests(of: versions)))
       if output.json {
@@ -89,7 +89,7 @@ extension Repo {
     @OptionGroup var output: JSONOption
 
     func execute() async throws {
-      let (opened, meter) = (try repository.openToInspect(), ScanMeter())
+      let (opened, meter) = (try repository.openToRead(), ScanMeter())
       let result = try await TerminalObserver(showsProgress: !output.json).show(.scan(meter)) {
         try await RepositoryCheck.run(on: opened, isQuick: quick, meter: meter)
       }
@@ -133,16 +133,5 @@ extension Repo {
           ("damaged_versions", .array(result.damagedVersions.map { .number($0) })),
         ])
     }
-  }
-}
-
-extension RepositoryOptions {
-  fileprivate func openToInspect() throws -> Repository {
-    let repository = try open()
-    guard !repository.store.address.isWeb || repository.keys.authenticates else {
-      throw ClientFailure(
-        .refused, "over HTTP the repository must be authenticated: give its public key with --trust")
-    }
-    return repository
   }
 }

@@ -25,11 +25,7 @@ extension Repo {
     func validate() throws { guard !dataDir.isEmpty else { throw ValidationError("--data-dir is empty") } }
 
     func execute() async throws {
-      let opened = try repository.open()
-      guard !opened.store.address.isWeb || opened.keys.authenticates else {
-        throw ClientFailure(
-          .refused, "a web server is not trusted: add --trust with the repository's public key")
-      }
+      let opened = try repository.openToRead()
       let source = try await RepositoryRestoreSource(opened, at: at ?? .latest)
       let meter = ScanMeter()
       try await TerminalObserver(showsProgress: !output.json).show(.scan(meter)) {

@@ -1,5 +1,6 @@
 import ArgumentParser
 import StreamDiffRepository
+import StreamDiffService
 
 /// The keys of a command that only reads a repository.
 struct RepositoryReadKeys: ParsableArguments {
@@ -35,6 +36,16 @@ struct RepositoryOptions: ParsableArguments {
   @OptionGroup(title: "Keys") var keys: RepositoryKeyOptions
 
   func open() throws -> Repository { try keys.open(url) }
+
+  /// Refuses a web server unless the keys can authenticate what it sends.
+  func openToRead() throws -> Repository {
+    let repository = try open()
+    guard !repository.store.address.isWeb || repository.keys.authenticates else {
+      throw ClientFailure(
+        .refused, "a web server is not trusted: add --trust with the repository's public key")
+    }
+    return repository
+  }
 }
 
 /// `--json`, for commands without `ServerOptions`.

@@ -1,4 +1,4 @@
-import StreamDiffSync
+import StreamDiffService
 
 extension EntryPoints {
   /// The configuration file that defines the remotes of `--remote`.
