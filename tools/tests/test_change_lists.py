@@ -17,7 +17,8 @@ CHANGES = ["delete  gone/file", "write  large", "write  mode", "delete  name", "
 
 def listed(done, prefix=""):
     lines = [line.removeprefix(prefix) for line in done.stdout.splitlines() if line.startswith(prefix)]
-    return sorted((line for line in lines if line.startswith(("write  ", "delete  "))), key=lambda line: line.split()[1])
+    changes = [line for line in lines if line.startswith(("write  ", "delete  "))]
+    return sorted(changes, key=lambda line: line.split()[1])
 
 
 @pytest.fixture

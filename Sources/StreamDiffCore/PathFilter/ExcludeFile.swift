@@ -24,7 +24,7 @@ package enum ExcludeFile {
       {
         throw .init(line: number, detail: "'\(printable(pattern.utf8.prefix(80)))': \(fault)")
       }
-      do { _ = try Glob(pattern) } catch { throw .init(line: number, detail: "\(error)") }
+      do { _ = try Glob(pattern) } catch { throw .init(line: number, detail: printable("\(error)".utf8)) }
       patterns.append(pattern)
     }
     return patterns

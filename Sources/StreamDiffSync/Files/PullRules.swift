@@ -24,7 +24,7 @@ public struct PullRules: Sendable {
   /// Leaves out the `lost+found` at the top of a directory.
   var sparesLostAndFound = false
   /// Called for each file, link or line once it has been written or deleted.
-  var onChange: (@Sendable (PullResult.Change) -> Void)?
+  var onChange: (@Sendable (_ path: [UInt8], _ isDeletion: Bool) -> Void)?
 
   /// What the scan of the destination leaves out.
   var scanExclusions: Exclusions { sparesLostAndFound ? exclusions.sparingLostAndFound : exclusions }

@@ -196,7 +196,9 @@ struct PullTransfer {
   private func rules() throws -> PullRules {
     var rules = PullRules()
     rules.exclusions = try options.exclusions()
-    if !options.isDryRun { rules.onChange = options.onChange }
+    if !options.isDryRun, let onChange = options.onChange {
+      rules.onChange = { onChange(PullResult.Change(path: $0, isDeletion: $1)) }
+    }
     rules.keepsOthers = options.deletions == .none
     rules.isGuarded = options.deletions == .guarded
     if rules.isGuarded { rules.deletionTally = options.deletionTally }

@@ -26,6 +26,7 @@ struct ExcludeFileTests {
       ("build\\out", "separate"),
       ("a\tb", "U+0009"), ("a\u{a0}b", "U+00A0"), ("a\u{200b}", "U+200B"), ("\u{feff}a", "U+FEFF"),
       ("a\rb", "line end"), ("a\0", "UTF-8"), ("[a", "without its ]"),
+      ("\\\u{1b}[a", "\\x1b"),
     ])
   func refusal(line: String, advice: String) {
     let problem = #expect(throws: ConfigurationText.Problem.self) {

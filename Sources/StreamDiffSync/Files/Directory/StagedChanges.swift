@@ -48,7 +48,7 @@ final class StagedChanges {
   private(set) var spares: [Int: DirectoryEntry] = [:]
   /// The caller removes them when it has handled them.
   var setbacks: [Setback] = []
-  var onChange: (@Sendable (PullResult.Change) -> Void)?
+  var onChange: (@Sendable (_ path: [UInt8], _ isDeletion: Bool) -> Void)?
   private var spareDirectories: Set<[UInt8]> = []
   private var batch: [[UInt8]] = []
   private var batchBytes: UInt64 = 0
@@ -60,7 +60,7 @@ final class StagedChanges {
   }
 
   func report(_ path: [UInt8], isDeletion: Bool = false) {
-    onChange?(.init(path: path, isDeletion: isDeletion))
+    onChange?(path, isDeletion)
   }
 
   func isLeaving(_ path: [UInt8]) -> Bool { files[path] != nil || removals[path] != nil }

@@ -236,7 +236,7 @@ public final class NDJSONSink: SyncSink {
     var new = RecordCursor(entries: entries)
     while let pair = try old.merge(&new) {
       guard pair.differs, pair.right != nil || !rules.keepsOthers else { continue }
-      onChange(PullResult.Change(path: pair.key, isDeletion: pair.right == nil))
+      onChange(pair.key, pair.right == nil)
     }
   }
 
