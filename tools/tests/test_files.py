@@ -15,7 +15,9 @@ import pytest
 
 from altered_state import Alteration
 from certificates import Authority
+from migration_workload import migrate
 from stock_files import FilesClient, module
+from stores import Redis
 from streamdiff_tools import ROOT, Server, run, run_json, wait_until
 from unfinished_pushes import described, interrupt_push
 
@@ -89,6 +91,13 @@ def test_stat_describes_each_kind_of_entry(files):
     link = files.stat(b"link").file
     assert (link.type, link.target) == (kinds.FILE_TYPE_LINK, b"b")
     assert files.stat(b"b/large").file.size == len(LARGE)
+
+
+def test_reflection_lists_the_service(site):
+    list_services = b"\x3a\x00"
+    with grpc.insecure_channel(site.address) as channel:
+        call = channel.stream_stream("/grpc.reflection.v1.ServerReflection/ServerReflectionInfo")
+        assert b"streamdiff.v1.Files" in next(call(iter([list_services]), timeout=60))
 
 
 def test_a_listing_can_continue_after_every_entry(files):
@@ -165,6 +174,16 @@ def test_every_member_reads_versions_and_snapshots(group, tmp_path):
             assert failure(files.stat, b"new") == Code.NOT_FOUND
     with connected(leader, ("streamdiff-version", "v9")) as files:
         assert failure(files.read, b"page") == Code.NOT_FOUND
+
+    # A follower forwards every read of a migrating keyspace. A redirect would have another message.
+    with Redis(tmp_path) as store:
+        store.load({b"key": b"value"})
+        migrate(group, "start", "--from", store.url, "--keyspace=moving")
+        for member in group.replicas:
+            with connected(member) as files:
+                for call in (files.stat, files.paths, files.read):
+                    with pytest.raises(grpc.RpcError, match="holds keys, not files"):
+                        call(b"key", keyspace="moving")
 
     survivor = next(member for member in group.replicas if member is not leader)
     for member in group.replicas:
