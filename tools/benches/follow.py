@@ -1,9 +1,9 @@
-"""tools/bench follow: how long a saved file takes from `push --follow` to `pull --follow`, and what idle followers cost.
+"""tools/bench follow: the delay of a saved file from `push --follow` to `pull --follow`, and the cost of idling.
 
 usage: follow.py [--files N] [--saves N] [--idle SECONDS] [--atomic]
 
-The same saves run in a tree of N files and in one of a tenth of that. Wanted: a median of at most 0.5 s in the large tree, at most
-twice that of the small one, and under 1 % of a core for both idle followers together.
+The same saves run in a tree of N files and in one of a tenth of that. Wanted: a median of at most 0.5 s in the large
+tree, at most twice that of the small one, and under 1 % of a core for both idle followers together.
 """
 
 import argparse
@@ -71,8 +71,9 @@ def measure(work: pathlib.Path, files: int, options: argparse.Namespace) -> Figu
     median = statistics.median(seconds[WARM_UP_SAVES:])
     costs = ", ".join(f"{role} {(busy[role] - before[role]) / options.saves * 1000:.0f} ms" for role in pids)
     print(
-        f"{files} files: median {median:.3f} s, slowest {max(seconds[WARM_UP_SAVES:]):.3f} s; processor time for each save: "
-        f"{costs}; idle {idle:.2%} of a core; memory: push {memory[0] >> 20} MiB, pull {memory[1] >> 20} MiB",
+        f"{files} files: median {median:.3f} s, slowest {max(seconds[WARM_UP_SAVES:]):.3f} s; "
+        f"processor time for each save: {costs}; idle {idle:.2%} of a core; "
+        f"memory: push {memory[0] >> 20} MiB, pull {memory[1] >> 20} MiB",
         flush=True,
     )
     return Figures(median, idle)
@@ -91,7 +92,8 @@ def bench() -> str:
             figures.append(measure(pathlib.Path(work), files, options))
     small, large = figures
     ratio = large.median / small.median
-    told = f"{large.median:.3f} s among {options.files} files, {ratio:.2f} times that among a tenth; idle {large.idle_share:.2%}"
+    told = f"{large.median:.3f} s among {options.files} files, {ratio:.2f} times that among a tenth"
+    told += f"; idle {large.idle_share:.2%}"
     require(large.median <= 0.5 and ratio <= 2 and large.idle_share < 0.01, f"{told}; wanted 0.5 s, 2 times and 1%")
     return told
 

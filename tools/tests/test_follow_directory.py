@@ -7,6 +7,7 @@ import random
 import shutil
 import signal
 import subprocess
+import types
 
 import pytest
 
@@ -42,7 +43,7 @@ def following(work, server, *arguments, prefix=()):
 
 
 def await_equal(command, server, source, *flags):
-    command.wait_until(lambda: run("verify", source, *flags, server=server, codes=None).returncode == 0, "equal content")
+    command.wait_until(lambda: run("verify", source, *flags, server=server, codes=None).returncode == 0, "equality")
 
 
 def await_message(command, text):
@@ -233,6 +234,18 @@ def test_an_atomic_push_waits_for_an_unreadable_file_and_a_lost_server(tmp_path,
         (source / "a/0").chmod(0o644)
         server.start()
         await_equal(push, server, source)
+
+
+def test_atomic_followers_outlast_a_leader(tmp_path, group, source):
+    members = types.SimpleNamespace(address=",".join(replica.address for replica in group.replicas))
+    flags = ["--follow", "--json", "--atomic", "--wait-for-keyspace"]
+    with BackgroundCommand(tmp_path, "pull", tmp_path / "copy", *flags, server=members) as pull:
+        await_message(pull, "waiting for the first push")
+        with following(tmp_path, members, "push", source, "--atomic"):
+            pull.wait_until(pull.lines, "the first round")
+            group.leader().kill()
+            (source / "a/0").write_text("edited")
+            pull.wait_until(lambda: content(tmp_path / "copy/current") == content(source), "the next version")
 
 
 def test_one_file_and_refusals(tmp_path, server, source):
