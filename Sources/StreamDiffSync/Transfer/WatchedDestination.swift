@@ -17,7 +17,11 @@ package final class WatchedDestination: Sendable {
 
   package func roundEnded(_ result: PullResult) {
     tree.history.forgetLostMounts()
-    policy.withLock { $0.roundEnded(leaving: result.summary.root, now: start.duration(to: .now)) }
+    let summary = result.summary
+    policy.withLock {
+      $0.roundEnded(
+        leaving: summary.root, hasWritten: summary.entriesChanged > 0, now: start.duration(to: .now))
+    }
   }
 
   /// Returns when the destination needs a round. Call it only between rounds.
@@ -44,14 +48,14 @@ package final class WatchedDestination: Sendable {
 /// Some destinations never have the pulled root, such as an archive without its owners. Others are rewritten by a program as soon
 /// as the pull has repaired them. Neither may keep the pull busy.
 package struct EditPolicy: Sendable {
-  /// Rounds in a row that may find the same root, in a destination that can have the pulled one.
+  /// Rounds in a row that may find the same root, if there is a sign that they have an effect.
   package static let maximumRepeats = 5
   /// An edit this soon after a round may be the round's own effect.
   private static let echoTime = Duration.seconds(2)
   private static let promptRounds = 5
   package static let longestDelay = Duration.seconds(30)
 
-  private var pulled: (root: Digest, time: Duration)?
+  private var pulled: (root: Digest, hasWritten: Bool, time: Duration)?
   private var hasMatched = false
   /// The root that caused the last round, and how many rounds it has caused.
   private var cause: (root: Digest, rounds: Int)?
@@ -60,10 +64,10 @@ package struct EditPolicy: Sendable {
 
   package init() {}
 
-  package mutating func roundEnded(leaving root: Digest, now: Duration) {
+  package mutating func roundEnded(leaving root: Digest, hasWritten: Bool, now: Duration) {
     // With --no-delete, a round accepts new files as they are.
     if root == cause?.root { (cause, streak) = (nil, 0) }
-    pulled = (root, now)
+    pulled = (root, hasWritten, now)
   }
 
   /// - Returns: `nil` if no round is needed.
@@ -74,7 +78,7 @@ package struct EditPolicy: Sendable {
       return nil
     }
     let rounds = cause.map { $0.root == root ? $0.rounds : 0 } ?? 0
-    guard rounds < (hasMatched ? Self.maximumRepeats : 1) else { return nil }
+    guard rounds < (hasMatched || pulled.hasWritten ? Self.maximumRepeats : 1) else { return nil }
     cause = (root, rounds + 1)
     streak = now - pulled.time < Self.echoTime ? streak + 1 : 1
     guard streak > Self.promptRounds else { return .zero }

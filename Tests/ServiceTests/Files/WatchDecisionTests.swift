@@ -100,10 +100,10 @@ import Testing
   private let pulled = SHA256.digest([0])
 
   /// The delays of the rounds that these scans cause, if each follows the round before it at once.
-  private func delays(finding roots: [UInt8]) -> [Duration] {
+  private func delays(finding roots: [UInt8], writing: Bool = false) -> [Duration] {
     var policy = EditPolicy()
     return roots.compactMap { number in
-      policy.roundEnded(leaving: pulled, now: .zero)
+      policy.roundEnded(leaving: pulled, hasWritten: writing, now: .zero)
       return policy.delayOfRound(finding: SHA256.digest([number]), now: .zero)
     }
   }
@@ -117,6 +117,7 @@ import Testing
   @Test("a difference that rounds do not remove stops causing them")
   func futileRounds() {
     #expect(delays(finding: Array(repeating: 1, count: 20)).count == 1)
+    #expect(delays(finding: Array(repeating: 1, count: 20), writing: true).count == EditPolicy.maximumRepeats)
     #expect(delays(finding: [0] + Array(repeating: 1, count: 20)).count == EditPolicy.maximumRepeats)
   }
 
