@@ -158,6 +158,15 @@ def test_a_follower_stops_when_its_part_is_gone(tmp_path, server, source):
     assert files(dest) == PART | {"a/b/new": b"new"}
 
 
+def test_a_follower_of_a_part_waits_for_the_first_push(tmp_path, server):
+    flags = ("--path", "a/b", "--follow", "--wait-for-keyspace", "--json")
+    with BackgroundCommand(tmp_path, "pull", tmp_path / "dest", *flags, server=server) as pull:
+        pull.wait_until(lambda: "waiting for the first push" in pull.stderr.read_text(), "the warning")
+        run("push", write_tree(tmp_path / "source", PART | OTHERS), server=server)
+        pull.wait_until(pull.lines, "the first round")
+    assert files(tmp_path / "dest") == PART
+
+
 def test_an_exclude_file_applies_to_push_pull_and_verify(tmp_path, server):
     patterns = tmp_path / "patterns"
     patterns.write_bytes("\ufeff*.log  \r\n\r\n# Builds\r\n; rsync's comment\r\n  /build/\r\n\\#scratch".encode())
