@@ -8,33 +8,7 @@ extension StreamDiffClient {
     let top = try await get(DirectoryKey.top, in: keyspace)
     return top.kind == .directory && top.value != nil
   }
-}
 
-extension PullClient {
-  /// The path of the only entry of a directory keyspace.
-  /// - Throws: `.refused` unless the keyspace holds exactly one regular file.
-  func onlyFile(in keyspace: KeyspaceName) async throws -> [UInt8] {
-    var records: [(path: [UInt8], value: [UInt8])] = []
-    var after: [UInt8] = []
-    while records.count < 2, let next = try await entries(after: after, limit: 1, in: keyspace).first {
-      let path = DirectoryListing.path(of: next.key)
-      if DirectoryKey.isRecord(next.key) { records.append((path, next.value)) }
-      after = path + [0, 0xff]  // skips the path's pieces
-    }
-    guard records.count == 1,
-      case .file = try DirectoryRecord(decoding: records[0].value, path: records[0].path).content,
-      DirectoryKey.directory(of: records[0].path).isEmpty
-    else {
-      throw ClientFailure(
-        .refused,
-        "\(keyspace) does not hold exactly one file: omit --file for all of it, or print one file with `get PATH`"
-      )
-    }
-    return records[0].path
-  }
-}
-
-extension StreamDiffClient {
   /// Reads the records of paths, several at a time. A path that is gone has none.
   func forEachRecord(
     of paths: [[UInt8]], in keyspace: KeyspaceName, _ visit: ([UInt8], DirectoryRecord) -> Void

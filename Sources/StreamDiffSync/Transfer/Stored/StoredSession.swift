@@ -92,9 +92,24 @@ struct StoredSession {
 }
 
 /// Announces the puts that a session has planned to the content before its next read, so that it can join their reads.
+///
+/// A comparison finds a file's pieces in digest order, so any part of them is scattered over the storage. They are announced
+/// together: when the plan has reached the next file, or when the first of them is read.
 private final class PlannedReads: SyncSource {
+  private struct Unannounced {
+    var complete: [[UInt8]] = []
+    /// The keys of the last planned file, of which more may follow.
+    var lastFile: [[UInt8]] = []
+
+    func isOfLastFile(_ key: [UInt8]) -> Bool {
+      lastFile.first.map { DirectoryKey.path(of: $0) == DirectoryKey.path(of: key) } ?? false
+    }
+
+    mutating func endFile() { complete += exchange(&lastFile, with: []) }
+  }
+
   private let content: any StoredContent
-  private let unannounced = Mutex<[[UInt8]]>([])
+  private let unannounced = Mutex(Unannounced())
   let pushState: PushState
 
   init(_ content: any StoredContent, pushState: PushState) {
@@ -106,7 +121,12 @@ private final class PlannedReads: SyncSource {
   var tree: MerkleTree { content.tree }
 
   func add(_ operations: [PlannedOperation]) {
-    unannounced.withLock { $0 += operations.lazy.filter { $0.change != .delete }.map(\.key) }
+    unannounced.withLock { keys in
+      for operation in operations where operation.change != .delete {
+        if !keys.isOfLastFile(operation.key) { keys.endFile() }
+        keys.lastFile.append(operation.key)
+      }
+    }
   }
 
   func readRecords(from lower: [UInt8], to upper: [UInt8]?, limit: Int, into records: inout [DigestRecord])
@@ -116,9 +136,16 @@ private final class PlannedReads: SyncSource {
   }
 
   func readValues(of keys: [[UInt8]], _ visit: (_ index: Int, _ value: RawSpan) throws -> Void) throws {
-    let planned = unannounced.withLock { exchange(&$0, with: []) }
+    let planned = unannounced.withLock { planned in
+      if let key = keys.last, Self.isPiece(key), planned.isOfLastFile(key) { planned.endFile() }
+      return exchange(&planned.complete, with: [])
+    }
     if !planned.isEmpty { try content.expect(planned) }
     try content.readValues(of: keys, visit)
+  }
+
+  private static func isPiece(_ key: [UInt8]) -> Bool {
+    key.dropFirst(DirectoryKey.path(of: key).count + 1).first == DirectoryKey.pieceTag
   }
 }
 
