@@ -23,7 +23,7 @@ def content(tree: Path) -> dict[str, bytes]:
 
 
 def each_fault(directory: Path) -> Iterator[str]:
-    """Flips a bit in each object and then removes it, and undoes each fault before the next. The head is only flipped."""
+    """Removes each object, then flips a bit in it, and then repairs it. The head is only flipped."""
     for path in [directory / "head", *sorted((directory / "objects").iterdir())]:
         intact = path.read_bytes()
         damaged = bytearray(intact)

@@ -62,6 +62,14 @@ def test_an_edited_copy_fetches_only_the_blocks_that_it_lacks(repo, dest):
     assert content(dest) == files
 
 
+def test_a_large_file_is_fetched_once_and_in_long_ranges(repo, dest):
+    files = {"large": random.Random(0).randbytes(96 << 20)}
+    repo.push(files)
+    result = repo.pull(dest)
+    assert result["bytes_received"] < 1.1 * len(files["large"]) and result["requests"] < 64
+    assert (dest / "large").read_bytes() == files["large"]
+
+
 def test_at_takes_a_version_or_a_time(repo, dest):
     repo.push(release(1))
     repo.push(release(2))
@@ -122,7 +130,8 @@ def test_every_kind_of_destination(repo, server, tmp_path):
     assert (tmp_path / "values").read_text() == "".join(lines)
     repo.pull(tmp_path / "entries", "--keyspace", "users")
     printed = run("pull", "-", "--keyspace", "users", *repo.reading).stdout
-    assert printed == (tmp_path / "entries").read_text() == run("pull", "-", "--keyspace", "users", server=server).stdout
+    assert printed == (tmp_path / "entries").read_text()
+    assert printed == run("pull", "-", "--keyspace", "users", server=server).stdout
     repo.pull(tmp_path / "image", "--keyspace", "image", "--file")
     assert (tmp_path / "image").read_bytes() == release(1)["large"]
     repo.pull(tmp_path / "home", "--keyspace", "home", "--archive")
