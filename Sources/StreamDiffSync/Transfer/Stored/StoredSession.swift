@@ -28,7 +28,7 @@ struct StoredSession {
       }
     }
     let content = try await stored.content()
-    let planned = PlannedReads(content, pushState: stored.pushState)
+    let planned = PlannedReads(content, kind: stored.kind, pushState: stored.pushState)
     let source = try await part(of: planned, selectedBy: hello)
     var options = SyncOptions(keyspace: stored.name, kind: stored.kind, session: .random())
     guard hello.role == .receiver else {
@@ -109,10 +109,12 @@ private final class PlannedReads: SyncSource {
   }
 
   private let content: any StoredContent
+  private let kind: KeyspaceKind
   private let unannounced = Mutex(Unannounced())
   let pushState: PushState
 
-  init(_ content: any StoredContent, pushState: PushState) {
+  init(_ content: any StoredContent, kind: KeyspaceKind, pushState: PushState) {
+    self.kind = kind
     self.content = content
     self.pushState = pushState
   }
@@ -126,6 +128,7 @@ private final class PlannedReads: SyncSource {
         if !keys.isOfLastFile(operation.key) { keys.endFile() }
         keys.lastFile.append(operation.key)
       }
+      if kind == .plain { keys.endFile() }
     }
   }
 
