@@ -39,7 +39,7 @@ class Site:
 
     def publish(self):
         number = len(self.expected) + 1
-        # The content shrinks so much that each version gets a base of its own, and a prune has layers to delete.
+        # The content shrinks so much that the third version gets a new base, and a prune has layers to delete.
         content = hashlib.shake_128(bytes([number])).digest(max(100, 40_000 >> 2 * number))
         source = self.work / "source"
         source.mkdir(exist_ok=True)
@@ -225,14 +225,16 @@ def test_rebuild_replaces_only_a_lost_or_damaged_head(site):
 
 
 @pytest.mark.parametrize("fault", ["kill", "lost reply", "writer"])
-def test_a_fault_at_each_request_of_a_prune_leaves_every_version_intact(tmp_path, s3, s3_proxy, fault):
+def test_a_fault_at_each_request_of_a_prune_leaves_every_version_intact(tmp_path, s3, s3_proxy, machine, fault):
     """A kill before a request equals one after the request before it. The Swift tests have both."""
-    site = published(tmp_path, s3.url, 2)
+    site = published(tmp_path, s3.url, 3)
     original, clean = dict(site.expected), s3.copy("clean")
+    # A cached table would save a request.
+    machine()
     s3_proxy.arm()
     run("repo", "prune", clean.url, *site.keys, *KEEP_ONE)
     methods = [request.method for request in s3_proxy.requests]
-    assert "PUT" in methods and "DELETE" in methods
+    assert "PUT" in methods and methods.count("DELETE") > 2, "the prune must delete more than manifests"
 
     def publish_first(request):
         if request.number == number:
@@ -242,6 +244,7 @@ def test_a_fault_at_each_request_of_a_prune_leaves_every_version_intact(tmp_path
         bucket = s3.copy(f"at-{number}")
         site.url, site.expected = bucket.url, dict(original)
         prune = ("repo", "prune", site.url, *site.keys, *KEEP_ONE)
+        machine()
         if fault == "kill":
             assert s3_proxy.run_killed(number, *prune, after=True)
         elif fault == "lost reply":
@@ -251,7 +254,7 @@ def test_a_fault_at_each_request_of_a_prune_leaves_every_version_intact(tmp_path
         else:
             s3_proxy.arm(publish_first)
             run(*prune)
-            assert len(site.expected) == 3
+            assert len(site.expected) == 4
         s3_proxy.arm()
         assert site.repo("verify")["damages"] == []
         assert site.pulled() == site.expected[len(site.expected)]
