@@ -8,7 +8,10 @@ enum Program {
   static func main() async {
     Allocator.configure()
     var failure: (any Error)?
-    do { try await StreamDiff.runTraced() } catch { failure = error }
+    do {
+      try RepositoryKeyOptions.checkSecrets(in: CommandLine.arguments)
+      try await StreamDiff.runTraced()
+    } catch { failure = error }
     await Tracing.flush()
     if let help = failure.flatMap(StreamDiff.shortHelp) { return Output.print(help) }
     StreamDiff.exit(withError: failure)

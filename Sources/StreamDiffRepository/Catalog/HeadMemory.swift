@@ -10,21 +10,26 @@ package struct SeenHead: Hashable, Sendable {
   let token: UInt64
   /// The SHA-256 of the stored head.
   let digest: Digest
+  /// Tells a rebuild which versions have existed.
+  let nextVersion: UInt64
 
   init(_ head: RepositoryHead, stored: [UInt8]) {
     (id, generation, token, digest) = (head.id, head.generation, head.token, SHA256.digest(stored))
+    nextVersion = head.nextVersion
   }
 
-  /// - Parameter line: `ID GENERATION TOKEN SHA256`
+  /// - Parameter line: `ID GENERATION TOKEN SHA256 NEXT-VERSION`
   package init?(line: [UInt8]) {
     let words = String(decoding: line, as: UTF8.self).split(whereSeparator: \.isWhitespace)
-    guard words.count == 4, let id = RepositoryID(words[0]), let generation = UInt64(words[1]),
-      let token = UInt64(words[2]), let digest = Digest(hex: words[3])
+    guard words.count == 5, let id = RepositoryID(words[0]), let generation = UInt64(words[1]),
+      let token = UInt64(words[2]), let digest = Digest(hex: words[3]), let nextVersion = UInt64(words[4]),
+      max(generation, nextVersion) <= RepositoryLimits.number
     else { return nil }
     (self.id, self.generation, self.token, self.digest) = (id, generation, token, digest)
+    self.nextVersion = nextVersion
   }
 
-  package var line: [UInt8] { Array("\(id) \(generation) \(token) \(digest)\n".utf8) }
+  package var line: [UInt8] { Array("\(id) \(generation) \(token) \(digest) \(nextVersion)\n".utf8) }
 
   /// Why `head` cannot be this head or a successor of it; `nil` if it can.
   func objection(to head: RepositoryHead, _ seen: SeenHead) -> RepositoryError? {
@@ -52,31 +57,31 @@ final class HeadMemory: Sendable {
   /// Holds the files of all keys for this address.
   private let directory: PrivateDirectory?
   private let name: Digest
+  /// The file of a command that has only the encryption key, if this one also checks a signature.
+  private let weakerName: Digest?
   private let warn: @Sendable (String) -> Void
   private let state = Mutex<(newest: SeenHead?, hasWarned: Bool)>((nil, false))
 
   init(
-    of address: RepositoryAddress, keys: RepositoryKeys, in root: String?,
+    of store: any ObjectStore, keys: RepositoryKeys, in root: String?,
     warn: @escaping @Sendable (String) -> Void
   ) {
-    self.address = address
+    address = store.address
     self.warn = warn
     directory = root.map {
-      PrivateDirectory("\($0)/\(SHA256.digest(Self.identity(of: address)))", suffix: Self.suffix)
+      PrivateDirectory("\($0)/\(SHA256.digest(Self.identity(of: store)))", suffix: Self.suffix)
     }
     // Each key has its own file, so that a head which nobody authenticated cannot displace one that was.
     name = SHA256.digest(keys.signer?.raw ?? keys.encryption?.fingerprint ?? [])
+    weakerName = keys.signer == nil ? nil : keys.encryption.map { SHA256.digest($0.fingerprint) }
   }
 
   /// Symbolic links are not resolved, because whoever controls the storage may change them.
-  private static func identity(of address: RepositoryAddress) -> [UInt8] {
+  private static func identity(of store: any ObjectStore) -> [UInt8] {
+    let address = store.address
     switch address.location {
     case .web: return Array(address.description.utf8)
-    case .s3:
-      let endpoint = ["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"].compactMap(LocalState.variable).first {
-        !$0.isEmpty
-      }
-      return Array("\(address) \(endpoint ?? "")".utf8)
+    case .s3: return Array("\(address) \(store.endpoint ?? "")".utf8)
     case .directory(let path):
       let current = getcwd(nil, 0)
       defer { free(current) }
@@ -93,19 +98,21 @@ final class HeadMemory: Sendable {
     }
   }
 
-  private var shownPath: String? { directory.map { printable(PathText.bytes($0.path(of: name))) } }
+  private func shownPath(_ name: Digest) -> String? {
+    directory.map { printable(PathText.bytes($0.path(of: name))) }
+  }
 
   /// What this process and the disk remember. Call it before fetching the head, because another process may see a newer one
   /// meanwhile.
   func recall() throws(RepositoryError) -> [SeenHead] {
-    [state.withLock { $0.newest }, try stored()].compactMap(\.self)
+    [state.withLock { $0.newest }, try stored(name)].compactMap(\.self)
   }
 
-  private func stored() throws(RepositoryError) -> SeenHead? {
+  private func stored(_ name: Digest) throws(RepositoryError) -> SeenHead? {
     guard let line = directory?.read(name, limit: 1 << 10) else { return nil }
     guard let seen = SeenHead(line: line) else {
       throw RepositoryError(
-        .refused, "\(shownPath ?? "") is damaged: delete it to accept the present head of \(address)")
+        .refused, "\(shownPath(name) ?? "") is damaged: delete it to accept the present head of \(address)")
     }
     return seen
   }
@@ -113,7 +120,7 @@ final class HeadMemory: Sendable {
   func check(_ head: RepositoryHead, _ seen: SeenHead, against recalled: [SeenHead]) throws(RepositoryError) {
     guard var error = recalled.lazy.compactMap({ $0.objection(to: head, seen) }).first else { return }
     let cause = error.code == .stale ? "is out of date or was rolled back" : "was replaced"
-    let remedy = shownPath.map { "delete \($0) and run the command again" } ?? "run the command again"
+    let remedy = shownPath(name).map { "delete \($0) and run the command again" } ?? "run the command again"
     error.detail = "\(address) \(cause): \(error.detail). If that is intended, \(remedy)"
     throw error
   }
@@ -127,13 +134,7 @@ final class HeadMemory: Sendable {
     guard isNew, let directory else { return }
     do {
       try directory.withLock {
-        if let known = try stored() {
-          guard known.id == seen.id, known.generation < seen.generation else { return }
-        } else if access(PathText.cString(directory.path(of: name)), F_OK) == 0 {
-          // Replacing it, for example under `sudo`, would erase what its owner has seen.
-          throw RepositoryError(.refused, "\(shownPath ?? "") is unreadable or belongs to another user")
-        }
-        try directory.write(seen.line, as: name, isDurable: true)
+        for name in [name, weakerName].compactMap(\.self) { try record(seen, as: name, in: directory) }
       }
     } catch {
       guard !state.withLock({ exchange(&$0.hasWarned, with: true) }) else { return }
@@ -141,6 +142,16 @@ final class HeadMemory: Sendable {
         "cannot record the head of \(address), so a later rollback may go unnoticed (\(error)); "
           + "set XDG_STATE_HOME to a writable directory")
     }
+  }
+
+  private func record(_ seen: SeenHead, as name: Digest, in directory: PrivateDirectory) throws {
+    if let known = try stored(name) {
+      guard known.id == seen.id, known.generation < seen.generation else { return }
+    } else if access(PathText.cString(directory.path(of: name)), F_OK) == 0 {
+      // Replacing it, for example under `sudo`, would erase what its owner has seen.
+      throw RepositoryError(.refused, "\(shownPath(name) ?? "") is unreadable or belongs to another user")
+    }
+    try directory.write(seen.line, as: name, isDurable: true)
   }
 
   /// Forgets the address under all keys, because the user has created a new repository there.

@@ -16,6 +16,16 @@ extension RepositoryKeys {
       )
     }
   }
+
+  /// Refuses the text of a secret key in place of its file, before another error quotes it.
+  package static func refusal(ofKeyArgument text: String) -> RepositoryError? {
+    let isSecret =
+      text.contains("PRIVATE KEY-----") || text.contains(EncryptionKey.textPrefix)
+      || keyBytes(in: Array(text.utf8), after: "") != nil && access(PathText.cString(text), F_OK) != 0
+    guard isSecret else { return nil }
+    return RepositoryError(
+      .refused, "a key's text is given as an argument: give the name of its file instead")
+  }
 }
 
 extension SigningKey {
@@ -71,11 +81,7 @@ private enum KeyFile {
 
   /// Also reads a pipe, so that a secret need not be on a disk.
   static func read(_ path: String) throws -> [UInt8] {
-    // The error of a missing file would print the secret.
-    guard !path.hasPrefix("-----BEGIN"), !path.hasPrefix(EncryptionKey.textPrefix) else {
-      throw RepositoryError(
-        .refused, "a secret key is given as an argument: give the name of its file instead")
-    }
+    if let refusal = RepositoryKeys.refusal(ofKeyArgument: path) { throw refusal }
     let shown = printable(PathText.bytes(path))
     let descriptor = open(PathText.cString(path), O_RDONLY | O_CLOEXEC)
     guard descriptor >= 0 else { throw FileError.system("open the key file", path: shown) }

@@ -1,4 +1,3 @@
-import Glibc
 import StreamDiffSync
 
 /// Where this machine keeps what it knows about repositories.
@@ -16,26 +15,12 @@ package struct LocalState: Hashable, Sendable {
 
   /// `streamdiff/repositories` in the user's state directory, and `indexes` in the directory of the scan cache.
   package static var standard: LocalState {
-    let bases = [variable("XDG_STATE_HOME"), home.map { $0 + "/.local/state" }]
+    let environment = StorageEnvironment.process
+    let bases = [environment.variable("XDG_STATE_HOME"), environment.home.map { $0 + "/.local/state" }]
     return LocalState(
       stateDirectory: bases.compactMap(\.self).first { $0.hasPrefix("/") }.map {
         $0 + "/streamdiff/repositories"
       },
       cacheDirectory: ScanCache.standard.directory.map { $0 + "/indexes" })
   }
-
-  /// Services often run without `HOME`, and must notice a rollback all the same.
-  private static var home: String? {
-    if let home = variable("HOME"), home.hasPrefix("/") { return home }
-    var (entry, buffer) = (passwd(), [CChar](repeating: 0, count: 16 << 10))
-    return buffer.withUnsafeMutableBufferPointer { buffer in
-      var found: UnsafeMutablePointer<passwd>?
-      guard let start = buffer.baseAddress, getpwuid_r(geteuid(), &entry, start, buffer.count, &found) == 0,
-        found != nil
-      else { return nil }
-      return entry.pw_dir.map { PathText.string(cString: $0) }
-    }
-  }
-
-  static func variable(_ name: String) -> String? { getenv(name).map { PathText.string(cString: $0) } }
 }

@@ -12,7 +12,7 @@ package final class Repository: Sendable {
   let source: ObjectSource
   /// The manifest that was read or written last. A writer needs it again for the next version.
   let lastManifest = Mutex<(object: ObjectReference, manifest: RepositoryManifest)?>(nil)
-  private let memory: HeadMemory
+  let memory: HeadMemory
 
   /// Makes no request.
   package init(
@@ -22,7 +22,7 @@ package final class Repository: Sendable {
     self.store = store
     self.keys = keys
     source = ObjectSource(store, cacheDirectory: local.cacheDirectory)
-    memory = HeadMemory(of: store.address, keys: keys, in: local.stateDirectory, warn: warn)
+    memory = HeadMemory(of: store, keys: keys, in: local.stateDirectory, warn: warn)
   }
 
   // MARK: Reading the head

@@ -1,4 +1,5 @@
 import StreamDiffCore
+import StreamDiffSync
 
 /// A new head for a repository that has lost its own, made from the manifests that the user's keys authenticate. It takes
 /// nothing from a damaged head.
@@ -30,8 +31,16 @@ package struct HeadRebuild: Sendable {
     self.condition = isSingleWriter ? .none : condition
     var (found, omissions) = try await Self.manifests(in: repository)
     let id = try Self.identity(of: found, in: repository, omissions: omissions)
-    let generation = max(now, (found.map(\.object.generation).max() ?? 0) + Self.generationMargin)
-    let nextVersion = (found.map(\.manifest.version).max() ?? 0) + 1
+    let recalled = try await CodecThreads.pool.run { try repository.memory.recall() }
+    let generations = found.map(\.object.generation) + recalled.map(\.generation)
+    let generation = max(now, (generations.max() ?? 0) + Self.generationMargin)
+    var nextVersion = (found.map(\.manifest.version).max() ?? 0) + 1
+    // Readers will accept the new head, so storage that withholds the newest manifests must not get it signed silently.
+    if let seen = recalled.map(\.nextVersion).max(), seen > nextVersion {
+      omissions.append(
+        "v\(seen - 1): this machine has seen it, but no manifest after v\(nextVersion - 1) is left")
+      nextVersion = seen
+    }
     found = Self.published(among: found, omissions: &omissions)
     func head(_ versions: [RepositoryHead.Version]) -> RepositoryHead {
       RepositoryHead(
@@ -40,8 +49,11 @@ package struct HeadRebuild: Sendable {
     }
 
     let draft = head(found.map(\.version))
-    let catalog = Catalog(
-      repository, draft, signer: repository.keys.signer, seen: SeenHead(draft, stored: []), tag: nil)
+    // Never sign what this machine, or any reader, would refuse.
+    _ = try RepositoryHead(decoding: draft.encoded, id: id)
+    let seen = SeenHead(draft, stored: [])
+    try repository.memory.check(draft, seen, against: recalled)
+    let catalog = Catalog(repository, draft, signer: repository.keys.signer, seen: seen, tag: nil)
     let damages = try await RepositoryCheck.run(on: catalog, isQuick: true).damages.filter { !$0.isInPatch }
     var complete: [RepositoryHead.Version] = []
     for version in draft.versions {
@@ -74,6 +86,8 @@ package struct HeadRebuild: Sendable {
       as ObjectStoreError where error.code == .missing
     {
       return .absent
+    } catch let error as ObjectStoreError where error.code == .tooLarge {
+      throw RepositoryError(.damaged, "\(error). To replace this head, move it out of the repository first")
     }
     do {
       let envelope = try Envelope(opening: stored.bytes, as: .head, keys: repository.keys)

@@ -18,6 +18,8 @@ package struct RepositoryPull: Sendable {
   }
 
   private static let listedNames = 10
+  /// Ends the search for a root soon if the storage has lost everything.
+  private static let skippedManifests = 16
 
   let repository: Repository
   /// `nil` takes the only keyspace, or else the one named `default`.
@@ -75,14 +77,21 @@ package struct RepositoryPull: Sendable {
     return Choice(catalog: catalog, version: manifest.version, keyspace: listed)
   }
 
-  /// Searches the manifests, from the latest one back.
+  /// Searches the manifests, from the latest one back. A damaged one matters only if no other has the root.
   private func find(_ root: Digest, in catalog: Catalog) async throws -> Choice {
     let searched = try version.map { [try catalog.head.version($0)] } ?? catalog.head.versions
+    var damages: [RepositoryError] = []
     for version in searched.reversed() {
-      let manifest = try await catalog.manifest(of: version)
+      let manifest: RepositoryManifest
+      do { manifest = try await catalog.manifest(of: version) } catch {
+        guard let damage = RepositoryError(damageIn: error) else { throw error }
+        damages.append(damage)
+        if damages.count < Self.skippedManifests { continue } else { break }
+      }
       let listed = manifest.keyspaces.first { $0.position.root == root && $0.name == keyspace ?? $0.name }
       if let listed { return Choice(catalog: catalog, version: version.number, keyspace: listed) }
     }
+    if let damage = damages.first { throw damage }
     let place = version == nil ? "any version" : "v\(searched[0].number)"
     throw ClientFailure(
       .verification,

@@ -6,6 +6,8 @@ import Synchronization
 /// final for a single command. Nothing that a store returns is authenticated.
 package protocol ObjectStore: Sendable {
   var address: RepositoryAddress { get }
+  /// The server that the settings have chosen for an S3 address; `nil` for AWS itself and for other addresses.
+  var endpoint: String? { get }
   var meter: StorageMeter { get }
 
   /// Reads a whole object of at most `limit` bytes.
@@ -26,6 +28,10 @@ package protocol ObjectStore: Sendable {
 
   /// Removes an object. A missing object is not an error.
   func delete(_ name: String) async throws
+}
+
+extension ObjectStore {
+  package var endpoint: String? { nil }
 }
 
 /// Identifies the content of an object (RFC 9110 §8.8.3). Only the store that issued a tag can interpret it.

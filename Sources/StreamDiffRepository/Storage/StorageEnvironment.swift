@@ -5,17 +5,34 @@ import StreamDiffSync
 /// The variables and files that configure a store.
 struct StorageEnvironment: Sendable {
   static let process = StorageEnvironment(
-    variable: { name in getenv(name).map { PathText.string(cString: $0) } }, file: readFile)
+    variable: { name in getenv(name).map { PathText.string(cString: $0) } }, file: readFile,
+    accountHome: { Self.accountHome })
 
   let variable: @Sendable (String) -> String?
   /// Returns the content of a file, or `nil` if it does not exist.
   let file: @Sendable (String) throws -> [UInt8]?
+  /// Returns the home directory that the user database names.
+  var accountHome: @Sendable () -> String? = { nil }
+
+  /// Services often run without `HOME`.
+  var home: String? { variable("HOME").flatMap { $0.hasPrefix("/") ? $0 : nil } ?? accountHome() }
 
   /// The value of a variable without surrounding white space, such as the CR of a file with Windows line ends. An empty
   /// variable counts as unset.
   subscript(name: String) -> String? {
     variable(name).map { String(decoding: Array($0.utf8)[...].trimmingSpace, as: UTF8.self) }
       .flatMap { $0.isEmpty ? nil : $0 }
+  }
+
+  private static var accountHome: String? {
+    var (entry, buffer) = (passwd(), [CChar](repeating: 0, count: 16 << 10))
+    return buffer.withUnsafeMutableBufferPointer { buffer in
+      var found: UnsafeMutablePointer<passwd>?
+      guard let start = buffer.baseAddress, getpwuid_r(geteuid(), &entry, start, buffer.count, &found) == 0,
+        found != nil
+      else { return nil }
+      return entry.pw_dir.map { PathText.string(cString: $0) }
+    }
   }
 
   /// Reads sequentially, so that the file may be a pipe or /dev/null.

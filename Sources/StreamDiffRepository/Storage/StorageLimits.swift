@@ -8,6 +8,8 @@ package enum StorageLimits {
   package static let listingPageBytes = 4 << 20
   /// The part of an error response that is read for its code and message.
   static let errorBodyBytes = 16 << 10
+  /// The headers and trailers of a response, including its redirects; and the body of each redirect.
+  static let overheadBytes = 256 << 10
   /// Objects in flight. Each is held in memory until it is stored.
   package static let parallelUploads = 4
   static let parallelDeletes = 8

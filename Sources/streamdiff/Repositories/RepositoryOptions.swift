@@ -26,6 +26,14 @@ struct RepositoryKeyOptions: ParsableArguments {
 
   var areGiven: Bool { signKey != nil || reading.areGiven }
 
+  /// A PEM text starts with dashes, so the parser would take it for an unknown option, and print it.
+  static func checkSecrets(in arguments: [String]) throws {
+    for (option, value) in zip(arguments, arguments.dropFirst())
+    where ["--sign-key", "--trust", "--encrypt-key"].contains(option) && value.hasPrefix("-") {
+      if let refusal = RepositoryKeys.refusal(ofKeyArgument: value) { throw Exit.because(of: refusal) }
+    }
+  }
+
   /// Reads the key files, but makes no request.
   func open(_ url: String) throws -> Repository { try reading.open(url, signKey: signKey) }
 }

@@ -134,7 +134,8 @@ private enum RepositorySamples {
 
   static var texts: [[UInt8]] {
     [
-      "v12", "2026-02-28", "2026-12-26T06:00:09+01:00", object.name, encryptionText, "\(id) 3 77 \(digest)\n",
+      "v12", "2026-02-28", "2026-12-26T06:00:09+01:00", object.name, encryptionText,
+      "\(id) 3 77 \(digest) 2\n",
       signing?.verifyingKey.description ?? "",
     ].map { Array($0.utf8) }
   }

@@ -4,19 +4,23 @@ import Synchronization
 
 /// A libcurl handle, which keeps its connection open between requests. One thread at a time may call `perform`.
 final class CurlConnection: @unchecked Sendable {
-  /// Collects the body of a response for libcurl's write callback.
+  /// Collects the body of a response, or its headers, for libcurl's write callback.
   private final class Receiver {
     let easy: UnsafeMutableRawPointer
     let limit: Int
+    /// The limit unless the status is a success.
+    let errorLimit: Int
     var body: [UInt8] = []
     var exceedsLimit = false
 
-    init(easy: UnsafeMutableRawPointer, limit: Int) { (self.easy, self.limit) = (easy, limit) }
+    init(easy: UnsafeMutableRawPointer, limit: Int, errorLimit: Int) {
+      (self.easy, self.limit, self.errorLimit) = (easy, limit, errorLimit)
+    }
 
     /// - Returns: the number of bytes taken. libcurl ends the transfer if that is not all of them.
     func receive(_ bytes: UnsafeRawBufferPointer) -> Int {
       let isSuccess = (200..<300).contains(streamdiff_curl_get_long(easy, CURLINFO_RESPONSE_CODE))
-      let taken = bytes.prefix(max(0, (isSuccess ? limit : StorageLimits.errorBodyBytes) - body.count))
+      let taken = bytes.prefix(max(0, (isSuccess ? limit : errorLimit) - body.count))
       body.append(contentsOf: UnsafeRawBufferPointer(rebasing: taken))
       exceedsLimit = taken.count < bytes.count
       return taken.count
@@ -68,12 +72,16 @@ final class CurlConnection: @unchecked Sendable {
 
   /// Sends a request, and blocks until its response is complete.
   func perform(_ request: HTTPRequest) throws -> HTTPResponse {
-    let receiver = Receiver(easy: easy, limit: request.responseLimit)
+    let receiver = Receiver(
+      easy: easy, limit: request.responseLimit, errorLimit: StorageLimits.errorBodyBytes)
+    // libcurl keeps all trailers in memory, and older releases all headers, however many a server sends.
+    let fields = Receiver(
+      easy: easy, limit: StorageLimits.overheadBytes, errorLimit: StorageLimits.overheadBytes)
     var headers: UnsafeMutablePointer<curl_slist>?
     defer {
       curl.easy_reset(easy)
       curl.slist_free_all(headers)
-      withExtendedLifetime(receiver) {}
+      withExtendedLifetime((receiver, fields)) {}
     }
     for (name, value) in request.headers {
       guard let longer = curl.slist_append(headers, "\(name): \(value)") else {
@@ -86,6 +94,9 @@ final class CurlConnection: @unchecked Sendable {
     try configure(request)
     try check(streamdiff_curl_set_pointer(easy, CURLOPT_HTTPHEADER, headers))
     try deliverBody(to: receiver)
+    // Without a callback of their own, the headers go to that of the body.
+    try check(
+      streamdiff_curl_set_pointer(easy, CURLOPT_HEADERDATA, Unmanaged.passUnretained(fields).toOpaque()))
     let code = try request.body.withUnsafeBytes { body in
       if request.method == .put {
         try set(CURLOPT_POSTFIELDSIZE, body.count)
@@ -94,7 +105,12 @@ final class CurlConnection: @unchecked Sendable {
           streamdiff_curl_set_pointer(
             easy, CURLOPT_POSTFIELDS, body.baseAddress ?? UnsafeRawPointer(errorText)))
       }
-      return try transfer()
+      return try transfer(to: receiver)
+    }
+    guard let code, !fields.exceedsLimit else {
+      throw HTTPFailure(
+        cause: .permanent, wasSent: true,
+        detail: "the response has over \(StorageLimits.overheadBytes) bytes in its headers or in a redirect")
     }
     guard code == CURLE_OK || code == CURLE_WRITE_ERROR && receiver.exceedsLimit else { throw failure(code) }
     var response = HTTPResponse(
@@ -150,13 +166,16 @@ final class CurlConnection: @unchecked Sendable {
     try check(streamdiff_curl_set_writer(easy, writer, Unmanaged.passUnretained(receiver).toOpaque()))
   }
 
-  private func transfer() throws(CancellationError) -> CURLcode {
+  /// - Returns: `nil` if the body of a redirect is too long. libcurl discards it without a callback, and without a limit.
+  private func transfer(to receiver: Receiver) throws(CancellationError) -> CURLcode? {
     guard curl.multi_add_handle(multi, easy) == CURLM_OK else { return CURLE_FAILED_INIT }
     defer { _ = curl.multi_remove_handle(multi, easy) }
     while !isCancelled.load(ordering: .sequentiallyConsistent) {
       var count: Int32 = 0
       guard curl.multi_perform(multi, &count) == CURLM_OK else { return CURLE_FAILED_INIT }
       if let done = curl.multi_info_read(multi, &count) { return done.pointee.data.result }
+      let discarded = streamdiff_curl_get_long(easy, CURLINFO_SIZE_DOWNLOAD_T) - receiver.body.count
+      guard discarded <= StorageLimits.overheadBytes else { return nil }
       guard curl.multi_poll(multi, nil, 0, 1000, nil) == CURLM_OK else { return CURLE_FAILED_INIT }
     }
     throw CancellationError()

@@ -67,7 +67,11 @@ struct AWSSettings: Equatable {
       environment["AWS_ENDPOINT_URL_S3"], environment["AWS_ENDPOINT_URL"], services?["s3.endpoint_url"],
       profile["s3.endpoint_url"], profile["endpoint_url"],
     ]
-    endpoint = try endpoints.compactMap(\.self).first.map(Self.endpoint)
+    let ignoresEndpoints =
+      environment["AWS_IGNORE_CONFIGURED_ENDPOINT_URLS"] ?? profile["ignore_configured_endpoint_urls"]
+    endpoint =
+      ignoresEndpoints?.lowercased() == "true"
+      ? nil : try endpoints.compactMap(\.self).first.map(Self.endpoint)
     certificateFile = (environment["AWS_CA_BUNDLE"] ?? profile["ca_bundle"]).map {
       Self.expanded($0, environment)
     }
@@ -100,13 +104,13 @@ struct AWSSettings: Equatable {
     _ name: String, variable: String, isOptional: Bool, _ environment: StorageEnvironment
   ) throws -> [String: [String: String]] {
     let named = environment[variable].map { expanded($0, environment) }
-    guard let path = named ?? environment["HOME"].map({ "\($0)/.aws/\(name)" }) else { return [:] }
+    guard let path = named ?? environment.home.map({ "\($0)/.aws/\(name)" }) else { return [:] }
     let content = isOptional && named == nil ? try? environment.file(path) : try environment.file(path)
     return content.map { ProfileFile($0).sections } ?? [:]
   }
 
   private static func expanded(_ path: String, _ environment: StorageEnvironment) -> String {
-    guard path.hasPrefix("~/"), let home = environment["HOME"] else { return path }
+    guard path.hasPrefix("~/"), let home = environment.home else { return path }
     return home + path.dropFirst()
   }
 

@@ -7,6 +7,8 @@ final class S3Dialect: HTTPDialect {
   let keyPrefix: String
   /// The URL of the server, for messages.
   let endpoint: String
+  /// `nil` for AWS itself.
+  let customEndpoint: String?
   let authoritiesVariable = "AWS_CA_BUNDLE"
   private let bucket: String
   private let bucketURL: String
@@ -20,6 +22,7 @@ final class S3Dialect: HTTPDialect {
     keyPrefix = prefix.isEmpty ? "" : prefix + "/"
     credentials = Mutex(settings.credentials)
     let host = "s3.\(region).amazonaws.com" + (region.hasPrefix("cn-") ? ".cn" : "")
+    customEndpoint = settings.endpoint
     endpoint = settings.endpoint ?? "https://\(host)"
     // AWS's wildcard certificate covers a bucket only if its name is a single DNS label.
     isPathStyle = settings.endpoint != nil || bucket.contains { $0 == "." || $0 == "_" || $0.isUppercase }
@@ -48,10 +51,12 @@ final class S3Dialect: HTTPDialect {
 
   func errorCode(in response: HTTPResponse) -> String? { S3Fault(xml: response.body)?.code }
 
-  /// Temporary credentials expire during a long run, and the program that issues them rewrites the file.
+  /// Temporary credentials expire during a long run, and the program that issues them rewrites the file. If the
+  /// profile now names another server, its credentials are not meant for this one.
   func renewCredentials(after response: HTTPResponse, to request: HTTPRequest) -> Bool {
     guard response.status == 400 || response.status == 403,
-      let current = try? AWSSettings(environment).credentials, current != request.signer?.credentials
+      let settings = try? AWSSettings(environment), settings.endpoint == customEndpoint,
+      let current = settings.credentials, current != request.signer?.credentials
     else { return false }
     credentials.withLock { $0 = current }
     return true

@@ -11,6 +11,7 @@ struct S3Store: ObjectStore {
   }
 
   var address: RepositoryAddress { objects.address }
+  var endpoint: String? { dialect.customEndpoint }
   var meter: StorageMeter { objects.meter }
 
   func get(_ name: String, limit: Int, unless tag: EntityTag?) async throws -> StoredObject? {
