@@ -62,6 +62,16 @@ struct AWSSettingsTests {
     #expect(overridden.credentials == AWSCredentials(accessKey: "x", secretKey: "y", sessionToken: nil))
     #expect(overridden.region == "auto" && overridden.endpoint == "http://127.0.0.1:4")
     #expect(try settings().credentials == nil)
+    let ignoring = variables.merging(["AWS_IGNORE_CONFIGURED_ENDPOINT_URLS": "True"]) { $1 }
+    #expect(try settings(ignoring, config: config).endpoint == nil)
+  }
+
+  @Test("without HOME, the files are in the account's home directory")
+  func accountHome() throws {
+    let environment = StorageEnvironment(
+      variable: { _ in nil }, file: { $0 == "/account/.aws/credentials" ? Array(Self.plain.utf8) : nil },
+      accountHome: { "/account" })
+    #expect(try AWSSettings(environment).credentials?.accessKey == "key")
   }
 
   @Test(
