@@ -172,6 +172,65 @@ import Testing
     await #expect(throws: ClientFailure.self) { try await running.run() }
   }
 
+  private func latestState(of store: MemoryStore) async throws -> ModelState? {
+    let copy = store.copy()
+    let catalog = try await Repository(copy, keys: RepositoryKeys(), local: .none).read()
+    _ = try await catalog.replaceVersions(Array(catalog.head.versions.suffix(1)), retired: [])
+    return try await restoredVersions(of: copy).last
+  }
+
+  @Test(
+    "a backup notices each lost object of the latest version, also while nothing changes, and replaces it")
+  func lostObjects() async throws {
+    let (original, group) = (try await prepared().0, ModelGroup(Self.first, index: 5))
+    for name in original.objects.keys where name.hasPrefix(ObjectReference.prefix) {
+      let (store, warnings) = (original.copy(), WarningLog())
+      let running = backup(group, to: store, warnings: warnings) { $0.checkPeriod = .zero }
+      #expect(try await !running.run().isNew)
+      store.objects[name] = nil
+      #expect(try await running.run().isNew, "\(name)")
+      #expect(warnings.all.count { $0.contains("v1 cannot be restored") && $0.contains(name) } == 1)
+      #expect(try await latestState(of: store) == Self.first, "\(name)")
+      #expect(try await !running.run().isNew)
+    }
+  }
+
+  @Test("--full gets past a lost manifest, and still refuses another history")
+  func lostManifest() async throws {
+    let (store, group) = try await prepared()
+    _ = try await backup(group, to: store).run()
+    let versions = try await Repository(store, keys: RepositoryKeys(), local: .none).read().head.versions
+    store.objects[versions[1].manifest.name] = nil
+    let failure = await #expect(throws: RepositoryError.self) { try await backup(group, to: store).run() }
+    #expect(failure?.detail.hasSuffix("--full") == true)
+    await #expect(throws: ClientFailure.self) {
+      try await backup(ModelGroup([:], index: 1), to: store) { $0.isFull = true }.run()
+    }
+    let bare = store.copy()
+    _ = try await backup(group, to: store) { $0.isFull = true }.run()
+    #expect(try await latestState(of: store) == group.state)
+
+    bare.objects[versions[0].manifest.name] = nil
+    await #expect(throws: RepositoryError.self) {
+      try await backup(group, to: bare) { $0.isFull = true }.run()
+    }
+    _ = try await backup(group, to: bare) { ($0.isFull, $0.acceptsNewHistory) = (true, true) }.run()
+    #expect(try await latestState(of: bare) == group.state)
+  }
+
+  @Test("a keyspace that was wiped and written again warns, and so does a version from the future")
+  func wipedKeyspace() async throws {
+    let (store, group) = try await prepared()
+    let catalog = try await Repository(store, keys: RepositoryKeys(), local: .none).read()
+    let latest = try #require(try await catalog.latestManifest())
+    _ = try await catalog.publish(latest.keyspaces, origin: latest.origin, time: 1 << 34, message: "")
+    group.change { $0["users"] = ["user/new": "name"] }
+    let warnings = WarningLog()
+    _ = try await backup(group, to: store, warnings: warnings).run()
+    try #require(warnings.all.count == 2)
+    #expect(warnings.all[0].contains("1 of the 200 entries") && warnings.all[1].contains("future"))
+  }
+
   @Test("--full needs no earlier object")
   func full() async throws {
     let (store, group) = try await prepared()
@@ -179,8 +238,10 @@ import Testing
     for layer in try #require(try await catalog.latestManifest()).keyspaces.flatMap(\.layers) {
       for object in try await catalog.objects(of: layer) { store.objects[object.name] = nil }
     }
-    await #expect(throws: (any Error).self) { try await backup(group, to: store).run() }
-    _ = try await backup(group, to: store) { $0.isFull = true }.run()
+    await #expect(throws: (any Error).self) { try await restoredVersions(of: store) }
+    let client = store.client()
+    _ = try await backup(group, to: client) { $0.isFull = true }.run()
+    #expect(client.requests.count { $0.method == .get && $0.name != ObjectName.head } == 1)
     let next = try await Repository(store, keys: RepositoryKeys(), local: .none).read()
     _ = try await next.replaceVersions(Array(next.head.versions.suffix(1)), retired: [])
     #expect(try await restoredVersions(of: store) == [group.state])

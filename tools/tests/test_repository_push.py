@@ -9,6 +9,7 @@ import pytest
 
 from background_command import BackgroundCommand
 from snapshots import write_entries
+from stores import KINDS
 from streamdiff_tools import BINARY, run, run_json
 from unfinished_pushes import files_of
 
@@ -89,6 +90,34 @@ def test_merges_keep_what_the_source_leaves_out(repo, site):
     run("repo", "prune", repo, "--keep-last", "1", "--grace", "0s")
     run("repo", "verify", repo)
     assert published(repo) == {**expected, "c": b"8"}
+
+
+def test_a_prefix_of_another_database_leaves_other_keys(repo, tmp_path):
+    with KINDS["redis"](tmp_path) as store:
+        for prefix in ("a/", "b/"):
+            store.put(prefix.encode() + b"k", b"value")
+            run("push", store.url, "--prefix", prefix, "--repo", repo, "--keyspace", "app")
+    lines = run("pull", "-", "--repo", repo, "--keyspace", "app").stdout.splitlines()
+    assert [json.loads(line)["key"] for line in lines] == ["a/k", "b/k"]
+
+
+def test_a_push_does_not_build_on_lost_objects(repo, site):
+    first = list((repo / "objects").iterdir())
+    (site / "a").write_text("new")
+    run("push", site, "--repo", repo)
+    for path in first:
+        path.unlink()
+    before = stored(repo)
+    for flags in ([], ["--delete-anyway", "--exclude", "b"]):
+        assert "--delete-anyway" in run("push", site, "--repo", repo, *flags, codes=(3,)).stderr
+    run("repo", "prune", repo, "--keep-last", "1", codes=(3,))
+    assert stored(repo) == before
+    assert run_json("push", site, "--repo", repo, "--delete-anyway")["version"] == 3
+    assert published(repo) == files_of(site)
+    for text in ("2-1", "1-", "1-2-3", "1-99999999999"):
+        run("repo", "prune", repo, "--forget", text, codes=(64,))
+    assert run_json("repo", "prune", repo, "--forget", "v1-v2")["removed"] == [1, 2]
+    run("repo", "verify", repo)
 
 
 def test_racing_pushes_lose_no_keyspace(repo, site):

@@ -25,6 +25,7 @@ package actor Pruner {
 
   private let policy: RetentionPolicy
   private var inventory = Inventory()
+  private var hasCheckedNewest = false
 
   /// An instance remembers manifests and tables, so a later prune of the same repository reads only new ones.
   package init(_ policy: RetentionPolicy) { self.policy = policy }
@@ -37,6 +38,7 @@ package actor Pruner {
   {
     if !isDryRun { try catalog.checkWritable() }
     try checkForgottenVersions(in: catalog.head)
+    hasCheckedNewest = false
     var catalog = catalog
     for _ in 1..<Self.attempts {
       do {
@@ -70,9 +72,12 @@ package actor Pruner {
     let changesHead = versions != head.versions || result.retired != head.retired
     if onlyIfDue, !changesHead { return result }
 
-    var inventory = inventory
-    let needed = try await inventory.objects(of: versions + result.retired.map(\.version), in: catalog)
-    self.inventory = inventory
+    let needed = Set(
+      try await objects(of: versions + result.retired.map(\.version), withPatches: true, in: catalog).lazy
+        .map(\.name))
+    if result.removed.contains(where: { !policy.forgottenVersions.contains($0.number) }) {
+      try await checkNewestVersion(of: catalog)
+    }
     if changesHead, !isDryRun {
       result.catalog = try await catalog.replaceVersions(versions, retired: result.retired)
       result.changedHead = true
@@ -80,27 +85,51 @@ package actor Pruner {
 
     let generation = head.generation + (changesHead ? 1 : 0)
     let store = catalog.repository.store
-    var garbage: [String] = []
-    for object in try await store.listAll() where !needed.contains(object.name) {
-      let born = ObjectReference.generation(ofName: object.name)
-      if born.map({ $0 < generation }) ?? ObjectName.isLeftover(object.name) {
-        garbage.append(object.name)
-        result.deletedBytes += object.size
-      } else if born == nil, ![ObjectName.head, ObjectName.probe].contains(object.name) {
-        result.foreignObjects += 1
+    try await store.listInParts { listed in
+      var garbage: [String] = []
+      for object in listed where !needed.contains(object.name) {
+        let born = ObjectReference.generation(ofName: object.name)
+        if born.map({ $0 < generation }) ?? ObjectName.isLeftover(object.name) {
+          garbage.append(object.name)
+          result.deletedBytes += object.size
+        } else if born == nil, ![ObjectName.head, ObjectName.probe].contains(object.name) {
+          result.foreignObjects += 1
+        }
       }
+      result.deletedObjects += garbage.count
+      if !isDryRun { try await store.delete(garbage) }
     }
-    result.deletedObjects = garbage.count
-    if !isDryRun { try await store.delete(garbage) }
     return result
+  }
+
+  /// The versions that a policy removes may be the only ones that can still be restored.
+  private func checkNewestVersion(of catalog: Catalog) async throws {
+    // Checking again after each lost swap would let a busy writer starve the prune.
+    guard !hasCheckedNewest, let newest = catalog.head.versions.last else { return }
+    let objects = try await objects(of: [newest], withPatches: false, in: catalog)
+    if let symptom = try await LostObjects.symptoms(of: objects, in: catalog).values.min() {
+      throw RepositoryError(
+        .damaged,
+        "nothing was pruned, because the newest version, \(newest.number), cannot be restored: \(symptom). "
+          + "Put the object back, or write a new version first")
+    }
+    hasCheckedNewest = true
+  }
+
+  private func objects(of versions: [RepositoryHead.Version], withPatches: Bool, in catalog: Catalog)
+    async throws -> [ObjectReference]
+  {
+    var inventory = exchange(&inventory, with: Inventory())
+    defer { self.inventory = inventory }
+    return try await inventory.objects(of: versions, withPatches: withPatches, in: catalog)
   }
 
   private func decide(_ catalog: Catalog, now: UInt64) async throws -> PruneResult {
     let head = catalog.head
     let considered = head.versions.filter { !policy.forgottenVersions.contains($0.number) }
-    var inventory = inventory
+    var inventory = exchange(&inventory, with: Inventory())
+    defer { self.inventory = inventory }
     let candidates = try await inventory.candidates(considered, in: catalog)
-    self.inventory = inventory
     let reasons = policy.reasons(toKeep: candidates, now: now)
 
     var result = PruneResult(catalog: catalog)
@@ -116,72 +145,5 @@ package actor Pruner {
         && !policy.forgottenVersions.contains($0.version.number)
     }
     return result
-  }
-}
-
-/// Remembers which objects each version needs. Manifests and tables never change, so each is read and checked once.
-private struct Inventory {
-  private struct Contents {
-    let keyspaces: [KeyspaceName]
-    let layers: [RepositoryManifest.Layer]
-    let patchParts: [ObjectReference]
-  }
-
-  private var contents: [RepositoryHead.Version: Contents] = [:]
-  private var layers: [RepositoryManifest.Layer: [ObjectReference]] = [:]
-
-  mutating func candidates(_ versions: [RepositoryHead.Version], in catalog: Catalog) async throws
-    -> [RetentionPolicy.Candidate]
-  {
-    zip(versions, try await contents(of: versions, in: catalog)).map {
-      RetentionPolicy.Candidate(number: $0.number, time: $0.time, keyspaces: $1.keyspaces)
-    }
-  }
-
-  /// The names of all objects of these versions.
-  mutating func objects(of versions: [RepositoryHead.Version], in catalog: Catalog) async throws -> Set<
-    String
-  > {
-    let all = try await contents(of: versions, in: catalog)
-    var users: [RepositoryManifest.Layer: RepositoryHead.Version] = [:]
-    for (version, contents) in zip(versions, all) {
-      for layer in contents.layers { users[layer] = version }
-    }
-    layers = layers.filter { users[$0.key] != nil }
-    let unread = users.filter { layers[$0.key] == nil }.map { $0 }
-    let tables = try await CodecThreads.map(unread) { layer, version in
-      try await Self.reading(version) { try await catalog.objects(of: layer) }
-    }
-    for (user, objects) in zip(unread, tables) { layers[user.key] = objects }
-    let references = Set(versions.map(\.manifest) + all.flatMap(\.patchParts) + layers.values.joined())
-    return Set(references.map(\.name))
-  }
-
-  private mutating func contents(of versions: [RepositoryHead.Version], in catalog: Catalog) async throws
-    -> [Contents]
-  {
-    let listed = Set(catalog.head.versions + catalog.head.retired.map(\.version))
-    contents = contents.filter { listed.contains($0.key) }
-    let unread = versions.filter { contents[$0] == nil }
-    let read = try await CodecThreads.map(unread) { version in
-      let keyspaces = try await Self.reading(version) { try await catalog.manifest(of: version) }.keyspaces
-      return Contents(
-        keyspaces: keyspaces.map(\.name), layers: keyspaces.flatMap(\.layers),
-        patchParts: keyspaces.flatMap(\.patches).flatMap(\.parts))
-    }
-    for (version, value) in zip(unread, read) { contents[version] = value }
-    return versions.compactMap { contents[$0] }
-  }
-
-  private static func reading<Value>(_ version: RepositoryHead.Version, _ body: () async throws -> Value)
-    async throws -> Value
-  {
-    do { return try await body() } catch {
-      guard let damage = RepositoryError(damageIn: error)?.symptom else { throw error }
-      throw RepositoryError(
-        .damaged,
-        "nothing was pruned, because version \(version.number) cannot be read: \(damage). "
-          + "Put the object back, or give the version up with --forget \(version.number)")
-    }
   }
 }

@@ -16,6 +16,8 @@ package struct RetentionPolicy: Hashable, Sendable {
     case oldest(Period)
     /// No later version has this keyspace.
     case lastWith(KeyspaceName)
+    /// In all later versions, this keyspace is empty or missing.
+    case lastWithEntries(KeyspaceName)
     /// The policy has no rules.
     case unrestricted
 
@@ -27,6 +29,7 @@ package struct RetentionPolicy: Hashable, Sendable {
       case .period(let period): period.rawValue
       case .oldest(let period): "oldest \(period.rawValue)"
       case .lastWith(let keyspace): "last with keyspace \(keyspace)"
+      case .lastWithEntries(let keyspace): "last with entries in \(keyspace)"
       case .unrestricted: "no policy"
       }
     }
@@ -38,13 +41,15 @@ package struct RetentionPolicy: Hashable, Sendable {
     /// Seconds since 1970, by the writer's clock.
     package let time: UInt64
     package let keyspaces: [KeyspaceName]
+    /// Those of `keyspaces` that have no entries.
+    package var emptyKeyspaces: [KeyspaceName] = []
   }
 
   /// How many of the newest versions stay.
   package var last = 0
   /// For how many periods the newest version stays. Periods without a version do not count.
   package var periods: [Period: Int] = [:]
-  /// Versions stay that are at most this many seconds older than the newest.
+  /// Versions stay that were the latest at any time in this many seconds before the newest.
   package var within: UInt64?
   /// For how many seconds the objects of a removed version stay, so that running readers can finish.
   package var grace: UInt64 = 3600
@@ -71,7 +76,12 @@ package struct RetentionPolicy: Hashable, Sendable {
     if let within {
       // A writer whose clock is far ahead must not make all other versions look old.
       let end = min(newest.time, now)
-      for version in versions where version.time >= end - min(end, within) { keep(version, .within) }
+      let start = end - min(end, within)
+      // After a quiet week, the state of a minute ago is in a version that is a week old.
+      for (version, next) in zip(versions, versions.dropFirst() + [newest])
+      where version.time >= start || next.time > start {
+        keep(version, .within)
+      }
     }
     for period in Period.allCases {
       let count = periods[period] ?? 0
@@ -84,11 +94,15 @@ package struct RetentionPolicy: Hashable, Sendable {
         }
       }
     }
-    var held = forgottenKeyspaces
+    var (held, heldWithEntries) = (forgottenKeyspaces, forgottenKeyspaces)
     for version in versions.reversed() {
       let isKept = reasons[version.number] != nil
-      for keyspace in version.keyspaces where held.insert(keyspace).inserted && !isKept {
-        keep(version, .lastWith(keyspace))
+      let empty = Set(version.emptyKeyspaces)
+      for keyspace in version.keyspaces {
+        let isLast = held.insert(keyspace).inserted
+        let isLastWithEntries = !empty.contains(keyspace) && heldWithEntries.insert(keyspace).inserted
+        guard !isKept, isLast || isLastWithEntries else { continue }
+        keep(version, isLast ? .lastWith(keyspace) : .lastWithEntries(keyspace))
       }
     }
     return reasons

@@ -14,6 +14,8 @@ package struct BackupOptions: Sendable {
   /// Keeps the trees in memory for later rounds.
   package var isContinuous = false
   package var message = ""
+  /// How often a continuous backup checks that the storage still has the objects of the latest version.
+  package var checkPeriod = Duration.seconds(3600)
 
   package init() {}
 }
@@ -70,7 +72,7 @@ package final class GroupBackup: Sendable {
     of source: any BackupSource, to repository: Repository, options: BackupOptions,
     observer: any TransferObserver
   ) {
-    writer = VersionWriter(repository)
+    writer = VersionWriter(repository, checkPeriod: options.checkPeriod) { observer.warn($0) }
     self.source = source
     self.observer = observer
     state = Mutex(State(options: options))
@@ -80,16 +82,20 @@ package final class GroupBackup: Sendable {
 
   private var address: RepositoryAddress { writer.repository.store.address }
 
-  /// Runs one round. After the first, a round that finds no change makes no request to the storage.
+  /// Runs one round. After the first, a round that finds no change makes no request to the storage, unless a check is due.
   package func run() async throws -> BackupResult {
     let meter = writer.repository.store.meter
     let (start, before) = (ContinuousClock.now, meter.counts)
-    var result = try await writer.retryingLostSwaps(warn: observer.warn) {
+    var result = try await writer.retryingLostSwaps {
       // Another writer's version may be newer than a view that was taken before the head was read.
-      if let latest = writer.remembered, let idle = try await round(after: latest, mayWrite: false) {
+      if !writer.isCheckDue, let latest = writer.remembered,
+        let idle = try await round(after: latest, mayWrite: false)
+      {
         return idle
       }
-      guard let result = try await round(after: writer.read(), mayWrite: true) else {
+      let latest = try await writer.read(substitute: newestReadableManifest)
+      let lost = try await lostObjects(of: latest)
+      guard let result = try await round(after: latest, lost: lost, mayWrite: true) else {
         preconditionFailure("a round that may write has a result")
       }
       return result
@@ -107,8 +113,33 @@ package final class GroupBackup: Sendable {
     return result
   }
 
+  /// A full backup needs an earlier manifest only to check the server's history.
+  private func newestReadableManifest(in catalog: Catalog, after damage: RepositoryError) async throws
+    -> RepositoryManifest?
+  {
+    let options = state.withLock { $0.options }
+    if options.isFull {
+      for version in catalog.head.versions.dropLast().reversed() {
+        if case let manifest?? = try await catalog.manifests(of: [version]).first { return manifest }
+      }
+      if options.acceptsNewHistory { return nil }
+    }
+    throw RepositoryError(
+      damage.code,
+      "the latest version cannot be read: \(damage.symptom). Put the object back, or run one backup with "
+        + (options.isFull
+          ? "--full --after-restore, since no version can confirm the server's history" : "--full"))
+  }
+
+  private func lostObjects(of latest: VersionWriter.Latest) async throws -> LostObjects? {
+    guard !state.withLock({ $0.options.isFull }) else { return nil }
+    return try await writer.lostObjects(in: latest.manifest?.keyspaces ?? [], of: latest)
+  }
+
   /// - Returns: `nil` if the state differs from `latest`, and `mayWrite` is not set.
-  private func round(after latest: VersionWriter.Latest, mayWrite: Bool) async throws -> BackupResult? {
+  private func round(after latest: VersionWriter.Latest, lost: LostObjects? = nil, mayWrite: Bool)
+    async throws -> BackupResult?
+  {
     let readAt = ContinuousClock.now
     let (options, confirmed) = state.withLock { ($0.options, $0.confirmed) }
     let previous = latest.manifest
@@ -118,7 +149,7 @@ package final class GroupBackup: Sendable {
       let point = Succession.Point(view)
       let isCurrent =
         (previous?.keyspaces ?? []).elementsEqual(selected) { $0 == $0.describing($1, in: view) }
-      if isCurrent, gap == nil, !options.isFull || previous == nil {
+      if isCurrent, gap == nil, lost == nil, !options.isFull || previous == nil {
         state.withLock { $0.confirmed = previous.map { ($0.version, point) } }
         return BackupResult(manifest: previous, isNew: false, index: point.index, readAt: readAt)
       }
@@ -126,8 +157,13 @@ package final class GroupBackup: Sendable {
       if let previous {
         if let gap, !options.acceptsNewHistory { throw refusal(of: previous, because: gap) }
         Succession.losses(from: previous, to: selected, visible: view.manifest).forEach(observer.warn)
+        if let lost {
+          observer.warn(
+            "v\(previous.version) cannot be restored, because \(lost.symptom). This backup uploads the affected keyspaces "
+              + "again; `streamdiff repo verify` lists all damaged versions")
+        }
       }
-      let keyspaces = try await write(selected, of: view, pull, after: latest, options)
+      let keyspaces = try await write(selected, of: view, pull, after: latest, lost: lost, options)
       let manifest = try await writer.publish(
         keyspaces, after: latest, origin: .backup(index: point.index, history: point.history),
         message: options.message)
@@ -181,7 +217,7 @@ package final class GroupBackup: Sendable {
   /// Uploads what the keyspaces need beyond the latest version.
   private func write(
     _ selected: [SnapshotManifest.Keyspace], of view: LeasedView, _ pull: BackupSource.Pull,
-    after latest: VersionWriter.Latest, _ options: BackupOptions
+    after latest: VersionWriter.Latest, lost: LostObjects?, _ options: BackupOptions
   ) async throws -> [RepositoryManifest.Keyspace] {
     let previous = options.isFull ? nil : latest.manifest
     let meter = SyncMeter()
@@ -191,7 +227,7 @@ package final class GroupBackup: Sendable {
       try await withUploads(to: writer.repository.store) { uploader in
         var entries: [RepositoryManifest.Keyspace] = []
         for keyspace in selected {
-          let old = previous?[keyspace.name]
+          let old = lost?.keyspaces.contains(keyspace.name) == true ? nil : previous?[keyspace.name]
           if let old, old.kind == keyspace.kind, old.position == keyspace.position {
             entries.append(old.describing(keyspace, in: view))
             continue

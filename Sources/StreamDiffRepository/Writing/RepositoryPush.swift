@@ -4,12 +4,10 @@ package import StreamDiffSync
 /// Takes pushes in place of a server, and publishes each as a version. Other keyspaces stay as they are.
 package final class RepositoryPush: PushClient {
   private let writer: VersionWriter
-  private let warn: @Sendable (String) -> Void
   private let pool = ReadPool(threads: 2, queued: 64)
 
   private init(to repository: Repository, warn: @escaping @Sendable (String) -> Void) {
-    writer = VersionWriter(repository)
-    self.warn = warn
+    writer = VersionWriter(repository, warn: warn)
   }
 
   /// Runs `body` once the head has been read, so that a wrong URL or key fails before any source is scanned.
@@ -52,7 +50,7 @@ package final class RepositoryPush: PushClient {
   {
     do {
       if options.publish?.isIncomplete == true { throw PublishRequest.incompleteSource }
-      return try await writer.retryingLostSwaps(warn: warn) {
+      return try await writer.retryingLostSwaps {
         // Each attempt starts from a published version, so its deletions are counted anew.
         var session = options
         session.session = .random()
@@ -81,14 +79,16 @@ package final class RepositoryPush: PushClient {
     let kind = options.kind ?? .plain
     if let previous { try await checkKind(of: source, kind, against: previous) }
     if !options.isCompareOnly, let refusal = Self.refusal(of: options, after: previous) { throw refusal }
+    let intact = try await intact(previous, of: latest, source, options)
     let update = KeyspaceUpdate(
-      of: options.keyspace, kind, after: previous, in: latest.catalog, cache: writer.cache)
+      of: options.keyspace, kind, after: intact, in: latest.catalog, cache: writer.cache)
     let base = try await update.content(layers: update.layerCount)
     let (report, entry) = try await withUploads(to: writer.repository.store) { uploader in
       let (content, report) = try await update.write(over: base, uploader: uploader) {
         try await SyncSession.copy(source, to: $0, options: session, pool: pool)
       }
-      guard !options.isCompareOnly, content.position != previous?.position else {
+      let finishes = intact?.hasUnfinishedPush == true && !source.pushState.isUnfinished
+      guard !options.isCompareOnly, content.position != intact?.position || finishes else {
         return (report, RepositoryManifest.Keyspace?.none)
       }
       try Self.check(report.outcome, content, against: source, options)
@@ -105,6 +105,26 @@ package final class RepositoryPush: PushClient {
       options.resumeState.note(PublishedVersion(number: manifest.version, isNew: false))
     }
     return report
+  }
+
+  /// The keyspace to build on; `nil` if the storage has lost some of it, and the push may replace it without a comparison.
+  private func intact(
+    _ previous: RepositoryManifest.Keyspace?, of latest: VersionWriter.Latest, _ source: some SyncSource,
+    _ options: SyncOptions
+  ) async throws -> RepositoryManifest.Keyspace? {
+    guard let previous, let lost = try await writer.lostObjects(in: [previous], of: latest),
+      lost.keyspaces.contains(previous.name)
+    else { return previous }
+    if options.deletions == .allowed, Self.isExact(source, options) { return nil }
+    throw RepositoryError(
+      .damaged,
+      "keyspace \(previous.name) cannot be read any more, because \(lost.symptom). Put the object back, or replace the "
+        + "keyspace: push a directory or a file with --delete-anyway and without --exclude")
+  }
+
+  /// Whether the push leaves no entries in place that the source lacks.
+  private static func isExact(_ source: some SyncSource, _ options: SyncOptions) -> Bool {
+    options.deletions != .none && options.exclusions.isEmpty && source.coversAllKeys
   }
 
   private static func refusal(of options: SyncOptions, after previous: RepositoryManifest.Keyspace?)
@@ -137,8 +157,7 @@ package final class RepositoryPush: PushClient {
     _ outcome: SyncOutcome, _ content: RepositoryContent, against source: some SyncSource,
     _ options: SyncOptions
   ) throws(ClientFailure) {
-    let isExact = options.deletions != .none && options.exclusions.isEmpty
-    if case .sealed = outcome, !isExact { return }
+    if case .sealed = outcome, !isExact(source, options) { return }
     guard content.position.root != source.tree.root else { return }
     throw ClientFailure(.verification, "what was written still differs from SOURCE, so nothing was published")
   }

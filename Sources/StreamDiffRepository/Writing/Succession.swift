@@ -36,6 +36,9 @@ enum Succession {
     }
   }
 
+  /// A smaller keyspace may lose half of its entries without a warning, as a set of locks does all the time.
+  private static let notableEntries = 10
+
   /// What a new version lacks, compared with its predecessor.
   /// - Parameter visible: the keyspaces that the server shows, whether they are backed up or not.
   static func losses(
@@ -55,7 +58,11 @@ enum Succession {
       case 0 where old.position.entries > 0:
         return
           "keyspace \(old.name) is now empty: if that is a mistake, restore its \(old.position.entries) entries "
-          + "from \(former) before a prune removes that version"
+          + "from \(former)"
+      case let count? where old.position.entries >= notableEntries && count * 2 < old.position.entries:
+        return
+          "keyspace \(old.name) has only \(count) of the \(old.position.entries) entries in \(former): "
+          + "if that is a mistake, restore them before a prune removes that version"
       default: return nil
       }
     }

@@ -14,17 +14,45 @@ final class VersionWriter: Sendable {
   /// How often a writer loses the head before it gives up.
   static let attempts = 8
 
+  /// By how many seconds the clocks of two writers may differ without a warning.
+  private static let clockTolerance: UInt64 = 60
+
   let repository: Repository
   let cache = ContentCache()
   private let known = Mutex<Latest?>(nil)
 
-  init(_ repository: Repository) { self.repository = repository }
+  private let checkPeriod: Duration
+  private let lastCheck = Mutex<ContinuousClock.Instant?>(nil)
+  private let warn: @Sendable (String) -> Void
+
+  /// - Parameter checkPeriod: for how long the writer relies on objects that it has found in the storage.
+  init(
+    _ repository: Repository, checkPeriod: Duration = .seconds(3600),
+    warn: @escaping @Sendable (String) -> Void
+  ) {
+    (self.repository, self.checkPeriod, self.warn) = (repository, checkPeriod, warn)
+  }
+
+  var isCheckDue: Bool { lastCheck.withLock { $0.map { $0 + checkPeriod <= .now } ?? true } }
+
+  /// What the storage has lost of these keyspaces of the latest version; `nil` if nothing, or if no check is due.
+  func lostObjects(in keyspaces: [RepositoryManifest.Keyspace], of latest: Latest) async throws
+    -> LostObjects?
+  {
+    guard isCheckDue else { return nil }
+    let lost = try await LostObjects.find(in: keyspaces, of: latest.catalog)
+    if lost == nil { lastCheck.withLock { $0 = .now } }
+    return lost
+  }
 
   /// What this writer saw last; `nil` at first and after a failure.
   var remembered: Latest? { known.withLock { $0 } }
 
   /// Reads the head, and the latest manifest unless it is known.
-  func read() async throws -> Latest {
+  /// - Parameter substitute: returns a manifest to use in place of a damaged one.
+  func read(
+    substitute: (Catalog, RepositoryError) async throws -> RepositoryManifest? = { throw $1 }
+  ) async throws -> Latest {
     let old = remembered
     let catalog: Catalog
     if let old {
@@ -37,7 +65,12 @@ final class VersionWriter: Sendable {
     if let old, old.catalog.head.versions.last == catalog.head.versions.last {
       return remember(Latest(catalog: catalog, manifest: old.manifest))
     }
-    return remember(Latest(catalog: catalog, manifest: try await catalog.latestManifest()))
+    let manifest: RepositoryManifest?
+    do { manifest = try await catalog.latestManifest() } catch {
+      guard let damage = RepositoryError(damageIn: error) else { throw error }
+      manifest = try await substitute(catalog, damage)
+    }
+    return remember(Latest(catalog: catalog, manifest: manifest))
   }
 
   /// Whether the storage serves a head at all, valid or not.
@@ -50,9 +83,14 @@ final class VersionWriter: Sendable {
     _ keyspaces: [RepositoryManifest.Keyspace], after latest: Latest, origin: RepositoryManifest.Origin,
     message: String
   ) async throws -> RepositoryManifest {
+    let now = UInt64(clamping: time(nil))
+    if let last = latest.catalog.head.versions.last, last.time > now + Self.clockTolerance {
+      warn(
+        "v\(last.number) is dated \(RepositoryHead.Selector.text(ofTime: last.time)), which is in this machine's future: "
+          + "correct the clock that is wrong, because --at and the --keep options go by these times")
+    }
     let (catalog, manifest) = try await latest.catalog.publish(
-      keyspaces.sorted { $0.name < $1.name }, origin: origin, time: UInt64(clamping: time(nil)),
-      message: message)
+      keyspaces.sorted { $0.name < $1.name }, origin: origin, time: now, message: message)
     remember(Latest(catalog: catalog, manifest: manifest))
     return manifest
   }
@@ -66,7 +104,7 @@ final class VersionWriter: Sendable {
   }
 
   /// Runs `body` again whenever another writer or a prune has changed the head under it.
-  func retryingLostSwaps<Value>(warn: (String) -> Void, _ body: () async throws -> Value) async throws
+  func retryingLostSwaps<Value>(_ body: () async throws -> Value) async throws
     -> Value
   {
     var backoff = Backoff(from: .milliseconds(50), to: .seconds(2))

@@ -10,7 +10,7 @@ extension Repo {
       "Remove old versions, and delete the objects that none needs.",
       """
       A version stays if any --keep option keeps it; without one, all stay and only leftovers are deleted. The newest version \
-      always stays, and so does the last one with each keyspace. Days, weeks, months and years are those of UTC.
+      always stays, and so do the last one with each keyspace and the last with entries in it. Days, weeks, months and years are those of UTC.
 
       The objects of a removed version are deleted by the first prune after --grace. Prune is safe beside readers and writers, \
       but makes a running upload start again: give the --keep options to `repo backup --follow` instead.
@@ -23,25 +23,33 @@ extension Repo {
     @Option(
       help: ArgumentHelp(
         "Remove this version at once, even if it is damaged or the last with a keyspace. Repeatable.",
-        valueName: "version"), transform: Self.number)
-    var forget: [UInt64] = []
+        valueName: "v7|v7-v90"), transform: Self.numbers)
+    var forget: [ClosedRange<UInt64>] = []
     @Flag(help: "Only report what would be removed and deleted.") var dryRun = false
     @OptionGroup var output: JSONOption
 
     func execute() async throws {
       var policy = retention.rules
-      policy.forgottenVersions = Set(forget)
+      policy.forgottenVersions = Set(forget.joined())
       let catalog = try await repository.open().read()
       let result = try await Pruner(policy).prune(catalog, now: UInt64(time(nil)), isDryRun: dryRun)
       if output.json { return Output.print(result.json(isDryRun: dryRun).text) }
       Output.print((result.table + result.text(isDryRun: dryRun)).joined(separator: "\n"))
     }
 
-    private static func number(_ text: String) throws -> UInt64 {
-      guard case .number(let number) = RepositoryHead.Selector(text) else {
-        throw ValidationError("give a version such as v12")
+    /// Three years of a version every 10 seconds.
+    private static let longestRange: UInt64 = 10_000_000
+
+    private static func numbers(_ text: String) throws -> ClosedRange<UInt64> {
+      let ends = text.split(separator: "-", maxSplits: 1, omittingEmptySubsequences: false).map {
+        RepositoryHead.Selector(String($0))
       }
-      return number
+      guard case .number(let first)?? = ends.first, case .number(let last)?? = ends.last, first <= last,
+        last - first < longestRange
+      else {
+        throw ValidationError("give a version such as v12, or up to \(longestRange) versions such as v12-v40")
+      }
+      return first...last
     }
   }
 }
@@ -54,7 +62,7 @@ struct RetentionOptions: ParsableArguments {
   @Option(help: Self.help("weeks")) var keepWeekly: Int?
   @Option(help: Self.help("months")) var keepMonthly: Int?
   @Option(help: Self.help("years")) var keepYearly: Int?
-  @Option(help: ArgumentHelp("Keep all versions this close to the newest.", valueName: "36h|7d"))
+  @Option(help: ArgumentHelp("Keep every state from this long before the newest.", valueName: "36h|7d"))
   var keepWithin: TimeSpan?
   @Option(help: ArgumentHelp("How long readers can still finish a removed version.", valueName: "time"))
   var grace = TimeSpan(.seconds(RetentionPolicy().grace))
@@ -130,6 +138,11 @@ extension PruneResult {
       for case .lastWith(let keyspace) in reasons {
         lines.append(
           "v\(version.number) stays as the last version with keyspace \(keyspace); --forget-keyspace \(keyspace) lets it go"
+        )
+      }
+      for case .lastWithEntries(let keyspace) in reasons {
+        lines.append(
+          "v\(version.number) stays as the last version with entries in \(keyspace); --forget-keyspace \(keyspace) lets it go"
         )
       }
     }

@@ -137,6 +137,50 @@ import Testing
     #expect(fixture.store.objects == before)
   }
 
+  @Test("While the newest version lacks an object, a prune removes no other version")
+  func incompleteNewest() async throws {
+    let original = try await MaintainedRepository.withFourVersions()
+    let catalog = try await original.open().read()
+    for layer in try await catalog.manifest(at: .latest).keyspaces[0].layers {
+      for object in try await catalog.objects(of: layer) {
+        let fixture = original.copy()
+        fixture.store.objects[object.name] = nil
+        let before = fixture.store.objects
+        #expect(try await repositoryFailure { try await fixture.prune() } == .damaged)
+        #expect(fixture.store.objects == before)
+      }
+    }
+  }
+
+  @Test("A pruner that remembers earlier versions deletes what a new one would")
+  func continuous() async throws {
+    var fixture = try await MaintainedRepository.withFourVersions()
+    var policy = RetentionPolicy()
+    (policy.last, policy.grace, policy.periods) = (2, 2, [.yearly: 2])
+    let pruner = Pruner(policy)
+    for now in 5..<20 as Range<UInt64> {
+      try await fixture.publish(isBase: now % 5 == 0)
+      let fresh = fixture.copy()
+      _ = try await Pruner(policy).prune(fresh.open().read(), now: now)
+      _ = try await pruner.prune(fixture.open().read(), now: now)
+      #expect(fixture.objectNames == fresh.objectNames)
+      #expect(try await fixture.expectRestorable() == [1, now - 1, now])
+    }
+  }
+
+  @Test("A repository that has outgrown one listing can still be pruned")
+  func largeListing() async throws {
+    let fixture = try await MaintainedRepository.withFourVersions()
+    let clean = fixture.copy()
+    try await clean.prune()
+    let client = fixture.store.client { [address = fixture.store.address] request in
+      if request.method == .list, ["", "objects/1"].contains(request.name) { throw address.tooManyObjects }
+    }
+    try await fixture.prune(through: client)
+    #expect(client.requests.contains { $0.name == "objects/1-" })
+    #expect(fixture.objectNames == clean.objectNames)
+  }
+
   @Test("The public key allows only a dry run")
   func publicKey() async throws {
     var fixture = try await MaintainedRepository.withFourVersions()

@@ -42,6 +42,25 @@ import Testing
     #expect(policy.reasons(toKeep: Self.history([99, 100, 9999]), now: 200).keys.sorted() == [2, 3])
   }
 
+  @Test("--keep-within keeps the state at the start of its window, however old that version is")
+  func quietPeriod() {
+    var policy = RetentionPolicy()
+    policy.within = 100
+    #expect(policy.reasons(toKeep: Self.history([1, 2, 5000]), now: 5000).keys.sorted() == [2, 3])
+  }
+
+  @Test("The last version with entries in a keyspace stays")
+  func emptied() {
+    var versions = Self.history([1, 2, 3, 4])
+    for index in [2, 3] { versions[index].emptyKeyspaces = [.default] }
+    var policy = RetentionPolicy()
+    policy.last = 1
+    #expect(
+      policy.reasons(toKeep: versions, now: 4) == [2: [.lastWithEntries(.default)], 4: [.newest, .last]])
+    policy.forgottenKeyspaces = [.default]
+    #expect(policy.reasons(toKeep: versions, now: 4) == [4: [.newest, .last]])
+  }
+
   @Test("The last version with a keyspace stays until the user gives the keyspace up")
   func lastHolder() throws {
     let users = try #require(KeyspaceName("users"))

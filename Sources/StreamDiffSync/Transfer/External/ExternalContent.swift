@@ -50,6 +50,11 @@ struct ExternalContent: SyncSource {
   }
 }
 
+extension SyncSource {
+  /// Whether a push is about every key. Another database leaves some out, by a prefix or because it cannot hold them.
+  package var coversAllKeys: Bool { !(self is ExternalContent) }
+}
+
 /// Drops operations on other keys before the deletion guard counts them, so that its "half" is half of the prefix.
 private struct CoveredKeySorter: OperationSorter {
   let content: ExternalContent

@@ -1,0 +1,121 @@
+import StreamDiffCore
+
+/// Remembers which objects each version needs. Manifests and tables never change, so each is read and checked once.
+///
+/// A version inherits only from its predecessor, so the users of a layer or a patch are a range of versions. Keeping that range
+/// makes memory grow with what was written, and not with the versions times their layers. A wider range only deletes less.
+struct Inventory {
+  private struct Contents {
+    let version: RepositoryHead.Version
+    let keyspaces: [KeyspaceName]
+    let emptyKeyspaces: [KeyspaceName]
+  }
+
+  private enum Part: Hashable {
+    case layer(RepositoryManifest.Layer)
+    case patch([ObjectReference])
+  }
+
+  /// Manifests that are in memory at a time.
+  private static let batch = 64
+
+  private var contents: [UInt64: Contents] = [:]
+  private var users: [Part: ClosedRange<UInt64>] = [:]
+  private var layers: [RepositoryManifest.Layer: [ObjectReference]] = [:]
+
+  mutating func candidates(_ versions: [RepositoryHead.Version], in catalog: Catalog) async throws
+    -> [RetentionPolicy.Candidate]
+  {
+    try await read(versions, in: catalog)
+    return versions.compactMap { contents[$0.number] }.map {
+      RetentionPolicy.Candidate(
+        number: $0.version.number, time: $0.version.time, keyspaces: $0.keyspaces,
+        emptyKeyspaces: $0.emptyKeyspaces)
+    }
+  }
+
+  /// All objects of these versions.
+  mutating func objects(of versions: [RepositoryHead.Version], withPatches: Bool, in catalog: Catalog)
+    async throws -> [ObjectReference]
+  {
+    try await read(versions, in: catalog)
+    let numbers = versions.map(\.number).sorted()
+    var objects = versions.map(\.manifest)
+    var unread: [(layer: RepositoryManifest.Layer, users: ClosedRange<UInt64>)] = []
+    for (part, range) in users {
+      guard numbers.first(in: range) != nil else { continue }
+      switch part {
+      case .patch(let parts): if withPatches { objects += parts }
+      case .layer(let layer):
+        if let known = layers[layer] { objects += known } else { unread.append((layer, range)) }
+      }
+    }
+    let tables = try await CodecThreads.map(unread) { layer, users in
+      try await Self.reading(users) { try await catalog.objects(of: layer) }
+    }
+    for (entry, table) in zip(unread, tables) { layers[entry.layer] = table }
+    return objects + tables.joined()
+  }
+
+  private mutating func read(_ versions: [RepositoryHead.Version], in catalog: Catalog) async throws {
+    forget(allBut: catalog.head.versions + catalog.head.retired.map(\.version))
+    var unread = versions.filter { contents[$0.number] == nil }[...]
+    var last: Contents?
+    while !unread.isEmpty {
+      let batch = Array(unread.prefix(Self.batch))
+      unread = unread.dropFirst(Self.batch)
+      let manifests = try await CodecThreads.map(batch) { version in
+        try await Self.reading(version.number...version.number) { try await catalog.manifest(of: version) }
+      }
+      for (version, manifest) in zip(batch, manifests) {
+        let names = manifest.keyspaces.map(\.name)
+        let empty = manifest.keyspaces.filter { $0.position.entries == 0 }.map(\.name)
+        // Neighbors nearly always have the same names, and then share their storage.
+        let previous = contents[version.number - 1] ?? last
+        last = Contents(
+          version: version,
+          keyspaces: [previous?.keyspaces].compactMap(\.self).first { $0 == names } ?? names,
+          emptyKeyspaces: [previous?.emptyKeyspaces].compactMap(\.self).first { $0 == empty } ?? empty)
+        contents[version.number] = last
+        for keyspace in manifest.keyspaces {
+          for part in keyspace.layers.map(Part.layer) + keyspace.patches.map({ .patch($0.parts) }) {
+            let range = users[part] ?? version.number...version.number
+            users[part] = min(range.lowerBound, version.number)...max(range.upperBound, version.number)
+          }
+        }
+      }
+    }
+  }
+
+  private mutating func forget(allBut listed: [RepositoryHead.Version]) {
+    // A rebuilt head may give a number to another manifest.
+    if listed.contains(where: { contents[$0.number]?.version ?? $0 != $0 }) { self = Inventory() }
+    let numbers = listed.map(\.number).sorted()
+    contents = contents.filter { numbers.first(in: $0.key...$0.key) != nil }
+    users = users.filter { numbers.first(in: $0.value) != nil }
+    layers = layers.filter { users[.layer($0.key)] != nil }
+  }
+
+  private static func reading<Value>(_ numbers: ClosedRange<UInt64>, _ body: () async throws -> Value)
+    async throws -> Value
+  {
+    do { return try await body() } catch {
+      guard let damage = RepositoryError(damageIn: error)?.symptom else { throw error }
+      let (noun, text) =
+        numbers.count == 1
+        ? ("version", "\(numbers.lowerBound)") : ("versions", "\(numbers.lowerBound)-\(numbers.upperBound)")
+      throw RepositoryError(
+        .damaged,
+        "nothing was pruned, because \(noun) \(text) cannot be read: \(damage). "
+          + "Put the object back, or give the \(noun) up with --forget \(text)")
+    }
+  }
+}
+
+extension [UInt64] {
+  /// The array must be sorted.
+  fileprivate func first(in range: ClosedRange<UInt64>) -> UInt64? {
+    let position = partitioningIndex { $0 >= range.lowerBound }
+    return position < count && range.contains(self[position]) ? self[position] : nil
+  }
+}
