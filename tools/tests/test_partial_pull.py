@@ -122,6 +122,17 @@ def test_an_archive_keeps_hard_links_whose_first_name_is_outside(tmp_path, serve
     assert (dest / "part/x").samefile(dest / "part/y") and (dest / "part/own").stat().st_mtime == 1000
     assert run_json("pull", dest, "--path", "part", server=server)["entries_changed"] == 0
     run("verify", dest, "--path", "part", server=server)
+    assert run_json("pull", dest, "--path", "part", "--dry-run", server=server)["keys"] == []
+
+    # The copy has the same content and attributes, but is no longer a link to "x".
+    shutil.copy2(dest / "part/y", tmp_path / "copy")
+    (tmp_path / "copy").replace(dest / "part/y")
+    shutil.copystat(source / "part", dest / "part")
+    assert run("verify", dest, "--path", "part", server=server, codes=(3,)).stdout == "differs  part/y\n"
+    planned = run_json("pull", dest, "--path", "part", "--dry-run", server=server)["keys"]
+    assert planned == [{"key": "part/y", "how": "write"}]
+    assert run_json("pull", dest, "--path", "part", server=server)["entries_changed"] == 1
+
     (dest / "part/x").chmod(0o600)
     differences = run("verify", dest, "--path", "part", server=server, codes=(3,)).stdout
     assert differences == "differs  part/x\ndiffers  part/y\n"
@@ -182,6 +193,12 @@ def test_an_exclude_file_applies_to_push_pull_and_verify(tmp_path, server):
     assert files(dest) == kept | {"b.log": b"mine"}
     run("push", write_tree(source, {"only-there.log": b""}), "--exclude-from", "/dev/null", server=server)
     run("verify", dest, *flags, server=server)
+
+
+@pytest.mark.parametrize("command", ["push", "pull", "verify"])
+def test_an_invalid_pattern_shows_the_usage_of_its_command(tmp_path, server, command):
+    refused = run(command, tmp_path / "tree", "--exclude", "[", server=server, codes=(64,))
+    assert "is not a valid pattern" in refused.stderr and f"Usage: streamdiff {command} " in refused.stderr
 
 
 def test_an_exclude_file_that_cannot_be_followed_stops_the_command(tmp_path, server, source):

@@ -200,12 +200,16 @@ struct PullPlan {
     let before = before
     var bytes = changes.reduce(before.bytes) { $0 - (before.record(of: $1.path)?.size ?? 0) }
     var unchanged: Set<[UInt8]> = []
+    var links = OutsideLinks(without: exclusions)
     try await client.forEachRecord(of: changes.filter { !$0.isDeletion }.map(\.path), in: keyspace) {
       path, record in
       bytes &+= record.size
       let old = before.record(of: path)?.restorable(withPrivileges: rules.restoresPrivileged)
-      if old == record.restorable(withPrivileges: rules.restoresPrivileged) { unchanged.insert(path) }
+      let new = record.restorable(withPrivileges: rules.restoresPrivileged)
+      if old == new { unchanged.insert(path) }
+      links.add(path, stored: new, local: old)
     }
+    unchanged.formUnion(links.equal)
     changes.removeAll { unchanged.contains($0.path) }
     return bytes
   }

@@ -86,15 +86,11 @@ struct Verification {
     async throws
   {
     guard case .directory(let source) = local else { return }
-    var equal: Set<[UInt8]> = []
+    var links = OutsideLinks(without: exclusions)
     try await client.forEachRecord(of: found.deferred, in: keyspace) { path, stored in
-      guard let first = stored.attributes?.firstName, exclusions.contains(first),
-        var record = source.record(of: path)
-      else { return }
-      record.attributes?.firstName = first
-      if record == stored { equal.insert(path) }
+      links.add(path, stored: stored, local: source.record(of: path))
     }
-    found.reportDeferred(except: equal)
+    found.reportDeferred(except: links.equal)
   }
 
   private func localExclusions(_ opened: OpenedSource, _ kind: KeyspaceKind, _ client: StreamDiffClient)
