@@ -22,20 +22,21 @@ struct HTTPEndpoints: Sendable {
     case "/livez", "/healthz": return HTTPResponse(200, "ok\n")
     case "/readyz": return isReady() ? HTTPResponse(200, "ok\n") : HTTPResponse(503, "not ready\n")
     case "/metrics" where rights.allows(Permission(.reader)):
-      var report = await snapshot(for: rights).report
+      var report = await snapshot(for: rights, countsFiles: false).report
       ProcessMetrics.report(to: &report)
       return HTTPResponse(200, PrometheusText(report).text, type: PrometheusText.contentType)
     case "/api/status" where isReader:
       return HTTPResponse(
-        200, ServerStatus(await snapshot(for: rights).response).json.text + "\n", type: "application/json")
+        200, ServerStatus(await snapshot(for: rights, countsFiles: true).response).json.text + "\n",
+        type: "application/json")
     case "/" where isReader: return StatusPage.response
     case "/", "/api/status", "/metrics": return access.refusal(of: request)
     default: return HTTPResponse(404, "not found: try /, /api/status, /metrics, /livez or /readyz\n")
     }
   }
 
-  private func snapshot(for rights: Rights) async -> StatusSnapshot {
-    let keyspaces = await current()?.keyspaces()
+  private func snapshot(for rights: Rights, countsFiles: Bool) async -> StatusSnapshot {
+    let keyspaces = await current()?.keyspaces(countsFiles: countsFiles)
     // The replica may have closed during the wait.
     if let cache = current() {
       let group = cache.group

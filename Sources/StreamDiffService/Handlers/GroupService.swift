@@ -120,9 +120,11 @@ public struct GroupService: Sendable {
             guard request.countsFiles, let view = try? refreshed.get() else {
               return respond(to: call, try? refreshed.get(), roots: true)
             }
+            let keyspaces = builder.keyspaces(view, roots: true)
             Task {
-              let keyspaces = await builder.countedKeyspaces(view, on: pool, within: FileCounter.timeLimit)
-              respond(to: call, view, keyspaces, isBrief: false)
+              let counted = await builder.countFiles(
+                in: keyspaces, of: view, on: pool, within: FileCounter.timeLimit)
+              respond(to: call, view, counted, isBrief: false)
             }
           }
         }

@@ -93,13 +93,15 @@ struct StatusBuilder: Sendable {
     member.lagTime = lagClock.lag(behind: member.match, now: now)
   }
 
-  /// The keyspaces with their roots, and with the files of each directory that can be counted within `limit`.
-  func countedKeyspaces(_ view: StateView, on pool: ReadPool, within limit: Duration) async
-    -> [StatusResponse.KeyspaceStatus]
-  {
+  /// Adds the files of each directory that can be counted within `limit`.
+  /// - Parameter keyspaces: those of `view`, with their roots.
+  func countFiles(
+    in keyspaces: [StatusResponse.KeyspaceStatus], of view: StateView, on pool: ReadPool,
+    within limit: Duration
+  ) async -> [StatusResponse.KeyspaceStatus] {
     let deadline = ContinuousClock.now + limit
     let counter = replica.fileCounter
-    var statuses = keyspaces(view, roots: true)
+    var statuses = keyspaces
     // The small ones first, so that a large one does not use up their time.
     for index in statuses.indices.sorted(by: { statuses[$0].entries < statuses[$1].entries }) {
       let status = statuses[index]
