@@ -14,20 +14,29 @@ extension StreamDiff {
       throw ExitCode.validationFailure
     }
     var parsed = try await asyncParseAsRoot(RawArguments.checked())
-    guard var command = parsed as? any AsyncParsableCommand else { return try parsed.run() }
+    guard let command = parsed as? any AsyncParsableCommand else { return try parsed.run() }
     let name = CommandLine.arguments.dropFirst().first ?? ""
     // `serve` starts the exporter itself, with its logger.
     if name != "serve" { Tracing.start(service: "streamdiff-cli", version: version) { Output.complain($0) } }
     if untraced.contains(name) || CommandLine.arguments.contains("--follow") {
-      return try await command.run()
+      return try await execute(command)
     }
     try await Tracing.withSpan(
       "streamdiff \(name)", traceparent: getenv("TRACEPARENT").map { String(cString: $0) }
     ) {
-      do { try await command.run() } catch let code as ExitCode {
+      do { try await execute(command) } catch let code as ExitCode {
         TraceSpan.current?.end(failure: code.isSuccess ? nil : "exit code \(code.rawValue)")
         throw code
       }
+    }
+  }
+
+  /// ArgumentParser would print the usage of the root command for a mistake that a subcommand finds while it runs.
+  private static func execute(_ command: any AsyncParsableCommand) async throws {
+    var command = command
+    do { try await command.run() } catch let mistake as ValidationError {
+      Output.note("Error: \(mistake)\nUsage: \(usageString(for: type(of: command)))\n")
+      throw ExitCode.validationFailure
     }
   }
 }
