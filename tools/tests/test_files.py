@@ -293,11 +293,13 @@ def test_an_archive_has_owners_times_hard_links_and_pipes(server, tmp_path):
     os.utime(tree / "first", ns=(0, 1_500_000_000_000_000_007))
     os.link(tree / "first", tree / "second")
     os.mkfifo(tree / "pipe")
+    os.utime(tree / "pipe", (0, 0))
     run("push", tree, "--archive", server=server)
     first, pipe, second = run_json("ls", server=server)["files"]
     assert (first["uid"], first["mtime"], first["mtime_nanos"]) == (os.getuid(), 1_500_000_000, 7)
     assert (pipe["type"], second["hard_link"]) == ("pipe", "first")
     assert "2017-07-14T02:40:00Z  first" in run("ls", "first", server=server).stdout
+    assert "1970-01-01T00:00:00Z  pipe" in run("ls", "pipe", server=server).stdout
     with connected(server) as files:
         assert files.stat(b"").file.mode == stat.S_IMODE(tree.stat().st_mode)
         assert files.read(b"second") == b"shared"

@@ -10,7 +10,7 @@ extension FileInfo {
     var columns = [isIncomplete && kind == .directory ? "d?????????" : symbolicMode]
     if let archive { columns.append(padded("\(archive.owner):\(archive.group)", to: 11)) }
     columns.append(padded(kind == .regular ? "\(size)" : "-", to: 12))
-    if let archive { columns.append(padded(readable(timestamp: UInt64(clamping: archive.seconds)), to: 20)) }
+    if let archive { columns.append(padded(readable(unixTime: archive.seconds), to: 20)) }
     columns.append(PathText.listed(path) + (kind == .link ? " -> \(PathText.listed(target))" : ""))
     if isIncomplete { columns.append("(incomplete)") }
     return columns.joined(separator: "  ")

@@ -72,11 +72,16 @@ func readable(bytes: some BinaryInteger) -> String {
   return "\(fixed(amount, digits: 1)) TB"
 }
 
-/// Formats seconds since 1970 as in RFC 3339, in UTC.
+/// As `readable(unixTime:)`, for a field in which zero means that no time was recorded.
 func readable(timestamp: UInt64) -> String {
-  var seconds = time_t(clamping: timestamp)
+  timestamp > 0 ? readable(unixTime: Int64(clamping: timestamp)) : "unknown"
+}
+
+/// Formats seconds since 1970 as in RFC 3339, in UTC.
+func readable(unixTime: Int64) -> String {
+  var seconds = time_t(unixTime)
   var parts = tm()
-  guard timestamp > 0, gmtime_r(&seconds, &parts) != nil else { return "unknown" }
+  guard gmtime_r(&seconds, &parts) != nil else { return "unknown" }
   var text = [CChar](repeating: 0, count: 64)
   let count = strftime(&text, 64, "%FT%TZ", &parts)
   return String(decoding: text.prefix(count).map { UInt8(truncatingIfNeeded: $0) }, as: UTF8.self)
