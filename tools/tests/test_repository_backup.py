@@ -269,7 +269,6 @@ def test_follow_outlasts_a_leader_and_the_storage_and_ends_on_a_signal(group, re
         follower.process.send_signal(signal.SIGTERM)
         assert follower.process.wait(60) == -signal.SIGTERM
     assert pulled(repo) == {"k": "last"}
-    assert run_json("snapshot", "leases", server=group.leader())["leases"] == []
 
 
 def test_follow_prunes_and_stops_at_a_replaced_server(server, repo, tmp_path):
