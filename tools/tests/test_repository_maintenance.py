@@ -20,7 +20,7 @@ def machine(tmp_path, monkeypatch):
     def replace():
         home = tmp_path / f"machine-{next(numbers)}"
         monkeypatch.setenv("XDG_STATE_HOME", str(home / "state"))
-        monkeypatch.setenv("XDG_CACHE_HOME", str(home / "cache"))
+        monkeypatch.setenv("STREAMDIFF_CACHE_DIR", str(home / "cache"))
 
     replace()
     return replace
