@@ -212,6 +212,42 @@ def test_mass_deletions_stop_the_push(tmp_path, server, source):
     assert "lost 21 of 40" in push.stderr.read_text()
 
 
+@pytest.mark.parametrize("flags", [[], ["--exclude", "*.log"]], ids=["all", "excluding"])
+def test_a_revert_lasts_until_the_source_changes(tmp_path, server, source, flags):
+    with following(tmp_path, server, "push", source, "--atomic", *flags) as push:
+        (tmp_path / "next").write_text("bad")
+        (tmp_path / "next").rename(source / "a/0")
+        push.wait_until(lambda: len(push.lines()) == 2, "v2")
+        run("version", "revert", "v1", server=server)
+        # This starts a round in which nothing has changed, as the timer does.
+        os.utime(source / "a/1")
+        await_message(push, "was changed elsewhere")
+        assert run("get", "a/0", server=server).stdout == "a 0"
+        (source / "a/1").write_text("edited")
+        await_message(push, "v4 replaces v3")
+        await_equal(push, server, source)
+    assert [line["version"] for line in push.lines()][:2] == [1, 2]
+
+
+def test_local_edits_give_no_result_and_do_not_end_a_pull(tmp_path, server, source):
+    copy, outside = tmp_path / "copy", tmp_path / "outside"
+    old = random.Random(1).randbytes(500_000)
+    run("push", write_tree(source, {"large": old}), server=server)
+    with following(tmp_path, server, "pull", copy) as pull:
+        (copy / "a/0").unlink()
+        await_message(pull, "undid local changes of 1 file")
+        # The deletion guard refuses to remove so many.
+        write_tree(tmp_path / "build", {str(number): b"%d" % number for number in range(100)}).rename(copy / "build")
+        await_message(pull, "local changes stay")
+        assert len(os.listdir((copy / "build").rename(tmp_path / "build"))) == 100
+        assert len(pull.lines()) == 1
+        # No event tells of this write, which spoils the base of the next one.
+        os.link(copy / "large", outside)
+        outside.write_bytes(bytes(len(old)))
+        run("push", write_tree(source, {"large": old + b"more"}), server=server)
+        pull.wait_until(lambda: content(copy) == content(source), "an equal copy")
+
+
 def test_polls_at_the_watch_limit(tmp_path, server, source):
     # A user namespace has inotify limits of its own.
     prefix = ["unshare", "-Ur", "sh", "-c", 'echo 2 > /proc/sys/user/max_inotify_watches && exec "$@"', "sh"]

@@ -2,8 +2,9 @@ public import StreamDiffCore
 import StreamDiffTransport
 
 extension StreamDiffClient {
-  /// Pulls now and after every change of the keyspace or of a destination directory, until the task is cancelled. Once the first round has succeeded, it waits
+  /// Pulls now and after every change of the keyspace, until the task is cancelled. Once the first round has succeeded, it waits
   /// for unreachable servers. The deletion guard applies to each round, and `stopsOnMassDeletion` to their sum.
+  /// It also undoes local edits of a directory, and tells `onWarning` of that instead of `onRound`.
   /// - Throws: the errors of `pull`, the reason `.keyspaceDropped`, or the reason `.historyLost` if the server was restored
   ///   or rolled back. Calling it again accepts the server's content.
   public func follow(
@@ -76,7 +77,7 @@ package struct PullFollower: Sendable {
   }
 
   /// - Parameters:
-  ///   - onRound: takes the result of each round, unless a local edit has caused it and it had nothing to do.
+  ///   - onRound: takes the result of each round, unless it has only undone local edits.
   ///   - round: pulls with `options`, which then hold the destination's tree.
   package func run(
     _ options: PullOptions, onRound: @escaping @Sendable (PullResult) -> Void,
@@ -158,7 +159,12 @@ package struct PullFollower: Sendable {
         let result = try await pushes.run(round)
         destination.roundEnded(result)
         let isSame = exchange(&lastRoot, with: result.summary.root) == result.summary.root
-        if !(isOnlyEdited && isSame && result.summary.entriesChanged == 0 && result.isComplete) {
+        // A round that has pulled a change before its event is followed by another, which has a result.
+        if isOnlyEdited, isSame || result.summary.entriesChanged == 0, result.isComplete, !isIncomplete,
+          result.hasUnfinishedPush == isUnfinished
+        {
+          destination.report(repair: result)
+        } else {
           onRound(result)
         }
         isIncomplete = result.hasSkippedFiles || result.deployed?.activationFailure != nil
@@ -176,6 +182,10 @@ package struct PullFollower: Sendable {
         warn("\(failure.detail); trying again later")
         isIncomplete = true
         pulled = seen
+      } catch let failure as ClientFailure
+        where isOnlyEdited && !failure.isResumable && failure.reason != .historyLost && !Task.isCancelled
+      {
+        destination.report(failedRepair: failure)
       } catch {
         try await outage.wait(after: ClientFailure(error))
         isEdited = isOnlyEdited

@@ -6,7 +6,7 @@ import Synchronization
 ///
 /// Each round is an ordinary push of the whole `WatchedTree`, so it compares, guards and publishes as any other.
 package struct PushFollower: Sendable {
-  /// An idle follower compares this often, in case the keyspace has changed.
+  /// An idle follower compares this often, to warn if the keyspace has changed.
   private static let idleInterval = Duration.seconds(300)
   /// For entries that could not be read. The cause may be permanent.
   private static let incompleteBackoff = Backoff(from: .seconds(1), to: .seconds(60))
@@ -40,9 +40,11 @@ package struct PushFollower: Sendable {
         outage.succeeded()
         unavailable.reset()
         if lastFailure.take() != nil { observer.base.warn("the push works again") }
-        if last.map(result.isNews) ?? true { onChange(result) }
-        last = result
-        isComplete = result.isComplete
+        if !result.hasOnlyCompared {
+          if last.map(result.isNews) ?? true { onChange(result) }
+          last = result
+        }
+        isComplete = result.isComplete || result.hasOnlyCompared
         observer.endRound()
       } catch {
         let failure = ClientFailure(error)

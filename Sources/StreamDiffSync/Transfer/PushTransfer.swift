@@ -70,6 +70,8 @@ public struct PushResult: Sendable {
   /// Planned changes in key order; only in a dry run.
   public internal(set) var changes: [PullResult.Change] = []
   package internal(set) var unsupported = UnsupportedKeys()
+  /// Whether a round of a continuous push was a dry run, because its source had not changed.
+  var hasOnlyCompared = false
 
   /// Whether the whole source arrived. If not, `unread`, `differing` or `refusal` gives the reason.
   public var isComplete: Bool { !stillDiffers && unread.isEmpty && refusal == nil }
@@ -93,10 +95,17 @@ struct PushTransfer {
     if case .external = source { try await client.open() }
     var queue = WriterQueue(patience: options.wait, client: client, observer: observer)
     let watched = options.cache.watched
+    let previous = watched?.pushed
     var format = watched?.isArchive == true ? .archive : options.format
     while true {
       let local = try await ClientFailure.readingSource { try await scan(as: format, excluding: exclusions) }
       var session = session(local.kind, exclusions)
+      let onlyCompares = previous?.isCurrent(local) == true && watched?.pushed != nil
+      if onlyCompares {
+        (session.isCompareOnly, session.deletionTally) = (true, nil)
+      } else {
+        watched?.pushed = nil
+      }
       if watched?.isReplaced == true, session.deletions == .guarded, format != .file {
         observer.warn(
           "\(source.name) is another directory now, so what it lacks stays in the keyspace: start the push again to delete that"
@@ -116,11 +125,18 @@ struct PushTransfer {
       local.warnOfOmissions(observer)
       do {
         var attempt = PushAttempt(
-          local: local, observer: observer, options: session, isDryRun: options.isDryRun,
+          local: local, observer: observer, options: session, isDryRun: session.isCompareOnly,
           onChange: options.onChange)
         var result = try await attempt.run(client)
         result.unsupported = local.unsupported
         if result.summary.root == local.tree.root { watched?.history.isReplaced = false }
+        result.hasOnlyCompared = onlyCompares
+        if let text = previous?.warning(after: result, of: source.name, in: keyspace) { observer.warn(text) }
+        if !onlyCompares, result.isComplete {
+          watched?.pushed = PushedRound(
+            sourceRoot: attempt.local.tree.root,
+            version: client is StreamDiffClient ? result.version?.number : nil)
+        }
         start.finish(&result.summary)
         return result
       } catch let failure as ClientFailure where failure.reason == .busy {

@@ -12,16 +12,36 @@ package final class WatchedDestination: Sendable {
   package let tree: WatchedTree
   private let policy = Mutex(EditPolicy())
   private let start = ContinuousClock.now
+  private let warn: @Sendable (String) -> Void
+  private let lastFailure = Mutex<String?>(nil)
 
-  package init(warn: @escaping @Sendable (String) -> Void) { tree = WatchedTree(.destination, warn: warn) }
+  package init(warn: @escaping @Sendable (String) -> Void) {
+    tree = WatchedTree(.destination, warn: warn)
+    self.warn = warn
+  }
 
   package func roundEnded(_ result: PullResult) {
     tree.history.forgetLostMounts()
+    lastFailure.withLock { $0 = nil }
     let summary = result.summary
     policy.withLock {
       $0.roundEnded(
         leaving: summary.root, hasWritten: summary.entriesChanged > 0, now: start.duration(to: .now))
     }
+  }
+
+  /// Tells of a round that has only undone local edits. Results are for the changes of the keyspace.
+  package func report(repair result: PullResult) {
+    let count = result.summary.entriesChanged
+    guard count > 0 else { return }
+    let deleted = result.deleted > 0 ? " (\(result.deleted) deleted)" : ""
+    warn("undid local changes of \(count) \(count == 1 ? "file" : "files") in the destination\(deleted)")
+  }
+
+  /// Tells of such a round that has failed. Whoever writes in the destination must not end the pull that way.
+  package func report(failedRepair failure: ClientFailure) {
+    guard lastFailure.withLock({ exchange(&$0, with: failure.detail) }) != failure.detail else { return }
+    warn("local changes stay in the destination for now: \(failure.detail)")
   }
 
   /// Returns when the destination needs a round. Call it only between rounds.

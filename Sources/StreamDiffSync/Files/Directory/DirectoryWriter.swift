@@ -368,10 +368,10 @@ final class DirectoryWriter {
     do {
       return try assembly.finish()
     } catch let error as FileError where error.code == .changed {
+      staged.originals.suspects.note(path)
       guard let old = reported[path], old.stamp == nil || staged.originals.status(of: old) != nil else {
         throw error
       }
-      staged.originals.suspects.note(path)
       refetched.insert(path)
       interrupt()
       staged.withdraw(path)

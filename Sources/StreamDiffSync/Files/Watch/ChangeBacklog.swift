@@ -52,8 +52,13 @@ package struct ChangeBacklog: Sendable {
     guard let (first, last) = times else { return nil }
     let latest = first + Self.longestDelay
     let settled = unclosed.isEmpty ? min(last + Self.quietTime, latest) : latest
-    guard removals >= Self.manyRemovals || hasOverflowed else { return settled }
-    return max(settled, min(lastRemoval + Self.quietTimeAfterRemovals, first + Self.longestDelayForRemovals))
+    return max(settled, endOfRemovals ?? settled)
+  }
+
+  /// When a series of removals counts as over; `nil` if there is none.
+  package var endOfRemovals: Duration? {
+    guard let first = times?.first, removals >= Self.manyRemovals || hasOverflowed else { return nil }
+    return min(lastRemoval + Self.quietTimeAfterRemovals, first + Self.longestDelayForRemovals)
   }
 
   package mutating func note(_ event: Event, of name: [UInt8], now: Duration) {

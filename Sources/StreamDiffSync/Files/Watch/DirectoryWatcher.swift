@@ -163,6 +163,17 @@ final class DirectoryWatcher: Sendable {
     _ = try await state.waitUnlessCancelled { $0.backlog.isEmpty ? nil : true }
   }
 
+  /// Returns when no series of removals is under way, or at `limit`.
+  func waitForRemovals(until limit: ContinuousClock.Instant) async throws {
+    while true {
+      drain()
+      guard let end = state.withLock({ $0.backlog.endOfRemovals }), min(start + end, limit) > .now else {
+        return
+      }
+      try await Task.sleep(until: min(start + end, limit))
+    }
+  }
+
   /// Whether anything has changed since `take`.
   func hasChanges() -> Bool {
     drain()

@@ -24,6 +24,7 @@ package final class WatchedTree: Sendable {
   private struct State {
     var kept: Kept?
     var history = RootHistory()
+    var pushed: PushedRound?
     var distrusted: Set<[UInt8]> = []
     var lastFullScan = (end: ContinuousClock.now, cost: Duration.zero)
     var nextWatchAttempt = ContinuousClock.now
@@ -61,6 +62,11 @@ package final class WatchedTree: Sendable {
     set { state.withLock { $0.history = newValue } }
   }
 
+  var pushed: PushedRound? {
+    get { state.withLock { $0.pushed } }
+    set { state.withLock { $0.pushed = newValue } }
+  }
+
   /// Whether another directory has taken the place of a source. A push must not delete what it lacks.
   package var isReplaced: Bool { history.isReplaced }
 
@@ -83,7 +89,10 @@ package final class WatchedTree: Sendable {
     options.watcher = watcher
     var root = try await observeRoot(of: location, options)
     var pass = 1
+    let limit = ContinuousClock.now + ChangeBacklog.longestDelayForRemovals
     while true {
+      // An `rm -r` may have begun during this round. The deletion guard could accept its first part.
+      if role == .source { try await watcher.waitForRemovals(until: limit) }
       var (scan, hasRemovals) = try await catchUp(with: root, location, options, meter)
       let scanned = exchange(&root, with: try await observeRoot(of: location, options))
       let isFinal =
