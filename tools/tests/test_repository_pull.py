@@ -245,8 +245,14 @@ def test_follow_waits_for_the_first_version_and_undoes_local_edits(repo, dest):
         repo.push(release(1))
         follower.wait_until(follower.lines, "the first round")
         (dest / "d0/f0").unlink()
-        follower.wait_until(lambda: len(follower.lines()) == 2, "the repair")
-    assert content(dest) == release(1)
+        follower.wait_until(lambda: "undid local changes" in follower.stderr.read_text(), "the repair")
+        # The deletion guard refuses to remove so many, and the follower goes on.
+        write_tree(dest.parent / "build", {str(n): b"%d" % n for n in range(500)}).rename(dest / "build")
+        follower.wait_until(lambda: "local changes stay" in follower.stderr.read_text(), "the refusal")
+        (dest / "build").rename(dest.parent / "build")
+        repo.push(release(2))
+        follower.wait_until(lambda: [line["version"] for line in follower.lines()] == [1, 2], "v2")
+    assert content(dest) == release(2)
 
 
 def test_follow_adds_up_the_deletions_of_its_rounds(repo, dest):

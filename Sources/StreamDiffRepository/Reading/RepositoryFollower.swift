@@ -58,7 +58,7 @@ package struct RepositoryFollower {
   }
 
   /// Runs until the task is cancelled.
-  /// - Parameter onRound: takes the result of each round, unless it repeated a complete one and had nothing to do.
+  /// - Parameter onRound: takes the result of each round, unless it has only undone local edits.
   /// - Throws: `ClientFailure`, for example from the deletion guard.
   package mutating func run(onRound: (RepositoryPull.Result) -> Void) async throws {
     var settled: Content?
@@ -69,7 +69,7 @@ package struct RepositoryFollower {
         let result = try await round(of: choice)
         if attempted?.retry == nil { settled = Content(choice) }
         noteSuccess()
-        if before == nil || before != settled || result.pulled.summary.entriesChanged > 0 { onRound(result) }
+        if before != nil, before == settled { watched.report(repair: result.pulled) } else { onRound(result) }
       } catch let failure as ClientFailure where failure.hasUnfinishedPush {
         attempted = (Content(choice), nil)
         noteSuccess()
@@ -77,7 +77,10 @@ package struct RepositoryFollower {
         observer.warn(failure.detail)
       } catch {
         attempted = (Content(choice), .now + backoff.next())
-        try outlast(error)
+        do { try outlast(error) } catch  where before == Content(choice) && !Task.isCancelled {
+          (attempted, settled) = ((Content(choice), nil), before)
+          watched.report(failedRepair: ClientFailure(error))
+        }
       }
     }
   }
