@@ -116,8 +116,12 @@ final class ValueReader: Sendable {
       state.ahead.remove(block)
       let cached = readers[block.layer].cachedBlock(block.number)
       let isMissed = cached == nil && state.fetches[block] == nil
-      // What was fetched ahead for nothing must not stop later fetches.
-      if isMissed { state.ahead.subtract(state.ahead.filter { state.fetches[$0] == nil }) }
+      // What was fetched ahead for nothing must not stop later fetches. A single look back, such as at a page of a file's
+      // list, keeps the window: moving it would evict blocks before they are used.
+      if isMissed {
+        let unused = state.ahead.filter { state.fetches[$0] == nil && (!following.isEmpty || $0 < block) }
+        state.ahead.subtract(unused)
+      }
       // Waiting until much of the window is free keeps requests large.
       if isMissed || state.ahead.count <= Self.aheadBlocks * 2 / 3 {
         startFetches(of: isMissed ? block : nil, then: following, &state)
