@@ -71,7 +71,7 @@ struct DirectoryStore: ObjectStore {
     case .none: return true
     case .absent: return try files.status(of: name) == nil
     case .matching(let tag):
-      guard let status = try files.status(of: name), status.st_size <= RepositoryLimits.objectBytes else {
+      guard let status = try files.status(of: name), status.st_size <= StorageLimits.comparedBytes else {
         return false
       }
       return Self.tag(of: try files.read(name, limit: status.st_size), named: name) == tag

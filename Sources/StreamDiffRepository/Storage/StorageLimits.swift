@@ -20,6 +20,8 @@ package enum StorageLimits {
   static let stallTimeout = Duration.seconds(30)
   /// How long a writer waits for the lock of a directory. Its holder only compares and renames a file.
   static let lockTimeout = Duration.seconds(30)
+  /// The largest file that a directory reads to check the condition of a put. No head is this large.
+  static let comparedBytes = 16 << 20
   static let redirects = 5
   /// The size of an AWS credentials or configuration file.
   static let profileFileBytes = 1 << 20
