@@ -223,10 +223,12 @@ def test_a_revert_lasts_until_the_source_changes(tmp_path, server, source, flags
         os.utime(source / "a/1")
         await_message(push, "was changed elsewhere")
         assert run("get", "a/0", server=server).stdout == "a 0"
-        (source / "a/1").write_text("edited")
+        (tmp_path / "next").write_text("edited")
+        (tmp_path / "next").rename(source / "a/1")
         await_message(push, "v4 replaces v3")
         await_equal(push, server, source)
-    assert [line["version"] for line in push.lines()][:2] == [1, 2]
+        push.wait_until(lambda: len(push.lines()) > 2, "the result")
+    assert [line["version"] for line in push.lines()] == [1, 2, 4]
 
 
 def test_local_edits_give_no_result_and_do_not_end_a_pull(tmp_path, server, source):

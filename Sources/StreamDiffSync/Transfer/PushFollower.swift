@@ -40,11 +40,12 @@ package struct PushFollower: Sendable {
         outage.succeeded()
         unavailable.reset()
         if lastFailure.take() != nil { observer.base.warn("the push works again") }
-        if !result.hasOnlyCompared {
+        let hasOnlyCompared = tree.pushed?.isRepeated == true
+        if !hasOnlyCompared {
           if last.map(result.isNews) ?? true { onChange(result) }
           last = result
         }
-        isComplete = result.isComplete || result.hasOnlyCompared
+        isComplete = result.isComplete || hasOnlyCompared
         observer.endRound()
       } catch {
         let failure = ClientFailure(error)

@@ -70,8 +70,6 @@ public struct PushResult: Sendable {
   /// Planned changes in key order; only in a dry run.
   public internal(set) var changes: [PullResult.Change] = []
   package internal(set) var unsupported = UnsupportedKeys()
-  /// Whether a round of a continuous push was a dry run, because its source had not changed.
-  var hasOnlyCompared = false
 
   /// Whether the whole source arrived. If not, `unread`, `differing` or `refusal` gives the reason.
   public var isComplete: Bool { !stillDiffers && unread.isEmpty && refusal == nil }
@@ -130,8 +128,12 @@ struct PushTransfer {
         var result = try await attempt.run(client)
         result.unsupported = local.unsupported
         if result.summary.root == local.tree.root { watched?.history.isReplaced = false }
-        result.hasOnlyCompared = onlyCompares
-        if let text = previous?.warning(after: result, of: source.name, in: keyspace) { observer.warn(text) }
+        if onlyCompares { watched?.pushed?.isRepeated = true }
+        let warning =
+          onlyCompares
+          ? PushedRound.warning(ofComparison: result, of: source.name, in: keyspace)
+          : previous?.warning(ofNext: result)
+        if let warning { observer.warn(warning) }
         if !onlyCompares, result.isComplete {
           watched?.pushed = PushedRound(
             sourceRoot: attempt.local.tree.root,

@@ -7,20 +7,22 @@ struct PushedRound: Sendable {
   let sourceRoot: Digest
   /// `nil` unless the keyspace numbers its own versions. The keyspaces of a repository share their numbers.
   let version: UInt64?
+  /// Whether a later round has found the same source, and has therefore only compared.
+  var isRepeated = false
 
   func isCurrent(_ source: LocalSource) -> Bool { source.unread.isEmpty && source.tree.root == sourceRoot }
 
-  /// Tells of the changes that others have made since this round.
-  func warning(after next: PushResult, of source: String, in keyspace: KeyspaceName) -> String? {
-    if next.hasOnlyCompared {
-      guard next.summary.entriesChanged + next.deleted > 0 else { return nil }
-      return "keyspace \(keyspace) was changed elsewhere and differs from \(source): "
-        + "the next change of \(source), or a new push, overwrites that"
-    }
-    guard let version, let published = next.version, published.isNew, published.number > version + 1 else {
-      return nil
-    }
-    return
-      "v\(published.number) replaces v\(published.number - 1), which another push or a revert has published"
+  static func warning(ofComparison result: PushResult, of source: String, in keyspace: KeyspaceName)
+    -> String?
+  {
+    guard result.summary.entriesChanged + result.deleted > 0 else { return nil }
+    return "keyspace \(keyspace) was changed elsewhere and differs from \(source): "
+      + "the next change of SOURCE, or a new push, overwrites that"
+  }
+
+  /// Tells of a version that others have published between this round and the next.
+  func warning(ofNext result: PushResult) -> String? {
+    guard let version, let next = result.version, next.isNew, next.number > version + 1 else { return nil }
+    return "v\(next.number) replaces v\(next.number - 1), which another push or a revert has published"
   }
 }
