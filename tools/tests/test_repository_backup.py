@@ -154,11 +154,12 @@ def test_a_backup_that_loses_the_head_or_its_lease_starts_again(server, s3, s3_p
     assert "starting again" in run("repo", "backup", s3.url, "--all", server=server).stderr
     assert [pulled(s3.url, "default", "--at", at)["k"] for at in ("v1", "v2")] == ["rival", "last"]
 
-    revoked = []
+    revoked, one_at_a_time = [], threading.Lock()
 
     def revoke(_):
-        if not revoked and (leases := run_json("snapshot", "leases", server=server)["leases"]):
-            revoked.append(run("snapshot", "revoke", leases[0]["id"], server=server))
+        with one_at_a_time:
+            if not revoked and (leases := run_json("snapshot", "leases", server=server)["leases"]):
+                revoked.append(run("snapshot", "revoke", leases[0]["id"], server=server))
 
     run("put", "k", "after the revocation", server=server)
     monkeypatch.setenv("STREAMDIFF_CACHE_DIR", str(tmp_path / "empty-cache"))
