@@ -119,6 +119,7 @@ struct Pull: AsyncParsableCommand {
   }
 
   func run() async throws {
+    let check = flags.exclusions.makeChangeCheck()
     let patterns = try flags.exclusions.sent(selecting: flags.paths).texts
     tunables.warnWithoutEffect(isRequest: true)
     do {
@@ -143,8 +144,10 @@ struct Pull: AsyncParsableCommand {
       let stored = try repositoryPull()
       if flags.follow {
         return try await SignalHandler.ending { [options] in
-          if let stored { return try await follow(stored, to: location, options, observer) }
-          try await follow(to: location, options, observer)
+          if let stored {
+            return try await follow(stored, to: location, options, observer, beforeRound: check)
+          }
+          try await follow(to: location, options, observer, beforeRound: check)
         }.get()
       }
       let once = { @Sendable [options] () -> PullResult in
@@ -166,6 +169,12 @@ struct Pull: AsyncParsableCommand {
     } catch {
       if server.json, let refusal = error as? ClientFailure, refusal.hasUnfinishedPush {
         print(DeploymentOutput.json(refusal: refusal).text)
+      }
+      if flags.follow, !flags.waitForKeyspace, let failure = error as? ClientFailure,
+        failure.isMissingKeyspace
+      {
+        Output.complain("\(failure.detail); --wait-for-keyspace waits for its first push")
+        throw Exit.code(of: failure)
       }
       throw Exit.because(of: error)
     }
@@ -204,13 +213,17 @@ struct Pull: AsyncParsableCommand {
     if more > 0 { Output.note("  and \(more) more\n") }
   }
 
-  private func follow(to location: TransferLocation, _ options: PullOptions, _ observer: TerminalObserver)
+  private func follow(
+    to location: TransferLocation, _ options: PullOptions, _ observer: TerminalObserver,
+    beforeRound: @escaping @Sendable () async throws -> Void
+  )
     async throws
   {
     try await server.client().closing { client in
-      let follower = PullFollower(
+      var follower = PullFollower(
         client, flags.keyspace.name, wait: flags.wait?.duration ?? PushWait.defaultLimit
       ) { Output.complain($0) }
+      follower.beforeRound = beforeRound
       if flags.waitForKeyspace { try await follower.waitForKeyspace(andPush: !flags.paths.isEmpty) }
       try await follower.run(options, onRound: { report($0, of: flags.keyspace.name) }) {
         try await client.pull(flags.keyspace.name, to: location, options: $0, observer: observer)

@@ -95,10 +95,10 @@ struct Push: AsyncParsableCommand {
 
   func validate() throws {
     try store.validate(for: source, hasFormat: flags.input.format != .automatic)
-    if flags.follow, flags.dryRun || source.isStream || source.local == nil && source.rocksDBDirectory == nil
-    {
+    if flags.follow, flags.dryRun { throw ValidationError("--follow cannot be used with --dry-run") }
+    if flags.follow, source.isStream || source.local == nil && source.rocksDBDirectory == nil {
       throw ValidationError(
-        "--follow needs a directory, --file or rocksdb:DIR, and cannot be used with --dry-run")
+        "--follow needs a directory, --file or rocksdb:DIR")
     }
     if flags.follow, versions.ifRoot != nil || versions.tag != nil {
       throw ValidationError("--follow publishes many versions: leave out --if-root and --tag")
@@ -129,13 +129,16 @@ struct Push: AsyncParsableCommand {
   private var observer: TerminalObserver { TerminalObserver(showsProgress: !server.json && !flags.verbose) }
 
   func run() async throws {
+    let check = flags.follow ? flags.exclusions.makeChangeCheck() : nil
     let patterns = try patterns()
     tunables.warnWithoutEffect()
     do {
       let file = try flags.trace.map { path throws(ClientFailure) in
         try TraceFile(path) { Output.complain($0) }
       }
-      let outcome = await SignalHandler.ending { try await push(excluding: patterns, file?.trace) }
+      let outcome = await SignalHandler.ending {
+        try await push(excluding: patterns, afterScan: check, file?.trace)
+      }
       await file?.close()
       let result = try outcome.get()
       report(result)
@@ -147,7 +150,9 @@ struct Push: AsyncParsableCommand {
     }
   }
 
-  private func push(excluding patterns: [String], _ trace: AdaptationTrace?) async throws -> PushResult {
+  private func push(
+    excluding patterns: [String], afterScan: (@Sendable () async throws -> Void)?, _ trace: AdaptationTrace?
+  ) async throws -> PushResult {
     var options = PushOptions(exclude: patterns, isDryRun: flags.dryRun)
     if flags.verbose { options.onChange = { Output.print($0.line(isJSON: server.json)) } }
     options.deletions = flags.noDelete ? .none : flags.deleteAnyway ? .allowed : .guarded
@@ -158,6 +163,7 @@ struct Push: AsyncParsableCommand {
     options.wait = flags.wait.duration
     options.settings = try tunables.settings()
     options.trace = trace
+    options.afterScan = afterScan
     versions.apply(to: &options)
     if repository.repo != nil { options.isAtomic = true }
     if flags.follow { options.deletionTally = flags.massDeletion.makeTally() }

@@ -155,12 +155,59 @@ def test_a_vanished_or_replaced_source_deletes_nothing(tmp_path, server, source)
         await_file(push, server, "new", "new")
         assert "is another directory now" in push.stderr.read_text()
         assert run("get", "a/0", server=server).stdout == "a 0"
+        warnings = push.stderr.read_text().count("such as a/0")
+        (source / "b/0").write_text("edited")
+        push.wait_until(lambda: push.stderr.read_text().count("such as a/0") > warnings, "another warning")
         # Deletions resume once the keyspace has been equal to the new directory.
         (source / "a/0").write_text("back")
         await_file(push, server, "a/0", "back")
         await_equal(push, server, source)
         (source / "new").unlink()
         await_equal(push, server, source)
+
+
+@pytest.mark.parametrize("flags", [["--atomic"], []], ids=["atomic", "versioned"])
+def test_a_replaced_source_publishes_only_whole_trees(tmp_path, server, source, flags):
+    run("push", source, "--atomic", server=server)
+    with following(tmp_path, server, "push", source, *flags) as push:
+        with stopped(push):
+            source.rename(tmp_path / "away")
+            (write_tree(source, FILES) / "a").rename(source / "renamed")
+        await_message(push, "nothing was published: start the push again")
+        assert keyspace(server)["root"] == push.lines()[0]["root"]
+        shutil.copytree(source / "renamed", source / "a")
+        await_equal(push, server, source)
+        (source / "a/0").unlink()
+        await_equal(push, server, source)
+
+
+@pytest.mark.parametrize("verb", ["push", "pull"])
+def test_changed_patterns_end_a_follower(tmp_path, server, source, verb):
+    patterns = tmp_path / "patterns"
+    patterns.write_text("*.log\n")
+    run("push", source, server=server)
+    with following(tmp_path, server, verb, source, "--exclude-from", patterns) as command:
+        patterns.write_text("*.log\n.env\n")
+        (source / ".env").write_text("secret")
+        assert command.process.wait(90) == 5
+    assert "start the command again" in command.stderr.read_text()
+    assert (source / ".env").exists() and keyspace(server)["root"] == command.lines()[0]["root"]
+
+
+def test_a_pull_warns_of_edits_that_it_undoes_with_a_change(tmp_path, server, source):
+    copy = shutil.copytree(source, tmp_path / "copy")
+    run("push", source, server=server)
+    with following(tmp_path, server, "pull", copy) as pull:
+        with stopped(pull):
+            (copy / "local").write_text("local")
+            run("push", write_tree(source, {"new": b"new"}), server=server)
+        await_message(pull, "undid local changes")
+        assert "--no-delete" in pull.stderr.read_text() and not (copy / "local").exists()
+        for text in ["first", "second"]:
+            rounds = len(pull.lines())
+            run("push", write_tree(source, {"new": text.encode()}), server=server)
+            pull.wait_until(lambda rounds=rounds: len(pull.lines()) > rounds, text)
+    assert pull.stderr.read_text().count("undid") == 1
 
 
 def test_a_switched_link_is_followed(tmp_path, server, source):
@@ -290,7 +337,8 @@ def test_one_file_and_refusals(tmp_path, server, source):
     assert "--file" in run("push", source / "a/0", "--follow", server=server, codes=(5,)).stderr
     run("push", tmp_path / "missing", "--follow", server=server, codes=(1,))
     run("push", "-", "--follow", codes=(64,))
-    run("push", source, "--follow", "--dry-run", codes=(64,))
+    assert "--follow cannot be used with --dry-run" in run("push", source, "--follow", "--dry-run", codes=(64,)).stderr
+    assert "--wait-for-keyspace" in run("pull", tmp_path / "copy", "--follow", server=server, codes=(1,)).stderr
     assert "needs --follow" in run("pull", source, "--wait-for-keyspace", codes=(64,)).stderr
     with following(tmp_path, server, "push", source / "a/0", "--file") as push:
         (source / "a/1").rename(source / "a/0")

@@ -24,6 +24,8 @@ package struct RepositoryFollower {
   package var interval = Duration.seconds(10)
   /// Whether to wait for the repository, its first version and the keyspace to appear.
   package var waitsForKeyspace = false
+  /// An error ends the follower.
+  package var beforeRound: @Sendable () async throws -> Void = {}
 
   private var pull: RepositoryPull
   private var options: PullOptions
@@ -64,12 +66,19 @@ package struct RepositoryFollower {
     var settled: Content?
     while true {
       let choice = try await waitUntilDue()
+      try await beforeRound()
+      await watched.roundBegins()
       let before = settled.take()
       do {
         let result = try await round(of: choice)
         if attempted?.retry == nil { settled = Content(choice) }
         noteSuccess()
-        if before != nil, before == settled { watched.report(repair: result.pulled) } else { onRound(result) }
+        if before != nil, before == settled {
+          watched.report(repair: result.pulled)
+        } else {
+          watched.report(editsIn: result.pulled, options)
+          onRound(result)
+        }
       } catch let failure as ClientFailure where failure.hasUnfinishedPush {
         attempted = (Content(choice), nil)
         noteSuccess()

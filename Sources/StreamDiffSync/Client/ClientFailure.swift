@@ -51,7 +51,7 @@ public struct ClientFailure: Error, Hashable, Sendable, CustomStringConvertible 
   /// Whether a push could not read its source, or an atomic one could not read all of it.
   var concernsSource = false
   /// Whether `kind(of:)` has found no such keyspace.
-  var isMissingKeyspace = false
+  package internal(set) var isMissingKeyspace = false
   /// Whether the call was answered with UNAVAILABLE, which a failed connection is not.
   private(set) var isDeclined = false
 

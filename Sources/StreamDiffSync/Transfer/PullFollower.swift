@@ -30,6 +30,9 @@ package struct PullFollower: Sendable {
   /// For skipped files, a failed activation and a full disk. The cause may be permanent.
   private static let incompleteBackoff = Backoff(from: .seconds(1), to: .seconds(60))
 
+  /// An error ends the follower.
+  package var beforeRound: @Sendable () async throws -> Void = {}
+
   private let client: StreamDiffClient
   private let keyspace: KeyspaceName
   private let warn: @Sendable (String) -> Void
@@ -93,7 +96,11 @@ package struct PullFollower: Sendable {
         group.addTask { try await watch(selection) }
         group.addTask { [options] in
           try await FollowedHistory.$current.withValue(history) {
-            try await pull({ try await round(options) }, onRound)
+            try await pull(options, onRound) {
+              try await beforeRound()
+              await destination.roundBegins()
+              return try await round(options)
+            }
           }
         }
         try await group.next()
@@ -133,7 +140,9 @@ package struct PullFollower: Sendable {
     }
   }
 
-  private func pull(_ round: () async throws -> PullResult, _ onRound: (PullResult) -> Void) async throws {
+  private func pull(
+    _ options: PullOptions, _ onRound: (PullResult) -> Void, _ round: () async throws -> PullResult
+  ) async throws {
     var outage = FollowOutage(warn: warn)
     var pulled = 0
     var isIncomplete = false
@@ -165,6 +174,7 @@ package struct PullFollower: Sendable {
         {
           destination.report(repair: result)
         } else {
+          destination.report(editsIn: result, options)
           onRound(result)
         }
         isIncomplete = result.hasSkippedFiles || result.deployed?.activationFailure != nil
@@ -185,6 +195,7 @@ package struct PullFollower: Sendable {
       } catch let failure as ClientFailure
         where isOnlyEdited && !failure.isResumable && failure.reason != .historyLost && !Task.isCancelled
       {
+        try await beforeRound()
         destination.report(failedRepair: failure)
       } catch {
         try await outage.wait(after: ClientFailure(error))

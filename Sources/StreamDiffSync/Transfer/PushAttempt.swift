@@ -7,6 +7,8 @@ struct PushAttempt {
   let options: SyncOptions
   let isDryRun: Bool
   var onChange: (@Sendable (PullResult.Change) -> Void)?
+  /// Whether a dry run has compared with a version.
+  var hasFoundVersion = false
 
   mutating func run(_ client: any PushClient) async throws -> PushResult {
     let log = PlanSummary(local.kind, listsChanges: isDryRun)
@@ -27,8 +29,9 @@ struct PushAttempt {
       outcome = try await compare(log, client).outcome
     }
     if isDryRun {
+      hasFoundVersion = meter.servedVersion != nil
       let run = DryRun(
-        content: outcome.position.content, hasVersion: meter.servedVersion != nil, sourceRoot: local.tree.root
+        content: outcome.position.content, hasVersion: hasFoundVersion, sourceRoot: local.tree.root
       )
       refusal = try await client.refusal(ofDryRun: options, run) ?? refusal
     } else if options.resumeState.writesDraft, options.resumeState.published == nil {

@@ -31,6 +31,8 @@ public struct PushOptions: Sendable {
   package var trace: AdaptationTrace?
   /// Shared by the rounds of a continuous push. It counts only guarded deletions.
   package var deletionTally: DeletionTally?
+  /// Called between each scan and its transfer. An error ends the push.
+  package var afterScan: (@Sendable () async throws -> Void)?
 
   public init(deletions: SyncOptions.Deletions = .guarded, exclude: [String] = [], isDryRun: Bool = false) {
     self.deletions = deletions
@@ -97,6 +99,7 @@ struct PushTransfer {
     var format = watched?.isArchive == true ? .archive : options.format
     while true {
       let local = try await ClientFailure.readingSource { try await scan(as: format, excluding: exclusions) }
+      try await options.afterScan?()
       var session = session(local.kind, exclusions)
       let onlyCompares = previous?.isCurrent(local) == true && watched?.pushed != nil
       if onlyCompares {
@@ -104,17 +107,10 @@ struct PushTransfer {
       } else {
         watched?.pushed = nil
       }
-      if watched?.isReplaced == true, session.deletions == .guarded, format != .file {
-        observer.warn(
-          "\(source.name) is another directory now, so what it lacks stays in the keyspace: start the push again to delete that"
-        )
-        session.deletions = .none
-      }
       if case .export(let export) = local, export.isPartial {
         observer.warn("\(source.name) is a partial export, so nothing is deleted")
         session.deletions = .none
       }
-      session.publish = options.publishRequest(for: local, deletions: session.deletions)
       try await client.open()
       if format == .automatic, local.omitsAttributes, try await client.isArchive(keyspace) {
         format = .archive
@@ -122,6 +118,13 @@ struct PushTransfer {
       }
       local.warnOfOmissions(observer)
       do {
+        if let watched, watched.isReplaced, session.deletions == .guarded, format != .file {
+          if !onlyCompares, local.unread.isEmpty {
+            try await reviewReplacement(local, in: watched, exclusions, client)
+          }
+          if watched.isReplaced { session.deletions = .none }
+        }
+        session.publish = options.publishRequest(for: local, deletions: session.deletions)
         var attempt = PushAttempt(
           local: local, observer: observer, options: session, isDryRun: session.isCompareOnly,
           onChange: options.onChange)
@@ -150,6 +153,33 @@ struct PushTransfer {
         format = .archive
       }
     }
+  }
+
+  /// Accepts a directory that has replaced the source if it has every file of the keyspace, and warns otherwise.
+  /// - Throws: instead of warning if the push would publish a version, which would be a mixture of two trees.
+  private func reviewReplacement(
+    _ local: LocalSource, in watched: WatchedTree, _ exclusions: Exclusions, _ client: any PushClient
+  ) async throws {
+    var session = session(local.kind, exclusions)
+    (session.isCompareOnly, session.deletions, session.deletionTally) = (true, .allowed, nil)
+    session.publish = options.publishRequest(for: local, deletions: .guarded)
+    var comparison = PushAttempt(local: local, observer: observer, options: session, isDryRun: true)
+    let plan = try await comparison.run(client)
+    guard plan.deleted > 0 else {
+      if plan.unread.isEmpty { watched.history.isReplaced = false }
+      return
+    }
+    let example = plan.changes.first(where: \.isDeletion).map { ", such as \(printable($0.path))" } ?? ""
+    let cause =
+      "\(source.name) is another directory now and lacks \(plan.deleted) of the keyspace's files\(example)"
+    guard options.isAtomic || comparison.hasFoundVersion else {
+      // Unlike the round's observer, the tree repeats a warning.
+      return watched.warn("\(cause); they stay in the keyspace: start the push again to delete them")
+    }
+    var failure = ClientFailure(
+      .failed, "\(cause), so nothing was published: start the push again to publish it as it is")
+    failure.concernsSource = true
+    throw failure
   }
 
   private func scan(as format: SourceFormat, excluding exclusions: Exclusions) async throws -> LocalSource {

@@ -8,9 +8,19 @@ package final class WatchedDestination: Sendable {
   /// The pause after the destination could not be read.
   private static let retryInterval = Duration.seconds(1)
 
+  private static let remedy = "--exclude keeps a path as it is, and --no-delete keeps new files"
+
+  /// What the scans between two rounds have found.
+  private struct Edits {
+    /// The root that the destination has unless it is edited; `nil` if that is unknown.
+    var expected: Digest?
+    var arePending = false
+  }
+
   /// For `ScanCache.watched`.
   package let tree: WatchedTree
   private let policy = Mutex(EditPolicy())
+  private let edits = Mutex(Edits())
   private let start = ContinuousClock.now
   private let warn: @Sendable (String) -> Void
   private let lastFailure = Mutex<String?>(nil)
@@ -20,7 +30,15 @@ package final class WatchedDestination: Sendable {
     self.warn = warn
   }
 
+  /// Notes whether the round will meet local edits.
+  package func roundBegins() async {
+    if edits.withLock({ $0.expected != nil }), tree.hasPendingChanges { _ = await scan() }
+    // A round that fails may leave some of its own writes.
+    edits.withLock { $0.expected = nil }
+  }
+
   package func roundEnded(_ result: PullResult) {
+    edits.withLock { $0.expected = result.isComplete && result.deployed == nil ? result.summary.root : nil }
     tree.history.forgetLostMounts()
     lastFailure.withLock { $0 = nil }
     let summary = result.summary
@@ -32,14 +50,29 @@ package final class WatchedDestination: Sendable {
 
   /// Tells of a round that has only undone local edits. Results are for the changes of the keyspace.
   package func report(repair result: PullResult) {
+    edits.withLock { $0.arePending = false }
     let count = result.summary.entriesChanged
     guard count > 0 else { return }
     let deleted = result.deleted > 0 ? " (\(result.deleted) deleted)" : ""
-    warn("undid local changes of \(count) \(count == 1 ? "file" : "files") in the destination\(deleted)")
+    warn(
+      "undid local changes of \(count) \(count == 1 ? "file" : "files") in the destination\(deleted); \(Self.remedy)"
+    )
+  }
+
+  /// Tells of local edits that a round has undone while it pulled changes of the keyspace.
+  package func report(editsIn result: PullResult, _ options: PullOptions) {
+    guard edits.withLock({ exchange(&$0.arePending, with: false) }), result.summary.entriesChanged > 0 else {
+      return
+    }
+    let what =
+      options.deletions == .none
+      ? "any local changes of the keyspace's files" : "local changes in the destination"
+    warn("this round also undid \(what); \(Self.remedy)")
   }
 
   /// Tells of such a round that has failed. Whoever writes in the destination must not end the pull that way.
   package func report(failedRepair failure: ClientFailure) {
+    edits.withLock { $0.arePending = false }
     guard lastFailure.withLock({ exchange(&$0, with: failure.detail) }) != failure.detail else { return }
     warn("local changes stay in the destination for now: \(failure.detail)")
   }
@@ -50,7 +83,7 @@ package final class WatchedDestination: Sendable {
   package func waitForEdit() async throws {
     while true {
       try await tree.waitForChanges()
-      guard let root = try? await tree.scanAgain()?.content.tree.root else {
+      guard let root = await scan() else {
         try await Task.sleep(for: Self.retryInterval)
         continue
       }
@@ -60,6 +93,17 @@ package final class WatchedDestination: Sendable {
       else { continue }
       return try await Task.sleep(for: delay)
     }
+  }
+
+  /// - Returns: the root of the destination; `nil` if it cannot be read.
+  private func scan() async -> Digest? {
+    guard let root = try? await tree.scanAgain()?.content.tree.root else { return nil }
+    let isArchive = tree.isArchive == true
+    let canMatch = policy.withLock { $0.canMatch(isArchive: isArchive) }
+    edits.withLock { edits in
+      if let expected = edits.expected { edits.arePending = canMatch && root != expected }
+    }
+    return root
   }
 }
 
@@ -83,6 +127,9 @@ package struct EditPolicy: Sendable {
   private var streak = 0
 
   package init() {}
+
+  /// Whether the destination is known to be able to have the pulled root, so that another root shows an edit.
+  func canMatch(isArchive: Bool) -> Bool { hasMatched || !isArchive && pulled?.hasWritten == false }
 
   package mutating func roundEnded(leaving root: Digest, hasWritten: Bool, now: Duration) {
     // With --no-delete, a round accepts new files as they are.

@@ -38,6 +38,30 @@ struct ExcludeOptions: ParsableArguments {
     }
   }
 
+  /// Returns a check for the rounds of `--follow`, which throws once a file has other patterns. Pipes are not read again.
+  ///
+  /// Call it before `patterns`, so that it misses no change.
+  func makeChangeCheck() -> @Sendable () async throws -> Void {
+    let files = excludeFrom.compactMap { path in Self.patterns(inRegularFile: path).map { (path, $0) } }
+    return {
+      for (path, patterns) in files where Self.patterns(inRegularFile: path) != patterns {
+        // An editor may be saving the file.
+        try await Task.sleep(for: .milliseconds(250))
+        guard Self.patterns(inRegularFile: path) != patterns else { continue }
+        throw ClientFailure(
+          .refused,
+          "--exclude-from \(printable(PathText.bytes(path))) has changed or is gone: start the command again to apply its patterns"
+        )
+      }
+    }
+  }
+
+  private static func patterns(inRegularFile path: String) -> Set<String>? {
+    var status = stat()
+    guard stat(PathText.cString(path), &status) == 0, status.st_mode & S_IFMT == S_IFREG else { return nil }
+    return try? Set(ExcludeFile.patterns(in: read(path, named: path)))
+  }
+
   private static func read(_ path: String, named name: String) throws(ValidationError) -> [UInt8] {
     guard path != "-" else { throw ValidationError("\(name): write /dev/stdin for standard input") }
     func failure() -> ValidationError { ValidationError("\(name): \(String(cString: strerror(errno)))") }

@@ -43,7 +43,7 @@ package final class WatchedTree: Sendable {
   private static let maximumFirstCost = Duration.seconds(1)
 
   private let role: Role
-  private let warn: @Sendable (String) -> Void
+  let warn: @Sendable (String) -> Void
   private let watcher = DirectoryWatcher()
   private let mounts = MountTable()
   private let state = Mutex(State())
@@ -56,6 +56,8 @@ package final class WatchedTree: Sendable {
   package var fullScans: Int { state.withLock { $0.fullScans } }
   /// `nil` before the first scan.
   var isArchive: Bool? { state.withLock { $0.kept?.options.isArchive } }
+  /// Whether inotify has reported changes that no scan has read.
+  var hasPendingChanges: Bool { watcher.hasChanges() }
 
   var history: RootHistory {
     get { state.withLock { $0.history } }
