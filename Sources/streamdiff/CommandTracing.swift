@@ -13,7 +13,13 @@ extension StreamDiff {
       Output.complain(message)
       throw ExitCode.validationFailure
     }
-    var parsed = try await asyncParseAsRoot(RawArguments.checked())
+    let arguments = RawArguments.checked()
+    var parsed: any ParsableCommand
+    do { parsed = try await asyncParseAsRoot(arguments) } catch {
+      guard let message = UsageHint.fullMessage(for: error, in: arguments) else { throw error }
+      Output.note(message)
+      throw ExitCode.validationFailure
+    }
     guard let command = parsed as? any AsyncParsableCommand else { return try parsed.run() }
     let name = CommandLine.arguments.dropFirst().first ?? ""
     // `serve` starts the exporter itself, with its logger.

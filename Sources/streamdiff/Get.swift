@@ -57,6 +57,7 @@ struct Get: AsyncParsableCommand {
   private func read(_ key: [UInt8], _ entry: StreamDiffClient.Entry, from client: StreamDiffClient)
     async throws
   {
+    let key = entry.kind == .directory ? Self.path(key) : key
     var printer = Printer(isJSON: server.json, version: entry.version)
     var isFound = entry.value != nil
     if proof || root != nil {
@@ -75,6 +76,12 @@ struct Get: AsyncParsableCommand {
       throw Exit.failed
     }
     printer.finish(index: entry.index)
+  }
+
+  /// Drops a leading "/" or "./", as `ls` does.
+  private static func path(_ typed: [UInt8]) -> [UInt8] {
+    guard let path = try? FileInfo.path(requested: typed), !path.isEmpty else { return typed }
+    return path
   }
 
   /// The proof of a file covers its record, which lists the digests of its pieces.

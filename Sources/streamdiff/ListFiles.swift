@@ -36,11 +36,24 @@ struct ListFiles: AsyncParsableCommand {
   func run() async throws {
     do {
       try await snapshot.withClient(server, of: keyspace.name, reading.consistency) { client in
-        if keyspaces { try await listKeyspaces(client) } else { try await listFiles(client) }
+        if keyspaces { return try await listKeyspaces(client) }
+        do { try await listFiles(client) } catch let failure as ClientFailure {
+          throw await hinted(failure, client)
+        }
       }
     } catch {
       throw Exit.because(of: error)
     }
+  }
+
+  /// Mentions --keyspace if the path that could not be listed is the name of another keyspace.
+  private func hinted(_ failure: ClientFailure, _ client: StreamDiffClient) async -> ClientFailure {
+    guard failure.kind == .failed || failure.kind == .refused, let path, let name = KeyspaceName(path),
+      name != keyspace.name, let listed = try? await client.keyspaces(),
+      listed.contains(where: { $0.name == path })
+    else { return failure }
+    return ClientFailure(
+      failure.kind, "\(failure.detail); to list the keyspace \(name), use --keyspace \(name)")
   }
 
   private func listFiles(_ client: StreamDiffClient) async throws {

@@ -121,6 +121,7 @@ struct Pull: AsyncParsableCommand {
   func run() async throws {
     let check = flags.exclusions.makeChangeCheck()
     let patterns = try flags.exclusions.sent(selecting: flags.paths).texts
+    MisplacedPatterns.warn(of: patterns, in: dest, subdirectory: deployment.atomic ? "current" : "")
     tunables.warnWithoutEffect(isRequest: true)
     do {
       var options = PullOptions(exclude: patterns, isDryRun: flags.dryRun)

@@ -30,6 +30,8 @@ struct Push: AsyncParsableCommand {
       the next one, later pushes are atomic too, and put and delete are refused. A push that fails, or cannot read a \
       file, publishes nothing. See `streamdiff help version`.
 
+      A new keyspace remembers --archive, so later pushes need not repeat it.
+
       --repo publishes SOURCE as a new version of a repository, without a server and with the rules of --atomic. Its \
       other keyspaces stay. See `streamdiff help repo`.
 
@@ -131,6 +133,7 @@ struct Push: AsyncParsableCommand {
   func run() async throws {
     let check = flags.follow ? flags.exclusions.makeChangeCheck() : nil
     let patterns = try patterns()
+    MisplacedPatterns.warn(of: patterns, in: source)
     tunables.warnWithoutEffect()
     do {
       let file = try flags.trace.map { path throws(ClientFailure) in
@@ -184,7 +187,8 @@ struct Push: AsyncParsableCommand {
     if server.json { return Output.print(result.json(isDryRun: flags.dryRun).text) }
     for change in result.changes { Output.print(change.plannedText) }
     let what = flags.dryRun ? "would push" : "pushed"
-    Output.print(result.summary.text("\(what) \(PathText.display(source.text)) to \(flags.keyspace.name)"))
+    let headline = "\(what) \(PathText.display(source.text)) to \(flags.keyspace.name)"
+    Output.print(result.summary.text(headline, isPresentRoot: flags.dryRun))
     if result.deleted > 0 { Output.print("\(flags.dryRun ? "would delete" : "deleted") \(result.deleted)") }
     if let version = result.version {
       // Existing content that equals SOURCE becomes v1, so a push that changes nothing may have enabled versions.

@@ -81,6 +81,7 @@ struct Verify: AsyncParsableCommand {
 
   private func compare(_ path: LocationArgument) async throws {
     let exclusions = try exclusions.sent(selecting: paths)
+    MisplacedPatterns.warn(of: exclusions.texts, in: path)
     do {
       let location = try store.location(path, server)
       let list = { @Sendable (found: [VerifyResult.Difference]) in

@@ -69,8 +69,9 @@ package struct PartialContent<Source: SyncSource>: SyncSource {
         try source.readRecords(from: key, to: key + [0], limit: 1, into: &found)
       }
       guard found.isEmpty else { continue }
+      let note = path.contains(where: { "*?[".utf8.contains($0) }) ? " (paths are not patterns)" : ""
       throw GRPCStatus(
-        .notFound, "--path: the keyspace has no \(printable(path)); `streamdiff ls` lists its paths")
+        .notFound, "--path: the keyspace has no \(printable(path))\(note); `streamdiff ls` lists its paths")
     }
   }
 

@@ -32,7 +32,8 @@ extension Exclusions {
       guard lstat(PathText.cString(path), &status) == 0, status.st_mode & S_IFMT != S_IFDIR else { continue }
       throw ClientFailure(
         .refused,
-        "--path leads through \(printable(PathText.bytes(path))), which is a file or a link: remove it, or select it too"
+        "--path leads through \(printable(PathText.bytes(path))), which is a file or a link. If the keyspace has a link "
+          + "there, give the path of its target; if it has a directory, remove this entry"
       )
     }
   }

@@ -8,10 +8,7 @@ struct SourceFormatOptions: ParsableArguments {
       "Read any NDJSON records: this field is the key, and the line is the value.", valueName: "field"))
   var key: String?
   @Flag(help: "Read one file of any kind, such as a database or a disk image.") var file = false
-  @Flag(
-    help:
-      "Include times, owners, extended attributes, hard links and special files. A new keyspace remembers this."
-  )
+  @Flag(help: "Include times, owners, extended attributes, hard links and special files.")
   var archive = false
 
   func validate() throws {

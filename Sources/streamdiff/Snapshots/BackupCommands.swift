@@ -143,7 +143,9 @@ extension Snapshot {
       let result = try outcome.get()
       let headline = "\(dryRun ? "would roll" : "rolled") \(keyspace.name) back to snapshot \(index)"
       if !server.json { for change in result.changes { Output.print(change.plannedText) } }
-      Output.print(server.json ? result.json(isDryRun: dryRun).text : result.summary.text(headline))
+      Output.print(
+        server.json
+          ? result.json(isDryRun: dryRun).text : result.summary.text(headline, isPresentRoot: dryRun))
       if !server.json, result.deleted > 0 {
         Output.print("\(dryRun ? "would delete" : "deleted") \(result.deleted)")
       }

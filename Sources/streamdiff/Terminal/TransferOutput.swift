@@ -14,7 +14,8 @@ extension TransferSummary {
   }
 
   /// - Parameter what: "pushed" or the like.
-  func text(_ what: String) -> String {
+  /// - Parameter isPresentRoot: whether the root is the one from before the changes, as in the dry run of a push.
+  func text(_ what: String, isPresentRoot: Bool = false) -> String {
     let rate = readable(bytes: UInt64(seconds > 0 ? Double(bytesLogical) / seconds : 0))
     let (sent, received) = (readable(bytes: bytesSent), readable(bytes: bytesReceived))
     return """
@@ -22,7 +23,7 @@ extension TransferSummary {
       sent \(sent), received \(received) in \(fixed(seconds, digits: 2)) s (\(rate)/s)\
       \(bytesReused > 0 ? ", reused \(readable(bytes: bytesReused))" : "")\
       \(conflicts > 0 ? ", \(conflicts) conflicts" : "")
-      root \(root)
+      \(isPresentRoot ? "present root" : "root") \(root)
       """
   }
 }

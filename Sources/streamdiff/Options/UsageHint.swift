@@ -1,0 +1,33 @@
+import ArgumentParser
+
+/// Adds the remedy to ArgumentParser's errors for mistakes that users of other tools make.
+enum UsageHint {
+  /// - Returns: the whole text to print, or `nil` if there is no hint for `error`.
+  static func fullMessage(for error: any Error, in arguments: [String]) -> String? {
+    guard StreamDiff.exitCode(for: error) == .validationFailure,
+      let improved = improve(StreamDiff.message(for: error), in: arguments)
+    else { return nil }
+    let usage = StreamDiff.fullMessage(for: error).split(separator: "\n").drop { !$0.hasPrefix("Usage:") }
+    return (["Error: \(improved)"] + usage.map(String.init)).joined(separator: "\n") + "\n"
+  }
+
+  private static func improve(_ message: String, in arguments: [String]) -> String? {
+    guard let first = arguments.first else { return nil }
+    if message.hasPrefix("Unexpected argument"), ["push", "pull", "verify", "ls"].contains(first) {
+      return "\(message). This command takes one path; name a keyspace with --keyspace."
+    }
+    let quoted = message.split(separator: "'")
+    guard message.hasPrefix("Unknown option '"), quoted.count > 1 else { return nil }
+    let option = quoted[1]
+    let unknown = "Unknown option '\(option)'."
+    if option == "--delete", ["push", "pull"].contains(first) {
+      return "\(unknown) A \(first) deletes by default; --no-delete turns that off."
+    }
+    if !option.hasPrefix("--"), ["put", "get", "delete"].contains(first) {
+      return "\(unknown) If it is a key or a value, write the options first, then --, then the arguments."
+    }
+    let commands = StreamDiff.configuration.subcommands.map { $0._commandName }
+    guard first.hasPrefix(option), arguments.contains(where: { commands.contains($0) }) else { return nil }
+    return "\(unknown) Options follow the command: streamdiff COMMAND \(option) …"
+  }
+}

@@ -1,0 +1,73 @@
+"""The hints and warnings for mistakes of everyday use."""
+
+import pytest
+
+from local_files import write_tree
+from streamdiff_tools import run, run_json
+
+
+@pytest.fixture
+def site(tmp_path, server, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    return write_tree(tmp_path / "site", {"index.html": b"index", "logs/today": b"log", "v1/site.css": b"css"})
+
+
+@pytest.mark.parametrize(
+    ("typed", "hint"),
+    [
+        ("push x --delete", "deletes by default"),
+        ("pull x --delete", "deletes by default"),
+        ("push x site", "--keyspace"),
+        ("--remote l ls", "Options follow the command"),
+        ("--server=127.0.0.1:1 ls", "Options follow the command"),
+        ("put n -5", "then --,"),
+        ("push x --dry-rum", "Did you mean '--dry-run'"),
+    ],
+)
+def test_wrong_usage_gets_a_hint(server, typed, hint):
+    said = run(*typed.split(), server=server, stdin="", codes=(64,)).stderr
+    assert hint in said and "--delta" not in said and "\nUsage: streamdiff" in said
+
+
+def test_a_dry_run_labels_the_present_root(server, site):
+    root = run_json("push", site, server=server)["root"]
+    (site / "empty").mkdir()
+    assert f"\npresent root {root}\n" in run("push", site, "--dry-run", server=server).stdout
+    assert run_json("push", site, "--dry-run", server=server)["root"] == root
+    pushed = run("push", site, server=server).stdout
+    assert "0 changed" in pushed and "\nroot " in pushed and root not in pushed
+
+
+def test_a_pattern_that_begins_with_the_tree_gets_a_warning(server, site):
+    for command, tree, pattern in [
+        ("push", "site", "site/logs"),
+        ("push", "./site/", site / "logs"),
+        ("pull", "site", "site/logs"),
+        ("verify", site, site / "logs"),
+    ]:
+        assert "Did you mean '/logs'?" in run(command, tree, "--exclude", pattern, server=server).stderr
+    write_tree(site, {"site/logs": b""})
+    assert "warning" not in run("push", "site", "--exclude", "site/logs", "--exclude", "/logs", server=server).stderr
+
+
+def test_an_excluded_file_is_removed_by_a_push_without_the_pattern(tmp_path, server, site):
+    run("push", site, "--atomic", server=server)
+    (site / "index.html").rename(tmp_path / "saved")
+    assert run_json("push", site, "--exclude", "/index.html", server=server)["entries_deleted"] == 0
+    assert run_json("push", site, server=server)["entries_deleted"] == 1
+    (tmp_path / "saved").rename(site / "index.html")
+    run("push", site, "--exclude", "/index.html", server=server)
+    run("get", "index.html", server=server, codes=(1,))
+    assert run("get", "index.html", "--at", "v1", server=server).stdout == "index"
+
+
+def test_paths_that_users_guess(server, site):
+    (site / "latest").symlink_to("v1")
+    named = ["--keyspace", "site"]
+    run("push", site, *named, server=server)
+    assert "--keyspace site" in run("ls", "site", server=server, codes=(1,)).stderr
+    assert "--keyspace" not in run("ls", "absent", *named, server=server, codes=(1,)).stderr
+    for arguments in (["./index.html"], ["/index.html"], ["/index.html", "--proof"]):
+        assert run("get", *arguments, *named, server=server).stdout == "index"
+    assert "not patterns" in run("pull", site, "--path", "v1/*", *named, server=server, codes=(1,)).stderr
+    assert "its target" in run("pull", site, "--path", "latest/site.css", *named, server=server, codes=(5,)).stderr
