@@ -49,6 +49,7 @@ package final class Repository: Sendable {
         ? RepositoryError(
           .notFound,
           "there is no repository at \(store.address): check the address, or create one with `streamdiff repo init`"
+            + (store.address.isWeb ? "" : "; if only its head is lost, run `streamdiff repo rebuild`")
         )
         : lostHead
     }
@@ -73,6 +74,12 @@ package final class Repository: Sendable {
       return nil
     }
     guard let object else { return known }
+    if object.bytes.first(where: { $0 > UInt8(ascii: " ") }) == UInt8(ascii: "<") {
+      throw RepositoryError(
+        .damaged,
+        "check the address: \(store.address.describe(ObjectName.head)) is a web page, not a repository's head"
+      )
+    }
     let envelope = try Envelope(opening: object.bytes, as: .head, keys: keys)
     let head = try RepositoryHead(decoding: envelope.body, id: envelope.id)
     return Catalog(

@@ -73,7 +73,7 @@ package struct Envelope: Sendable {
       let isUnsigned = content.count > 5 && content[5] & Self.signed == 0
       throw RepositoryError(
         .untrusted,
-        "\(subject) is not signed\(isUnsigned ? "" : " by this key"), although \(expected) is required: "
+        "\(subject) is not signed\(isUnsigned ? ", but you gave the key" : " by the key that you gave,") \(expected): "
           + "check the key and the address; if both are right, the storage has been tampered with")
     }
 
@@ -81,6 +81,13 @@ package struct Envelope: Sendable {
     guard try reader.raw(4).elementsEqual(Self.magic(of: kind)) else { throw reader.malformed("wrong magic") }
     let format = try reader.number("format")
     guard format == Self.format else {
+      // Only a signature covers the number of a format that this release cannot decrypt.
+      guard keys.signer != nil || keys.encryption == nil else {
+        throw RepositoryError(
+          .untrusted,
+          "\(subject) claims format \(format), which this release cannot authenticate: the storage has been "
+            + "tampered with, or a newer release wrote it and you must upgrade streamdiff")
+      }
       throw RepositoryError(
         .unsupported, "\(subject) has format \(format); this release reads 1: upgrade streamdiff")
     }

@@ -65,7 +65,10 @@ package struct HeadRebuild: Sendable {
     }
     guard !complete.isEmpty else {
       throw RepositoryError(
-        .damaged, "no version of \(repository.store.address) is complete: \(omissions[0])")
+        .damaged,
+        "no version of \(repository.store.address) is complete: \(omissions[0]). "
+          + "Put the lost objects back from a copy and rebuild again, or start a new repository at another address"
+      )
     }
     (self.head, self.omissions) = (head(complete), omissions)
   }

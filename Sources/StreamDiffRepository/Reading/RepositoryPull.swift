@@ -21,7 +21,7 @@ package struct RepositoryPull: Sendable {
   /// Ends the search for a root soon if the storage has lost everything.
   private static let skippedManifests = 16
 
-  let repository: Repository
+  package let repository: Repository
   /// `nil` takes the only keyspace, or else the one named `default`.
   package var keyspace: KeyspaceName?
   /// `nil` takes the latest version, or the latest one that has `root`.

@@ -20,6 +20,15 @@ package struct RepositoryRestoreSource: RestoreSource {
     manifest = SnapshotManifest(index: index, kind: .export, created: version.time, keyspaces: keyspaces)
   }
 
+  /// The keyspaces that the preceding version has and this one lacks. `nil` if there are none, or that version is unreadable.
+  package func omittedKeyspaces() async -> (names: [KeyspaceName], version: UInt64)? {
+    guard let listed = catalog.head.versions.last(where: { $0.number < version.version }),
+      let previous = try? await catalog.manifest(of: listed)
+    else { return nil }
+    let names = previous.keyspaces.map(\.name).filter { version[$0] == nil }
+    return names.isEmpty ? nil : (names, listed.number)
+  }
+
   package func readBatches(
     of keyspace: SnapshotManifest.Keyspace, meter: ScanMeter,
     _ consume: (@escaping Batch) async throws -> Void

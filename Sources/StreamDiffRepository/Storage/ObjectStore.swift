@@ -92,10 +92,16 @@ package struct StorageCounts: Equatable, Sendable {
 
 package final class StorageMeter: Sendable {
   private let state = Mutex(StorageCounts())
+  private let arrived = Atomic<UInt64>(0)
 
   package init() {}
 
   package var counts: StorageCounts { state.withLock { $0 } }
+
+  /// The bytes that have come over the network, including those of unfinished responses.
+  package var bytesArrived: UInt64 { arrived.load(ordering: .relaxed) }
+
+  func countArrival(of bytes: Int) { arrived.add(UInt64(bytes), ordering: .relaxed) }
 
   package func countRequest(read: Int = 0, written: Int = 0) {
     state.withLock { counts in

@@ -23,6 +23,13 @@ package struct RepositoryAddress: Hashable, Sendable, CustomStringConvertible {
       if ["s3", "http", "https"].contains(name), bytes[scheme.endIndex...].starts(with: ":".utf8) {
         throw Self.invalid("needs two slashes after '\(name):'")
       }
+      guard !Self.startsWithHostAndPort(bytes) else {
+        throw ClientFailure(
+          .refused,
+          "the repository address starts with HOST:PORT. For an S3 server, set AWS_ENDPOINT_URL=http(s)://HOST:PORT and "
+            + "use s3://BUCKET/PREFIX; for a web server, start with http(s)://; for a directory, start with ./"
+        )
+      }
       location = .directory(Self.trimmed(bytes[...], keepingRoot: true))
       return
     }
@@ -56,6 +63,15 @@ package struct RepositoryAddress: Hashable, Sendable, CustomStringConvertible {
 
   /// The printable address of one object.
   package func describe(_ name: String) -> String { "\(self)/\(printable(name.utf8))" }
+
+  /// A number below 60 is rather the end of a time in a directory's name than a port.
+  private static func startsWithHostAndPort(_ bytes: [UInt8]) -> Bool {
+    let first = bytes.prefix { $0 != UInt8(ascii: "/") }
+    guard let colon = first.lastIndex(of: UInt8(ascii: ":")), colon > 0,
+      let port = UInt16(String(decoding: first[(colon + 1)...], as: UTF8.self))
+    else { return false }
+    return port >= 60
+  }
 
   /// Checks the scheme, host and path of an HTTP URL, and joins them.
   private static func url(

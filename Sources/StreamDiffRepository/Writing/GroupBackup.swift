@@ -209,7 +209,7 @@ package final class GroupBackup: Sendable {
     return try Set(names).sorted().map { name throws(ClientFailure) in
       if let keyspace = view.manifest[name] { return keyspace }
       throw view.isComplete
-        ? ClientFailure(.failed, "there is no keyspace \(name)")
+        ? ClientFailure(.failed, "there is no keyspace \(name); `streamdiff ls --keyspaces` lists them")
         : ClientFailure(.refused, "there is no keyspace \(name) that this client's roles allow it to read")
     }
   }

@@ -5,7 +5,8 @@ extension StorageError: ClientFailureConvertible {
   package var clientFailure: ClientFailure {
     switch code {
     case .damaged: ClientFailure(.verification, "\(self)")
-    case .locked, .newerFormat, .foreign: ClientFailure(.refused, "\(self)")
+    case .locked, .newerFormat: ClientFailure(.refused, "\(self)")
+    case .foreign: ClientFailure(.refused, path.map { "\($0): \(detail)" } ?? detail)
     default: ClientFailure(.failed, "\(self)")
     }
   }

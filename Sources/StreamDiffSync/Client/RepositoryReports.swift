@@ -8,6 +8,8 @@ import StreamDiffWire
 package struct RepositoryBackupReporter: Sendable {
   /// A backup must not wait long for a report.
   private static let timeout = Duration.seconds(10)
+  /// A failure's message ends with its remedy, so a long one loses its middle.
+  private static let remedyBytes = 80
 
   fileprivate let client: StreamDiffClient
   fileprivate let name: String
@@ -29,7 +31,8 @@ package struct RepositoryBackupReporter: Sendable {
   /// Reports a failed attempt. The age of the last success keeps growing.
   package func failed(_ reason: String, every interval: Duration? = nil) async throws(ClientFailure) {
     var backup = RepositoryBackup(repository: name)
-    backup.failure = Self.fitted(reason.isEmpty ? "no reason was given" : reason)
+    backup.failure = Self.fitted(
+      reason.isEmpty ? "no reason was given" : reason, keepingLast: Self.remedyBytes)
     backup.interval = interval
     _ = try await send("Report", backup)
   }
@@ -73,11 +76,15 @@ package struct RepositoryBackupReporter: Sendable {
     }
   }
 
-  /// Escapes control characters, and shortens the text to the limit. A digest keeps shortened texts distinct.
-  fileprivate static func fitted(_ text: String) -> String {
+  /// Escapes control characters, and shortens the text to the limit. Unless its end is kept, a digest keeps it distinct.
+  fileprivate static func fitted(_ text: String, keepingLast endBytes: Int = 0) -> String {
     var fitted = text.utf8.contains { $0 < 0x20 || $0 == 0x7f } ? printable(text.utf8) : text
     guard fitted.utf8.count > RepositoryBackup.maximumTextBytes else { return fitted }
-    let mark = "… " + "\(SHA256.digest(Array(text.utf8)))".prefix(8)
+    var end = fitted.suffix(endBytes)
+    while end.utf8.count > endBytes { end.removeFirst() }
+    let mark =
+      "… "
+      + (end.isEmpty ? "\(SHA256.digest(Array(text.utf8)))".prefix(8) : end.drop { $0 != " " }.dropFirst())
     while fitted.utf8.count + mark.utf8.count > RepositoryBackup.maximumTextBytes { fitted.removeLast() }
     return fitted + mark
   }

@@ -1,5 +1,4 @@
 import ArgumentParser
-import Glibc
 import StreamDiffCore
 import StreamDiffRepository
 import StreamDiffService
@@ -62,7 +61,7 @@ extension Repo {
     }
 
     func execute() async throws {
-      let target = try repository.open()
+      let target = try repository.openToWrite()
       let client = try server.client()
       let views = try ViewClient(beside: client)
       let outcome = await SignalHandler.ending {
@@ -84,12 +83,7 @@ extension Repo {
 
     /// The group lists a directory by its absolute path, whichever directory the command runs in.
     private static func name(of address: RepositoryAddress) -> String {
-      guard case .directory(let path) = address.location, let real = realpath(PathText.cString(path), nil)
-      else {
-        return address.description
-      }
-      defer { free(real) }
-      return printable(String(cString: real).utf8)
+      address.absolutePath ?? address.description
     }
 
     private var options: BackupOptions {

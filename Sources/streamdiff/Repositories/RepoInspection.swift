@@ -107,14 +107,18 @@ extension Repo {
       lines.append(
         "\(quick ? "looked for" : "checked") \(Repo.count(result.objects, "object")) of "
           + "\(Repo.count(versions.count, "version")), \(readable(bytes: result.bytes)): "
-          + (result.damages.isEmpty ? "no damage found" : Repo.count(result.damages.count, "damage")))
+          + (result.damages.isEmpty ? "no damage found" : Repo.count(result.damages.count, "damaged object")))
       guard !result.damages.isEmpty else { return lines }
       let lost = Set(result.damagedVersions)
       let usable = versions.filter { !lost.contains($0) }
+      guard !lost.isEmpty else { return lines + ["restores need no patches, so all versions remain usable"] }
+      let renewal =
+        "write a sound version with `repo backup --full` (for pushed versions: delete the damaged objects, and push "
+        + "with --delete-anyway), and then "
       return lines + [
-        lost.isEmpty
-          ? "restores need no patches, so all versions remain usable"
-          : "unaffected: \(usable.isEmpty ? "none" : Repo.ranges(of: usable))"
+        "unaffected: \(usable.isEmpty ? "none" : Repo.ranges(of: usable))",
+        "next: put the objects back from a copy, or \(usable.last == versions.last ? "" : renewal)"
+          + "remove the affected versions with `repo prune --forget`",
       ]
     }
 

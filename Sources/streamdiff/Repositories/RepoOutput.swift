@@ -1,3 +1,4 @@
+import Glibc
 import StreamDiffCore
 import StreamDiffRepository
 import StreamDiffService
@@ -21,15 +22,38 @@ extension Repo {
   }
 }
 
+extension RepositoryAddress {
+  /// Printable. `nil` unless the address is a directory that exists.
+  var absolutePath: String? {
+    guard case .directory(let path) = location, let real = realpath(PathText.cString(path), nil) else {
+      return nil
+    }
+    defer { free(real) }
+    return printable(String(cString: real).utf8)
+  }
+}
+
+extension TerminalObserver {
+  /// Shows the bytes that arrive from a repository on the network.
+  func counting(_ pull: RepositoryPull) -> Self {
+    let store = pull.repository.store
+    if case .directory = store.address.location { return self }
+    var observer = self
+    observer.downloadedBytes = { store.meter.bytesArrived }
+    return observer
+  }
+}
+
 extension Catalog {
-  var headline: String {
+  var headline: String { "repository \(PathText.display("\(repository.store.address)")): \(protection)" }
+
+  var protection: String {
     let checked = repository.keys.signer == nil ? " (not checked without --trust)" : ""
     let traits = [
       signer.map { "signed by \($0)\(checked)" } ?? "not signed", isEncrypted ? "encrypted" : "not encrypted",
       head.isSingleWriter ? "single writer" : nil,
     ]
-    return "repository \(PathText.display("\(repository.store.address)")): "
-      + traits.compactMap(\.self).joined(separator: ", ")
+    return traits.compactMap(\.self).joined(separator: ", ")
   }
 
   var jsonMembers: [(String, JSON)] {

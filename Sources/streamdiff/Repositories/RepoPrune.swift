@@ -31,7 +31,7 @@ extension Repo {
     func execute() async throws {
       var policy = retention.rules
       policy.forgottenVersions = Set(forget.joined())
-      let catalog = try await repository.open().read()
+      let catalog = try await repository.openToWrite().read()
       let result = try await Pruner(policy).prune(catalog, now: UInt64(time(nil)), isDryRun: dryRun)
       if output.json { return Output.print(result.json(isDryRun: dryRun).text) }
       Output.print((result.table + result.text(isDryRun: dryRun)).joined(separator: "\n"))

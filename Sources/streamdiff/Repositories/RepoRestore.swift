@@ -27,6 +27,12 @@ extension Repo {
     func execute() async throws {
       let opened = try repository.openToRead()
       let source = try await RepositoryRestoreSource(opened, at: at ?? .latest)
+      if let (names, previous) = await source.omittedKeyspaces() {
+        Output.complain(
+          "v\(source.version.version) lacks \(Repo.count(names.count, "keyspace")) that v\(previous) has "
+            + "(\(names.map(\.description).joined(separator: ", "))): to restore that version, give --at v\(previous)"
+        )
+      }
       let meter = ScanMeter()
       try await TerminalObserver(showsProgress: !output.json).show(.scan(meter)) {
         try await DirectoryRestore.run(source, into: dataDir, meter: meter)

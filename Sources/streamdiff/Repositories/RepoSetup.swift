@@ -21,9 +21,12 @@ extension Repo {
     @OptionGroup var output: JSONOption
 
     func execute() async throws {
-      let catalog = try await repository.open().create(isSingleWriter: writers.singleWriter)
+      let catalog = try await repository.openToWrite().create(isSingleWriter: writers.singleWriter)
       if output.json { return Output.print(JSON.object(catalog.jsonMembers).text) }
-      Output.print("created \(catalog.headline)")
+      guard let path = catalog.repository.store.address.absolutePath else {
+        return Output.print("created \(catalog.headline)")
+      }
+      Output.print("created a repository in directory \(path): \(catalog.protection)")
     }
   }
 
@@ -92,7 +95,7 @@ extension Repo {
 
     func execute() async throws {
       let rebuild = try await HeadRebuild(
-        of: repository.open(), isSingleWriter: writers.singleWriter, now: UInt64(time(nil)))
+        of: repository.openToWrite(), isSingleWriter: writers.singleWriter, now: UInt64(time(nil)))
       if !dryRun { try await rebuild.write() }
       let numbers = rebuild.head.versions.map(\.number)
       for reason in rebuild.omissions { Output.complain("left out \(reason)") }

@@ -36,6 +36,14 @@ struct RepositoryKeyOptions: ParsableArguments {
 
   /// Reads the key files, but makes no request.
   func open(_ url: String) throws -> Repository { try reading.open(url, signKey: signKey) }
+
+  /// Refuses a web server, also if the command would find nothing to write.
+  func openToWrite(_ url: String) throws -> Repository {
+    let repository = try open(url)
+    let address = repository.store.address
+    guard !address.isWeb else { throw address.unsupportedOverHTTP("written").clientFailure }
+    return repository
+  }
 }
 
 /// The repository that a subcommand of `repo` works on.
@@ -43,11 +51,11 @@ struct RepositoryOptions: ParsableArguments {
   @Argument(help: "A directory, s3://BUCKET/PREFIX, or for reading an http(s):// URL.") var url: String
   @OptionGroup(title: "Keys") var keys: RepositoryKeyOptions
 
-  func open() throws -> Repository { try keys.open(url) }
+  func openToWrite() throws -> Repository { try keys.openToWrite(url) }
 
   /// Refuses a web server unless the keys can authenticate what it sends.
   func openToRead() throws -> Repository {
-    let repository = try open()
+    let repository = try keys.open(url)
     guard !repository.store.address.isWeb || repository.keys.authenticates else {
       throw ClientFailure(
         .refused, "a web server is not trusted: add --trust with the repository's public key")
@@ -73,7 +81,7 @@ struct PushRepositoryOptions: ParsableArguments {
     }
   }
 
-  func open() throws -> Repository? { try repo.map(keys.open) }
+  func open() throws -> Repository? { try repo.map(keys.openToWrite) }
 }
 
 /// `pull --repo`.

@@ -16,6 +16,7 @@ enum ProgressBar {
     case transfer(TransferPhase)
     case checking(DirectoryCheck.Meter)
     case reading(ReadingMeter)
+    case downloading(@Sendable () -> UInt64)
 
     var reading: Reading {
       switch self {
@@ -30,6 +31,7 @@ enum ProgressBar {
         Reading(done: all > 0 ? min(meter.rebuiltBytes, all) : meter.rebuiltBytes, total: all)
       case .checking(let meter): Reading(done: meter.done, total: meter.total)
       case .reading(let meter): meter.reading
+      case .downloading(let bytes): Reading(done: bytes(), total: 0)
       }
     }
 
@@ -37,7 +39,7 @@ enum ProgressBar {
       switch self {
       case .transfer(.scan), .reading: "reading"
       case .transfer(.sending): "sending"
-      case .transfer(.receiving): "receiving"
+      case .transfer(.receiving), .downloading: "receiving"
       case .transfer(.uploading): "uploading"
       case .checking: "checking"
       }

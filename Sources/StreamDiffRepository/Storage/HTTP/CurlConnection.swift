@@ -12,6 +12,7 @@ final class CurlConnection: @unchecked Sendable {
     let errorLimit: Int
     var body: [UInt8] = []
     var exceedsLimit = false
+    var meter: StorageMeter?
 
     init(easy: UnsafeMutableRawPointer, limit: Int, errorLimit: Int) {
       (self.easy, self.limit, self.errorLimit) = (easy, limit, errorLimit)
@@ -22,6 +23,7 @@ final class CurlConnection: @unchecked Sendable {
       let isSuccess = (200..<300).contains(streamdiff_curl_get_long(easy, CURLINFO_RESPONSE_CODE))
       let taken = bytes.prefix(max(0, (isSuccess ? limit : errorLimit) - body.count))
       body.append(contentsOf: UnsafeRawBufferPointer(rebasing: taken))
+      meter?.countArrival(of: taken.count)
       exceedsLimit = taken.count < bytes.count
       return taken.count
     }
@@ -74,6 +76,7 @@ final class CurlConnection: @unchecked Sendable {
   func perform(_ request: HTTPRequest) throws -> HTTPResponse {
     let receiver = Receiver(
       easy: easy, limit: request.responseLimit, errorLimit: StorageLimits.errorBodyBytes)
+    receiver.meter = request.meter
     // libcurl keeps all trailers in memory, and older releases all headers, however many a server sends.
     let fields = Receiver(
       easy: easy, limit: StorageLimits.overheadBytes, errorLimit: StorageLimits.overheadBytes)
@@ -217,6 +220,6 @@ final class CurlConnection: @unchecked Sendable {
     if text.isEmpty || text.contains("@") { text = String(cString: curl.easy_strerror(code)!) }
     return HTTPFailure(
       cause: cause, wasSent: streamdiff_curl_get_long(easy, CURLINFO_REQUEST_SIZE) > 0,
-      detail: printable(text.utf8))
+      detail: printable(text.utf8), isInHandshake: code == CURLE_SSL_CONNECT_ERROR)
   }
 }

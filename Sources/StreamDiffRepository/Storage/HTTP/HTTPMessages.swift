@@ -17,6 +17,8 @@ struct HTTPRequest: Sendable {
   var followsRedirects = false
   /// Signs the request with AWS Signature Version 4.
   var signer: (credentials: AWSCredentials, region: String)?
+  /// Counts the bytes of the response as they arrive.
+  var meter: StorageMeter?
 }
 
 struct HTTPResponse: Sendable {
@@ -58,6 +60,7 @@ struct HTTPFailure: Error, Equatable {
   /// Whether the server may have received the request.
   var wasSent: Bool
   var detail: String
+  var isInHandshake = false
 }
 
 /// Delivers one request once.

@@ -79,6 +79,7 @@ final class HTTPObjects: Sendable {
     while true {
       try Task.checkCancellation()
       var attempt = request
+      attempt.meter = meter
       dialect.prepare(&attempt)
       let delay: Duration?
       let error: ObjectStoreError
@@ -94,7 +95,7 @@ final class HTTPObjects: Sendable {
       case .failure(let failure):
         delay = policy.delay(
           after: failure, hasResponded: hasResponded.load(ordering: .relaxed), using: &random)
-        error = explain(failure, subject: subject)
+        error = explain(failure, of: attempt, subject: subject)
       }
       guard let delay else {
         guard policy.mayHaveApplied else { throw error }
@@ -116,8 +117,13 @@ final class HTTPObjects: Sendable {
     }
   }
 
-  private func explain(_ failure: HTTPFailure, subject: String) -> ObjectStoreError {
-    let detail = "\(subject): \(failure.detail)"
+  private func explain(_ failure: HTTPFailure, of request: HTTPRequest, subject: String) -> ObjectStoreError {
+    var detail = "\(subject): \(failure.detail)"
+    if failure.isInHandshake, request.url.hasPrefix("https://") {
+      let server = request.url.dropFirst("https://".count).prefix { $0 != "/" }
+      detail +=
+        "; the TLS handshake with https://\(server) failed: if that server has no TLS, use http://\(server)"
+    }
     return switch failure.cause {
     case .network, .timeout: ObjectStoreError(.transient, detail)
     case .permanent: ObjectStoreError(.failed, detail)

@@ -18,19 +18,21 @@ struct WebStore: ObjectStore {
   }
 
   func put(_ name: String, _ bytes: [UInt8], if condition: PutCondition) async throws -> EntityTag? {
-    throw unsupported("written")
+    throw address.unsupportedOverHTTP("written")
   }
 
   func list(prefix: String, after cursor: ListingCursor?) async throws -> ListingPage {
-    throw unsupported("listed")
+    throw address.unsupportedOverHTTP("listed")
   }
 
-  func delete(_ name: String) async throws { throw unsupported("written") }
+  func delete(_ name: String) async throws { throw address.unsupportedOverHTTP("written") }
+}
 
-  private func unsupported(_ action: String) -> ObjectStoreError {
+extension RepositoryAddress {
+  package func unsupportedOverHTTP(_ action: String) -> ObjectStoreError {
     ObjectStoreError(
       .unsupported,
-      "\(address) cannot be \(action) over HTTP; use the s3:// address or the directory behind it")
+      "\(self) cannot be \(action) over HTTP; use the s3:// address or the directory behind it")
   }
 }
 
