@@ -153,7 +153,8 @@ struct Pull: AsyncParsableCommand {
       }
       let once = { @Sendable [options] () -> PullResult in
         if let stored {
-          let result = try await stored.run(to: location, options: options, observer: observer)
+          let result = try await stored.run(
+            to: location, options: options, observer: observer.counting(stored))
           report(result)
           return result.pulled
         }
