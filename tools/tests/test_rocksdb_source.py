@@ -207,7 +207,7 @@ def test_unusable_sources_are_refused(writer, server, tmp_path):
     assert "comparator" in run("push", writer.source, server=server, codes=(5,)).stderr
     for arguments in (
         ["push", "rocksdb:"],
-        ["push", tmp_path, "--follow"],
+        ["push", "-", "--follow"],
         ["push", tmp_path, "--column-family", "other"],
         ["push", writer.source, "--follow", "--dry-run"],
         ["pull", writer.source],
