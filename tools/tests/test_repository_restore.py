@@ -87,7 +87,7 @@ def test_damage_leaves_no_directory_and_patches_are_not_needed(tmp_path):
         codes.append(done.returncode)
         assert (root in done.stdout) == target.exists() == (done.returncode == 0), fault
         shutil.rmtree(target, ignore_errors=True)
-    # Only the patch and the first manifest are not read.
+    # Only the patch and the first manifest are not needed.
     assert codes.count(0) == 4 and codes.count(3) >= 10
 
 
