@@ -48,7 +48,7 @@ extension DifferingRange {
     let own =
       own.count < Self.expansionLimit
       ? own.flatMap { $0.expandedForResponse() }.filter { keys.overlaps($0.range) } : own
-    let known = ownByFingerprint(smallest: peer.counts[indices].min() ?? 1, salt: salt, using: &hasher)
+    let known = ownByFingerprint(matching: peer, indices, salt: salt, using: &hasher)
 
     var ranges: [DifferingRange] = []
     var (lower, nextPeer) = (keys.lower, indices.lowerBound)
@@ -69,18 +69,28 @@ extension DifferingRange {
     return ranges
   }
 
-  /// Fingerprints our subtrees in the range, on every level from `own` down to those of `smallest` entries. A subtree
-  /// that the peer shows is on a higher or lower level of our tree when one side has much that the other lacks.
+  /// Fingerprints our subtrees in the range, on every level from `own` down to the size of the peer's smallest subtree
+  /// that has no match yet. A subtree that the peer shows is on a higher or lower level of our tree when one side has much
+  /// that the other lacks.
   private func ownByFingerprint(
-    smallest: Int, salt: UInt64, using hasher: inout SHA256
+    matching peer: PeerSubtrees, _ indices: Range<Int>, salt: UInt64, using hasher: inout SHA256
   ) -> [UInt64: MerkleTree.Subtree] {
     var known: [UInt64: MerkleTree.Subtree] = [:]
     var level = own
+    var unmatched = Array(indices)
+    let shown = Set(peer.fingerprints[indices])
     while !level.isEmpty {
-      for subtree in level where keys.contains(subtree.range) {
-        known[subtree.fingerprint(salt: salt, using: &hasher)] = subtree
+      // The peer's subtrees do not overlap, so none lies below a match.
+      level = level.filter { subtree in
+        guard keys.contains(subtree.range) else { return true }
+        let fingerprint = subtree.fingerprint(salt: salt, using: &hasher)
+        known[fingerprint] = subtree
+        return !shown.contains(fingerprint)
       }
-      guard known.count + 2 * level.count <= Self.fingerprintLimit else { break }
+      unmatched.removeAll { known[peer.fingerprints[$0]] != nil }
+      guard let smallest = unmatched.map({ peer.counts[$0] }).min(),
+        known.count + 2 * level.count <= Self.fingerprintLimit
+      else { break }
       level = level.flatMap { $0.isLeaf || $0.count <= smallest ? [] : $0.expanded(levels: 1) }
         .filter { $0.count >= smallest && keys.overlaps($0.range) }
     }
