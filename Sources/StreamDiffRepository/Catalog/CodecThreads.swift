@@ -59,8 +59,8 @@ enum CodecThreads {
   }
 }
 
-/// Passes one result from a task to a blocked thread.
-private final class Handoff<Value: Sendable>: @unchecked Sendable {  // the semaphore is made for several threads
+/// Passes one result from a task to a blocked thread. Its semaphore is safe to share between threads.
+private final class Handoff<Value: Sendable>: @unchecked Sendable {
   private let semaphore = UnsafeMutablePointer<sem_t>.allocate(capacity: 1)
   private let result = Mutex<Result<Value, any Error>?>(nil)
 
