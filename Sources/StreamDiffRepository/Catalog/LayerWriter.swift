@@ -27,6 +27,8 @@ package final class LayerWriter: Sendable {
 
   /// Packs that are compressed while the caller fills the next one.
   private static let packsAhead = 2
+  /// The packs of a layer that are compressed thoroughly.
+  private static let thoroughPacks = 8
 
   private let source: ObjectSource
   private let codec: ObjectCodec
@@ -86,8 +88,11 @@ package final class LayerWriter: Sendable {
   private func closePack(_ state: inout State) {
     let blocks = state.pack.take()
     guard !blocks.isEmpty else { return }
+    let isBulk = state.uploaded.count + state.packing.count >= Self.thoroughPacks
+    let level = isBulk ? ObjectCodec.bulkLevel : ObjectCodec.level
     state.packing.append(
-      CodecThreads.start { [codec, generation] in try codec.pack(blocks, as: .values, generation: generation)
+      CodecThreads.start { [codec, generation] in
+        try codec.pack(blocks, as: .values, generation: generation, level: level)
       })
   }
 

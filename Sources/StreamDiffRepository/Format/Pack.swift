@@ -54,7 +54,9 @@ extension Pack {
 /// Compresses, encrypts and hashes the objects that a manifest refers to, and reverses that. Calls take CPU time.
 struct ObjectCodec: Sendable {
   /// Higher than the level of exports, because a layer is written once and may be fetched by many clients.
-  private static let level: Int32 = 3
+  static let level: Int32 = 3
+  /// For the rest of a large layer, whose time matters more than its size.
+  static let bulkLevel: Int32 = 1
 
   let repository: RepositoryID
   let encryption: EncryptionKey?
@@ -65,7 +67,8 @@ struct ObjectCodec: Sendable {
 
   private func freshSalt() -> [UInt8] { encryption == nil ? [] : randomBytes(ObjectCipher.saltBytes) }
 
-  func pack(_ plain: [[UInt8]], as kind: ObjectKind, generation: UInt64) throws(CodecError)
+  func pack(_ plain: [[UInt8]], as kind: ObjectKind, generation: UInt64, level: Int32 = level)
+    throws(CodecError)
     -> (pack: Pack, stored: [UInt8])
   {
     let salt = freshSalt()
@@ -73,7 +76,7 @@ struct ObjectCodec: Sendable {
     var (stored, blocks) = (salt, [Pack.Block]())
     stored.reserveCapacity(plain.reduce(salt.count) { $0 + $1.count + 80 })
     for (number, block) in plain.enumerated() {
-      let frame = try BlockCodec.compress(block, level: Self.level)
+      let frame = try BlockCodec.compress(block, level: level)
       let bytes = cipher?.seal(frame[...], block: number, isLast: number == plain.count - 1) ?? frame
       let range = stored.count..<stored.count + bytes.count
       blocks.append(Pack.Block(range: range, plainBytes: block.count, digest: SHA256.digest(bytes)))

@@ -1,3 +1,5 @@
+import StreamDiffCore
+
 /// The names that have a meaning for the stores. A name is a relative path.
 package enum ObjectName {
   package static let head = "head"
@@ -11,6 +13,11 @@ package enum ObjectName {
 
   /// Whether a listed object is the remainder of an interrupted writer. Deleting it is always safe.
   package static func isLeftover(_ name: String) -> Bool { name.utf8.starts(with: uploadPrefix.utf8) }
+
+  /// The SHA-256 with which the name of an immutable object ends, in hexadecimal.
+  static func digest(in name: String) -> String? {
+    name.split(separator: "-").last.flatMap { Digest(hex: $0) }?.description
+  }
 
   /// Whether a name stays inside the repository.
   static func isValid(_ name: String) -> Bool {

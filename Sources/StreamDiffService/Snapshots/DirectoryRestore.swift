@@ -6,7 +6,8 @@ import StreamDiffStorage
 /// Builds the data directory of a new single server from an export file or a repository. Members, ids and sessions are
 /// not restored, and the log continues at a far later index, so that no index of the former group is valid in the new one.
 public enum DirectoryRestore {
-  private static let batchBytes = 4 << 20
+  /// Small enough for the allocator to reuse a batch's memory.
+  private static let batchBytes = 1 << 20
   /// Less than a server uses, which leaves memory for the source's buffers. A restore reads almost nothing twice.
   private static let writeBufferBytes = 32 << 20
   private static let cacheBytes = 8 << 20

@@ -10,6 +10,8 @@ struct HTTPRequest: Sendable {
   var url: String
   var headers: [String: String] = [:]
   var body: [UInt8] = []
+  /// The SHA-256 of `body` in hexadecimal, if the caller knows it.
+  var bodyDigest: String?
   /// The transfer stops when the body of a successful response exceeds this many bytes.
   var responseLimit = StorageLimits.errorBodyBytes
   /// Whether a second delivery is harmless. A conditional put would fail its own condition.

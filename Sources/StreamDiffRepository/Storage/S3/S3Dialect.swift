@@ -45,7 +45,7 @@ final class S3Dialect: HTTPDialect {
   func prepare(_ request: inout HTTPRequest) {
     guard let credentials = credentials.withLock({ $0 }) else { return }
     request.signer = (credentials, region)
-    request.headers["x-amz-content-sha256"] = SHA256.digest(request.body).description
+    request.headers["x-amz-content-sha256"] = request.bodyDigest ?? SHA256.digest(request.body).description
     request.headers["x-amz-security-token"] = credentials.sessionToken
   }
 

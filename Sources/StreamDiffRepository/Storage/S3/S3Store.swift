@@ -25,6 +25,8 @@ struct S3Store: ObjectStore {
   func put(_ name: String, _ bytes: [UInt8], if condition: PutCondition) async throws -> EntityTag? {
     var request = try objects.request(.put, name)
     request.body = bytes
+    // This saves a pass over the bytes, and makes the server check them against their name.
+    request.bodyDigest = ObjectName.digest(in: name)
     request.isRepeatable = condition == .none
     request.headers["Content-Type"] = "application/octet-stream"
     // S3 stores this header, and sends it to the caches that read the object.
