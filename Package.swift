@@ -112,7 +112,8 @@ let package = Package(
         .product(name: "DequeModule", package: "swift-collections"),
         .product(name: "HeapModule", package: "swift-collections"),
       ],
-      swiftSettings: strict),
+      // Its tests use internal declarations, also in release. No library product contains this target.
+      swiftSettings: strict + [.unsafeFlags(["-enable-testing"])]),
     .target(
       name: "StreamDiffService",
       dependencies: [

@@ -1,12 +1,13 @@
 import Foundation
 import StreamDiffCore
+import StreamDiffSync
 import Testing
 
 @testable import StreamDiffRepository
-@testable import StreamDiffSync
 
 struct ReadingTests {
-  private static let record = DirectoryRecord(mode: 0o755, content: .directory).encode()
+  /// The record of a directory with mode 0755.
+  private static let record: [UInt8] = [1, 2, 0, 0xED, 0x01]
 
   @Test(
     "With a root alone, a manifest cannot change what kind of content is pulled",
@@ -30,7 +31,7 @@ struct ReadingTests {
     let dest = work.path + "/dest"
     var failure: ClientFailure?
     do {
-      let result = try await pull.run(to: .path(dest), options: options, observer: WarningObserver { _ in })
+      let result = try await pull.run(to: .path(dest), options: options, observer: WarningLog())
       #expect(result.pulled.version == nil)
     } catch {
       failure = ClientFailure(error)

@@ -6,7 +6,7 @@ import Synchronization
 ///
 /// It remembers the counts of subtrees by their digests. So a count reads only what has changed since an earlier one, also of
 /// another version or snapshot, and one that runs out of time leaves its progress to the next.
-final class FileCounter: Sendable {
+package final class FileCounter: Sendable {
   /// How long a call spends on counting.
   static let timeLimit = Duration.seconds(1)
 
@@ -42,7 +42,7 @@ final class FileCounter: Sendable {
   private let cache: Mutex<Cache>
 
   /// - Parameter capacity: the default suffices for some 20 million entries, and takes at most 11 MB.
-  init(capacity: Int = 96_000) { cache = Mutex(Cache(capacity: capacity)) }
+  package init(capacity: Int = 96_000) { cache = Mutex(Cache(capacity: capacity)) }
 
   subscript(digest: Digest) -> Int? { cache.withLock { $0.count(of: digest) } }
 
@@ -65,7 +65,7 @@ final class FileCounter: Sendable {
   /// Blocks.
   /// - Parameter mayContinue: asked after each read.
   /// - Returns: `nil` if it has stopped early.
-  func files(in content: some SyncContent, while mayContinue: () -> Bool) throws -> Int? {
+  package func files(in content: some SyncContent, while mayContinue: () -> Bool) throws -> Int? {
     var steps = [Step.count(content.tree.rootSubtree)]
     var counts: [Int] = []
     while let step = steps.popLast() {

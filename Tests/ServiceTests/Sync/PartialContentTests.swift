@@ -1,10 +1,9 @@
 import StreamDiffCore
+import StreamDiffService
 import StreamDiffSync
 import StreamDiffWire
 import Synchronization
 import Testing
-
-@testable import StreamDiffService
 
 /// The keys of a directory keyspace. It counts the records that are read.
 private final class Listing: SyncSource {
