@@ -130,8 +130,9 @@ def test_interrupt_ends_a_request_that_gets_no_response(s3, s3_proxy, tmp_path):
     try:
         with BackgroundCommand(tmp_path, "pull", tmp_path / "copy", "--repo", s3.url) as pull:
             pull.wait_until(lambda: s3_proxy.requests, "the first request")
-            pull.process.send_signal(signal.SIGINT)
-            assert pull.process.wait(60) in (130, -signal.SIGINT)
+            # Not SIGINT, which a test run in a shell's background inherits as ignored.
+            pull.process.send_signal(signal.SIGTERM)
+            assert pull.process.wait(60) in (143, -signal.SIGTERM)
     finally:
         release.set()
 
