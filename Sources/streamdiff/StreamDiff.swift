@@ -14,7 +14,18 @@ enum Program {
     } catch { failure = error }
     await Tracing.flush()
     if let help = failure.flatMap(StreamDiff.shortHelp) { return Output.print(help) }
+    skipStaticDestructors()
     StreamDiff.exit(withError: failure)
+  }
+
+  /// Another thread may still be closing a RocksDB, which aborts if `exit` has destroyed the library's globals. The
+  /// handler that is registered last runs first.
+  private static func skipStaticDestructors() {
+    on_exit(
+      { status, _ in
+        fflush(nil)
+        _exit(status)
+      }, nil)
   }
 }
 
