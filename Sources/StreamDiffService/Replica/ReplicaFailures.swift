@@ -5,8 +5,7 @@ extension StorageError: ClientFailureConvertible {
   package var clientFailure: ClientFailure {
     switch code {
     case .damaged: ClientFailure(.verification, "\(self)")
-    case .locked, .newerFormat: ClientFailure(.refused, "\(self)")
-    case .foreign: ClientFailure(.refused, path.map { "\($0): \(detail)" } ?? detail)
+    case .locked, .newerFormat, .foreign: ClientFailure(.refused, "\(self)")
     default: ClientFailure(.failed, "\(self)")
     }
   }

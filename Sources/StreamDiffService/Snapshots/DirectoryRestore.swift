@@ -66,6 +66,9 @@ public enum DirectoryRestore {
         }
         if !existed { rmdir(path) }
       }
+      if let error = error as? StorageError, error.code == .foreign {
+        throw ClientFailure(.refused, "\(path): \(error.detail)")
+      }
       throw ClientFailure(error)
     }
   }
