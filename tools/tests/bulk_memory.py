@@ -26,6 +26,8 @@ AT_ONCE = 300
 # What the server's peak may still rise by in rounds that change everything: 256 MiB of files, or lines that take
 # about 80 MiB in the state.
 LEVEL = 48
+# The buffers of the patch encoder. On a busy machine it may still hold them for one round's patch during the next round.
+ENCODER = 32
 
 
 class Law:
@@ -60,6 +62,8 @@ class Law:
             limit = self.limits[side]
             if name in ("four at once", "replay"):
                 limit = max(limit + 100, AT_ONCE)
+            if side == "server" and (name == "four at once" or name.startswith("round")):
+                limit += ENCODER
             require(peak <= limit * MIB, f"{self.kind}, {name}: the {side} took {peak / MIB:.1f} MiB; the limit is {limit}")
         return server
 
@@ -84,7 +88,7 @@ class Law:
             # Of other files other pieces: most entries go and others come.
             rounds.append(self.step(f"round {number + 1}", server, (*self.push(), "--delete-anyway")))
         rise = (max(rounds[-2:]) - rounds[0]) / MIB
-        require(rise <= LEVEL, f"{self.kind}: the server's peak rose by {rise:.1f} MiB over {len(rounds)} pushes that changed everything")
+        require(rise <= LEVEL + ENCODER, f"{self.kind}: the server's peak rose by {rise:.1f} MiB over {len(rounds)} pushes that changed everything")
         self.step("four at once", server, *(self.push(f"{self.kind}-{number}") for number in range(self.options.at_once)))
         server.kill()
         started = time.monotonic()
