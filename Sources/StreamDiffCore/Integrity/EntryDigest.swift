@@ -19,25 +19,27 @@ public enum EntryDigest {
   public static func of(
     key: RawSpan, valueDigest: Digest, valueBytes: Int, using hash: inout SHA256
   ) -> Digest {
-    let frame = 1 + 4 + 4 + Digest.byteCount
     // One update with contiguous input costs less than four short ones.
-    return unsafe withUnsafeTemporaryAllocation(byteCount: frame + key.byteCount, alignment: 1) { buffer in
-      unsafe buffer[0] = 2
-      unsafe buffer.storeBytes(of: UInt32(key.byteCount).littleEndian, toByteOffset: 1, as: UInt32.self)
-      unsafe key.withUnsafeBytes { unsafe copy($0, into: buffer, at: 5) }
-      let middle = 5 + key.byteCount
-      unsafe buffer.storeBytes(of: UInt32(valueBytes).littleEndian, toByteOffset: middle, as: UInt32.self)
-      valueDigest.withBytes { digest in
-        unsafe digest.withUnsafeBytes { unsafe copy($0, into: buffer, at: middle + 4) }
-      }
+    unsafe withUnsafeTemporaryAllocation(byteCount: frameBytes + key.byteCount, alignment: 1) { buffer in
+      unsafe writeFrame(key: key, valueBytes: valueBytes, into: buffer)
+      unsafe buffer.storeBytes(
+        of: valueDigest, toByteOffset: buffer.count - Digest.byteCount, as: Digest.self)
       unsafe hash.update(UnsafeRawBufferPointer(buffer).bytes)
       return hash.finish()
     }
   }
 
-  private static func copy(
-    _ source: UnsafeRawBufferPointer, into target: UnsafeMutableRawBufferPointer, at offset: Int
-  ) {
-    unsafe UnsafeMutableRawBufferPointer(rebasing: target[offset...]).copyMemory(from: source)
+  /// How many bytes are hashed besides the key.
+  static let frameBytes = 1 + 4 + 4 + Digest.byteCount
+
+  /// Writes what is hashed, up to the value's digest.
+  static func writeFrame(key: RawSpan, valueBytes: Int, into buffer: UnsafeMutableRawBufferPointer) {
+    unsafe buffer[0] = 2
+    unsafe buffer.storeBytes(of: UInt32(key.byteCount).littleEndian, toByteOffset: 1, as: UInt32.self)
+    unsafe key.withUnsafeBytes {
+      unsafe UnsafeMutableRawBufferPointer(rebasing: buffer[5...]).copyMemory(from: $0)
+    }
+    unsafe buffer.storeBytes(
+      of: UInt32(valueBytes).littleEndian, toByteOffset: 5 + key.byteCount, as: UInt32.self)
   }
 }

@@ -1,0 +1,28 @@
+extension SHA256 {
+  /// How many bytes a caller should gather for one call of `digests`, so that all lanes are busy most of the time.
+  package static let batchBytes = 1 << 20
+
+  /// The digest of each buffer, in order.
+  package static func digests(of buffers: [UnsafeRawBufferPointer]) -> [Digest] {
+    unsafe buffers.map { unsafe digest($0.bytes) }
+  }
+
+  /// The digest of each range of `bytes`, in order.
+  package static func digests(of bytes: RawSpan, in ranges: [Range<Int>]) -> [Digest] {
+    unsafe bytes.withUnsafeBytes { bytes in
+      unsafe digests(
+        of: ranges.map { range in
+          precondition(range.lowerBound >= 0 && range.upperBound <= bytes.count, "a range exceeds the bytes")
+          return unsafe UnsafeRawBufferPointer(rebasing: bytes[range])
+        })
+    }
+  }
+
+  /// The digest of each array, in order.
+  package static func digests(of arrays: [[UInt8]]) -> [Digest] {
+    // An array's elements stay in place while it lives unchanged.
+    withExtendedLifetime(arrays) {
+      unsafe digests(of: arrays.map { unsafe $0.withUnsafeBytes { unsafe $0 } })
+    }
+  }
+}
