@@ -96,7 +96,8 @@ def really_full(work, disk):
     for number in range(kept):
         run("put", f"full/{number:04d}", "-", server=server, stdin=value + str(number))
     fill(disk / "ballast")
-    wait_until(lambda: status(server)["read_only"], 20, "the floor")
+    # An earlier sample may have seen the disk while it filled.
+    wait_until(lambda: "only 0.0 MiB" in (status(server)["read_only"] or ""), 20, "a sample of the full disk")
     # On 64 MiB a floor of 1 MiB is less than accepted writes may still need, which counts.
     require(status(server)["read_only"].endswith("needs 16.0 MiB"), f"the floor: {status(server)['read_only']}")
     done = run("put", "full/more", "x", server=server, codes=None)
