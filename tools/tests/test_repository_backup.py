@@ -10,6 +10,7 @@ import pytest
 
 from background_command import BackgroundCommand
 from certificates import Authority
+from faulty_proxy import Reply, s3_error
 from migration_workload import is_verified, migrate, status_when
 from snapshots import roots, write_entries, write_tree
 from stores import KINDS
@@ -270,6 +271,25 @@ def test_follow_outlasts_a_leader_and_the_storage_and_ends_on_a_signal(group, re
         follower.process.send_signal(signal.SIGTERM)
         assert follower.process.wait(60) == -signal.SIGTERM
     assert pulled(repo) == {"k": "last"}
+
+
+def test_follow_outlasts_a_head_that_is_missing_for_one_round_but_not_lasting_damage(server, s3, s3_proxy, tmp_path):
+    def is_whole_head(request):
+        return request.method == "GET" and request.path.endswith("/head") and "Range" not in request.headers
+
+    def hide_head_for_one_round(request):
+        is_probed = any("Range" in each.headers and each.path.endswith("/head") for each in s3_proxy.requests)
+        return s3_error(404, "NoSuchKey") if is_whole_head(request) and not is_probed else None
+
+    run("repo", "init", s3.url)
+    with following(tmp_path, s3.url, server) as follower:
+        wait_for_put(follower, server, "first")
+        s3_proxy.arm(hide_head_for_one_round)
+        wait_for_put(follower, server, "second")
+        assert s3_proxy.faults and "head is missing" in follower.stderr.read_text()
+        s3_proxy.arm(lambda request: Reply(200, b"not a head") if is_whole_head(request) else None)
+        run("put", "k", "third", server=server)
+        assert follower.process.wait(60) == 3
 
 
 def test_follow_prunes_and_stops_at_a_replaced_server(server, repo, tmp_path):

@@ -41,6 +41,7 @@ package struct BackupRunner {
     var outage: (since: ContinuousClock.Instant, reason: String)?
     var backoff = Backoff(from: min(interval, .seconds(1)), to: max(min(interval, .seconds(60)), .seconds(5)))
     var random = SystemRandomNumberGenerator()
+    var sawDamage = false
     while true {
       if outage == nil, .now >= nextPrune {
         do { try await prune() } catch {
@@ -57,19 +58,23 @@ package struct BackupRunner {
           warn("the backup is current again after \(Int(since.duration(to: .now).seconds)) s")
         }
         backoff.reset()
+        sawDamage = false
       } catch {
         let failure = try await report(error, every: interval)
-        if await isFinal(failure) { throw failure }
+        if failure.kind == .refused, !failure.isResumable { throw failure }
+        // A directory that was mounted again just after a round failed looks damaged once, so the next round must agree.
+        let isDamage = await isDamage(failure)
+        if isDamage, sawDamage { throw failure }
+        sawDamage = isDamage
         if outage?.reason != failure.detail { warn("the backup failed: \(failure.detail); trying again") }
         outage = (outage?.since ?? began, failure.detail)
       }
     }
   }
 
-  /// A refusal or damage needs an operator. Anything else may pass, such as a full disk or a directory that is not mounted.
-  private func isFinal(_ failure: ClientFailure) async -> Bool {
-    guard !failure.isResumable else { return false }
-    guard failure.kind == .verification else { return failure.kind == .refused }
+  /// Damage needs an operator, as a refusal does. Anything else may pass, such as a full disk or a directory that is not mounted.
+  private func isDamage(_ failure: ClientFailure) async -> Bool {
+    guard failure.kind == .verification, !failure.isResumable else { return false }
     return await backup.writer.canReachHead()
   }
 
