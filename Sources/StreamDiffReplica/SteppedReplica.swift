@@ -55,7 +55,7 @@ package final class SteppedReplica: @unchecked Sendable {  // each part is used 
   package var pushes: PushViews { apply.pushes }
 
   /// Whether there may be other members.
-  package var hasPeers: Bool { links != nil }
+  package let hasPeers: Bool
   private let links: (any PeerLinks)?
   private let inbox: NodeInbox
   private let logHolds = LogHolds()
@@ -147,6 +147,7 @@ package final class SteppedReplica: @unchecked Sendable {  // each part is used 
     ) { call(.sessions) }
     self.versions = versions
     self.links = links
+    hasPeers = links != nil
     rootNews = RootNews { call(.roots) }
     roots = RootWorker(
       of: id, members: members.map { Members($0) } ?? Members(voters: [id]),
@@ -375,6 +376,8 @@ package final class SteppedReplica: @unchecked Sendable {  // each part is used 
 
   /// The group's time; `nil` when this replica does not lead, or not yet.
   package func groupTime(at now: Duration) -> LogTime? { clock.time(at: now) }
+  /// Whether there is a group time.
+  package var leads: Bool { clock.isRunning }
 
   /// `completion` gets a view in which the tree of a keyspace is up to date, or all trees for `nil`. Its index is at or
   /// after everything that was acknowledged before the call.

@@ -1,4 +1,4 @@
-import Synchronization
+public import Synchronization
 
 /// State that tasks share and wait for: a lock, and a list of tasks that are suspended until the state meets their
 /// conditions.
@@ -8,17 +8,17 @@ import Synchronization
 /// condition still holds when the value is returned. No thread blocks for longer than these functions take.
 public final class AsyncCondition<State: Sendable>: Sendable {
   /// Continues a task. Called when the lock is free.
-  private typealias Resumption = @Sendable () -> Void
+  typealias Resumption = @Sendable () -> Void
 
-  private struct Waiter: Sendable {
+  fileprivate struct Waiter: Sendable {
     let ticket: UInt64
     let attempt: @Sendable (inout State) -> Resumption?
     let cancel: Resumption
   }
 
-  private struct Guarded: Sendable {
-    var state: State
-    var waiters: [Waiter] = []
+  @usableFromInline struct Guarded: Sendable {
+    @usableFromInline var state: State
+    fileprivate var waiters: [Waiter] = []
     var lastTicket: UInt64 = 0
 
     /// Removes the waiters whose condition holds, in the order of their arrival. One of them may change the state, and so
@@ -43,12 +43,12 @@ public final class AsyncCondition<State: Sendable>: Sendable {
     }
   }
 
-  private let guarded: Mutex<Guarded>
+  @usableFromInline let guarded: Mutex<Guarded>
 
   public init(_ state: State) { guarded = Mutex(Guarded(state: state)) }
 
   /// Reads the state, or changes it in a way that no task waits for.
-  public func withLock<Value: Sendable, Failure: Error>(
+  @inlinable public func withLock<Value: Sendable, Failure: Error>(
     _ body: (inout State) throws(Failure) -> Value
   ) throws(Failure) -> Value {
     try guarded.withLock { guarded throws(Failure) in try body(&guarded.state) }

@@ -11,8 +11,13 @@ public struct NodeWatchdog: Sendable {
   public var stepStart: Duration?
   private var contact: Contact?
   private let timers: RaftTimers
+  /// How long a step may take while other voters could take over.
+  private let stepLimit: Duration
 
-  public init(timers: RaftTimers) { self.timers = timers }
+  public init(timers: RaftTimers) {
+    self.timers = timers
+    stepLimit = HeartbeatRepeater.limit + timers.election / 2
+  }
 
   /// When the last heartbeat of the newest leader arrived.
   public var lastHeartbeat: Duration? { contact?.time }
@@ -27,7 +32,7 @@ public struct NodeWatchdog: Sendable {
   /// - Parameter isSoleVoter: no other replica could take over, so a slow disk gets more time.
   public func isStalled(isSoleVoter: Bool, now: Duration) -> Bool {
     guard let stepStart else { return false }
-    return now - stepStart > (isSoleVoter ? timers.stall : HeartbeatRepeater.limit + timers.election / 2)
+    return now - stepStart > (isSoleVoter ? timers.stall : stepLimit)
   }
 
   /// The status of a stalled member: it follows the leader whose heartbeats arrive, if there is one.

@@ -20,8 +20,10 @@ package final class Tracer: Sendable {
   }
 
   private static let installed = AtomicLazyReference<Tracer>()
+  /// Every call asks for the tracer, and loading `installed` looks up generic metadata.
+  private static let isInstalled = Atomic<Bool>(false)
   /// The tracer of this process; `nil` while tracing is off.
-  package static var shared: Tracer? { installed.load() }
+  package static var shared: Tracer? { isInstalled.load(ordering: .acquiring) ? installed.load() : nil }
 
   /// Nanoseconds since 1970.
   let now: @Sendable () -> UInt64
@@ -38,7 +40,10 @@ package final class Tracer: Sendable {
   }
 
   /// - Returns: `false` if the process already has a tracer.
-  package func install() -> Bool { Self.installed.storeIfNil(self) === self }
+  package func install() -> Bool {
+    defer { Self.isInstalled.store(true, ordering: .releasing) }
+    return Self.installed.storeIfNil(self) === self
+  }
 
   /// Records that this process runs a replica.
   package func add(_ node: NodeID) { nodes.withLock { _ = $0.insert(node) } }

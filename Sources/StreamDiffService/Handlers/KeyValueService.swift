@@ -163,20 +163,23 @@ public final class KeyValueService: Sendable {
 
   // MARK: Put and Delete
 
-  @Sendable private func put(_ call: UnaryCall) { whenLeading(call, "Put") { try self.putNow(call) } }
-  @Sendable private func delete(_ call: UnaryCall) {
-    whenLeading(call, "Delete") { try self.deleteNow(call) }
-  }
+  @Sendable private func put(_ call: UnaryCall) { whenLeading(call, "Put") { try $0.putNow($1) } }
+  @Sendable private func delete(_ call: UnaryCall) { whenLeading(call, "Delete") { try $0.deleteNow($1) } }
 
-  private func whenLeading(_ call: UnaryCall, _ method: String, _ body: @escaping @Sendable () throws -> Void)
-  {
+  private func whenLeading(
+    _ call: UnaryCall, _ method: String,
+    _ body: @escaping @Sendable (KeyValueService, UnaryCall) throws -> Void
+  ) {
     if SnapshotRead.isRequested(by: call.metadata) { return call.fail(SnapshotRead.writeRefusal) }
     if VersionRead(call.metadata) != nil { return call.fail(VersionRead.writeRefusal) }
+    if replica.takesProposals {
+      do { return try body(self, call) } catch { return fail(call, method, error) }
+    }
     if let redirect = replica.redirect { return fail(call, method, redirect) }
     replica.whenLeading { [self] error in
       do {
         if let error { throw error }
-        try body()
+        try body(self, call)
       } catch {
         fail(call, method, error)
       }

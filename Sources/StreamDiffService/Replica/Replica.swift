@@ -113,7 +113,7 @@ public final class Replica: Sendable {
   /// for that after its start; in others the client looks for the leader.
   /// - Throws: why it does not, if that takes longer than 5 s, or why the replica has failed.
   public func waitForLeader() async throws {
-    if parts.groupTime(at: .zero) == nil, !parts.hasPeers {
+    if !parts.leads, !parts.hasPeers {
       _ = try? await withDeadline(.now + Self.patience) { [status] in try await status.waitForLeader() }
     }
     if let reason = health.readRefusal { throw reason }
@@ -122,8 +122,11 @@ public final class Replica: Sendable {
 
   /// Why this replica does not lead now; `nil` if it does.
   var refusalToLead: ReplicaError? {
-    stallRefusal ?? (parts.groupTime(at: .zero) == nil ? status.noLeader : nil)
+    stallRefusal ?? (parts.leads ? nil : status.noLeader)
   }
+
+  /// Whether `whenLeading` would succeed at once.
+  var takesProposals: Bool { parts.leads && status.withdrawal == nil && stalledStatus == nil }
 
   /// Whether the thread that runs Raft has waited too long for its disk.
   var isStalled: Bool { watchdog.withLock { $0 }.isStalled(isSoleVoter: !hasOtherVoters, now: now) }
@@ -153,7 +156,7 @@ public final class Replica: Sendable {
 
   /// Calls `body` when this replica leads: at once, on this thread, if it does now.
   public func whenLeading(_ body: @escaping @Sendable ((any Error)?) -> Void) {
-    if parts.groupTime(at: .zero) != nil { return body(status.withdrawal ?? stallRefusal) }
+    if parts.leads { return body(status.withdrawal ?? stallRefusal) }
     Task {
       do { try await waitForLeader() } catch { return body(error) }
       body(nil)

@@ -64,12 +64,14 @@ public struct RPCRouter: Sendable {
 
 /// A call with one message each way. It takes one response: a further one, or one that comes after a cancellation or
 /// the deadline, has no effect.
-public struct UnaryCall: Sendable {
+///
+/// It is a class because closures capture it, and a struct would retain every one of its parts.
+public final class UnaryCall: Sendable {
   public let request: ByteBuffer
   public let metadata: Metadata
   public let deadline: NIODeadline?
   /// The connection's loop, on which the handler is called.
-  public let eventLoop: any EventLoop
+  public var eventLoop: any EventLoop { queue.loop }
 
   let stream: StreamID
   let connection: NIOLoopBound<ServerConnection>
@@ -78,22 +80,29 @@ public struct UnaryCall: Sendable {
   public let peer: String
   package let caller: Caller
 
+  init(request: ByteBuffer, of call: ServerCall, on connection: ServerConnection) {
+    self.request = request
+    metadata = call.head.metadata
+    deadline = call.deadline
+    stream = call.stream
+    caller = call.admission.caller
+    self.connection = connection.bound
+    queue = connection.queue
+    peer = connection.peer
+  }
+
   /// Ends the call with OK. May be called on any thread; responses from other threads share one wake-up of the loop and
   /// one write to the socket.
   public func respond(_ message: ByteBuffer, trailers: Metadata = Metadata()) {
-    onConnection { [stream] connection in connection.respond(message, trailers, on: stream) }
+    if isInBatch { return connection.value.respond(message, trailers, on: stream) }
+    queue.post { [self] in connection.value.respond(message, trailers, on: stream) }
   }
 
   /// Ends the call with an error. May be called on any thread.
   public func fail(_ status: GRPCStatus, trailers: Metadata = Metadata()) {
-    onConnection { [stream] connection in connection.fail(status, trailers, on: stream) }
+    if isInBatch { return connection.value.fail(status, trailers, on: stream) }
+    queue.post { [self] in connection.value.fail(status, trailers, on: stream) }
   }
 
-  private func onConnection(_ body: @escaping @Sendable (ServerConnection) -> Void) {
-    if eventLoop.inEventLoop, connection.value.isInBatch {
-      body(connection.value)
-    } else {
-      queue.post { [connection] in body(connection.value) }
-    }
-  }
+  private var isInBatch: Bool { eventLoop.inEventLoop && connection.value.isInBatch }
 }

@@ -195,9 +195,7 @@ extension ServerConnection {
     if unary.isLarge { openLargeCalls += 1 }
     call.kind = .unary(ServerCall.UnaryState(body: unary.body, isLarge: unary.isLarge, isBegun: true))
     consumed(MessagePrefix.size + request.readableBytes, by: call)
-    let begun = UnaryCall(
-      request: request, metadata: call.head.metadata, deadline: call.deadline, eventLoop: queue.loop,
-      stream: call.stream, connection: bound, queue: queue, peer: peer, caller: call.admission.caller)
+    let begun = UnaryCall(request: request, of: call, on: self)
     if let span = call.span { TraceSpan.within(span) { unary.body(begun) } } else { unary.body(begun) }
   }
 
@@ -220,6 +218,7 @@ extension ServerConnection {
     sendBudget.release(stream)
     guard let call = calls.removeValue(forKey: stream) else { return }
     if call.hasUnsentResponse { unsentResponses -= 1 }
+    guard !call.hasStatus else { return }
     if code == .cancel {
       cancel(call, GRPCStatus(.cancelled, "the client cancelled"))
     } else {

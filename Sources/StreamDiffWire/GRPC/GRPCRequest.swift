@@ -25,14 +25,15 @@ public struct GRPCRequestHead: Hashable, Sendable {
     var (method, contentType, encoding, timeout) = ("", "", "identity", String?.none)
     self.init(path: "", authority: "", scheme: "")
     for field in headers {
-      switch field.name {
-      case ":method": method = field.value
-      case ":path": path = field.value
-      case ":authority": authority = field.value
-      case ":scheme": scheme = field.value
-      case "content-type": contentType = field.value
-      case "grpc-encoding": encoding = field.value
-      case "grpc-timeout": timeout = field.value
+      // The length comes first, because comparing unequal strings is slow.
+      switch (field.name.utf8.count, field.name) {
+      case (5, ":path"): path = field.value
+      case (7, ":method"): method = field.value
+      case (7, ":scheme"): scheme = field.value
+      case (10, ":authority"): authority = field.value
+      case (12, "content-type"): contentType = field.value
+      case (12, "grpc-timeout"): timeout = field.value
+      case (13, "grpc-encoding"): encoding = field.value
       default: break
       }
     }

@@ -72,9 +72,14 @@ public struct Metadata: Hashable, Sendable {
 
   /// `grpc-retry-pushback-ms` (gRPC proposal A6) and `grpc-status-details-bin` are for the application to set.
   private static func isReserved(_ name: String) -> Bool {
-    name.hasPrefix(":")
-      || name.hasPrefix("grpc-") && name != "grpc-retry-pushback-ms"
+    switch name.utf8.first {
+    case UInt8(ascii: ":"): true
+    case UInt8(ascii: "g"):
+      name.utf8.starts(with: "grpc-".utf8) && name != "grpc-retry-pushback-ms"
         && name != "grpc-status-details-bin"
-      || name == "content-type" || name == "te"
+    case UInt8(ascii: "c"): name == "content-type"
+    case UInt8(ascii: "t"): name == "te"
+    default: false
+    }
   }
 }

@@ -42,6 +42,7 @@ struct CallbackState {
   private(set) var headersOf: StreamID?
   private var fields: [HeaderField] = []
   private var fieldBytes = 0
+  private var recentFields = RecentFields()
   private(set) var invalidFrames = 0
   /// nghttp2's description of the last violation.
   var diagnosis = ""
@@ -185,7 +186,7 @@ struct CallbackState {
         return fieldBytes <= settings.headerListBytes * HTTP2Settings.headerListCut
       }
     }
-    fields.append(HeaderField(String(decoding: name, as: UTF8.self), String(decoding: value, as: UTF8.self)))
+    fields.append(recentFields.field(at: fields.count, name, value))
     return true
   }
 
