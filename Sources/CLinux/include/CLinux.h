@@ -12,6 +12,9 @@ int sync_file_range(int fd, long offset, long count, unsigned flags);
 // Starts the write-back of a file's dirty pages: SYNC_FILE_RANGE_WAIT_BEFORE | SYNC_FILE_RANGE_WRITE.
 static inline int streamdiff_start_writeback(int fd) { return sync_file_range(fd, 0, 0, 1 | 2); }
 
+// Starts the write-back of a range without waiting for it: SYNC_FILE_RANGE_WRITE. The next sync still reports its errors.
+static inline void streamdiff_write_behind(int fd, long offset, long count) { sync_file_range(fd, offset, count, 2); }
+
 int renameat2(int old_directory, const char *old_name, int new_directory, const char *new_name, unsigned flags);
 
 // Renames within a directory unless the new name is taken, then EEXIST: renameat2(2) with RENAME_NOREPLACE. EINVAL where

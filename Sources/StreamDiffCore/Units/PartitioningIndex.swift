@@ -1,6 +1,7 @@
 extension RandomAccessCollection {
   /// Finds the first element that satisfies `belongs` by binary search.
   /// - Precondition: no element that satisfies it is followed by one that does not.
+  @inlinable
   package func partitioningIndex(where belongs: (Element) -> Bool) -> Index {
     var (low, length) = (startIndex, count)
     while length > 0 {

@@ -10,11 +10,19 @@ public import StreamDiffCore
 /// distinguishes a directory from a file. A directory sorts before what it holds, a record before its pages, and those
 /// before the pieces: a receiver knows what it builds before the first byte arrives. Only an archive has a record for
 /// the top directory, whose path is empty.
-public struct DirectoryKey: Hashable {
-  public enum Tail: Hashable {
+public struct DirectoryKey: Hashable, Sendable {
+  public enum Tail: Hashable, Sendable {
     case record
     case page(Digest)
     case piece(Digest)
+
+    func key(of path: [UInt8]) -> [UInt8] {
+      switch self {
+      case .record: DirectoryKey.record(path)
+      case .page(let digest): DirectoryKey.page(path, digest)
+      case .piece(let digest): DirectoryKey.piece(path, digest)
+      }
+    }
   }
 
   /// The key of the top directory's record. It sorts first, and no pattern excludes it.
@@ -33,12 +41,15 @@ public struct DirectoryKey: Hashable {
   ///
   /// - Throws: `.refused` for a path that is absolute, empty, or has an empty, "." or ".." component, a name that
   ///   is too long, or one that is reserved; `.tooLarge` for a path that is too long; `.malformed` for another layout.
-  public init(decoding key: Span<UInt8>) throws(FileError) {
+  public init(decoding key: Span<UInt8>) throws(FileError) { try self.init(decoding: key, after: nil) }
+
+  /// - Parameter previous: a decoded key. If it has the same path, that path is not checked again.
+  init(decoding key: Span<UInt8>, after previous: DirectoryKey?) throws(FileError) {
     var end = 0
     while end < key.count, key[end] != 0 { end += 1 }
     guard end < key.count else { throw FileError(.malformed, "a key without a record or piece mark") }
     let path = key.extracting(0..<end).withUnsafeBufferPointer { Array($0) }
-    if key.count > Self.top.count { try Self.check(path) }
+    if key.count > Self.top.count, path.isEmpty || path != previous?.path { try Self.check(path) }
     self.path = path
     if end + 1 == key.count {
       tail = .record
@@ -57,13 +68,7 @@ public struct DirectoryKey: Hashable {
     }
   }
 
-  public var encoded: [UInt8] {
-    switch tail {
-    case .record: Self.record(path)
-    case .page(let digest): Self.page(path, digest)
-    case .piece(let digest): Self.piece(path, digest)
-    }
-  }
+  public var encoded: [UInt8] { tail.key(of: path) }
 
   /// Checks a path that a peer sent.
   ///

@@ -19,6 +19,9 @@ public enum SessionLimits {
   /// Complete files of a pull that wait for one sync before they replace the old ones: enough to make a sync cheap for
   /// each, few enough to bound their disk space.
   static let unsyncedFiles = (files: 1024, bytes: 64 << 20)
+  /// Received operations that a pull into a directory has not written yet. It accepts one more run while they are fewer,
+  /// which is enough for receiving and writing to overlap.
+  static let unwrittenBytes = 2 << 20
   /// Batches that wait to be sent: one is enough for reading, compressing and sending to overlap.
   public static let waitingBatches = 1
   /// Messages of a receiver that wait to be sent; of acknowledgements only the newest waits.

@@ -14,6 +14,7 @@ public final class DirectorySink: SyncSink {
   private let borrowed: BorrowedModes?
   /// nil once the sink is closed.
   private let writer: Mutex<DirectoryWriter?>
+  private let writes = WriteQueue()
   /// Partial files of an earlier pull that have nothing to reuse. They are removed before the first change, or by
   /// `close`.
   private let useless: Mutex<[[UInt8]]>
@@ -128,6 +129,7 @@ public final class DirectorySink: SyncSink {
   ///
   /// - Parameter keepingPartialFiles: leaves them to the next pull, unless they have filled the disk.
   public func close(keepingPartialFiles: Bool = false) async {
+    try? await writes.drain()
     await FileThreads.run {
       if !keepingPartialFiles { try? self.removeUseless() }
       self.writer.withLock { writer in
@@ -144,7 +146,8 @@ public final class DirectorySink: SyncSink {
 
   /// The present content, with the files that a session completed before it broke off.
   public func content() async throws -> any SyncContent {
-    try await FileThreads.run { () throws in
+    await writes.reset()
+    return try await FileThreads.run { () throws in
       try self.removeUseless()
       return self.base(try self.withWriter { try $0.resume() })
     }
@@ -153,23 +156,17 @@ public final class DirectorySink: SyncSink {
   public func apply(
     _ run: OperationRun, done: @escaping @Sendable (Result<AppliedRun, any Error>) -> Void
   ) async throws {
-    try await FileThreads.run { () throws in
-      try self.withWriter { writer in
-        let bytes = run.operations.bytes.span
-        for operation in run.operations {
-          let key = bytes.extracting(operation.key)
-          switch operation.kind {
-          case .put: try writer.put(key, bytes.extracting(operation.value))
-          case .delete: try writer.delete(key)
-          }
-        }
-      }
+    let decoded = try DirectoryRun(run.operations)
+    try await writes.submit(bytes: run.operations.bytes.count) {
+      try self.withWriter { try $0.apply(decoded) }
+    } done: {
+      done($0.map { AppliedRun() })
     }
-    done(.success(AppliedRun()))
   }
 
   public func seal() async throws -> any SyncContent {
-    try await FileThreads.run { () throws in
+    try await writes.drain()
+    return try await FileThreads.run { () throws in
       let content = try self.withWriter { try $0.settle(self.borrowed) }
       if let cache = self.cache, cache.isOfDeployment {
         let tree = RootedDirectory(root: self.lock.root, at: self.location)

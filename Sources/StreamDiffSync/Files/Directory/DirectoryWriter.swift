@@ -127,49 +127,49 @@ final class DirectoryWriter {
 
   // MARK: Operations
 
-  func put(_ key: Span<UInt8>, _ value: Span<UInt8>) throws {
-    let key = try DirectoryKey(decoding: key)
-    try rules.check(key.path)
-    if key.tail == .record { try finishCurrent(before: key.path) }
-    if reused?.path == key.path, reused?.file?.lists(key.tail) == true { return }
-    if !postponed.isEmpty, postponed.contains(key.path) { return }
-    if !skipped.contains(key.path) { try attempt(key.path) { try take(key, value) } }
-    if skipped.contains(key.path) { try skippedContent.add(key, value, using: &hash) }
-  }
-
-  private func take(_ key: DirectoryKey, _ value: Span<UInt8>) throws {
-    switch key.tail {
-    case .record:
-      let bytes = value.withUnsafeBufferPointer { Array($0) }
-      try begin(key.path, try DirectoryRecord(decoding: bytes, path: key.path))
-    case .page(let digest):
-      try check(value, against: digest, of: key)
-      let bytes = value.withUnsafeBufferPointer { Array($0) }
-      if try assembly(of: key.path)?.add(page: digest, bytes) != true {
-        try orphans.add(key, value, using: &hash)
+  func apply(_ run: DirectoryRun) throws {
+    try run.operations.bytes.span.withUnsafeBytes { bytes in
+      for step in run.steps {
+        switch step {
+        case .put(let path, let values): try put(path, values, in: bytes)
+        case .delete(let key): try delete(key)
+        }
       }
-    case .piece(let digest):
-      try check(value, against: digest, of: key)
-      let isListed = try value.withUnsafeBytes { bytes throws(FileError) in
-        try assembly(of: key.path)?.add(piece: digest, bytes)
-      }
-      if isListed != true { try orphans.add(key, value, using: &hash) }
     }
+    try staged.nameSyncedFiles(waiting: false)
+    try handleSetbacks()
   }
 
-  private func check(_ value: Span<UInt8>, against digest: Digest, of key: DirectoryKey) throws(FileError) {
-    hash.update(value.bytes)
-    guard hash.finish() == digest else {
+  private func put(_ path: [UInt8], _ all: DirectoryRun.Values, in bytes: UnsafeRawBufferPointer) throws {
+    try rules.check(path)
+    if all.first?.tail == .record { try finishCurrent(before: path) }
+    var values = all
+    if reused?.path == path, let file = reused?.file { values.removeAll { file.lists($0.tail) } }
+    if values.isEmpty || !postponed.isEmpty && postponed.contains(path) { return }
+    if !skipped.contains(path) { try attempt(path) { try take(path, values, in: bytes) } }
+    if skipped.contains(path) { try skippedContent.add(values, of: path, in: bytes, using: &hash) }
+  }
+
+  private func take(_ path: [UInt8], _ values: DirectoryRun.Values, in bytes: UnsafeRawBufferPointer) throws {
+    guard values.allSatisfy(\.isIntact) else {
       throw FileError(
-        .refused, path: tree.display(key.path),
+        .refused, path: tree.display(path),
         "refused: content that does not have the digest in its key; its source is damaged")
     }
+    let first = values[values.startIndex]
+    var unlisted = values
+    switch first.tail {
+    case .record: return try begin(path, DirectoryRecord(decoding: Array(first.bytes(in: bytes)), path: path))
+    case .page(let digest):
+      if try assembly(of: path)?.add(page: digest, Array(first.bytes(in: bytes))) == true { return }
+    case .piece: unlisted = try assembly(of: path)?.add(pieces: values, in: bytes) ?? values
+    }
+    try orphans.add(unlisted, of: path, in: bytes, using: &hash)
   }
 
   /// Deletes an entry with its record. A piece or page needs no deletion, as it goes with its record; but when a record
   /// still lists one that is deleted, the peer lacks it.
-  func delete(_ key: Span<UInt8>) throws {
-    let key = try DirectoryKey(decoding: key)
+  private func delete(_ key: DirectoryKey) throws {
     try rules.check(key.path)
     guard key.tail == .record else {
       if current?.path != key.path, reported[key.path]?.file?.lists(key.tail) == true {
@@ -387,6 +387,8 @@ final class DirectoryWriter {
   /// - Returns: the present content, with the records that only the peer has.
   func settle(_ borrowed: BorrowedModes?) throws -> DirectoryContent {
     try finishCurrent()
+    try staged.nameSyncedFiles(waiting: true)
+    try handleSetbacks()
     partialFiles.removeAll()
     try removalGuard.check(staged, changed: changedFiles, in: reported)
     var commit = RoundCommit(staged, postponed: postponed)

@@ -1,3 +1,4 @@
+import CLinux
 import Glibc
 import StreamDiffCore
 
@@ -15,6 +16,8 @@ final class FileAssembly {
   private let size: UInt64
   /// Whether the target has `size` already, because of a hole.
   private var isSized = false
+  /// The end of the part whose write-back has begun.
+  private var writtenBehind: UInt64 = 0
   private let old: (content: FileContent, path: [UInt8])?
   private var stage: Stage
 
@@ -30,6 +33,9 @@ final class FileAssembly {
   /// A block of most file systems: less saves nothing.
   private static let leastHole = 4096
 
+  /// The disk begins to write each complete stretch of this size at once, so that the sync finds little left to do.
+  private static let writeBehindBytes: UInt64 = 4 << 20
+
   private enum Stage {
     /// The record named pages: those that the old version lacks are being received.
     case listing(items: [DirectoryRecord.Item], received: [Digest: [DirectoryRecord.Item]])
@@ -41,6 +47,14 @@ final class FileAssembly {
     var pieces: [(item: DirectoryRecord.Item, offset: UInt64, isWritten: Bool, isReceived: Bool)]
     /// Indices of `pieces` by digest.
     var order: [Int]
+    /// The number of pieces before the first one that is not written.
+    private var leading = 0
+
+    /// The number of bytes before the first piece that is not written.
+    mutating func countLeadingBytes() -> UInt64 {
+      while leading < pieces.count, pieces[leading].isWritten { leading += 1 }
+      return leading == 0 ? 0 : pieces[leading - 1].offset + UInt64(pieces[leading - 1].item.length)
+    }
 
     init(_ items: [DirectoryRecord.Item], written: [Bool]) {
       var offset: UInt64 = 0
@@ -107,27 +121,69 @@ final class FileAssembly {
     return true
   }
 
-  /// Writes a piece at each of its offsets.
+  /// Writes pieces at each of their offsets. Pieces that are adjacent in the file share a system call, in whatever order
+  /// they come.
   ///
-  /// - Parameter bytes: have this digest.
-  /// - Returns: whether the file has such a piece.
-  func add(piece digest: Digest, _ bytes: UnsafeRawBufferPointer) throws(FileError) -> Bool {
+  /// - Parameter values: intact pieces in `bytes`.
+  /// - Returns: those that the file does not have.
+  func add(pieces values: DirectoryRun.Values, in bytes: UnsafeRawBufferPointer) throws(FileError)
+    -> DirectoryRun.Values
+  {
     try listPieces()
     guard case .writing(var layout) = stage, let file = target?.file else {
       preconditionFailure("a list of pieces is known")
     }
-    let indices = layout.indices(of: digest)
-    guard let first = indices.first else { return false }
-    guard layout.pieces[first].item.length == bytes.count else {
-      throw refused("a record that names another length of a piece")
-    }
     stage = .listing(items: [], received: [:])  // so that `layout` is changed in place
     defer { stage = .writing(layout) }
-    for index in indices {
-      try write(bytes, at: layout.pieces[index].offset, to: file)
+    var unlisted: DirectoryRun.Values = []
+    var places: [(index: Int, bytes: UnsafeRawBufferPointer)] = []
+    places.reserveCapacity(values.count)
+    var seen: Set<Int> = []
+    for value in values {
+      guard case .piece(let digest) = value.tail else { preconditionFailure("only pieces are grouped") }
+      let indices = layout.indices(of: digest)
+      guard let first = indices.first else {
+        unlisted.append(value)
+        continue
+      }
+      guard indices.allSatisfy({ layout.pieces[$0].item.length == value.range.count }) else {
+        throw refused("a record that names another length of a piece")
+      }
+      // A peer that repeats a piece with many offsets must not multiply the memory.
+      if indices.count > 1, !seen.insert(first).inserted { continue }
+      for index in indices { places.append((index, value.bytes(in: bytes))) }
+    }
+    places.sort { $0.index < $1.index }
+    try write(places, of: layout, to: file)
+    for (index, _) in places {
       (layout.pieces[index].isWritten, layout.pieces[index].isReceived) = (true, true)
     }
-    return true
+    let end = layout.countLeadingBytes() / Self.writeBehindBytes * Self.writeBehindBytes
+    if end > writtenBehind {
+      streamdiff_write_behind(file.descriptor, Int(writtenBehind), Int(end - writtenBehind))
+      writtenBehind = end
+    }
+    return unlisted
+  }
+
+  /// - Parameter places: sorted by the index of the piece.
+  private func write(
+    _ places: [(index: Int, bytes: UnsafeRawBufferPointer)], of layout: Layout, to file: OpenFile
+  ) throws(FileError) {
+    var parts: [UnsafeRawBufferPointer] = []
+    parts.reserveCapacity(places.count)
+    var (start, end) = (UInt64(0), UInt64(0))
+    for (index, bytes) in places where try !leaveHole(for: bytes, in: file) {
+      let offset = layout.pieces[index].offset
+      if offset != end {
+        try file.write(gathering: parts, at: start, path: tree.display(path))
+        parts.removeAll(keepingCapacity: true)
+        start = offset
+      }
+      parts.append(bytes)
+      end = offset + UInt64(bytes.count)
+    }
+    try file.write(gathering: parts, at: start, path: tree.display(path))
   }
 
   /// Completes the file: copies the pieces that did not arrive from the old version or a partial file.
@@ -147,25 +203,29 @@ final class FileAssembly {
     }
     // A partial file of an earlier pull may have bytes after its last piece.
     let size = layout.pieces.last.map { $0.offset + UInt64($0.item.length) } ?? 0
-    guard ftruncate(file.descriptor, off_t(size)) == 0 else {
+    guard target?.written.isEmpty == true || ftruncate(file.descriptor, off_t(size)) == 0 else {
       throw FileError.system("truncate", path: tree.display(path))
     }
     return FileContent(layout.pieces.map(\.item))
   }
 
-  /// Writes a piece. One of zeros becomes a hole in a new file, which reads as zeros and takes no space. (A partial file of an
-  /// earlier pull may have other bytes there.)
   private func write(
     _ bytes: UnsafeRawBufferPointer, at offset: UInt64, to file: OpenFile
   ) throws(FileError) {
-    guard bytes.count >= Self.leastHole, target?.written.isEmpty == true, bytes.isZero else {
-      return try file.write(bytes, at: offset, path: tree.display(path))
-    }
-    guard !isSized else { return }
-    guard ftruncate(file.descriptor, off_t(size)) == 0 else {
+    if try !leaveHole(for: bytes, in: file) { try file.write(bytes, at: offset, path: tree.display(path)) }
+  }
+
+  /// A piece of zeros becomes a hole in a new file, which reads as zeros and takes no space. (A partial file of an earlier
+  /// pull may have other bytes there.)
+  ///
+  /// - Returns: false if the piece must be written.
+  private func leaveHole(for bytes: UnsafeRawBufferPointer, in file: OpenFile) throws(FileError) -> Bool {
+    guard bytes.count >= Self.leastHole, bytes.isZero, target?.written.isEmpty == true else { return false }
+    guard isSized || ftruncate(file.descriptor, off_t(size)) == 0 else {
       throw .system("truncate", path: tree.display(path))
     }
     isSized = true
+    return true
   }
 
   /// Visits the digest records of the file's record and of the pieces that arrived, without pages.

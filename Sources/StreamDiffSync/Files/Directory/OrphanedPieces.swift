@@ -11,11 +11,14 @@ struct OrphanedPieces {
 
   /// - Throws: `.tooLarge` beyond `limit`.
   mutating func add(
-    _ key: DirectoryKey, _ value: Span<UInt8>, using hash: inout SHA256
+    _ values: DirectoryRun.Values, of path: [UInt8], in bytes: UnsafeRawBufferPointer,
+    using hash: inout SHA256
   ) throws(FileError) {
-    let bytes = key.encoded
-    let digest = EntryDigest.of(key: bytes.span.bytes, value: value.bytes, using: &hash)
-    try add(DigestRecord(key: bytes, digest: digest, valueBytes: value.count), of: key.path)
+    for value in values {
+      let (key, content) = (value.tail.key(of: path), value.bytes(in: bytes))
+      let digest = EntryDigest.of(key: key.span.bytes, value: content.bytes, using: &hash)
+      try add(DigestRecord(key: key, digest: digest, valueBytes: content.count), of: path)
+    }
   }
 
   mutating func add(_ record: DigestRecord, of path: [UInt8]) throws(FileError) {

@@ -52,6 +52,8 @@ final class StagedChanges {
   private var spareDirectories: Set<[UInt8]> = []
   private var batch: [[UInt8]] = []
   private var batchBytes: UInt64 = 0
+  /// The previous batch, which the disk syncs in the background, with the numbers in its temporary names.
+  private var syncing: [(path: [UInt8], temporary: UInt64)] = []
 
   init(_ disk: WritableTree, _ partialFiles: PartialFiles, _ originals: OriginalFiles) {
     self.disk = disk
@@ -146,7 +148,8 @@ final class StagedChanges {
     batch.append(path)
     batchBytes += file.entry.file?.size ?? 0
     if batch.count >= SessionLimits.unsyncedFiles.files || batchBytes >= SessionLimits.unsyncedFiles.bytes {
-      try nameBatch()
+      // Replaced files free their space before more is written.
+      if batch.contains(where: { files[$0]?.old != nil }) { try nameBatch() } else { try syncBatch() }
       try compactJournal(onlyIfLong: true)
     }
   }
@@ -186,11 +189,39 @@ final class StagedChanges {
 
   /// Gives the files of the batch their names. One whose name is taken stays staged.
   func nameBatch() throws(FileError) {
+    try nameSyncedFiles(waiting: true)
     guard !batch.isEmpty else { return }
     try disk.sync()
     batchBytes = 0
     // In the order of arrival: of two paths that are the same to the file system, the first is written.
     for path in exchange(&batch, with: []) where files[path].map(mayGoEarly) == true { _ = try name(path) }
+  }
+
+  /// Has the disk sync the batch in the background. `nameSyncedFiles` then gives its files their names.
+  private func syncBatch() throws(FileError) {
+    try disk.beginSync()
+    let paths = exchange(&batch, with: [])
+    batchBytes = 0
+    let synced = exchange(&syncing, with: paths.compactMap { path in temporary(of: path).map { (path, $0) } })
+    try name(synced)
+  }
+
+  /// Gives the files of the previous batch their names if their sync has ended.
+  func nameSyncedFiles(waiting: Bool) throws(FileError) {
+    guard !syncing.isEmpty, waiting || !disk.isSyncing else { return }
+    try disk.waitForSync()
+    try name(exchange(&syncing, with: []))
+  }
+
+  private func name(_ synced: [(path: [UInt8], temporary: UInt64)]) throws(FileError) {
+    // A path that has been staged again has another file, which that sync has not covered.
+    for (path, number) in synced where temporary(of: path) == number && files[path].map(mayGoEarly) == true {
+      _ = try name(path)
+    }
+  }
+
+  private func temporary(of path: [UInt8]) -> UInt64? {
+    if case .temporary(let number) = files[path]?.source { number } else { nil }
   }
 
   /// Leaves the files of the batch to a `RoundCommit`.

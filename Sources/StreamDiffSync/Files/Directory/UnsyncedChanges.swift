@@ -4,7 +4,7 @@ import StreamDiffCore
 
 /// What a pull has changed on disk since its last sync. A few changes are synced one by one, because `syncfs` also waits
 /// for the writes of other programs. Many changes share one `syncfs` for each file system.
-struct UnsyncedChanges {
+struct UnsyncedChanges: Sendable {
   /// The most files and directories that are synced one by one. Each may cost a commit of the file system's journal.
   private static let maximumListed = 32
 
@@ -49,14 +49,19 @@ struct UnsyncedChanges {
     if count < Self.maximumListed { listed?.append(entry) } else { listed = nil }
   }
 
+  /// Returns the changes so far, which the caller syncs, and begins a new list.
+  mutating func take() -> UnsyncedChanges {
+    defer { (listed, last) = ([], nil) }
+    return self
+  }
+
   /// Makes everything that was noted durable.
-  mutating func sync(path: @autoclosure () -> String) throws(FileError) {
+  func sync(path: @autoclosure () -> String) throws(FileError) {
     var isDone = listed != nil
     for entry in listed ?? [] where isDone { isDone = try Self.sync(entry, path: path()) }
     for directory in fileSystems.values where !isDone && streamdiff_syncfs(directory.descriptor) != 0 {
       throw .system("sync", path: path())
     }
-    (listed, last) = ([], nil)
   }
 
   /// - Returns: false if `fsync` cannot reach the entry: a link, a special file, or one that may not be read.

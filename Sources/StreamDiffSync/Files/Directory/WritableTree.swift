@@ -24,6 +24,9 @@ final class WritableTree {
   /// Directories that were made writable. The caller removes them when it has set their modes again.
   var opened: Set<[UInt8]> = []
   private var written: UnsyncedChanges
+  private var background: BackgroundSync?
+  /// The kernel reports a lost write only once, so a later sync that succeeds proves nothing.
+  private var syncFailure: FileError?
 
   /// - Parameter mayBeUnsynced: the directory itself, or earlier changes in it, may not be durable yet.
   init(_ tree: RootedDirectory, mayBeUnsynced: Bool) {
@@ -45,7 +48,27 @@ final class WritableTree {
 
   /// Makes every change so far durable.
   func sync() throws(FileError) {
-    try written.sync(path: tree.name)
+    try waitForSync()
+    do { try written.take().sync(path: tree.name) } catch {
+      syncFailure = error
+      throw error
+    }
+  }
+
+  /// Begins to make every change so far durable, and returns once the previous sync has ended.
+  func beginSync() throws(FileError) {
+    try waitForSync()
+    background = BackgroundSync(written.take(), path: tree.name)
+  }
+
+  var isSyncing: Bool { background?.hasEnded == false }
+
+  /// Waits until the changes before the last `beginSync` are durable.
+  ///
+  /// - Throws: the error of any earlier sync.
+  func waitForSync() throws(FileError) {
+    if let syncFailure { throw syncFailure }
+    try background?.wait()
   }
 
   /// Gives a temporary file its final name.
