@@ -1,6 +1,6 @@
 // Makes the n-th matching call of a process fail, or take its time, from then on if told so: loaded with LD_PRELOAD.
 //
-//   BREAK_CALL     fdatasync, fsync, write (and pwrite), read (pread only), fallocate, rename or open
+//   BREAK_CALL     fdatasync, fsync, syncfs, write (and pwrite, pwritev), read (pread only), fallocate, rename or open
 //   BREAK_PATH     a part of the file's path
 //   BREAK_AFTER    matching calls that succeed first
 //   BREAK_ERRNO    what the others fail with, as a number
@@ -103,6 +103,7 @@ static int breaks_file(const char *call, int file) {
 
 int fdatasync(int file) { return breaks_file("fdatasync", file) ? -1 : REAL(fdatasync)(file); }
 int fsync(int file) { return breaks_file("fsync", file) ? -1 : REAL(fsync)(file); }
+int syncfs(int file) { return breaks_file("syncfs", file) ? -1 : REAL(syncfs)(file); }
 
 ssize_t write(int file, const void *bytes, size_t count) {
   return breaks_file("write", file) ? -1 : REAL(write)(file, bytes, count);
@@ -112,6 +113,9 @@ ssize_t pwrite(int file, const void *bytes, size_t count, off_t offset) {
 }
 ssize_t pwrite64(int file, const void *bytes, size_t count, off64_t offset) {
   return breaks_file("write", file) ? -1 : REAL(pwrite64)(file, bytes, count, offset);
+}
+ssize_t pwritev(int file, const struct iovec *parts, int count, off_t offset) {
+  return breaks_file("write", file) ? -1 : REAL(pwritev)(file, parts, count, offset);
 }
 
 ssize_t pread(int file, void *bytes, size_t count, off_t offset) {

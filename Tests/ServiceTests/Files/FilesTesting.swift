@@ -50,16 +50,16 @@ func transfer(
   return operations.count
 }
 
-/// Applies operations to a sink in runs of seven.
-func apply(_ operations: [KeyOperation], to sink: some SyncSink) async throws {
-  var next = 0
-  while next < operations.count {
-    let batch = operations[next..<min(next + 7, operations.count)]
-    let run = OperationRun(
-      firstOrdinal: Ordinal(UInt64(next) + 1), operations: try EncodedOperations(Array(batch)))
-    try await sink.apply(run) { _ in }
-    next += batch.count
+/// Applies operations to a sink, by default in runs of seven, and waits until it has carried them out.
+func apply(_ operations: [KeyOperation], to sink: some SyncSink, runsOf count: Int = 7) async throws {
+  let results = AsyncCondition<[Result<AppliedRun, any Error>]>([])
+  let starts = Array(stride(from: 0, to: operations.count, by: count))
+  for start in starts {
+    let batch = Array(operations[start...].prefix(count))
+    let run = OperationRun(firstOrdinal: Ordinal(UInt64(start) + 1), operations: try EncodedOperations(batch))
+    try await sink.apply(run) { result in results.update { $0.append(result) } }
   }
+  for result in await results.wait({ $0.count == starts.count ? $0 : nil }) { _ = try result.get() }
 }
 
 func records(of content: any SyncContent) throws -> [DigestRecord] {
