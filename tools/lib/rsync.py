@@ -54,6 +54,11 @@ class Rsync:
         sent = int(re.search(r"Total bytes sent: ([\d,]+)", done.stdout).group(1).replace(",", ""))
         return seconds, sent
 
+    def pull(self, tree, *options):
+        command = ["rsync", *options, f"rsync://{self.address}:{self.port}/target/", f"{tree}/"]
+        done = subprocess.run(self.client(*command), capture_output=True, text=True)
+        require(done.returncode == 0, f"{' '.join(command)}: exit {done.returncode}: {done.stderr}")
+
     def clear(self):
         shutil.rmtree(self.target)
         self.target.mkdir()

@@ -1,0 +1,286 @@
+"""tools/bench loopback: the time and CPU time of transfers on a fast link, beside rsync's, and puts beside etcd's.
+
+Each figure is the median of alternating runs, with a fresh server and warm files. The peer of a first copy of
+random files is `rsync -a` with a daemon, followed by `sync`; that of the JSON tree is `rsync -az` alone.
+"""
+
+import argparse
+import contextlib
+import os
+import random
+import re
+import shutil
+import statistics
+import subprocess
+import sys
+import time
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "lib"))
+import raft
+from etcd_group import Etcd
+from memory import MIB
+from rsync import Rsync
+from streamdiff_tools import Server, main, require, run, scratch, trees
+from transfer_cost import Cost, measure, median_cost, rsync_transfer, transfer
+
+# Makes libcrypto, and through it the batches, hash as on a processor without SHA instructions.
+WITHOUT_SHA = {"OPENSSL_ia32cap": ":~0x20000000"}
+SERVER_MEMORY = 300 * MIB
+EDIT_BYTES = 4096
+
+Steps = Callable[[], list[Cost]]
+# With SHA instructions, and without them.
+Targets = tuple[float | None, float | None]
+NO_TARGETS: Targets = (None, None)
+
+
+def processor() -> tuple[str, list[str]]:
+    """Its name, and those of its features that decide how fast it hashes."""
+    text = Path("/proc/cpuinfo").read_text()
+    fields = dict(re.findall(r"^(model name|flags|Features)\s*: (.*)$", text, re.MULTILINE))
+    flags = (fields.get("flags") or fields.get("Features", "")).split()
+    features = [each for each in ("sha_ni", "sha2", "avx2", "avx512f") if each in flags]
+    return fields.get("model name", os.uname().machine), features
+
+
+def write_random_files(root: Path, count: int, size: int) -> Path:
+    numbers = random.Random(1)
+    for number in range(count):
+        path = root / str(number // 250) / str(number)
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_bytes(numbers.randbytes(size))
+    time.sleep(2)  # the scan cache does not trust newer files
+    return root
+
+
+def warm(tree: Path) -> None:
+    for path in tree.rglob("*"):
+        if path.is_file():
+            path.read_bytes()
+
+
+def edit(path: Path) -> None:
+    with path.open("r+b") as file:
+        file.seek(path.stat().st_size // 3)
+        file.write(random.Random(2).randbytes(EDIT_BYTES))
+    # rsync compares whole seconds, so it could miss an edit that follows the copy at once.
+    os.utime(path, (0, path.stat().st_mtime - 60))
+
+
+def require_equal(source: Path, copy: Path) -> None:
+    require(subprocess.run(["diff", "-rq", source, copy]).returncode == 0, f"{copy} differs from {source}")
+
+
+def written_when_idle(server: Server) -> int:
+    """Waits until the server has stopped writing, and returns how many bytes it has written."""
+    written = -1
+    while True:
+        counters = dict(line.split(": ") for line in Path(f"/proc/{server.pid}/io").read_text().splitlines())
+        previous, written = written, int(counters["wchar"])
+        if 0 <= written - previous < MIB:
+            return written
+        time.sleep(1)
+
+
+@contextlib.contextmanager
+def fresh_server() -> Iterator[tuple[Server, Path]]:
+    with scratch() as work, Server(Path(work, "data")) as server:
+        os.environ["STREAMDIFF_CACHE_DIR"] = str(Path(work, "scans"))
+        yield server, Path(work)
+
+
+@contextlib.contextmanager
+def fresh_daemon() -> Iterator[tuple[Rsync, Path]]:
+    with scratch() as work:
+        daemon = Rsync(Path(work))
+        try:
+            yield daemon, Path(work)
+        finally:
+            daemon.stop()
+
+
+class Table:
+    """Measures the rows and prints them."""
+
+    def __init__(self, work: Path, runs: int, scale: float, has_sha: bool) -> None:
+        self.work = work
+        self.runs = runs
+        self.scale = scale
+        self.has_sha = has_sha
+        self.missed: list[str] = []
+
+    def row(
+        self, name: str, ratio: float, targets: Targets, pair: tuple[Cost, Cost] | None = None, at_least: bool = False
+    ) -> None:
+        target = targets[0 if self.has_sha else 1]
+        details = "| | | |"
+        if pair:
+            own = pair[0]
+            details = " | ".join(f"{each.seconds:.2f} | {each.client_cpu:.2f} + {each.server_cpu:.2f}" for each in pair)
+            details += f" | {own.peak / MIB:.0f}" if own.peak else " |"
+            if own.peak > SERVER_MEMORY:
+                self.missed.append(f"memory of {name}")
+        print(f"| {name} | {ratio:.2f} | {target or ''} | {details} |", flush=True)
+        if target and (ratio < target if at_least else ratio > target):
+            self.missed.append(name)
+
+    def alternate(self, ours: Steps, peer: Steps) -> list[tuple[Cost, Cost]]:
+        """Returns our median and the peer's for each step."""
+        costs: dict[Steps, list[list[Cost]]] = {ours: [], peer: []}
+        for number in range(self.runs):
+            for steps in (peer, ours) if number % 2 else (ours, peer):
+                costs[steps].append(steps())
+        own, other = ([median_cost(step) for step in zip(*runs, strict=True)] for runs in costs.values())
+        return list(zip(own, other, strict=True))
+
+    def first_copy(
+        self,
+        count: int,
+        size: int,
+        push: Targets = NO_TARGETS,
+        pull: Targets = NO_TARGETS,
+        unchanged: Targets = NO_TARGETS,
+        writes: Targets = NO_TARGETS,
+    ) -> list[Cost]:
+        """Returns our costs of the push and the pull."""
+        source = write_random_files(self.work / "files", count, size)
+        written = []
+
+        def ours() -> list[Cost]:
+            warm(source)
+            with fresh_server() as (server, work):
+                pushed = transfer(server, "push", source)
+                written.append(written_when_idle(server))
+                costs = [pushed, transfer(server, "pull", work / "copy"), transfer(server, "push", source)]
+                require_equal(source, work / "copy")
+                return costs
+
+        def peer() -> list[Cost]:
+            warm(source)
+            with fresh_daemon() as (daemon, work):
+                return [
+                    rsync_transfer(daemon, lambda: daemon.push(source, "-a"), is_synced=True),
+                    rsync_transfer(daemon, lambda: daemon.pull(work / "copy", "-a"), is_synced=True),
+                    rsync_transfer(daemon, lambda: daemon.push(source, "-a"), is_synced=False),
+                ]
+
+        pairs = self.alternate(ours, peer)
+        shutil.rmtree(source)
+        names = [f"first push of {count:,} files of {size // 1000:,} kB", "first pull of them", "unchanged push"]
+        for name, targets, (own, other) in zip(names, (push, pull, unchanged), pairs, strict=True):
+            self.row(name, own.seconds / other.seconds, targets, (own, other))
+        self.row("bytes that the server writes / bytes pushed", statistics.median(written) / (count * size), writes)
+        return [own for own, _ in pairs[:2]]
+
+    def large(self) -> None:
+        size = int(50e6 * self.scale)
+        full = self.first_copy(20, size, push=(1.3, 1.8), pull=(1.2, 1.7), writes=(2.3, 2.3))
+        tenth = self.first_copy(20, size // 10)
+        for name, larger, smaller in zip(("push", "pull"), full, tenth, strict=True):
+            self.row(f"time to {name} ten times the data", larger.seconds / smaller.seconds, (11, 11))
+
+    def small(self) -> None:
+        self.first_copy(int(20_000 * self.scale), 20_000, push=(0.8, 1.1), pull=(1.0, 1.2), unchanged=(1.0, 1.0))
+
+    def json(self) -> None:
+        _, tree, name = trees()
+
+        def ours() -> list[Cost]:
+            warm(tree)
+            with fresh_server() as (server, _):
+                return [transfer(server, "push", tree)]
+
+        def peer() -> list[Cost]:
+            warm(tree)
+            with fresh_daemon() as (daemon, _):
+                return [rsync_transfer(daemon, lambda: daemon.push(tree, "-az"), is_synced=False)]
+
+        ((own, other),) = self.alternate(ours, peer)
+        self.row(f"first push of the {name} tree", own.seconds / other.seconds, (1.0, 0.8), (own, other))
+
+    def edit(self) -> None:
+        original = write_random_files(self.work / "original", 1, int(200e6 * self.scale))
+
+        def ours() -> list[Cost]:
+            with fresh_server() as (server, work):
+                source = Path(shutil.copytree(original, work / "source"))
+                run("push", source, server=server)
+                run("pull", work / "copy", server=server)
+                edit(source / "0/0")
+                run("push", source, server=server)
+                written_when_idle(server)
+                warm(work / "copy")
+                cost = transfer(server, "pull", work / "copy")
+                require_equal(source, work / "copy")
+                return [cost]
+
+        def peer() -> list[Cost]:
+            with fresh_daemon() as (daemon, work):
+                daemon.push(original, "-a")
+                daemon.pull(work / "copy", "-a")
+                edit(daemon.target / "0/0")
+                warm(work)
+                cost = rsync_transfer(daemon, lambda: daemon.pull(work / "copy", "-a"), is_synced=False)
+                require_equal(daemon.target, work / "copy")
+                return [cost]
+
+        ((own, other),) = self.alternate(ours, peer)
+        name = "client CPU to pull a 4 KiB edit of a large file / both ends of rsync"
+        self.row(name, own.client_cpu / other.cpu, (0.8, None), (own, other))
+
+    def puts(self) -> None:
+        load, requests = raft.OneKey(self.work), int(60_000 * self.scale)
+
+        def steps(store: Any) -> list[Cost]:
+            def burst(clients: int, streams: int) -> Cost:
+                rates = []
+                cost = measure(
+                    lambda: rates.append(load(store, requests, clients, streams)[0]), lambda: raft.cpu(store.pids)[0]
+                )
+                return cost._replace(seconds=requests / rates[0])
+
+            return [burst(8, 16), burst(16, 64)]
+
+        with contextlib.ExitStack() as stack:
+            group = raft.Ours(self.work)
+            stack.callback(group.stop)
+            etcd = Etcd(self.work)
+            stack.callback(etcd.stop)
+            for store in (group, etcd):
+                steps(store)  # warms up
+            pairs = self.alternate(lambda: steps(group), lambda: steps(etcd))
+        for flight, (own, other) in zip((128, 1024), pairs, strict=True):
+            name = f"rate of {requests:,} puts to a group, {flight:,} in flight / etcd's"
+            self.row(name, other.seconds / own.seconds, (3, 3), (own, other), at_least=True)
+
+
+PARTS = {"large": Table.large, "small": Table.small, "json": Table.json, "edit": Table.edit, "puts": Table.puts}
+
+
+def bench() -> None:
+    parser = argparse.ArgumentParser(prog="tools/bench loopback", description=__doc__)
+    parser.add_argument("parts", nargs="*", metavar="PART", help=f"of {', '.join(PARTS)} (default: all)")
+    parser.add_argument("--runs", type=int, default=3)
+    parser.add_argument("--scale", type=float, default=1, help="multiplies the sizes; the targets apply to 1")
+    parser.add_argument("--without-sha", action="store_true", help="switch off the SHA instructions of x86-64")
+    options = parser.parse_args()
+    require(set(options.parts) <= set(PARTS), f"no such part; choose from {', '.join(PARTS)}")
+    name, features = processor()
+    if options.without_sha:
+        os.environ.update(WITHOUT_SHA)
+        features = [each for each in features if each != "sha_ni"]
+    print(f"{name}, {os.cpu_count()} cores; using {', '.join(features) or 'none'}; medians of {options.runs} runs\n")
+    print("| measurement | ratio | target | s | CPU s, client + server | peer's s | peer's CPU s | server MiB |")
+    print("|---" * 8 + "|")
+    with scratch() as work:
+        table = Table(Path(work), options.runs, options.scale, has_sha=bool({"sha_ni", "sha2"} & set(features)))
+        for part in options.parts or PARTS:
+            PARTS[part](table)
+    require(not table.missed, f"targets missed: {'; '.join(table.missed)}")
+
+
+if __name__ == "__main__":
+    main(bench)
