@@ -71,6 +71,12 @@ public struct ChunkWriter: ~Copyable {
     try append(deleting: key.span, expecting: expectation)
   }
 
+  /// Whether the buffered bytes should leave in a short chunk before `operations` are appended. Otherwise the writer would
+  /// copy a large batch behind them, and a chunk that ends within an operation would make the receiver copy it again.
+  package func shouldFlush(before operations: EncodedOperations, settings: ChunkSettings) -> Bool {
+    bufferedBytes > 0 && Self.sharesBatches(settings) && operations.bytes.count >= Self.sharedBytes
+  }
+
   /// Appends operations that were encoded before. Where nothing is buffered, they become the buffer.
   public mutating func append(_ operations: EncodedOperations) {
     let start = buffer.count
@@ -127,8 +133,15 @@ public struct ChunkWriter: ~Copyable {
   /// is half full at least, or nearly. What a full one has left over follows in a
   /// small one, so that the next batch finds the buffer empty.
   private func minimum(_ settings: ChunkSettings) -> Int {
-    guard settings.encoding.codec == .none, settings.bytes > 64 << 10 else { return settings.bytes }
+    guard Self.sharesBatches(settings) else { return settings.bytes }
     return isRest ? 1 : settings.bytes / 2
+  }
+
+  /// Below this size, a copy costs less than another chunk.
+  private static let sharedBytes = 64 << 10
+
+  private static func sharesBatches(_ settings: ChunkSettings) -> Bool {
+    settings.encoding.codec == .none && settings.bytes > sharedBytes
   }
 
   /// The next `count` plain bytes as a chunk that lacks its number and its wire checksum.

@@ -282,6 +282,11 @@ final class SenderSession<Source: SyncSource, Transport: SyncTransport>: Sendabl
     while let present = batch.take() {
       switch present {
       case .operations(let operations, let dequeued):
+        while writer.shouldFlush(before: operations, settings: adaptation.decision.settings),
+          let chunk = try nextChunk(&writer, flush: true)
+        {
+          try await send(chunk, lastOrdinal: writer.lastOrdinalTaken)
+        }
         writer.append(operations)
         options.meter.operations.add(operations.count)
         if dequeued > 0 { step { $0.machine.operationsTaken(dequeued) } }
