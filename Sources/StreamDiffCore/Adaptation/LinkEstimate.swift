@@ -40,6 +40,8 @@ public struct LinkEstimate: Sendable {
   private var pingRTT = WindowedFilter<Duration>.minimum(over: Self.distanceWindow)
   /// Minimum time of the PINGs of the session that did not wait behind anything.
   private var shortestPing: Duration?
+  /// The number of PINGs that were observed beside the kernel's figures.
+  private var pings = 0
   private var hasPings = false
 
   public private(set) var congestion: CongestionControl?
@@ -60,8 +62,19 @@ public struct LinkEstimate: Sendable {
   /// Whether the peer is on this machine, or as near: the kernel's shortest round trip took at most 0.1 ms, and a PING,
   /// which also passes a proxy, at most 2 ms. (On a busy machine the smoothed round trip is ten times as long.)
   var isLocal: Bool {
-    guard let near = last?.sample.minRTT, near > .zero, let ping = shortestPing else { return false }
-    return near <= .microseconds(100) && ping <= .milliseconds(2)
+    guard isSocketLocal, let ping = shortestPing else { return false }
+    return ping <= .milliseconds(2)
+  }
+
+  /// Whether another PING should follow soon, because the first ones may have waited for a processor and not for a network.
+  package var mayBeLocal: Bool {
+    isSocketLocal && !isLocal && pings < 8 && pingRTT.value ?? .zero <= .milliseconds(20)
+  }
+
+  /// Whether the other end of the TCP connection, which may be a proxy, is on this machine.
+  private var isSocketLocal: Bool {
+    guard let near = last?.sample.minRTT else { return false }
+    return near > .zero && near <= .microseconds(100)
   }
 
   /// The part of the round-trip time that is spent in queues.
@@ -132,6 +145,7 @@ public struct LinkEstimate: Sendable {
         intervals.append(Self.interval(before, link, time, now, isBusy))
       }
       last = (now, link)
+      if observation.pingRTT != nil { pings += 1 }
       if link.rtt > .zero, let ping = pingTime(observation) {
         if observation.pingQueue == 0 { shortestPing = min(ping, shortestPing ?? ping) }
         let beyond = min(Self.maximumBeyond, max(.zero, ping - link.rtt))

@@ -79,7 +79,9 @@ public struct TransferController: Sendable {
     // connection and bytes are on their way. (Where all have arrived, it waits for the receiver, not for the network.
     // `isAppLimited` describes only the latest rate sample, often of a burst.)
     let isNotSent = (observation.link?.bytesNotSent ?? 0) > 0
-    let isBlocked = observation.sendWait * 5 > length && observation.link?.hasAllArrived != true
+    // On this machine, what was sent has arrived: only the acknowledgement is delayed.
+    let wait = link.isLocal && !isNotSent ? observation.rateWait : observation.sendWait
+    let isBlocked = wait * 5 > length && observation.link?.hasAllArrived != true
     let isBusy = isNotSent && lastNotSent || isBlocked
     lastNotSent = isNotSent
     link.receive(observation, isBusy: isBusy && length > .zero, window: settings.window)

@@ -172,8 +172,8 @@ final class SenderAdaptation: Sendable {
     var (idleSamples, pause, next) = (0, Duration.zero, Self.firstInterval)
     while true {
       try await Task.sleep(for: pause)
-      let isSending = state.withLock { $0.tally.chunks > 0 }
-      let sample = await link?.sample(measuring: isSending || pause == .zero)
+      let (isSending, mayBeLocal) = state.withLock { ($0.tally.chunks > 0, $0.controller.link.mayBeLocal) }
+      let sample = await link?.sample(measuring: isSending || pause == .zero, isUrgent: mayBeLocal)
       // Waiting for credit or room is not idle.
       let isIdle = state.withLock { $0.tally.chunks == 0 && $0.waiting?.reason == .source }
       idleSamples = isIdle ? idleSamples + 1 : 0

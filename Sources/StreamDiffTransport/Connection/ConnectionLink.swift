@@ -21,9 +21,12 @@ public final class ConnectionLink: Sendable {
   }
 
   /// - Parameter measuring: whether a PING may be sent, for a later sample.
-  public func sample(measuring: Bool) async -> Sample {
+  public func sample(measuring: Bool) async -> Sample { await sample(measuring: measuring, isUrgent: false) }
+
+  /// - Parameter isUrgent: whether the PING may follow the last one after `RoundTripEstimator.urgentInterval`.
+  package func sample(measuring: Bool, isUrgent: Bool) async -> Sample {
     await onConnection { connection in
-      if measuring { connection.measureRoundTrip() }
+      if measuring { connection.measureRoundTrip(isUrgent: isUrgent) }
       return Sample(
         kernel: connection.withSocket { LinkSample(ofSocket: $0) } ?? nil,
         roundTrip: connection.roundTrips.latest)
@@ -118,6 +121,8 @@ public struct RoundTripEstimator: Sendable {
   /// The least time between two PINGs. A peer counts frames without a use (`FloodGuard`), and some servers count PINGs
   /// of which there are more than DATA: a sender measures only while chunks go.
   public static let interval = TimeAmount.seconds(1)
+  /// The least time between the few PINGs with which a session finds out whether its peer is on this machine.
+  package static let urgentInterval = TimeAmount.milliseconds(20)
 
   public struct Measurement: Hashable, Sendable {
     /// 1, 2, 3 …
@@ -128,7 +133,7 @@ public struct RoundTripEstimator: Sendable {
   }
 
   private var outstanding: (payload: UInt64, sent: NIODeadline, queued: Int)?
-  private var next = NIODeadline.uptimeNanoseconds(0)
+  private var lastSent: NIODeadline?
   /// Whether a PING should leave as soon as the socket takes something.
   public private(set) var isDue = false
   public private(set) var latest: Measurement?
@@ -136,15 +141,17 @@ public struct RoundTripEstimator: Sendable {
   public init() {}
 
   /// Requests a measurement. It has no effect while one is under way, or was sent just now.
-  public mutating func request(now: NIODeadline) {
-    if outstanding == nil, now >= next { isDue = true }
+  public mutating func request(now: NIODeadline, isUrgent: Bool = false) {
+    guard outstanding == nil else { return }
+    if let lastSent, now < lastSent + (isUrgent ? Self.urgentInterval : Self.interval) { return }
+    isDue = true
   }
 
   /// - Parameter queued: bytes that leave before the PING.
   public mutating func sent(_ payload: UInt64, behind queued: Int, now: NIODeadline) {
     isDue = false
     outstanding = (payload, now, queued)
-    next = now + Self.interval
+    lastSent = now
   }
 
   /// - Returns: whether `payload` is that of the outstanding PING.

@@ -120,8 +120,8 @@ class HTTP2Connection: ChannelInboundHandler {
   }
 
   /// Has a PING measure the round trip, unless one has just done so.
-  func measureRoundTrip() {
-    roundTrips.request(now: .now())
+  func measureRoundTrip(isUrgent: Bool) {
+    roundTrips.request(now: .now(), isUrgent: isUrgent)
     if roundTrips.isDue { scheduleFlush() }
   }
 
