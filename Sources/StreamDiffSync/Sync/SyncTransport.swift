@@ -55,7 +55,7 @@ package struct ServerSyncTransport: SyncTransport {
   }
 
   package func receive() async throws -> SyncMessage? {
-    guard let bytes = try await StreamHeartbeat.next(of: stream) else { return nil }
+    guard let bytes = try await StreamHeartbeat.next(of: stream, splitting: true) else { return nil }
     timeout.touch()
     return try SyncMessage(arriving: bytes)
   }
@@ -93,7 +93,7 @@ public struct ClientSyncTransport: SyncTransport {
   public func send(_ message: SyncMessage) async throws { try await stream.send(message.encode()) }
 
   public func receive() async throws -> SyncMessage? {
-    guard let bytes = try await StreamHeartbeat.next(of: stream) else { return nil }
+    guard let bytes = try await StreamHeartbeat.next(of: stream, splitting: true) else { return nil }
     if writesArchive, ArchiveClaim(stream.initialMetadata) == nil {
       throw SyncProtocolError(.refused, "the server is older and does not support archives: upgrade it")
     }
@@ -130,12 +130,16 @@ extension SyncProtocolError {
 extension SyncMessage {
   /// Decodes a session's message. One that cannot be read was damaged: a peer that follows the contract writes none.
   package init(arriving bytes: ByteBuffer) throws(SyncProtocolError) {
+    try self.init(arriving: SplitMessage(bytes))
+  }
+
+  fileprivate init(arriving bytes: SplitMessage) throws(SyncProtocolError) {
     do throws(WireError) {
       try self.init(decoding: bytes)
     } catch {
       let code: SyncProtocolError.Code = error.code == .tooLarge ? .limit : .dataLoss
       throw SyncProtocolError(
-        code, "a message of \(bytes.readableBytes) bytes cannot be read: \(error.detail)")
+        code, "a message of \(bytes.byteCount) bytes cannot be read: \(error.detail)")
     }
   }
 }
@@ -180,19 +184,32 @@ package enum StreamHeartbeat {
 
   /// The next message that is no heartbeat. From a client that did not announce heartbeats, an empty message is a message.
   package static func next(of stream: ServerStream) async throws(RPCError) -> ByteBuffer? {
-    isAccepted(by: stream.metadata) ? try await nextFilled(stream.next) : try await stream.next()
+    try await next(of: stream, splitting: false)?.joined()
   }
 
   static func next(of stream: ClientStream) async throws(RPCError) -> ByteBuffer? {
-    try await nextFilled(stream.next)
+    try await next(of: stream, splitting: false)?.joined()
+  }
+
+  fileprivate static func next(of stream: ServerStream, splitting: Bool) async throws(RPCError)
+    -> SplitMessage?
+  {
+    guard isAccepted(by: stream.metadata) else { return try await stream.next(splitting: splitting) }
+    return try await nextFilled(stream.next(splitting:), splitting: splitting)
+  }
+
+  fileprivate static func next(of stream: ClientStream, splitting: Bool) async throws(RPCError)
+    -> SplitMessage?
+  {
+    try await nextFilled(stream.next(splitting:), splitting: splitting)
   }
 
   private static func nextFilled(
-    _ next: () async throws(RPCError) -> ByteBuffer?
-  ) async throws(RPCError) -> ByteBuffer? {
+    _ next: (Bool) async throws(RPCError) -> SplitMessage?, splitting: Bool
+  ) async throws(RPCError) -> SplitMessage? {
     while true {
-      let message = try await next()
-      if message?.readableBytes != 0 { return message }
+      let message = try await next(splitting)
+      if message?.byteCount != 0 { return message }
     }
   }
 }

@@ -179,9 +179,11 @@ final class ClientConnection: HTTP2Connection {
       return session.consumed(bytes.readableBytes, on: stream)
     }
     call.deframer.append(bytes)
-    var arrived = Deque<ByteBuffer>()
+    var arrived = Deque<SplitMessage>()
     do throws(WireError) {
-      while let message = try call.deframer.next() { arrived.append(message) }
+      while let message = try call.deframer.next(splitting: call.pipe.splitsMessages) {
+        arrived.append(message)
+      }
     } catch {
       session.reset(stream, .cancel)
       return end(call, .status(GRPCStatus(error), trailers: RPCError.invalidPrefix))

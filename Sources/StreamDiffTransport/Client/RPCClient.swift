@@ -223,8 +223,13 @@ public final class ClientStream: Sendable {
   /// when it is taken here. One task reads at a time.
   /// - Throws: how the call ended, if not with OK.
   public func next() async throws(RPCError) -> ByteBuffer? {
+    try await next(splitting: false)?.joined()
+  }
+
+  /// - Parameter splitting: whether large messages that arrive from now on are split, which saves their decoder a copy.
+  package func next(splitting: Bool) async throws(RPCError) -> SplitMessage? {
     do {
-      let message = try await pipe.next()
+      let message = try await pipe.next(splitting: splitting)
       if message == nil { span?.end(.ok, isError: false) }
       return message
     } catch {

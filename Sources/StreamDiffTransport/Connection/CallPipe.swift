@@ -28,7 +28,7 @@ final class CallPipe: Sendable {
     case cancel
   }
 
-  typealias Received = Result<ByteBuffer?, RPCError>
+  typealias Received = Result<SplitMessage?, RPCError>
 
   /// A task that is suspended in `send` or `reserveSpace`.
   private struct Writer {
@@ -50,7 +50,7 @@ final class CallPipe: Sendable {
 
   private struct State {
     let sendQueueBytes: Int
-    var received = Deque<ByteBuffer>()
+    var received = Deque<SplitMessage>()
     var receiveEnd: RPCError??
     var reader: CheckedContinuation<Received, Never>?
     var work = Work()
@@ -78,7 +78,7 @@ final class CallPipe: Sendable {
 
     mutating func takeReceived() -> Received? {
       if let message = received.popFirst() {
-        work.consumedBytes += MessagePrefix.size + message.readableBytes
+        work.consumedBytes += MessagePrefix.size + message.byteCount
         return .success(message)
       }
       guard let end = receiveEnd else { return nil }
@@ -113,6 +113,8 @@ final class CallPipe: Sendable {
 
   /// See `ServerStream.markResumable`.
   let isResumable = Atomic(false)
+  /// Whether the task asked for split messages when it last read.
+  private let takesSplitMessages = Atomic(false)
   private let state: Mutex<State>
   /// The credit of consumed messages travels with the next visit. No visit is made for less than this while the task
   /// waits, and for less than `busyCreditBytes` while more messages are there.
@@ -132,7 +134,9 @@ final class CallPipe: Sendable {
   // MARK: The task receives
 
   /// The next message; `nil` once the peer has ended its side without an error.
-  func next() async throws(RPCError) -> ByteBuffer? {
+  /// - Parameter splitting: whether the loop should split the large messages that arrive from now on.
+  func next(splitting: Bool) async throws(RPCError) -> SplitMessage? {
+    takesSplitMessages.store(splitting, ordering: .relaxed)
     if let received = takeReceived() { return try received.get() }
     let received = await withTaskCancellationHandler {
       await withCheckedContinuation { continuation in suspendReader(continuation) }
@@ -285,6 +289,8 @@ final class CallPipe: Sendable {
 
   // MARK: The loop's side
 
+  var splitsMessages: Bool { takesSplitMessages.load(ordering: .relaxed) }
+
   /// Where there are messages, `sessionQueue` has to be called after them: tasks wait for that.
   func takeWork() -> Work {
     state.withLock { state in
@@ -309,7 +315,7 @@ final class CallPipe: Sendable {
   func grantReservation() { resumeWriter(where: \.isReserving) }
 
   /// Adds messages in their order; the task, if it waits, gets the first.
-  func deliver(_ messages: Deque<ByteBuffer>) {
+  func deliver(_ messages: Deque<SplitMessage>) {
     update { state in
       if state.receiveEnd == nil { state.received.append(contentsOf: messages) }
     }

@@ -102,13 +102,14 @@ extension ServerConnection {
     }
     call.deframer.append(bytes)
     hold(call, partial: bytes.readableBytes)
-    var arrived = Deque<ByteBuffer>()
+    var arrived = Deque<SplitMessage>()
+    let splitting = if case .stream(let pipe, _) = call.kind { pipe.splitsMessages } else { false }
     do throws(WireError) {
-      while let message = try call.deframer.next() {
-        let count = MessagePrefix.size + message.readableBytes
+      while let message = try call.deframer.next(splitting: splitting) {
+        let count = MessagePrefix.size + message.byteCount
         hold(call, partial: -count, waiting: count)
         call.messages += 1
-        guard call.admission.pending == nil || authorize(message, of: call) else { return }
+        guard call.admission.pending == nil || authorize(message.joined(), of: call) else { return }
         guard case .unary(var unary) = call.kind else {
           arrived.append(message)
           continue
@@ -116,7 +117,7 @@ extension ServerConnection {
         guard call.messages == 1 else {
           return end(call, GRPCStatus(.unimplemented, "\(call.head.path) takes one message"))
         }
-        unary.request = message
+        unary.request = message.joined()
         call.kind = .unary(unary)
       }
     } catch {

@@ -34,7 +34,12 @@ public final class ServerStream: Sendable {
   /// taken here. One task reads at a time.
   /// - Throws: how the call ended (`ending`).
   public func next() async throws(RPCError) -> ByteBuffer? {
-    try await pipe.next()
+    try await next(splitting: false)?.joined()
+  }
+
+  /// - Parameter splitting: whether large messages that arrive from now on are split, which saves their decoder a copy.
+  package func next(splitting: Bool) async throws(RPCError) -> SplitMessage? {
+    try await pipe.next(splitting: splitting)
   }
 
   /// Waits until the connection has space for one more message, of at most so many bytes. Make it then, and send it.

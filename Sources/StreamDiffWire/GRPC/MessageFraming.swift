@@ -14,6 +14,9 @@ public struct MessageDeframer: Sendable {
   private var prefixCount = 0
   /// The received part of the current message, whose prefix is complete. `missing` bytes have not arrived.
   private var assembly = ByteBuffer()
+  /// The received part of the current message's first field, if that is split off. `assembly` has what follows it.
+  private var field: [UInt8] = []
+  private var fieldLength = 0
   private var length = 0
   private var missing = 0
 
@@ -34,13 +37,17 @@ public struct MessageDeframer: Sendable {
   /// Returns the next complete message, without its prefix; `nil` until it has arrived.
   ///
   /// - Throws: the errors of `MessagePrefix`. End the call then, since nothing more can be read.
-  public mutating func next() throws(WireError) -> ByteBuffer? {
+  public mutating func next() throws(WireError) -> ByteBuffer? { try next(splitting: false)?.joined() }
+
+  /// - Parameter splitting: whether a message that spans buffers may be split. The memory for its first field, at most
+  ///   1 MiB, is then allocated before the field has arrived.
+  package mutating func next(splitting: Bool) throws(WireError) -> SplitMessage? {
     while true {
       if prefixCount < MessagePrefix.size {
         guard try readPrefix() else { return nil }
         if chunk.readableBytes >= length, let message = chunk.readSlice(length: length) {
           prefixCount = 0
-          return message
+          return SplitMessage(message)
         }
         missing = length
       }
@@ -48,14 +55,34 @@ public struct MessageDeframer: Sendable {
         guard let next = waiting.popFirst() else { return nil }
         chunk = next
       }
-      assemble()
-      if missing == 0 {
-        let message = assembly
-        assembly = ByteBuffer()
-        prefixCount = 0
-        return message
-      }
+      if splitting, missing == length { beginField() }
+      if field.count < fieldLength { assembleField() } else { assemble() }
+      if missing == 0 { return takeAssembled() }
     }
+  }
+
+  private mutating func takeAssembled() -> SplitMessage {
+    let message = fieldLength > 0 ? SplitMessage(leadingField: field, rest: assembly) : SplitMessage(assembly)
+    (assembly, field, fieldLength, prefixCount) = (ByteBuffer(), [], 0, 0)
+    return message
+  }
+
+  private mutating func beginField() {
+    guard let count = LeadingField.length(atStartOf: chunk), LeadingField.keyBytes + count <= length else {
+      return
+    }
+    chunk.moveReaderIndex(forwardBy: LeadingField.keyBytes)
+    missing -= LeadingField.keyBytes
+    fieldLength = count
+    field.reserveCapacity(count)
+  }
+
+  private mutating func assembleField() {
+    guard let piece = chunk.readSlice(length: min(fieldLength - field.count, chunk.readableBytes)) else {
+      return
+    }
+    piece.withUnsafeReadableBytes { field.append(contentsOf: $0) }
+    missing -= piece.readableBytes
   }
 
   private mutating func readPrefix() throws(WireError) -> Bool {
@@ -82,9 +109,9 @@ public struct MessageDeframer: Sendable {
   /// length that the prefix claims.
   private mutating func assemble() {
     let count = min(missing, chunk.readableBytes)
-    let arrived = length - missing + count
+    let arrived = assembly.readableBytes + count
     if assembly.writableBytes < count {
-      let room = min(length, max(arrived * 8, 64 << 10))
+      let room = min(assembly.readableBytes + missing, max(arrived * 8, 64 << 10))
       if assembly.storageCapacity == 0 {
         assembly = ByteBufferAllocator().buffer(capacity: room)
       } else {

@@ -7,8 +7,14 @@ public import StreamDiffCore
 
 extension SyncMessage: WireMessage {
   public init(decoding bytes: ByteBuffer) throws(WireError) {
-    var rest = bytes
-    let patch = try rest.readLeadingPatch()
+    try self.init(decoding: SplitMessage(bytes))
+  }
+
+  /// A chunk keeps the leading field as its payload, without a copy.
+  package init(decoding received: SplitMessage) throws(WireError) {
+    var rest = received.rest
+    var patch = received.leadingField
+    if patch == nil { patch = try rest.readLeadingPatch() }
     self = try ProtoCoding.decode(rest, streamdiff__v1__stream_diff_request__unpack) {
       message throws(WireError) in
       let isControl = message.control_case != STREAMDIFF__V1__STREAM_DIFF_REQUEST__CONTROL__NOT_SET
@@ -115,7 +121,7 @@ extension ByteBuffer {
   /// Reads field 1 (`diff_patch`, the bulk of a chunk) if it comes first, where all common encoders put it. Its bytes
   /// are then copied only once, from the socket's buffer into the array.
   fileprivate mutating func readLeadingPatch() throws(WireError) -> [UInt8]? {
-    guard getInteger(at: readerIndex, as: UInt8.self) == 1 << 3 | 2 else { return nil }
+    guard getInteger(at: readerIndex, as: UInt8.self) == LeadingField.tag else { return nil }
     var length = 0
     var position = readerIndex + 1
     for shift in stride(from: 0, to: 35, by: 7) {
