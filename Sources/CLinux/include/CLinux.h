@@ -15,6 +15,13 @@ static inline int streamdiff_start_writeback(int fd) { return sync_file_range(fd
 // Starts the write-back of a range without waiting for it: SYNC_FILE_RANGE_WRITE. The next sync still reports its errors.
 static inline void streamdiff_write_behind(int fd, long offset, long count) { sync_file_range(fd, offset, count, 2); }
 
+long copy_file_range(int from, long *from_offset, int to, long *to_offset, unsigned long count, unsigned flags);
+
+// Copies up to `count` bytes between two files inside the kernel, and returns how many, or -1: copy_file_range(2).
+static inline long streamdiff_copy_range(int from, long from_offset, int to, long to_offset, long count) {
+  return copy_file_range(from, &from_offset, to, &to_offset, (unsigned long)count, 0);
+}
+
 int renameat2(int old_directory, const char *old_name, int new_directory, const char *new_name, unsigned flags);
 
 // Renames within a directory unless the new name is taken, then EEXIST: renameat2(2) with RENAME_NOREPLACE. EINVAL where

@@ -5,26 +5,32 @@ import StreamDiffCore
 /// only the leaves that hold them.
 ///
 ///     "SDSCAN02" | entries u64 | entries | leaves | CRC32C of all that, u32
-///     entry:  path | mode u16 | kind u8 | flags u8 | [1: stamp] | [2: attributes] | [4: ACL bits u16] | content
+///     entry:  path | mode u16 | kind u8 | flags u8 | [1: stamp] | [2: attributes] | [4: ACL bits u16]
+///             | [8: stamp of `WrittenFiles` | fingerprint u64] | content
 ///     content of a file (kind 1): count u32 | count times (SHA-256 | length u32 | CRC32C u32); of a link (3): target
 ///     leaf:   lower bound | `MerkleTree.LeafRecord`
 ///
 /// Integers are little-endian, and byte strings follow their length as u16. A piece's CRC32C is 0 if it is not known.
+/// A file that uses flag 8 begins with "SDSCAN03", so that releases without that flag ignore it.
 /// Change the magic whenever the division into pieces or the encoding of records changes.
 package struct CachedScan: Sendable {
   private static let magic = Array("SDSCAN02".utf8)
+  private static let magicWithWrittenFiles = Array("SDSCAN03".utf8)
   private static let pieceBytes = Digest.byteCount + 8
 
   /// In key order.
   private var entries: [DirectoryEntry] = []
   private var tree = MerkleTree()
+  /// Files that a scan must confirm. Their entries have no stamps, so nothing else takes them for known.
+  var written = WrittenFiles()
 
   package var count: Int { entries.count }
 
-  /// Takes the entries of a scan in memory. The result has no tree, and serves only `knownEntries`.
+  /// Takes the entries of a scan in memory. The result has no tree, and serves only `knownEntries` and `written`.
   init(_ scanned: some Collection<DirectoryEntry>, distrusting paths: Set<[UInt8]>) {
     let stamps = Set(paths.isEmpty ? [] : scanned.filter { paths.contains($0.path) }.compactMap(\.stamp))
     entries = scanned.filter { $0.isCacheable && $0.stamp.map(stamps.contains) == false }
+    for entry in scanned where !paths.contains(entry.path) { written.add(entry) }
   }
 
   /// Returns the cached content itself if nothing has changed, which saves copying every entry. Not for archives, whose
@@ -100,7 +106,8 @@ package struct CachedScan: Sendable {
 
   /// - Returns: `nil` for a damaged file, or one of another version.
   package init?(decoding bytes: [UInt8]) {
-    guard bytes.count >= Self.magic.count + 4, bytes.starts(with: Self.magic),
+    guard bytes.count >= Self.magic.count + 4,
+      bytes.starts(with: Self.magic) || bytes.starts(with: Self.magicWithWrittenFiles),
       CRC32C(bytes.span.extracting(droppingLast: 4).bytes).rawValue
         == UInt32(littleEndian: bytes.span.bytes, at: bytes.count - 4)
     else { return nil }
@@ -108,9 +115,13 @@ package struct CachedScan: Sendable {
     guard let count = reader.u64(), count <= reader.remaining / 6 else { return nil }
     entries.reserveCapacity(Int(count))
     for index in 0..<Int(count) {
-      guard let entry = Self.entry(from: &reader),
+      guard var entry = Self.entry(from: &reader),
         index == 0 || KeyOrder.precedes(entries[index - 1].path, entry.path)
       else { return nil }
+      if entry.awaitsConfirmation {
+        written.add(entry)
+        entry.stamp = nil
+      }
       entries.append(entry)
     }
     var leaves: [MerkleTree.LeafRecord] = []
@@ -141,10 +152,20 @@ package struct CachedScan: Sendable {
       guard let bits = reader.u16() else { return nil }
       entry.accessListBits = bits
     }
+    var fingerprint: FileFingerprint?
+    if flags & 8 != 0 {
+      guard kind == 1, flags & 1 == 0, let stamp = FileStamp(from: &reader), let sum = reader.u64() else {
+        return nil
+      }
+      entry.stamp = stamp
+      fingerprint = FileFingerprint(rawValue: sum)
+    }
     switch kind {
     case 1:
       guard let pieces = pieces(from: &reader) else { return nil }
-      entry.content = .file(FileContent(pieces: pieces))
+      var file = FileContent(pieces: pieces)
+      file.fingerprint = fingerprint
+      entry.content = .file(file)
     case 2: break
     case 3:
       guard let target = reader.string() else { return nil }
@@ -186,6 +207,7 @@ package struct CachedScan: Sendable {
         checksum = checksum.extended(over: bytes.span.extracting(droppingFirst: start).bytes)
       }
     }
+    let magic = content.entries.contains(where: \.awaitsConfirmation) ? magicWithWrittenFiles : magic
     try append { $0 += magic + [UInt8](littleEndian: UInt64(content.entries.count)) }
     for entry in content.entries {
       try append { appendHead(of: entry, to: &$0) }
@@ -211,11 +233,16 @@ package struct CachedScan: Sendable {
     bytes.append(string: entry.path)
     bytes.append(littleEndian: entry.mode)
     bytes.append(entry.kind.rawValue)
-    let flags: UInt8 = (stamp == nil ? 0 : 1) | (entry.attributes == nil ? 0 : 2)
+    let flags: UInt8 =
+      (stamp == nil ? 0 : 1) | (entry.attributes == nil ? 0 : 2) | (entry.awaitsConfirmation ? 8 : 0)
     bytes.append(entry.accessListBits == nil ? flags : flags | 4)
     stamp?.append(to: &bytes)
     entry.attributes?.append(to: &bytes)
     if let bits = entry.accessListBits { bytes.append(littleEndian: bits) }
+    if entry.awaitsConfirmation, let fingerprint = entry.file?.fingerprint {
+      entry.stamp?.append(to: &bytes)
+      bytes.append(littleEndian: fingerprint.rawValue)
+    }
     switch entry.content {
     case .file(let file): bytes.append(littleEndian: UInt32(file.pieces.count))
     case .directory: break

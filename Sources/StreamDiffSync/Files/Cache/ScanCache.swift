@@ -78,7 +78,8 @@ struct ScanCacheFile: Sendable {
     // Exceeding `ulimit -f` would kill the process.
     var limit = rlimit()
     getrlimit(__rlimit_resource_t(RLIMIT_FSIZE.rawValue), &limit)
-    guard limit.rlim_cur == .max, content.entries.contains(where: \.isCacheable),
+    guard limit.rlim_cur == .max,
+      content.entries.contains(where: { $0.isCacheable || $0.awaitsConfirmation }),
       PrivateDirectory.create(directory)
     else {
       return remove()

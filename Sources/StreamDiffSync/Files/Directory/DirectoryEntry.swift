@@ -96,7 +96,8 @@ extension DirectoryEntry {
   func hasSameRecord(as other: DirectoryEntry) -> Bool {
     guard path == other.path, mode == other.mode, attributes == other.attributes else { return false }
     return switch (content, other.content) {
-    case (.file(let left), .file(let right)): left.pieces == right.pieces
+    case (.file(let left), .file(let right)):
+      left.pieces == right.pieces || left.pieces.elementsEqual(right.pieces) { $0.item == $1.item }
     case (.link(let left), .link(let right)): left == right
     case (.directory, .directory): true
     default: false
@@ -158,11 +159,13 @@ struct FileContent: Sendable {
   }
 
   /// In the order of the file.
-  let pieces: [Piece]
+  private(set) var pieces: [Piece]
   /// Indices of `pieces` in the order of their keys, each digest once.
   let order: [UInt32]
   /// In the order of the file; empty where the record holds the list.
   let pages: [PieceListPage]
+  /// Set if a pull wrote these bytes. See `WrittenFiles`.
+  var fingerprint: FileFingerprint?
 
   var size: UInt64 { pieces.last.map { $0.offset + UInt64($0.length) } ?? 0 }
 
@@ -185,6 +188,16 @@ struct FileContent: Sendable {
         defer { offset += UInt64(item.length) }
         return Piece(digest: item.digest, offset: offset, length: item.length)
       })
+  }
+
+  /// The content with a checksum for each piece, which `checksum` gets in file order; `nil` as soon as it returns that.
+  func withChecksums(_ checksum: (Piece) -> CRC32C?) -> FileContent? {
+    var result = self
+    for index in pieces.indices {
+      guard let found = checksum(pieces[index]) else { return nil }
+      result.pieces[index].checksum = found
+    }
+    return result
   }
 
   private static func keyOrder(of pieces: [Piece]) -> [UInt32] {

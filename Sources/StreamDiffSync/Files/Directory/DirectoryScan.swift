@@ -46,7 +46,11 @@ struct DirectoryScan {
     }
     async let loading = FileThreads.run { options.cache.readsEverything ? nil : cache?.load() }
     let walk = try await FileThreads.run { try DirectoryWalk(RootedDirectory(opening: location), options) }
-    let earlier = await loading
+    let earlier = await loading.map { loaded in
+      var loaded = loaded
+      if let known { loaded.written.add(known.written) }
+      return loaded
+    }
     if let earlier, !options.isArchive, walk.unread.isEmpty {
       let content = try await FileThreads.run {
         earlier.unchangedContent(walk.found, in: try RootedDirectory(opening: location))

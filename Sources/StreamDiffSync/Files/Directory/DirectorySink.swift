@@ -171,9 +171,20 @@ public final class DirectorySink: SyncSink {
       if let cache = self.cache, cache.isOfDeployment {
         let tree = RootedDirectory(root: self.lock.root, at: self.location)
         cache.save(content.restamped(in: tree, except: self.suspects.all))
+      } else if self.cache != nil || self.watched != nil {
+        try self.withWriter { self.rememberFiles(of: $0) }
       }
       return self.base(content)
     }
+  }
+
+  /// Passes the pieces of the written files on to the next scan.
+  private func rememberFiles(of writer: DirectoryWriter) {
+    let tree = RootedDirectory(root: lock.root, at: location)
+    let written = writer.reported.content.writtenEntries(among: writer.changedFiles, in: tree)
+    watched?.expect(written)
+    guard let cache, WrittenFiles.repays(written, saving: writer.reported.content) else { return }
+    cache.save(writer.completeContent().stamping(written))
   }
 
   /// The content when the sink was opened, with its values. Unlike `content`, it changes nothing on disk.

@@ -20,6 +20,8 @@ final class FileAssembly {
   private var writtenBehind: UInt64 = 0
   private let old: (content: FileContent, path: [UInt8])?
   private var stage: Stage
+  /// Covers the pieces written so far; `nil` for a small file, or one that an earlier pull began.
+  private var fingerprint: FileFingerprint?
 
   /// A file under a temporary name in the directory of the path.
   struct Target {
@@ -94,6 +96,7 @@ final class FileAssembly {
   private func startWriting(_ items: [DirectoryRecord.Item]) throws(FileError) {
     let target = try open(items)
     self.target = target
+    if size >= WrittenFiles.leastBytes, target.written.isEmpty { fingerprint = FileFingerprint() }
     stage = .writing(Layout(items, written: target.written))
   }
 
@@ -155,7 +158,8 @@ final class FileAssembly {
     }
     places.sort { $0.index < $1.index }
     try write(places, of: layout, to: file)
-    for (index, _) in places {
+    for (index, bytes) in places {
+      if !layout.pieces[index].isWritten { fingerprint?.add(bytes.bytes, at: layout.pieces[index].offset) }
       (layout.pieces[index].isWritten, layout.pieces[index].isReceived) = (true, true)
     }
     let end = layout.countLeadingBytes() / Self.writeBehindBytes * Self.writeBehindBytes
@@ -192,21 +196,38 @@ final class FileAssembly {
     guard case .writing(let layout) = stage, let file = target?.file else {
       preconditionFailure("a list of pieces is known")
     }
-    var reader = PieceReader(tree)
-    let own = layout.pieces.allSatisfy(\.isWritten) ? nil : partialFile
-    for index in layout.pieces.indices where !layout.pieces[index].isWritten {
-      let (item, offset) = (layout.pieces[index].item, layout.pieces[index].offset)
-      guard let (piece, owner) = find(item, own) else {
-        throw FileError(.incomplete, path: tree.display(path), "the keyspace lacks a piece of its content")
-      }
-      try reader.read(piece, of: owner) { try write($0, at: offset, to: file) }
-    }
+    if !layout.pieces.allSatisfy(\.isWritten) { try copyMissingPieces(of: layout, to: file) }
     // A partial file of an earlier pull may have bytes after its last piece.
     let size = layout.pieces.last.map { $0.offset + UInt64($0.item.length) } ?? 0
     guard target?.written.isEmpty == true || ftruncate(file.descriptor, off_t(size)) == 0 else {
       throw FileError.system("truncate", path: tree.display(path))
     }
-    return FileContent(layout.pieces.map(\.item))
+    var content = FileContent(layout.pieces.map(\.item))
+    content.fingerprint = fingerprint
+    return content
+  }
+
+  private func copyMissingPieces(of layout: Layout, to file: OpenFile) throws {
+    var fingerprint = self.fingerprint.take()
+    var reader = PieceReader(tree)
+    var runs = KeptRuns(into: file, of: path, in: tree)
+    var sources = PieceSources(old: old, partialFiles: partialFiles) { self.partialFile }
+    for (item, offset, isWritten, _) in layout.pieces where !isWritten {
+      guard let (piece, owner) = sources.find(item) else {
+        throw FileError(.incomplete, path: tree.display(path), "the keyspace lacks a piece of its content")
+      }
+      // A piece that may become a hole is read first.
+      if offset + UInt64(item.length) == size || item.digest == KeptRuns.digestOfZeros {
+        try reader.read(piece, of: owner) { bytes in
+          try write(bytes, at: offset, to: file)
+          fingerprint?.add(bytes.bytes, at: offset)
+        }
+      } else {
+        try runs.add(piece, of: owner, at: offset, noting: &fingerprint)
+      }
+    }
+    try runs.flush(noting: &fingerprint)
+    self.fingerprint = fingerprint
   }
 
   private func write(
@@ -237,21 +258,6 @@ final class FileAssembly {
     }
   }
 
-  /// Finds a piece that did not arrive, and the path of a file that has it.
-  private func find(
-    _ item: DirectoryRecord.Item, _ own: PartialFile?
-  ) -> (piece: FileContent.Piece, owner: [UInt8])? {
-    if let old, let piece = old.content.piece(item.digest), piece.length == item.length {
-      return (piece, old.path)
-    }
-    for file in partialFiles + (own.map { [$0] } ?? []) {
-      if let piece = file.piece(item.digest), piece.length == item.length {
-        return (piece, file.temporaryPath)
-      }
-    }
-    return nil
-  }
-
   /// Leaves the stage `.listing`: every page has arrived, or is in the old version or a partial file.
   private func listPieces() throws(FileError) {
     guard case .listing(let items, let received) = stage else { return }
@@ -278,6 +284,43 @@ final class FileAssembly {
 
   private func refused(_ reason: String) -> FileError {
     FileError(.refused, path: tree.display(path), "refused: \(reason); its source is damaged")
+  }
+}
+
+/// Finds the pieces that did not arrive: in the old version, in a partial file, or elsewhere in the new file.
+private struct PieceSources {
+  private let old: (content: FileContent, path: [UInt8])?
+  private let partialFiles: [PartialFile]
+  private let makeOwn: () -> PartialFile?
+  private lazy var own = makeOwn()
+  /// The piece of the old version after the last one found. Trying it first saves a search, and keeps runs together.
+  private var next = 0
+
+  init(
+    old: (content: FileContent, path: [UInt8])?, partialFiles: [PartialFile],
+    own: @escaping () -> PartialFile?
+  ) {
+    (self.old, self.partialFiles, makeOwn) = (old, partialFiles, own)
+  }
+
+  /// - Returns: the piece, and the path of a file that has it.
+  mutating func find(_ item: DirectoryRecord.Item) -> (piece: FileContent.Piece, owner: [UInt8])? {
+    if let (content, path) = old {
+      let pieces = content.pieces
+      if next == pieces.count || pieces[next].item != item, let piece = content.piece(item.digest) {
+        next = pieces.partitioningIndex { $0.offset >= piece.offset }
+      }
+      if next < pieces.count, pieces[next].item == item {
+        defer { next += 1 }
+        return (pieces[next], path)
+      }
+    }
+    for file in partialFiles + (own.map { [$0] } ?? []) {
+      if let piece = file.piece(item.digest), piece.length == item.length {
+        return (piece, file.temporaryPath)
+      }
+    }
+    return nil
   }
 }
 

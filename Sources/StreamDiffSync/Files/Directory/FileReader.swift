@@ -19,7 +19,9 @@ struct FileReader: ~Copyable {
 
   /// - Throws: `.changed` when the entry has another type now, or was written to meanwhile; `.tooLarge` when a record
   ///   cannot list all its pieces; `.io`.
-  mutating func read(_ found: FoundEntry) throws(FileError) -> DirectoryEntry {
+  mutating func read(_ found: FoundEntry, written: WrittenFiles = WrittenFiles()) throws(FileError)
+    -> DirectoryEntry
+  {
     let path = found.path
     var entry = DirectoryEntry(found, content: .directory)
     var opened: OpenFile?
@@ -35,7 +37,9 @@ struct FileReader: ~Copyable {
       // A write through a memory mapping changes a file's times only if its page is clean.
       let isCacheable = trust.trusts(file, status) && streamdiff_start_writeback(file.descriptor) == 0
       let current = FoundEntry(path, status, isArchive: found.attributes != nil)
-      entry = DirectoryEntry(current, content: .file(try read(file, at: path, current.stamp)))
+      let confirmed = written.confirm(file, current.stamp)
+      let content = if let confirmed { confirmed } else { try read(file, at: path, current.stamp) }
+      entry = DirectoryEntry(current, content: .file(content))
       entry.isCacheable = isCacheable
       if found.attributes == nil {
         let list = try file.accessList(path: tree.display(path))

@@ -45,10 +45,12 @@ final class ScannedFiles: Sendable {
   private static let largeBytes: UInt64 = 1 << 20
 
   private let found: [FoundEntry]
+  private let written: WrittenFiles
   private let state: Mutex<State>
 
   private init(_ found: [FoundEntry], _ earlier: CachedScan?) {
     self.found = found
+    written = earlier?.written ?? WrittenFiles()
     state = Mutex(
       State(entries: earlier?.knownEntries(among: found) ?? Array(repeating: nil, count: found.count)))
   }
@@ -96,7 +98,7 @@ final class ScannedFiles: Sendable {
 
   private func read(_ index: Int, with reader: inout FileReader) throws(FileError) {
     do throws(FileError) {
-      let entry = try reader.read(found[index])
+      let entry = try reader.read(found[index], written: written)
       state.withLock { ($0.entries[index], $0.errors[index]) = (entry, nil) }
     } catch {
       guard error.concernsOneSource else { throw error }

@@ -23,7 +23,8 @@ struct KeptScan: Sendable {
   ///   - distrusted: files that must be read even if their stamps are unchanged.
   /// - Returns: the paths that are gone.
   mutating func update(
-    _ names: [[UInt8]: Bool], distrusting distrusted: Set<[UInt8]>, in location: TreeLocation,
+    _ names: [[UInt8]: Bool], distrusting distrusted: Set<[UInt8]>, expecting written: WrittenFiles,
+    in location: TreeLocation,
     _ options: ScanOptions, meter: ScanMeter
   ) async throws -> [[UInt8]] {
     var names = names
@@ -33,7 +34,8 @@ struct KeptScan: Sendable {
       try PartialWalk(names, of: scan.content, inodes, in: RootedDirectory(opening: location), options)
     }
     let found = part.walk.found.sorted { KeyOrder.precedes($0.path, $1.path) }
-    let known = options.cache.readsEverything ? nil : CachedScan(part.old, distrusting: distrusted)
+    var known = options.cache.readsEverything ? nil : CachedScan(part.old, distrusting: distrusted)
+    known?.written.add(written)
     let files = try await ScannedFiles.read(found, in: location, earlier: known, meter)
     self = await FileThreads.run { [self] in
       var updated = self

@@ -26,6 +26,8 @@ package final class WatchedTree: Sendable {
     var history = RootHistory()
     var pushed: PushedRound?
     var distrusted: Set<[UInt8]> = []
+    /// What pulls have written since the last scan.
+    var written = WrittenFiles()
     var lastFullScan = (end: ContinuousClock.now, cost: Duration.zero)
     var nextWatchAttempt = ContinuousClock.now
     /// Set while the kept scan shows directories that are readable only during a pull.
@@ -74,6 +76,11 @@ package final class WatchedTree: Sendable {
 
   /// Makes the next scan read these files, because a read has found other bytes than the last one.
   func distrust(_ paths: Set<[UInt8]>) { state.withLock { $0.distrusted.formUnion(paths) } }
+
+  /// Spares the next scan from cutting and hashing files that a pull has just written.
+  func expect(_ written: [DirectoryEntry]) {
+    state.withLock { state in for entry in written { state.written.add(entry) } }
+  }
 
   // MARK: Scanning
 
@@ -177,7 +184,8 @@ package final class WatchedTree: Sendable {
       {
         scan = kept.scan
         removed = try await scan.update(
-          changes.names, distrusting: before.distrusted, in: location, options, meter: meter)
+          changes.names, distrusting: before.distrusted, expecting: before.written, in: location, options,
+          meter: meter)
       } else {
         changes.requestFullScan(now: .zero)
         scan = try await scanAll(location, options, after: before, meter)
@@ -192,6 +200,7 @@ package final class WatchedTree: Sendable {
     state.withLock { [scan, plain] state in
       state.kept = Kept(scan: scan, root: root, location: location.unpinned, options: plain)
       state.distrusted = []
+      state.written = WrittenFiles()
       state.hasBorrowedModes = options.borrowedModes?.isEmpty == false
     }
     reportPolling(of: location.path)
@@ -216,6 +225,7 @@ package final class WatchedTree: Sendable {
       known = await FileThreads.run {
         CachedScan(kept.scan.scan.content.entries, distrusting: before.distrusted)
       }
+      known?.written.add(before.written)
     }
     let scan = try await DirectoryScan.run(location, options, knowing: known, meter: meter)
     let kept = await FileThreads.run { [role] in KeptScan(scan, isDestination: role == .destination) }

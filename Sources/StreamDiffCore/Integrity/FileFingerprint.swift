@@ -1,0 +1,21 @@
+import CISAL
+
+/// A 64-bit checksum of a file, to which its pieces are added in any order. It detects accidental changes, not forgery.
+///
+/// It is not built on CRC32C, because disk images and databases hold records that end in their own CRC32C, and an edit of
+/// such a record leaves the CRC32C of the surrounding bytes unchanged. No common format uses this CRC-64.
+package struct FileFingerprint: Hashable, Sendable {
+  package private(set) var rawValue: UInt64
+
+  /// The default is the fingerprint of no pieces.
+  package init(rawValue: UInt64 = 0) { self.rawValue = rawValue }
+
+  /// Call this once for each piece of the file.
+  package mutating func add(_ piece: RawSpan, at offset: UInt64) {
+    let checksum = unsafe piece.withUnsafeBytes { bytes in
+      unsafe crc64_jones_norm(0, bytes.baseAddress?.assumingMemoryBound(to: UInt8.self), UInt64(bytes.count))
+    }
+    // An odd factor loses no bits, and makes the sum depend on where each piece lies.
+    rawValue &+= checksum &* (offset &* 2 &+ 1)
+  }
+}
