@@ -12,8 +12,6 @@ public enum FastCDC {
   public static let average = 8 << 10
   public static let maximum = 32 << 10
 
-  /// How many of the last bytes the hash covers.
-  private static let window = 64
   private static let rareLimit: UInt64 = 1 << 49
   private static let commonLimit: UInt64 = 1 << 53
 
@@ -25,50 +23,111 @@ public enum FastCDC {
     }
   }()
 
+  /// `gear` four times, shifted left by 0 to 3 bits.
+  private static let tables = (0..<4).flatMap { shift in gear.map { $0 << shift } }
+
   /// The length of the first piece: all of `bytes` if there are at most `minimum`.
   /// - Parameter bytes: at least `maximum` bytes or all that is left; otherwise the cut depends on where reading
   ///   stopped.
   public static func cut(_ bytes: RawSpan) -> Int {
     guard bytes.byteCount > minimum else { return bytes.byteCount }
     let end = min(bytes.byteCount, maximum)
+    let middle = min(end, average)
     return unsafe bytes.withUnsafeBytes { bytes in
-      unsafe gear.withUnsafeBufferPointer { gear in
-        var hash: UInt64 = 0
-        for offset in (minimum - window)..<minimum { hash = unsafe hash << 1 &+ gear[Int(bytes[offset])] }
-        let middle = min(end, average)
-        if let cut = unsafe scan(bytes, minimum..<middle, rareLimit, gear, &hash) { return cut }
-        return unsafe scan(bytes, middle..<end, commonLimit, gear, &hash) ?? end
+      unsafe tables.withUnsafeBufferPointer { tables in
+        let search = unsafe CutSearch(bytes: bytes, tables: tables)
+        // A cut is unlikely in the first range. In the second it comes soon, and long lanes would search far beyond it.
+        return search.firstCut(in: minimum..<middle, below: rareLimit, laneBytes: average)
+          ?? search.firstCut(in: middle..<end, below: commonLimit, laneBytes: 512) ?? end
       }
     }
   }
+}
 
+/// Finds where the gear hash falls below a limit. Every range begins at least 64 bytes after the start of `bytes`.
+@safe private struct CutSearch {
+  let bytes: UnsafeRawBufferPointer
+  let tables: UnsafeBufferPointer<UInt64>
+
+  /// How many of the last bytes the hash covers.
+  private static let window = 64
+  private static let step = 8
+
+  /// Searches two adjacent stretches (lanes) at once, because each step of one hash has to wait for the step before.
   /// - Returns: the offset after the first byte of `range` at which the hash is below `limit`.
-  @inline(__always)
-  private static func scan(
-    _ bytes: UnsafeRawBufferPointer, _ range: Range<Int>, _ limit: UInt64,
-    _ gear: UnsafeBufferPointer<UInt64>, _ state: inout UInt64
-  ) -> Int? {
-    var hash = state
+  func firstCut(in range: Range<Int>, below limit: UInt64, laneBytes: Int) -> Int? {
     var offset = range.lowerBound
-    // Unrolled, because the loop itself costs as much as the hash.
-    while offset &+ 4 <= range.upperBound {
-      let first = unsafe hash &* 2 &+ gear[Int(bytes[offset])]
-      let second = unsafe first &* 2 &+ gear[Int(bytes[offset &+ 1])]
-      let third = unsafe second &* 2 &+ gear[Int(bytes[offset &+ 2])]
-      let fourth = unsafe third &* 2 &+ gear[Int(bytes[offset &+ 3])]
-      if first < limit { return offset + 1 }
-      if second < limit { return offset + 2 }
-      if third < limit { return offset + 3 }
-      if fourth < limit { return offset + 4 }
-      hash = fourth
-      offset &+= 4
+    var near = hash(before: offset)
+    while range.upperBound - offset >= 2 * Self.window {
+      let distance = min(laneBytes, (range.upperBound - offset) / (2 * Self.step) * Self.step)
+      let end = offset + distance
+      var far = hash(before: end)
+      while true {
+        offset = skip(from: offset, to: end, distance: distance, limit, &near, &far)
+        guard offset < end else { break }
+        let next = offset + Self.step
+        if let cut = roll(&near, over: offset..<next, untilBelow: limit) { return cut }
+        if let cut = roll(&far, over: offset + distance..<next + distance, untilBelow: limit) {
+          return firstCut(in: next..<end, below: limit, laneBytes: laneBytes) ?? cut
+        }
+        offset = next
+      }
+      (offset, near) = (end + distance, far)
     }
-    while offset < range.upperBound {
-      hash = unsafe hash << 1 &+ gear[Int(bytes[offset])]
-      offset += 1
-      if hash < limit { return offset }
+    return roll(&near, over: offset..<range.upperBound, untilBelow: limit)
+  }
+
+  /// Advances both lanes in whole steps, up to the first step in which one of them may have a cut.
+  /// - Returns: the offset of the near lane.
+  @inline(never)  // Alone, the loop keeps all its variables in registers.
+  private func skip(
+    from start: Int, to end: Int, distance: Int, _ limit: UInt64, _ near: inout UInt64, _ far: inout UInt64
+  ) -> Int {
+    guard let base = unsafe bytes.baseAddress?.assumingMemoryBound(to: UInt8.self) else { return start }
+    let (nearBytes, farBytes) = unsafe (base, base + distance)
+    var (offset, hashes) = (start, (near: near, far: far))
+    while offset < end {
+      var next = hashes
+      guard unsafe passes(nearBytes + offset, &next.near, limit),
+        unsafe passes(farBytes + offset, &next.far, limit),
+        unsafe passes(nearBytes + offset + 4, &next.near, limit),
+        unsafe passes(farBytes + offset + 4, &next.far, limit)
+      else { break }
+      hashes = next
+      offset &+= Self.step
     }
-    state = hash
+    (near, far) = hashes
+    return offset
+  }
+
+  /// Adds four bytes to `hash` with a single shift. The first three sums are the hash times 8, 4 and 2. They lack its top bits,
+  /// so they reveal every cut, and some false ones.
+  /// - Returns: false if there may be a cut. Then `hash` is invalid.
+  @inline(__always)
+  private func passes(_ four: UnsafePointer<UInt8>, _ hash: inout UInt64, _ limit: UInt64) -> Bool {
+    hash = unsafe hash << 4 &+ tables[768 &+ Int(four[0])]
+    if _slowPath(hash < limit << 3) { return false }
+    hash &+= unsafe tables[512 &+ Int(four[1])]
+    if _slowPath(hash < limit << 2) { return false }
+    hash &+= unsafe tables[256 &+ Int(four[2])]
+    if _slowPath(hash < limit << 1) { return false }
+    hash &+= unsafe tables[Int(four[3])]
+    return _fastPath(hash >= limit)
+  }
+
+  private func hash(before offset: Int) -> UInt64 {
+    var hash: UInt64 = 0
+    _ = roll(&hash, over: offset - Self.window..<offset, untilBelow: 0)
+    return hash
+  }
+
+  /// - Returns: the offset after the byte that brings `hash` below `limit`.
+  @inline(__always)
+  private func roll(_ hash: inout UInt64, over range: Range<Int>, untilBelow limit: UInt64) -> Int? {
+    for offset in range {
+      hash = unsafe hash << 1 &+ tables[Int(bytes[offset])]
+      if hash < limit { return offset + 1 }
+    }
     return nil
   }
 }
