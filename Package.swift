@@ -44,13 +44,15 @@ let package = Package(
     system("CJemalloc", "jemalloc", "libjemalloc-dev"),
     .target(name: "CLinux"),
     .target(name: "CCurl"),
+    .target(name: "CIPSecMB"),
     .target(name: "CRocksDBShims", linkerSettings: [.linkedLibrary("rocksdb"), .linkedLibrary("isal")]),
     .target(name: "CStreamDiffProtos", dependencies: ["CProtobufC"]),
 
     .target(
       name: "StreamDiffCore",
       dependencies: [
-        "CISAL", "CCrypto", "CZstd", "CSnappy", .product(name: "DequeModule", package: "swift-collections"),
+        "CISAL", "CCrypto", "CIPSecMB", "CZstd", "CSnappy",
+        .product(name: "DequeModule", package: "swift-collections"),
       ],
       swiftSettings: strict + [.strictMemorySafety()]),
     .target(

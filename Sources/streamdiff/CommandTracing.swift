@@ -13,6 +13,7 @@ extension StreamDiff {
       Output.complain(message)
       throw ExitCode.validationFailure
     }
+    try SHA256Method.forceFromEnvironment()
     let arguments = RawArguments.checked()
     var parsed: any ParsableCommand
     do { parsed = try await asyncParseAsRoot(arguments) } catch {

@@ -361,9 +361,10 @@ let package = Package(
   targets: [
     system("CZstd", "libzstd"), system("CRocksDB", "rocksdb"), system("CISAL", "libisal"), system("CCrypto", "libcrypto"),
     system("CJemalloc", "jemalloc"), system("CSnappy", "snappy"),
-    .target(name: "CLinux"), .target(name: "CRocksDBShims"),
+    .target(name: "CLinux"), .target(name: "CIPSecMB"), .target(name: "CRocksDBShims"),
     .target(
-      name: "StreamDiffCore", dependencies: ["CISAL", "CCrypto", "CZstd", "CSnappy", product("DequeModule", "swift-collections")],
+      name: "StreamDiffCore",
+      dependencies: ["CISAL", "CCrypto", "CIPSecMB", "CZstd", "CSnappy", product("DequeModule", "swift-collections")],
       swiftSettings: settings),
     .target(name: "StreamDiffStorage", dependencies: ["StreamDiffCore", "CRocksDB", "CRocksDBShims", "CLinux"], swiftSettings: settings),
     .target(
@@ -380,7 +381,7 @@ let package = Package(
 """.replace("CHECKOUTS", str(ROOT / ".build/checkouts"))
     generated = {"Package.swift": package}
     copied = [f"Sources/{name}" for name in ("CZstd", "CSnappy", "CRocksDB", "CRocksDBShims", "CISAL", "CCrypto", "CJemalloc", "CLinux")]
-    copied += [CORE, "Sources/StreamDiffStorage", REPLICA, "Tests/Simulator", "Tests/SimulationDriver"]
+    copied += [CORE, "Sources/CIPSecMB", "Sources/StreamDiffStorage", REPLICA, "Tests/Simulator", "Tests/SimulationDriver"]
     build_options = ["--product", "simulate"]
 
     def command(self):
@@ -400,15 +401,16 @@ let package = Package(
   dependencies: [.package(path: "CHECKOUTS/swift-collections")],
   targets: [
     system("CZstd", "libzstd"), system("CISAL", "libisal"), system("CCrypto", "libcrypto"), system("CSnappy", "snappy"),
+    .target(name: "CIPSecMB"),
     .target(
       name: "StreamDiffCore",
-      dependencies: ["CISAL", "CCrypto", "CZstd", "CSnappy", .product(name: "DequeModule", package: "swift-collections")],
+      dependencies: ["CISAL", "CCrypto", "CIPSecMB", "CZstd", "CSnappy", .product(name: "DequeModule", package: "swift-collections")],
       swiftSettings: [.enableUpcomingFeature("InternalImportsByDefault")]),
     .testTarget(name: "CoreTests", dependencies: ["StreamDiffCore"]),
   ])
 """.replace("CHECKOUTS", str(ROOT / ".build/checkouts"))
     generated = {"Package.swift": package}
-    copied = [CORE, *(f"Sources/{name}" for name in ("CZstd", "CSnappy", "CISAL", "CCrypto"))]
+    copied = [CORE, *(f"Sources/{name}" for name in ("CZstd", "CSnappy", "CISAL", "CCrypto", "CIPSecMB"))]
     copied += [
         f"Tests/CoreTests/Migration/{name}.swift"
         for name in ("CutoverTests", "MigratingState", "MigrationSimulation", "MigrationTests", "OpenGates")

@@ -4,7 +4,10 @@ extension SHA256 {
 
   /// The digest of each buffer, in order.
   package static func digests(of buffers: [UnsafeRawBufferPointer]) -> [Digest] {
-    unsafe buffers.map { unsafe digest($0.bytes) }
+    if let lanes = unsafe SHA256Method.lanes(for: buffers), let digests = unsafe lanes.digests(of: buffers) {
+      return digests
+    }
+    return unsafe buffers.map { unsafe digest($0.bytes) }
   }
 
   /// The digest of each range of `bytes`, in order.

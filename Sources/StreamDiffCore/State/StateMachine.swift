@@ -174,6 +174,7 @@ public struct StateMachine: ~Copyable {
       transaction.expectAbsence(from: keys.first, through: keys.last, in: keyspace)
     }
     let bytes = batch.operations.bytes.span
+    var digests = PutDigests(of: batch.operations, skipping: skipped)
     var ordinal = batch.firstOrdinal + UInt64(skipped)
     var conflicts: [Ordinal] = []
     for operation in batch.operations.dropFirst(skipped) {
@@ -182,7 +183,7 @@ public struct StateMachine: ~Copyable {
         switch operation.kind {
         case .put:
           let value = bytes.extracting(operation.value)
-          let digest = unsafe EntryDigest.of(key: key.bytes, value: value.bytes, using: &hasher)
+          let digest = digests.digest(of: operation, in: bytes, using: &hasher)
           try transaction.put(key: key, value: value, digest: digest, in: keyspace)
         case .delete:
           try transaction.delete(key: key, in: keyspace)

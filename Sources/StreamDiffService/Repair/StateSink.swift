@@ -37,12 +37,13 @@ final class StateSink: SyncSink {
       let transaction = try store.transaction()
       let bytes = run.operations.bytes.span
       var hash = SHA256()
+      var digests = PutDigests(of: run.operations)
       for operation in run.operations {
         let key = bytes.extracting(operation.key)
         switch operation.kind {
         case .put:
           let value = bytes.extracting(operation.value)
-          let digest = unsafe EntryDigest.of(key: key.bytes, value: value.bytes, using: &hash)
+          let digest = digests.digest(of: operation, in: bytes, using: &hash)
           try transaction.put(key: key, value: value, digest: digest, in: keyspace)
         case .delete: try transaction.delete(key: key, in: keyspace)
         }

@@ -14,7 +14,7 @@ struct KeyspaceInspection: ~Copyable {
   private let digests: AreaReader
   private var entryCount = 0
 
-  private var hash = SHA256()
+  private var unchecked = EntryDigestQueue<StoredDigest>()
   private var builder = MerkleTreeBuilder()
   /// Whether every digest record of the keyspace is read, so that the tree built from them is valid.
   private var hasAllDigests = true
@@ -80,6 +80,7 @@ struct KeyspaceInspection: ~Copyable {
   // MARK: Entries and digest records
 
   private mutating func compare() {
+    defer { checkQueuedEntries() }
     entries.seek(range.lower)
     digests.seek(range.lower)
     var nextLeaf = 0
@@ -129,26 +130,25 @@ struct KeyspaceInspection: ~Copyable {
     }
   }
 
-  /// Checks the entry that both readers are at.
+  /// Queues the entry that both readers are at for its check.
   private mutating func checkEntry() {
     let stored = entries.value
     guard let record = StoredDigest(digests.value) else { return }  // `nextDigest` reports it
     guard stored.count >= StoredEntry.checkBytes else {
       return damage(entries.key, "its record has \(stored.count) bytes, too few for its checksum")
     }
-    let value = UnsafeRawBufferPointer(rebasing: stored[StoredEntry.checkBytes...])
-    let digest = EntryDigest.of(key: entries.key.bytes, value: value.bytes, using: &hash)
-    let hasRightCheck = StoredEntry.withCheck(of: digest) { KeyOrder.compare($0, stored.prefixed) == 0 }
-    if digest != record.digest || value.count != record.valueBytes {
-      damage(
-        entries.key,
-        hasRightCheck
-          ? "its digest record is not that of its value"
-          : "its value of \(value.count) bytes is not what its digest says")
-    } else if !hasRightCheck {
-      damage(entries.key, "the eight bytes that check its value are not its digest's")
-    } else if let visitor {
-      entries.key.withSpan { key in value.withSpan { visitor(key, $0) } }
+    unchecked.add(key: entries.key, stored: stored, record)
+    if unchecked.isFull { checkQueuedEntries() }
+  }
+
+  private mutating func checkQueuedEntries() {
+    unchecked.drain { [findings, visitor, path = reads.path, keyspace = record.name] entry in
+      if let detail = entry.damage {
+        findings.add(
+          Finding(.damage, path: path, keyspace: keyspace.description, key: Array(entry.key), detail))
+      } else if let visitor {
+        entry.key.withSpan { key in entry.value.withSpan { visitor(key, $0) } }
+      }
     }
   }
 
@@ -178,11 +178,12 @@ struct KeyspaceInspection: ~Copyable {
     (isAfterGap, isLeafUnknown) = (true, true)
   }
 
-  private func damage(_ key: UnsafeRawBufferPointer, _ detail: String) {
+  private mutating func damage(_ key: UnsafeRawBufferPointer, _ detail: String) {
     damage(Array(key), detail)
   }
 
-  private func damage(_ key: [UInt8], _ detail: String) {
+  private mutating func damage(_ key: [UInt8], _ detail: String) {
+    checkQueuedEntries()  // keeps the findings in the order of their keys
     findings.add(
       Finding(.damage, path: reads.path, keyspace: record.name.description, key: key, detail))
   }
@@ -272,12 +273,6 @@ struct KeyspaceInspection: ~Copyable {
       remaining.removeFirst()
     }
     if let extra = remaining.first { damage(extra.lower, "a Merkle leaf begins here and should not") }
-  }
-}
-
-extension UnsafeRawBufferPointer {
-  fileprivate var prefixed: UnsafeRawBufferPointer {
-    UnsafeRawBufferPointer(rebasing: self[..<StoredEntry.checkBytes])
   }
 }
 

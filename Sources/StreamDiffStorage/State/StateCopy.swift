@@ -122,7 +122,7 @@ public final class StateCopy: @unchecked Sendable {  // one thread at a time use
     let (entries, digests) = (engine.latest.iterator(), engine.latest.iterator())
     StoreKey.prefix(.entries, keyspace).withBytes { entries.seek($0) }
     StoreKey.prefix(.digests, keyspace).withBytes { digests.seek($0) }
-    var hash = SHA256()
+    var unchecked = EntryDigestQueue<StoredDigest>()
     while true {
       let entry = entries.isValid ? entries.key.withinArea(.entries, keyspace) : nil
       let digest = digests.isValid ? digests.key.withinArea(.digests, keyspace) : nil
@@ -131,33 +131,34 @@ public final class StateCopy: @unchecked Sendable {  // one thread at a time use
       case (nil, nil):
         if !entries.isValid { try entries.check() }
         if !digests.isValid { try digests.check() }
+        removeDamaged(from: &unchecked, in: keyspace)
         return try removeLeaves(of: keyspace)
       case (_, nil): order = -1
       case (nil, _): order = 1
       case (let entry?, let digest?): order = KeyOrder.compare(entry, digest)
       }
-      if order != 0 || !Self.isIntact(entry, entries.value, digests.value, using: &hash) {
+      if order == 0, let entry, let record = StoredDigest(digests.value),
+        entries.value.count >= StoredEntry.checkBytes
+      {
+        unchecked.add(key: entry, stored: entries.value, record)
+        if unchecked.isFull { removeDamaged(from: &unchecked, in: keyspace) }
+      } else {
         if order <= 0 { batch.delete(entries.key) }
         if order >= 0 { batch.delete(digests.key) }
-        try writeIfFull()
       }
+      try writeIfFull()
       if order <= 0 { entries.next() }
       if order >= 0 { digests.next() }
     }
   }
 
-  private static func isIntact(
-    _ key: UnsafeRawBufferPointer?, _ entry: UnsafeRawBufferPointer, _ record: UnsafeRawBufferPointer,
-    using hash: inout SHA256
-  ) -> Bool {
-    guard let key, let record = StoredDigest(record),
-      entry.count == record.valueBytes + StoredEntry.checkBytes
-    else { return false }
-    let value = UnsafeRawBufferPointer(rebasing: entry[StoredEntry.checkBytes...])
-    guard EntryDigest.of(key: key.bytes, value: value.bytes, using: &hash) == record.digest else {
-      return false
+  private func removeDamaged(from queue: inout EntryDigestQueue<StoredDigest>, in keyspace: UInt32) {
+    queue.drain { entry in
+      guard entry.damage != nil else { return }
+      for area in [StoreKey.Area.entries, .digests] {
+        (StoreKey.prefix(area, keyspace) + entry.key).withBytes { batch.delete($0) }
+      }
     }
-    return StoredEntry.withCheck(of: record.digest) { $0.elementsEqual(entry.prefix(StoredEntry.checkBytes)) }
   }
 
   private func removeLeaves(of keyspace: UInt32) throws(StorageError) {

@@ -128,6 +128,7 @@ struct ServerService: Service {
       logger.notice(
         "started streamdiff \(StreamDiff.version) on \(address) with the data directory \(printable(configuration.replica.directory.utf8))"
       )
+      logger.info("hashing batches with \(SHA256Method.describe())")
       reportReady("ready listen=\(address)\(http.withLock { $0 })")
     }
     var hooked = configuration

@@ -158,17 +158,23 @@ package struct ExportReader: Sendable {
     _ keyspace: SnapshotManifest.Keyspace, meter: ScanMeter = ScanMeter(), _ visit: Visitor
   ) throws -> MerkleTree {
     var builder = MerkleTreeBuilder()
-    var hash = SHA256()
+    var batch = EntryDigestBatch()
     var lastKey: [UInt8] = []
     for block in blocks[keyspace.name] ?? [] {
       guard KeyOrder.precedes(lastKey, block.firstKey) else { throw malformed(block) }
       let entries = try entries(of: block)
       let plain = entries.plain
       let span = plain.span
-      for range in entries.ranges {
+      let digests = plain.withUnsafeBytes { plain in
+        for range in entries.ranges {
+          let key = UnsafeRawBufferPointer(rebasing: plain[range.key])
+          batch.add(key: key.bytes, value: UnsafeRawBufferPointer(rebasing: plain[range.value]))
+        }
+        return batch.finish()
+      }
+      for (range, digest) in zip(entries.ranges, digests) {
         let key = span.extracting(range.key)
         let value = span.extracting(range.value)
-        let digest = EntryDigest.of(key: key.bytes, value: value.bytes, using: &hash)
         builder.append(key: key, digest: digest, valueBytes: value.count)
         try visit(key, value, digest)
       }

@@ -1,0 +1,61 @@
+import Synchronization
+
+/// How this process hashes batches: in lanes if the processor and the library allow it, and otherwise with libcrypto.
+package enum SHA256Method {
+  private enum Choice {
+    /// The library is not loaded yet. Batches of so many bytes have been hashed without it.
+    case deferred(bytes: Int)
+    case libcrypto(reason: String)
+    case lanes(SHA256Lanes)
+  }
+
+  /// Loading the library takes as long as it saves on a few megabytes, so a small command never loads it.
+  private static let bytesBeforeLoading = 2 << 20
+  private static let choice = Mutex(Choice.deferred(bytes: 0))
+
+  /// Replaces the automatic choice.
+  /// - Parameter name: `libcrypto`, or a kind of lanes.
+  package static func force(_ name: String) throws(SHA256Lanes.Unavailable) {
+    if name == "libcrypto" { return choice.withLock { $0 = .libcrypto(reason: "as requested") } }
+    guard let kind = SHA256Lanes.Kind(rawValue: name) else {
+      let names = SHA256Lanes.Kind.allCases.map(\.rawValue).joined(separator: ", ")
+      throw SHA256Lanes.Unavailable(description: "the methods are \(names) and libcrypto")
+    }
+    let lanes = try SHA256Lanes(kind)
+    choice.withLock { $0 = .lanes(lanes) }
+  }
+
+  /// Names the method for an operator. It makes the choice if that is still open.
+  package static func describe() -> String {
+    switch choose(adding: bytesBeforeLoading) {
+    case .lanes(let lanes): "libipsec-mb (\(lanes.kind.rawValue))"
+    case .libcrypto(let reason): "libcrypto (\(reason))"
+    case .deferred: preconditionFailure("enough bytes end the wait")
+    }
+  }
+
+  /// - Returns: `nil` if libcrypto should hash these buffers.
+  static func lanes(for buffers: [UnsafeRawBufferPointer]) -> SHA256Lanes? {
+    guard unsafe buffers.count > 1,
+      case .lanes(let lanes) = choose(adding: unsafe buffers.reduce(0) { $0 + $1.count })
+    else { return nil }
+    return unsafe lanes.isFaster(for: buffers) ? lanes : nil
+  }
+
+  private static func choose(adding bytes: Int) -> Choice {
+    choice.withLock { choice in
+      if case .deferred(let earlier) = choice {
+        choice = earlier + bytes < bytesBeforeLoading ? .deferred(bytes: earlier + bytes) : best()
+      }
+      return choice
+    }
+  }
+
+  private static func best() -> Choice {
+    var reason = ""
+    for kind in SHA256Lanes.Kind.allCases {
+      do { return .lanes(try SHA256Lanes(kind)) } catch { reason = error.description }
+    }
+    return .libcrypto(reason: reason)
+  }
+}
