@@ -2,6 +2,11 @@ import Glibc
 
 /// A file of this machine.
 final class PosixFile: File {
+  /// Below this size, the additional calls of a direct write cost more than the copy that it saves.
+  private static let directBytes = 128 << 10
+  /// The unit of direct writes: a multiple of the block size of common disks.
+  private static let blockBytes = 4096
+
   let path: String
   private let descriptor: Descriptor
 
@@ -78,6 +83,39 @@ final class PosixFile: File {
       }
       done += count
     }
+  }
+
+  func writeUncached(_ bytes: UnsafeRawBufferPointer, at offset: UInt64, _ point: ChangePoint)
+    throws(StorageError)
+  {
+    guard bytes.count >= Self.directBytes else { return try write(bytes, at: offset, point) }
+    // A direct write takes whole blocks. The last one goes through the cache even if it is whole: the next write may begin
+    // in it, and the kernel would have to read it first.
+    let block = Self.blockBytes
+    let start = (block - Int(offset % UInt64(block))) % block
+    let blocks = bytes[start..<start + (bytes.count - start - 1) / block * block]
+    // The direct part comes first, since the kernel would write dirty pages beside it on their own.
+    let end = try start + writeDirectly(.init(rebasing: blocks), at: offset + UInt64(start), point)
+    try write(UnsafeRawBufferPointer(rebasing: bytes[..<start]), at: offset, point)
+    try write(UnsafeRawBufferPointer(rebasing: bytes[end...]), at: offset + UInt64(end), point)
+  }
+
+  /// Writes with `O_DIRECT`. The kernel drops the cached pages of the range, so later reads see the new bytes. `sync` is
+  /// still needed, for the disk's cache and the file's metadata.
+  /// - Returns: the number of bytes written; 0 if the file system refuses direct writes, or this alignment.
+  private func writeDirectly(_ bytes: UnsafeRawBufferPointer, at offset: UInt64, _ point: ChangePoint)
+    throws(StorageError) -> Int
+  {
+    // The flag would affect concurrent reads of `descriptor`, and `path` may name another file by now.
+    guard let direct = Descriptor("/proc/self/fd/\(descriptor.number)", O_WRONLY | __O_DIRECT)
+    else { return 0 }
+    let count = pwrite(direct.number, bytes.baseAddress, bytes.count, off_t(offset))
+    guard count < 0 else { return count }
+    let code = errno
+    guard code == EINVAL || code == EOPNOTSUPP || code == EINTR else {
+      throw StorageError(errno: code, path: path, offset: offset, "write (\(point.rawValue))")
+    }
+    return 0
   }
 
   func allocate(_ bytes: UInt64, _ point: ChangePoint) throws(StorageError) {
