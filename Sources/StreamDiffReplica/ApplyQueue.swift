@@ -2,14 +2,21 @@ import DequeModule
 import StreamDiffCore
 import StreamDiffStorage
 
-/// A committed entry on its way to the state.
-struct CommittedEntry: Sendable {
+/// A committed entry on its way to the state. A class for the same reason as `Proposal`.
+final class CommittedEntry: Sendable {
   let id: EntryID
   let command: Command
   /// Size of the encoded command.
   let bytes: Int
   /// `nil` where nobody waits for the result: its proposer belonged to another process or term.
   let completion: ProposalCompletion?
+
+  init(id: EntryID, command: consuming Command, bytes: Int, completion: ProposalCompletion?) {
+    self.id = id
+    self.command = command
+    self.bytes = bytes
+    self.completion = completion
+  }
 
   /// Whether somebody needs the state at exactly this entry.
   var wantsView: Bool {

@@ -59,7 +59,7 @@ struct LogMaintenance {
 
   /// Counts one write and sync of the log.
   mutating func wrote(_ ready: Ready) {
-    let bytes = ready.entries.reduce(0) { $0 + $1.payload.count }
+    let bytes = ready.entries.reduce(0) { $0 + $1.encoded.count }
     status.counters.syncs.add(1)
     if ready.truncateFrom != nil { status.counters.truncations.add(1) }
     status.counters.loggedBytes.add(bytes)

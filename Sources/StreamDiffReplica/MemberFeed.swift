@@ -2,7 +2,7 @@ import StreamDiffCore
 import StreamDiffStorage
 
 /// Sends entries to the other members: recent ones from memory, earlier ones once the `LagReader` has read them.
-struct MemberFeed {
+final class MemberFeed {
   let links: any PeerLinks
   private let reader: LagReader
   /// Where the sections of the log begin that are being read.
@@ -24,7 +24,7 @@ struct MemberFeed {
   func write(_ maps: [SegmentMap]) { if !maps.isEmpty { reader.write(maps) } }
 
   /// Sends the messages of `ready`, and the entries that it asks for.
-  mutating func send(_ ready: Ready, from log: NodeLog, _ raft: inout RaftCore, _ now: Duration) {
+  func send(_ ready: Ready, from log: NodeLog, _ raft: inout RaftCore, _ now: Duration) {
     var messages = ready.messages
     for append in ready.appends {
       let (previous, limit) = (append.previous.index, append.maximumBytes)
@@ -44,7 +44,7 @@ struct MemberFeed {
   }
 
   /// Finds out what a member would receive instead of all the log that it lacks, if that is much.
-  private mutating func estimate(for member: NodeID, from first: LogIndex, in log: WriteAheadLog) {
+  private func estimate(for member: NodeID, from first: LogIndex, in log: WriteAheadLog) {
     let logBytes = log.retainedBytes(from: first)
     guard logBytes > cheapBytes[member, default: firstCheapBytes], links.newestKind >= Command.kindOfVerdicts
     else { return }
@@ -59,7 +59,7 @@ struct MemberFeed {
   }
 
   /// Has a member take what differs if that is cheaper than the log that it lacks by now.
-  mutating func choose(
+  func choose(
     _ estimation: LagReader.Estimation, from log: WriteAheadLog, _ raft: inout RaftCore,
     _ status: ReplicaStatus, _ now: Duration
   ) {
@@ -78,7 +78,7 @@ struct MemberFeed {
   }
 
   /// Sends what was read.
-  mutating func send(
+  func send(
     _ results: [LagReader.Result], _ raft: inout RaftCore, _ status: ReplicaStatus, _ now: Duration
   ) {
     var messages: [Envelope] = []
@@ -101,7 +101,7 @@ struct MemberFeed {
     _ append: PendingAppend, _ entries: [LogEntry], _ raft: inout RaftCore
   ) -> Envelope? {
     guard let last = entries.last else { return nil }
-    let bytes = entries.reduce(0) { $0 + $1.payload.count }
+    let bytes = entries.reduce(0) { $0 + $1.encoded.count }
     guard raft.sent(append, through: last.id, bytes: bytes) else { return nil }
     return Envelope(to: append.to, append.message(entries))
   }

@@ -67,7 +67,7 @@ final class Node {
   private let disk: DiskSpaceMonitor
   private let status: ReplicaStatus
   /// `nil` in a group of one.
-  private var members: MemberFeed?
+  private let members: MemberFeed?
   private let directory: DirectoryNotes
 
   /// The first entry of this leader's term; `nil` while it does not lead.
@@ -141,7 +141,11 @@ final class Node {
       return nil
     }
     if events.isLast { end() }
-    return [maintenance.spareTime, raft.deadline, followerReads.deadline].compactMap(\.self).min()
+    return Self.earlier(maintenance.spareTime, Self.earlier(raft.deadline, followerReads.deadline))
+  }
+
+  private static func earlier(_ first: Duration?, _ second: Duration?) -> Duration? {
+    if let first, let second { min(first, second) } else { first ?? second }
   }
 
   /// The state has come further: there is room for more entries, and a new leader may have everything that was committed
@@ -218,7 +222,7 @@ final class Node {
       proposals.removeAll(where: \.changesMembers)
     }
     guard !proposals.isEmpty else { return }
-    guard let first = raft.propose(proposals.map(\.payload)) else {
+    guard let first = raft.propose(encoded: proposals.map(\.payload)) else {
       return Self.refuse(&proposals, status.noLeader)
     }
     feed.add(proposals, at: first)
@@ -256,7 +260,7 @@ final class Node {
         hasWritten = true
         members?.links.speak(for: raft.repeater(now: now))
         for entry in ready.entries {
-          if let level = Command.level(in: entry.payload) { try directory.allow(level) }
+          if let level = Command.level(in: entry.encoded.head) { try directory.allow(level) }
         }
         try log.write(ready, committed: feed.committed)
         members?.links.speak(for: nil)
@@ -277,7 +281,7 @@ final class Node {
   private func takeReady(_ now: Duration) -> Ready? {
     if let next = raft.endOfJointChange {
       let command = Command.members(next)
-      change(Proposal(command: command, payload: command.encode(), completion: { _ in }), now)
+      change(Proposal(command: command, payload: command.encodeSharing(), completion: { _ in }), now)
     }
     return raft.takeReady()
   }
@@ -388,7 +392,7 @@ extension Append {
   fileprivate mutating func limit(to accepted: SpaceDemand) -> Bool {
     guard accepted < .replication else { return false }
     let first = entries.firstIndex { entry in
-      ((try? Command(decoding: entry.payload))?.spaceDemand ?? .newData) > accepted
+      ((try? Command(decoding: entry.encoded))?.spaceDemand ?? .newData) > accepted
     }
     if let first { entries.removeSubrange(first...) }
     return first != nil

@@ -12,16 +12,26 @@ public struct Applied: Sendable {
 /// Called once, on a thread of the replica: it must not block.
 public typealias ProposalCompletion = @Sendable (Result<Applied, ReplicaError>) -> Void
 
-/// A command that waits to be logged and committed.
-struct Proposal: Sendable {
+/// A command that waits to be logged and committed. A class, since it passes several queues and a command is slow to copy.
+final class Proposal: Sendable {
   let command: Command
   /// The encoded command, as the log stores it.
-  let payload: [UInt8]
+  let payload: EncodedCommand
   let completion: ProposalCompletion
   /// Ends at the commit; `nil` unless the proposal is part of a sampled trace.
-  var span: TraceSpan?
+  let span: TraceSpan?
+  let changesMembers: Bool
 
-  var changesMembers: Bool { if case .members = command { true } else { false } }
+  init(
+    command: Command, payload: EncodedCommand, completion: @escaping ProposalCompletion,
+    span: TraceSpan? = nil
+  ) {
+    changesMembers = if case .members = command { true } else { false }
+    self.command = command
+    self.payload = payload
+    self.completion = completion
+    self.span = span
+  }
 }
 
 /// What other threads hand to the node. Proposals are bounded in number and bytes; the node takes all there are, so that
@@ -191,6 +201,6 @@ final class NodeInbox: Sendable {
 extension Message {
   fileprivate var payloadBytes: Int {
     guard case .append(let append) = self else { return 0 }
-    return append.entries.reduce(0) { $0 + $1.payload.count }
+    return append.entries.reduce(0) { $0 + $1.encoded.count }
   }
 }

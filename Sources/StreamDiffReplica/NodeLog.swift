@@ -17,12 +17,12 @@ struct NodeLog {
     guard capacity > 0 else { return }
     if let first = ready.truncateFrom {
       while let last = recent.last, last.index >= first {
-        recentBytes -= last.payload.count
+        recentBytes -= last.encoded.count
         recent.removeLast()
       }
     }
     recent.append(contentsOf: ready.entries)
-    recentBytes += ready.entries.reduce(0) { $0 + $1.payload.count }
+    recentBytes += ready.entries.reduce(0) { $0 + $1.encoded.count }
   }
 
   /// Writes what `prepare` has taken, and makes it durable with one sync.
@@ -37,7 +37,7 @@ struct NodeLog {
     if let first = ready.truncateFrom { try disk.truncate(from: first) }
     if !ready.entries.isEmpty { try disk.append(ready.entries) }
     try disk.sync()
-    while recentBytes > capacity, let first = recent.popFirst() { recentBytes -= first.payload.count }
+    while recentBytes > capacity, let first = recent.popFirst() { recentBytes -= first.encoded.count }
   }
 
   /// Entries after `previous` that are still in memory.
@@ -64,7 +64,7 @@ struct NodeLog {
   {
     var (entries, bytes): ([LogEntry], Int) = ([], 0)
     for entry in recent {
-      bytes += entry.payload.count
+      bytes += entry.encoded.count
       guard entry.index <= last, entries.isEmpty || bytes <= maximumBytes else { break }
       entries.append(entry)
     }

@@ -90,7 +90,7 @@ struct StateFeed {
       do throws(StorageError) {
         committed.append(
           CommittedEntry(
-            id: entry.id, command: try Self.decode(entry), bytes: entry.payload.count, completion: nil))
+            id: entry.id, command: try Self.decode(entry), bytes: entry.encoded.count, completion: nil))
       } catch {
         guard error.code == .newerFormat else { throw error }
         obstacle = error
@@ -110,7 +110,7 @@ struct StateFeed {
 
   private static func decode(_ entry: LogEntry) throws(StorageError) -> Command {
     do {
-      return try Command(decoding: entry.payload)
+      return try Command(decoding: entry.encoded)
     } catch  where error.code == .unknown {
       throw StorageError(
         .newerFormat, "a newer release wrote log entry \(entry.index.rawValue): \(error.detail)")

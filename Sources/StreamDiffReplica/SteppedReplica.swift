@@ -140,7 +140,7 @@ package final class SteppedReplica: @unchecked Sendable {  // each part is used 
     sessions = SessionExpirer(
       store: store, policy: configuration.sessions, clock: clock, status: status,
       propose: { (command, completion) throws(ReplicaError) in
-        try inbox.append(Proposal(command: command, payload: command.encode(), completion: completion))
+        try inbox.append(Proposal(command: command, payload: command.encodeSharing(), completion: completion))
       }, call: { call(.sessions) })
     let versions = VersionWorker(
       store: store, trees: trees, clock: clock, status: status, stepSize: limits.versionStep, logger: logger
@@ -155,7 +155,7 @@ package final class SteppedReplica: @unchecked Sendable {  // each part is used 
       clock: clock, status: status, links: links, node: inbox, now: now, news: rootNews, marked: marked,
       propose: { (command) throws(ReplicaError) in
         guard Self.canMark(links) else { return }
-        try inbox.append(Proposal(command: command, payload: command.encode(), completion: { _ in }))
+        try inbox.append(Proposal(command: command, payload: command.encodeSharing(), completion: { _ in }))
       })
     scrub = ScrubWorker(
       of: store, every: configuration.scrubPeriod, hasPeers: links != nil, status: status, node: inbox,
@@ -241,7 +241,7 @@ package final class SteppedReplica: @unchecked Sendable {  // each part is used 
       try admit(command, now)
       guard let time = clock.time(at: now) else { throw status.noLeader }
       let command = command.stamped(at: time)
-      let payload = command.encode()
+      let payload = command.encodeSharing()
       guard payload.count <= Limits.commandBytes else {
         throw ReplicaError(
           .tooLarge, "a command of \(payload.count) bytes; the limit is \(Limits.commandBytes)")

@@ -37,15 +37,16 @@ public struct PatchedAppend: Hashable, Sendable {
   package init?(shortening append: Append, patch: (OperationBatch) -> [UInt8]?) {
     self.append = append
     for (position, entry) in append.entries.enumerated()
-    where entry.payload.count >= EntryPatchQueue.minimumBytes {
-      guard let batch = (try? Command(decoding: entry.payload))?.patchableBatch, let bytes = patch(batch)
+    where entry.encoded.count >= EntryPatchQueue.minimumBytes {
+      guard let batch = (try? Command(decoding: entry.encoded))?.patchableBatch, let bytes = patch(batch)
       else {
         continue
       }
+      let payload = entry.payload
       patches.append(
         Patch(
-          position: position, keyspace: batch.keyspace, bytes: bytes, digest: SHA256.digest(entry.payload)))
-      self.append.entries[position].payload = Array(entry.payload.dropLast(batch.operations.bytes.count))
+          position: position, keyspace: batch.keyspace, bytes: bytes, digest: SHA256.digest(payload)))
+      self.append.entries[position].payload = Array(payload.dropLast(batch.operations.bytes.count))
     }
     if patches.isEmpty { return nil }
   }
@@ -53,7 +54,7 @@ public struct PatchedAppend: Hashable, Sendable {
   /// Bytes of the patches.
   package var patchBytes: Int { patches.reduce(0) { $0 + $1.bytes.count } }
   /// Bytes of the payloads, without the operations that patches replace.
-  package var plainBytes: Int { append.entries.reduce(0) { $0 + $1.payload.count } }
+  package var plainBytes: Int { append.entries.reduce(0) { $0 + $1.encoded.count } }
 
   /// Rebuilds the leader's append exactly. Blocks.
   /// - Throws: if a base is missing or differs from the leader's, or a patch is damaged.

@@ -75,7 +75,10 @@ extension Command {
   public static let overheadBytes = 192
 
   /// The payload is within `Limits.commandBytes` if a batch's operations leave `overheadBytes` of it.
-  public func encode() -> [UInt8] {
+  public func encode() -> [UInt8] { encodeSharing().joined }
+
+  /// The same bytes as `encode`, without a copy of large operations.
+  package func encodeSharing() -> EncodedCommand {
     var bytes: [UInt8] = []
     switch self {
     case .noop:
@@ -85,16 +88,16 @@ extension Command {
       Self.append(name, to: &bytes)
       bytes.append(kind.rawValue)
     case .operations(let batch):
-      bytes.reserveCapacity(Self.overheadBytes + batch.operations.bytes.count)
+      bytes.reserveCapacity(Self.overheadBytes + batch.copiedBytes)
       bytes.append(Self.version)
       bytes.append((batch.mirrorPosition == nil ? Kind.operations : .mirrorRound).rawValue)
       if let position = batch.mirrorPosition { bytes += position.encode() }
-      Self.append(batch, to: &bytes)
+      return Self.encode(batch, after: &bytes)
     case .draft(let batch):
       precondition(batch.session != nil, "a draft belongs to a session")
-      bytes.reserveCapacity(Self.overheadBytes + batch.operations.bytes.count)
+      bytes.reserveCapacity(Self.overheadBytes + batch.copiedBytes)
       bytes += [Self.version, Kind.draft.rawValue]
-      Self.append(batch, to: &bytes)
+      return Self.encode(batch, after: &bytes)
     case .version(let command): bytes = [Self.version, Kind.version.rawValue] + command.encode()
     case .seal(let name):
       bytes = [Self.version, Kind.seal.rawValue]
@@ -138,12 +141,18 @@ extension Command {
     case .migration(let step): bytes = [Self.version, Kind.migration.rawValue] + step.encode()
     case .control(let update): bytes = [Self.version, Kind.control.rawValue] + update.encode()
     }
-    return bytes
+    return EncodedCommand(bytes)
   }
 
   /// - Throws: `CommandError` unless the payload is exactly one complete command.
   public init(decoding payload: [UInt8]) throws(CommandError) {
-    var reader = FieldReader()
+    try self.init(decoding: EncodedCommand(payload))
+  }
+
+  /// Decodes a payload in either form. A batch shares the operations of one that has two parts.
+  package init(decoding encoded: EncodedCommand) throws(CommandError) {
+    var reader = FieldReader(operations: encoded.operations)
+    let payload = encoded.head
     let bytes = payload.span
     let version: UInt8 = try reader.integer(bytes)
     guard 1...Self.version ~= version else {
@@ -230,7 +239,16 @@ extension Command {
     }
   }
 
-  private static func append(_ batch: OperationBatch, to bytes: inout [UInt8]) {
+  /// The offset of the operations in the payload of a batch; `nil` for other payloads, also for malformed ones.
+  static func startOfOperations(in bytes: Span<UInt8>) -> Int? {
+    guard bytes.count > 2, bytes[0] == version,
+      bytes[1] == Kind.operations.rawValue || bytes[1] == Kind.draft.rawValue
+    else { return nil }
+    var reader = FieldReader(position: 2)
+    return (try? reader.batchHead(bytes, version: version)) == nil ? nil : reader.position
+  }
+
+  private static func encode(_ batch: OperationBatch, after bytes: inout [UInt8]) -> EncodedCommand {
     append(batch.keyspace, to: &bytes)
     bytes.append(batch.kind.rawValue)
     bytes.append(batch.session == nil ? 0 : 1)
@@ -241,7 +259,11 @@ extension Command {
     }
     bytes.append(littleEndian: batch.firstOrdinal.rawValue)
     bytes.append(littleEndian: UInt32(batch.operations.count))
+    guard batch.copiedBytes == batch.operations.bytes.count else {
+      return EncodedCommand(head: bytes, operations: batch.operations.bytes)
+    }
     bytes += batch.operations.bytes
+    return EncodedCommand(bytes)
   }
 
   private static func append(_ name: KeyspaceName, to bytes: inout [UInt8]) {
@@ -250,9 +272,20 @@ extension Command {
   }
 }
 
+extension OperationBatch {
+  /// Bytes of operations that `encodeSharing` copies: all or none. The log's limits count only a payload's bytes, so it
+  /// must not keep an array with much unused capacity.
+  fileprivate var copiedBytes: Int {
+    let count = operations.bytes.count
+    return count < EncodedCommand.sharedBytes || operations.bytes.capacity > count + count / 2 ? count : 0
+  }
+}
+
 /// Reads the fields of a payload in order.
 private struct FieldReader {
   var position = 0
+  /// The second part of the payload, if it has one.
+  var operations: [UInt8]?
 
   mutating func take(_ count: Int, of bytes: Span<UInt8>) throws(CommandError) -> Range<Int> {
     guard count <= bytes.count - position else {
@@ -274,9 +307,10 @@ private struct FieldReader {
 
   mutating func name(_ bytes: Span<UInt8>) throws(CommandError) -> KeyspaceName {
     let count: UInt8 = try integer(bytes)
-    let text = [UInt8](copying: bytes.extracting(try take(Int(count), of: bytes)))
-    guard !text.isEmpty, let name = KeyspaceName(String(decoding: text, as: UTF8.self)) else {
-      throw CommandError(.malformed, "no keyspace can have the name \(text)")
+    let field = bytes.extracting(try take(Int(count), of: bytes))
+    let text = unsafe field.withUnsafeBufferPointer { unsafe String(decoding: $0, as: UTF8.self) }
+    guard count > 0, let name = KeyspaceName(text) else {
+      throw CommandError(.malformed, "no keyspace can have the name \([UInt8](copying: field))")
     }
     return name
   }
@@ -321,6 +355,26 @@ private struct FieldReader {
   }
 
   mutating func batch(_ bytes: Span<UInt8>, version: UInt8) throws(CommandError) -> OperationBatch {
+    var (batch, count) = try batchHead(bytes, version: version)
+    let range = try take(bytes.count - position, of: bytes)
+    precondition(
+      operations == nil || range.isEmpty, "a payload was split \(range.count) bytes into its operations")
+    let rest = if let operations { operations } else { [UInt8](copying: bytes.extracting(range)) }
+    do throws(OperationError) {
+      batch.operations = try EncodedOperations(rest)
+    } catch {
+      throw CommandError(.malformed, error.detail)
+    }
+    guard batch.operations.count == Int(count) else {
+      throw CommandError(.malformed, "\(batch.operations.count) operations where \(count) are announced")
+    }
+    return batch
+  }
+
+  /// - Returns: a batch without its operations, and their number.
+  mutating func batchHead(_ bytes: Span<UInt8>, version: UInt8) throws(CommandError)
+    -> (OperationBatch, count: UInt32)
+  {
     let name = try name(bytes)
     let kind = try keyspaceKind(bytes)
     var session: SessionID?
@@ -337,21 +391,10 @@ private struct FieldReader {
     guard firstOrdinal > .zero, firstOrdinal <= .maximum else {
       throw CommandError(.malformed, "first ordinal \(firstOrdinal.rawValue)")
     }
-    let count: UInt32 = try integer(bytes)
-    let rest = try take(bytes.count - position, of: bytes)
-    let operations: EncodedOperations
-    do throws(OperationError) {
-      operations = try EncodedOperations([UInt8](copying: bytes.extracting(rest)))
-    } catch {
-      throw CommandError(.malformed, error.detail)
-    }
-    guard operations.count == Int(count) else {
-      throw CommandError(.malformed, "\(operations.count) operations where \(count) are announced")
-    }
     var batch = OperationBatch(
       keyspace: name, kind: kind, session: session, firstOrdinal: firstOrdinal, fence: fence,
-      operations: operations)
+      operations: .none)
     batch.time = time
-    return batch
+    return (batch, try integer(bytes))
   }
 }

@@ -18,12 +18,22 @@ public struct LogEntry: Hashable, Sendable {
   public var index: LogIndex
   public var term: Term
   /// A command (`Command.encode`), at most `Limits.commandBytes`.
-  public var payload: [UInt8]
+  public var encoded: EncodedCommand
 
-  public init(index: LogIndex, term: Term, payload: [UInt8]) {
+  public init(index: LogIndex, term: Term, encoded: EncodedCommand) {
     self.index = index
     self.term = term
-    self.payload = payload
+    self.encoded = encoded
+  }
+
+  public init(index: LogIndex, term: Term, payload: [UInt8]) {
+    self.init(index: index, term: term, encoded: EncodedCommand(payload))
+  }
+
+  /// The command in one array. Reading it may copy the bytes, which `encoded` does not.
+  public var payload: [UInt8] {
+    get { encoded.joined }
+    set { encoded = EncodedCommand(newValue) }
   }
 
   public var id: EntryID { EntryID(index, term: term) }

@@ -158,6 +158,11 @@ public struct RaftCore: Sendable {
   ///   another term is committed at its index, the proposal was not taken. `nil` when this replica is not the leader, or
   ///   `holdsWrites`.
   public mutating func propose(_ payloads: [[UInt8]]) -> EntryID? {
+    propose(encoded: payloads.map { EncodedCommand($0) })
+  }
+
+  /// Like `propose(_:)`, for payloads that may have two parts.
+  package mutating func propose(encoded payloads: [EncodedCommand]) -> EntryID? {
     guard leadership != nil, !holdsWrites else { return nil }
     let first = EntryID(tail.last.index + 1, term: term)
     for payload in payloads {
@@ -267,7 +272,7 @@ extension RaftCore {
   /// - Parameter first: this entry and all later ones were removed before.
   mutating func noteMembers(in entries: ArraySlice<LogEntry>, replacing first: LogIndex, now: Duration) {
     var hasChanged = lists.truncate(from: first)
-    for entry in entries where lists.append(entry.payload, at: entry.index) { hasChanged = true }
+    for entry in entries where lists.append(entry.encoded.head, at: entry.index) { hasChanged = true }
     if hasChanged { membersChanged(now: now) }
   }
 

@@ -51,9 +51,11 @@ struct LogTail: Sendable {
     return EntryID(low, term: found)
   }
 
-  mutating func append(_ payload: [UInt8], term: Term) {
+  mutating func append(_ payload: [UInt8], term: Term) { append(EncodedCommand(payload), term: term) }
+
+  mutating func append(_ payload: EncodedCommand, term: Term) {
     last = EntryID(last.index + 1, term: term)
-    entries.append(LogEntry(index: last.index, term: term, payload: payload))
+    entries.append(LogEntry(index: last.index, term: term, encoded: payload))
   }
 
   mutating func append(_ new: ArraySlice<LogEntry>) {

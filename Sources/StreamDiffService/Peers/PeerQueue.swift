@@ -16,7 +16,7 @@ final class PeerQueue: Sendable {
 
     func encode() -> ByteBuffer {
       guard let entries, case .raft(.append(let head)) = message else { return message.encode() }
-      return PeerMessage.append(head, entries: entries.bytes)
+      return entries.message(with: head)
     }
   }
 
@@ -93,12 +93,12 @@ final class EncodedEntries: Sendable {
   let last: EntryID
   private let count: Int
   let payloadBytes: Int
-  private let encoded = Mutex<ByteBuffer?>(nil)
+  private let encoded = Mutex<(head: Append, message: ByteBuffer)?>(nil)
 
   /// - Parameter entries: at least one.
   init(_ entries: [LogEntry]) {
     (first, last, count) = (entries[0].id, entries[entries.count - 1].id, entries.count)
-    payloadBytes = entries.reduce(0) { $0 + $1.payload.count }
+    payloadBytes = entries.reduce(0) { $0 + $1.encoded.count }
     self.entries = entries
   }
 
@@ -107,11 +107,15 @@ final class EncodedEntries: Sendable {
     entries.count == count && entries.first?.id == first && entries.last?.id == last
   }
 
-  var bytes: ByteBuffer {
+  /// - Parameter head: the append without its entries. Members that keep up get the same head, and share one buffer.
+  func message(with head: Append) -> ByteBuffer {
     encoded.withLock { encoded in
-      let bytes = encoded ?? PeerMessage.encode(entries)
-      encoded = bytes
-      return bytes
+      if let encoded, encoded.head == head { return encoded.message }
+      var append = head
+      append.entries = entries
+      let message = PeerMessage.raft(.append(append)).encode()
+      encoded = (head, message)
+      return message
     }
   }
 }

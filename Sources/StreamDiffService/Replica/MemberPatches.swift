@@ -25,7 +25,7 @@ final class MemberPatches: Sendable {
 
     func add(_ patched: PatchedAppend, replacing append: Append) {
       entries.add(patched.patches.count)
-      let bytes = append.entries.reduce(0) { $0 + $1.payload.count }
+      let bytes = append.entries.reduce(0) { $0 + $1.encoded.count }
       savedBytes.add(max(0, bytes - patched.plainBytes - patched.patchBytes))
     }
   }

@@ -46,6 +46,14 @@ struct LogMap {
     }
   }
 
+  /// Adds the entries from `endIndex` on, which are all that the record at `extent` holds.
+  mutating func append(_ entries: [LogEntry], generation: UInt64, extent: RecordExtent) {
+    guard !entries.isEmpty else { return }
+    for entry in entries where terms.last?.term != entry.term { terms.append((entry.index, entry.term)) }
+    locations.append(
+      Location(first: endIndex, count: UInt64(entries.count), generation: generation, extent: extent))
+  }
+
   /// Removes entry `index` and all later ones. An index before the first leaves an empty log that begins there.
   mutating func truncate(from index: LogIndex, previousTerm term: Term) {
     if index <= firstIndex {

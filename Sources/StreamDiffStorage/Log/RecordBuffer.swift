@@ -30,9 +30,14 @@ struct RecordBuffer: ~Copyable {
     append(UInt8(1))
     append(entry.index.rawValue)
     append(entry.term.rawValue)
-    append(UInt32(entry.payload.count))
-    entry.payload.withUnsafeBytes { append($0) }
+    append(UInt32(entry.encoded.count))
+    entry.encoded.head.withUnsafeBytes { append($0) }
+    entry.encoded.operations?.withUnsafeBytes { append($0) }
     items += 1
+  }
+
+  mutating func append(_ entries: [LogEntry]) {
+    for entry in entries { append(entry) }
   }
 
   mutating func append(_ state: HardState) {
@@ -111,8 +116,14 @@ struct RecordBuffer: ~Copyable {
     offset / Sector.payloadBytes * Sector.bytes + offset % Sector.payloadBytes
   }
 
-  private mutating func append(_ integer: some FixedWidthInteger) {
-    withUnsafeBytes(of: integer.littleEndian) { append($0) }
+  private mutating func append<Integer: FixedWidthInteger & BitwiseCopyable>(_ integer: Integer) {
+    let size = MemoryLayout<Integer>.size
+    guard used % Sector.payloadBytes + size <= Sector.payloadBytes, used / Sector.payloadBytes < capacity
+    else {
+      return withUnsafeBytes(of: integer.littleEndian) { append($0) }
+    }
+    base.storeBytes(of: integer.littleEndian, toByteOffset: position(of: used), as: Integer.self)
+    used += size
   }
 
   private mutating func append(_ bytes: UnsafeRawBufferPointer) {

@@ -135,12 +135,12 @@ public final class WriteAheadLog: RaftLog, @unchecked Sendable {
       precondition(
         entry.index == endIndex, "entry \(entry.index.rawValue) appended after \(lastIndex.rawValue)")
       precondition(entry.term >= lastTerm, "term \(entry.term.rawValue) after \(lastTerm.rawValue)")
-      let bytes = RecordItem.entryHeadBytes + entry.payload.count
+      let bytes = RecordItem.entryHeadBytes + entry.encoded.count
       let fixed = RecordItem.hardStateBytes + RecordItem.truncationBytes
       guard bytes + fixed <= itemLimit else {
         throw StorageError(
           .tooLarge, path: directory,
-          "entry of \(entry.payload.count) bytes, a record takes \(itemLimit - fixed - RecordItem.entryHeadBytes)"
+          "entry of \(entry.encoded.count) bytes, a record takes \(itemLimit - fixed - RecordItem.entryHeadBytes)"
         )
       }
       if pendingBytes + bytes + fixed > itemLimit { try sync() }
@@ -176,7 +176,7 @@ public final class WriteAheadLog: RaftLog, @unchecked Sendable {
       map.truncate(from: index, previousTerm: previousTerm)
       pendingTruncation = (index, previousTerm)
     }
-    pendingBytes = pending.reduce(0) { $0 + RecordItem.entryHeadBytes + $1.payload.count }
+    pendingBytes = pending.reduce(0) { $0 + RecordItem.entryHeadBytes + $1.encoded.count }
   }
 
   /// Makes all collected changes durable, with one write and one sync for each record of at most 4 MiB. Has no effect
@@ -273,7 +273,7 @@ public final class WriteAheadLog: RaftLog, @unchecked Sendable {
     if let truncation = pendingTruncation {
       buffer.append(truncationFrom: truncation.from, previousTerm: truncation.previousTerm)
     }
-    for entry in pending { buffer.append(entry) }
+    buffer.append(pending)
     // A full record, which `append` writes at once, may end before the committed entry.
     var state = hardState
     state.commit = min(state.commit, lastIndex)
@@ -288,7 +288,7 @@ public final class WriteAheadLog: RaftLog, @unchecked Sendable {
     let segment = active
     let extent = RecordExtent(number: tail.number, sector: tail.sector, sectors: sectors)
     try write(extent, to: segment)
-    for entry in pending { map.append(term: entry.term, generation: segment.generation, extent: extent) }
+    map.append(pending, generation: segment.generation, extent: extent)
     pending.removeAll(keepingCapacity: true)
     (pendingBytes, pendingTruncation, durable.hardState) = (0, nil, state)
   }
@@ -355,9 +355,9 @@ extension WriteAheadLog {
       let run = try run(from: next)
       for entry in run {
         guard entry.index < range.upperBound else { return result }
-        guard result.isEmpty || bytes + entry.payload.count <= maximumBytes else { return result }
+        guard result.isEmpty || bytes + entry.encoded.count <= maximumBytes else { return result }
         result.append(entry)
-        bytes += entry.payload.count
+        bytes += entry.encoded.count
       }
       next = next + UInt64(run.count)
     }

@@ -1,26 +1,8 @@
-public import NIOCore
-public import StreamDiffCore
+import NIOCore
+import StreamDiffCore
 
 // Entries are most of what replicas say. protobuf-c would copy each payload once more, both ways; it still reads appends that
 // others encoded in another order.
-
-extension PeerMessage {
-  /// Encodes entries by themselves, for all who receive them.
-  public static func encode(_ entries: [LogEntry]) -> ByteBuffer {
-    var buffer = ByteBuffer()
-    buffer.write(entries)
-    return buffer
-  }
-
-  /// The message that carries `entries`, as `encode` returned them.
-  /// - Parameter head: the append without its entries.
-  public static func append(_ head: Append, entries: ByteBuffer) -> ByteBuffer {
-    var buffer = ByteBufferAllocator().buffer(capacity: 64 + entries.readableBytes)
-    PeerMessage.raft(.append(head)).encode(into: &buffer)
-    buffer.writeImmutableBuffer(entries)
-    return buffer
-  }
-}
 
 /// A field's number and type, in one byte.
 private enum Tag {
@@ -34,72 +16,118 @@ extension ByteBuffer {
   /// Appends the field `entries` of a `PeerMessage`.
   mutating func write(_ entries: [LogEntry]) {
     // Tags, lengths and the term take at most 23 bytes of each.
-    reserveCapacity(minimumWritableBytes: entries.reduce(0) { $0 + $1.payload.count + 23 })
-    for entry in entries {
-      let (term, count) = (entry.term.rawValue, UInt64(entry.payload.count))
-      writeInteger(Tag.entry)
-      write(varint: 2 + Self.varintBytes(term) + Self.varintBytes(count) + count)
-      writeInteger(Tag.term)
-      write(varint: term)
-      writeInteger(Tag.payload)
-      write(varint: count)
-      writeBytes(entry.payload)
+    let limit = entries.reduce(0) { $0 + $1.encoded.count + 23 }
+    writeWithUnsafeMutableBytes(minimumWritableBytes: limit) { bytes in
+      var writer = EntryWriter(bytes: bytes)
+      for entry in entries { writer.write(entry) }
+      return writer.position
     }
+  }
+
+  /// Splits an append whose head comes first into that and the rest; `nil` for other messages.
+  func splitAppend() -> (head: ByteBuffer, rest: ByteBuffer)? {
+    let end: Int? = withUnsafeReadableBytes { bytes in
+      var reader = EntryReader(bytes: bytes)
+      return reader.length(after: Tag.append).map { reader.position + $0 }
+    }
+    var rest = self
+    guard let end, let head = rest.readSlice(length: end) else { return nil }
+    return (head, rest)
+  }
+
+  /// - Returns: `nil` unless these bytes are nothing but valid entries, as `write` encodes them.
+  func entries(after previous: EntryID) -> [LogEntry]? {
+    withUnsafeReadableBytes { bytes in
+      var (reader, last) = (EntryReader(bytes: bytes), previous.index)
+      var entries: [LogEntry] = []
+      while reader.position < bytes.count {
+        guard last < .maximum, let entry = reader.entry(at: last + 1) else { return nil }
+        entries.append(entry)
+        last = entry.index
+      }
+      return entries
+    }
+  }
+}
+
+/// Writes fields into memory that has room for them.
+private struct EntryWriter {
+  let bytes: UnsafeMutableRawBufferPointer
+  var position = 0
+
+  mutating func write(_ entry: LogEntry) {
+    let (term, count) = (entry.term.rawValue, UInt64(entry.encoded.count))
+    write(Tag.entry, 2 + Self.varintBytes(term) + Self.varintBytes(count) + count)
+    write(Tag.term, term)
+    write(Tag.payload, count)
+    write(entry.encoded.head)
+    if let operations = entry.encoded.operations { write(operations) }
   }
 
   private static func varintBytes(_ value: UInt64) -> UInt64 {
     UInt64(max(1, (UInt64.bitWidth - value.leadingZeroBitCount + 6) / 7))
   }
 
-  private mutating func write(varint value: UInt64) {
-    var rest = value
+  private mutating func write(_ tag: UInt8, _ varint: UInt64) {
+    write(byte: tag)
+    var rest = varint
     while rest >= 0x80 {
-      writeInteger(UInt8(truncatingIfNeeded: rest) | 0x80)
+      write(byte: UInt8(truncatingIfNeeded: rest) | 0x80)
       rest >>= 7
     }
-    writeInteger(UInt8(rest))
+    write(byte: UInt8(rest))
   }
 
-  /// Splits an append whose head comes first into that and the rest; `nil` for other messages.
-  func splitAppend() -> (head: ByteBuffer, rest: ByteBuffer)? {
-    var rest = self
-    guard rest.readInteger() == Tag.append, let length = rest.readLength() else { return nil }
-    var head = self
-    let end = rest.readerIndex + length - readerIndex
-    guard let first = head.readSlice(length: end) else { return nil }
-    return (first, head)
+  private mutating func write(byte: UInt8) {
+    precondition(position < bytes.count, "no room for a field")
+    bytes[position] = byte
+    position += 1
   }
 
-  /// - Returns: `nil` unless these bytes are nothing but valid entries, as `write` encodes them.
-  func entries(after previous: EntryID) -> [LogEntry]? {
-    var (rest, last) = (self, previous.index)
-    var entries: [LogEntry] = []
-    while rest.readableBytes > 0 {
-      guard rest.readInteger() == Tag.entry, let length = rest.readLength(),
-        var entry = rest.readSlice(length: length),
-        entry.readInteger() == Tag.term, let term = entry.readVarint(), term <= Term.maximum.rawValue,
-        entry.readInteger() == Tag.payload, let count = entry.readLength(), count == entry.readableBytes,
-        count <= Limits.commandBytes, let payload = entry.readBytes(length: count), last < .maximum
-      else { return nil }
-      last = last + 1
-      entries.append(LogEntry(index: last, term: Term(term), payload: payload))
+  private mutating func write(_ part: [UInt8]) {
+    precondition(part.count <= bytes.count - position, "no room for a payload")
+    part.withUnsafeBytes { UnsafeMutableRawBufferPointer(rebasing: bytes[position...]).copyMemory(from: $0) }
+    position += part.count
+  }
+}
+
+/// Reads fields in order. Each function returns `nil` if the bytes are something else, or end early.
+private struct EntryReader {
+  let bytes: UnsafeRawBufferPointer
+  var position = 0
+
+  mutating func entry(at index: LogIndex) -> LogEntry? {
+    guard let size = length(after: Tag.entry) else { return nil }
+    let end = position + size
+    guard let term = varint(after: Tag.term), term <= Term.maximum.rawValue,
+      let count = length(after: Tag.payload), position + count == end, count <= Limits.commandBytes
+    else { return nil }
+    let encoded = UnsafeRawBufferPointer(rebasing: bytes[position..<end]).withMemoryRebound(to: UInt8.self) {
+      EncodedCommand(copying: $0.span)
     }
-    return entries
+    position = end
+    return LogEntry(index: index, term: Term(term), encoded: encoded)
   }
 
-  /// - Returns: `nil` also for a length that exceeds what is there.
-  private mutating func readLength() -> Int? {
-    guard let value = readVarint(), value <= readableBytes else { return nil }
+  mutating func length(after tag: UInt8) -> Int? {
+    guard let value = varint(after: tag), value <= bytes.count - position else { return nil }
     return Int(value)
   }
 
-  private mutating func readVarint() -> UInt64? {
+  private mutating func varint(after tag: UInt8) -> UInt64? {
+    guard byte() == tag else { return nil }
     var value: UInt64 = 0
     for shift in stride(from: UInt64(0), to: 64, by: 7) {
-      guard let byte = readInteger(as: UInt8.self) else { return nil }
+      guard let byte = byte() else { return nil }
       value |= UInt64(byte & 0x7f) << shift
       if byte < 0x80 { return value }
     }
     return nil
+  }
+
+  private mutating func byte() -> UInt8? {
+    guard position < bytes.count else { return nil }
+    defer { position += 1 }
+    return bytes[position]
   }
 }

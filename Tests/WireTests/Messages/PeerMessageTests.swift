@@ -84,25 +84,33 @@ enum PeerSamples {
 
 @Suite("Messages between the replicas of a group")
 struct PeerMessageTests {
-  @Test("an append is the same when its entries were encoded for another one")
-  func sharedEntries() {
-    let entries = PeerSamples.entries([3, 0, 300])
-    let bytes = PeerMessage.encode(entries)
-    for commit: UInt64 in [0, 7] {
-      var append = PeerSamples.append([])
-      append.commit = LogIndex(commit)
-      let message = PeerMessage.append(append, entries: bytes)
-      append.entries = entries
-      #expect(message == PeerMessage.raft(.append(append)).encode())
+  @Test("an append is the same when an entry shares its operations with a command")
+  func sharedOperations() throws {
+    let value = (0..<5000).map { UInt8(truncatingIfNeeded: $0) }
+    let operations = try EncodedOperations([
+      Operation(key: [1], expectation: .any, change: .put(value: value))
+    ])
+    let command = Command.operations(OperationBatch(keyspace: .default, kind: .plain, operations: operations))
+    var append = PeerSamples.append(PeerSamples.entries([3, 0, 300]))
+    append.entries[1].payload = command.encode()
+    let message = PeerMessage.raft(.append(append)).encode()
+    append.entries[1].encoded = command.encodeSharing()
+    #expect(PeerMessage.raft(.append(append)).encode() == message)
+    guard case .raft(.append(let received)) = try PeerMessage(decoding: message) else {
+      Issue.record("the message is no append")
+      return
     }
+    #expect(received == append)
+    #expect(received.entries[1].encoded.operations == operations.bytes)
   }
 
   @Test("entries may come before the head of their append")
   func entriesFirst() throws {
     let append = PeerSamples.append(PeerSamples.entries([3, 0, 300]))
-    var bytes = PeerMessage.encode(append.entries)
     var head = append
     head.entries = []
+    var bytes = PeerMessage.raft(.append(append)).encode()
+    bytes.moveReaderIndex(forwardBy: PeerMessage.raft(.append(head)).encode().readableBytes)
     PeerMessage.raft(.append(head)).encode(into: &bytes)
     #expect(try PeerMessage(decoding: bytes) == .raft(.append(append)))
   }
