@@ -33,6 +33,9 @@ public struct SyncSender: Sendable {
     /// Operations in key order that replace the first comparison. The seal still checks the roots.
     package var knownChanges: [PlannedOperation]?
     package var publish: PublishRequest?
+    /// The sender has no root, and gets its operations through `feed`. It sends nothing to a receiver that has entries.
+    /// The caller checks the root of the seal.
+    package var isFed = false
 
     public init(keyspace: KeyspaceName, kind: KeyspaceKind?, session: SessionID, tree: MerkleTree) {
       precondition(tree.isClean, "a tree with changes that are not in its root")
@@ -43,6 +46,7 @@ public struct SyncSender: Sendable {
   private enum Phase: Sendable {
     case greeting
     case comparing
+    case feeding
     case sealing
     case finished
   }
@@ -77,7 +81,7 @@ public struct SyncSender: Sendable {
     var hello = Hello(role: .sender, keyspace: configuration.keyspace)
     hello.kind = configuration.kind
     hello.session = configuration.session
-    hello.root = configuration.tree.root
+    hello.root = configuration.isFed ? nil : configuration.tree.root
     hello.entries = UInt64(configuration.tree.count)
     hello.bytes = UInt64(configuration.tree.bytes)
     hello.index = configuration.index
@@ -125,6 +129,17 @@ public struct SyncSender: Sendable {
   /// The caller sends operations that no comparison has planned. The receiver acknowledges them like the others.
   package mutating func operationsAdded(_ count: Int) { backlog.added(count) }
 
+  /// Whether `feed` may be called.
+  package var needsFeed: Bool { phase == .feeding && backlog.hasRoom }
+
+  /// - Parameter operations: the next ones in key order; `nil` after the last.
+  package mutating func feed(_ operations: [PlannedOperation]?) -> [SyncAction] {
+    precondition(phase == .feeding, "operations were fed while \(phase)")
+    if let operations { return advance([.plan(operations)]) }
+    phase = .sealing
+    return [.seal]
+  }
+
   // MARK: Decisions
 
   private mutating func greet(_ hello: Hello) throws(SyncProtocolError) -> [SyncAction] {
@@ -142,6 +157,12 @@ public struct SyncSender: Sendable {
           + "after it acknowledged \(configuration.acknowledged.rawValue)")
     }
     peer = hello
+    if configuration.isFed {
+      let isEmpty = hello.entries == 0 && hello.lastOrdinal == .zero
+      phase = isEmpty ? .feeding : .finished
+      round = 1
+      return isEmpty ? [] : [.finish(.compared(peerPosition, differences: 0))]
+    }
     guard root != configuration.tree.root else {
       phase = .finished
       let index = max(hello.index, configuration.index)
@@ -207,11 +228,11 @@ public struct SyncSender: Sendable {
   private mutating func finish(_ result: SealResult) throws(SyncProtocolError) -> [SyncAction] {
     guard backlog.entries == 0 else { throw .violation("a seal result came before the end of the patch") }
     let root = configuration.tree.root
-    guard result.isEqual == (result.root == root) else {
+    guard configuration.isFed || result.isEqual == (result.root == root) else {
       throw .violation(
         "the seal result calls \(result.root) \(result.isEqual ? "equal to" : "other than") \(root)")
     }
-    let isSealed = result.isEqual || result.published != nil
+    let isSealed = configuration.isFed || result.isEqual || result.published != nil
     guard isSealed || round == SyncLimits.rounds else {
       return startRound(peerEntries: result.entries, salt: result.salt)
     }

@@ -58,6 +58,7 @@ final class SenderSession<Source: SyncSource, Transport: SyncTransport>: Sendabl
     configuration.acknowledged = options.resumeState.acknowledged
     configuration.writer = options.writer
     configuration.knownChanges = options.knownChanges
+    configuration.isFed = options.feed != nil
     configuration.publish = options.isCompareOnly ? nil : options.publish
     adaptation = options.sharedAdaptation ?? SenderAdaptation(options)
     state = AsyncCondition(State(machine: SyncSender(configuration)))
@@ -68,6 +69,7 @@ final class SenderSession<Source: SyncSource, Transport: SyncTransport>: Sendabl
 
   /// - Parameter opening: the receiver's hello, where it has been read already.
   func run(opening: SyncMessage?) async throws -> SyncOutcome {
+    try options.feed?.willConnect()
     if options.knownChanges == nil {
       step { $0.machine.start() }
     } else {
@@ -98,13 +100,19 @@ final class SenderSession<Source: SyncSource, Transport: SyncTransport>: Sendabl
         await self.reportLast(after: adapting)
         return false
       }
+      if let feed = options.feed {
+        group.addTask {
+          try await self.take(from: feed)
+          return false
+        }
+      }
       return try await finish(&group)
     }
   }
 
   /// Waits until everything is sent, then for the peer's end where the transport needs it.
   private func finish(_ group: inout ThrowingTaskGroup<Bool, any Error>) async throws -> SyncOutcome {
-    var sending = 3
+    var sending = options.feed == nil ? 3 : 4
     var isPeerDone = false
     while sending > 0 {
       guard let wasReceiving = try await group.next() else { break }
@@ -234,6 +242,15 @@ final class SenderSession<Source: SyncSource, Transport: SyncTransport>: Sendabl
     }
   }
 
+  private func take(from feed: OperationFeed) async throws {
+    while try await state.waitUnlessCancelled({
+      $0.outcome != nil ? false : $0.machine.needsFeed ? true : nil
+    }) {
+      let operations = try await feed.next()
+      step { $0.machine.feed(operations) }
+    }
+  }
+
   private func runControl() async throws {
     for await action in control {
       switch action {
@@ -309,6 +326,8 @@ final class SenderSession<Source: SyncSource, Transport: SyncTransport>: Sendabl
           if chunk.isLast { break }
         }
         if options.pullRequest?.isSingleRound == true { finishWithoutSeal() }
+        // The receiver of a sender without a root waits for its end, which would cost a round trip after the seal.
+        if options.feed != nil { _ = try await transport.finish() }
       case .outline(let bytes):
         try await adaptation.flow.wait(toSend: bytes.count + SessionLimits.chunkEnvelope)
         try await transport.send(.outline(bytes))

@@ -75,6 +75,8 @@ public struct SyncOptions: Sendable {
   public var trace: AdaptationTrace?
   /// Operations in key order that replace the first comparison.
   package var knownChanges: [PlannedOperation]?
+  /// Replaces the source's tree and the comparison.
+  var feed: OperationFeed?
   /// What a push asks of a versioned keyspace. Without it, such a keyspace refuses the session.
   package var publish: PublishRequest?
   /// What the receiver has asked for, if this side follows it.
@@ -95,6 +97,9 @@ public struct SyncOptions: Sendable {
     (self.keyspace, self.kind) = (keyspace, kind)
     resumeState = ResumeState(session)
   }
+
+  /// Makes these options those of another connection of an earlier session.
+  mutating func continueSession(of earlier: SyncOptions) { resumeState = earlier.resumeState }
 }
 
 /// Counters of a session, read from anywhere while it runs.

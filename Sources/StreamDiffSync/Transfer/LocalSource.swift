@@ -11,10 +11,11 @@ enum LocalSource {
   ///
   /// - Parameter keyspace: the keyspace to take from an export.
   /// - Parameter isComplete: throws for the first entry that cannot be read. Otherwise `unread` lists such entries.
+  /// - Parameter willRead: see `ScanOptions`.
   static func scan(
     _ opened: OpenedSource, keyspace: KeyspaceName, as format: SourceFormat,
     excluding exclusions: Exclusions = .none, cache: ScanCache = ScanCache(directory: nil), isComplete: Bool,
-    observer: any TransferObserver
+    observer: any TransferObserver, willRead: (@Sendable (GrowingSource) -> Void)? = nil
   ) async throws -> LocalSource {
     let meter = ScanMeter()
     switch opened {
@@ -35,7 +36,8 @@ enum LocalSource {
         return try await entries(of: file, observer)
       }
     case .tree(let location):
-      let options = ScanOptions(exclusions: exclusions, isArchive: format == .archive, cache: cache)
+      let options = ScanOptions(
+        exclusions: exclusions, isArchive: format == .archive, cache: cache, willRead: willRead)
       let source = try await observer.show(.scan(meter)) {
         try await DirectorySource.scan(location, options, meter: meter)
       }

@@ -7,22 +7,28 @@ struct PushAttempt {
   let options: SyncOptions
   let isDryRun: Bool
   var onChange: (@Sendable (PullResult.Change) -> Void)?
+  /// The session that began during the scan. This attempt continues it.
+  var early: EarlyPush?
   /// Whether a dry run has compared with a version.
   var hasFoundVersion = false
 
   mutating func run(_ client: any PushClient) async throws -> PushResult {
-    let log = PlanSummary(local.kind, listsChanges: isDryRun)
-    let meter = SyncMeter()
+    let log = early?.log ?? PlanSummary(local.kind, listsChanges: isDryRun)
+    let meter = early?.options.meter ?? SyncMeter()
     var refusal: ClientFailure?
     var outcome: SyncOutcome
     var conflicts = 0
-    let options = session(log, meter)
+    var options = session(log, meter)
+    if let early { options.continueSession(of: early.options) }
     do {
       let scanned = local
       let report: SyncReport
       (report, local) = try await observer.show(
         .sending(meter, of: UInt64(local.tree.bytes), log)
-      ) { try await Self.push(scanned, to: client, options, log) }
+      ) {
+        if let report = try await early?.report(sealing: scanned.tree.root) { return (report, scanned) }
+        return try await Self.push(scanned, to: client, options, log)
+      }
       (outcome, conflicts) = (report.outcome, report.conflicts)
     } catch let failure as ClientFailure where isDryRun && failure.reason == .tooManyDeletions {
       refusal = failure
@@ -58,14 +64,7 @@ struct PushAttempt {
 
   /// A session for one push or comparison, over as many connections as it takes.
   private func session(_ log: PlanSummary, _ meter: SyncMeter) -> SyncOptions {
-    var options = options
-    options.session = .random()
-    options.meter = meter
-    options.onPlan = { log.add($1) }
-    if let onChange { options.onSend = { log.firstSent($0).forEach(onChange) } }
-    options.plansPathsOnly = true
-    options.onCompare = { log.compares(at: $0) }
-    return options
+    options.reporting(to: log, meter, onChange: onChange)
   }
 
   /// Sends the source, and in the same session what has changed since it was scanned.
@@ -117,5 +116,21 @@ struct PushAttempt {
     options.sparesOthers = !local.unread.isEmpty
     log.clear()
     return try await local.push(to: client, options: options)
+  }
+}
+
+extension SyncOptions {
+  /// The options of a new session that reports what it plans and sends.
+  func reporting(to log: PlanSummary, _ meter: SyncMeter, onChange: (@Sendable (PullResult.Change) -> Void)?)
+    -> SyncOptions
+  {
+    var options = self
+    options.session = .random()
+    options.meter = meter
+    options.onPlan = { log.add($1) }
+    if let onChange { options.onSend = { log.firstSent($0).forEach(onChange) } }
+    options.plansPathsOnly = true
+    options.onCompare = { log.compares(at: $0) }
+    return options
   }
 }

@@ -98,7 +98,14 @@ struct PushTransfer {
     let previous = watched?.pushed
     var format = watched?.isArchive == true ? .archive : options.format
     while true {
-      let local = try await ClientFailure.readingSource { try await scan(as: format, excluding: exclusions) }
+      let candidate = EarlyPush(
+        options, format: format, session: session(.directory, exclusions), client: client)
+      // Leaving this scope cancels it.
+      async let _ = candidate?.run()
+      let local = try await ClientFailure.readingSource {
+        try await scan(as: format, excluding: exclusions, beside: candidate)
+      }
+      let early = candidate?.scanEnded(with: local) == true ? candidate : nil
       try await options.afterScan?()
       var session = session(local.kind, exclusions)
       let onlyCompares = previous?.isCurrent(local) == true && watched?.pushed != nil
@@ -111,6 +118,7 @@ struct PushTransfer {
         observer.warn("\(source.name) is a partial export, so nothing is deleted")
         session.deletions = .none
       }
+      try await early?.waitForConnection()
       try await client.open()
       if format == .automatic, local.omitsAttributes, try await client.isArchive(keyspace) {
         format = .archive
@@ -127,7 +135,7 @@ struct PushTransfer {
         session.publish = options.publishRequest(for: local, deletions: session.deletions)
         var attempt = PushAttempt(
           local: local, observer: observer, options: session, isDryRun: session.isCompareOnly,
-          onChange: options.onChange)
+          onChange: options.onChange, early: early)
         var result = try await attempt.run(client)
         result.unsupported = local.unsupported
         if result.summary.root == local.tree.root { watched?.history.isReplaced = false }
@@ -182,7 +190,9 @@ struct PushTransfer {
     throw failure
   }
 
-  private func scan(as format: SourceFormat, excluding exclusions: Exclusions) async throws -> LocalSource {
+  private func scan(as format: SourceFormat, excluding exclusions: Exclusions, beside early: EarlyPush?)
+    async throws -> LocalSource
+  {
     for _ in 0..<Self.maximumScans {
       let opened = try await OpenedSource.open(source, as: format)
       if options.exportedKeyspace != nil {
@@ -200,11 +210,10 @@ struct PushTransfer {
       do {
         let local = try await LocalSource.scan(
           opened, keyspace: options.exportedKeyspace ?? keyspace, as: format, excluding: exclusions,
-          cache: options.cache, isComplete: false, observer: observer)
+          cache: options.cache, isComplete: false, observer: observer, willRead: { early?.scanBegins($0) })
         if !opened.isSuperseded { return local }
-      } catch is FileError where opened.isSuperseded {
-        continue
-      }
+      } catch is FileError where opened.isSuperseded {}
+      early?.abandon()
     }
     throw ClientFailure(
       .failed,

@@ -17,6 +17,8 @@ struct ScanOptions: Sendable {
   var borrowedModes: BorrowedModes?
   /// Watches each directory before it is listed.
   var watcher: DirectoryWatcher?
+  /// Called before files are read, if every name could be listed.
+  var willRead: (@Sendable (GrowingSource) -> Void)?
 }
 
 /// Reads a directory tree: first all names, then every file that the cache does not know, several at a time.
@@ -57,7 +59,9 @@ struct DirectoryScan {
       }
       if let content { return result(of: walk, content, unread: [], cache) }
     }
-    let files = try await ScannedFiles.read(walk.found, in: location, earlier: earlier ?? known, meter)
+    let files = try await ScannedFiles.read(walk.found, in: location, earlier: earlier ?? known, meter) {
+      if walk.unread.isEmpty { options.willRead?(GrowingSource(files: $0, location: location)) }
+    }
     let unread = (walk.unread + files.unread).sorted { KeyOrder.precedes($0.path, $1.path) }
     if let top = unread.first, top.path.isEmpty { throw top.error }
     let content = await FileThreads.run {

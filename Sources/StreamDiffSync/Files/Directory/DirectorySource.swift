@@ -157,11 +157,18 @@ extension DirectoryContent {
     of keys: [[UInt8]], in tree: RootedDirectory, onChange: ([UInt8]) -> Void,
     _ visit: (_ index: Int, _ value: RawSpan) throws -> Void
   ) throws {
+    try Self.readValues(of: keys, in: tree, finding: { entry($0) }, onChange: onChange, visit)
+  }
+
+  static func readValues(
+    of keys: [[UInt8]], in tree: RootedDirectory, finding find: ([UInt8]) -> DirectoryEntry?,
+    onChange: ([UInt8]) -> Void, _ visit: (_ index: Int, _ value: RawSpan) throws -> Void
+  ) throws {
     var reader = PieceReader(tree, usesChecksums: true)
     var entry: DirectoryEntry?
     for (index, key) in keys.enumerated() {
       let decoded = try DirectoryKey(decoding: key.span)
-      if entry?.path != decoded.path { entry = self.entry(decoded.path) }
+      if entry?.path != decoded.path { entry = find(decoded.path) }
       guard let entry else { throw foreign(key) }
       switch decoded.tail {
       case .record:
@@ -181,7 +188,7 @@ extension DirectoryContent {
     }
   }
 
-  private func foreign(_ key: [UInt8]) -> SyncLocalError {
+  private static func foreign(_ key: [UInt8]) -> SyncLocalError {
     SyncLocalError(.sourceChanged, "\(printable(DirectoryKey.path(of: key))) was not scanned")
   }
 }

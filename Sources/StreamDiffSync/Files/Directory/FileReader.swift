@@ -2,29 +2,34 @@ import CLinux
 import Glibc
 import StreamDiffCore
 
-/// Reads files, divides them into pieces and hashes these, with one buffer for all. Not thread-safe.
-struct FileReader: ~Copyable {
-  /// Larger than the largest piece, small enough to stay in the cache of a core between reading and hashing.
-  private static let bufferBytes = 4 * FastCDC.maximum
-  /// How often to check that a file is unchanged, so that a large, busy one is given up early.
-  private static let checkBytes: UInt64 = 4 << 20
+/// An entry that lacks only the pieces of its file.
+struct OpenedEntry: Sendable {
+  let entry: DirectoryEntry
+  /// `nil` unless the entry is a regular file whose pieces are unknown.
+  let file: OpenFile?
 
+  /// The size of `file` when it was opened, or 0.
+  var bytes: UInt64 { file == nil ? 0 : entry.stamp?.size ?? 0 }
+}
+
+/// Reads the entries of a directory tree for a scan. Not thread-safe.
+struct FileReader: ~Copyable {
   private let tree: RootedDirectory
-  private let buffer = UnsafeMutableRawBufferPointer.allocate(byteCount: Self.bufferBytes, alignment: 64)
-  private var hash = SHA256()
+  private let written: WrittenFiles
   private var trust = StampTrust()
 
-  init(_ tree: RootedDirectory) { self.tree = tree }
-  deinit { buffer.deallocate() }
+  init(_ tree: RootedDirectory, written: WrittenFiles = WrittenFiles()) {
+    self.tree = tree
+    self.written = written
+  }
 
-  /// - Throws: `.changed` when the entry has another type now, or was written to meanwhile; `.tooLarge` when a record
-  ///   cannot list all its pieces; `.io`.
-  mutating func read(_ found: FoundEntry, written: WrittenFiles = WrittenFiles()) throws(FileError)
-    -> DirectoryEntry
-  {
+  /// Reads everything of an entry except a file's bytes.
+  /// - Throws: `.changed` when the entry has another type now; `.io`.
+  mutating func open(_ found: FoundEntry) throws(FileError) -> OpenedEntry {
     let path = found.path
     var entry = DirectoryEntry(found, content: .directory)
     var opened: OpenFile?
+    var confirmed: FileContent?
     switch found.kind {
     case .directory:
       if found.attributes == nil { entry.omit(accessListBits: accessListBits(ofDirectory: found)) }
@@ -37,9 +42,8 @@ struct FileReader: ~Copyable {
       // A write through a memory mapping changes a file's times only if its page is clean.
       let isCacheable = trust.trusts(file, status) && streamdiff_start_writeback(file.descriptor) == 0
       let current = FoundEntry(path, status, isArchive: found.attributes != nil)
-      let confirmed = written.confirm(file, current.stamp)
-      let content = if let confirmed { confirmed } else { try read(file, at: path, current.stamp) }
-      entry = DirectoryEntry(current, content: .file(content))
+      confirmed = written.confirm(file, current.stamp)
+      entry = DirectoryEntry(current, content: .file(confirmed ?? FileContent(pieces: [])))
       entry.isCacheable = isCacheable
       if found.attributes == nil {
         let list = try file.accessList(path: tree.display(path))
@@ -47,56 +51,50 @@ struct FileReader: ~Copyable {
       }
       opened = file
     }
-    guard found.attributes != nil else { return entry }
-    let file = if let opened { opened } else { try tree.handle(path) }
-    entry.attributes?.extended = try Inode(file: file, name: tree.display(path)).extendedAttributes()
-    return entry
+    if found.attributes != nil {
+      let file = if let opened { opened } else { try tree.handle(path) }
+      entry.attributes?.extended = try Inode(file: file, name: tree.display(path)).extendedAttributes()
+    }
+    return OpenedEntry(entry: entry, file: confirmed == nil ? opened : nil)
   }
 
-  private mutating func read(_ file: OpenFile, at path: [UInt8], _ before: FileStamp) throws(FileError)
-    -> FileContent
+  /// Fills `buffer` with bytes of the file.
+  /// - Throws: `.changed` when the file has become shorter; `.io`.
+  func read(_ opened: OpenedEntry, into buffer: UnsafeMutableRawBufferPointer, at offset: UInt64)
+    throws(FileError)
   {
-    var nextCheck = Self.checkBytes
-    var pieces: [FileContent.Piece] = []
-    var offset: UInt64 = 0
-    var filled = 0
-    var isAtEnd = false
-    repeat {
-      let unread = before.size - offset - UInt64(filled)
-      let room = UnsafeMutableRawBufferPointer(rebasing: buffer[filled...].prefix(Int(clamping: unread)))
-      let count = try file.read(into: room, at: offset + UInt64(filled), path: tree.display(path))
-      guard count == room.count else { throw tree.changed(path) }
-      filled += count
-      isAtEnd = UInt64(count) == unread
-      var start = 0
-      while start < filled, isAtEnd || filled - start >= FastCDC.maximum {
-        let bytes = UnsafeRawBufferPointer(rebasing: buffer[start..<filled]).bytes
-        let length = FastCDC.cut(bytes)
-        hash.update(bytes.extracting(first: length))
-        pieces.append(
-          FileContent.Piece(
-            digest: hash.finish(), offset: offset, length: length,
-            checksum: CRC32C(bytes.extracting(first: length))))
-        start += length
-        offset += UInt64(length)
+    let path = opened.entry.path
+    let count = try opened.file?.read(into: buffer, at: offset, path: tree.display(path)) ?? 0
+    guard count == buffer.count else { throw tree.changed(path) }
+  }
+
+  /// - Throws: `.changed` when the file was written to since it was opened; `.io`.
+  func checkUnchanged(_ opened: OpenedEntry) throws(FileError) {
+    guard let file = opened.file else { return }
+    let path = opened.entry.path
+    var hasMore = false
+    if opened.bytes == 0 {
+      hasMore = try withUnsafeTemporaryAllocation(of: UInt8.self, capacity: 1) { first throws(FileError) in
+        try file.read(into: UnsafeMutableRawBufferPointer(first), at: 0, path: tree.display(path)) > 0
       }
-      buffer.copyMemory(from: UnsafeRawBufferPointer(rebasing: buffer[start..<filled]))
-      filled -= start
-      if offset >= nextCheck {
-        guard before == FileStamp(try file.status(path: tree.display(path))) else { throw tree.changed(path) }
-        nextCheck += Self.checkBytes
-      }
-    } while !isAtEnd
-    let first = UnsafeMutableRawBufferPointer(rebasing: buffer[..<1])
-    let hasMore = before.size == 0 ? try file.read(into: first, at: 0, path: tree.display(path)) > 0 : false
+    }
     let after = FileStamp(try file.status(path: tree.display(path)))
-    guard before == after else { throw tree.changed(path) }
+    guard opened.entry.stamp == after else { throw tree.changed(path) }
     guard !hasMore else {
       throw FileError(
         .io, path: tree.display(path),
         "has content of unknown size, as files of /proc have: copy it to a file first")
     }
-    return try content(pieces, of: path)
+  }
+
+  /// Gives an opened entry its pieces.
+  /// - Throws: `.tooLarge` when a record cannot list them all.
+  func complete(_ entry: DirectoryEntry, with pieces: [FileContent.Piece]) throws(FileError) -> DirectoryEntry
+  {
+    guard !pieces.isEmpty else { return entry }
+    var entry = entry
+    entry.content = .file(try content(pieces, of: entry.path))
+    return entry
   }
 
   /// See `DirectoryEntry.accessListBits`. A directory that cannot be opened has none: the walk has listed it as unread.

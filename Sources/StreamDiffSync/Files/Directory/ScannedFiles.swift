@@ -41,32 +41,31 @@ final class ScannedFiles: Sendable {
     var errors: [Int: FileError] = [:]
   }
 
-  /// A smaller file takes at most a few milliseconds to read and hash.
-  private static let largeBytes: UInt64 = 1 << 20
-
   private let found: [FoundEntry]
   private let written: WrittenFiles
-  private let state: Mutex<State>
+  private let state: AsyncCondition<State>
+  /// The size of the files that no earlier scan knows.
+  let bytesToRead: UInt64
 
   private init(_ found: [FoundEntry], _ earlier: CachedScan?) {
-    self.found = found
+    let known = earlier?.knownEntries(among: found) ?? Array(repeating: nil, count: found.count)
     written = earlier?.written ?? WrittenFiles()
-    state = Mutex(
-      State(entries: earlier?.knownEntries(among: found) ?? Array(repeating: nil, count: found.count)))
+    self.found = found
+    state = AsyncCondition(State(entries: known))
+    bytesToRead = found.indices.reduce(0) { $0 + (known[$1] == nil ? found[$1].bytes : 0) }
   }
 
-  /// Reads entries, several at a time, and those that change meanwhile again: most writers are done soon.
+  /// Reads entries in key order, several at a time, and those that change meanwhile again: most writers are done soon.
+  /// - Parameter willRead: receives the result while it is still incomplete.
   static func read(
     _ found: [FoundEntry], in location: TreeLocation, earlier: CachedScan? = nil,
-    _ meter: ScanMeter = ScanMeter()
+    _ meter: ScanMeter = ScanMeter(), willRead: (ScannedFiles) -> Void = { _ in }
   ) async throws -> ScannedFiles {
     let files = ScannedFiles(found, earlier)
     let unknown = files.state.withLock { state in found.indices.filter { state.entries[$0] == nil } }
-    meter.expect(unknown.reduce(0) { $0 + found[$1].bytes })
-    // The largest first, so that no thread has a large one left at the end. The others keep their key order, in which
-    // parent directories stay open.
-    let large = unknown.filter { found[$0].bytes >= largeBytes }.sorted { found[$0].bytes > found[$1].bytes }
-    try await files.read(large + unknown.filter { found[$0].bytes < largeBytes }, in: location, meter)
+    meter.expect(files.bytesToRead)
+    willRead(files)
+    try await files.read(unknown, in: location, meter)
     for pause in pausesWhileChanging {
       let changing = files.changing
       guard !changing.isEmpty else { break }
@@ -76,18 +75,32 @@ final class ScannedFiles: Sendable {
     return files
   }
 
+  /// Each thread takes files of its own. When none is left, it helps with the large ones that others still read.
   /// - Parameter order: indices of `found`.
   private func read(_ order: [Int], in location: TreeLocation, _ meter: ScanMeter?) async throws {
     let turns = Turns(order)
+    let large = Dictionary(
+      uniqueKeysWithValues: order.filter { found[$0].bytes > PieceHasher.capacity }.map {
+        ($0, LargeFile(found[$0]))
+      })
     try await withThrowingTaskGroup(of: Void.self) { group in
       for _ in 0..<FileThreads.count {
         group.addTask {
           try await FileThreads.run { [self] () throws(FileError) in
             defer { turns.end() }  // after an error the other threads stop, too
-            var reader = FileReader(try RootedDirectory(opening: location))
+            var worker = ScanWorker(try RootedDirectory(opening: location), written: written) {
+              self.store($0, meter)
+            }
             while let index = turns.next() {
-              try read(index, with: &reader)
-              meter?.advance(found[index].bytes)
+              if let file = large[index] {
+                try worker.scan(file, index: index)
+              } else {
+                try worker.scan(found[index], index: index)
+              }
+            }
+            worker.flush()
+            for index in turns.taken {
+              if let file = large[index] { try worker.scan(file, index: index) }
             }
           }
         }
@@ -96,14 +109,35 @@ final class ScannedFiles: Sendable {
     }
   }
 
-  private func read(_ index: Int, with reader: inout FileReader) throws(FileError) {
-    do throws(FileError) {
-      let entry = try reader.read(found[index], written: written)
-      state.withLock { ($0.entries[index], $0.errors[index]) = (entry, nil) }
-    } catch {
-      guard error.concernsOneSource else { throw error }
-      state.withLock { $0.errors[index] = error }
+  private func store(_ outcomes: [ScanWorker.Outcome], _ meter: ScanMeter?) {
+    state.update { state in
+      for (index, outcome) in outcomes {
+        switch outcome {
+        case .success(let entry): (state.entries[index], state.errors[index]) = (entry, nil)
+        case .failure(let error): state.errors[index] = error
+        }
+      }
     }
+    meter?.advance(outcomes.reduce(0) { $0 + found[$1.index].bytes })
+  }
+
+  /// The number of entries, read or not.
+  var count: Int { found.count }
+
+  /// Waits until the entry at `index` is read.
+  /// - Returns: that entry and the next ones, up to the first that is not read.
+  func entries(from index: Int, limit: Int) async throws -> [DirectoryEntry] {
+    try await state.waitUnlessCancelled { state in
+      guard state.entries[index] != nil else { return nil }
+      return state.entries[index...].prefix(limit).prefix { $0 != nil }.compactMap(\.self)
+    }
+  }
+
+  /// - Returns: `nil` unless the entry is read. The found entries must be in key order.
+  func entry(_ path: [UInt8]) -> DirectoryEntry? {
+    let index = found.partitioningIndex { !KeyOrder.precedes($0.path, path) }
+    guard index < found.count, found[index].path == path else { return nil }
+    return state.withLock { $0.entries[index] }
   }
 
   private var changing: [Int] {
@@ -120,17 +154,22 @@ final class ScannedFiles: Sendable {
 /// Hands out the elements of a list, each once, to several threads.
 private final class Turns: Sendable {
   private let all: [Int]
-  private let taken = Atomic<Int>(0)
+  private let count = Atomic<Int>(0)
+  private let isOver = Atomic(false)
 
   init(_ all: [Int]) { self.all = all }
 
   func next() -> Int? {
-    let turn = taken.wrappingAdd(1, ordering: .relaxed).oldValue
+    guard !isOver.load(ordering: .relaxed) else { return nil }
+    let turn = count.wrappingAdd(1, ordering: .relaxed).oldValue
     return turn < all.count ? all[turn] : nil
   }
 
+  /// The elements that are handed out.
+  var taken: ArraySlice<Int> { all.prefix(count.load(ordering: .relaxed)) }
+
   /// Leaves the rest.
-  func end() { taken.store(all.count, ordering: .relaxed) }
+  func end() { isOver.store(true, ordering: .relaxed) }
 }
 
 extension FileError {

@@ -1,0 +1,56 @@
+import StreamDiffCore
+
+/// Collects the pieces of one or several files in a buffer, and hashes them in one batch. Not thread-safe.
+struct PieceHasher: ~Copyable {
+  static let capacity = SHA256.batchBytes
+
+  private let buffer = UnsafeMutableRawBufferPointer.allocate(byteCount: Self.capacity, alignment: 64)
+  /// Where each piece is in the buffer, and in its file.
+  private var ranges: [Range<Int>] = []
+  private var offsets: [UInt64] = []
+
+  deinit { buffer.deallocate() }
+
+  /// The number of pieces that wait for `finish`.
+  var count: Int { ranges.count }
+  /// The most bytes that `add` takes.
+  var room: Int { Self.capacity - (ranges.last?.upperBound ?? 0) }
+
+  /// Adds the pieces of a part of a file that begins at a cut.
+  /// - Parameters:
+  ///   - isEnd: the part reaches the end of the file.
+  ///   - read: fills the buffer with the part.
+  /// - Returns: the bytes behind the last cut, with which the next part must begin.
+  mutating func add(
+    bytes: Int, at offset: UInt64, isEnd: Bool,
+    read: (UnsafeMutableRawBufferPointer) throws(FileError) -> Void
+  ) throws(FileError) -> [UInt8] {
+    precondition(bytes <= room, "\(bytes) bytes exceed the room of \(room)")
+    let first = Self.capacity - room
+    let end = first + bytes
+    try read(UnsafeMutableRawBufferPointer(rebasing: buffer[first..<end]))
+    var start = first
+    while start < end, isEnd || end - start >= FastCDC.maximum {
+      let length = FastCDC.cut(UnsafeRawBufferPointer(rebasing: buffer[start..<end]).bytes)
+      ranges.append(start..<start + length)
+      offsets.append(offset + UInt64(start - first))
+      start += length
+    }
+    return Array(UnsafeRawBufferPointer(rebasing: buffer[start..<end]))
+  }
+
+  /// Hashes the pieces and empties the buffer.
+  /// - Returns: the pieces in the order in which they were added.
+  mutating func finish() -> [FileContent.Piece] {
+    let values = ranges.map { UnsafeRawBufferPointer(rebasing: buffer[$0]) }
+    let digests = SHA256.digests(of: values)
+    let pieces = values.indices.map {
+      FileContent.Piece(
+        digest: digests[$0], offset: offsets[$0], length: values[$0].count,
+        checksum: CRC32C(values[$0].bytes))
+    }
+    ranges.removeAll(keepingCapacity: true)
+    offsets.removeAll(keepingCapacity: true)
+    return pieces
+  }
+}

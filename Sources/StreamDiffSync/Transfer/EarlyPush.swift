@@ -1,0 +1,164 @@
+import StreamDiffCore
+
+/// Sends a directory to a missing or empty keyspace while it is still being scanned.
+///
+/// The session has no root and no comparison: it puts each entry in key order, and is sealed only when the scan is
+/// complete. If anything intervenes, such as a changed file or a lost connection, `PushAttempt` continues the same
+/// session with an ordinary comparison.
+final class EarlyPush: Sendable {
+  private enum Verdict {
+    /// The scan has read every entry, and the push sends its result.
+    case complete
+    case abandoned
+  }
+
+  private struct State {
+    var hasScan = false
+    /// Until `run` takes it.
+    var source: GrowingSource?
+    var connection: Result<Void, ClientFailure>?
+    /// Set when the server has accepted the session.
+    var cursor: GrowingSource.Cursor?
+    /// `nil` while the scan runs.
+    var verdict: Verdict?
+    var result: Result<SyncReport?, ClientFailure>?
+  }
+
+  /// A scan that reads less is over about as soon as a nearby server has responded.
+  private static let minimumBytes: UInt64 = 8 << 20
+
+  let log = PlanSummary(.directory)
+  let options: SyncOptions
+  private let client: StreamDiffClient
+  private let state = AsyncCondition(State())
+
+  /// - Returns: `nil` for a push that must know its whole source before it writes.
+  init?(_ push: PushOptions, format: SourceFormat, session: SyncOptions, client: any PushClient) {
+    // A draft is identified by its source's root. An archive's records depend on hard links anywhere in the tree.
+    guard let client = client as? StreamDiffClient, format == .automatic, !push.isDryRun,
+      !push.isAtomic, push.ifRoot == .any, push.tag == nil, push.message == nil,
+      push.cache.watched == nil, push.afterScan == nil
+    else { return nil }
+    self.client = client
+    options = session.reporting(to: log, SyncMeter(), onChange: push.onChange)
+  }
+
+  // MARK: The scan's side
+
+  /// Takes a scan that is about to read files.
+  func scanBegins(_ source: GrowingSource) {
+    guard source.files.bytesToRead >= Self.minimumBytes else { return }
+    state.update { if $0.verdict == nil { ($0.hasScan, $0.source) = (true, source) } }
+  }
+
+  /// Ends the session without a seal, because the scan's result is not going to be pushed.
+  func abandon() { state.update { $0.verdict = .abandoned } }
+
+  /// - Returns: whether a session may have begun. Otherwise none will.
+  func scanEnded(with local: LocalSource) -> Bool {
+    state.update { state in
+      state.verdict = state.verdict ?? (local.unread.isEmpty ? .complete : .abandoned)
+      return state.hasScan
+    }
+  }
+
+  /// Waits for the attempt to connect, so that the push does not wait for an unreachable server twice.
+  func waitForConnection() async throws {
+    try await state.waitUnlessCancelled { $0.connection }.get()
+  }
+
+  /// Waits for the end of the session.
+  /// - Returns: `nil` unless it was sealed with this root. Then an ordinary session has to follow.
+  func report(sealing root: Digest) async throws -> SyncReport? {
+    let report = try await state.waitUnlessCancelled { $0.result }.get()
+    guard case .sealed(let position, _, _) = report?.outcome, position.content.root == root else {
+      return nil
+    }
+    return report
+  }
+
+  // MARK: The session's side
+
+  /// Runs beside the scan.
+  func run() async {
+    let result: Result<SyncReport?, ClientFailure>
+    do {
+      let report = try await send()
+      result = .success(report)
+    } catch {
+      let failure = ClientFailure(error)
+      // The ordinary session finds a refusal again, in its usual order and words.
+      let isFinal = state.withLock { $0.verdict != .abandoned && ($0.cursor != nil || failure.isTransient) }
+      result = isFinal && failure.reason != .sourceChanged ? .failure(failure) : .success(nil)
+    }
+    state.update { $0.result = result }
+  }
+
+  private func send() async throws -> SyncReport? {
+    let source = try await state.waitUnlessCancelled {
+      $0.source != nil || $0.verdict != nil ? .some($0.source.take()) : nil
+    }
+    guard let source else { return nil }
+    do { try await client.open() } catch {
+      // A server that was down during a long scan may be back at its end.
+      state.update { $0.connection = $0.verdict == nil ? .success(()) : .failure(error) }
+      return nil
+    }
+    state.update { $0.connection = .success(()) }
+    guard (try? await run(until: { $0.verdict != nil }, isKeyspaceEmpty)) == true else { return nil }
+    var session = options
+    session.feed = OperationFeed(
+      willConnect: { [self] in try checkIsFirstConnection() },
+      next: { [self] in try await nextOperations(of: source) })
+    return try await run(until: { $0.verdict == .abandoned }) { [client, session] in
+      try await client.push(source, options: session)
+    }
+  }
+
+  /// Asks with a read, because a session would make this client the keyspace's writer.
+  @Sendable private func isKeyspaceEmpty() async throws -> Bool {
+    var isEmpty = true
+    try await client.scan(prefix: [], keysOnly: true, limit: 1, in: options.keyspace) { page in
+      isEmpty = page.entries.isEmpty && page.version == nil && page.kind != .plain
+      return false
+    }
+    return isEmpty
+  }
+
+  /// Only a comparison can tell what has arrived over a connection that broke.
+  private func checkIsFirstConnection() throws {
+    try state.update { state in
+      guard state.cursor != nil else { return }
+      state.verdict = .abandoned
+      throw CancellationError()
+    }
+  }
+
+  private func nextOperations(of source: GrowingSource) async throws -> [PlannedOperation]? {
+    var cursor = state.withLock { state in
+      let cursor = state.cursor ?? GrowingSource.Cursor()
+      state.cursor = cursor
+      return cursor
+    }
+    let operations = try await source.nextOperations(from: &cursor)
+    state.withLock { $0.cursor = cursor }
+    // The seal removes the mark of an unfinished push.
+    if operations == nil { try await state.waitUnlessCancelled { $0.verdict == .complete ? () : nil } }
+    return operations
+  }
+
+  /// Runs `body`, and cancels it when `condition` holds.
+  private func run<Value: Sendable>(
+    until condition: @escaping @Sendable (State) -> Bool, _ body: @escaping @Sendable () async throws -> Value
+  ) async throws -> Value? {
+    try await withThrowingTaskGroup(of: Value?.self) { [state] group in
+      defer { group.cancelAll() }
+      group.addTask { try await body() }
+      group.addTask {
+        try await state.waitUnlessCancelled { condition($0) ? () : nil }
+        return nil
+      }
+      return try await group.next() ?? nil
+    }
+  }
+}
