@@ -22,10 +22,13 @@ extension SHA256 {
   }
 
   /// The digest of each array, in order.
-  package static func digests(of arrays: [[UInt8]]) -> [Digest] {
+  package static func digests(of arrays: [[UInt8]]) -> [Digest] { digests(of: arrays.map { $0[...] }) }
+
+  /// The digest of each slice, in order.
+  package static func digests(of slices: [ArraySlice<UInt8>]) -> [Digest] {
     // An array's elements stay in place while it lives unchanged.
-    withExtendedLifetime(arrays) {
-      unsafe digests(of: arrays.map { unsafe $0.withUnsafeBytes { unsafe $0 } })
+    withExtendedLifetime(slices) {
+      unsafe digests(of: slices.map { unsafe $0.withUnsafeBytes { unsafe $0 } })
     }
   }
 }

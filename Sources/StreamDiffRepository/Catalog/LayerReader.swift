@@ -144,14 +144,15 @@ struct BlockRun: Sendable {
 }
 
 extension StoredValue {
-  /// Takes the value out of its block, and checks it against the index, which the root covers.
-  func extracted(from block: [UInt8], key: [UInt8]) throws(RepositoryError) -> ArraySlice<UInt8> {
-    let value = bytes == 0 ? [] : block[range]
-    guard value.withUnsafeBytes({ SHA256.digest($0.bytes) }) == digest else {
+  /// The value in its block, unchecked.
+  func extracted(from block: [UInt8]) -> ArraySlice<UInt8> { bytes == 0 ? [] : block[range] }
+
+  /// Checks the SHA-256 of the extracted value against the index, which the root covers.
+  func check(_ found: Digest, key: [UInt8]) throws(RepositoryError) {
+    guard found == digest else {
       throw RepositoryError(
         .damaged,
         "the repository's value of \(printable(key)) does not have its SHA-256: choose another version")
     }
-    return value
   }
 }

@@ -1,5 +1,5 @@
 import DequeModule
-import StreamDiffCore
+package import StreamDiffCore
 import StreamDiffSync
 import Synchronization
 
@@ -41,9 +41,10 @@ package final class LayerWriter: Sendable {
   }
 
   /// May block on a temporary file.
-  package func put(_ key: [UInt8], value: RawSpan) throws {
+  /// - Parameter digest: the value's SHA-256, if the caller has it.
+  package func put(_ key: [UInt8], value: RawSpan, digest: Digest? = nil) throws {
     try Self.check(key, valueBytes: value.byteCount)
-    var stored = StoredValue(digest: SHA256.digest(value), bytes: value.byteCount)
+    var stored = StoredValue(digest: digest ?? SHA256.digest(value), bytes: value.byteCount)
     try value.withUnsafeBytes { value in
       try state.withLock { state in
         if !value.isEmpty {

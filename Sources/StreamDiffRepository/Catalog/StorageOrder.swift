@@ -71,12 +71,17 @@ struct StorageOrder: Sendable {
   func entries(of batch: Batch, in blocks: [Int: [UInt8]]) throws -> [RepositoryContent.Entry] {
     var reader = FieldReader(try spill.bytes(in: batch.entries)[...], of: "a temporary file")
     var entries: [RepositoryContent.Entry] = []
+    var values: [StoredValue] = []
     var hash = SHA256()
     while !reader.isAtEnd {
       let value = try StoredValue(from: &reader)
       let key = Array(try reader.counted("length of a key", atMost: Limits.keyBytes))
       let digest = key.withUnsafeBytes { value.entryDigest(key: $0, using: &hash) }
-      entries.append((key, try value.extracted(from: blocks[value.block] ?? [], key: key), digest))
+      entries.append((key, value.extracted(from: blocks[value.block] ?? []), digest))
+      values.append(value)
+    }
+    for (index, digest) in SHA256.digests(of: entries.map(\.value)).enumerated() {
+      try values[index].check(digest, key: entries[index].key)
     }
     return entries
   }

@@ -70,19 +70,18 @@ final class ValueReader: Sendable {
     var values = [[UInt8]](repeating: [], count: places.count)
     var users: [BlockID: [Int]] = [:]
     for (index, place) in places.enumerated() {
-      if let block = Self.block(of: place) {
-        users[block, default: []].append(index)
-      } else {
-        _ = try place.value.extracted(from: [], key: keys[index])
-      }
+      if let block = Self.block(of: place) { users[block, default: []].append(index) }
     }
     let needed = users.keys.sorted()
     state.withLock { noteUse(of: needed, &$0) }
     for (position, block) in needed.enumerated() {
       let plain = try self.plain(block, then: needed[(position + 1)...])
       for index in users[block] ?? [] {
-        values[index] = Array(try places[index].value.extracted(from: plain, key: keys[index]))
+        values[index] = Array(places[index].value.extracted(from: plain))
       }
+    }
+    for (index, digest) in SHA256.digests(of: values).enumerated() {
+      try places[index].value.check(digest, key: keys[index])
     }
     return values
   }

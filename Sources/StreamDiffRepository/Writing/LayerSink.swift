@@ -84,10 +84,11 @@ private struct RecordsOnly: SyncContent {
 extension LayerWriter {
   fileprivate func add(_ operations: EncodedOperations) throws {
     let bytes = operations.bytes
-    for operation in operations {
+    let digests = SHA256.digests(of: bytes.span.bytes, in: operations.map(\.value))
+    for (operation, digest) in zip(operations, digests) {
       let key = Array(bytes[operation.key])
       switch operation.kind {
-      case .put: try put(key, value: bytes.span.extracting(operation.value).bytes)
+      case .put: try put(key, value: bytes.span.extracting(operation.value).bytes, digest: digest)
       case .delete: try delete(key)
       }
     }
