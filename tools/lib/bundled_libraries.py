@@ -31,6 +31,18 @@ def curl_libraries() -> dict[str, Path]:
     return {curl.name: curl} | needed_libraries(curl)
 
 
+def hashing_library() -> dict[str, Path]:
+    """libipsec-mb, which the program loads on first use, if this architecture has it.
+
+    The package contains it too, because the program accepts only the version that it was built with.
+    """
+    link = Path(subprocess.check_output(["cc", "-print-file-name=libIPSec_MB.so"], text=True).strip())
+    if not link.is_absolute():
+        return {}
+    library = link.resolve()
+    return {".".join(library.name.split(".")[:3]): library}
+
+
 def is_swift_runtime(library: Path) -> bool:
     return (library.parent / "libswiftCore.so").exists()
 
