@@ -35,6 +35,56 @@ import Testing
     #expect(pieces(noise(1 << 17, seed: 1)) == expected)
   }
 
+  private static let gear = (0...255).map { (index: UInt8) in
+    SHA256.digest(Array("StreamDiff gear ".utf8) + [index]).bytes.prefix(8).reduce(UInt64(0)) {
+      $0 << 8 | UInt64($1)
+    }
+  }
+
+  /// The definition, one byte at a time.
+  private func referenceCut(_ bytes: ArraySlice<UInt8>) -> Int {
+    let gear = Self.gear
+    var (hash, length) = (UInt64(0), 0)
+    for byte in bytes.prefix(32 << 10) {
+      (hash, length) = (hash << 1 &+ gear[Int(byte)], length + 1)
+      if length > 2 << 10, hash < (length <= 8 << 10 ? 1 << 49 : 1 << 53) { break }
+    }
+    return length
+  }
+
+  @Test("cuts follow the definition for any content and length", arguments: 0..<4)
+  func definition(seed: Int) {
+    var random = SplitMix64(seed: seed)
+    // Fewer different bytes repeat more, and give longer pieces.
+    let bytes = noise(1 << 17, seed: seed).map { $0 & [0xff, 0x0f, 0x03, 0x01][seed] }
+    for _ in 0..<100 {
+      let part = bytes.dropFirst(.random(in: 0..<90_000, using: &random)).prefix(
+        .random(in: 0...34_000, using: &random))
+      #expect(part.withUnsafeBytes { FastCDC.cut($0.bytes) } == referenceCut(part))
+    }
+  }
+
+  @Test("the first of several cuts wins, wherever they lie")
+  func planted() throws {
+    let source = noise(1 << 17, seed: 1)
+    // The golden vector has a cut there below the average length. The hash depends on these 64 bytes alone.
+    let mark = source[..<(12615 + 10238 + 12116 + 3313)].suffix(64)
+    let empty = [UInt8](repeating: 0, count: FastCDC.maximum)
+    try #require(referenceCut(empty[...]) == FastCDC.maximum)
+    var random = SplitMix64(seed: 1)
+    let edges = [2048, 5120, 8192, 8704, 9216, FastCDC.maximum - 10].flatMap { $0 - 9...$0 + 9 }
+    for first in edges + (0..<300).map({ _ in .random(in: 2000..<11_000, using: &random) }) {
+      var bytes = empty
+      for end in [first + .random(in: 64...4000, using: &random), first] where end <= bytes.count {
+        bytes[end - 64..<end] = mark
+      }
+      for part in [bytes[...], bytes.prefix(first + .random(in: -1...3000, using: &random))] {
+        #expect(part.withUnsafeBytes { FastCDC.cut($0.bytes) } == referenceCut(part), "planted at \(first)")
+      }
+      if first > FastCDC.minimum { #expect(referenceCut(bytes[...]) <= first) }
+    }
+  }
+
   @Test("content up to the minimum is one piece, and no piece exceeds the maximum")
   func bounds() {
     for count in [0, 1, FastCDC.minimum - 1, FastCDC.minimum] {
