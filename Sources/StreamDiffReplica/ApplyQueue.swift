@@ -10,12 +10,19 @@ final class CommittedEntry: Sendable {
   let bytes: Int
   /// `nil` where nobody waits for the result: its proposer belonged to another process or term.
   let completion: ProposalCompletion?
+  /// Whether it changes entries outside a push or a mirror. Only the state machine and watchers look into such a command.
+  let isPlainWrite: Bool
 
   init(id: EntryID, command: consuming Command, bytes: Int, completion: ProposalCompletion?) {
     self.id = id
     self.command = command
     self.bytes = bytes
     self.completion = completion
+    if case .operations(let batch) = self.command {
+      isPlainWrite = batch.fence == .zero && batch.operations.count > 0 && batch.mirrorPosition == nil
+    } else {
+      isPlainWrite = false
+    }
   }
 
   /// Whether somebody needs the state at exactly this entry.
@@ -69,14 +76,15 @@ final class ApplyQueue: Sendable {
         return content.isClosed ? .finished : nil
       }
       var batch: [CommittedEntry] = []
+      batch.reserveCapacity(min(content.entries.count, limits.batchEntries))
       var bytes = 0
-      while let next = content.entries.first, batch.count < limits.batchEntries,
-        batch.isEmpty || bytes + next.bytes <= limits.batchBytes
-      {
+      while !content.entries.isEmpty, batch.count < limits.batchEntries {
+        bytes += content.entries[0].bytes
+        guard batch.isEmpty || bytes <= limits.batchBytes else { break }
+        let next = content.entries.removeFirst()
+        let isLast = !next.isPlainWrite && next.wantsView
         batch.append(next)
-        bytes += next.bytes
-        content.entries.removeFirst()
-        if next.wantsView { break }
+        if isLast { break }
       }
       return .entries(batch)
     }

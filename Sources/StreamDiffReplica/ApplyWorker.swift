@@ -102,9 +102,10 @@ final class ApplyWorker {
     let entries = waiting.prefix(outcomes.count)
     guard let first = entries.first, let last = entries.last else { return 0 }
     precondition(first.id.index == applied + 1, "apply left the order: \(first.id.index) after \(applied)")
+    let special = entries.allSatisfy(\.isPlainWrite) ? [] : entries
     // Entries of a versioned keyspace can write much more than their own size, and a replay would write it again.
-    let copied = entries.contains { $0.command.requiredLevel == .versions } ? transaction.byteCount : 0
-    pushes.willCommit(entries, to: store)
+    let copied = special.contains { $0.command.requiredLevel == .versions } ? transaction.byteCount : 0
+    pushes.willCommit(special, to: store)
     do throws(StorageError) {
       try store.commit(transaction, appliedIndex: last.id.index, term: last.id.term)
       (applied, settled) = (last.id.index, last.id.index)
@@ -116,7 +117,7 @@ final class ApplyWorker {
     status.traces?.applied(entries)
     changes.publish(entries, outcomes, in: store)
     if let mark = SnapshotMark(last.command) { onSnapshotMark?(mark) }
-    pushes.didCommit(entries, to: store)
+    pushes.didCommit(special, to: store)
     status.reached(applied)
     if transaction.operations > 0 { roots.changed() }
     // A batch ends with a mark.
@@ -162,7 +163,7 @@ final class ApplyWorker {
       var transaction = try store.transaction()
       for position in entries.indices {
         let entry = entries[position]
-        if !outcomes.isEmpty,
+        if !outcomes.isEmpty, !(entries[position - 1].isPlainWrite && entry.isPlainWrite),
           transaction.mustCommit(between: entries[position - 1].command, and: entry.command)
         {
           break

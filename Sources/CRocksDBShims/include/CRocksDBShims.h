@@ -17,6 +17,9 @@ struct rocksdb_compactoptions_t;
 /// failed write to that file, and its C API cannot create another logger. Calls still return their errors.
 void streamdiff_rocksdb_discard_log(struct rocksdb_options_t *options);
 
+/// Makes write buffers compare keys faster. Only for a database with the default comparator.
+void streamdiff_rocksdb_use_bytewise_skip_list(struct rocksdb_options_t *options);
+
 /// Whether RocksDB reports corruption when it opens this table file alone. Its C API has no table reader.
 int streamdiff_rocksdb_table_is_corrupt(const char *path);
 

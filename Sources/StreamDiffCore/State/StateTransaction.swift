@@ -37,6 +37,9 @@ public struct KeyspacePosition: Hashable, Sendable {
 public protocol StateTransaction: EntrySource {
   mutating func keyspace(named name: KeyspaceName) throws(StoreError) -> KeyspaceRecord?
 
+  /// False only if `keyspace(named: name.history)` would find nothing. It spares each write that lookup.
+  func mayHaveHistory(_ name: KeyspaceName) -> Bool
+
   /// Called only for a name that `keyspace(named:)` does not find. The id is above all present ones and `drops.highestID`.
   mutating func createKeyspace(
     _ name: KeyspaceName, kind: KeyspaceKind
@@ -83,6 +86,8 @@ public protocol StateTransaction: EntrySource {
 }
 
 extension StateTransaction {
+  public func mayHaveHistory(_ name: KeyspaceName) -> Bool { true }
+
   public mutating func expectAbsence(from first: [UInt8], through last: [UInt8], in keyspace: KeyspaceRecord)
   {}
 }

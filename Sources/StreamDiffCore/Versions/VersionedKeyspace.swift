@@ -143,7 +143,7 @@ struct VersionedKeyspace {
 extension StateTransaction {
   /// The hidden keyspace of a versioned one. A group that has never used versions pays one comparison.
   mutating func history(of name: KeyspaceName) throws(StoreError) -> KeyspaceRecord? {
-    featureLevel < .versions ? nil : try keyspace(named: name.history)
+    mayHaveHistory(name) && featureLevel >= .versions ? try keyspace(named: name.history) : nil
   }
 
   /// - Returns: `nil` unless the keyspace is versioned.

@@ -15,6 +15,20 @@ public enum Allocator {
     write("background_thread", true)
   }
 
+  /// Keeps freed blocks of 8 MiB or more for as long as smaller ones. jemalloc would return them to the system at once, so
+  /// every page of every write buffer of the state would cause a page fault.
+  package static func reuseLargeBlocks() {
+    var block = mallocx(8 << 20, 0)
+    guard let allocated = block else { return }
+    defer { dallocx(allocated, 0) }
+    var (heap, size) = (CUnsignedInt(0), MemoryLayout<CUnsignedInt>.size)
+    guard mallctl("arenas.lookup", &heap, &size, &block, MemoryLayout<UnsafeRawPointer>.size) == 0 else {
+      return
+    }
+    write("arena.\(heap).dirty_decay_ms", decayMilliseconds)
+    write("arena.\(heap).oversize_threshold", UInt.max)
+  }
+
   /// Bytes that are allocated now.
   static var bytesInUse: Int {
     // Figures are those of the last epoch.

@@ -89,6 +89,7 @@ public enum DirectoryRestore {
       try PosixFileSystem().createDirectory(path)
       var options = StateStore.Options()
       (options.writeBufferBytes, options.cacheBytes) = (writeBufferBytes, cacheBytes)
+      options.isBulkLoad = true
       let store = try StateStore.open(path, options: options)
       try store.startCompaction()
       return store

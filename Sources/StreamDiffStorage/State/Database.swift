@@ -16,6 +16,7 @@ package final class Database: StateEngine, @unchecked Sendable {
     package var cacheBytes: Int
     /// LZ4 in the files, as the measurements at `setCompression` suggest.
     package var compresses = true
+    package var isBulkLoad = false
     /// Whether it is opened for the readers of a snapshot, with few descriptors.
     var isSnapshot = false
 
@@ -90,7 +91,6 @@ package final class Database: StateEngine, @unchecked Sendable {
     }
     writeOptions = rocksdb_writeoptions_create()
     rocksdb_writeoptions_disable_WAL(writeOptions, 1)
-    rocksdb_writeoptions_set_memtable_insert_hint_per_batch(writeOptions, 1)
     readOptions = rocksdb_readoptions_create()
     cachedReadOptions = rocksdb_readoptions_create()
     rocksdb_readoptions_set_read_tier(cachedReadOptions, Self.blockCacheTier)
@@ -138,6 +138,10 @@ package final class Database: StateEngine, @unchecked Sendable {
       throw error
     }
     setSizes(of: options, sizes, writeBufferBytes: min(configuration.writeBufferBytes, Int(sizes.file)))
+    if configuration.isBulkLoad {
+      // Each merge of flushed files rewrites the entire base level.
+      rocksdb_options_set_level0_file_num_compaction_trigger(options, CInt(min(sizes.flushedFiles / 2, 16)))
+    }
     rocksdb_options_set_max_background_jobs(options, 2)
     rocksdb_options_set_level_compaction_dynamic_level_bytes(options, 1)
     rocksdb_options_set_bytes_per_sync(options, 1 << 20)
@@ -153,6 +157,7 @@ package final class Database: StateEngine, @unchecked Sendable {
     // Each put that expects an absent key looks it up: the filter avoids a search of the write buffer.
     rocksdb_options_set_memtable_prefix_bloom_size_ratio(options, 0.02)
     rocksdb_options_set_memtable_whole_key_filtering(options, 1)
+    streamdiff_rocksdb_use_bytewise_skip_list(options)
     streamdiff_rocksdb_discard_log(options)
     rocksdb_options_set_stats_dump_period_sec(options, 0)
     rocksdb_options_set_stats_persist_period_sec(options, 0)
@@ -192,8 +197,9 @@ package final class Database: StateEngine, @unchecked Sendable {
     rocksdb_options_set_write_buffer_size(options, writeBufferBytes)
     // One is filled while the other is flushed.
     rocksdb_options_set_max_write_buffer_number(options, 2)
-    // Below 8 MiB, jemalloc reuses the blocks of a flushed buffer, which saves a page fault for every 4 KiB written.
-    rocksdb_options_set_arena_block_size(options, writeBufferBytes / 16)
+    // jemalloc has a separate heap for blocks of 8 MiB or more, which `Allocator.reuseLargeBlocks` configures.
+    rocksdb_options_set_arena_block_size(
+      options, writeBufferBytes >= 32 << 20 ? 8 << 20 : writeBufferBytes / 16)
     rocksdb_options_set_target_file_size_base(options, sizes.file)
     rocksdb_options_set_max_bytes_for_level_base(options, sizes.baseLevel)
     rocksdb_options_set_max_compaction_bytes(options, min(sizes.compaction, 25 * sizes.file))

@@ -22,6 +22,8 @@ public final class StateStore: Sendable {
     public var cacheBytes = 64 << 20
     /// Whether files are compressed with LZ4.
     public var compresses = true
+    /// Whether files are merged less often, since nobody reads the state while it is written.
+    package var isBulkLoad = false
 
     public init() {}
   }
@@ -50,6 +52,7 @@ public final class StateStore: Sendable {
     /// Derived from `keyspaces`: those that have a history.
     var versioned: Set<KeyspaceName> = []
     let versionTrees = VersionTrees()
+    let writtenKeys = WrittenKeys()
 
     mutating func findVersioned() { versioned = Set(keyspaces.keys.compactMap(\.historyOwner)) }
   }

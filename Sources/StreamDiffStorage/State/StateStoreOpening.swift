@@ -36,9 +36,10 @@ extension StateStore {
   public static func open(
     _ directory: String, options: Options = Options(), for bounds: LogBounds = .none
   ) throws(StorageError) -> StateStore {
-    let configuration = Database.Configuration(
+    var configuration = Database.Configuration(
       writeBufferBytes: options.writeBufferBytes, cacheBytes: options.cacheBytes,
       compresses: options.compresses)
+    configuration.isBulkLoad = options.isBulkLoad
     let files = RocksDBFileFormat(directory: directory, fileSystem: PosixFileSystem(), findings: Findings())
     var opening = Database.Opening.existing
     var damagedTable: StorageError?

@@ -34,6 +34,9 @@ public final class StateStoreTransaction: StateTransaction {
   private var hasNewControls = false
   private(set) var overlay = TransactionOverlay()
   private var committed = CommittedDigests()
+  private let writtenKeys: WrittenKeys
+  /// The keyspaces that had a history when the transaction began.
+  private let versioned: Set<KeyspaceName>
   private var entryKey = StoreKeyBuffer(.entries, 0)
   private var digestKey = StoreKeyBuffer(.digests, 0)
   /// Number of puts and deletions.
@@ -45,6 +48,7 @@ public final class StateStoreTransaction: StateTransaction {
     open = (engine, engine.latest)
     batch = engine.makeBatch()
     (keyspaces, writers, needsCopies) = (state.keyspaces, state.writers, state.needsCopies)
+    (writtenKeys, versioned) = (state.writtenKeys, state.versioned)
     members = state.members
     featureLevel = state.featureLevel
     drops = state.drops
@@ -67,6 +71,8 @@ public final class StateStoreTransaction: StateTransaction {
 
   public func keyspace(named name: KeyspaceName) throws(StorageError) -> KeyspaceRecord? { keyspaces[name] }
 
+  public func mayHaveHistory(_ name: KeyspaceName) -> Bool { hasNewKeyspaces || versioned.contains(name) }
+
   public func createKeyspace(
     _ name: KeyspaceName, kind: KeyspaceKind
   ) throws(StorageError) -> KeyspaceRecord {
@@ -75,6 +81,7 @@ public final class StateStoreTransaction: StateTransaction {
     let record = KeyspaceRecord(id: id, name: name, kind: kind)
     batch.put(StoreKey.keyspace(name), record.stored)
     keyspaces[name] = record
+    writtenKeys.begin(id)
     hasNewKeyspaces = true
     return record
   }
@@ -96,7 +103,9 @@ public final class StateStoreTransaction: StateTransaction {
     -> StoredDigest?
   {
     try key.withRawBytes { (key) throws(StorageError) in
-      switch overlay.find(key, in: keyspace.id) {
+      let hash = TransactionOverlay.hash(key, keyspace.id)
+      if writtenKeys.excludes(hash: hash, in: keyspace.id) { return nil }
+      switch overlay.find(key, in: keyspace.id, hash: hash) {
       case .present(let record): return record
       case .deleted: return nil
       case nil: return try committed.record(of: key, in: keyspace.id, reads)
@@ -147,11 +156,13 @@ public final class StateStoreTransaction: StateTransaction {
     operations += 1
     let record = StoredDigest(digest: digest, valueBytes: value.count)
     key.withRawBytes { key in
+      let hash = TransactionOverlay.hash(key, keyspace.id)
+      writtenKeys.insert(hash: hash, in: keyspace.id)
       value.withRawBytes { value in
         if value.count <= TransactionOverlay.keptValueBytes {
-          overlay.set(key, in: keyspace.id, to: record, keeping: value)
+          overlay.set(key, in: keyspace.id, hash: hash, to: record, keeping: value)
         } else {
-          overlay.set(key, in: keyspace.id, to: record)
+          overlay.set(key, in: keyspace.id, hash: hash, to: record)
           write(key, in: keyspace.id, (record, value))
         }
       }

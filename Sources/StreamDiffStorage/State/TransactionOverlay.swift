@@ -31,20 +31,20 @@ struct TransactionOverlay {
   /// Index into `items` plus one; 0 is a free slot. The size is a power of two, and at most half is used.
   private var slots = [Int32](repeating: 0, count: 256)
 
-  func find(_ key: UnsafeRawBufferPointer, in keyspace: UInt32) -> Change? {
+  func find(_ key: UnsafeRawBufferPointer, in keyspace: UInt32, hash: Int? = nil) -> Change? {
     guard !items.isEmpty else { return nil }
-    let slot = slot(of: key, in: keyspace, hash: Self.hash(key, keyspace))
+    let slot = slot(of: key, in: keyspace, hash: hash ?? Self.hash(key, keyspace))
     guard slots[slot] > 0 else { return nil }
     return items[Int(slots[slot]) - 1].record.map { .present($0) } ?? .deleted
   }
 
   /// - Parameter value: the entry's value, to be kept; `nil` if the batch has the entry, or the key is deleted.
   mutating func set(
-    _ key: UnsafeRawBufferPointer, in keyspace: UInt32, to record: StoredDigest?,
+    _ key: UnsafeRawBufferPointer, in keyspace: UInt32, hash: Int? = nil, to record: StoredDigest?,
     keeping value: UnsafeRawBufferPointer? = nil
   ) {
     if 2 * (items.count + 1) > slots.count { grow() }
-    let hash = Self.hash(key, keyspace)
+    let hash = hash ?? Self.hash(key, keyspace)
     let slot = slot(of: key, in: keyspace, hash: hash)
     let start = value.map { value in
       defer { values.append(contentsOf: value) }
@@ -108,7 +108,7 @@ struct TransactionOverlay {
     }
   }
 
-  private static func hash(_ key: UnsafeRawBufferPointer, _ keyspace: UInt32) -> Int {
+  static func hash(_ key: UnsafeRawBufferPointer, _ keyspace: UInt32) -> Int {
     var hasher = Hasher()
     hasher.combine(keyspace)
     hasher.combine(bytes: key)

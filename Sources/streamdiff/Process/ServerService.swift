@@ -22,6 +22,7 @@ struct ServerService: Service {
     let hangups = await UnixSignalsSequence(trapping: .sighup)
     let upgrades = await UnixSignalsSequence(trapping: .sigusr2)
     defer { withExtendedLifetime(upgrades) {} }
+    Allocator.reuseLargeBlocks()
     let server: StreamDiffServer
     do {
       server = try await start()

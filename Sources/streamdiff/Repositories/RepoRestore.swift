@@ -33,6 +33,7 @@ extension Repo {
             + "(\(names.map(\.description).joined(separator: ", "))): to restore that version, give --at v\(previous)"
         )
       }
+      Allocator.reuseLargeBlocks()
       let meter = ScanMeter()
       try await TerminalObserver(showsProgress: !output.json).show(.scan(meter)) {
         try await DirectoryRestore.run(source, into: dataDir, meter: meter)

@@ -101,6 +101,7 @@ extension Snapshot {
     func validate() throws { guard !dataDir.isEmpty else { throw ValidationError("--data-dir is empty") } }
 
     func execute() async throws {
+      Allocator.reuseLargeBlocks()
       let meter = ScanMeter()
       let summary = try await TerminalObserver(showsProgress: !json).show(.scan(meter)) {
         try await DirectoryRestore.run(into: dataDir, meter: meter) { [file = export.file] in

@@ -1,0 +1,54 @@
+import Glibc
+
+/// A Bloom filter of all keys in the keyspaces that this process created. Every put of a first push expects an absent key,
+/// and the filter confirms that without a search of the write buffers and of each flushed file.
+///
+/// A full filter forgets its keyspaces, and their lookups go to the store.
+// Only transactions use it, and there is one at a time.
+final class WrittenKeys: @unchecked Sendable {
+  /// 1 MiB.
+  private static let wordCount = 1 << 17
+  /// With this many keys, about 4 % of the absent keys are looked up.
+  private static let capacity = 1 << 20
+
+  /// Allocated with the first keyspace.
+  private var words: UnsafeMutablePointer<UInt64>?
+  private var keyspaces: ClosedRange<UInt32>?
+  private var count = 0
+
+  deinit { free(words) }
+
+  /// Starts to record the keys of a keyspace that has no entries.
+  func begin(_ keyspace: UInt32) {
+    words = words ?? calloc(Self.wordCount, MemoryLayout<UInt64>.size)?.assumingMemoryBound(to: UInt64.self)
+    if let known = keyspaces, known.upperBound + 1 == keyspace {
+      keyspaces = known.lowerBound...keyspace
+    } else {
+      keyspaces = keyspace...keyspace
+    }
+  }
+
+  /// Records a key, whether or not its transaction is committed later.
+  func insert(hash: Int, in keyspace: UInt32) {
+    guard let (word, bits) = place(of: hash, in: keyspace), word.pointee & bits != bits else { return }
+    word.pointee |= bits
+    count += 1
+    guard count >= Self.capacity else { return }
+    free(words)
+    (words, keyspaces, count) = (nil, nil, 0)
+  }
+
+  /// Whether the key is certainly absent.
+  func excludes(hash: Int, in keyspace: UInt32) -> Bool {
+    guard let (word, bits) = place(of: hash, in: keyspace) else { return false }
+    return word.pointee & bits != bits
+  }
+
+  /// A key has four bits in one word, so that it costs one cache miss.
+  private func place(of hash: Int, in keyspace: UInt32) -> (UnsafeMutablePointer<UInt64>, bits: UInt64)? {
+    guard let words, keyspaces?.contains(keyspace) == true else { return nil }
+    var bits: UInt64 = 0
+    for field in 0..<4 { bits |= 1 << UInt64((hash >> (32 + 6 * field)) & 63) }
+    return (words + (hash & (Self.wordCount - 1)), bits)
+  }
+}
