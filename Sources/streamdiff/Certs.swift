@@ -5,6 +5,7 @@ import StreamDiffTransport
 
 struct Certs: ParsableCommand {
   static let configuration = CommandConfiguration(
+    commandName: "certs",
     abstract: "Create a CA, and certificates for nodes and clients.",
     discussion: help(
       "Keys are ECDSA P-256 and have mode 0600. No file is ever overwritten.", "init certs",
@@ -68,6 +69,7 @@ struct Certs: ParsableCommand {
 
   struct Init: ParsableCommand {
     static let configuration = CommandConfiguration(
+      commandName: "init",
       abstract: "Create a CA: DIR/ca.crt and DIR/ca.key.",
       discussion: help(
         "Every node and client needs ca.crt. Only `streamdiff certs` needs ca.key.", "init certs"))
@@ -82,6 +84,7 @@ struct Certs: ParsableCommand {
 
   struct Node: ParsableCommand {
     static let configuration = CommandConfiguration(
+      commandName: "node",
       abstract: "Issue a server's certificate: DIR/node-HOST.crt and .key.",
       discussion: help(
         "List every name and address by which clients or other members reach the server.",
@@ -113,6 +116,7 @@ struct Certs: ParsableCommand {
 
   struct Client: ParsableCommand {
     static let configuration = CommandConfiguration(
+      commandName: "client",
       abstract: "Issue a client's certificate: DIR/NAME.crt and .key.",
       discussion: help(
         "A reader can get, scan, pull and verify. A writer can also put, delete and push. An operator can use every command.",
@@ -142,6 +146,7 @@ struct Certs: ParsableCommand {
 
   struct Show: ParsableCommand {
     static let configuration = CommandConfiguration(
+      commandName: "show",
       abstract: "List the certificates of a directory with their roles and expiry.",
       discussion: help("Checks each .crt file against DIR/ca.crt, and applies DIR/roles.conf.", "show certs"))
 

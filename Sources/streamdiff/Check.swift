@@ -4,6 +4,7 @@ import StreamDiffService
 
 struct Check: AsyncParsableCommand {
   static let configuration = CommandConfiguration(
+    commandName: "check",
     abstract:
       "Read a data directory that is not being served and list all damage in it; or replay a trace.",
     discussion: """

@@ -4,6 +4,7 @@ import StreamDiffService
 
 struct Compact: AsyncParsableCommand {
   static let configuration = CommandConfiguration(
+    commandName: "compact",
     abstract: "Reclaim the disk space of deleted and overwritten entries now.",
     discussion: """
       Example:

@@ -4,6 +4,7 @@ import StreamDiffService
 
 struct Delete: AsyncParsableCommand {
   static let configuration = CommandConfiguration(
+    commandName: "delete",
     abstract: "Remove a key.",
     discussion: """
       Example:

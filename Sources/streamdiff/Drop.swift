@@ -5,6 +5,7 @@ import StreamDiffService
 
 struct Drop: AsyncParsableCommand {
   static let configuration = CommandConfiguration(
+    commandName: "drop",
     abstract: "Remove a keyspace with all its entries and versions.",
     discussion: """
       Example:

@@ -4,6 +4,7 @@ import StreamDiffService
 
 struct Get: AsyncParsableCommand {
   static let configuration = CommandConfiguration(
+    commandName: "get",
     abstract: "Print the value of a key and nothing else.",
     discussion: """
       Examples:

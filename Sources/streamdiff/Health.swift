@@ -4,6 +4,7 @@ import StreamDiffService
 
 struct Health: AsyncParsableCommand {
   static let configuration = CommandConfiguration(
+    commandName: "health",
     abstract: "Check every member of a group, and exit with 0 only if all are healthy.",
     discussion: """
       Examples:

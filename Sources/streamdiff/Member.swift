@@ -5,6 +5,7 @@ import StreamDiffTransport
 
 struct Member: AsyncParsableCommand {
   static let configuration = CommandConfiguration(
+    commandName: "member",
     abstract: "List, add, promote, remove and drain the members of a group.",
     discussion: """
       Example:
@@ -21,7 +22,9 @@ struct Member: AsyncParsableCommand {
     defaultSubcommand: List.self)
 
   struct List: AsyncParsableCommand {
-    static let configuration = CommandConfiguration(abstract: "Show the members, as their leader sees them.")
+    static let configuration = CommandConfiguration(
+      commandName: "list",
+      abstract: "Show the members, as their leader sees them.")
 
     @OptionGroup var server: ServerOptions
 
@@ -36,6 +39,7 @@ struct Member: AsyncParsableCommand {
 
   struct Add: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
+      commandName: "add",
       abstract: "Take in replicas that were started with --join.",
       discussion: """
         They receive the group's data, and do not vote before they are promoted. A member that has moved gets its new address.
@@ -74,6 +78,7 @@ struct Member: AsyncParsableCommand {
 
   struct Promote: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
+      commandName: "promote",
       abstract: "Let members vote, as soon as they keep up.",
       discussion:
         "Several become voters in one step, so that a group of one grows to three without being two.")
@@ -96,6 +101,7 @@ struct Member: AsyncParsableCommand {
 
   struct Remove: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
+      commandName: "remove",
       abstract: "Remove members for good.",
       discussion: """
         A quorum of the remaining voters has to answer. A removed directory is never taken in again: start with an empty one to \

@@ -5,6 +5,7 @@ import StreamDiffService
 extension Member {
   struct Drain: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
+      commandName: "drain",
       abstract: "Move leadership and reads out of the zone that --zone names.",
       discussion: """
         Returns when the leader is outside the zone. Its members still vote and replicate, and running pulls finish. The \
@@ -39,6 +40,7 @@ extension Member {
 
   struct Undrain: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
+      commandName: "undrain",
       abstract: "Let the zone that --zone names serve reads and lead again.",
       discussion: "Leadership stays where it is; `transfer-leader` moves it back.")
 

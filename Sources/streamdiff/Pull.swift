@@ -6,6 +6,7 @@ import StreamDiffStores
 
 struct Pull: AsyncParsableCommand {
   static let configuration = CommandConfiguration(
+    commandName: "pull",
     abstract: "Make a directory, a file of NDJSON, etcd or Redis equal to a keyspace, deletions included.",
     discussion: """
       Examples:

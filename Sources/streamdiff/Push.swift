@@ -5,6 +5,7 @@ import StreamDiffStores
 
 struct Push: AsyncParsableCommand {
   static let configuration = CommandConfiguration(
+    commandName: "push",
     abstract: "Make a keyspace equal to a directory, a file of NDJSON, etcd or Redis, deletions included.",
     discussion: """
       Examples:

@@ -5,6 +5,7 @@ import StreamDiffService
 
 struct Put: AsyncParsableCommand {
   static let configuration = CommandConfiguration(
+    commandName: "put",
     abstract: "Write the value of a key.",
     discussion: """
       Examples:

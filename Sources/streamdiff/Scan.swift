@@ -4,6 +4,7 @@ import StreamDiffService
 
 struct Scan: AsyncParsableCommand {
   static let configuration = CommandConfiguration(
+    commandName: "scan",
     abstract: "List entries in key order, from one consistent view.",
     discussion: """
       Examples:

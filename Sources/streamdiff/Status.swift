@@ -5,6 +5,7 @@ import StreamDiffTransport
 
 struct Status: AsyncParsableCommand {
   static let configuration = CommandConfiguration(
+    commandName: "status",
     abstract: "Show the state, the keyspaces and the sessions of a server.",
     discussion: """
       Examples:

@@ -4,6 +4,7 @@ import StreamDiffService
 
 struct TransferLeader: AsyncParsableCommand {
   static let configuration = CommandConfiguration(
+    commandName: "transfer-leader",
     abstract: "Make another replica the leader of its group.",
     discussion: """
       Example:

@@ -4,6 +4,7 @@ import StreamDiffService
 
 struct Tune: AsyncParsableCommand {
   static let configuration = CommandConfiguration(
+    commandName: "tune",
     abstract: "Show or change how the sessions of a running server adapt.",
     discussion: """
       Examples:

@@ -4,6 +4,7 @@ import StreamDiffService
 
 struct Verify: AsyncParsableCommand {
   static let configuration = CommandConfiguration(
+    commandName: "verify",
     abstract:
       "Compare a directory, a file of NDJSON, etcd or Redis with a keyspace, or replicas with each other or their own digests.",
     discussion: """

@@ -4,6 +4,7 @@ import StreamDiffService
 
 struct Watch: AsyncParsableCommand {
   static let configuration = CommandConfiguration(
+    commandName: "watch",
     abstract: "Print changes as they happen, as NDJSON.",
     discussion: """
       Examples:

@@ -5,6 +5,7 @@ import StreamDiffStores
 
 struct Migrate: AsyncParsableCommand {
   static let configuration = CommandConfiguration(
+    commandName: "migrate",
     abstract: "Move a keyspace from or to etcd or Redis while clients keep using it.",
     discussion: """
       Example:
@@ -22,6 +23,7 @@ struct Migrate: AsyncParsableCommand {
 
   struct Start: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
+      commandName: "start",
       abstract: "Begin to copy, resume a suspended migration, or change its store's address.",
       discussion: """
         STORE is etcd://HOST:PORT[,…], redis://HOST:PORT[,…] or redis+sentinel://HOST:PORT[,…]/SERVICE, as every member \
@@ -68,6 +70,7 @@ struct Migrate: AsyncParsableCommand {
 
   struct Status: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
+      commandName: "status",
       abstract: "Show the phase, the progress, both roots and each gate.",
       discussion: "Gates show the limits of the last cutover or rollback command.\n\n\(Exit.table)")
 
@@ -92,6 +95,7 @@ struct Migrate: AsyncParsableCommand {
 
   struct Cutover: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
+      commandName: "cutover",
       abstract: "Wait for the gates, then make the destination the owner.",
       discussion: """
         Writes wait briefly, reads go on, and no connection closes. After --wait, the exit code is 3 if the roots differ, \
@@ -130,6 +134,7 @@ struct Migrate: AsyncParsableCommand {
 
   struct Rollback: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
+      commandName: "rollback",
       abstract: "Make the origin the owner again.",
       discussion: """
         This is a cutover in the other direction, without the gates that compare reads. It loses no write. Before a cutover \
@@ -154,6 +159,7 @@ struct Migrate: AsyncParsableCommand {
 
   struct Finish: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
+      commandName: "finish",
       abstract: "Stop copying and keep the present owner.",
       discussion: """
         Deletes no user data, and cannot be rolled back. If the store owns, the group refuses calls for the keyspace from then on.

@@ -2,6 +2,7 @@ import ArgumentParser
 
 struct Repo: AsyncParsableCommand {
   static let configuration = CommandConfiguration(
+    commandName: "repo",
     abstract: "Keep backups and releases in S3 or a directory.",
     discussion: """
       Examples:
@@ -21,10 +22,12 @@ struct Repo: AsyncParsableCommand {
     ])
 
   /// - Parameter examples: command lines without `streamdiff repo`.
-  static func command(_ abstract: String, _ details: String, examples: String...) -> CommandConfiguration {
+  static func command(_ name: String, _ abstract: String, _ details: String, examples: String...)
+    -> CommandConfiguration
+  {
     let lines = examples.map { "  streamdiff repo \($0)\n" }.joined()
     return CommandConfiguration(
-      abstract: abstract,
+      commandName: name, abstract: abstract,
       discussion: "\(examples.count == 1 ? "Example" : "Examples"):\n\(lines)\n\(details)\n\n\(Exit.table)")
   }
 }

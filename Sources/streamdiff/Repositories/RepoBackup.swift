@@ -6,6 +6,7 @@ import StreamDiffService
 extension Repo {
   struct Backup: RepoSubcommand {
     static let configuration = Repo.command(
+      "backup",
       "Copy a group's keyspaces into a new version.",
       """
       All keyspaces are read at one index, and only what has changed is uploaded. If nothing has changed, there is no \

@@ -6,6 +6,7 @@ import StreamDiffService
 extension Repo {
   struct Log: RepoSubcommand {
     static let configuration = Repo.command(
+      "log",
       "List the versions, the newest first.",
       """
       SIZE is that of all keys and values. INDEX is the group's log index, for a backup. --json has each keyspace with its \
@@ -76,6 +77,7 @@ extension Repo {
 
   struct Verify: RepoSubcommand {
     static let configuration = Repo.command(
+      "verify",
       "Check that every version can be restored.",
       """
       Reads every object of every version from the storage, checks each value against its hash, and computes each \

@@ -7,6 +7,7 @@ import StreamDiffService
 extension Repo {
   struct Prune: RepoSubcommand {
     static let configuration = Repo.command(
+      "prune",
       "Remove old versions, and delete the objects that none needs.",
       """
       A version stays if any --keep option keeps it; without one, all stay and only leftovers are deleted. The newest version \

@@ -6,6 +6,7 @@ import StreamDiffService
 extension Repo {
   struct Restore: RepoSubcommand {
     static let configuration = Repo.command(
+      "restore",
       "Make a new data directory from a version.",
       "`serve` starts it as a new group of one, which `member add` can grow. Every root is checked, and no server accepts "
         + "the directory of a restore that failed or was killed. To restore one keyspace into a running group, use "

@@ -7,6 +7,7 @@ import StreamDiffService
 extension Repo {
   struct Init: RepoSubcommand {
     static let configuration = Repo.command(
+      "init",
       "Create an empty repository.",
       """
       The keys given here sign and encrypt the repository permanently; `repo keygen` makes them. An existing repository is \
@@ -32,6 +33,7 @@ extension Repo {
 
   struct Keygen: RepoSubcommand {
     static let configuration = Repo.command(
+      "keygen",
       "Make a key that signs or encrypts a repository.",
       """
       FILE is the private key for --sign-key, and FILE.pub the public key that readers give to --trust. With --encryption, \
@@ -80,6 +82,7 @@ extension Repo {
 
   struct Rebuild: RepoSubcommand {
     static let configuration = Repo.command(
+      "rebuild",
       "Replace a lost or damaged head, from the manifests.",
       """
       Stop all writers first. The new head lists each version whose manifest passes the check of the given keys and whose \

@@ -6,6 +6,7 @@ import StreamDiffService
 extension Snapshot {
   struct Export: SnapshotCommand {
     static let configuration = Snapshot.command(
+      "export",
       "Write all keyspaces to a file on this machine.",
       "The file holds the state at one index, while writes continue. An export that fails leaves FILE as it was. "
         + "If FILE has a higher index, a keyspace that the export lacks or another history, it is kept as FILE.kept-INDEX.",
@@ -71,6 +72,7 @@ extension Snapshot {
 
   struct Verify: SnapshotCommand {
     static let configuration = Snapshot.command(
+      "verify",
       "Check an export file, without a server.",
       "Checks every checksum and recomputes every root. Exits with 3 on damage.",
       example: "verify backup.sdx")
@@ -89,6 +91,7 @@ extension Snapshot {
 
   struct Restore: SnapshotCommand {
     static let configuration = Snapshot.command(
+      "restore",
       "Make a new data directory from an export file.",
       "`serve` starts it as a new group of one, which `member add` can grow. Its log continues at a far later index. "
         + "To restore one keyspace into a running group, use `push FILE --keyspace K`.",
@@ -114,6 +117,7 @@ extension Snapshot {
 
   struct Rollback: SnapshotCommand {
     static let configuration = Snapshot.command(
+      "rollback",
       "Make a keyspace equal to what it was in a snapshot.",
       "Only what differs is written, with the deletion guard of `push`. The keyspace passes through a compressed file in TMPDIR.",
       example: "rollback 1042 --keyspace users --dry-run")

@@ -4,6 +4,7 @@ import StreamDiffService
 
 struct Snapshot: AsyncParsableCommand {
   static let configuration = CommandConfiguration(
+    commandName: "snapshot",
     abstract: "Keep earlier versions, and back up and restore a group.",
     discussion: """
       Examples:
@@ -21,14 +22,17 @@ struct Snapshot: AsyncParsableCommand {
       Revoke.self, Reset.self,
     ])
 
-  static func command(_ abstract: String, _ details: String, example: String) -> CommandConfiguration {
+  static func command(_ name: String, _ abstract: String, _ details: String, example: String)
+    -> CommandConfiguration
+  {
     CommandConfiguration(
-      abstract: abstract,
+      commandName: name, abstract: abstract,
       discussion: "\(details)\n\nExample:\n  streamdiff snapshot \(example)\n\n\(Exit.table)")
   }
 
   struct Create: SnapshotCommand {
     static let configuration = Snapshot.command(
+      "create",
       "Take a snapshot on every member, at the same index.",
       "Writes continue. The snapshot stays until it is deleted.",
       example: "create --json")
@@ -46,6 +50,7 @@ struct Snapshot: AsyncParsableCommand {
 
   struct List: SnapshotCommand {
     static let configuration = Snapshot.command(
+      "list",
       "List the snapshots of one replica.",
       "PINNED is the disk space of files that the live state no longer uses. --json adds the roots.",
       example: "list")
@@ -65,6 +70,7 @@ struct Snapshot: AsyncParsableCommand {
 
   struct Delete: SnapshotCommand {
     static let configuration = Snapshot.command(
+      "delete",
       "Delete a snapshot on every member.", "Its readers lose their leases.", example: "delete 1042")
 
     @OptionGroup var server: ServerOptions
@@ -85,6 +91,7 @@ struct Snapshot: AsyncParsableCommand {
 
   struct Leases: SnapshotCommand {
     static let configuration = Snapshot.command(
+      "leases",
       "List the leases of snapshot readers.", "Asks each replica in --server.", example: "leases")
 
     @OptionGroup var server: ServerOptions
@@ -99,6 +106,7 @@ struct Snapshot: AsyncParsableCommand {
 
   struct Revoke: SnapshotCommand {
     static let configuration = Snapshot.command(
+      "revoke",
       "End a lease, so that its reader fails.",
       "Asks each replica in --server, and lists the leases that ended.",
       example: "revoke 9f3c51d2a07be684")
@@ -117,6 +125,7 @@ struct Snapshot: AsyncParsableCommand {
 
   struct Reset: SnapshotCommand {
     static let configuration = Snapshot.command(
+      "reset",
       "Close the circuit breaker after failed snapshots.", "Resets each replica in --server.",
       example: "reset")
 

@@ -21,15 +21,17 @@ struct Versions: AsyncParsableCommand {
 
   func run() { Output.print(StreamDiff.version) }
 
-  private static func command(_ abstract: String, _ details: String, example: String) -> CommandConfiguration
+  private static func command(_ name: String, _ abstract: String, _ details: String, example: String)
+    -> CommandConfiguration
   {
     CommandConfiguration(
-      abstract: abstract,
+      commandName: name, abstract: abstract,
       discussion: "\(details)\n\nExample:\n  streamdiff version \(example) --keyspace site\n\n\(Exit.table)")
   }
 
   struct Log: VersionSubcommand {
     static let configuration = command(
+      "log",
       "List the retained versions, the newest first.",
       "RETAINED is the size of the replaced entries that are kept for a version. --json has the complete roots.",
       example: "log")
@@ -48,6 +50,7 @@ struct Versions: AsyncParsableCommand {
 
   struct Diff: VersionSubcommand {
     static let configuration = command(
+      "diff",
       "List the files or keys that differ between two versions.",
       "Each line says whether a path or key was added, changed or deleted on the way from FROM to TO.",
       example: "diff v11 v12")
@@ -74,6 +77,7 @@ struct Versions: AsyncParsableCommand {
 
   struct Revert: VersionSubcommand {
     static let configuration = command(
+      "revert",
       "Publish the content of an earlier version as a new version.",
       "No content crosses the network. The command returns when readers see the new version.",
       example: "revert v11 --message 'v12 broke the login'")
@@ -106,6 +110,7 @@ struct Versions: AsyncParsableCommand {
 
   struct Tag: VersionSubcommand {
     static let configuration = command(
+      "tag",
       "Name a version.", "A tagged version is retained until its tags are removed.", example: "tag v12 stable"
     )
 
@@ -127,6 +132,7 @@ struct Versions: AsyncParsableCommand {
 
   struct Untag: VersionSubcommand {
     static let configuration = command(
+      "untag",
       "Remove a tag.",
       "Its version is forgotten unless `keep` or another tag retains it. Works below the disk floor.",
       example: "untag stable")
@@ -145,6 +151,7 @@ struct Versions: AsyncParsableCommand {
 
   struct Discard: VersionSubcommand {
     static let configuration = command(
+      "discard",
       "Remove the unpublished changes of a failed push.",
       "Published versions stay. The next push sends those changes again. Works below the disk floor.",
       example: "discard")
@@ -162,6 +169,7 @@ struct Versions: AsyncParsableCommand {
 
   struct Keep: VersionSubcommand {
     static let configuration = command(
+      "keep",
       "Set how many versions are retained, and forget the older ones.",
       "Tagged versions stay too. Forgetting cannot be undone. Works below the disk floor.", example: "keep 5")
 
