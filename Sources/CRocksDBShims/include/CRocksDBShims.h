@@ -3,6 +3,7 @@
 #include <stddef.h>
 #include <stdint.h>
 
+#include "BatchRead.h"
 #include "SecondaryDatabase.h"
 
 #ifdef __cplusplus

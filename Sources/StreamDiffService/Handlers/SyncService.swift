@@ -209,7 +209,7 @@ struct SyncService: Sendable {
     var options = SyncOptions(keyspace: hello.keyspace, kind: source.keyspace?.kind, session: .random())
     options.deletions = .allowed  // the client has its own limit
     options.order = .byKey
-    options.keepsFileOrder = transport.wantsFileOrder
+    options.keepsFileOrder = snapshot != nil
     (options.meter, options.tuning) = (meter, tuning)
     options.trace = trace?.trace
     (options.governor, options.refusals) = (governor, self.tuning.refusals)

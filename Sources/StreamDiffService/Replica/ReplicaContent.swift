@@ -41,26 +41,29 @@ public struct ReplicaContent: SyncSource {
 
   public func readValues(of keys: [[UInt8]], _ visit: (_ index: Int, _ value: RawSpan) throws -> Void) throws
   {
+    try view.visitValues(of: keys, in: existingKeyspace()) { index, value in
+      guard let value else { throw Self.missingValue }
+      try visit(index, value.bytes)
+    }
+  }
+
+  /// Reads through the cache, which then has the index and the block for the next file.
+  public func readLists(of keys: [[UInt8]], _ visit: (_ index: Int, _ value: RawSpan) throws -> Void) throws {
+    for index in keys.indices {
+      guard let value = try view.get(keys[index], in: existingKeyspace()) else { throw Self.missingValue }
+      try visit(index, value.span.bytes)
+    }
+  }
+
+  private func existingKeyspace() throws -> KeyspaceRecord {
     guard let keyspace else {
       throw SyncLocalError(.sourceFailed, "a keyspace that does not exist has no values")
     }
-    let missing = SyncLocalError(.sourceChanged, "a value that the view's records announce is not there")
-    if keys.indices.dropFirst().allSatisfy({ KeyOrder.precedes(keys[$0 - 1], keys[$0]) }) {
-      return try view.visitValues(of: keys, in: keyspace) { index, value in
-        guard let value else { throw missing }
-        try visit(index, value.bytes)
-      }
-    }
-    // The view reads in key order.
-    let order = keys.indices.sorted { KeyOrder.precedes(keys[$0], keys[$1]) }
-    var values = [[UInt8]?](repeating: nil, count: keys.count)
-    for (index, value) in zip(order, try view.values(of: order.map { keys[$0] }, in: keyspace)) {
-      values[index] = value
-    }
-    for (index, value) in values.enumerated() {
-      guard let value else { throw missing }
-      try visit(index, value.span.bytes)
-    }
+    return keyspace
+  }
+
+  private static var missingValue: SyncLocalError {
+    SyncLocalError(.sourceChanged, "a value that the view's records announce is not there")
   }
 }
 

@@ -17,6 +17,7 @@ extension Database {
     rocksdb_options_set_blob_compression_type(
       options, CInt(compresses ? rocksdb_lz4_compression : rocksdb_no_compression))
     rocksdb_options_set_blob_cache(options, cache)
+    streamdiff_rocksdb_read_blobs_ahead(options)
   }
 
   /// The blob files that belong to the database, oldest first.

@@ -1,4 +1,5 @@
 import CRocksDB
+import CRocksDBShims
 
 /// A RocksDB snapshot: the database at one moment.
 final class DatabaseSnapshot: @unchecked Sendable {  // constant; RocksDB releases it on any thread
@@ -48,6 +49,25 @@ struct DatabaseReads: EngineReads, @unchecked Sendable {  // constant; RocksDB l
     let value = rocksdb_pinnableslice_value(slice, &count)
     try body(UnsafeRawBufferPointer(start: value, count: count))
     return true
+  }
+
+  func read(batch keys: [[UInt8]], _ body: ([UnsafeRawBufferPointer?]) throws -> Void) throws {
+    var joined: [UInt8] = []
+    for key in keys { joined += key }
+    let batch = try joined.withUnsafeBytes { joined in
+      try database.check {
+        streamdiff_rocksdb_read_batch(
+          database.handle, options, joined.characters, keys.map(\.count), keys.count, $0)
+      }
+    }
+    defer { withExtendedLifetime(database) { streamdiff_pinned_values_destroy(batch) } }
+    try body(
+      keys.indices.map { index in
+        var count = 0
+        return streamdiff_pinned_value(batch, index, &count).map {
+          UnsafeRawBufferPointer(start: $0, count: count)
+        }
+      })
   }
 
   func iterator(below upper: [UInt8]?) -> any EngineIterator {

@@ -93,6 +93,14 @@ struct EntryScanner: ~Copyable {
     return value
   }
 
+  /// The entry as it is stored, for a caller that checks it; invalid after the next move.
+  func uncheckedEntry() throws(StorageError) -> UnsafeRawBufferPointer {
+    let entry = iterator.value
+    // The value of an old version is read only now, and that can fail.
+    if entry.isEmpty { try iterator.check() }
+    return entry
+  }
+
   /// Moves to the first entry at or after `key`.
   mutating func seek(_ key: [UInt8]) throws(StorageError) {
     key.withBytes { buffer.with($0) { iterator.seek($0) } }

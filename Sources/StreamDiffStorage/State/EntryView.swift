@@ -53,13 +53,13 @@ extension EntryView {
     return values
   }
 
-  /// Like `values(of:in:)`, but lends each value instead of copying it.
+  /// Lends the value of each key in turn, checked against its digest; `nil` for an absent key.
+  /// - Parameter keys: in any order.
   package func visitValues(
     of keys: [[UInt8]], in keyspace: KeyspaceRecord,
     _ visit: (_ index: Int, UnsafeRawBufferPointer?) throws -> Void
   ) throws {
-    var scanner = EntryScanner(try reads(of: keyspace), keyspace)
-    for index in keys.indices { try visit(index, try scanner.move(to: keys[index]) ? scanner.value() : nil) }
+    try EntryBatchReader.read(keys, in: keyspace, from: reads(of: keyspace), visit)
   }
 
   /// A page of entries in key order, values checked.

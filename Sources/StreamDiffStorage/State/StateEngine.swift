@@ -41,6 +41,9 @@ public protocol EngineReads: Sendable {
   func read(
     _ key: UnsafeRawBufferPointer, _ body: (UnsafeRawBufferPointer) throws(StorageError) -> Void
   ) throws(StorageError) -> Bool
+  /// Reads records in any order of keys, and lends their values together; `nil` for a key without a record. It is meant for
+  /// bulk transfers, so an engine should not cache what it reads.
+  func read(batch keys: [[UInt8]], _ body: ([UnsafeRawBufferPointer?]) throws -> Void) throws
   /// - Parameter upper: the iterator ends before this key. Without it, the step after the last wanted record passes over all
   ///   deleted records that follow.
   func iterator(below upper: [UInt8]?) -> any EngineIterator
@@ -75,6 +78,14 @@ public protocol EngineBatch: AnyObject {
 
 extension EngineReads {
   public func iterator() -> any EngineIterator { iterator(below: nil) }
+
+  public func read(batch keys: [[UInt8]], _ body: ([UnsafeRawBufferPointer?]) throws -> Void) throws {
+    var copies = CopiedValues()
+    for key in keys {
+      if try !key.withUnsafeBytes({ try read($0) { copies.append($0) } }) { copies.append(nil) }
+    }
+    try copies.take(body)
+  }
 
   /// An iterator that ends with a keyspace's records in one area.
   func iterator(in area: StoreKey.Area, _ keyspace: UInt32) -> any EngineIterator {

@@ -164,9 +164,12 @@ enum StoredEntry {
     guard stored.count >= checkBytes else { return nil }
     let value = UnsafeRawBufferPointer(rebasing: stored[checkBytes...])
     let digest = EntryDigest.of(key: key.bytes, value: value.bytes, using: &hash)
-    let check = stored.loadUnaligned(as: UInt64.self)
-    let isIntact = withCheck(of: digest) { $0.loadUnaligned(as: UInt64.self) == check }
-    return isIntact ? value : nil
+    return begins(stored, withCheckOf: digest) ? value : nil
+  }
+
+  static func begins(_ stored: UnsafeRawBufferPointer, withCheckOf digest: Digest) -> Bool {
+    stored.count >= checkBytes
+      && withCheck(of: digest) { $0.loadUnaligned(as: UInt64.self) == stored.loadUnaligned(as: UInt64.self) }
   }
 }
 

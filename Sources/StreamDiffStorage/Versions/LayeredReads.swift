@@ -22,6 +22,26 @@ struct LayeredReads: EngineReads {
     return true
   }
 
+  func read(batch keys: [[UInt8]], _ body: ([UnsafeRawBufferPointer?]) throws -> Void) throws {
+    var hash = SHA256()
+    var saved = CopiedValues()
+    var isSaved: [Bool] = []
+    for key in keys {
+      let (area, userKey) = key.withBytes { split($0) }
+      let record = try layers.record(of: userKey)
+      isSaved.append(record != nil)
+      guard let record else { continue }
+      let value = try storedForm(of: record, key: userKey, in: area, using: &hash)
+      if let value { value.withBytes { saved.append($0) } } else { saved.append(nil) }
+    }
+    try layers.stored.reads.read(batch: zip(keys, isSaved).compactMap { $1 ? nil : $0 }) { stored in
+      try saved.take { saved in
+        var (saved, stored) = (saved[...], stored[...])
+        try body(isSaved.map { $0 ? saved.removeFirst() : stored.removeFirst() })
+      }
+    }
+  }
+
   func iterator(below upper: [UInt8]?) -> any EngineIterator { LayeredIterator(self, below: upper) }
 
   fileprivate func split(_ key: UnsafeRawBufferPointer) -> (area: StoreKey.Area, userKey: [UInt8]) {

@@ -60,6 +60,11 @@ package struct PartialContent<Source: SyncSource>: SyncSource {
     try source.readValues(of: keys, visit)
   }
 
+  package func readLists(of keys: [[UInt8]], _ visit: (_ index: Int, _ value: RawSpan) throws -> Void) throws
+  {
+    try source.readLists(of: keys, visit)
+  }
+
   /// A mistyped path must not look like an empty directory, which a pull would copy by deleting.
   private static func check(_ selection: PathSelection, in source: Source, isDirectory: Bool) throws {
     guard isDirectory else { throw GRPCStatus(.failedPrecondition, Exclusions.pathsNeedDirectory) }

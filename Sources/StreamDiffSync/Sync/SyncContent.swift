@@ -56,12 +56,20 @@ public protocol SyncSource: SyncContent {
   /// - Throws: `SyncLocalError(.sourceChanged)` when a value is gone or no longer has its digest, or what `visit` throws.
   func readValues(of keys: [[UInt8]], _ visit: (_ index: Int, _ value: RawSpan) throws -> Void) throws
 
+  /// Reads records and pages of a directory keyspace, like `readValues`. A session asks for them one at a time, to put the
+  /// pieces of a file in order. A source implements this if it has a cheaper way to read so little.
+  func readLists(of keys: [[UInt8]], _ visit: (_ index: Int, _ value: RawSpan) throws -> Void) throws
+
   /// Makes what orders the operations of one round where `SyncOptions.order` is `.contentFirst`.
   func sorter(_ options: SyncOptions) -> any OperationSorter
 }
 
 extension SyncSource {
   public var countedEntries: Int { tree.count }
+
+  public func readLists(of keys: [[UInt8]], _ visit: (_ index: Int, _ value: RawSpan) throws -> Void) throws {
+    try readValues(of: keys, visit)
+  }
 
   /// Entries that do not depend on each other; a source of a directory has an order of its own.
   public func sorter(_ options: SyncOptions) -> any OperationSorter { EntrySorter(options) }

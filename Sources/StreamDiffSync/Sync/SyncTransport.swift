@@ -68,8 +68,7 @@ package struct ServerSyncTransport: SyncTransport {
 
   package var archiveClaim: ArchiveClaim? { ArchiveClaim(stream.metadata) }
 
-  /// Whether the client stores values in the order of their arrival, and so wants each file's pieces in file order.
-  package var wantsFileOrder: Bool { stream.metadata[Self.fileOrder.name] == Self.fileOrder.value }
+  /// Asks an older server to send each file's pieces in file order. This one always does.
   static let fileOrder = (name: "streamdiff-order", value: "file")
 
   /// Whether the connection broke under the call: its client may come back.

@@ -223,6 +223,7 @@ struct PushTransfer {
 
   private func session(_ kind: KeyspaceKind, _ exclusions: Exclusions) -> SyncOptions {
     var session = SyncOptions(keyspace: keyspace, kind: kind, session: .random())
+    session.keepsFileOrder = true
     session.isCompareOnly = options.isDryRun
     session.deletions = options.deletions
     session.deletionTally = options.deletionTally

@@ -18,8 +18,8 @@ struct DirectoryBase: SyncContent, DeltaBase {
 
   /// Checks pieces by their checksums only: what is built from them is verified by its SHA-256.
   func readValues(of keys: [[UInt8]], _ visit: (_ index: Int, _ value: RawSpan) throws -> Void) throws {
-    try content.readValues(
-      of: keys, in: RootedDirectory(root: root, at: location), onChange: suspects.note, visit)
+    try content.values.read(
+      keys, in: RootedDirectory(root: root, at: location), onChange: suspects.note, visit)
   }
 
   func expectations(of keys: [[UInt8]]) -> [Expectation] { keys.map { _ in .any } }

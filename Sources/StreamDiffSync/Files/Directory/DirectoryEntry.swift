@@ -230,11 +230,13 @@ struct FileContent: Sendable {
   /// The value under the page's key.
   func bytes(of page: PieceListPage) -> [UInt8] { PieceList.encode(pieces[page.pieces].map(\.item)[...]) }
 
-  func piece(_ digest: Digest) -> Piece? {
+  func piece(_ digest: Digest) -> Piece? { index(of: digest).map { pieces[$0] } }
+
+  /// The index in `pieces` of a piece with this digest.
+  func index(of digest: Digest) -> Int? {
     let index = order.partitioningIndex { pieces[Int($0)].digest >= digest }
-    guard index < order.count else { return nil }
-    let piece = pieces[Int(order[index])]
-    return piece.digest == digest ? piece : nil
+    guard index < order.count, pieces[Int(order[index])].digest == digest else { return nil }
+    return Int(order[index])
   }
 
   func page(_ digest: Digest) -> PieceListPage? { pages.first { $0.digest == digest } }

@@ -105,7 +105,11 @@ public struct DirectorySource: SyncSource {
   /// - Throws: `SyncLocalError` (`.sourceChanged`) that names the file when it has changed since the scan.
   public func readValues(of keys: [[UInt8]], _ visit: (_ index: Int, _ value: RawSpan) throws -> Void) throws
   {
-    try content.readValues(of: keys, in: RootedDirectory(opening: location), onChange: changes.note, visit)
+    try content.values.read(keys, in: RootedDirectory(opening: location), onChange: changes.note, visit)
+  }
+
+  public func readLists(of keys: [[UInt8]], _ visit: (_ index: Int, _ value: RawSpan) throws -> Void) throws {
+    try content.values.readLists(keys, visit)
   }
 
   /// Reads again what has changed since the scan. What changes all the time or is gone moves to `unread`, so that another session
@@ -151,44 +155,5 @@ public struct DirectorySource: SyncSource {
 }
 
 extension DirectoryContent {
-  /// Reads values from the files below `tree`.
-  /// - Parameter onChange: called with the path of a file that differs from this content, before the error is thrown.
-  func readValues(
-    of keys: [[UInt8]], in tree: RootedDirectory, onChange: ([UInt8]) -> Void,
-    _ visit: (_ index: Int, _ value: RawSpan) throws -> Void
-  ) throws {
-    try Self.readValues(of: keys, in: tree, finding: { entry($0) }, onChange: onChange, visit)
-  }
-
-  static func readValues(
-    of keys: [[UInt8]], in tree: RootedDirectory, finding find: ([UInt8]) -> DirectoryEntry?,
-    onChange: ([UInt8]) -> Void, _ visit: (_ index: Int, _ value: RawSpan) throws -> Void
-  ) throws {
-    var reader = PieceReader(tree, usesChecksums: true)
-    var entry: DirectoryEntry?
-    for (index, key) in keys.enumerated() {
-      let decoded = try DirectoryKey(decoding: key.span)
-      if entry?.path != decoded.path { entry = find(decoded.path) }
-      guard let entry else { throw foreign(key) }
-      switch decoded.tail {
-      case .record:
-        try visit(index, entry.record.encode().span.bytes)
-      case .page(let digest):
-        guard let file = entry.file, let page = file.page(digest) else { throw foreign(key) }
-        try visit(index, file.bytes(of: page).span.bytes)
-      case .piece(let digest):
-        guard let piece = entry.file?.piece(digest) else { throw foreign(key) }
-        do {
-          try reader.read(piece, of: entry.path) { try visit(index, $0.bytes) }
-        } catch let error as FileError where error.concernsOneSource {
-          onChange(entry.path)
-          throw SyncLocalError(.sourceChanged, error.description)
-        }
-      }
-    }
-  }
-
-  private static func foreign(_ key: [UInt8]) -> SyncLocalError {
-    SyncLocalError(.sourceChanged, "\(printable(DirectoryKey.path(of: key))) was not scanned")
-  }
+  var values: FileValues { FileValues { entry($0) } }
 }

@@ -49,8 +49,12 @@ struct GrowingSource: SyncSource {
   func readRecords(from lower: [UInt8], to upper: [UInt8]?, limit: Int, into records: inout [DigestRecord]) {}
 
   func readValues(of keys: [[UInt8]], _ visit: (_ index: Int, _ value: RawSpan) throws -> Void) throws {
-    try DirectoryContent.readValues(
-      of: keys, in: RootedDirectory(opening: location), finding: files.entry, onChange: { _ in }, visit)
+    try FileValues(entry: files.entry).read(
+      keys, in: RootedDirectory(opening: location), onChange: { _ in }, visit)
+  }
+
+  func readLists(of keys: [[UInt8]], _ visit: (_ index: Int, _ value: RawSpan) throws -> Void) throws {
+    try FileValues(entry: files.entry).readLists(keys, visit)
   }
 
   func sorter(_ options: SyncOptions) -> any OperationSorter { DirectorySorter(self, options) }

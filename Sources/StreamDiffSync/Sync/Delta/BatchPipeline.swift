@@ -55,7 +55,7 @@ struct BatchPipeline<Source: SyncSource> {
   /// - Parameter dequeues: the operations leave the machine's queue with their batches. Not allowed if it `buffers`.
   mutating func send(_ operations: [PlannedOperation], dequeues: Bool = false) async throws {
     let adaptation = context.adaptation
-    // Key order is faster to store, so it stays where neither a codec nor a delta would gain.
+    // Between replicas key order is faster to read and store, so it stays where neither a codec nor a delta would gain.
     let gains =
       adaptation.decision.settings.encoding != .plain || planner != nil && adaptation.deltaEffort > .renames
     guard options.kind == .directory, gains || options.keepsFileOrder || !order.withLock({ $0.isEmpty })
@@ -94,7 +94,7 @@ struct BatchPipeline<Source: SyncSource> {
   private mutating func sendInFileOrder(isEnd: Bool) async throws {
     while !order.withLock({ $0.isEmpty }) {
       let operations = try await context.pool.run { [order, source = context.source] in
-        order.withLock { $0.take(isEnd: isEnd, read: source.readValues) }
+        order.withLock { $0.take(isEnd: isEnd, read: source.readLists) }
       }
       guard !operations.isEmpty else { return }
       try await makeBatches(operations, dequeues: false)
