@@ -8,6 +8,7 @@ import subprocess
 from streamdiff_tools import BINARY, ROOT, Server, run
 
 EXTEND = "_ZN7rocksdb6crc32c6ExtendEjPKcm"  # rocksdb::crc32c::Extend(uint32_t, const char *, size_t)
+PERF_LEVEL = "_ZN7rocksdb10perf_levelE"
 
 
 def extend_of(library):
@@ -38,6 +39,10 @@ def test_the_replacement_agrees_with_rocksdb(tmp_path):
 
 def test_the_program_exports_the_replacement():
     assert EXTEND in subprocess.check_output(["nm", "--dynamic", "--defined-only", BINARY], text=True)
+
+
+def test_the_program_exports_the_default_of_rocksdbs_statistics():
+    assert PERF_LEVEL in subprocess.check_output(["nm", "--dynamic", "--defined-only", BINARY], text=True)
 
 
 def test_tables_have_a_format_that_the_released_rocksdb_reads(tmp_path):

@@ -5,21 +5,23 @@ import Glibc
 ///
 /// A full filter forgets its keyspaces, and their lookups go to the store.
 // Only transactions use it, and there is one at a time.
-final class WrittenKeys: @unchecked Sendable {
+package final class WrittenKeys: @unchecked Sendable {
   /// 1 MiB.
   private static let wordCount = 1 << 17
-  /// With this many keys, about 4 % of the absent keys are looked up.
-  private static let capacity = 1 << 20
 
+  private let capacity: Int
   /// Allocated with the first keyspace.
   private var words: UnsafeMutablePointer<UInt64>?
   private var keyspaces: ClosedRange<UInt32>?
   private var count = 0
 
+  /// - Parameter capacity: with the default number of keys, about 3 % of the absent keys are looked up.
+  package init(capacity: Int = 1 << 20) { self.capacity = capacity }
+
   deinit { free(words) }
 
   /// Starts to record the keys of a keyspace that has no entries.
-  func begin(_ keyspace: UInt32) {
+  package func begin(_ keyspace: UInt32) {
     words = words ?? calloc(Self.wordCount, MemoryLayout<UInt64>.size)?.assumingMemoryBound(to: UInt64.self)
     if let known = keyspaces, known.upperBound + 1 == keyspace {
       keyspaces = known.lowerBound...keyspace
@@ -29,17 +31,17 @@ final class WrittenKeys: @unchecked Sendable {
   }
 
   /// Records a key, whether or not its transaction is committed later.
-  func insert(hash: Int, in keyspace: UInt32) {
+  package func insert(hash: Int, in keyspace: UInt32) {
     guard let (word, bits) = place(of: hash, in: keyspace), word.pointee & bits != bits else { return }
     word.pointee |= bits
     count += 1
-    guard count >= Self.capacity else { return }
+    guard count >= capacity else { return }
     free(words)
     (words, keyspaces, count) = (nil, nil, 0)
   }
 
   /// Whether the key is certainly absent.
-  func excludes(hash: Int, in keyspace: UInt32) -> Bool {
+  package func excludes(hash: Int, in keyspace: UInt32) -> Bool {
     guard let (word, bits) = place(of: hash, in: keyspace) else { return false }
     return word.pointee & bits != bits
   }
