@@ -11,8 +11,8 @@ from broken_disk_shim import shim
 from local_files import write_tree
 from streamdiff_tools import BINARY, Server, run
 
-# More than one batch of 1,024.
-MANY = {f"{number:04}": b"file %d" % number for number in range(1200)}
+# More than two batches of 1,024.
+MANY = {f"{number:04}": b"file %d" % number for number in range(2100)}
 LARGE = {"large": random.Random(1).randbytes(3 << 20), "small": random.Random(2).randbytes(40_000)}
 
 

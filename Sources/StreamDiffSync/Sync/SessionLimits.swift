@@ -19,6 +19,8 @@ public enum SessionLimits {
   /// Complete files of a pull that wait for one sync before they replace the old ones: enough to make a sync cheap for
   /// each, few enough to bound their disk space.
   static let unsyncedFiles = (files: 1024, bytes: 64 << 20)
+  /// A batch that replaces no file grows to this size while the previous one is synced, so a slow disk gets fewer syncs.
+  static let unsyncedNewFiles = (files: 8192, bytes: 512 << 20)
   /// Received operations that a pull into a directory has not written yet. It accepts one more run while they are fewer,
   /// which is enough for receiving and writing to overlap.
   static let unwrittenBytes = 2 << 20

@@ -52,6 +52,7 @@ final class StagedChanges {
   private var spareDirectories: Set<[UInt8]> = []
   private var batch: [[UInt8]] = []
   private var batchBytes: UInt64 = 0
+  private var batchReplacesFiles = false
   /// The previous batch, which the disk syncs in the background, with the numbers in its temporary names.
   private var syncing: [(path: [UInt8], temporary: UInt64)] = []
 
@@ -147,11 +148,13 @@ final class StagedChanges {
     guard case .temporary = file.source, mayGoEarly(file) else { return }
     batch.append(path)
     batchBytes += file.entry.file?.size ?? 0
-    if batch.count >= SessionLimits.unsyncedFiles.files || batchBytes >= SessionLimits.unsyncedFiles.bytes {
-      // Replaced files free their space before more is written.
-      if batch.contains(where: { files[$0]?.old != nil }) { try nameBatch() } else { try syncBatch() }
-      try compactJournal(onlyIfLong: true)
-    }
+    if file.old != nil { batchReplacesFiles = true }
+    let mayGrow = !batchReplacesFiles && disk.isSyncing
+    let limit = mayGrow ? SessionLimits.unsyncedNewFiles : SessionLimits.unsyncedFiles
+    guard batch.count >= limit.files || batchBytes >= limit.bytes else { return }
+    // Replaced files free their space before more is written.
+    if batchReplacesFiles { try nameBatch() } else { try syncBatch() }
+    try compactJournal(onlyIfLong: true)
   }
 
   private func mayGoEarly(_ file: File) -> Bool {
@@ -192,16 +195,14 @@ final class StagedChanges {
     try nameSyncedFiles(waiting: true)
     guard !batch.isEmpty else { return }
     try disk.sync()
-    batchBytes = 0
     // In the order of arrival: of two paths that are the same to the file system, the first is written.
-    for path in exchange(&batch, with: []) where files[path].map(mayGoEarly) == true { _ = try name(path) }
+    for path in takeBatch() where files[path].map(mayGoEarly) == true { _ = try name(path) }
   }
 
   /// Has the disk sync the batch in the background. `nameSyncedFiles` then gives its files their names.
   private func syncBatch() throws(FileError) {
     try disk.beginSync()
-    let paths = exchange(&batch, with: [])
-    batchBytes = 0
+    let paths = takeBatch()
     let synced = exchange(&syncing, with: paths.compactMap { path in temporary(of: path).map { (path, $0) } })
     try name(synced)
   }
@@ -225,7 +226,12 @@ final class StagedChanges {
   }
 
   /// Leaves the files of the batch to a `RoundCommit`.
-  func clearBatch() { (batch, batchBytes) = ([], 0) }
+  func clearBatch() { (batch, batchBytes, batchReplacesFiles) = ([], 0, false) }
+
+  private func takeBatch() -> [[UInt8]] {
+    defer { clearBatch() }
+    return batch
+  }
 
   /// Gives a synced file its name. Skips the path when only this file cannot be renamed.
   ///
