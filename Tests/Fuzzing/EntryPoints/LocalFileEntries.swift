@@ -28,13 +28,13 @@ extension EntryPoints {
   }
 
   /// The input is the body of a cache file. It gets a valid checksum, so that the parser sees it.
-  static let scanCache = EntryPoint("scan-cache", seeds: { [LocalFileSamples.cache] }) { input, seen in
+  static let scanCache = EntryPoint("scan-cache", seeds: { LocalFileSamples.caches }) { input, seen in
     let body = Array("SDSCAN02".utf8) + input
     let checksum = CRC32C(body).rawValue
     try require(
       CachedScan(decoding: body + [UInt8](littleEndian: ~checksum)) == nil, "a wrong checksum is accepted")
     guard let scan = CachedScan(decoding: body + [UInt8](littleEndian: checksum)) else {
-      try require(input != LocalFileSamples.cache, "a valid cache is refused")
+      try require(!LocalFileSamples.caches.contains(input), "a valid cache is refused")
       return seen.note("refused")
     }
     seen.note(count: scan.count)
@@ -77,6 +77,13 @@ enum LocalFileSamples {
     joined([1, 1, 1, 0xa4, 1], zeros(20), [2, 3, 1], zeros(23)),
     joined([1, 2, 1, 0xed, 1], zeros(25)),
   ]
+
+  static let caches = [cache, cacheOfPull]
+
+  /// A file of one piece that a pull wrote, and one leaf.
+  static let cacheOfPull = joined(
+    [1], zeros(7), [1, 0, 0x62, 0xa4, 1, 1, 8], zeros(56),
+    [1, 0, 0, 0], zeros(32), [9], zeros(7), [0, 0, 50, 0, 0, 3], zeros(48))
 
   /// A link, a file of one piece, and one leaf.
   static let cache = joined(

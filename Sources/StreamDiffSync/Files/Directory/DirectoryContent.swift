@@ -67,7 +67,8 @@ struct DirectoryContent: SyncContent {
   func applying(_ changes: [[UInt8]: DirectoryEntry?]) -> DirectoryContent {
     precondition(!hasExtras, "\(extras.count) paths have records that no entry lists")
     var result = self
-    let isRebuilt = changes.count > entries.count / 2
+    // A few changes may be small edits of large files, even if these are all the entries.
+    let isRebuilt = entries.isEmpty || changes.count > max(entries.count / 2, 16)
     let sorted = changes.map { (key: $0.key, element: $0.value) }.sorted { KeyOrder.precedes($0.key, $1.key) }
     var replaced: [DirectoryEntry] = []
     for (path, new) in sorted {
@@ -78,9 +79,11 @@ struct DirectoryContent: SyncContent {
       }
       if let new { result.totals.count(new) }
       guard !isRebuilt else { continue }
-      if let old, let new, old.hasSameRecord(as: new) { continue }
-      old?.touchKeys(in: &result.tree)
-      new?.touchKeys(in: &result.tree)
+      if let old, let new {
+        if !old.hasSameRecord(as: new) { new.touchKeys(differingFrom: old, in: &result.tree) }
+      } else {
+        (old ?? new)?.touchKeys(in: &result.tree)
+      }
     }
     result.keptIndex?.replace(replaced, with: sorted.compactMap(\.element))
     result.entries = entries.merging(sorted) { KeyOrder.compare($0.path, $1) }

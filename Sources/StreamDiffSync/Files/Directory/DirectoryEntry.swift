@@ -111,6 +111,31 @@ extension DirectoryEntry {
     for piece in file?.pieces ?? [] { _ = tree.touch(DirectoryKey.piece(path, piece.digest)) }
   }
 
+  /// Marks the leaves of the keys that differ between two versions of one path as dirty.
+  func touchKeys(differingFrom other: DirectoryEntry, in tree: inout MerkleTree) {
+    guard let left = file, let right = other.file else {
+      touchKeys(in: &tree)
+      return other.touchKeys(in: &tree)
+    }
+    _ = tree.touch(DirectoryKey.record(path))
+    for digest in Set(left.pages.map(\.digest)).symmetricDifference(right.pages.map(\.digest)) {
+      _ = tree.touch(DirectoryKey.page(path, digest))
+    }
+    // Both lists are in key order.
+    var rest = right.order[...]
+    for index in left.order {
+      let piece = left.pieces[Int(index)].item
+      var isShared = false
+      while let next = rest.first.map({ right.pieces[Int($0)].item }), next.digest <= piece.digest {
+        rest.removeFirst()
+        isShared = next == piece
+        if !isShared { _ = tree.touch(DirectoryKey.piece(path, next.digest)) }
+      }
+      if !isShared { _ = tree.touch(DirectoryKey.piece(path, piece.digest)) }
+    }
+    for index in rest { _ = tree.touch(DirectoryKey.piece(path, right.pieces[Int(index)].digest)) }
+  }
+
   /// Whether `record` is that of a further name of this entry's inode.
   func isFirstName(of record: DirectoryRecord) -> Bool {
     var own = self.record
