@@ -95,4 +95,53 @@ struct FirstEncodingTests {
       #expect(controller.decision.settings.encoding == .plain, "after \(interval) intervals")
     }
   }
+
+  /// The sender waits for room half of the time, and its last bytes are never acknowledged yet.
+  @Test(
+    "on this machine, only bytes that the kernel has not sent are a reason to compress",
+    arguments: [0, 100_000])
+  func delayedAcknowledgements(bytesNotSent: UInt64) {
+    var controller = TransferController()
+    var link = LinkSample()
+    (link.minRTT, link.rtt, link.bytesNotSent) = (.microseconds(20), .microseconds(40), bytesNotSent)
+    var hasCompressed = false
+    for interval in 1...40 {
+      var observation = Observation()
+      observation.time = .milliseconds(interval * 50)
+      if interval == 1 {
+        observation.pingRTT = .microseconds(200)
+      } else {
+        (observation.chunks, observation.encoding) = (2, .plain)
+        (observation.plainBytes, observation.payloadBytes) = (2 << 20, 2 << 20)
+        observation.acknowledgedBytes = 2 << 20
+        (observation.encodeTime, observation.sendWait) = (.milliseconds(1), .milliseconds(30))
+        observation.probes = [-7, -1, 1, 3].map {
+          CodecProbeResult(level: $0, plainBytes: 1 << 18, payloadBytes: 50_000, time: .microseconds(500))
+        }
+        link.bytesSent += 2 << 20
+        link.bytesAcknowledged = link.bytesSent - 60_000
+      }
+      observation.link = link
+      if controller.receive(observation).settings.encoding != .plain { hasCompressed = true }
+    }
+    #expect(hasCompressed == (bytesNotSent > 0))
+  }
+
+  @Test(
+    "a slow PING over a local socket is repeated soon, a few times",
+    arguments: [(20, 5_000, 7), (20, 200, 0), (20, 40_000, 0), (250, 5_000, 0)])
+  func repeatedPings(minimum: Int, ping: Int, expected: Int) {
+    var controller = TransferController()
+    var link = LinkSample()
+    (link.minRTT, link.rtt) = (.microseconds(minimum), .microseconds(minimum))
+    var repeats = 0
+    for interval in 1...20 {
+      var observation = Observation()
+      observation.time = .milliseconds(interval * 50)
+      (observation.link, observation.pingRTT) = (link, .microseconds(ping))
+      _ = controller.receive(observation)
+      if controller.link.mayBeLocal { repeats += 1 }
+    }
+    #expect(repeats == expected)
+  }
 }

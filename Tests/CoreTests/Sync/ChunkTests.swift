@@ -79,6 +79,24 @@ struct ChunkTests {
     }
   }
 
+  @Test("a short batch leaves before a large one that can be shared, and waits for any other")
+  func flushesBeforeLargeBatch() throws {
+    func batch(_ count: Int) throws -> EncodedOperations {
+      try EncodedOperations([Operation(key: [1], change: .put(value: [UInt8](repeating: 7, count: count)))])
+    }
+    let (short, large) = (try batch(1000), try batch(200_000))
+    let plain = ChunkSettings(bytes: 256 << 10, encoding: .plain)
+    let cases = [
+      (large, plain), (short, plain), (large, ChunkSettings(bytes: 256 << 10, encoding: Self.encodings[1])),
+      (large, ChunkSettings(bytes: 64 << 10, encoding: .plain)),
+    ]
+    var writer = ChunkWriter()
+    #expect(cases.map { writer.shouldFlush(before: $0, settings: $1) } == [false, false, false, false])
+    writer.append(short)
+    #expect(try writer.nextChunk(settings: plain) == nil)
+    #expect(cases.map { writer.shouldFlush(before: $0, settings: $1) } == [true, false, false, false])
+  }
+
   @Test("a second connection continues the numbers, with a new compression frame")
   func reconnect() throws {
     let settings = ChunkSettings(bytes: 50, encoding: Self.encodings[1])

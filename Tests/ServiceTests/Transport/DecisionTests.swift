@@ -103,6 +103,22 @@ import Testing
     #expect(!isDue(at: next - .nanoseconds(1)) && isDue(at: next))
   }
 
+  @Test("an urgent measurement follows sooner, and still waits for the one before")
+  func urgentRoundTrips() {
+    var meter = RoundTripEstimator()
+    let due = Self.start + RoundTripEstimator.urgentInterval
+    meter.sent(1, behind: 0, now: Self.start)
+    var unanswered = meter
+    unanswered.request(now: due, isUrgent: true)
+    #expect(!unanswered.isDue)
+    _ = meter.acknowledged(1, now: Self.start + .milliseconds(5))
+    meter.request(now: due - .nanoseconds(1), isUrgent: true)
+    meter.request(now: due)
+    #expect(!meter.isDue)
+    meter.request(now: due, isUrgent: true)
+    #expect(meter.isDue)
+  }
+
   @Test("a socket that takes nothing ends the connection, one that takes a byte now and then does not")
   func blocked() {
     var timer = Self.timer()
