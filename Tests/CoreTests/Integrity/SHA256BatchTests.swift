@@ -102,7 +102,8 @@ import Testing
   @Test("a batch of entries has the digests of its entries, however they were added", arguments: 0..<4)
   func entries(seed: Int) {
     var random = SplitMix64(seed: seed)
-    var (hash, batch) = (SHA256(), EntryDigestBatch())
+    var hash = SHA256()
+    var batch = EntryDigestBatch()
     random.bytes(20_000).withUnsafeBytes { bytes in
       for count in [0, 1, 200, 3] {
         var expected: [Digest] = []
