@@ -82,8 +82,8 @@ public protocol File: AnyObject, Sendable {
   func read(into buffer: UnsafeMutableRawBufferPointer, at offset: UInt64) throws(StorageError) -> Int
   /// Writes all of `bytes`. Durable only after `sync`.
   func write(_ bytes: UnsafeRawBufferPointer, at offset: UInt64, _ point: ChangePoint) throws(StorageError)
-  /// Like `write`, for bytes that nobody is likely to read soon: a large write bypasses the page cache if possible. `bytes`
-  /// should begin at a multiple of 512 in memory, and no other thread may write the file meanwhile.
+  /// Like `write`, for bytes that nobody is likely to read soon: a large write bypasses the page cache if possible. That needs
+  /// an address, offset and size that are multiples of the disk's sector size. No other thread may write the file meanwhile.
   func writeUncached(_ bytes: UnsafeRawBufferPointer, at offset: UInt64, _ point: ChangePoint)
     throws(StorageError)
   /// Reserves the first `bytes` of the file on disk. Parts not written yet read as zeros.

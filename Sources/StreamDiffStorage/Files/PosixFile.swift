@@ -2,10 +2,8 @@ import Glibc
 
 /// A file of this machine.
 final class PosixFile: File {
-  /// Below this size, the additional calls of a direct write cost more than the copy that it saves.
+  /// Smaller direct writes save little, and a cached write that begins in their last page has to read it first.
   private static let directBytes = 128 << 10
-  /// The unit of direct writes: a multiple of the block size of common disks.
-  private static let blockBytes = 4096
 
   let path: String
   private let descriptor: Descriptor
@@ -88,16 +86,8 @@ final class PosixFile: File {
   func writeUncached(_ bytes: UnsafeRawBufferPointer, at offset: UInt64, _ point: ChangePoint)
     throws(StorageError)
   {
-    guard bytes.count >= Self.directBytes else { return try write(bytes, at: offset, point) }
-    // A direct write takes whole blocks. The last one goes through the cache even if it is whole: the next write may begin
-    // in it, and the kernel would have to read it first.
-    let block = Self.blockBytes
-    let start = (block - Int(offset % UInt64(block))) % block
-    let blocks = bytes[start..<start + (bytes.count - start - 1) / block * block]
-    // The direct part comes first, since the kernel would write dirty pages beside it on their own.
-    let end = try start + writeDirectly(.init(rebasing: blocks), at: offset + UInt64(start), point)
-    try write(UnsafeRawBufferPointer(rebasing: bytes[..<start]), at: offset, point)
-    try write(UnsafeRawBufferPointer(rebasing: bytes[end...]), at: offset + UInt64(end), point)
+    let done = bytes.count >= Self.directBytes ? try writeDirectly(bytes, at: offset, point) : 0
+    try write(UnsafeRawBufferPointer(rebasing: bytes[done...]), at: offset + UInt64(done), point)
   }
 
   /// Writes with `O_DIRECT`. The kernel drops the cached pages of the range, so later reads see the new bytes. `sync` is

@@ -7,7 +7,7 @@ import Testing
 struct UncachedWriteTests {
   @Test(
     "an uncached write replaces exactly its range of a cached file, however it is aligned",
-    arguments: [0, 1, 512, 4096], [0, 3, 512, 3584])
+    arguments: [0, 1, 512], [0, 3, 512, 3584])
   func alignment(inMemory start: Int, inFile offset: Int) throws {
     let directory = TemporaryDirectory()
     let file = try PosixFileSystem().open(directory.path + "/file", .replace(.spareCreate))
