@@ -52,12 +52,14 @@ struct DatabaseReads: EngineReads, @unchecked Sendable {  // constant; RocksDB l
   }
 
   func read(batch keys: [[UInt8]], _ body: ([UnsafeRawBufferPointer?]) throws -> Void) throws {
+    let sizes = keys.map { $0.count }
     var joined: [UInt8] = []
+    joined.reserveCapacity(sizes.reduce(0, +))
     for key in keys { joined += key }
     let batch = try joined.withUnsafeBytes { joined in
       try database.check {
         streamdiff_rocksdb_read_batch(
-          database.handle, options, joined.characters, keys.map(\.count), keys.count, $0)
+          database.handle, options, joined.characters, sizes, keys.count, $0)
       }
     }
     defer { withExtendedLifetime(database) { streamdiff_pinned_values_destroy(batch) } }

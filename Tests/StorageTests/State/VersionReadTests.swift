@@ -276,6 +276,9 @@ private struct Site {
         == sample.compactMap { key in content[key].map { Self.record(key, $0) } }, "digests in any order")
     let sorted = sample.sorted { KeyOrder.precedes($0, $1) }
     try require(view.values(of: sorted, in: keyspace) == sorted.map { content[$0] }, "the values")
+    for keys in [sorted, sample] {
+      try require(view.visitedValues(of: keys, in: keyspace) == keys.map { content[$0] }, "a batch of values")
+    }
     let prefix = randomPrefix()
     var scanned = ScanPage(entries: [], isLast: false)
     while !scanned.isLast {
