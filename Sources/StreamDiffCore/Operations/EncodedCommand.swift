@@ -6,17 +6,18 @@ public struct EncodedCommand: Hashable, Sendable {
   /// Smaller operations are cheaper to copy than to keep apart.
   package static let sharedBytes = 4096
 
-  /// The bytes before `operations`.
-  public let head: [UInt8]
-  /// The end of a batch's payload; `nil` if `head` is the whole payload.
-  public let operations: [UInt8]?
-  public let count: Int
-
-  public init(_ bytes: [UInt8]) { (head, operations, count) = (bytes, nil, bytes.count) }
-
-  init(head: [UInt8], operations: [UInt8]) {
-    (self.head, self.operations, count) = (head, operations, head.count + operations.count)
+  /// Takes one word, since the log keeps many small entries in memory.
+  @usableFromInline
+  enum Parts: Sendable {
+    case whole([UInt8])
+    indirect case split(head: [UInt8], operations: [UInt8])
   }
+
+  @usableFromInline let parts: Parts
+
+  public init(_ bytes: [UInt8]) { parts = .whole(bytes) }
+
+  init(head: [UInt8], operations: [UInt8]) { parts = .split(head: head, operations: operations) }
 
   /// Copies a payload, which need not be valid.
   package init(copying bytes: Span<UInt8>) {
@@ -27,6 +28,25 @@ public struct EncodedCommand: Hashable, Sendable {
     self.init(
       head: [UInt8](copying: bytes.extracting(0..<start)),
       operations: [UInt8](copying: bytes.extracting(start..<bytes.count)))
+  }
+
+  /// The bytes before `operations`.
+  @inlinable public var head: [UInt8] {
+    switch parts {
+    case .whole(let head), .split(let head, _): head
+    }
+  }
+
+  /// The end of a batch's payload; `nil` if `head` is the whole payload.
+  @inlinable public var operations: [UInt8]? {
+    if case .split(_, let operations) = parts { operations } else { nil }
+  }
+
+  @inlinable public var count: Int {
+    switch parts {
+    case .whole(let bytes): bytes.count
+    case .split(let head, let operations): head.count + operations.count
+    }
   }
 
   /// All bytes in one array: a copy if there are two parts.

@@ -18,6 +18,9 @@ struct EncodedCommandTests {
     bytes?.withUnsafeBytes { Int(bitPattern: $0.baseAddress) }
   }
 
+  @Test("an entry takes no more memory because its payload could have two parts")
+  func size() { #expect(MemoryLayout<EncodedCommand>.size == MemoryLayout<[UInt8]>.size) }
+
   @Test("large operations are copied neither by encoding nor by decoding")
   func shared() throws {
     let batch = try Self.batch(valueBytes: 10_000)
