@@ -141,6 +141,7 @@ package final class Database: StateEngine, @unchecked Sendable {
     if configuration.isBulkLoad {
       // Each merge of flushed files rewrites the entire base level.
       rocksdb_options_set_level0_file_num_compaction_trigger(options, CInt(min(sizes.flushedFiles / 2, 16)))
+      rocksdb_options_set_level0_slowdown_writes_trigger(options, CInt(sizes.flushedFiles))
     }
     rocksdb_options_set_max_background_jobs(options, 2)
     rocksdb_options_set_level_compaction_dynamic_level_bytes(options, 1)
