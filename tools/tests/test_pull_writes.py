@@ -1,4 +1,4 @@
-"""A pull writes adjacent pieces together and syncs in the background. No file has its name before its sync has succeeded."""
+"""A pull writes adjacent pieces together and syncs in the background. No file gets its name before its sync."""
 
 import errno
 import random
@@ -27,7 +27,8 @@ def source(tmp_path_factory):
 
 
 def breaking(source, **settings):
-    return ["env", f"LD_PRELOAD={source.library}", *(f"BREAK_{name.upper()}={value}" for name, value in settings.items())]
+    variables = [f"BREAK_{name.upper()}={value}" for name, value in settings.items()]
+    return ["env", f"LD_PRELOAD={source.library}", *variables]
 
 
 def pull(source, keyspace, dest, prefix):
@@ -84,7 +85,8 @@ def test_a_write_that_ends_within_a_piece_skips_only_its_file(source, tmp_path):
 
 def test_adjacent_pieces_share_a_system_call(source, tmp_path):
     dest, log = tmp_path / "dest", tmp_path / "log"
-    assert pull(source, "large", dest, breaking(source, call="write", path=".part", after=10**6, log=log)).returncode == 0
+    prefix = breaking(source, call="write", path=".part", after=10**6, log=log)
+    assert pull(source, "large", dest, prefix).returncode == 0
     assert named(dest) == LARGE
     # The files have about 350 pieces.
     assert 2 < len(log.read_text().splitlines()) < 150
