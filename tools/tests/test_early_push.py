@@ -1,0 +1,224 @@
+"""A push to a missing or empty keyspace sends while it scans. Each test holds the scan at the source's last file."""
+
+import contextlib
+import errno
+import fcntl
+import json
+import random
+import shutil
+import signal
+from pathlib import Path
+
+import pytest
+
+from background_command import BackgroundCommand
+from broken_disk_shim import shim
+from streamdiff_tools import run, run_json
+from tripping_proxy import TrippingProxy
+from unfinished_pushes import described, is_marked, write_release
+
+LARGE_FILES = 6
+FILES = LARGE_FILES + 4
+
+
+@pytest.fixture(scope="module")
+def library(tmp_path_factory):
+    return shim(tmp_path_factory.mktemp("shim"), Path(__file__).with_name("held_read.c"))
+
+
+@pytest.fixture
+def source(tmp_path):
+    """Just enough bytes for a push to begin early."""
+    choice = random.Random(1)
+    directory = tmp_path / "source"
+    (directory / "a/empty").mkdir(parents=True)
+    (directory / "a/link").symlink_to("nowhere")
+    (directory / "a/nothing").touch()
+    (directory / "a.log").write_text("sorts between a and a/")
+    for number in range(LARGE_FILES):
+        (directory / f"large-{number}").write_bytes(choice.randbytes(1_500_000))
+    (directory / "z-held").write_text("the scan waits here")
+    return directory
+
+
+class HeldPush:
+    def __init__(self, command, gate, server):
+        self.command = command
+        self.gate = gate
+        self.server = server
+
+    def wait_for_entries(self):
+        self.command.wait_until(lambda: described(self.server).get("entries"), "the first entries")
+
+    def finish(self, failure=None):
+        """Lets the scan continue, or fail with an errno. Returns the exit code."""
+        if failure:
+            self.gate.write(str(failure))
+            self.gate.flush()
+        fcntl.flock(self.gate, fcntl.LOCK_UN)
+        return self.command.process.wait(90)
+
+    @property
+    def summary(self):
+        return self.command.lines()[-1]
+
+    @property
+    def errors(self):
+        return self.command.stderr.read_text()
+
+
+@pytest.fixture
+def held(tmp_path, library, server):
+    @contextlib.contextmanager
+    def start(source, *flags, through=server):
+        reached = tmp_path / "reached"
+        with (tmp_path / "gate").open("w") as gate:
+            fcntl.flock(gate, fcntl.LOCK_EX)
+            prefix = ["env", f"LD_PRELOAD={library}", f"HELD_GATE={gate.name}", f"HELD_REACHED={reached}"]
+            with BackgroundCommand(tmp_path, "push", source, "--json", *flags, server=through, prefix=prefix) as push:
+                push.wait_until(reached.exists, "the scan of the last file")
+                yield HeldPush(push, gate, server)
+
+    return start
+
+
+def assert_complete(source, server, *flags):
+    run("verify", source, *flags, server=server)
+    assert not is_marked(server)
+
+
+def push_elsewhere(source, server):
+    """Takes longer than a held push would need to send something."""
+    run("push", source, "--keyspace", "other", server=server)
+
+
+@pytest.mark.parametrize("exists", [False, True])
+def test_entries_arrive_during_the_scan_and_count_once(held, source, server, tmp_path, exists):
+    if exists:
+        (tmp_path / "nothing").mkdir()
+        run("push", tmp_path / "nothing", server=server)
+    (source / "large-0.tmp").write_text("excluded")
+    with held(source, "--verbose", "--exclude", "*.tmp") as push:
+        push.wait_for_entries()
+        assert is_marked(server)
+        assert push.finish() == 0, push.errors
+    *changes, summary = push.command.lines()
+    assert len({json.dumps(change) for change in changes}) == len(changes) == FILES
+    assert (summary["mode"], summary["entries_changed"], summary["entries_total"]) == ("full", FILES, FILES)
+    assert summary["root"] == described(server)["root"]
+    assert summary["bytes_sent"] < 1.02 * summary["bytes_logical"]
+    (source / "large-0.tmp").unlink()
+    assert_complete(source, server)
+
+
+@pytest.mark.parametrize("failure", [errno.EIO, errno.ENOMEM])
+def test_a_failed_scan_leaves_the_mark_and_the_next_push_continues(held, source, server, failure):
+    with held(source) as push:
+        push.wait_for_entries()
+        assert push.finish(failure) == 1
+    assert "z-held" in push.errors
+    assert is_marked(server)
+    if failure == errno.EIO:
+        assert run_json("push", source, server=server)["entries_changed"] == 1
+    else:
+        assert run_json("push", source, server=server)["entries_changed"] < FILES
+    assert_complete(source, server)
+
+
+def test_a_killed_push_leaves_whole_files_and_the_mark(held, source, server, tmp_path):
+    with held(source) as push:
+        push.command.wait_until(lambda: described(server).get("bytes", 0) > 4_000_000, "two files")
+        push.command.process.send_signal(signal.SIGKILL)
+    assert run_json("pull", tmp_path / "copy", server=server)["unfinished_push"]
+    pulled = list((tmp_path / "copy").glob("large-*"))
+    assert pulled
+    assert all(file.read_bytes() == (source / file.name).read_bytes() for file in pulled)
+
+
+def test_a_file_that_changes_before_it_is_sent_is_read_again(held, source, server):
+    with held(source) as push:
+        push.wait_for_entries()
+        # The last file before the held one is sent only after that one is scanned.
+        push.command.wait_until(lambda: described(server)["bytes"] > 6_000_000, "four files")
+        (source / f"large-{LARGE_FILES - 1}").write_bytes(b"another content")
+        assert push.finish() == 0, push.errors
+    assert push.summary["entries_changed"] == FILES
+    assert_complete(source, server)
+
+
+def test_a_cut_connection_is_continued_by_comparison(held, source, server):
+    with TrippingProxy(server.address, limit=4_000_000) as proxy, held(source, through=proxy) as push:
+        proxy.wait()
+        push.wait_for_entries()
+        proxy.cut()
+        assert push.finish() == 0, push.errors
+    assert (push.summary["mode"], push.summary["entries_changed"]) == ("full", FILES)
+    assert_complete(source, server)
+
+
+def test_another_writer_waits(held, source, server):
+    with held(source) as push:
+        push.wait_for_entries()
+        refused = run("push", source / "a", "--wait", "0s", "--delete-anyway", server=server, codes=(1,))
+        assert "writ" in refused.stderr
+        assert push.finish() == 0, push.errors
+    assert_complete(source, server)
+
+
+def test_the_guard_protects_what_another_push_writes_after_a_cut(held, source, server, tmp_path):
+    with TrippingProxy(server.address, limit=4_000_000) as proxy, held(source, through=proxy) as push:
+        proxy.wait()
+        proxy.cut()
+        root = run_json("push", write_release(tmp_path / "other", 1), "--delete-anyway", server=server)["root"]
+        assert push.finish() == 5, push.errors
+    assert described(server)["root"] == root
+
+
+def test_a_keyspace_with_entries_is_not_changed_before_the_guard(held, source, server, tmp_path):
+    root = run_json("push", write_release(tmp_path / "other", 1), server=server)["root"]
+    with held(source) as push:
+        push_elsewhere(source, server)
+        assert push.finish() == 5, push.errors
+    assert described(server)["root"] == root
+    assert not is_marked(server)
+
+
+@pytest.mark.parametrize("flags", [["--dry-run"], ["--atomic"], ["--archive"]], ids=" ".join)
+def test_these_pushes_write_nothing_before_the_scan_ends(held, source, server, flags):
+    with held(source, *flags) as push:
+        push_elsewhere(source, server)
+        assert described(server) == {}
+        assert push.finish() == 0, push.errors
+    assert push.summary["entries_changed"] == FILES
+
+
+def test_an_empty_versioned_keyspace_gets_one_version(held, source, server, tmp_path):
+    (tmp_path / "nothing").mkdir()
+    version = run_json("push", tmp_path / "nothing", "--atomic", server=server)["version"]
+    with held(source) as push:
+        push_elsewhere(source, server)
+        assert described(server)["entries"] == 0
+        assert push.finish() == 0, push.errors
+    assert push.summary["version"] == version + 1
+
+
+def test_a_release_that_is_switched_during_the_scan_is_replaced(held, source, server, tmp_path):
+    newer = shutil.copytree(source, tmp_path / "newer", symlinks=True)
+    (newer / "large-0").write_text("new")
+    current = tmp_path / "current"
+    current.symlink_to(source)
+    with held(current) as push:
+        push.wait_for_entries()
+        current.unlink()
+        current.symlink_to(newer)
+        assert push.finish() == 0, push.errors
+    assert_complete(newer, server)
+
+
+def test_a_push_does_not_continue_across_a_drop(held, source, server):
+    with held(source) as push:
+        push.wait_for_entries()
+        run("drop", "default", "--yes", server=server)
+        assert push.finish() != 0
+    assert "drop" in push.errors
+    assert not described(server).get("entries")
