@@ -5,7 +5,7 @@ import random
 import re
 import subprocess
 
-from streamdiff_tools import BINARY, Server, run
+from streamdiff_tools import BINARY, Server, run, run_json
 
 MIB = 1 << 20
 PLAIN = ("--policy", "fixed", "--codec", "none")
@@ -25,7 +25,8 @@ def contents(directory):
 def tracer(directory):
     """A file for each thread, so that no call is split over two lines."""
     directory.mkdir()
-    return ["strace", "-ff", "--seccomp-bpf", "-y", "-s", "0", "-e", "trace=pread64,readahead", "-o", str(directory / "calls")]
+    log = str(directory / "calls")
+    return ["strace", "-ff", "--seccomp-bpf", "-y", "-s", "0", "-e", "trace=pread64,readahead", "-o", log]
 
 
 def results(directory, call, suffix):
@@ -89,3 +90,13 @@ def test_a_blob_file_that_is_cut_while_it_is_open_fails_the_pull(tmp_path):
         assert "blob" in failure.stderr
     arrived = contents(tmp_path / "second") if (tmp_path / "second").exists() else {}
     assert all(arrived[name] == files[name] for name in arrived.keys() & files.keys())
+
+
+def test_a_snapshot_is_read_from_its_own_blob_files(tmp_path):
+    files = {name: random.Random(name).randbytes(500_000) for name in "ab"}
+    with Server(stored(tmp_path, files)) as server:
+        index = run_json("snapshot", "create", server=server)["index"]
+        run("push", write(tmp_path / "later", dict.fromkeys(files, b"later")), server=server)
+        run("compact", server=server)
+        run("pull", tmp_path / "copy", "--at", index, server=server)
+    assert contents(tmp_path / "copy") == files
