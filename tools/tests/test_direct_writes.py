@@ -1,4 +1,4 @@
-"""Large records bypass the page cache. A disk that refuses such a write loses nothing; one that fails it stops the server."""
+"""A refused direct write of a large record goes through the page cache; a failed one stops the server."""
 
 import errno
 import os
