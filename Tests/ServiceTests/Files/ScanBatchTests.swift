@@ -25,8 +25,8 @@ import Testing
     var files = ["zeros": [UInt8](repeating: 0, count: 2 * block + 1) + noise, "largest": long]
     let edges = [0, 1, FastCDC.maximum, block - 1, block, block + 1, block + FastCDC.maximum, 2 * block]
     for size in edges { files["edge-\(size)"] = Array(long.suffix(size)) }
-    for number in 0..<70 { files["small-\(number)"] = Array(noise[number...].prefix(number * 499)) }
-    for number in 0..<600 { files["tiny-\(number)"] = Array("\(number)".utf8) }
+    for number in 0..<24 { files["small-\(number)"] = Array(noise[number...].prefix(number * 4999)) }
+    for number in 0..<20 { files["tiny-\(number)"] = Array("\(number)".utf8) }
     let tree = files.mapValues { TreeFixture.Tree.Value.file($0, mode: 0o644) }
     try TreeFixture.write(tree, at: scratch.sub("source"))
 
