@@ -5,7 +5,6 @@ import errno
 import fcntl
 import json
 import random
-import shutil
 import signal
 from pathlib import Path
 
@@ -183,7 +182,7 @@ def test_a_keyspace_with_entries_is_not_changed_before_the_guard(held, source, s
     assert not is_marked(server)
 
 
-@pytest.mark.parametrize("flags", [["--dry-run"], ["--atomic"], ["--archive"]], ids=" ".join)
+@pytest.mark.parametrize("flags", [["--dry-run"], ["--atomic"], ["--archive"], ["--no-delete"]], ids=" ".join)
 def test_these_pushes_write_nothing_before_the_scan_ends(held, source, server, flags):
     with held(source, *flags) as push:
         push_elsewhere(source, server)
@@ -203,12 +202,13 @@ def test_an_empty_versioned_keyspace_gets_one_version(held, source, server, tmp_
 
 
 def test_a_release_that_is_switched_during_the_scan_is_replaced(held, source, server, tmp_path):
-    newer = shutil.copytree(source, tmp_path / "newer", symlinks=True)
+    """The newer release lacks most files, but the guard does not protect what the push itself has sent."""
+    newer = write_release(tmp_path / "newer", 1)
     (newer / "large-0").write_text("new")
     current = tmp_path / "current"
     current.symlink_to(source)
     with held(current) as push:
-        push.wait_for_entries()
+        push.command.wait_until(lambda: described(server).get("bytes", 0) > 6_000_000, "four files")
         current.unlink()
         current.symlink_to(newer)
         assert push.finish() == 0, push.errors
@@ -222,3 +222,27 @@ def test_a_push_does_not_continue_across_a_drop(held, source, server):
         assert push.finish() != 0
     assert "drop" in push.errors
     assert not described(server).get("entries")
+
+
+def test_a_seal_with_another_root_leaves_the_mark(held, source, server):
+    """Adding the polynomial of CRC32C to a piece changes it behind the check of the sender."""
+    with held(source) as push:
+        # A file is sent when the next one is scanned, so the last large file is scanned and not yet sent.
+        push.command.wait_until(lambda: described(server).get("bytes", 0) > 6_200_000, "a part of the fifth file")
+        file = source / f"large-{LARGE_FILES - 1}"
+        start = file.read_bytes()[:5]
+        with file.open("r+b") as opened:
+            opened.write(bytes(a ^ b for a, b in zip(start, bytes.fromhex("f176ec0501"), strict=True)))
+        assert push.finish() != 0
+    assert is_marked(server)
+
+
+def test_a_push_through_a_follower_begins_early_and_survives_its_leader(held, source, group):
+    leader = group.leader()
+    follower = next(replica for replica in group.replicas if replica is not leader)
+    with held(source, through=follower) as push:
+        push.command.wait_until(lambda: described(leader).get("entries"), "the first entries")
+        leader.kill()
+        assert push.finish() == 0, push.errors
+    assert (push.summary["mode"], push.summary["entries_changed"]) == ("full", FILES)
+    assert_complete(source, follower)

@@ -63,19 +63,29 @@ public final class DeletionGuard: Sendable {
   private let sent = Mutex(Sent())
   private let hasPassed = Mutex(false)
   private let isWaived = Atomic(false)
+  private let hasBegunEmpty = Atomic(false)
   private let source: String
 
   /// - Parameter source: what the receiver becomes equal to, for messages.
   public init(source: String = "the source") { self.source = source }
 
-  /// Turns the guard off while the receiver resumes a draft. Its deletions have passed against the newest version, and
+  /// Notes that the session began with an empty receiver, and has only added entries so far.
+  func beganEmpty() { hasBegunEmpty.store(true, ordering: .relaxed) }
+
+  /// Turns the guard off while the receiver holds only what this session has added: one entry for each of its operations,
+  /// and no other push has completed since.
+  ///
+  /// Also turns it off while the receiver resumes a draft. Its deletions have passed against the newest version, and
   /// counting against the draft would give another result.
   ///
   /// A fresh draft must therefore not change before they have passed. An earlier connection may have passed against an
   /// older version, so the guard starts again.
-  func connect(to draft: DraftContent?) {
-    isWaived.store(draft == .resumed, ordering: .relaxed)
-    guard draft == .fresh else { return }
+  func connect(to receiver: Hello) {
+    let holdsOnlyOwn =
+      hasBegunEmpty.load(ordering: .relaxed) && receiver.draft == nil && receiver.pushState != .finished
+      && receiver.entries == receiver.lastOrdinal.rawValue
+    isWaived.store(holdsOnlyOwn || receiver.draft == .resumed, ordering: .relaxed)
+    guard receiver.draft == .fresh else { return }
     hasPassed.withLock { $0 = false }
     sent.withLock { $0 = Sent() }
   }

@@ -142,7 +142,7 @@ final class SenderSession<Source: SyncSource, Transport: SyncTransport>: Sendabl
 
   private func receive(_ message: SyncMessage) throws {
     options.resumeState.noteVersion(in: message)
-    if case .hello(let hello) = message { options.deletionGuard.connect(to: hello.draft) }
+    if case .hello(let hello) = message { options.deletionGuard.connect(to: hello) }
     try step { state in
       if let outcome = Self.outcomeDespiteSkipped(message, state) { return [.finish(outcome)] }
       state.machine.keyFormat = keyFormat

@@ -35,9 +35,10 @@ final class EarlyPush: Sendable {
   /// - Returns: `nil` for a push that must know its whole source before it writes.
   init?(_ push: PushOptions, format: SourceFormat, session: SyncOptions, client: any PushClient) {
     // A draft is identified by its source's root. An archive's records depend on hard links anywhere in the tree.
+    // Without deletions, the files of a release that is switched out during the scan would stay.
     guard let client = client as? StreamDiffClient, format == .automatic, !push.isDryRun,
       !push.isAtomic, push.ifRoot == .any, push.tag == nil, push.message == nil,
-      push.cache.watched == nil, push.afterScan == nil
+      push.deletions != .none, push.cache.watched == nil, push.afterScan == nil
     else { return nil }
     self.client = client
     options = session.reporting(to: log, SyncMeter(), onChange: push.onChange)
@@ -77,6 +78,9 @@ final class EarlyPush: Sendable {
     return report
   }
 
+  /// Whether the server has accepted the session, so that entries may have been sent.
+  var hasFoundEmptyKeyspace: Bool { state.withLock { $0.cursor != nil } }
+
   // MARK: The session's side
 
   /// Runs beside the scan.
@@ -87,8 +91,11 @@ final class EarlyPush: Sendable {
       result = .success(report)
     } catch {
       let failure = ClientFailure(error)
-      // The ordinary session finds a refusal again, in its usual order and words.
-      let isFinal = state.withLock { $0.verdict != .abandoned && ($0.cursor != nil || failure.isTransient) }
+      // The ordinary session finds a refusal again, in its usual order and words. A server that is unreachable during
+      // the scan may be back at its end.
+      let isFinal = state.withLock {
+        failure.isTransient ? $0.verdict == .complete : $0.verdict != .abandoned && $0.cursor != nil
+      }
       result = isFinal && failure.reason != .sourceChanged ? .failure(failure) : .success(nil)
     }
     state.update { $0.result = result }

@@ -27,6 +27,7 @@ struct PushAttempt {
         .sending(meter, of: UInt64(local.tree.bytes), log)
       ) {
         if let report = try await early?.report(sealing: scanned.tree.root) { return (report, scanned) }
+        if early?.hasFoundEmptyKeyspace == true { options.deletionGuard.beganEmpty() }
         return try await Self.push(scanned, to: client, options, log)
       }
       (outcome, conflicts) = (report.outcome, report.conflicts)
