@@ -4,7 +4,7 @@ import contextlib
 import json
 import random
 import shutil
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -12,7 +12,7 @@ import snapshots
 from background_command import BackgroundCommand
 from local_files import write_tree
 from replica_group import Group
-from streamdiff_tools import Server, require, run, run_json
+from streamdiff_tools import Server, require, run, run_json, status, wait_until
 from tripping_proxy import TrippingProxy
 
 FILE_BYTES = 50_000
@@ -46,17 +46,23 @@ def history(server: Server | Group) -> list[dict[str, Any]]:
 
 @contextlib.contextmanager
 def stalled_push(
-    server: Server, source: Path, *flags: str, limit: int = 1_500_000, others: str = ""
+    server: Server, source: Path, *flags: str, limit: int = 1_500_000, others: Sequence[str] = ()
 ) -> Iterator[tuple[BackgroundCommand, TrippingProxy]]:
-    """A push that has sent `limit` bytes. The end of the block kills it.
+    """A push that has sent `limit` bytes, of which the server has applied some. The end of the block kills it.
 
     `others` lists further servers for the client.
     """
+
+    def applied() -> int:
+        return int(status(server)["counters"]["operations_applied"])
+
+    before = applied()
     with TrippingProxy(server.address, limit=limit) as proxy:
-        servers = ",".join(filter(None, [proxy.address, others]))
+        servers = proxy.followed_by(others)
         arguments = ["push", source, "--json", "--chunk-max", "65536", "--server", servers, *flags]
         with BackgroundCommand(source.parent, *arguments) as push:
             proxy.wait()
+            wait_until(lambda: applied() > before, 60, "the first operations of the push", pause=0.05)
             yield push, proxy
 
 

@@ -150,7 +150,11 @@ def trees(server, work, options, choice):
         if start == "old":
             shutil.copytree(work / "old", dest, symlinks=True)
         where = f"--seed {options.seed}, kill {kill} over {start} content"
-        killed += pull_and_kill(server, "tree", dest, choice.uniform(0, whole[start]))[0]
+        delay = choice.uniform(0, whole[start])
+        if pull_and_kill(server, "tree", dest, delay)[0]:
+            killed += 1
+        else:
+            whole[start] = delay  # a busy disk may have slowed the measured pull many times over
         there, parts = read(dest), held(dest)
         before = old if start == "old" else {}
         for name, node in there.items():

@@ -12,16 +12,17 @@ import socket
 import subprocess
 import sys
 import threading
-import time
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
 from streamdiff_tools import BINARY, Server, keyspace, main, require, run, run_json, scratch, wait_until
 
-# Reads of files whose name ends in FAULT_FILE fail from the second MiB on.
+# Reads of files whose name ends in FAULT_FILE fail from the second MiB on. With FAULT_APPENDS, so many of these reads
+# append to the file instead.
 EIO = r"""
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <errno.h>
+#include <fcntl.h>
 #include <stdlib.h>
 #include <string.h>
 #include <stdio.h>
@@ -34,10 +35,23 @@ static int fails(int fd, long offset) {
   if (!wanted || length < (long)strlen(wanted)) return 0;
   return !memcmp(path + length - strlen(wanted), wanted, strlen(wanted)) && offset >= 1 << 20;
 }
+static void append(int fd, long times) {
+  static _Atomic long done;
+  char link[64];
+  if (done++ >= times) return;
+  snprintf(link, sizeof link, "/proc/self/fd/%d", fd);
+  int out = open(link, O_WRONLY | O_APPEND);
+  if (write(out, "more", 4) != 4) abort();
+  close(out);
+}
 ssize_t pread(int fd, void *buffer, size_t count, off_t offset) {
   static ssize_t (*real)(int, void *, size_t, off_t);
   if (!real) real = dlsym(RTLD_NEXT, "pread");
-  if (fails(fd, offset + (long)count)) { errno = EIO; return -1; }
+  if (fails(fd, offset + (long)count)) {
+    const char *appends = getenv("FAULT_APPENDS");
+    if (!appends) { errno = EIO; return -1; }
+    append(fd, atol(appends));
+  }
   return real(fd, buffer, count, offset);
 }
 ssize_t pread64(int fd, void *buffer, size_t count, off_t offset) { return pread(fd, buffer, count, offset); }
@@ -203,21 +217,16 @@ def moving(server, work):
     source.mkdir()
     (source / "rests").write_text("x")
     (source / "log").write_bytes(bytes(8 << 20))
-    for seconds, code in ((0.05, 0), (1000, 1)):
-        ended = threading.Event()
-
-        def write():
-            end = time.monotonic() + seconds
-            while time.monotonic() < end and not ended.is_set():
-                with open(source / "log", "ab") as out:
-                    out.write(b"more")
-
-        writer = threading.Thread(target=write)
-        writer.start()
-        done = push(source, "moving", server)
-        ended.set()
-        writer.join()
-        require(done.returncode == code and (code == 0 or "log" in done.stderr), f"written for {seconds} s: {done}")
+    for appends, code in ((1, 0), (1_000_000, 1)):
+        fault = {"LD_PRELOAD": str(work / "eio.so"), "FAULT_FILE": "moving/log", "FAULT_APPENDS": str(appends)}
+        with open(source / "log", "ab") as out:
+            out.write(b"not in the scan cache")
+        size = (source / "log").stat().st_size
+        done = push(source, "moving", server, env=os.environ | fault)
+        require((source / "log").stat().st_size > size, "the file did not grow during the push")
+        require(done.returncode == code and (code == 0 or "log" in done.stderr), f"written {appends} times: {done}")
+        if code == 0:
+            run("verify", source, "--keyspace", "moving", server=server)
         require(run("get", "rests", "--keyspace", "moving", server=server).stdout == "x", "another file did not arrive")
 
 

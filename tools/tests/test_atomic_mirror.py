@@ -1,5 +1,7 @@
 """`mirror --atomic` between real servers."""
 
+import signal
+
 import pytest
 
 from atomic_pushes import (
@@ -74,9 +76,11 @@ def test_rounds_are_published_whole_while_mirrors_and_leaders_are_killed(server,
             root = push(server, tmp_path, content)["root"]
             leader = group.leader()
             with TrippingProxy(leader.address, limit=1_500_000) as proxy:
-                with BackgroundCommand(tmp_path, *mirror_command(server, proxy, *SMALL_CHUNKS)):
+                with BackgroundCommand(tmp_path, *mirror_command(server, proxy, *SMALL_CHUNKS)) as running:
                     proxy.wait()
                     if kills_leader:
+                        # A running mirror would reconnect and finish its round under the next leader.
+                        running.process.send_signal(signal.SIGSTOP)
                         leader.kill()
                         group.rejoin(leader)
             assert observed_roots(group, tmp_path) == {published[-1]}

@@ -205,7 +205,7 @@ def test_a_lost_reply_neither_fails_nor_publishes_twice(group, tmp_path, kills_l
     root = push(group, sources[1], "--keyspace", "other")["root"]
     leader = group.leader()
     with TrippingProxy(leader.address, reply=bytes.fromhex(root)) as proxy:
-        servers = ",".join([proxy.address, *(each.address for each in group.replicas if each is not leader)])
+        servers = proxy.followed_by(each.address for each in group.replicas if each is not leader)
         flags = ["--if-root", first, "--tag", "once", "--json", "--server", servers]
         with BackgroundCommand(tmp_path, "push", sources[1], *flags) as running:
             proxy.wait()
@@ -236,7 +236,7 @@ def test_readers_see_only_published_roots_while_clients_and_leaders_are_killed(g
             assert observed_roots(group, tmp_path) == {published[-1]}
             for source in sources[2:]:
                 leader = group.leader()
-                others = ",".join(each.address for each in group.replicas if each is not leader)
+                others = [each.address for each in group.replicas if each is not leader]
                 with stalled_push(leader, source, others=others) as (running, proxy):
                     # A client that waits for long gives the proxy up and finishes through another member.
                     leader.kill()

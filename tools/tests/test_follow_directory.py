@@ -204,9 +204,8 @@ def test_a_pull_warns_of_edits_that_it_undoes_with_a_change(tmp_path, server, so
         await_message(pull, "undid local changes")
         assert "--no-delete" in pull.stderr.read_text() and not (copy / "local").exists()
         for text in ["first", "second"]:
-            rounds = len(pull.lines())
-            run("push", write_tree(source, {"new": text.encode()}), server=server)
-            pull.wait_until(lambda rounds=rounds: len(pull.lines()) > rounds, text)
+            root = run_json("push", write_tree(source, {"new": text.encode()}), server=server)["root"]
+            pull.wait_until(lambda root=root: pull.lines()[-1]["root"] == root, text)
     assert pull.stderr.read_text().count("undid") == 1
 
 

@@ -19,7 +19,9 @@ TREE_BYTES = 8 * 60_000
 @pytest.fixture(scope="module")
 def forced(tmp_path_factory):
     network = DamagingNetwork()
-    with Group(tmp_path_factory.mktemp("forced"), arguments=FORCED, network=network) as group:
+    # A new leader sends entries without their patches, so a stall of the machine must not cause an election.
+    flags = (*FORCED, "--election", "2s")
+    with Group(tmp_path_factory.mktemp("forced"), arguments=flags, network=network) as group:
         network.pids = {member.number: member.pid for member in group.replicas}
         group.network = network
         group.leader(90)

@@ -31,8 +31,8 @@ def breaking(source, **settings):
     return ["env", f"LD_PRELOAD={source.library}", *variables]
 
 
-def pull(source, keyspace, dest, prefix):
-    command = [*prefix, BINARY, "pull", dest, "--keyspace", keyspace, "--server", source.address]
+def pull(source, keyspace, dest, prefix, *flags):
+    command = [*prefix, BINARY, "pull", dest, "--keyspace", keyspace, *flags, "--server", source.address]
     return subprocess.run(command, capture_output=True, text=True, timeout=300)
 
 
@@ -86,7 +86,8 @@ def test_a_write_that_ends_within_a_piece_skips_only_its_file(source, tmp_path):
 def test_adjacent_pieces_share_a_system_call(source, tmp_path):
     dest, log = tmp_path / "dest", tmp_path / "log"
     prefix = breaking(source, call="write", path=".part", after=10**6, log=log)
-    assert pull(source, "large", dest, prefix).returncode == 0
+    # A sender that adapts makes smaller chunks for a slow receiver.
+    assert pull(source, "large", dest, prefix, "--policy", "fixed").returncode == 0
     assert named(dest) == LARGE
     # The files have about 350 pieces.
     assert 2 < len(log.read_text().splitlines()) < 150

@@ -255,6 +255,9 @@ def test_all_needs_the_right_to_read_every_keyspace(repo, tmp_path):
 
 
 def test_follow_outlasts_a_leader_and_the_storage_and_ends_on_a_signal(group, repo, tmp_path):
+    def failing():
+        return [each["failing"] for each in status(group)["repository_backups"]]
+
     with following(tmp_path, repo, group) as follower:
         wait_for_put(follower, group, "first")
         group.leader().kill()
@@ -263,10 +266,10 @@ def test_follow_outlasts_a_leader_and_the_storage_and_ends_on_a_signal(group, re
         run("put", "k", "during the outage", server=group)
         follower.wait_until(lambda: str(repo) in follower.stderr.read_text(), "a report of the outage")
         assert not repo.exists()
-        follower.wait_until(lambda: status(group)["repository_backups"][0]["failing"], "the failure in the status")
+        follower.wait_until(lambda: failing() == [True], "the failure in the status")
         (tmp_path / "unmounted").rename(repo)
         wait_for_put(follower, group, "last")
-        follower.wait_until(lambda: not status(group)["repository_backups"][0]["failing"], "the recovery in the status")
+        follower.wait_until(lambda: failing() == [False], "the recovery in the status")
         assert status(group)["repository_backups"][0]["repository"] == str(repo)
         follower.process.send_signal(signal.SIGTERM)
         assert follower.process.wait(60) == -signal.SIGTERM
@@ -296,7 +299,11 @@ def test_follow_prunes_and_stops_at_a_replaced_server(server, repo, tmp_path):
     with following(tmp_path, repo, server, "--keep-last", "2", "--grace", "0s") as follower:
         for number in range(4):
             wait_for_put(follower, server, number)
-        follower.wait_until(lambda: len(run_json("repo", "log", repo)["versions"]) == 2, "a prune")
+        # Without a grace period, a prune may delete a manifest that `repo log` is about to read.
+        follower.wait_until(
+            lambda: any(2 in line["pruned"]["removed"] for line in follower.lines() if "pruned" in line), "a prune"
+        )
+        assert len(run_json("repo", "log", repo)["versions"]) == 2
         server.kill()
         shutil.rmtree(server.data_dir)
         server.start()

@@ -11,11 +11,13 @@ import subprocess
 import tarfile
 from pathlib import Path
 
+import grpc
 import pytest
 
 from background_command import BackgroundCommand
 from mirrors import FollowingMirror, mirror_command
 from monitoring import HTTP_FLAGS, metrics, page_status
+from stock_files import FilesClient, module
 from streamdiff_tools import BINARY, ROOT, Server, run, run_json, scratch, status, wait_until
 from unfinished_pushes import (
     HoldingProxy,
@@ -282,14 +284,19 @@ def test_a_killed_push_does_not_hold_up_the_next_one_under_a_new_leader(group, o
     assert not is_marked(group.leader())
 
 
+@pytest.mark.usefixtures("all_stubs")
 def test_a_push_that_comes_back_late_still_resumes(site, new):
-    with started_push(new, site, "--rate-max", "500KB") as push:
+    def has_lost_its_writer():
+        with grpc.insecure_channel(site.address) as channel:
+            return FilesClient(channel).stat(b"").view.push_state == module("streamdiff_pb2").PUSH_STATE_UNFINISHED
+
+    with HoldingProxy(site) as proxy, started_push(new, site, through=proxy.address) as push:
         push.send_signal(signal.SIGSTOP)
         site.kill()
         site.start()
-        applied = status(site)["applied"]
-        wait_until(lambda: status(site)["applied"] > applied, 60, "the release of the writer", pause=0.1)
+        wait_until(has_lost_its_writer, 60, "the release of the writer", pause=0.1)
         assert is_marked(site)
+        proxy.release()
         push.send_signal(signal.SIGCONT)
         assert push.wait(60) == 0, push.stderr.read()
     assert not reports("verify", new, server=site)

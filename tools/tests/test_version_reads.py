@@ -13,7 +13,7 @@ from background_command import BackgroundCommand
 from held_drafts import edition, held_draft, scanned
 from mirrors import FollowingMirror
 from snapshots import write_entries
-from streamdiff_tools import Server, keyspace, run, run_json, status
+from streamdiff_tools import Server, keyspace, run, run_json, status, wait_until
 from sync_client import generate_stubs
 from unfinished_pushes import files_of, write_release
 from versions import repair
@@ -102,10 +102,9 @@ def test_an_empty_keyspace_stays_visible_until_a_push_is_published(server, tmp_p
     with Server(tmp_path / "target") as target, FollowingMirror(tmp_path, server, target) as mirror:
         with held_draft(server, source(1), "--if-root", "none"):
             assert (keyspace(server)["root"], scanned(server)) == (empty, {})
-            during = status(server)["applied"]
-        root = publish(server, source(2), "--if-root", "none")
-        mirror.reach(during + 1)
-        assert keyspace(target)["root"] == root
+        published = run_json("push", source(2), "--atomic", "--if-root", "none", server=server)
+        mirror.reach(published["index"])
+        assert keyspace(target)["root"] == published["root"]
     run("push", source(1), "--if-root", "none", server=server, codes=(5,))
 
 
@@ -231,10 +230,10 @@ def test_following_pulls_and_mirrors_move_only_at_a_publish(server, tmp_path):
             assert keyspace(target)["root"] == roots[0] and files_of(tmp_path / "copy") == files_of(old)
             run("pull", tmp_path / "during", server=server)
             assert files_of(tmp_path / "during") == files_of(old)
-            during = status(server)["applied"]
             complete()
             roots.append(keyspace(server)["root"])
-            mirror.reach(during + 1)
+            # An idle round advances the mirror's index during the draft, so only the root shows the publish.
+            wait_until(lambda: mirror.rounds[-1]["root"] != roots[0], 90, "the mirror to move", pause=0.05)
             assert keyspace(target)["root"] == roots[1]
         pull.wait_until(lambda: pull.lines()[-1]["root"] == roots[1], "the second round")
         assert [line["root"] for line in pull.lines()] == roots and files_of(tmp_path / "copy") == files_of(new)
