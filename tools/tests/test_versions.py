@@ -475,6 +475,8 @@ def test_discard_keep_and_untag_free_a_full_disk(small_disk, tmp_path):
 
 
 def leave_above_floor(server, mebibytes):
+    # Flushes and compactions after a push move the free space by several MiB for some seconds.
+    run("compact", server=server)
     spare = shutil.disk_usage(server.data_dir).free - int(metrics(server)["disk_floor_bytes"])
     (server.data_dir.parent / "ballast").write_bytes(bytes(spare - mebibytes * MIB))
 
