@@ -9,7 +9,7 @@ import pytest
 
 from background_command import BackgroundCommand
 from broken_disk_shim import shim
-from local_files import write_tree
+from local_files import wait_until_cacheable, write_tree
 from published_repository import PublishedRepository
 from streamdiff_tools import Server, run, run_json
 
@@ -114,6 +114,22 @@ def test_an_archive_and_a_push_use_the_remembered_pieces(copy):
         copy.run("push", copy.dest, "--archive")
     assert copy.count("fingerprint") == 1
     copy.run("verify", copy.dest)
+
+
+def test_remembering_keeps_the_stamps_of_untouched_files(copy):
+    """The set-id bit is not restored, so every pull receives the record of `kept` and leaves the file alone."""
+    source = write_tree(copy.work / "source", {"kept": b"kept", "d/large": OLD})
+    (source / "kept").chmod(0o4755)
+    copy.run("push", source, "--archive")
+    copy.pull()
+    status = (copy.dest / "kept").stat()
+    stamp = status.st_mtime_ns.to_bytes(8, "little") + status.st_ctime_ns.to_bytes(8, "little")
+    wait_until_cacheable()
+    (source / "d/large").write_bytes(NEW)
+    copy.run("push", source, "--archive")
+    copy.pull()
+    [cache] = [path.read_bytes() for path in (copy.work / "cache").glob("*.scan") if stamp in path.read_bytes()]
+    assert cache.startswith(b"SDSCAN03")
 
 
 def test_a_pull_from_a_repository_remembers_and_copies(copy):

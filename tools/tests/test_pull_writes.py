@@ -2,6 +2,7 @@
 
 import errno
 import random
+import signal
 import subprocess
 
 import pytest
@@ -14,6 +15,7 @@ from streamdiff_tools import BINARY, Server, run
 # More than two batches of 1,024.
 MANY = {f"{number:04}": b"file %d" % number for number in range(2100)}
 LARGE = {"large": random.Random(1).randbytes(3 << 20), "small": random.Random(2).randbytes(40_000)}
+ONE_FILE_THREAD = "NIO_SINGLETON_BLOCKING_POOL_THREAD_COUNT=1"
 
 
 @pytest.fixture(scope="module")
@@ -58,9 +60,22 @@ def test_one_failed_sync_fails_the_pull_and_names_no_file(source, tmp_path):
     failed = pull(source, "many", dest, breaking(source, call="syncfs", errno=errno.EIO, times=1, log=log))
     assert log.read_text().startswith("failed syncfs")
     assert failed.returncode == 1 and "Input/output error" in failed.stderr
-    assert not named(dest)
+    assert not list(dest.iterdir()), "the next pull would trust partial files that the disk may lack"
     run("pull", dest, "--keyspace", "many", server=source)
     assert named(dest) == MANY
+
+
+def test_a_signal_ends_a_pull_whose_only_file_thread_is_busy(source, tmp_path):
+    dest, log, rng = tmp_path / "dest", tmp_path / "log", random.Random(3)
+    files = {str(number): rng.randbytes(100_000) for number in range(400)}
+    run("push", write_tree(tmp_path / "slow", files), "--keyspace", "slow", server=source)
+    prefix = [*breaking(source, call="write", path=".part", delay=10, log=log), ONE_FILE_THREAD]
+    with BackgroundCommand(tmp_path, "pull", dest, "--keyspace", "slow", server=source, prefix=prefix) as command:
+        command.wait_until(lambda: log.exists() and len(set(log.read_text().splitlines())) > 10, "some writes")
+        command.process.send_signal(signal.SIGINT)
+        assert command.process.wait(300) == -signal.SIGINT
+    assert len(set(log.read_text().splitlines())) < len(files), "the pull wrote every file first"
+    assert not list(dest.iterdir())
 
 
 def test_a_failed_write_leaves_no_incomplete_file(source, tmp_path):

@@ -127,10 +127,9 @@ public final class DirectorySink: SyncSink {
 
   /// Removes partial files and releases the lock.
   ///
-  /// - Parameter keepingPartialFiles: leaves them to the next pull, unless they have filled the disk.
+  /// - Parameter keepingPartialFiles: leaves them to the next pull, unless they have filled the disk or a sync has failed.
   public func close(keepingPartialFiles: Bool = false) async {
-    try? await writes.drain()
-    await FileThreads.run {
+    await writes.runInTurn {
       if !keepingPartialFiles { try? self.removeUseless() }
       self.writer.withLock { writer in
         writer?.keepsPartialFiles = keepingPartialFiles
@@ -184,7 +183,14 @@ public final class DirectorySink: SyncSink {
     let written = writer.reported.content.writtenEntries(among: writer.changedFiles, in: tree)
     watched?.expect(written)
     guard let cache, WrittenFiles.repays(written, saving: writer.reported.content) else { return }
-    cache.save(writer.completeContent().stamping(written))
+    // A file can stay untouched although its record has arrived, for example if only its owner differs. The scan has its stamp.
+    var untouched: [[UInt8]: DirectoryEntry?] = [:]
+    let content = writer.completeContent()
+    for entry in content.entries
+    where entry.kind == .file && entry.stamp == nil && !writer.changedFiles.contains(entry.path) {
+      if let old = scanned.entry(entry.path), old.isCacheable { untouched[entry.path] = old }
+    }
+    cache.save(content.applying(untouched).stamping(written))
   }
 
   /// The content when the sink was opened, with its values. Unlike `content`, it changes nothing on disk.

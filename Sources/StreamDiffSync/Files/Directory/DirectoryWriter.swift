@@ -86,7 +86,8 @@ final class DirectoryWriter {
   func abandon() {
     if keepsPartialFiles {
       try? staged.nameBatch()
-      guard isOutOfSpace else { return }
+      // After a failed sync the page cache may show bytes that the disk lacks, and the next pull would take them as present.
+      guard isOutOfSpace || (try? disk.waitForSync()) == nil else { return }
     }
     interrupt()
     for path in Array(staged.files.keys) { staged.withdraw(path) }

@@ -17,6 +17,14 @@ final class WriteQueue: Sendable {
     var submitted = 0
     var finished = 0
     var failure: (any Error)?
+
+    /// - Returns: whether the queue was idle.
+    mutating func append(_ write: Write) -> Bool {
+      defer { submitted += 1 }
+      waiting.append(write)
+      bytes += write.bytes
+      return finished == submitted
+    }
   }
 
   private let state = AsyncCondition(State())
@@ -32,13 +40,19 @@ final class WriteQueue: Sendable {
     let wasIdle: Result<Bool, any Error> = await state.wait { state in
       if let failure = state.failure { return .failure(failure) }
       guard state.bytes < SessionLimits.unwrittenBytes else { return nil }
-      defer { state.submitted += 1 }
-      state.waiting.append(Write(bytes: bytes, body: body, done: done))
-      state.bytes += bytes
-      return .success(state.finished == state.submitted)
+      return .success(state.append(Write(bytes: bytes, body: body, done: done)))
     }
-    // The task is not a child of the session: what has arrived is written even if the session is cancelled.
-    if try wasIdle.get() { Task { await FileThreads.run { self.runUntilEmpty() } } }
+    if try wasIdle.get() { start() }
+  }
+
+  /// Runs `body` after the writes so far, even if one has failed, and before any later one. Work outside the queue could
+  /// wait as long as a session keeps the queue busy, because there may be only one file thread.
+  func runInTurn(_ body: @escaping @Sendable () -> Void) async {
+    let (wasIdle, count) = state.withLock { state in
+      (state.append(Write(bytes: 0, body: {}, done: { _ in body() })), state.submitted)
+    }
+    if wasIdle { start() }
+    await state.wait { $0.finished >= count ? () : nil }
   }
 
   /// Waits for the writes that have been submitted so far.
@@ -55,6 +69,9 @@ final class WriteQueue: Sendable {
     try? await drain()
     state.withLock { $0.failure = nil }
   }
+
+  /// The task is not a child of the session: what has arrived is written even if the session is cancelled.
+  private func start() { Task { await FileThreads.run { self.runUntilEmpty() } } }
 
   private func runUntilEmpty() {
     var next = state.withLock { $0.waiting.popFirst() }
