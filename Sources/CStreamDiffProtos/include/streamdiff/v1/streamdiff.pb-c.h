@@ -95,7 +95,8 @@ typedef enum _Streamdiff__V1__Role {
 } Streamdiff__V1__Role;
 /*
  * A directory push to a keyspace without versions marks it before its first operation. The first seal that finds the
- * sender's root, or ends a patch without operations, removes the mark, unless PublishRequest.incomplete is set.
+ * sender's root, ends a patch without operations, or is from a sender without a root, removes the mark, unless
+ * PublishRequest.incomplete is set.
  */
 typedef enum _Streamdiff__V1__PushState {
   /*
