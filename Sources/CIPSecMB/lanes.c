@@ -5,6 +5,7 @@
 #include <dlfcn.h>
 #include <intel-ipsec-mb.h>
 #include <stdio.h>
+#include <sys/platform/x86.h>
 
 static struct {
   __typeof__(&imb_get_version) imb_get_version;
@@ -40,13 +41,17 @@ const char *streamdiff_lanes_load(void) {
 struct streamdiff_lanes *streamdiff_lanes_create(enum streamdiff_lanes_kind kind) {
   // The library's code for SHA instructions belongs to its SSE variant.
   const struct {
+    // The library asks only the processor. If the kernel has not enabled the registers, using them raises SIGILL.
+    bool is_enabled;
     uint64_t flags, features;
     void (*initialize)(IMB_MGR *);
   } variants[] = {
-      [STREAMDIFF_LANES_SHA_NI] = {0, IMB_CPUFLAGS_SSE | IMB_FEATURE_SHANI, functions.init_mb_mgr_sse},
-      [STREAMDIFF_LANES_AVX2] = {IMB_FLAG_SHANI_OFF, IMB_CPUFLAGS_AVX2, functions.init_mb_mgr_avx2},
-      [STREAMDIFF_LANES_AVX512] = {IMB_FLAG_SHANI_OFF, IMB_CPUFLAGS_AVX512, functions.init_mb_mgr_avx512},
+      [STREAMDIFF_LANES_SHA_NI] = {true, 0, IMB_CPUFLAGS_SSE | IMB_FEATURE_SHANI, functions.init_mb_mgr_sse},
+      [STREAMDIFF_LANES_AVX2] = {CPU_FEATURE_ACTIVE(AVX2), IMB_FLAG_SHANI_OFF, IMB_CPUFLAGS_AVX2, functions.init_mb_mgr_avx2},
+      [STREAMDIFF_LANES_AVX512] = {CPU_FEATURE_ACTIVE(AVX512F), IMB_FLAG_SHANI_OFF, IMB_CPUFLAGS_AVX512,
+                                   functions.init_mb_mgr_avx512},
   };
+  if (!variants[kind].is_enabled) return NULL;
   IMB_MGR *manager = functions.alloc_mb_mgr(variants[kind].flags);
   if (!manager) return NULL;
   if ((manager->features & variants[kind].features) == variants[kind].features) {

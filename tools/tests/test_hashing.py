@@ -2,10 +2,12 @@
 
 import filecmp
 import random
+import shutil
 from pathlib import Path
 
 import pytest
 
+from broken_disk_shim import shim
 from streamdiff_tools import Server, run
 
 FLAGS = set(Path("/proc/cpuinfo").read_text().split())
@@ -31,6 +33,24 @@ def test_an_impossible_method_is_refused(monkeypatch, method):
     monkeypatch.setenv("STREAMDIFF_SHA256", method)
     message = run("--version", codes=(64,)).stderr
     assert f"cannot use STREAMDIFF_SHA256={method}: " in message and "Unset it" in message
+
+
+@pytest.mark.skipif("avx2" not in FLAGS, reason="needs lanes")
+def test_a_library_that_computes_a_wrong_digest_is_not_used(tmp_path, monkeypatch):
+    monkeypatch.delenv("STREAMDIFF_SHA256", raising=False)
+    shutil.copy(shim(tmp_path, Path(__file__).with_name("wrong_lanes.c")), tmp_path / "libIPSec_MB.so.1")
+    (tmp_path / "source").mkdir()
+    (tmp_path / "source/file").write_bytes(random.Random(2).randbytes(1 << 20))
+    with Server(tmp_path / "data", environment={"LD_LIBRARY_PATH": tmp_path}) as server:
+        assert "hashing batches with libcrypto (libipsec-mb computes wrong digests" in server.log_text()
+        run("push", tmp_path / "source", server=server)
+
+
+@pytest.mark.skipif("avx2" not in FLAGS, reason="needs AVX2")
+def test_instructions_that_the_system_has_disabled_are_not_used(monkeypatch):
+    monkeypatch.setenv("GLIBC_TUNABLES", "glibc.cpu.hwcaps=-AVX2")
+    monkeypatch.setenv("STREAMDIFF_SHA256", "avx2")
+    assert "cannot use avx2" in run("--version", codes=(64,)).stderr
 
 
 def test_only_a_large_command_loads_the_library(tmp_path, monkeypatch):

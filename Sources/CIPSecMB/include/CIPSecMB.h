@@ -24,7 +24,7 @@ struct streamdiff_lanes;
 // Call it once, before any other function. Returns NULL, or why the library cannot be used.
 const char *streamdiff_lanes_load(void);
 
-// Returns NULL if the processor lacks the instructions, or if the library's self-test fails.
+// Returns NULL if the processor or the kernel does not offer the instructions, or if the library's self-test fails.
 struct streamdiff_lanes *streamdiff_lanes_create(enum streamdiff_lanes_kind kind);
 
 void streamdiff_lanes_destroy(struct streamdiff_lanes *lanes);

@@ -36,7 +36,7 @@ package final class SHA256Lanes: Sendable {
   /// There are as many managers as there were calls at one time. Each takes 200 kB.
   private let idle: Mutex<[Manager]>
 
-  /// Loads the library if necessary.
+  /// Loads the library if necessary, and tests it against libcrypto.
   package init(_ kind: Kind) throws(Unavailable) {
     if let failure = Self.loadFailure { throw Unavailable(description: failure) }
     guard let manager = Manager(kind) else {
@@ -44,6 +44,22 @@ package final class SHA256Lanes: Sendable {
     }
     self.kind = kind
     idle = Mutex([manager])
+    guard passesSelfTest() else {
+      throw Unavailable(description: "libipsec-mb computes wrong digests with \(kind.rawValue)")
+    }
+  }
+
+  /// Hashes enough different buffers to use every lane more than once, with lengths at the boundaries of the padding.
+  /// The library's own self-test does not fill the lanes, and a wrong digest would be stored for good.
+  private func passesSelfTest() -> Bool {
+    let counts = [1, 55, 56, 63, 64, 65].flatMap { rest in [9, 0, 4, 20, 5, 1, 7, 6].map { 64 * $0 + rest } }
+    let bytes = (0..<2048).map { UInt8($0 % 251) }
+    return unsafe bytes.withUnsafeBytes { bytes in
+      let buffers = unsafe counts.enumerated().map { start, count in
+        unsafe UnsafeRawBufferPointer(rebasing: bytes[start..<start + count])
+      }
+      return unsafe digests(of: buffers) == buffers.map { unsafe SHA256.digest($0.bytes) }
+    }
   }
 
   deinit { idle.withLock { for manager in $0 { unsafe streamdiff_lanes_destroy(manager.pointer) } } }
