@@ -13,7 +13,7 @@ struct streamdiff_pinned_values;
 
 /// Reads records of the default column family with one MultiGet, and adds nothing to the cache. The C API of version 7.8
 /// can do that only with a handle of the column family, which it does not offer.
-/// `keys` holds the keys one after another, in any order. If any read fails, sets `error` and returns NULL.
+/// `keys` holds the keys one after another, in any order; they may repeat. If any read fails, sets `error` and returns NULL.
 struct streamdiff_pinned_values *streamdiff_rocksdb_read_batch(struct rocksdb_t *database,
                                                                const struct rocksdb_readoptions_t *options, const char *keys,
                                                                const size_t *key_sizes, size_t count, char **error);
