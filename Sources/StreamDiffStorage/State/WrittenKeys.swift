@@ -23,6 +23,7 @@ package final class WrittenKeys: @unchecked Sendable {
   /// Starts to record the keys of a keyspace that has no entries.
   package func begin(_ keyspace: UInt32) {
     words = words ?? calloc(Self.wordCount, MemoryLayout<UInt64>.size)?.assumingMemoryBound(to: UInt64.self)
+    guard words != nil else { return }  // a later filter would lack this keyspace's first keys
     if let known = keyspaces, known.upperBound + 1 == keyspace {
       keyspaces = known.lowerBound...keyspace
     } else {
