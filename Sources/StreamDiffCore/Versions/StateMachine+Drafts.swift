@@ -55,6 +55,7 @@ extension StateMachine {
       transaction.expectAbsence(from: keys.first, through: keys.last, in: keyspace)
     }
     let bytes = batch.operations.bytes.span
+    var digests = PutDigests(of: batch.operations, skipping: skipped)
     var conflicts: [Ordinal] = []
     for (offset, operation) in batch.operations.enumerated().dropFirst(skipped) {
       let key = bytes.extracting(operation.key)
@@ -64,10 +65,7 @@ extension StateMachine {
         conflicts.append(batch.firstOrdinal + UInt64(offset))
         continue
       }
-      var new: Digest?
-      if operation.kind == .put {
-        new = unsafe EntryDigest.of(key: key.bytes, value: value.bytes, using: &hasher)
-      }
+      let new = operation.kind == .put ? digests.digest(of: operation, in: bytes, using: &hasher) : nil
       guard new != old else { continue }
       try versioned.preserve([UInt8](copying: key), digest: old, in: &transaction, &hasher)
       if let new {
