@@ -82,23 +82,10 @@ public protocol File: AnyObject, Sendable {
   func read(into buffer: UnsafeMutableRawBufferPointer, at offset: UInt64) throws(StorageError) -> Int
   /// Writes all of `bytes`. Durable only after `sync`.
   func write(_ bytes: UnsafeRawBufferPointer, at offset: UInt64, _ point: ChangePoint) throws(StorageError)
-  /// Like `write`, for bytes that nobody is likely to read soon: a large write bypasses the page cache if possible. That needs
-  /// an address, offset and size that are multiples of the disk's sector size. No other thread may write the file meanwhile.
-  func writeUncached(_ bytes: UnsafeRawBufferPointer, at offset: UInt64, _ point: ChangePoint)
-    throws(StorageError)
   /// Reserves the first `bytes` of the file on disk. Parts not written yet read as zeros.
   func allocate(_ bytes: UInt64, _ point: ChangePoint) throws(StorageError)
   /// Makes all earlier writes durable. A failure is final: the earlier writes may be lost.
   func sync(_ point: SyncPoint) throws(StorageError)
-}
-
-extension File {
-  /// The default for files without a page cache.
-  public func writeUncached(_ bytes: UnsafeRawBufferPointer, at offset: UInt64, _ point: ChangePoint)
-    throws(StorageError)
-  {
-    try write(bytes, at: offset, point)
-  }
 }
 
 /// Locks a directory until the last reference is released.

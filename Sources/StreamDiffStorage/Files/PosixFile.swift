@@ -2,9 +2,6 @@ import Glibc
 
 /// A file of this machine.
 final class PosixFile: File {
-  /// Smaller direct writes save little, and a cached write that begins in their last page has to read it first.
-  private static let directBytes = 128 << 10
-
   let path: String
   private let descriptor: Descriptor
 
@@ -81,31 +78,6 @@ final class PosixFile: File {
       }
       done += count
     }
-  }
-
-  func writeUncached(_ bytes: UnsafeRawBufferPointer, at offset: UInt64, _ point: ChangePoint)
-    throws(StorageError)
-  {
-    let done = bytes.count >= Self.directBytes ? try writeDirectly(bytes, at: offset, point) : 0
-    try write(UnsafeRawBufferPointer(rebasing: bytes[done...]), at: offset + UInt64(done), point)
-  }
-
-  /// Writes with `O_DIRECT`. The kernel drops the cached pages of the range, so later reads see the new bytes. `sync` is
-  /// still needed, for the disk's cache and the file's metadata.
-  /// - Returns: the number of bytes written; 0 if the file system refuses direct writes, or this alignment.
-  private func writeDirectly(_ bytes: UnsafeRawBufferPointer, at offset: UInt64, _ point: ChangePoint)
-    throws(StorageError) -> Int
-  {
-    // The flag would affect concurrent reads of `descriptor`, and `path` may name another file by now.
-    guard let direct = Descriptor("/proc/self/fd/\(descriptor.number)", O_WRONLY | __O_DIRECT)
-    else { return 0 }
-    let count = pwrite(direct.number, bytes.baseAddress, bytes.count, off_t(offset))
-    guard count < 0 else { return count }
-    let code = errno
-    guard code == EINVAL || code == EOPNOTSUPP || code == EINTR else {
-      throw StorageError(errno: code, path: path, offset: offset, "write (\(point.rawValue))")
-    }
-    return 0
   }
 
   func allocate(_ bytes: UInt64, _ point: ChangePoint) throws(StorageError) {

@@ -227,14 +227,13 @@ final class SpareSegments: Sendable {
     _ path: String, bytes: Int, in fileSystem: any FileSystem, isCancelled: () -> Bool
   ) throws(StorageError) -> (any File)? {
     let file = try fileSystem.open(path, .replace(.spareCreate))
-    let block = UnsafeMutableRawBufferPointer.allocate(
-      byteCount: min(bytes, 1 << 20), alignment: Sector.perPage * Sector.bytes)
-    defer { block.deallocate() }
-    block.initializeMemory(as: UInt8.self, repeating: 0)
+    let block = [UInt8](repeating: 0, count: min(bytes, 1 << 20))
     for offset in stride(from: 0, to: bytes, by: block.count) {
       if isCancelled() { return nil }
-      let piece = UnsafeRawBufferPointer(rebasing: block[..<min(block.count, bytes - offset)])
-      try file.writeUncached(piece, at: UInt64(offset), .spareFill)
+      try block.withBytes { (buffer) throws(StorageError) in
+        let piece = UnsafeRawBufferPointer(rebasing: buffer[..<min(block.count, bytes - offset)])
+        try file.write(piece, at: UInt64(offset), .spareFill)
+      }
     }
     return file
   }

@@ -299,7 +299,7 @@ public final class WriteAheadLog: RaftLog, @unchecked Sendable {
   private func write(_ extent: RecordExtent, to segment: SegmentFile) throws(StorageError) {
     let offset = UInt64(extent.sector) * UInt64(Sector.bytes)
     try buffer.finish(at: extent.sector, generation: segment.generation, record: extent.number) {
-      (bytes) throws(StorageError) in try segment.file.writeUncached(bytes, at: offset, .logRecordWrite)
+      (bytes) throws(StorageError) in try segment.file.write(bytes, at: offset, .logRecordWrite)
     }
     try segment.file.sync(.logRecord)
     tail = RecordExtent(number: extent.number + 1, sector: extent.sector + extent.sectors, sectors: 0)
