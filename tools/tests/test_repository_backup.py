@@ -295,6 +295,25 @@ def test_follow_outlasts_a_head_that_is_missing_for_one_round_but_not_lasting_da
         assert follower.process.wait(60) == 3
 
 
+def test_log_beside_a_prune_reports_no_damage(server, s3, s3_proxy):
+    run("repo", "init", s3.url)
+    for value in ("old", "new"):
+        run("put", "k", value, server=server)
+        backup(s3.url, server)
+    pruned = threading.Event()
+
+    def prune_after_the_head(request):
+        if request.number == 2:
+            s3_proxy.arm()
+            run("repo", "prune", s3.url, "--keep-last", "1", "--grace", "0s")
+            pruned.set()
+        elif request.number > 2:
+            assert pruned.wait(60)
+
+    s3_proxy.arm(prune_after_the_head)
+    assert [each["version"] for each in run_json("repo", "log", s3.url)["versions"]] == [2]
+
+
 def test_follow_prunes_and_stops_at_a_replaced_server(server, repo, tmp_path):
     with following(tmp_path, repo, server, "--keep-last", "2", "--grace", "0s") as follower:
         for number in range(4):

@@ -23,9 +23,7 @@ extension Repo {
     }
 
     func execute() async throws {
-      let catalog = try await repository.openToRead().read()
-      let versions = Array(catalog.head.versions.reversed().prefix(limit ?? .max))
-      let listed = Array(zip(versions, try await catalog.manifests(of: versions)))
+      let (catalog, listed) = try await list(try repository.openToRead())
       if output.json {
         Output.print(JSON.object(catalog.jsonMembers + [("versions", .array(listed.map(Self.json)))]).text)
       } else {
@@ -40,6 +38,23 @@ extension Repo {
         throw ClientFailure(
           .verification,
           "cannot read the manifest of \(Repo.ranges(of: damaged)); see `streamdiff repo verify`")
+      }
+    }
+
+    /// Starts again if a manifest is missing and the head has changed, because a prune may have removed that version.
+    private func list(_ repository: Repository) async throws
+      -> (Catalog, [(RepositoryHead.Version, RepositoryManifest?)])
+    {
+      var catalog = try await repository.read()
+      var attempts = 8
+      while true {
+        let versions = Array(catalog.head.versions.reversed().prefix(limit ?? .max))
+        let manifests = try await catalog.manifests(of: versions)
+        attempts -= 1
+        guard attempts > 0, manifests.contains(where: { $0 == nil }),
+          let newer = try await repository.read(ifChangedSince: catalog)
+        else { return (catalog, Array(zip(versions, manifests))) }
+        catalog = newer
       }
     }
 
