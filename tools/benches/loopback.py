@@ -26,7 +26,7 @@ from rsync import Rsync
 from streamdiff_tools import Server, main, require, run, scratch, trees
 from transfer_cost import Cost, measure, median_cost, rsync_transfer, transfer
 
-# Makes libcrypto, and through it the batches, hash as on a processor without SHA instructions.
+# Hides the SHA instructions from libcrypto. STREAMDIFF_SHA256 does that for batches.
 WITHOUT_SHA = {"OPENSSL_ia32cap": ":~0x20000000"}
 SERVER_MEMORY = 300 * MIB
 EDIT_BYTES = 4096
@@ -270,7 +270,7 @@ def bench() -> None:
     require(set(options.parts) <= set(PARTS), f"no such part; choose from {', '.join(PARTS)}")
     name, features = processor()
     if options.without_sha:
-        os.environ.update(WITHOUT_SHA)
+        os.environ.update(WITHOUT_SHA, STREAMDIFF_SHA256="avx512" if "avx512f" in features else "avx2")
         features = [each for each in features if each != "sha_ni"]
     print(f"{name}, {os.cpu_count()} cores; using {', '.join(features) or 'none'}; medians of {options.runs} runs\n")
     print("| measurement | ratio | target | s | CPU s, client + server | peer's s | peer's CPU s | server MiB |")
