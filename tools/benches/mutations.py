@@ -316,7 +316,7 @@ let package = Package(name: "mutant", targets: [
   .testTarget(name: "CoreTests", dependencies: ["StreamDiffCore"]),
 ])
 """
-    copied = [f"{CORE}/Raft", f"{CORE}/Integrity/Digest.swift"]
+    copied = [f"{CORE}/Raft", f"{CORE}/Integrity/Digest.swift", f"{CORE}/Operations/EncodedCommand.swift"]
     copied += [f"{CORE}/Units/{name}.swift" for name in ("Bytes", "Identifiers", "Limits", "SplitMix64", "Time")]
     copied += [
         f"{CORE}/Group/{name}.swift" for name in ("GroupMembers", "GroupMembersCoding", "GroupOutlook", "MemberChange", "PeerHello")
@@ -329,6 +329,7 @@ public struct ZoneName: Hashable, Sendable {}
 public enum Command {
   case noop, members(GroupMembers)
   public static let newestKind: UInt8 = 0
+  static func startOfOperations(in payload: Span<UInt8>) -> Int? { nil }
   public func encode() -> [UInt8] { if case .members(let list) = self { [1] + list.encode() } else { [0] } }
   public static func members(in payload: [UInt8]) -> GroupMembers? {
     payload.first == 1 ? GroupMembers(decoding: Array(payload.dropFirst())) : nil
