@@ -1,6 +1,5 @@
 package import StreamDiffCore
 package import StreamDiffTransport
-import Synchronization
 
 /// One end of a call whose sender and receiver run in the same process. There is no link to adapt to, so it carries no
 /// reports or requested settings, and no deltas.
@@ -8,7 +7,15 @@ package struct InProcessTransport: SyncTransport {
   /// The messages of one direction, and the error that ended them.
   private final class Pipe: Sendable {
     let messages = BoundedChannel<SyncMessage>(capacity: InProcessTransport.waitingMessages)
-    let failure = Mutex<(any Error)?>(nil)
+    /// `nil` until that is known. A cancelled `send` closes `messages` before its sender has thrown its error.
+    let ending: AsyncCondition<Result<Void, any Error>?>
+
+    init(mayFail: Bool) { ending = AsyncCondition(mayFail ? nil : .success(())) }
+
+    func end(_ result: Result<Void, any Error>) {
+      ending.update { $0 = $0 ?? result }
+      messages.finish()
+    }
   }
 
   /// With `chunkBytes`, this limits the memory between the two ends.
@@ -24,17 +31,17 @@ package struct InProcessTransport: SyncTransport {
     serving serve: @escaping @Sendable (InProcessTransport) async throws -> Void,
     _ client: (InProcessTransport) async throws -> Value
   ) async throws -> Value {
-    let (requests, responses) = (Pipe(), Pipe())
+    let (requests, responses) = (Pipe(mayFail: false), Pipe(mayFail: true))
     return try await withThrowingTaskGroup(of: Void.self) { group in
       defer { group.cancelAll() }
       group.addTask {
+        defer { requests.messages.finish() }
         do {
           try await serve(InProcessTransport(input: requests, output: responses, endsByReturning: true))
+          responses.end(.success(()))
         } catch {
-          responses.failure.withLock { $0 = error }
+          responses.end(.failure(error))
         }
-        requests.messages.finish()
-        responses.messages.finish()
       }
       return try await client(InProcessTransport(input: responses, output: requests, endsByReturning: false))
     }
@@ -67,10 +74,10 @@ package struct InProcessTransport: SyncTransport {
     let message = await withTaskCancellationHandler {
       await input.messages.take()
     } onCancel: {
-      input.messages.finish()
+      input.end(.success(()))
     }
     try Task.checkCancellation()
-    if message == nil, let failure = input.failure.withLock({ $0 }) { throw failure }
+    if message == nil { try await input.ending.waitUnlessCancelled { $0 }.get() }
     return message
   }
 
