@@ -295,20 +295,18 @@ def test_follow_outlasts_a_head_that_is_missing_for_one_round_but_not_lasting_da
         assert follower.process.wait(60) == 3
 
 
-def test_log_beside_a_prune_reports_no_damage(server, s3, s3_proxy):
+def test_log_beside_a_prune_reports_no_damage(server, s3, s3_proxy, monkeypatch):
     run("repo", "init", s3.url)
     for value in ("old", "new"):
         run("put", "k", value, server=server)
         backup(s3.url, server)
-    pruned = threading.Event()
+    pruned, one_at_a_time = [], threading.Lock()
 
     def prune_after_the_head(request):
-        if request.number == 2:
-            s3_proxy.arm()
-            run("repo", "prune", s3.url, "--keep-last", "1", "--grace", "0s")
-            pruned.set()
-        elif request.number > 2:
-            assert pruned.wait(60)
+        with one_at_a_time:
+            if request.number > 1 and not pruned:
+                monkeypatch.setenv("AWS_ENDPOINT_URL", f"http://127.0.0.1:{s3_proxy.port}")
+                pruned.append(run("repo", "prune", s3.url, "--keep-last", "1", "--grace", "0s"))
 
     s3_proxy.arm(prune_after_the_head)
     assert [each["version"] for each in run_json("repo", "log", s3.url)["versions"]] == [2]
