@@ -45,7 +45,7 @@ class BlobFile final : public FSRandomAccessFileOwnerWrapper {
   }
 
  private:
-  // An SSD transfers a region in about twice the time of one random read, which bounds the loss if nobody wants the rest.
+  // An SSD transfers a region in about twice the time of one random read, which bounds the loss if no reader needs the rest.
   static constexpr uint64_t region_bytes = 256 << 10;
   // A reader whose values are spread over many files stays below this. Reading those files ahead could overflow the page cache.
   static constexpr unsigned streak_length = 8;

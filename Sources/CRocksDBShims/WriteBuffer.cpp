@@ -9,7 +9,7 @@
 
 #include "TestedVersion.h"
 
-// RocksDB counts every key comparison in thread-local statistics that nobody reads, and has no setting for its own threads.
+// RocksDB counts every key comparison in thread-local statistics that we never use, and has no setting for its own threads.
 // The dynamic linker prefers this definition of the default. It is weak, so a static RocksDB keeps its own.
 namespace rocksdb {
 __attribute__((weak, visibility("default"))) thread_local PerfLevel perf_level = PerfLevel::kDisable;

@@ -50,7 +50,7 @@ package final class SHA256Lanes: Sendable {
   }
 
   /// Hashes enough different buffers to use every lane more than once, with lengths at the boundaries of the padding.
-  /// The library's own self-test does not fill the lanes, and a wrong digest would be stored for good.
+  /// The library's own self-test does not fill the lanes, and a wrong digest would be stored permanently.
   private func passesSelfTest() -> Bool {
     let counts = [1, 55, 56, 63, 64, 65].flatMap { rest in [9, 0, 4, 20, 5, 1, 7, 6].map { 64 * $0 + rest } }
     let bytes = (0..<2048).map { UInt8($0 % 251) }

@@ -22,7 +22,7 @@ public final class StateStore: Sendable {
     public var cacheBytes = 64 << 20
     /// Whether files are compressed with LZ4.
     public var compresses = true
-    /// Whether files are merged less often, since nobody reads the state while it is written.
+    /// Whether files are merged less often, since a restore does not read the state that it writes.
     package var isBulkLoad = false
 
     public init() {}
