@@ -6,7 +6,7 @@ public import StreamDiffStorage
 ///     LOCK     locked by the serving process; always empty
 ///     format   "streamdiff data N\n": the version of everything below. 2 is the first with a group's members, and 3 the first
 ///              whose log may name another state than the first. 4 is the first with a feature level, 5 with control records,
-///              and 6 with versions. The number rises when a directory first needs it, and never falls
+///              6 with versions, and 7 with deadlines. The number rises when a directory first needs it, and never falls
 ///     mode     from format 4 on: "group\n" for a member of a group, else "alone\n". Before, only members had format 2 or 3
 ///     identity, members, incomplete   see DirectoryIdentity
 ///     wal/     the log, see WriteAheadLog
@@ -23,7 +23,8 @@ public struct DataDirectory: Sendable {
   private static let dropFormat = 4
   private static let controlFormat = 5
   private static let versionsFormat = 6
-  private static let newestFormat = versionsFormat
+  private static let deadlinesFormat = 7
+  private static let newestFormat = deadlinesFormat
   private static let modeName = "mode"
   private static let formatPrefix = "streamdiff data "
   public static let tunablesName = "tunables.conf"
@@ -162,6 +163,7 @@ public struct DataDirectory: Sendable {
     case .drop: try raise(to: dropFormat, path, fileSystem)
     case .control: try raise(to: controlFormat, path, fileSystem)
     case .versions: try raise(to: versionsFormat, path, fileSystem)
+    case .deadlines: try raise(to: deadlinesFormat, path, fileSystem)
     }
   }
 

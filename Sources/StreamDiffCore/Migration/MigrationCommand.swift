@@ -13,6 +13,9 @@ public struct MigrationCommand: Hashable, Sendable {
     self.action = action
   }
 
+  /// Whether the command needs `FeatureLevel.deadlines`.
+  var usesDeadlines: Bool { batch?.usesDeadlines ?? false }
+
   /// The entries that the command changes.
   package var batch: OperationBatch? {
     guard case .copy(let operations) = action else { return nil }

@@ -77,8 +77,9 @@ extension StateMachine {
 extension ControlTable {
   /// Why a migration does not let a client write this batch to the group.
   func migrationRefusal(of batch: OperationBatch) -> StateMachine.Refusal? {
-    guard let record = migration(of: batch.keyspace) else { return nil }
-    guard record.writeRoute == .group else { return .migrating(batch.keyspace) }
+    let name = batch.keyspace.deadlinesOwner ?? batch.keyspace
+    guard let record = migration(of: name) else { return nil }
+    guard record.writeRoute == .group else { return .migrating(name) }
     let bytes = batch.operations.bytes
     let outside = batch.operations.first { !record.plan.contains(bytes[$0.key]) }
     return outside.map { .control(record.exclusion(of: bytes[$0.key])) }

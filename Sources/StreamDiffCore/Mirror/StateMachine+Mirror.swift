@@ -12,7 +12,7 @@ extension StateTransaction {
   /// Stores the position that an applied batch carries.
   mutating func advanceMirror(by batch: OperationBatch) {
     guard let position = batch.mirrorPosition else { return }
-    advanceMirror(of: batch.keyspace, to: position, by: batch.session)
+    advanceMirror(of: batch.keyspace.deadlinesOwner ?? batch.keyspace, to: position, by: batch.session)
   }
 
   /// Stores a position if it comes from the mirror's session.

@@ -22,6 +22,8 @@
 ///     16 migration:       `MigrationCommand.encode`, to the end
 ///     17 draft:           fields of 2, with a session
 ///     18 version:         `VersionCommand.encode`, to the end
+///     19 with deadlines:  kind u8 | its fields. Wraps exactly the commands of `FeatureLevel.deadlines`; only here do
+///                         operations have deadlines, and can a batch or a seal name `NAME@deadlines`
 ///
 /// where name is length u8 | bytes, operations are encoded by `OperationEncoding`, and times are `LogTime` in
 /// milliseconds.
@@ -39,6 +41,7 @@ extension Command {
     case migration
     case draft
     case version
+    case withDeadlines
   }
 
   /// The newest kind of command that this program can read. It can read all earlier ones.
@@ -53,6 +56,7 @@ extension Command {
   static let kindOfDrop = Kind.dropKeyspace.rawValue
   static let kindOfControl = Kind.control.rawValue
   static let kindOfVersions = Kind.version.rawValue
+  static let kindOfDeadlines = Kind.withDeadlines.rawValue
 
   /// The level that a payload sets; `nil` for all other commands.
   package static func level(in payload: [UInt8]) -> FeatureLevel? {
@@ -72,13 +76,20 @@ extension Command {
   }
 
   /// The maximum size of a batch without its operations.
-  public static let overheadBytes = 192
+  public static let overheadBytes = 208
 
   /// The payload is within `Limits.commandBytes` if a batch's operations leave `overheadBytes` of it.
   public func encode() -> [UInt8] { encodeSharing().joined }
 
   /// The same bytes as `encode`, without a copy of large operations.
   package func encodeSharing() -> EncodedCommand {
+    let encoded = encodeUnwrapped()
+    guard requiredLevel == .deadlines else { return encoded }
+    let head = [Self.version, Kind.withDeadlines.rawValue] + encoded.head.dropFirst()
+    return encoded.operations.map { EncodedCommand(head: head, operations: $0) } ?? EncodedCommand(head)
+  }
+
+  private func encodeUnwrapped() -> EncodedCommand {
     var bytes: [UInt8] = []
     switch self {
     case .noop:
@@ -151,18 +162,21 @@ extension Command {
 
   /// Decodes a payload in either form. A batch shares the operations of one that has two parts.
   package init(decoding encoded: EncodedCommand) throws(CommandError) {
-    var reader = FieldReader(operations: encoded.operations)
+    var reader = CommandReader(operations: encoded.operations)
     let payload = encoded.head
     let bytes = payload.span
     let version: UInt8 = try reader.integer(bytes)
     guard 1...Self.version ~= version else {
       throw CommandError(.unknown, "version \(version); this program knows 1 to \(Self.version)")
     }
-    let number: UInt8 = try reader.integer(bytes)
+    var number: UInt8 = try reader.integer(bytes)
+    let isWrapped = number == Kind.withDeadlines.rawValue && version > 1
+    if isWrapped { number = try reader.integer(bytes) }
     guard let kind = Kind(rawValue: number), version > 1 || kind.rawValue <= Kind.seal.rawValue else {
       throw CommandError(.unknown, "kind \(number) of version \(version)")
     }
     switch kind {
+    case .withDeadlines: throw CommandError(.malformed, "wrapped twice")
     case .noop: self = .noop
     case .createKeyspace: self = .createKeyspace(try reader.name(bytes), try reader.keyspaceKind(bytes))
     case .operations: self = .operations(try reader.batch(bytes, version: version))
@@ -182,7 +196,7 @@ extension Command {
         throw CommandError(.malformed, "invalid version command")
       }
       self = .version(command)
-    case .seal: self = .seal(try reader.name(bytes))
+    case .seal: self = .seal(try reader.name(bytes, orDeadlines: true))
     case .openSession: self = .openSession(try reader.opening(bytes))
     case .openToWrite:
       var opening = try reader.opening(bytes)
@@ -237,6 +251,10 @@ extension Command {
     guard reader.position == bytes.count else {
       throw CommandError(.malformed, "\(bytes.count - reader.position) bytes are left over")
     }
+    guard isWrapped == (requiredLevel == .deadlines) else {
+      throw CommandError(
+        .malformed, "kind \(number) is \(isWrapped ? "wrapped without" : "not wrapped despite") deadlines")
+    }
   }
 
   /// The offset of the operations in the payload of a batch; `nil` for other payloads, also for malformed ones.
@@ -244,7 +262,7 @@ extension Command {
     guard bytes.count > 2, bytes[0] == version,
       bytes[1] == Kind.operations.rawValue || bytes[1] == Kind.draft.rawValue
     else { return nil }
-    var reader = FieldReader(position: 2)
+    var reader = CommandReader(position: 2)
     return (try? reader.batchHead(bytes, version: version)) == nil ? nil : reader.position
   }
 
@@ -278,123 +296,5 @@ extension OperationBatch {
   fileprivate var copiedBytes: Int {
     let count = operations.bytes.count
     return count < EncodedCommand.sharedBytes || operations.bytes.capacity > count + count / 2 ? count : 0
-  }
-}
-
-/// Reads the fields of a payload in order.
-private struct FieldReader {
-  var position = 0
-  /// The second part of the payload, if it has one.
-  var operations: [UInt8]?
-
-  mutating func take(_ count: Int, of bytes: Span<UInt8>) throws(CommandError) -> Range<Int> {
-    guard count <= bytes.count - position else {
-      throw CommandError(.malformed, "ends early: \(count) bytes expected at \(position) of \(bytes.count)")
-    }
-    defer { position += count }
-    return position..<position + count
-  }
-
-  mutating func integer<T: FixedWidthInteger & BitwiseCopyable>(
-    _ bytes: Span<UInt8>
-  ) throws(CommandError) -> T {
-    let range = try take(MemoryLayout<T>.size, of: bytes)
-    guard let value = unsafe T(littleEndian: bytes.bytes, at: range.lowerBound) else {
-      preconditionFailure("no integer in \(range) of \(bytes.count) bytes")
-    }
-    return value
-  }
-
-  mutating func name(_ bytes: Span<UInt8>) throws(CommandError) -> KeyspaceName {
-    let count: UInt8 = try integer(bytes)
-    let field = bytes.extracting(try take(Int(count), of: bytes))
-    let text = unsafe field.withUnsafeBufferPointer { unsafe String(decoding: $0, as: UTF8.self) }
-    guard count > 0, let name = KeyspaceName(text) else {
-      throw CommandError(.malformed, "no keyspace can have the name \([UInt8](copying: field))")
-    }
-    return name
-  }
-
-  mutating func keyspaceKind(_ bytes: Span<UInt8>) throws(CommandError) -> KeyspaceKind {
-    let number: UInt8 = try integer(bytes)
-    guard let kind = KeyspaceKind(rawValue: number) else {
-      throw CommandError(.unknown, "keyspace kind \(number)")
-    }
-    return kind
-  }
-
-  mutating func session(_ bytes: Span<UInt8>) throws(CommandError) -> SessionID {
-    let range = try take(SessionID.byteCount, of: bytes)
-    guard let session = SessionID(bytes: [UInt8](copying: bytes.extracting(range))) else {
-      preconditionFailure("\(range.count) bytes are not a session ID")
-    }
-    return session
-  }
-
-  mutating func opening(_ bytes: Span<UInt8>) throws(CommandError) -> SessionOpening {
-    let id = try session(bytes)
-    let resumes: UInt8 = try integer(bytes)
-    guard resumes <= 1 else { throw CommandError(.malformed, "resumes \(resumes)") }
-    var opening = SessionOpening(id, resumes: resumes == 1)
-    opening.time = try time(bytes)
-    return opening
-  }
-
-  mutating func writerRequest(_ bytes: Span<UInt8>) throws(CommandError) -> WriterRequest {
-    let name = try name(bytes)
-    let count: UInt8 = try integer(bytes)
-    let text = String(
-      decoding: [UInt8](copying: bytes.extracting(try take(Int(count), of: bytes))), as: UTF8.self)
-    let request = WriterRequest(name, writer: text)
-    guard request.writer == text else { throw CommandError(.malformed, "a writer cannot have that name") }
-    return request
-  }
-
-  mutating func time(_ bytes: Span<UInt8>) throws(CommandError) -> LogTime {
-    LogTime(milliseconds: try integer(bytes))
-  }
-
-  mutating func batch(_ bytes: Span<UInt8>, version: UInt8) throws(CommandError) -> OperationBatch {
-    var (batch, count) = try batchHead(bytes, version: version)
-    let range = try take(bytes.count - position, of: bytes)
-    precondition(
-      operations == nil || range.isEmpty, "a payload was split \(range.count) bytes into its operations")
-    let rest = if let operations { operations } else { [UInt8](copying: bytes.extracting(range)) }
-    do throws(OperationError) {
-      batch.operations = try EncodedOperations(rest)
-    } catch {
-      throw CommandError(.malformed, error.detail)
-    }
-    guard batch.operations.count == Int(count) else {
-      throw CommandError(.malformed, "\(batch.operations.count) operations where \(count) are announced")
-    }
-    return batch
-  }
-
-  /// - Returns: a batch without its operations, and their number.
-  mutating func batchHead(_ bytes: Span<UInt8>, version: UInt8) throws(CommandError)
-    -> (OperationBatch, count: UInt32)
-  {
-    let name = try name(bytes)
-    let kind = try keyspaceKind(bytes)
-    var session: SessionID?
-    var (fence, time) = (LogIndex.zero, LogTime.zero)
-    switch try integer(bytes) as UInt8 {
-    case 0: break
-    case 1 where version == 1: _ = try self.session(bytes)
-    case 1:
-      session = try self.session(bytes)
-      (fence, time) = (LogIndex(try integer(bytes)), try self.time(bytes))
-    case let other: throw CommandError(.malformed, "session flag \(other)")
-    }
-    let firstOrdinal = Ordinal(try integer(bytes))
-    guard firstOrdinal > .zero, firstOrdinal <= .maximum else {
-      throw CommandError(.malformed, "first ordinal \(firstOrdinal.rawValue)")
-    }
-    var batch = OperationBatch(
-      keyspace: name, kind: kind, session: session, firstOrdinal: firstOrdinal, fence: fence,
-      operations: .none)
-    batch.time = time
-    return (batch, try integer(bytes))
   }
 }

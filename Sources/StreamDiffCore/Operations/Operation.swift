@@ -20,6 +20,8 @@ public struct Operation: Hashable, Sendable {
   public var key: [UInt8]
   public var expectation: Expectation
   public var change: Change
+  /// For a put, when the key expires; `nil` clears its deadline. For a deletion, the deadline that the key must have.
+  package var deadline: KeyDeadline?
 
   public init(key: [UInt8], expectation: Expectation = .any, change: Change) {
     self.key = key
@@ -32,9 +34,10 @@ public struct Operation: Hashable, Sendable {
     var bytes: [UInt8] = []
     switch change {
     case .put(let value):
-      try OperationEncoding.append(put: key, expecting: expectation, value: value, to: &bytes)
+      try OperationEncoding.append(
+        put: key, expecting: expectation, value: value, deadline: deadline, to: &bytes)
     case .delete:
-      try OperationEncoding.append(deleting: key, expecting: expectation, to: &bytes)
+      try OperationEncoding.append(deleting: key, expecting: expectation, deadline: deadline, to: &bytes)
     }
     return bytes
   }

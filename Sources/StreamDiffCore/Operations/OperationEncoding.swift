@@ -1,49 +1,61 @@
 /// The encoding of operations in log entries and in the plain bytes of chunks. Operations follow one another without a
 /// gap, each as:
 ///
-///     kind u8 (1 put, 2 delete) | key length varint | key
+///     kind u8 (1 put, 2 delete, 4 and 5 the same with a deadline) | key length varint | key
 ///     | expectation u8 (0 none, 1 key is absent, 2 digest follows) | [expected entry digest, 32 bytes]
-///     | put only: value length varint | value
+///     | 4 and 5 only: `KeyDeadline.bytes` | put only: value length varint | value
 ///
-/// Varints are protobuf's (LEB128), at most five bytes long.
+/// Varints are protobuf's (LEB128), at most five bytes long. Kind 3 is `DeltaGroup.kind`.
 public enum OperationEncoding {
   static let put: UInt8 = 1
   static let delete: UInt8 = 2
+  static let putWithDeadline: UInt8 = 4
+  static let deleteAtDeadline: UInt8 = 5
 
   static let expectsAny: UInt8 = 0
   static let expectsAbsence: UInt8 = 1
   static let expectsDigest: UInt8 = 2
 
-  /// The maximum size of an operation: kind, expectation and digest, two lengths, key and value.
+  /// The maximum size of an operation: kind, expectation and digest, deadline, two lengths, key and value.
   public static let maximumBytes = Limits.keyBytes + Limits.valueBytes + 64
 
   /// - Throws: `OperationError` when the key is empty, or key or value is beyond `Limits`.
   public static func append(
-    put key: Span<UInt8>, expecting expectation: Expectation, value: Span<UInt8>, to bytes: inout [UInt8]
+    put key: Span<UInt8>, expecting expectation: Expectation, value: Span<UInt8>,
+    deadline: KeyDeadline? = nil, to bytes: inout [UInt8]
   ) throws(OperationError) {
     guard value.count <= Limits.valueBytes else { throw .value(of: value.count) }
-    try append(kind: put, key: key, expecting: expectation, reserving: value.count, to: &bytes)
+    try append(
+      kind: deadline == nil ? put : putWithDeadline, key: key, expecting: expectation, reserving: value.count,
+      to: &bytes)
+    if let deadline { bytes += deadline.bytes }
     Varint.append(value.count, to: &bytes)
     bytes.append(copying: value)
   }
 
   /// - Throws: `OperationError` when the key is empty or beyond `Limits.keyBytes`.
   public static func append(
-    deleting key: Span<UInt8>, expecting expectation: Expectation, to bytes: inout [UInt8]
+    deleting key: Span<UInt8>, expecting expectation: Expectation, deadline: KeyDeadline? = nil,
+    to bytes: inout [UInt8]
   ) throws(OperationError) {
-    try append(kind: delete, key: key, expecting: expectation, reserving: 0, to: &bytes)
+    try append(
+      kind: deadline == nil ? delete : deleteAtDeadline, key: key, expecting: expectation, reserving: 0,
+      to: &bytes)
+    if let deadline { bytes += deadline.bytes }
   }
 
   public static func append(
-    put key: [UInt8], expecting expectation: Expectation, value: [UInt8], to bytes: inout [UInt8]
+    put key: [UInt8], expecting expectation: Expectation, value: [UInt8], deadline: KeyDeadline? = nil,
+    to bytes: inout [UInt8]
   ) throws(OperationError) {
-    try append(put: key.span, expecting: expectation, value: value.span, to: &bytes)
+    try append(put: key.span, expecting: expectation, value: value.span, deadline: deadline, to: &bytes)
   }
 
   public static func append(
-    deleting key: [UInt8], expecting expectation: Expectation, to bytes: inout [UInt8]
+    deleting key: [UInt8], expecting expectation: Expectation, deadline: KeyDeadline? = nil,
+    to bytes: inout [UInt8]
   ) throws(OperationError) {
-    try append(deleting: key.span, expecting: expectation, to: &bytes)
+    try append(deleting: key.span, expecting: expectation, deadline: deadline, to: &bytes)
   }
 
   private static func append(

@@ -6,6 +6,8 @@ public struct OperationLayout: Hashable, Sendable {
   public let kind: Kind
   public let key: Range<Int>
   public let expectation: Expectation
+  /// See `Operation.deadline`.
+  package let deadline: KeyDeadline?
   /// Empty for a delete.
   public let value: Range<Int>
   /// The offset of the next operation.
@@ -17,9 +19,9 @@ public struct OperationLayout: Hashable, Sendable {
   public init?(parsing bytes: Span<UInt8>, at start: Int) throws(OperationError) {
     guard start < bytes.count else { return nil }
     switch bytes[start] {
-    case OperationEncoding.put: kind = .put
-    case OperationEncoding.delete: kind = .delete
-    case let other: throw OperationError(.malformed, "kind \(other); 1 and 2 are known")
+    case OperationEncoding.put, OperationEncoding.putWithDeadline: kind = .put
+    case OperationEncoding.delete, OperationEncoding.deleteAtDeadline: kind = .delete
+    case let other: throw OperationError(.malformed, "kind \(other); 1, 2, 4 and 5 are known")
     }
 
     guard let (keyCount, keyStart) = try Self.length(bytes, at: start + 1, of: "key") else { return nil }
@@ -38,6 +40,15 @@ public struct OperationLayout: Hashable, Sendable {
       expectation = .digest(unsafe Digest(copying: digest.bytes))
       position += Digest.byteCount
     case let other: throw OperationError(.malformed, "expectation \(other); 0 to 2 are known")
+    }
+
+    if bytes[start] >= OperationEncoding.putWithDeadline {
+      guard position + KeyDeadline.byteCount <= bytes.count else { return nil }
+      deadline = KeyDeadline(bytes: bytes.extracting(position..<position + KeyDeadline.byteCount))
+      guard deadline != nil else { throw OperationError(.malformed, "the deadline is out of range") }
+      position += KeyDeadline.byteCount
+    } else {
+      deadline = nil
     }
 
     if kind == .put {
@@ -67,6 +78,8 @@ public struct OperationLayout: Hashable, Sendable {
 public struct EncodedOperations: Hashable, Sendable {
   public let bytes: [UInt8]
   public let count: Int
+  /// Whether an operation has a deadline.
+  package let hasDeadlines: Bool
 
   public static let none = EncodedOperations(checked: [], count: 0)
 
@@ -75,20 +88,23 @@ public struct EncodedOperations: Hashable, Sendable {
     let span = bytes.span
     var count = 0
     var position = 0
+    var hasDeadlines = false
     while position < span.count {
       guard let operation = try OperationLayout(parsing: span, at: position) else {
         throw OperationError(.malformed, "operation \(count + 1) ends early, at byte \(span.count)")
       }
       position = operation.end
       count += 1
+      if operation.deadline != nil { hasDeadlines = true }
     }
-    self.init(checked: bytes, count: count)
+    self.init(checked: bytes, count: count, hasDeadlines: hasDeadlines)
   }
 
   public init(_ operations: [Operation]) throws(OperationError) {
     var bytes: [UInt8] = []
     for operation in operations { bytes += try operation.encode() }
-    self.init(checked: bytes, count: operations.count)
+    self.init(
+      checked: bytes, count: operations.count, hasDeadlines: operations.contains { $0.deadline != nil })
   }
 
   /// The operations of all of them, in order.
@@ -100,13 +116,16 @@ public struct EncodedOperations: Hashable, Sendable {
     var bytes: [UInt8] = []
     bytes.reserveCapacity(parts.reduce(0) { $0 + $1.bytes.count })
     for part in parts { bytes += part.bytes }
-    self.init(checked: bytes, count: parts.reduce(0) { $0 + $1.count })
+    self.init(
+      checked: bytes, count: parts.reduce(0) { $0 + $1.count },
+      hasDeadlines: parts.contains(where: \.hasDeadlines))
   }
 
   /// Skips the check: the caller has parsed and counted the operations.
-  init(checked bytes: [UInt8], count: Int) {
+  init(checked bytes: [UInt8], count: Int, hasDeadlines: Bool = false) {
     self.bytes = bytes
     self.count = count
+    self.hasDeadlines = hasDeadlines
   }
 
   /// Copies of all operations.
@@ -150,5 +169,6 @@ extension Operation {
     self.init(
       key: [UInt8](copying: bytes.extracting(layout.key)), expectation: layout.expectation,
       change: layout.kind == .put ? .put(value: value) : .delete)
+    deadline = layout.deadline
   }
 }

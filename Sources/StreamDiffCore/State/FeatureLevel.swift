@@ -13,6 +13,8 @@ public enum FeatureLevel: UInt8, CaseIterable, Comparable, Sendable {
   case control = 2
   /// Keyspaces can have versions.
   case versions = 3
+  /// Keys can have deadlines.
+  case deadlines = 4
 
   public static func < (left: Self, right: Self) -> Bool { left.rawValue < right.rawValue }
 
@@ -23,6 +25,7 @@ public enum FeatureLevel: UInt8, CaseIterable, Comparable, Sendable {
     case .drop: newestKind >= Command.kindOfDrop
     case .control: newestKind >= Command.kindOfControl
     case .versions: newestKind >= Command.kindOfVersions
+    case .deadlines: newestKind >= Command.kindOfDeadlines
     }
   }
 
@@ -40,6 +43,10 @@ extension Command {
   /// The level that a group must commit before its leader proposes this command.
   package var requiredLevel: FeatureLevel {
     switch self {
+    case .operations(let batch) where batch.usesDeadlines, .draft(let batch) where batch.usesDeadlines:
+      .deadlines
+    case .seal(let name) where name.isHidden: .deadlines
+    case .migration(let step) where step.usesDeadlines: .deadlines
     case .operations(let batch) where batch.mirrorPosition != nil: .control
     case .dropKeyspace: .drop
     case .control, .migration: .control

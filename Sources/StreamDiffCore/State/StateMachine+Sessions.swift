@@ -7,7 +7,8 @@ extension StateMachine {
     var table = try transaction.sessionTable()
     table.advance(to: batch.time)
     if batch.fence > .zero,
-      let refusal = transaction.drops.refusal(ofPushTo: batch.keyspace, since: batch.fence)
+      let refusal = transaction.drops.refusal(
+        ofPushTo: batch.keyspace.deadlinesOwner ?? batch.keyspace, since: batch.fence)
     {
       try transaction.setSessionTable(table)
       return .refused(refusal)

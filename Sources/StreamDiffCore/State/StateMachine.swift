@@ -117,6 +117,7 @@ public struct StateMachine: ~Copyable {
       if let refusal = transaction.mirrorRefusal(toChange: name) { return .refused(refusal) }
       if let refusal = transaction.controls.migrationRefusal(toDrop: name) { return .refused(refusal) }
       if let history = try transaction.history(of: name) { try transaction.removeUnseen(history) }
+      try transaction.removeDeadlineIndex(of: name)
       try transaction.removeKeyspace(record)
       try transaction.setWriter(nil, of: name)
       transaction.drops.add(record, at: index)
@@ -150,13 +151,15 @@ public struct StateMachine: ~Copyable {
   mutating func apply<T: StateTransaction>(
     _ batch: OperationBatch, skipping skipped: Int, to transaction: inout T
   ) throws(T.StoreError) -> Decision {
-    if let refusal = transaction.mirrorRefusal(toChange: batch.keyspace, by: batch.session) {
+    let name = batch.keyspace.deadlinesOwner ?? batch.keyspace
+    if let refusal = transaction.mirrorRefusal(toChange: name, by: batch.session) {
       return .refused(refusal)
     }
     if let refusal = transaction.controls.migrationRefusal(of: batch) { return .refused(refusal) }
-    if batch.operations.count > 0, let refusal = try transaction.versionRefusal(toChange: batch.keyspace) {
+    if batch.operations.count > 0, let refusal = try transaction.versionRefusal(toChange: name) {
       return .refused(refusal)
     }
+    if name != batch.keyspace { return try writeDeadlines(batch, of: name, skipping: skipped, &transaction) }
     return try write(batch, skipping: skipped, to: &transaction)
   }
 
@@ -172,6 +175,10 @@ public struct StateMachine: ~Copyable {
     guard keyspace.kind == batch.kind else { return .refused(.wrongKind(batch.keyspace, is: keyspace.kind)) }
     if let keys = batch.operations.insertedKeys {
       transaction.expectAbsence(from: keys.first, through: keys.last, in: keyspace)
+    }
+    let deadlines = try transaction.deadlineIndex(of: keyspace.name)
+    if deadlines != nil || batch.operations.hasDeadlines {
+      return try write(batch, skipping: skipped, to: keyspace, with: deadlines, &transaction)
     }
     let bytes = batch.operations.bytes.span
     var digests = PutDigests(of: batch.operations, skipping: skipped)
@@ -196,19 +203,19 @@ public struct StateMachine: ~Copyable {
     return .decided(conflicts: conflicts)
   }
 
-  /// Deletions do not create a missing keyspace. Those that expect a digest are conflicts; the others have no effect.
+  /// Deletions do not create a missing keyspace. Those that expect a digest or a deadline are conflicts; the others have no effect.
   private static func deletedFromNothing(_ batch: OperationBatch, skipping skipped: Int) -> [Ordinal] {
     var ordinal = batch.firstOrdinal + UInt64(skipped)
     var conflicts: [Ordinal] = []
     for operation in batch.operations.dropFirst(skipped) {
-      if case .digest = operation.expectation { conflicts.append(ordinal) }
+      if !operation.expectation.holds(for: nil) || operation.deadline != nil { conflicts.append(ordinal) }
       ordinal = ordinal + 1
     }
     return conflicts
   }
 
   /// Reads the store only if the operation has an expectation.
-  private static func holds<T: StateTransaction>(
+  static func holds<T: StateTransaction>(
     _ expectation: Expectation, of key: Span<UInt8>, in keyspace: KeyspaceRecord, _ transaction: inout T
   ) throws(T.StoreError) -> Bool {
     switch expectation {

@@ -40,6 +40,9 @@ public protocol StateTransaction: EntrySource {
   /// False only if `keyspace(named: name.history)` would find nothing. It spares each write that lookup.
   func mayHaveHistory(_ name: KeyspaceName) -> Bool
 
+  /// False only if `keyspace(named: name.deadlines)` would find nothing.
+  func mayHaveDeadlines(_ name: KeyspaceName) -> Bool
+
   /// Called only for a name that `keyspace(named:)` does not find. The id is above all present ones and `drops.highestID`.
   mutating func createKeyspace(
     _ name: KeyspaceName, kind: KeyspaceKind
@@ -87,6 +90,7 @@ public protocol StateTransaction: EntrySource {
 
 extension StateTransaction {
   public func mayHaveHistory(_ name: KeyspaceName) -> Bool { true }
+  public func mayHaveDeadlines(_ name: KeyspaceName) -> Bool { true }
 
   public mutating func expectAbsence(from first: [UInt8], through last: [UInt8], in keyspace: KeyspaceRecord)
   {}

@@ -154,7 +154,7 @@ public struct ChunkReader: ~Copyable {
     }
   }
 
-  private typealias Part = (bytes: Range<Int>, count: Int, isGroup: Bool)
+  private typealias Part = (bytes: Range<Int>, count: Int, isGroup: Bool, hasDeadlines: Bool)
 
   /// Finds the complete operations from the start of `plain`, grouped to at most `runBytes`.
   private static func parts(
@@ -162,23 +162,26 @@ public struct ChunkReader: ~Copyable {
   ) throws(SyncProtocolError) -> [Part] {
     var parts: [Part] = []
     var (start, end, count, total) = (0, 0, 0, UInt64(0))
+    var hasDeadlines = false
     do throws(OperationError) {
       while end < plain.count {
         if takesDeltas, plain[end] == DeltaGroup.kind {
           guard let group = try DeltaGroup.layout(in: plain, at: end) else { break }
-          if count > 0 { parts.append((start..<end, count, false)) }
-          parts.append((group.body, group.count, true))
+          if count > 0 { parts.append((start..<end, count, false, hasDeadlines)) }
+          parts.append((group.body, group.count, true, false))
           end = group.body.upperBound
           start = end
           count = 0
+          hasDeadlines = false
           total += UInt64(group.count)
           continue
         }
         guard let operation = try OperationLayout(parsing: plain, at: end) else { break }
         if operation.end - start > runBytes || count == runOperations {
-          parts.append((start..<end, count, false))
-          (start, count) = (end, 0)
+          parts.append((start..<end, count, false, hasDeadlines))
+          (start, count, hasDeadlines) = (end, 0, false)
         }
+        if operation.deadline != nil { hasDeadlines = true }
         end = operation.end
         count += 1
         total += 1
@@ -188,7 +191,7 @@ public struct ChunkReader: ~Copyable {
       throw SyncProtocolError(
         error.code == .tooLarge ? .limit : .protocolViolation, "operation \(ordinal): \(error.detail)")
     }
-    if count > 0 { parts.append((start..<end, count, false)) }
+    if count > 0 { parts.append((start..<end, count, false, hasDeadlines)) }
     return parts
   }
 
@@ -199,6 +202,8 @@ public struct ChunkReader: ~Copyable {
       return .group(DeltaGroup(count: part.count, body: bytes), firstOrdinal: first)
     }
     return .run(
-      OperationRun(firstOrdinal: first, operations: EncodedOperations(checked: bytes, count: part.count)))
+      OperationRun(
+        firstOrdinal: first,
+        operations: EncodedOperations(checked: bytes, count: part.count, hasDeadlines: part.hasDeadlines)))
   }
 }

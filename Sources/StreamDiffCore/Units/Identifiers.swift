@@ -144,28 +144,43 @@ public struct KeyspaceName: Hashable, Comparable, Sendable, CustomStringConverti
   public static func < (lhs: Self, rhs: Self) -> Bool { lhs.description < rhs.description }
 }
 
-/// A versioned keyspace keeps its history in a hidden keyspace, whose name `init(_:)` rejects.
+/// A keyspace keeps its history and its deadlines in hidden keyspaces, whose names `init(_:)` rejects.
 extension KeyspaceName {
   private static let historySuffix = "@versions"
+  private static let deadlinesSuffix = "@deadlines"
+  private static let expiriesSuffix = "@expiries"
 
   /// The name of this keyspace's history.
   package var history: KeyspaceName { KeyspaceName(checked: description + Self.historySuffix) }
+  /// The name of `DeadlineIndex.deadlines`.
+  package var deadlines: KeyspaceName { KeyspaceName(checked: description + Self.deadlinesSuffix) }
+  /// The name of `DeadlineIndex.expiries`.
+  package var expiries: KeyspaceName { KeyspaceName(checked: description + Self.expiriesSuffix) }
 
-  package var isHistory: Bool { description.utf8.contains(UInt8(ascii: "@")) }
+  package var isHidden: Bool { description.utf8.contains(UInt8(ascii: "@")) }
 
-  /// The keyspace whose history this one is; `nil` for a name that clients can use.
-  package var historyOwner: KeyspaceName? {
-    isHistory ? KeyspaceName(checked: String(description.dropLast(Self.historySuffix.count))) : nil
+  /// The keyspace whose history this one is; `nil` for all other names.
+  package var historyOwner: KeyspaceName? { owner(before: Self.historySuffix) }
+
+  /// The keyspace whose `deadlines` this one is; `nil` for all other names.
+  package var deadlinesOwner: KeyspaceName? { owner(before: Self.deadlinesSuffix) }
+
+  private func owner(before suffix: String) -> KeyspaceName? {
+    guard isHidden, description.hasSuffix(suffix) else { return nil }
+    return KeyspaceName(checked: String(description.dropLast(suffix.count)))
   }
 
-  /// Accepts the names of histories too. Use it for the stored state and for repairs, never for a client's request.
+  /// Accepts hidden names too. Whoever takes such a name from a client must decide what it may do there.
   package init?(stored text: String) {
-    guard text.hasSuffix(Self.historySuffix) else {
+    guard
+      let suffix = [Self.historySuffix, Self.deadlinesSuffix, Self.expiriesSuffix].first(
+        where: text.hasSuffix)
+    else {
       self.init(text)
       return
     }
-    let owner = String(text.dropLast(Self.historySuffix.count))
-    guard !owner.isEmpty, let name = KeyspaceName(owner) else { return nil }
-    self = name.history
+    let owner = String(text.dropLast(suffix.count))
+    guard !owner.isEmpty, KeyspaceName(owner) != nil else { return nil }
+    self.init(checked: text)
   }
 }

@@ -48,6 +48,7 @@ extension StateMachine {
     guard var versioned = try transaction.versioned(batch.keyspace), let draft = versioned.state.draft,
       draft.session == batch.session, draft.fence == batch.fence
     else { return .refused(.version(batch.keyspace, .draftLost)) }
+    guard !batch.usesDeadlines else { return .refused(.version(batch.keyspace, .deadlines)) }
     guard versioned.state.head != nil else { return try write(batch, skipping: skipped, to: &transaction) }
     let keyspace = versioned.keyspace
     guard keyspace.kind == batch.kind else { return .refused(.wrongKind(batch.keyspace, is: keyspace.kind)) }
@@ -144,7 +145,7 @@ extension StateTransaction {
 
 extension Expectation {
   /// - Parameter digest: the digest of the key's entry; `nil` if the key is absent.
-  fileprivate func holds(for digest: Digest?) -> Bool {
+  func holds(for digest: Digest?) -> Bool {
     switch self {
     case .any: true
     case .absent: digest == nil
@@ -160,7 +161,9 @@ extension OperationBatch {
   package func splitByReplacedBytes<Failure: Error>(_ storedBytes: ([UInt8]) throws(Failure) -> Int)
     throws(Failure) -> [OperationBatch]
   {
-    guard operations.count * Limits.valueBytes > VersionLimits.copiedBytes else { return [self] }
+    guard operations.count * Limits.valueBytes > VersionLimits.copiedBytes, !usesDeadlines else {
+      return [self]
+    }
     var parts: [OperationBatch] = []
     var part = self
     var (start, count, replaced) = (0, 0, 0)

@@ -64,6 +64,8 @@ extension StateMachine {
     if let refusal = try transaction.writerRefusal(of: name, to: note.session, time: time) {
       return .refused(refusal)
     }
+    guard try !transaction.hasDeadlines(name) else { return .refused(.version(name, .deadlines)) }
+    try transaction.removeDeadlineIndex(of: name)
     var state = VersionState(since: index)
     if existing != nil {
       // The first version has a session of its own, so that a retry of the push does not take it for its result.

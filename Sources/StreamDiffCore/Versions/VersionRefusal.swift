@@ -17,12 +17,16 @@ public enum VersionRefusal: Hashable, Sendable {
   case draftLost
   /// A revert was cancelled, or did not reproduce the version's root.
   case revertFailed
+  /// A keyspace cannot have both versions and deadlines.
+  case deadlines
 
   /// The cause and the remedy.
   public func description(for name: KeyspaceName) -> String {
     switch self {
     case .versioned:
       "keyspace \(name) is versioned: only `push --atomic`, `mirror --atomic` and `version revert` change it"
+    case .deadlines:
+      "keyspace \(name) cannot have both versions and keys that expire: use another keyspace for one of them"
     case .notVersioned: "keyspace \(name) has no versions: `push --atomic` creates the first one"
     case .rootMismatch(let expected, let found):
       "keyspace \(name) has \(found.map { "root \($0)" } ?? "no version"), but the condition was "

@@ -101,7 +101,7 @@ struct SyncService: Sendable {
       throw GRPCStatus(.invalidArgument, "the first message is not a hello")
     }
     let isRepair = hello.mark > .zero && hello.role == .receiver && !hello.awaitsTurn
-    guard isRepair || !hello.keyspace.isHistory else {
+    guard isRepair || !hello.keyspace.isHidden else {
       throw GRPCStatus(.invalidArgument, "keyspace \"\(hello.keyspace)\": 1 to 128 of A-Z a-z 0-9 . _ -")
     }
     if hello.writer.isEmpty { hello.writer = stream.peer }

@@ -6,6 +6,7 @@ public struct ReplicaContent: SyncSource {
   public let index: LogIndex
   public let tree: MerkleTree
   public let pushState: PushState
+  public let deadlines: (any SyncSource)?
   /// `nil`: there is no such keyspace, and the content is empty.
   public let keyspace: KeyspaceRecord?
   private let view: any EntryView
@@ -26,6 +27,9 @@ public struct ReplicaContent: SyncSource {
     pushState = state.pushState(of: name)
     keyspace = view.keyspace(named: name)
     tree = try keyspace.map { try view.tree(of: $0) } ?? MerkleTree()
+    let expiring =
+      state.mayHaveDeadlines(name) ? try ReplicaContent(stored: state, keyspace: name.deadlines) : nil
+    deadlines = expiring?.tree.count == 0 ? nil : expiring
   }
 
   /// `nil` for stored content.

@@ -71,7 +71,7 @@ struct ReplicaMetrics {
     // A versioned keyspace counts from its first version on, when the status begins to list it.
     let visible = Set(status.keyspaces.map(\.name))
     let count = replica.store.keyspaces.count {
-      replica.store.isVersioned($0.name) ? visible.contains($0.name.description) : !$0.name.isHistory
+      replica.store.isVersioned($0.name) ? visible.contains($0.name.description) : !$0.name.isHidden
     }
     report.add(.gauge("keyspaces", "Keyspaces in the state."), count)
     report.add(

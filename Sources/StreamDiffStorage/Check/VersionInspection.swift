@@ -60,7 +60,7 @@ extension StateInspection.Summary {
     let stored = StoredView(reads, records, trees)
     keyspaces = keyspaces.compactMap { keyspace in
       var keyspace = keyspace
-      guard !keyspace.record.name.isHistory else { return nil }
+      guard !keyspace.record.name.isHidden else { return nil }
       do throws(StorageError) {
         guard let inspection = try VersionInspection(keyspace.record, in: stored) else { return keyspace }
         keyspace.position = try inspection.run(visitor: visitor(keyspace.record))

@@ -51,10 +51,15 @@ public final class StateStore: Sendable {
     var failure: StorageError?
     /// Derived from `keyspaces`: those that have a history.
     var versioned: Set<KeyspaceName> = []
+    /// The keyspaces that have a `DeadlineIndex`.
+    var expiring: Set<KeyspaceName> = []
     let versionTrees = VersionTrees()
     let writtenKeys = WrittenKeys()
 
-    mutating func findVersioned() { versioned = Set(keyspaces.keys.compactMap(\.historyOwner)) }
+    mutating func findVersioned() {
+      versioned = Set(keyspaces.keys.compactMap(\.historyOwner))
+      expiring = Set(keyspaces.keys.compactMap(\.deadlinesOwner))
+    }
   }
 
   /// The last entry in the state on disk when it was opened. The log replays later ones.

@@ -37,6 +37,8 @@ public final class StateStoreTransaction: StateTransaction {
   private let writtenKeys: WrittenKeys
   /// The keyspaces that had a history when the transaction began.
   private let versioned: Set<KeyspaceName>
+  /// The keyspaces that had a `DeadlineIndex` when the transaction began.
+  private let expiring: Set<KeyspaceName>
   private var entryKey = StoreKeyBuffer(.entries, 0)
   private var digestKey = StoreKeyBuffer(.digests, 0)
   /// Number of puts and deletions.
@@ -49,6 +51,7 @@ public final class StateStoreTransaction: StateTransaction {
     batch = engine.makeBatch()
     (keyspaces, writers, needsCopies) = (state.keyspaces, state.writers, state.needsCopies)
     (writtenKeys, versioned) = (state.writtenKeys, state.versioned)
+    expiring = state.expiring
     members = state.members
     featureLevel = state.featureLevel
     drops = state.drops
@@ -72,6 +75,8 @@ public final class StateStoreTransaction: StateTransaction {
   public func keyspace(named name: KeyspaceName) throws(StorageError) -> KeyspaceRecord? { keyspaces[name] }
 
   public func mayHaveHistory(_ name: KeyspaceName) -> Bool { hasNewKeyspaces || versioned.contains(name) }
+
+  public func mayHaveDeadlines(_ name: KeyspaceName) -> Bool { hasNewKeyspaces || expiring.contains(name) }
 
   public func createKeyspace(
     _ name: KeyspaceName, kind: KeyspaceKind

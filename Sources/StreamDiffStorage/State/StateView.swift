@@ -39,6 +39,9 @@ public final class StateView: EntryView {
   package var writers: WriterRecords { WriterRecords(state.writers) }
   var sessions: SessionTable { state.sessions }
 
+  /// Whether a key of the keyspace has ever had a deadline. Reads nothing.
+  package func mayHaveDeadlines(_ name: KeyspaceName) -> Bool { state.expiring.contains(name) }
+
   public var keyspaces: [KeyspaceRecord] { stored.keyspaces.filter(isVisible) }
 
   public func keyspace(named name: KeyspaceName) -> KeyspaceRecord? {
@@ -47,7 +50,7 @@ public final class StateView: EntryView {
 
   /// A keyspace whose history cannot be read is visible, so that its reads report the error.
   private func isVisible(_ keyspace: KeyspaceRecord) -> Bool {
-    if case .unpublished? = try? content(of: keyspace) { false } else { !keyspace.name.isHistory }
+    if case .unpublished? = try? content(of: keyspace) { false } else { !keyspace.name.isHidden }
   }
 
   public func tree(of keyspace: KeyspaceRecord) throws(StorageError) -> MerkleTree {

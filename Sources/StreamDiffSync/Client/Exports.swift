@@ -1,5 +1,6 @@
 // Other modules' types in the supported API, so that `import StreamDiffSync` is enough.
 @_exported import struct StreamDiffCore.Digest
+@_exported import struct StreamDiffCore.KeyDeadline
 @_exported import enum StreamDiffCore.KeyspaceKind
 @_exported import struct StreamDiffCore.KeyspaceName
 @_exported import struct StreamDiffCore.LogIndex

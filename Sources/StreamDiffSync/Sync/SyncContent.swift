@@ -12,6 +12,9 @@ public protocol SyncContent: Sendable {
   /// Whether the content is the result of a completed push. A session reports it in its hello.
   var pushState: PushState { get }
 
+  /// The keys that expire, each with `KeyDeadline.bytes` as its value; `nil` if there are none. `tree` does not cover them.
+  var deadlines: (any SyncSource)? { get }
+
   /// Appends the records with `lower <= key < upper` (`nil`: to the end) in key order, at most `limit` of them.
   func readRecords(
     from lower: [UInt8], to upper: [UInt8]?, limit: Int, into records: inout [DigestRecord]
@@ -20,6 +23,7 @@ public protocol SyncContent: Sendable {
 
 extension SyncContent {
   public var pushState: PushState { .unknown }
+  public var deadlines: (any SyncSource)? { nil }
 
   /// Reads a page of records over the ranges that a machine requests.
   /// - Returns: the records, and whether all ranges are exhausted.
