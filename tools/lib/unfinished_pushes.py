@@ -61,13 +61,17 @@ def interrupt_push(source: Path, server: Any, how: signal.Signals = signal.SIGTE
 
 
 class HoldingProxy:
-    """Passes the first `budget` bytes from clients to a server, and the rest after `release`."""
+    """Passes the first `budget` bytes from clients to a server, and the rest after `release`.
+
+    Bytes that are still held at the end of the block are dropped. A killed client may have sent its whole push already.
+    """
 
     def __init__(self, server: Any, budget: int = FILES * FILE_BYTES * 3 // 4) -> None:
         self.port = server.port
         self.budget = budget
         self.is_holding = threading.Event()
         self.is_released = threading.Event()
+        self.drops_held_bytes = False
         self.listener = socket.create_server(("127.0.0.1", 0))
         self.address = f"127.0.0.1:{self.listener.getsockname()[1]}"
         threading.Thread(target=self._accept, daemon=True).start()
@@ -76,6 +80,7 @@ class HoldingProxy:
         return self
 
     def __exit__(self, *_: object) -> None:
+        self.drops_held_bytes = not self.is_released.is_set()
         self.release()
         self.listener.shutdown(socket.SHUT_RDWR)
         self.listener.close()
@@ -98,5 +103,7 @@ class HoldingProxy:
                 if is_limited and self.budget < 0:
                     self.is_holding.set()
                     self.is_released.wait()
+                    if self.drops_held_bytes:
+                        break
                 destination.sendall(data)
             destination.shutdown(socket.SHUT_WR)
