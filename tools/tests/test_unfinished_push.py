@@ -5,7 +5,6 @@ Running this file records the fixture again.
 
 import contextlib
 import os
-import shutil
 import signal
 import subprocess
 import tarfile
@@ -19,6 +18,7 @@ from mirrors import FollowingMirror, mirror_command
 from monitoring import HTTP_FLAGS, metrics, page_status
 from stock_files import FilesClient, module
 from streamdiff_tools import BINARY, ROOT, Server, run, run_json, scratch, status, wait_until
+from test_disk_space import leave_free
 from unfinished_pushes import (
     HoldingProxy,
     described,
@@ -123,12 +123,10 @@ def test_pushes_that_change_nothing_or_leave_entries_alone_leave_no_mark(tmp_pat
 
 
 def test_a_push_that_a_full_disk_refuses_leaves_no_mark(tmp_path, small_disk, old, new):
-    disk = small_disk(256)
-    with Server(disk / "data") as server:
+    with Server(small_disk(256) / "data") as server:
         run("push", old, server=server)
         root = described(server)["root"]
-        (disk / "filler").write_bytes(bytes(shutil.disk_usage(disk).free - (24 << 20)))
-        wait_until(lambda: status(server)["read_only"], 60, "the disk floor", pause=0.1)
+        leave_free(server, 24)
         assert "read-only" in run("push", new, server=server, codes=(5,)).stderr
         assert (described(server)["root"], is_marked(server)) == (root, False)
 
