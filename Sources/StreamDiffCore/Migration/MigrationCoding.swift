@@ -1,16 +1,19 @@
 /// Integers are little-endian. A string is `length u32 | bytes`, a list `count u32 | elements`, and a side 0 for the
 /// group or 1 for the store:
 ///
-///     version u8 = 1 | id 16 bytes | store string | origin side | prefix string | skipped list of strings | home
+///     version u8 | id 16 bytes | store string | origin side | prefix string | skipped list of strings | home
 ///     | owner side | stage u8 | epoch u64 | generation u16 | freeze u64 (0: none) | suspension u8 (0: none)
 ///     | finished u8 | accepts loss u8 | store identity string
+///     | in version 2: excluded list of strings | moves deadlines u8
 ///
 ///     home: group id string (empty: none) | locations list of u64
+///
+/// The version is 2 if the plan has options, and otherwise 1.
 extension MigrationRecord {
-  private static let version: UInt8 = 1
+  private var version: UInt8 { plan.hasOptions ? 2 : 1 }
 
   package func encode() -> [UInt8] {
-    var bytes = [Self.version] + id.bytes
+    var bytes = [version] + id.bytes
     bytes.append(string: plan.store.utf8)
     bytes.append(flag: plan.origin == .store)
     bytes.append(string: plan.prefix)
@@ -25,21 +28,29 @@ extension MigrationRecord {
     bytes.append(flag: isFinished)
     bytes.append(flag: acceptsLoss)
     bytes.append(string: storeIdentity.utf8)
+    if plan.hasOptions {
+      bytes.append(strings: plan.excluded)
+      bytes.append(flag: plan.movesDeadlines)
+    }
     return bytes
   }
 
   package init?(decoding bytes: [UInt8]) {
     var reader = LittleEndianReader(bytes)
-    guard reader.u8() == Self.version, let id: MigrationID = reader.id(), let store = reader.text(),
+    guard let version = reader.u8(), let id: MigrationID = reader.id(), let store = reader.text(),
       let origin = reader.side(), let prefix = reader.string(), let skipped = reader.list({ $0.string() }),
       let home = reader.home(), let owner = reader.side(), let stage = reader.u8().flatMap(Stage.init),
       let epoch = reader.index(), let generation = reader.u16(), let freeze = reader.index(),
       let cause = reader.u8(), cause == 0 || Suspension(rawValue: cause) != nil,
       let isFinished = reader.flag(), let acceptsLoss = reader.flag(), let identity = reader.text(),
-      reader.remaining == 0
+      let excluded = version == 1 ? [] : reader.list({ $0.string() }),
+      let movesDeadlines = version == 1 ? false : reader.flag(), reader.remaining == 0
     else { return nil }
-    self.init(
-      id: id, plan: MigrationPlan(store: store, origin: origin, prefix: prefix, skipped: skipped), home: home)
+    let plan = MigrationPlan(
+      store: store, origin: origin, prefix: prefix, skipped: skipped, excluded: excluded,
+      movesDeadlines: movesDeadlines)
+    self.init(id: id, plan: plan, home: home)
+    guard version == self.version else { return nil }
     self.owner = owner
     self.stage = stage
     self.epoch = epoch
@@ -57,7 +68,7 @@ extension MigrationRecord {
 extension MigrationCommand {
   private enum Tag: UInt8 {
     case start, claim, identify, relocate, advance, copy, settle, freeze, thaw, switchOwner, skip, suspend,
-      resume, finish
+      resume, finish, amend
   }
 
   package func encode() -> [UInt8] {
@@ -91,6 +102,10 @@ extension MigrationCommand {
     case .skip(let prefixes):
       bytes.append(Tag.skip.rawValue)
       bytes.append(strings: prefixes)
+    case .amend(let excluded, let movesDeadlines):
+      bytes.append(Tag.amend.rawValue)
+      bytes.append(strings: excluded)
+      bytes.append(flag: movesDeadlines)
     case .suspend(let cause): bytes += [Tag.suspend.rawValue, cause.rawValue]
     case .resume(let home, let acceptsLoss):
       bytes.append(Tag.resume.rawValue)
@@ -129,6 +144,11 @@ extension MigrationCommand {
     case .thaw: return reader.index().map { .thaw(freeze: $0) }
     case .switchOwner: return reader.index().map { .switchOwner(freeze: $0) }
     case .skip: return reader.list { $0.string() }.map { .skip($0) }
+    case .amend:
+      guard let excluded = reader.list({ $0.string() }), let movesDeadlines = reader.flag() else {
+        return nil
+      }
+      return .amend(excluded: excluded, movesDeadlines: movesDeadlines)
     case .suspend: return reader.u8().flatMap(MigrationRecord.Suspension.init).map { .suspend($0) }
     case .resume:
       guard let home = reader.home(), let acceptsLoss = reader.flag() else { return nil }

@@ -14,7 +14,13 @@ public struct MigrationCommand: Hashable, Sendable {
   }
 
   /// Whether the command needs `FeatureLevel.deadlines`.
-  var usesDeadlines: Bool { batch?.usesDeadlines ?? false }
+  var usesDeadlines: Bool {
+    switch action {
+    case .start(let record): record.plan.hasOptions
+    case .amend: true
+    default: batch?.usesDeadlines ?? false
+    }
+  }
 
   /// The entries that the command changes.
   package var batch: OperationBatch? {
@@ -42,6 +48,8 @@ package enum MigrationAction: Hashable, Sendable {
   /// Ends a freeze and changes the owner.
   case switchOwner(freeze: LogIndex)
   case skip([[UInt8]])
+  /// Adds to the plan's options. No action removes one.
+  case amend(excluded: [[UInt8]], movesDeadlines: Bool)
   case suspend(MigrationRecord.Suspension)
   case resume(MigrationHome, acceptsLoss: Bool)
   case finish
@@ -49,7 +57,7 @@ package enum MigrationAction: Hashable, Sendable {
   /// Whether the action dismisses the coordinator and ends its freeze.
   var beginsEpoch: Bool {
     switch self {
-    case .start, .claim, .skip, .suspend, .resume, .finish: true
+    case .start, .claim, .skip, .amend, .suspend, .resume, .finish: true
     case .identify, .relocate, .advance, .copy, .settle, .freeze, .thaw, .switchOwner: false
     }
   }

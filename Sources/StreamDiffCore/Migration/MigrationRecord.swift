@@ -109,7 +109,11 @@ package struct MigrationRecord: Hashable, Sendable {
       guard freeze == frozen else { return nil }
       next.freeze = nil
       if case .switchOwner = action { next.owner = owner.other }
-    case .skip(let prefixes): next.plan.skipped += prefixes.filter { !plan.skips($0) }
+    case .skip(let prefixes): next.plan.skipped += prefixes.filter { !plan.hasSkippedPrefix($0) }
+    case .amend(let excluded, let movesDeadlines):
+      next.plan = plan.adding(
+        MigrationPlan(
+          store: plan.store, origin: plan.origin, excluded: excluded, movesDeadlines: movesDeadlines))
     case .suspend(let cause):
       next.suspension = cause
       if cause == .storeAbandoned { next.owner = .group }
@@ -130,9 +134,26 @@ package struct MigrationRecord: Hashable, Sendable {
 
   /// Why calls for a key outside the plan are refused.
   package func exclusion(of key: some Collection<UInt8>) -> String {
-    "the keyspace is being migrated, and the key \(printable(key.prefix(200))) is "
-      + (plan.skips(key)
-        ? "under a prefix that --skip leaves out" : "outside the prefix \(printable(plan.prefix))")
+    let reason =
+      if plan.hasSkippedPrefix(key) {
+        "under a prefix that --skip leaves out"
+      } else if let pattern = plan.pattern(excluding: key) {
+        "left out by --exclude '\(printable(pattern.bytes.prefix(200)))'"
+      } else {
+        "outside the prefix \(printable(plan.prefix))"
+      }
+    return "the keyspace is being migrated, and the key \(printable(key.prefix(200))) is \(reason)"
+  }
+
+  /// Whether the group deletes this key at its deadline. It leaves the keys of the plan to an owning store, until
+  /// `finish` has cut the copy off. No side changes during a freeze.
+  package func expires(_ key: some Collection<UInt8>) -> Bool {
+    freeze == nil && (owner == .group || isFinished || !plan.contains(key))
+  }
+
+  /// False if `expires` is false for every key that the keyspace can have.
+  package var expiresAnyKey: Bool {
+    freeze == nil && (owner == .group || isFinished || !plan.skipped.isEmpty || !plan.excluded.isEmpty)
   }
 }
 

@@ -11,6 +11,32 @@ public struct MigrationStatus: Hashable, Sendable {
     }
   }
 
+  /// The keys of one kind that a dry run found in the store.
+  public struct KeyCount: Hashable, Sendable {
+    /// What the plan does with the keys.
+    public enum Fate: String, CaseIterable, Sendable {
+      case movable
+      /// They would close the gate `skipped_keys`.
+      case unsupported
+      /// A pattern of `MigrationPlan.excluded` leaves them where they are.
+      case excluded
+    }
+
+    public let fate: Fate
+    /// `string`, `ttl` for a string that expires, `lease`, `size`, or another type of Redis, such as `hash`.
+    public let kind: String
+    public package(set) var keys: Int
+    /// One of the keys.
+    public let example: [UInt8]
+
+    package init(_ fate: Fate, kind: String, keys: Int, example: [UInt8]) {
+      self.fate = fate
+      self.kind = kind
+      self.keys = keys
+      self.example = example
+    }
+  }
+
   /// The steps of a completed cutover or rollback.
   public struct Timing: Hashable, Sendable {
     public package(set) var freeze = Duration.zero
@@ -64,6 +90,8 @@ public struct MigrationStatus: Hashable, Sendable {
   public package(set) var gates: [MigrationGate] = []
   /// The first keys that cannot be carried over.
   public package(set) var skipped: [ListedKey] = []
+  /// Empty except after a dry run.
+  public package(set) var keyCounts: [KeyCount] = []
   /// The first direct writes that were saved and overwritten.
   public package(set) var strays: [ListedKey] = []
   public package(set) var lastCutover: Timing?

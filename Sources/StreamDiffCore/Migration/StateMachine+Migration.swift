@@ -43,6 +43,9 @@ extension StateMachine {
       return .refused(
         .control("keyspace \(name) is versioned, so it cannot be migrated: use another keyspace"))
     }
+    if let reason = record.plan.refusal(ofDeadlinesIn: name), try transaction.hasDeadlines(name) {
+      return .refused(.control(reason))
+    }
     if let refusal = transaction.controls.refusal(toStore: record.encode(), for: key) {
       return .refused(refusal)
     }
@@ -79,8 +82,12 @@ extension ControlTable {
   func migrationRefusal(of batch: OperationBatch) -> StateMachine.Refusal? {
     let name = batch.keyspace.deadlinesOwner ?? batch.keyspace
     guard let record = migration(of: name) else { return nil }
-    guard record.writeRoute == .group else { return .migrating(name) }
     let bytes = batch.operations.bytes
+    if batch.isExpiry {
+      return batch.operations.allSatisfy { record.expires(bytes[$0.key]) } ? nil : .migrating(name)
+    }
+    guard record.writeRoute == .group else { return .migrating(name) }
+    if batch.setsDeadline, let reason = record.plan.refusal(ofNewDeadlineIn: name) { return .control(reason) }
     let outside = batch.operations.first { !record.plan.contains(bytes[$0.key]) }
     return outside.map { .control(record.exclusion(of: bytes[$0.key])) }
   }
@@ -88,6 +95,18 @@ extension ControlTable {
   package func migrationRefusal(toDrop name: KeyspaceName) -> StateMachine.Refusal? {
     guard migration(of: name)?.isFinished == false else { return nil }
     return .control("keyspace \(name) is being migrated: run `streamdiff migrate finish` before you drop it")
+  }
+}
+
+extension OperationBatch {
+  /// Whether this is the leader's deletion of keys that are due.
+  fileprivate var isExpiry: Bool {
+    session == nil && operations.hasDeadlines && !keyspace.isHidden
+      && operations.allSatisfy { $0.kind == .delete && $0.deadline != nil }
+  }
+
+  fileprivate var setsDeadline: Bool {
+    usesDeadlines && operations.contains { $0.kind == .put && ($0.deadline != nil || keyspace.isHidden) }
   }
 }
 

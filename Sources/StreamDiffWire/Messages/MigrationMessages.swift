@@ -93,6 +93,13 @@ extension MigrationStatus: WireMessage {
     }
     for key in elements(message.skipped, message.n_skipped) { skipped.append(try ListedKey(key)) }
     for key in elements(message.strays, message.n_strays) { strays.append(try ListedKey(key)) }
+    for count in elements(message.key_counts, message.n_key_counts) {
+      guard let fate = try text(count.fate).flatMap(KeyCount.Fate.init) else { continue }
+      keyCounts.append(
+        try KeyCount(
+          fate, kind: text(count.kind) ?? "", keys: ProtoCoding.count(count.keys, "keys"),
+          example: [UInt8](count.example)))
+    }
     if let steps = message.last_cutover?.pointee {
       var timing = Timing()
       timing.freeze = .microseconds(steps.freeze_us)
@@ -151,6 +158,14 @@ extension MigrationStatus: WireMessage {
     message.skipped = arena.messages(skipped, streamdiff__v1__migration_key__init) { $1.fill(&$0, &$2) }
     message.n_strays = strays.count
     message.strays = arena.messages(strays, streamdiff__v1__migration_key__init) { $1.fill(&$0, &$2) }
+    message.n_key_counts = keyCounts.count
+    message.key_counts = arena.messages(keyCounts, streamdiff__v1__migration_key_count__init) {
+      message, count, arena in
+      message.fate = arena.string(count.fate.rawValue)
+      message.kind = arena.string(count.kind)
+      message.keys = UInt64(count.keys)
+      message.example = arena.bytes(count.example)
+    }
     let texts: [UnsafeMutablePointer<CChar>?] = notes.map { arena.string($0) }
     message.n_notes = texts.count
     message.notes = arena.array(copying: texts)
@@ -173,7 +188,9 @@ extension MigrationPlan {
     self.init(
       store: try text(message.store) ?? "", origin: try word(message.origin, "origin"),
       prefix: [UInt8](message.prefix),
-      skipped: Array(message.skipped, count: message.n_skipped).map { [UInt8]($0) })
+      skipped: Array(message.skipped, count: message.n_skipped).map { [UInt8]($0) },
+      excluded: Array(message.excluded, count: message.n_excluded).map { [UInt8]($0) },
+      movesDeadlines: message.moves_deadlines != 0)
   }
 
   fileprivate func message(in arena: inout MessageArena) -> UnsafeMutablePointer<
@@ -186,6 +203,10 @@ extension MigrationPlan {
       let prefixes = skipped.map { arena.bytes($0) }
       message.n_skipped = prefixes.count
       message.skipped = arena.array(copying: prefixes)
+      let globs = excluded.map { arena.bytes($0) }
+      message.n_excluded = globs.count
+      message.excluded = arena.array(copying: globs)
+      message.moves_deadlines = movesDeadlines ? 1 : 0
     }
   }
 }

@@ -277,6 +277,51 @@ void   streamdiff__v1__migration_count__free_unpacked
   assert(message->base.descriptor == &streamdiff__v1__migration_count__descriptor);
   protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
 }
+void   streamdiff__v1__migration_key_count__init
+                     (Streamdiff__V1__MigrationKeyCount         *message)
+{
+  static const Streamdiff__V1__MigrationKeyCount init_value = STREAMDIFF__V1__MIGRATION_KEY_COUNT__INIT;
+  *message = init_value;
+}
+size_t streamdiff__v1__migration_key_count__get_packed_size
+                     (const Streamdiff__V1__MigrationKeyCount *message)
+{
+  assert(message->base.descriptor == &streamdiff__v1__migration_key_count__descriptor);
+  return protobuf_c_message_get_packed_size ((const ProtobufCMessage*)(message));
+}
+size_t streamdiff__v1__migration_key_count__pack
+                     (const Streamdiff__V1__MigrationKeyCount *message,
+                      uint8_t       *out)
+{
+  assert(message->base.descriptor == &streamdiff__v1__migration_key_count__descriptor);
+  return protobuf_c_message_pack ((const ProtobufCMessage*)message, out);
+}
+size_t streamdiff__v1__migration_key_count__pack_to_buffer
+                     (const Streamdiff__V1__MigrationKeyCount *message,
+                      ProtobufCBuffer *buffer)
+{
+  assert(message->base.descriptor == &streamdiff__v1__migration_key_count__descriptor);
+  return protobuf_c_message_pack_to_buffer ((const ProtobufCMessage*)message, buffer);
+}
+Streamdiff__V1__MigrationKeyCount *
+       streamdiff__v1__migration_key_count__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data)
+{
+  return (Streamdiff__V1__MigrationKeyCount *)
+     protobuf_c_message_unpack (&streamdiff__v1__migration_key_count__descriptor,
+                                allocator, len, data);
+}
+void   streamdiff__v1__migration_key_count__free_unpacked
+                     (Streamdiff__V1__MigrationKeyCount *message,
+                      ProtobufCAllocator *allocator)
+{
+  if(!message)
+    return;
+  assert(message->base.descriptor == &streamdiff__v1__migration_key_count__descriptor);
+  protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
+}
 void   streamdiff__v1__cutover_timing__init
                      (Streamdiff__V1__CutoverTiming         *message)
 {
@@ -367,7 +412,7 @@ void   streamdiff__v1__migration_status__free_unpacked
   assert(message->base.descriptor == &streamdiff__v1__migration_status__descriptor);
   protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
 }
-static const ProtobufCFieldDescriptor streamdiff__v1__migration_plan__field_descriptors[4] =
+static const ProtobufCFieldDescriptor streamdiff__v1__migration_plan__field_descriptors[6] =
 {
   {
     "store",
@@ -417,8 +462,34 @@ static const ProtobufCFieldDescriptor streamdiff__v1__migration_plan__field_desc
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "excluded",
+    5,
+    PROTOBUF_C_LABEL_REPEATED,
+    PROTOBUF_C_TYPE_BYTES,
+    offsetof(Streamdiff__V1__MigrationPlan, n_excluded),
+    offsetof(Streamdiff__V1__MigrationPlan, excluded),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "moves_deadlines",
+    6,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MigrationPlan, moves_deadlines),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__migration_plan__field_indices_by_name[] = {
+  4,   /* field[4] = excluded */
+  5,   /* field[5] = moves_deadlines */
   1,   /* field[1] = origin */
   2,   /* field[2] = prefix */
   3,   /* field[3] = skipped */
@@ -427,7 +498,7 @@ static const unsigned streamdiff__v1__migration_plan__field_indices_by_name[] = 
 static const ProtobufCIntRange streamdiff__v1__migration_plan__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 4 }
+  { 0, 6 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__migration_plan__descriptor =
 {
@@ -437,7 +508,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__migration_plan__descriptor =
   "Streamdiff__V1__MigrationPlan",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__MigrationPlan),
-  4,
+  6,
   streamdiff__v1__migration_plan__field_descriptors,
   streamdiff__v1__migration_plan__field_indices_by_name,
   1,  streamdiff__v1__migration_plan__number_ranges,
@@ -842,6 +913,83 @@ const ProtobufCMessageDescriptor streamdiff__v1__migration_count__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__migration_count__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
+static const ProtobufCFieldDescriptor streamdiff__v1__migration_key_count__field_descriptors[4] =
+{
+  {
+    "fate",
+    1,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_STRING,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MigrationKeyCount, fate),
+    NULL,
+    &protobuf_c_empty_string,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "kind",
+    2,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_STRING,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MigrationKeyCount, kind),
+    NULL,
+    &protobuf_c_empty_string,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "keys",
+    3,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MigrationKeyCount, keys),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "example",
+    4,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BYTES,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MigrationKeyCount, example),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+};
+static const unsigned streamdiff__v1__migration_key_count__field_indices_by_name[] = {
+  3,   /* field[3] = example */
+  0,   /* field[0] = fate */
+  2,   /* field[2] = keys */
+  1,   /* field[1] = kind */
+};
+static const ProtobufCIntRange streamdiff__v1__migration_key_count__number_ranges[1 + 1] =
+{
+  { 1, 0 },
+  { 0, 4 }
+};
+const ProtobufCMessageDescriptor streamdiff__v1__migration_key_count__descriptor =
+{
+  PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.MigrationKeyCount",
+  "MigrationKeyCount",
+  "Streamdiff__V1__MigrationKeyCount",
+  "streamdiff.v1",
+  sizeof(Streamdiff__V1__MigrationKeyCount),
+  4,
+  streamdiff__v1__migration_key_count__field_descriptors,
+  streamdiff__v1__migration_key_count__field_indices_by_name,
+  1,  streamdiff__v1__migration_key_count__number_ranges,
+  (ProtobufCMessageInit) streamdiff__v1__migration_key_count__init,
+  NULL,NULL,NULL    /* reserved[123] */
+};
 static const ProtobufCFieldDescriptor streamdiff__v1__cutover_timing__field_descriptors[3] =
 {
   {
@@ -906,7 +1054,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__cutover_timing__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__cutover_timing__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__migration_status__field_descriptors[20] =
+static const ProtobufCFieldDescriptor streamdiff__v1__migration_status__field_descriptors[21] =
 {
   {
     "id",
@@ -1148,6 +1296,18 @@ static const ProtobufCFieldDescriptor streamdiff__v1__migration_status__field_de
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "key_counts",
+    21,
+    PROTOBUF_C_LABEL_REPEATED,
+    PROTOBUF_C_TYPE_MESSAGE,
+    offsetof(Streamdiff__V1__MigrationStatus, n_key_counts),
+    offsetof(Streamdiff__V1__MigrationStatus, key_counts),
+    &streamdiff__v1__migration_key_count__descriptor,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__migration_status__field_indices_by_name[] = {
   5,   /* field[5] = epoch */
@@ -1155,6 +1315,7 @@ static const unsigned streamdiff__v1__migration_status__field_indices_by_name[] 
   10,   /* field[10] = group_entries */
   8,   /* field[8] = group_root */
   0,   /* field[0] = id */
+  20,   /* field[20] = key_counts */
   1,   /* field[1] = keyspace */
   7,   /* field[7] = lag_us */
   18,   /* field[18] = last_abort */
@@ -1174,7 +1335,7 @@ static const unsigned streamdiff__v1__migration_status__field_indices_by_name[] 
 static const ProtobufCIntRange streamdiff__v1__migration_status__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 20 }
+  { 0, 21 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__migration_status__descriptor =
 {
@@ -1184,27 +1345,29 @@ const ProtobufCMessageDescriptor streamdiff__v1__migration_status__descriptor =
   "Streamdiff__V1__MigrationStatus",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__MigrationStatus),
-  20,
+  21,
   streamdiff__v1__migration_status__field_descriptors,
   streamdiff__v1__migration_status__field_indices_by_name,
   1,  streamdiff__v1__migration_status__number_ranges,
   (ProtobufCMessageInit) streamdiff__v1__migration_status__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCMethodDescriptor streamdiff__v1__migration__method_descriptors[5] =
+static const ProtobufCMethodDescriptor streamdiff__v1__migration__method_descriptors[6] =
 {
   { "Start", &streamdiff__v1__migration_request__descriptor, &streamdiff__v1__migration_status__descriptor },
+  { "StartWithOptions", &streamdiff__v1__migration_request__descriptor, &streamdiff__v1__migration_status__descriptor },
   { "Status", &streamdiff__v1__migration_request__descriptor, &streamdiff__v1__migration_status__descriptor },
   { "Cutover", &streamdiff__v1__migration_request__descriptor, &streamdiff__v1__migration_status__descriptor },
   { "Rollback", &streamdiff__v1__migration_request__descriptor, &streamdiff__v1__migration_status__descriptor },
   { "Finish", &streamdiff__v1__migration_request__descriptor, &streamdiff__v1__migration_status__descriptor },
 };
 const unsigned streamdiff__v1__migration__method_indices_by_name[] = {
-  2,        /* Cutover */
-  4,        /* Finish */
-  3,        /* Rollback */
+  3,        /* Cutover */
+  5,        /* Finish */
+  4,        /* Rollback */
   0,        /* Start */
-  1         /* Status */
+  1,        /* StartWithOptions */
+  2         /* Status */
 };
 const ProtobufCServiceDescriptor streamdiff__v1__migration__descriptor =
 {
@@ -1213,7 +1376,7 @@ const ProtobufCServiceDescriptor streamdiff__v1__migration__descriptor =
   "Migration",
   "Streamdiff__V1__Migration",
   "streamdiff.v1",
-  5,
+  6,
   streamdiff__v1__migration__method_descriptors,
   streamdiff__v1__migration__method_indices_by_name
 };
@@ -1225,13 +1388,21 @@ void streamdiff__v1__migration__start(ProtobufCService *service,
   assert(service->descriptor == &streamdiff__v1__migration__descriptor);
   service->invoke(service, 0, (const ProtobufCMessage *) input, (ProtobufCClosure) closure, closure_data);
 }
+void streamdiff__v1__migration__start_with_options(ProtobufCService *service,
+                                                   const Streamdiff__V1__MigrationRequest *input,
+                                                   Streamdiff__V1__MigrationStatus_Closure closure,
+                                                   void *closure_data)
+{
+  assert(service->descriptor == &streamdiff__v1__migration__descriptor);
+  service->invoke(service, 1, (const ProtobufCMessage *) input, (ProtobufCClosure) closure, closure_data);
+}
 void streamdiff__v1__migration__status(ProtobufCService *service,
                                        const Streamdiff__V1__MigrationRequest *input,
                                        Streamdiff__V1__MigrationStatus_Closure closure,
                                        void *closure_data)
 {
   assert(service->descriptor == &streamdiff__v1__migration__descriptor);
-  service->invoke(service, 1, (const ProtobufCMessage *) input, (ProtobufCClosure) closure, closure_data);
+  service->invoke(service, 2, (const ProtobufCMessage *) input, (ProtobufCClosure) closure, closure_data);
 }
 void streamdiff__v1__migration__cutover(ProtobufCService *service,
                                         const Streamdiff__V1__MigrationRequest *input,
@@ -1239,7 +1410,7 @@ void streamdiff__v1__migration__cutover(ProtobufCService *service,
                                         void *closure_data)
 {
   assert(service->descriptor == &streamdiff__v1__migration__descriptor);
-  service->invoke(service, 2, (const ProtobufCMessage *) input, (ProtobufCClosure) closure, closure_data);
+  service->invoke(service, 3, (const ProtobufCMessage *) input, (ProtobufCClosure) closure, closure_data);
 }
 void streamdiff__v1__migration__rollback(ProtobufCService *service,
                                          const Streamdiff__V1__MigrationRequest *input,
@@ -1247,7 +1418,7 @@ void streamdiff__v1__migration__rollback(ProtobufCService *service,
                                          void *closure_data)
 {
   assert(service->descriptor == &streamdiff__v1__migration__descriptor);
-  service->invoke(service, 3, (const ProtobufCMessage *) input, (ProtobufCClosure) closure, closure_data);
+  service->invoke(service, 4, (const ProtobufCMessage *) input, (ProtobufCClosure) closure, closure_data);
 }
 void streamdiff__v1__migration__finish(ProtobufCService *service,
                                        const Streamdiff__V1__MigrationRequest *input,
@@ -1255,7 +1426,7 @@ void streamdiff__v1__migration__finish(ProtobufCService *service,
                                        void *closure_data)
 {
   assert(service->descriptor == &streamdiff__v1__migration__descriptor);
-  service->invoke(service, 4, (const ProtobufCMessage *) input, (ProtobufCClosure) closure, closure_data);
+  service->invoke(service, 5, (const ProtobufCMessage *) input, (ProtobufCClosure) closure, closure_data);
 }
 void streamdiff__v1__migration__init (Streamdiff__V1__Migration_Service *service,
                                       Streamdiff__V1__Migration_ServiceDestroy destroy)

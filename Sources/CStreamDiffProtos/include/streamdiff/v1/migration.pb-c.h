@@ -21,6 +21,7 @@ typedef struct Streamdiff__V1__MigrationRequest Streamdiff__V1__MigrationRequest
 typedef struct Streamdiff__V1__MigrationGate Streamdiff__V1__MigrationGate;
 typedef struct Streamdiff__V1__MigrationKey Streamdiff__V1__MigrationKey;
 typedef struct Streamdiff__V1__MigrationCount Streamdiff__V1__MigrationCount;
+typedef struct Streamdiff__V1__MigrationKeyCount Streamdiff__V1__MigrationKeyCount;
 typedef struct Streamdiff__V1__CutoverTiming Streamdiff__V1__CutoverTiming;
 typedef struct Streamdiff__V1__MigrationStatus Streamdiff__V1__MigrationStatus;
 
@@ -34,7 +35,7 @@ struct  Streamdiff__V1__MigrationPlan
 {
   ProtobufCMessage base;
   /*
-   * etcd://HOST:PORT[,...] or redis://HOST:PORT[,...]
+   * etcd://HOST:PORT[,...] or redis://HOST:PORT[,...][/DATABASE]
    */
   char *store;
   /*
@@ -44,10 +45,19 @@ struct  Streamdiff__V1__MigrationPlan
   ProtobufCBinaryData prefix;
   size_t n_skipped;
   ProtobufCBinaryData *skipped;
+  /*
+   * globs in Redis's syntax, each for the whole key
+   */
+  size_t n_excluded;
+  ProtobufCBinaryData *excluded;
+  /*
+   * keys that expire move too; Redis only
+   */
+  protobuf_c_boolean moves_deadlines;
 };
 #define STREAMDIFF__V1__MIGRATION_PLAN__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__migration_plan__descriptor) \
-    , (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, {0,NULL}, 0,NULL }
+    , (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, {0,NULL}, 0,NULL, 0,NULL, 0 }
 
 
 struct  Streamdiff__V1__CutoverLimits
@@ -143,6 +153,28 @@ struct  Streamdiff__V1__MigrationCount
     , (char *)protobuf_c_empty_string, 0 }
 
 
+/*
+ * The keys of one kind that a dry run found in the store.
+ */
+struct  Streamdiff__V1__MigrationKeyCount
+{
+  ProtobufCMessage base;
+  /*
+   * movable, unsupported or excluded
+   */
+  char *fate;
+  /*
+   * string, ttl (a string that expires), lease, size, or another type of Redis, such as hash
+   */
+  char *kind;
+  uint64_t keys;
+  ProtobufCBinaryData example;
+};
+#define STREAMDIFF__V1__MIGRATION_KEY_COUNT__INIT \
+ { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__migration_key_count__descriptor) \
+    , (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, 0, {0,NULL} }
+
+
 struct  Streamdiff__V1__CutoverTiming
 {
   ProtobufCMessage base;
@@ -204,10 +236,15 @@ struct  Streamdiff__V1__MigrationStatus
   char *last_abort;
   size_t n_notes;
   char **notes;
+  /*
+   * of a dry run
+   */
+  size_t n_key_counts;
+  Streamdiff__V1__MigrationKeyCount **key_counts;
 };
 #define STREAMDIFF__V1__MIGRATION_STATUS__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__migration_status__descriptor) \
-    , (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, NULL, (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, 0, (char *)protobuf_c_empty_string, 0, {0,NULL}, {0,NULL}, 0, 0, 0, 0,NULL, 0,NULL, 0,NULL, 0,NULL, NULL, (char *)protobuf_c_empty_string, 0,NULL }
+    , (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, NULL, (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, 0, (char *)protobuf_c_empty_string, 0, {0,NULL}, {0,NULL}, 0, 0, 0, 0,NULL, 0,NULL, 0,NULL, 0,NULL, NULL, (char *)protobuf_c_empty_string, 0,NULL, 0,NULL }
 
 
 /* Streamdiff__V1__MigrationPlan methods */
@@ -324,6 +361,25 @@ Streamdiff__V1__MigrationCount *
 void   streamdiff__v1__migration_count__free_unpacked
                      (Streamdiff__V1__MigrationCount *message,
                       ProtobufCAllocator *allocator);
+/* Streamdiff__V1__MigrationKeyCount methods */
+void   streamdiff__v1__migration_key_count__init
+                     (Streamdiff__V1__MigrationKeyCount         *message);
+size_t streamdiff__v1__migration_key_count__get_packed_size
+                     (const Streamdiff__V1__MigrationKeyCount   *message);
+size_t streamdiff__v1__migration_key_count__pack
+                     (const Streamdiff__V1__MigrationKeyCount   *message,
+                      uint8_t             *out);
+size_t streamdiff__v1__migration_key_count__pack_to_buffer
+                     (const Streamdiff__V1__MigrationKeyCount   *message,
+                      ProtobufCBuffer     *buffer);
+Streamdiff__V1__MigrationKeyCount *
+       streamdiff__v1__migration_key_count__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data);
+void   streamdiff__v1__migration_key_count__free_unpacked
+                     (Streamdiff__V1__MigrationKeyCount *message,
+                      ProtobufCAllocator *allocator);
 /* Streamdiff__V1__CutoverTiming methods */
 void   streamdiff__v1__cutover_timing__init
                      (Streamdiff__V1__CutoverTiming         *message);
@@ -382,6 +438,9 @@ typedef void (*Streamdiff__V1__MigrationKey_Closure)
 typedef void (*Streamdiff__V1__MigrationCount_Closure)
                  (const Streamdiff__V1__MigrationCount *message,
                   void *closure_data);
+typedef void (*Streamdiff__V1__MigrationKeyCount_Closure)
+                 (const Streamdiff__V1__MigrationKeyCount *message,
+                  void *closure_data);
 typedef void (*Streamdiff__V1__CutoverTiming_Closure)
                  (const Streamdiff__V1__CutoverTiming *message,
                   void *closure_data);
@@ -399,6 +458,10 @@ struct Streamdiff__V1__Migration_Service
                 const Streamdiff__V1__MigrationRequest *input,
                 Streamdiff__V1__MigrationStatus_Closure closure,
                 void *closure_data);
+  void (*start_with_options)(Streamdiff__V1__Migration_Service *service,
+                             const Streamdiff__V1__MigrationRequest *input,
+                             Streamdiff__V1__MigrationStatus_Closure closure,
+                             void *closure_data);
   void (*status)(Streamdiff__V1__Migration_Service *service,
                  const Streamdiff__V1__MigrationRequest *input,
                  Streamdiff__V1__MigrationStatus_Closure closure,
@@ -424,6 +487,7 @@ void streamdiff__v1__migration__init (Streamdiff__V1__Migration_Service *service
 #define STREAMDIFF__V1__MIGRATION__INIT(function_prefix__) \
     { STREAMDIFF__V1__MIGRATION__BASE_INIT,\
       function_prefix__ ## start,\
+      function_prefix__ ## start_with_options,\
       function_prefix__ ## status,\
       function_prefix__ ## cutover,\
       function_prefix__ ## rollback,\
@@ -432,6 +496,10 @@ void streamdiff__v1__migration__start(ProtobufCService *service,
                                       const Streamdiff__V1__MigrationRequest *input,
                                       Streamdiff__V1__MigrationStatus_Closure closure,
                                       void *closure_data);
+void streamdiff__v1__migration__start_with_options(ProtobufCService *service,
+                                                   const Streamdiff__V1__MigrationRequest *input,
+                                                   Streamdiff__V1__MigrationStatus_Closure closure,
+                                                   void *closure_data);
 void streamdiff__v1__migration__status(ProtobufCService *service,
                                        const Streamdiff__V1__MigrationRequest *input,
                                        Streamdiff__V1__MigrationStatus_Closure closure,
@@ -457,6 +525,7 @@ extern const ProtobufCMessageDescriptor streamdiff__v1__migration_request__descr
 extern const ProtobufCMessageDescriptor streamdiff__v1__migration_gate__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__migration_key__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__migration_count__descriptor;
+extern const ProtobufCMessageDescriptor streamdiff__v1__migration_key_count__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__cutover_timing__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__migration_status__descriptor;
 extern const ProtobufCServiceDescriptor streamdiff__v1__migration__descriptor;
