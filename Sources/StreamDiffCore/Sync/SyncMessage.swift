@@ -112,6 +112,12 @@ public struct Hello: Hashable, Sendable {
   package var pullRequest: PullRequest?
   /// Sender: it follows the receiver's `pullRequest`.
   package var pullResponse: PullResponse?
+  /// `nil` if no key of the content has a deadline.
+  package var deadlines: DeadlineSummary?
+  /// Receiver: it takes puts with deadlines. Sender: it has deadlines, and sends them.
+  package var carriesDeadlines = false
+  /// Receiver that expires keys: its time after it computed `root`; `nil` if neither side has deadlines.
+  package var clock: KeyDeadline?
 
   /// Whether a client asks the server to leave something out.
   package var isPartial: Bool { !exclude.isEmpty || !paths.isEmpty }
@@ -213,6 +219,8 @@ public struct Frontier: Hashable, Sendable {
   public var keys: [KeyDigest]
   /// Replaces `keys` unless the request had `KeyFormat.full`.
   public var packedKeys: [UInt8] = []
+  /// The indices of the keys that the receiver is about to expire.
+  package var due: [UInt32] = []
 
   public init(
     request: UInt64, fingerprints: [UInt64] = [], counts: [UInt32] = [], sizes: [UInt32] = [],
@@ -307,6 +315,12 @@ public struct SealResult: Hashable, Sendable {
   public var conflicts: UInt64
   /// Set if this seal has published the session's draft, which ends the session.
   package var published: PublishedVersion?
+  /// `nil` if no key of the content has a deadline.
+  package var deadlines: DeadlineSummary?
+  /// See `Hello.clock`.
+  package var clock: KeyDeadline?
+  /// Keys that the receiver had when the round began, and whose deadlines have passed.
+  package var dueKeys: [[UInt8]] = []
 
   public init(
     index: LogIndex, root: Digest, entries: UInt64, bytes: UInt64, isEqual: Bool, salt: UInt64,

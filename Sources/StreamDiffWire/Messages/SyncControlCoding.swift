@@ -7,7 +7,7 @@ import StreamDiffCore
 extension Hello {
   init(_ message: Streamdiff__V1__Hello) throws(WireError) {
     let name = try ProtoCoding.string(message.keyspace, "keyspace")
-    // Repairs name history keyspaces. The server refuses those names in all other sessions.
+    // The server decides which sessions may name a hidden keyspace.
     guard let keyspace = KeyspaceName(stored: name) else {
       throw WireError(.malformed, "keyspace \"\(name.prefix(200))\": 1 to 128 of A-Z a-z 0-9 . _ -")
     }
@@ -51,6 +51,10 @@ extension Hello {
     }
     paths = (0..<message.n_paths).map { [UInt8](message.paths[$0]) }
     takesPaths = message.takes_paths != 0
+    deadlines = try message.deadlines.map { message throws(WireError) in try DeadlineSummary(message.pointee)
+    }
+    carriesDeadlines = message.carries_deadlines != 0
+    clock = KeyDeadline(unixMilliseconds: message.clock)
     exclude.reserveCapacity(message.n_exclude)
     for index in 0..<message.n_exclude {
       guard let pattern = String(validating: [UInt8](message.exclude[index]), as: UTF8.self) else {
@@ -108,6 +112,27 @@ extension Hello {
     message.takes_paths = takesPaths ? 1 : 0
     message.n_exclude = exclude.count
     message.exclude = arena.array(copying: exclude.map { arena.bytes(Array($0.utf8)) })
+    message.deadlines = deadlines?.encoded(in: &arena)
+    message.carries_deadlines = carriesDeadlines ? 1 : 0
+    message.clock = clock?.unixMilliseconds ?? 0
+  }
+}
+
+extension DeadlineSummary {
+  fileprivate init(_ message: Streamdiff__V1__DeadlineSummary) throws(WireError) {
+    guard let root = try ProtoCoding.digest(message.root, "root") else {
+      throw WireError(.malformed, "a summary of deadlines has no root")
+    }
+    self.init(root: root, count: Int(clamping: message.count))
+  }
+
+  fileprivate func encoded(in arena: inout MessageArena) -> UnsafeMutablePointer<
+    Streamdiff__V1__DeadlineSummary
+  >? {
+    arena.message(streamdiff__v1__deadline_summary__init) { message, arena in
+      message.root = arena.bytes(root.bytes)
+      message.count = UInt64(count)
+    }
   }
 }
 
@@ -172,6 +197,7 @@ extension Frontier {
       counts: Array(message.counts, count: message.n_counts),
       sizes: Array(message.sizes, count: message.n_sizes), keys: keys)
     packedKeys = [UInt8](message.packed_keys)
+    due = Array(message.due, count: message.n_due)
   }
 
   func fill(_ message: inout Streamdiff__V1__Frontier, _ arena: inout MessageArena) {
@@ -182,6 +208,8 @@ extension Frontier {
     message.n_sizes = sizes.count
     message.sizes = arena.array(copying: sizes)
     message.packed_keys = arena.bytes(packedKeys)
+    message.n_due = due.count
+    message.due = arena.array(copying: due)
     message.n_keys = keys.count
     message.keys = arena.messages(keys, streamdiff__v1__key_digest__init) {
       $0.key = $2.bytes($1.key)
@@ -224,6 +252,10 @@ extension SealResult {
       index: LogIndex(message.index), root: root, entries: message.entries, bytes: message.bytes,
       isEqual: message.equal != 0, salt: message.salt, conflicts: message.conflicts)
     published = PublishedVersion(message.published)
+    deadlines = try message.deadlines.map { message throws(WireError) in try DeadlineSummary(message.pointee)
+    }
+    clock = KeyDeadline(unixMilliseconds: message.clock)
+    dueKeys = (0..<message.n_due_keys).map { [UInt8](message.due_keys[$0]) }
   }
 
   func fill(_ message: inout Streamdiff__V1__SealResult, _ arena: inout MessageArena) {
@@ -235,5 +267,9 @@ extension SealResult {
     message.salt = salt
     message.conflicts = conflicts
     message.published = published?.encoded(in: &arena)
+    message.deadlines = deadlines?.encoded(in: &arena)
+    message.clock = clock?.unixMilliseconds ?? 0
+    message.n_due_keys = dueKeys.count
+    message.due_keys = arena.array(copying: dueKeys.map { arena.bytes($0) })
   }
 }

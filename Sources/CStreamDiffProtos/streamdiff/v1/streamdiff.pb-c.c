@@ -187,6 +187,51 @@ void   streamdiff__v1__hello__free_unpacked
   assert(message->base.descriptor == &streamdiff__v1__hello__descriptor);
   protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
 }
+void   streamdiff__v1__deadline_summary__init
+                     (Streamdiff__V1__DeadlineSummary         *message)
+{
+  static const Streamdiff__V1__DeadlineSummary init_value = STREAMDIFF__V1__DEADLINE_SUMMARY__INIT;
+  *message = init_value;
+}
+size_t streamdiff__v1__deadline_summary__get_packed_size
+                     (const Streamdiff__V1__DeadlineSummary *message)
+{
+  assert(message->base.descriptor == &streamdiff__v1__deadline_summary__descriptor);
+  return protobuf_c_message_get_packed_size ((const ProtobufCMessage*)(message));
+}
+size_t streamdiff__v1__deadline_summary__pack
+                     (const Streamdiff__V1__DeadlineSummary *message,
+                      uint8_t       *out)
+{
+  assert(message->base.descriptor == &streamdiff__v1__deadline_summary__descriptor);
+  return protobuf_c_message_pack ((const ProtobufCMessage*)message, out);
+}
+size_t streamdiff__v1__deadline_summary__pack_to_buffer
+                     (const Streamdiff__V1__DeadlineSummary *message,
+                      ProtobufCBuffer *buffer)
+{
+  assert(message->base.descriptor == &streamdiff__v1__deadline_summary__descriptor);
+  return protobuf_c_message_pack_to_buffer ((const ProtobufCMessage*)message, buffer);
+}
+Streamdiff__V1__DeadlineSummary *
+       streamdiff__v1__deadline_summary__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data)
+{
+  return (Streamdiff__V1__DeadlineSummary *)
+     protobuf_c_message_unpack (&streamdiff__v1__deadline_summary__descriptor,
+                                allocator, len, data);
+}
+void   streamdiff__v1__deadline_summary__free_unpacked
+                     (Streamdiff__V1__DeadlineSummary *message,
+                      ProtobufCAllocator *allocator)
+{
+  if(!message)
+    return;
+  assert(message->base.descriptor == &streamdiff__v1__deadline_summary__descriptor);
+  protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
+}
 void   streamdiff__v1__pull_request__init
                      (Streamdiff__V1__PullRequest         *message)
 {
@@ -1264,7 +1309,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__chunk_header__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__chunk_header__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__hello__field_descriptors[31] =
+static const ProtobufCFieldDescriptor streamdiff__v1__hello__field_descriptors[34] =
 {
   {
     "role",
@@ -1615,6 +1660,42 @@ static const ProtobufCFieldDescriptor streamdiff__v1__hello__field_descriptors[3
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
   {
+    "deadlines",
+    34,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_MESSAGE,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__Hello, deadlines),
+    &streamdiff__v1__deadline_summary__descriptor,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "carries_deadlines",
+    35,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__Hello, carries_deadlines),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "clock",
+    36,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__Hello, clock),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
     "served_version",
     40,
     PROTOBUF_C_LABEL_NONE,
@@ -1642,8 +1723,11 @@ static const ProtobufCFieldDescriptor streamdiff__v1__hello__field_descriptors[3
 static const unsigned streamdiff__v1__hello__field_indices_by_name[] = {
   16,   /* field[16] = awaits_turn */
   7,   /* field[7] = bytes */
+  30,   /* field[30] = carries_deadlines */
+  31,   /* field[31] = clock */
   12,   /* field[12] = compare_only */
   11,   /* field[11] = credit */
+  29,   /* field[29] = deadlines */
   22,   /* field[22] = draft */
   6,   /* field[6] = entries */
   14,   /* field[14] = exclude */
@@ -1658,12 +1742,12 @@ static const unsigned streamdiff__v1__hello__field_indices_by_name[] = {
   23,   /* field[23] = published */
   25,   /* field[25] = pull_request */
   26,   /* field[26] = pull_response */
-  30,   /* field[30] = push_state */
+  33,   /* field[33] = push_state */
   13,   /* field[13] = resumes */
   0,   /* field[0] = role */
   5,   /* field[5] = root */
   9,   /* field[9] = salt */
-  29,   /* field[29] = served_version */
+  32,   /* field[32] = served_version */
   4,   /* field[4] = session */
   19,   /* field[19] = takes_deltas */
   24,   /* field[24] = takes_fine_deltas */
@@ -1676,9 +1760,9 @@ static const ProtobufCIntRange streamdiff__v1__hello__number_ranges[4 + 1] =
 {
   { 1, 0 },
   { 29, 24 },
-  { 40, 29 },
-  { 50, 30 },
-  { 0, 31 }
+  { 40, 32 },
+  { 50, 33 },
+  { 0, 34 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__hello__descriptor =
 {
@@ -1688,11 +1772,62 @@ const ProtobufCMessageDescriptor streamdiff__v1__hello__descriptor =
   "Streamdiff__V1__Hello",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__Hello),
-  31,
+  34,
   streamdiff__v1__hello__field_descriptors,
   streamdiff__v1__hello__field_indices_by_name,
   4,  streamdiff__v1__hello__number_ranges,
   (ProtobufCMessageInit) streamdiff__v1__hello__init,
+  NULL,NULL,NULL    /* reserved[123] */
+};
+static const ProtobufCFieldDescriptor streamdiff__v1__deadline_summary__field_descriptors[2] =
+{
+  {
+    "root",
+    1,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BYTES,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__DeadlineSummary, root),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "count",
+    2,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__DeadlineSummary, count),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+};
+static const unsigned streamdiff__v1__deadline_summary__field_indices_by_name[] = {
+  1,   /* field[1] = count */
+  0,   /* field[0] = root */
+};
+static const ProtobufCIntRange streamdiff__v1__deadline_summary__number_ranges[1 + 1] =
+{
+  { 1, 0 },
+  { 0, 2 }
+};
+const ProtobufCMessageDescriptor streamdiff__v1__deadline_summary__descriptor =
+{
+  PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.DeadlineSummary",
+  "DeadlineSummary",
+  "Streamdiff__V1__DeadlineSummary",
+  "streamdiff.v1",
+  sizeof(Streamdiff__V1__DeadlineSummary),
+  2,
+  streamdiff__v1__deadline_summary__field_descriptors,
+  streamdiff__v1__deadline_summary__field_indices_by_name,
+  1,  streamdiff__v1__deadline_summary__number_ranges,
+  (ProtobufCMessageInit) streamdiff__v1__deadline_summary__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
 static const ProtobufCFieldDescriptor streamdiff__v1__pull_request__field_descriptors[3] =
@@ -2142,7 +2277,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__expand__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__expand__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__frontier__field_descriptors[6] =
+static const ProtobufCFieldDescriptor streamdiff__v1__frontier__field_descriptors[7] =
 {
   {
     "request",
@@ -2216,9 +2351,22 @@ static const ProtobufCFieldDescriptor streamdiff__v1__frontier__field_descriptor
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "due",
+    7,
+    PROTOBUF_C_LABEL_REPEATED,
+    PROTOBUF_C_TYPE_UINT32,
+    offsetof(Streamdiff__V1__Frontier, n_due),
+    offsetof(Streamdiff__V1__Frontier, due),
+    NULL,
+    NULL,
+    0 | PROTOBUF_C_FIELD_FLAG_PACKED,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__frontier__field_indices_by_name[] = {
   2,   /* field[2] = counts */
+  6,   /* field[6] = due */
   1,   /* field[1] = fingerprints */
   4,   /* field[4] = keys */
   5,   /* field[5] = packed_keys */
@@ -2228,7 +2376,7 @@ static const unsigned streamdiff__v1__frontier__field_indices_by_name[] = {
 static const ProtobufCIntRange streamdiff__v1__frontier__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 6 }
+  { 0, 7 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__frontier__descriptor =
 {
@@ -2238,7 +2386,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__frontier__descriptor =
   "Streamdiff__V1__Frontier",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__Frontier),
-  6,
+  7,
   streamdiff__v1__frontier__field_descriptors,
   streamdiff__v1__frontier__field_indices_by_name,
   1,  streamdiff__v1__frontier__number_ranges,
@@ -2360,7 +2508,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__ack__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__ack__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__seal_result__field_descriptors[8] =
+static const ProtobufCFieldDescriptor streamdiff__v1__seal_result__field_descriptors[11] =
 {
   {
     "index",
@@ -2458,10 +2606,49 @@ static const ProtobufCFieldDescriptor streamdiff__v1__seal_result__field_descrip
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "deadlines",
+    9,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_MESSAGE,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__SealResult, deadlines),
+    &streamdiff__v1__deadline_summary__descriptor,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "clock",
+    10,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__SealResult, clock),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "due_keys",
+    11,
+    PROTOBUF_C_LABEL_REPEATED,
+    PROTOBUF_C_TYPE_BYTES,
+    offsetof(Streamdiff__V1__SealResult, n_due_keys),
+    offsetof(Streamdiff__V1__SealResult, due_keys),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__seal_result__field_indices_by_name[] = {
   3,   /* field[3] = bytes */
+  9,   /* field[9] = clock */
   6,   /* field[6] = conflicts */
+  8,   /* field[8] = deadlines */
+  10,   /* field[10] = due_keys */
   2,   /* field[2] = entries */
   4,   /* field[4] = equal */
   0,   /* field[0] = index */
@@ -2472,7 +2659,7 @@ static const unsigned streamdiff__v1__seal_result__field_indices_by_name[] = {
 static const ProtobufCIntRange streamdiff__v1__seal_result__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 8 }
+  { 0, 11 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__seal_result__descriptor =
 {
@@ -2482,7 +2669,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__seal_result__descriptor =
   "Streamdiff__V1__SealResult",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__SealResult),
-  8,
+  11,
   streamdiff__v1__seal_result__field_descriptors,
   streamdiff__v1__seal_result__field_indices_by_name,
   1,  streamdiff__v1__seal_result__number_ranges,

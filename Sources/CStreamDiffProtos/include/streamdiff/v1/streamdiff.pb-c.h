@@ -20,6 +20,7 @@ typedef struct Streamdiff__V1__StreamDiffRequest Streamdiff__V1__StreamDiffReque
 typedef struct Streamdiff__V1__StreamDiffResponse Streamdiff__V1__StreamDiffResponse;
 typedef struct Streamdiff__V1__ChunkHeader Streamdiff__V1__ChunkHeader;
 typedef struct Streamdiff__V1__Hello Streamdiff__V1__Hello;
+typedef struct Streamdiff__V1__DeadlineSummary Streamdiff__V1__DeadlineSummary;
 typedef struct Streamdiff__V1__PullRequest Streamdiff__V1__PullRequest;
 typedef struct Streamdiff__V1__PullResponse Streamdiff__V1__PullResponse;
 typedef struct Streamdiff__V1__PublishRequest Streamdiff__V1__PublishRequest;
@@ -307,7 +308,7 @@ struct  Streamdiff__V1__Hello
    */
   uint32_t version;
   /*
-   * "" is "default"; [A-Za-z0-9._-]{1,128}
+   * "" is "default"; [A-Za-z0-9._-]{1,128}, or such a name and "@deadlines"
    */
   char *keyspace;
   /*
@@ -447,10 +448,42 @@ struct  Streamdiff__V1__Hello
    * of the content that `root` covers. A sender's unfinished content leaves the receiver's
    */
   Streamdiff__V1__PushState push_state;
+  /*
+   * keyspace unfinished
+   */
+  /*
+   * of the content that `root` covers; unset if no key has a deadline
+   */
+  Streamdiff__V1__DeadlineSummary *deadlines;
+  /*
+   * receiver: it takes puts with deadlines. Sender: it has deadlines, and sends them. A
+   */
+  protobuf_c_boolean carries_deadlines;
+  /*
+   * client must check the server's reply, because older servers ignore the field
+   */
+  /*
+   * receiver that expires keys, if either side has deadlines: its time after it computed
+   */
+  uint64_t clock;
 };
 #define STREAMDIFF__V1__HELLO__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__hello__descriptor) \
-    , STREAMDIFF__V1__ROLE__ROLE_UNSPECIFIED, 0, (char *)protobuf_c_empty_string, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED, {0,NULL}, {0,NULL}, 0, 0, 0, 0, 0, 0, 0, 0, 0,NULL, (char *)protobuf_c_empty_string, 0, 0, 0, 0, 0, 0, 0,NULL, 0, NULL, STREAMDIFF__V1__DRAFT_START__DRAFT_START_UNSPECIFIED, NULL, NULL, NULL, 0, STREAMDIFF__V1__PUSH_STATE__PUSH_STATE_UNSPECIFIED }
+    , STREAMDIFF__V1__ROLE__ROLE_UNSPECIFIED, 0, (char *)protobuf_c_empty_string, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED, {0,NULL}, {0,NULL}, 0, 0, 0, 0, 0, 0, 0, 0, 0,NULL, (char *)protobuf_c_empty_string, 0, 0, 0, 0, 0, 0, 0,NULL, 0, NULL, STREAMDIFF__V1__DRAFT_START__DRAFT_START_UNSPECIFIED, NULL, NULL, NULL, 0, STREAMDIFF__V1__PUSH_STATE__PUSH_STATE_UNSPECIFIED, NULL, 0, 0 }
+
+
+struct  Streamdiff__V1__DeadlineSummary
+{
+  ProtobufCMessage base;
+  /*
+   * of the keyspace NAME@deadlines; 32 bytes
+   */
+  ProtobufCBinaryData root;
+  uint64_t count;
+};
+#define STREAMDIFF__V1__DEADLINE_SUMMARY__INIT \
+ { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__deadline_summary__descriptor) \
+    , {0,NULL}, 0 }
 
 
 /*
@@ -625,10 +658,15 @@ struct  Streamdiff__V1__Frontier
    * KEYS without digests: a packed message of keys, see "Deltas" above
    */
   ProtobufCBinaryData packed_keys;
+  /*
+   * KEYS: the indices in this message of keys that the receiver is about to expire
+   */
+  size_t n_due;
+  uint32_t *due;
 };
 #define STREAMDIFF__V1__FRONTIER__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__frontier__descriptor) \
-    , 0, {0,NULL}, 0,NULL, 0,NULL, 0,NULL, {0,NULL} }
+    , 0, {0,NULL}, 0,NULL, 0,NULL, 0,NULL, {0,NULL}, 0,NULL }
 
 
 struct  Streamdiff__V1__KeyDigest
@@ -692,10 +730,23 @@ struct  Streamdiff__V1__SealResult
    * this seal has published the draft, which ends the session
    */
   Streamdiff__V1__PublishedVersion *published;
+  /*
+   * as in Hello
+   */
+  Streamdiff__V1__DeadlineSummary *deadlines;
+  /*
+   * as in Hello
+   */
+  uint64_t clock;
+  /*
+   * where the roots differ: keys that the receiver had when this round began, and whose
+   */
+  size_t n_due_keys;
+  ProtobufCBinaryData *due_keys;
 };
 #define STREAMDIFF__V1__SEAL_RESULT__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__seal_result__descriptor) \
-    , 0, {0,NULL}, 0, 0, 0, 0, 0, NULL }
+    , 0, {0,NULL}, 0, 0, 0, 0, 0, NULL, NULL, 0, 0,NULL }
 
 
 /*
@@ -868,6 +919,25 @@ Streamdiff__V1__Hello *
                       const uint8_t       *data);
 void   streamdiff__v1__hello__free_unpacked
                      (Streamdiff__V1__Hello *message,
+                      ProtobufCAllocator *allocator);
+/* Streamdiff__V1__DeadlineSummary methods */
+void   streamdiff__v1__deadline_summary__init
+                     (Streamdiff__V1__DeadlineSummary         *message);
+size_t streamdiff__v1__deadline_summary__get_packed_size
+                     (const Streamdiff__V1__DeadlineSummary   *message);
+size_t streamdiff__v1__deadline_summary__pack
+                     (const Streamdiff__V1__DeadlineSummary   *message,
+                      uint8_t             *out);
+size_t streamdiff__v1__deadline_summary__pack_to_buffer
+                     (const Streamdiff__V1__DeadlineSummary   *message,
+                      ProtobufCBuffer     *buffer);
+Streamdiff__V1__DeadlineSummary *
+       streamdiff__v1__deadline_summary__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data);
+void   streamdiff__v1__deadline_summary__free_unpacked
+                     (Streamdiff__V1__DeadlineSummary *message,
                       ProtobufCAllocator *allocator);
 /* Streamdiff__V1__PullRequest methods */
 void   streamdiff__v1__pull_request__init
@@ -1092,6 +1162,9 @@ typedef void (*Streamdiff__V1__ChunkHeader_Closure)
 typedef void (*Streamdiff__V1__Hello_Closure)
                  (const Streamdiff__V1__Hello *message,
                   void *closure_data);
+typedef void (*Streamdiff__V1__DeadlineSummary_Closure)
+                 (const Streamdiff__V1__DeadlineSummary *message,
+                  void *closure_data);
 typedef void (*Streamdiff__V1__PullRequest_Closure)
                  (const Streamdiff__V1__PullRequest *message,
                   void *closure_data);
@@ -1160,6 +1233,7 @@ extern const ProtobufCMessageDescriptor streamdiff__v1__stream_diff_request__des
 extern const ProtobufCMessageDescriptor streamdiff__v1__stream_diff_response__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__chunk_header__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__hello__descriptor;
+extern const ProtobufCMessageDescriptor streamdiff__v1__deadline_summary__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__pull_request__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__pull_response__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__publish_request__descriptor;
