@@ -28,6 +28,8 @@ final class ApplyWorker {
   var onSnapshotMark: ((SnapshotMark) -> Void)?
   /// Called before the command's completion, if it has one.
   var onVersionCommand: ((VersionCommand, StateMachine.Outcome, _ isOwn: Bool) -> Void)?
+  /// Called after a commit that set deadlines, with the earliest one of each keyspace.
+  var onDeadlines: (([KeyspaceName: KeyDeadline]) -> Void)?
 
   init(
     store: StateStore, queue: ApplyQueue, node: NodeInbox, trees: TreeWorker, roots: RootNews,
@@ -114,6 +116,8 @@ final class ApplyWorker {
     }
     flush.copied(bytes: copied)
     count(outcomes)
+    if transaction.expiredKeys > 0 { status.counters.expiredKeys.add(transaction.expiredKeys) }
+    if !transaction.earliestDeadlines.isEmpty { onDeadlines?(transaction.earliestDeadlines) }
     status.traces?.applied(entries)
     changes.publish(entries, outcomes, in: store)
     if let mark = SnapshotMark(last.command) { onSnapshotMark?(mark) }
@@ -253,9 +257,11 @@ final class UnappliedChanges: Sendable {
     case .createKeyspace(let name, _): keys.withLock { $0[name, default: []].formUnion([]) }
     case .operations(let batch):
       let bytes = batch.operations.bytes
+      // A read returns a key's deadline with its value.
+      let owner = batch.keyspace.deadlinesOwner ?? batch.keyspace
       keys.withLock { keys in
         for operation in batch.operations {
-          keys[batch.keyspace, default: []].insert(Self.hash(bytes[operation.key]))
+          keys[owner, default: []].insert(Self.hash(bytes[operation.key]))
         }
       }
     }
@@ -275,7 +281,8 @@ final class UnappliedChanges: Sendable {
   /// Why the root, the key order and the number of entries of a keyspace are unknown; `nil` if they are known.
   func refusal(of keyspace: KeyspaceName, _ cause: ReplicaError?) -> ReplicaError? {
     guard !isEmpty.load(ordering: .acquiring) else { return nil }
-    return keys.withLock { $0[keyspace] != nil } ? refusal("keyspace \(keyspace)", cause) : nil
+    let owner = keyspace.deadlinesOwner ?? keyspace
+    return keys.withLock { $0[owner] != nil } ? refusal("keyspace \(keyspace)", cause) : nil
   }
 
   private func refusal(_ what: String, _ cause: ReplicaError?) -> ReplicaError {

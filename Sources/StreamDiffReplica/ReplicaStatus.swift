@@ -333,6 +333,7 @@ public final class ReplicaCounters: Sendable {
   public let appliedEntries = Count()
   public let appliedOperations = Count()
   public let conflicts = Count()
+  package let expiredKeys = Count()
   /// Operations that were sent again and not applied again.
   public let skippedOperations = Count()
   /// Times that a connection opened a session, new or resumed.
@@ -384,6 +385,7 @@ public final class ReplicaCounters: Sendable {
     report.add(.counter("entries_applied", "Log entries applied to the state."), appliedEntries.value)
     report.add(.counter("operations_applied", "Operations applied to the state."), appliedOperations.value)
     report.add(.counter("operations_conflicting", "Operations whose condition failed."), conflicts.value)
+    report.add(.counter("keys_expired", "Keys deleted at their deadlines."), expiredKeys.value)
     report.add(
       .counter("operations_skipped", "Retried operations that were not applied again."),
       skippedOperations.value)

@@ -23,7 +23,7 @@ package enum ReplicaPart: Int, CaseIterable, Sendable {
   case trees
   /// Flushes, and the disk's free space.
   case flush
-  /// Proposes what is due: the expiry of sessions, and the jobs of versioned keyspaces.
+  /// Proposes what is due: the expiry of sessions and keys, and the jobs of versioned keyspaces.
   case sessions
   /// Entries for members that lag.
   case lag
@@ -46,6 +46,7 @@ package final class SteppedReplica: @unchecked Sendable {  // each part is used 
   private let compaction: CompactionWorker
   private let sessions: SessionExpirer
   private let versions: VersionWorker
+  private let expiry: ExpiryWorker
   private let lagReader: LagReader
   private let roots: RootWorker
   private let rootNews: RootNews
@@ -62,6 +63,7 @@ package final class SteppedReplica: @unchecked Sendable {  // each part is used 
   package let logHistory: LogHistory
   package var changes: ChangeFeed { apply.changes }
   package var versionProgress: AsyncCondition<VersionProgress> { versions.progress }
+  package var overdueKeys: OverdueKeys { expiry.overdue }
   private let applying: ApplyQueue
   private let clock: GroupClock
   private let unapplied: UnappliedChanges
@@ -146,6 +148,9 @@ package final class SteppedReplica: @unchecked Sendable {  // each part is used 
       store: store, trees: trees, clock: clock, status: status, stepSize: limits.versionStep, logger: logger
     ) { call(.sessions) }
     self.versions = versions
+    expiry = ExpiryWorker(store: store, wallClock: configuration.wallClock, status: status, logger: logger) {
+      call(.sessions)
+    }
     self.links = links
     hasPeers = links != nil
     rootNews = RootNews { call(.roots) }
@@ -179,6 +184,7 @@ package final class SteppedReplica: @unchecked Sendable {  // each part is used 
       now: now)
     apply.onSnapshotMark = { configuration.onSnapshotMark?($0, store, status.withdrawal ?? disk.refusal) }
     apply.onVersionCommand = versions.applied
+    apply.onDeadlines = expiry.scheduled
     for damage in store.damagedLeaves { status.noteDamage(damage) }
     if log.state.needsCopy {
       inbox.withdraw(
@@ -199,7 +205,9 @@ package final class SteppedReplica: @unchecked Sendable {  // each part is used 
     case .trees: trees.step(now: now)
     case .flush: flush.step(now: now)
     case .compaction: compaction.step(now: now)
-    case .sessions: sessions.step(now: now).joined(with: versions.step(now: now, on: self))
+    case .sessions:
+      expiry.step(now: now, on: self).joined(with: sessions.step(now: now))
+        .joined(with: versions.step(now: now, on: self))
     case .lag: lagReader.step()
     case .roots: roots.step(now: now)
     case .scrub: scrub.step(now: now)
@@ -409,6 +417,7 @@ package final class SteppedReplica: @unchecked Sendable {  // each part is used 
     compaction.close(reason)
     sessions.close()
     versions.close()
+    expiry.close()
     lagReader.close()
     rootNews.close()
     scrub.close()

@@ -9,18 +9,28 @@
 package struct DeadlineIndex: Hashable, Sendable {
   private static let prefixBytes = KeyDeadline.byteCount + 1
 
+  /// `NAME`.
+  package let owner: KeyspaceName
   package let deadlines: KeyspaceRecord
   package let expiries: KeyspaceRecord
 
-  package init(deadlines: KeyspaceRecord, expiries: KeyspaceRecord) {
+  package init(of owner: KeyspaceName, deadlines: KeyspaceRecord, expiries: KeyspaceRecord) {
+    self.owner = owner
     self.deadlines = deadlines
     self.expiries = expiries
   }
 
   /// A key's entry in `expiries`.
   package static func expiry(of key: [UInt8], at deadline: KeyDeadline) -> (key: [UInt8], value: [UInt8]) {
-    key.count + prefixBytes <= Limits.keyBytes
-      ? (deadline.bytes + [0] + key, []) : (deadline.bytes + [1] + SHA256.digest(key).bytes, key)
+    guard key.count + prefixBytes <= Limits.keyBytes else {
+      return (deadline.bytes + [1] + SHA256.digest(key).bytes, key)
+    }
+    var position: [UInt8] = []
+    position.reserveCapacity(prefixBytes + key.count)
+    position += deadline.bytes
+    position.append(0)
+    position += key
+    return (position, [])
   }
 
   /// - Returns: `nil` unless the entry is a result of `expiry(of:at:)`.
@@ -40,11 +50,17 @@ package struct DeadlineIndex: Hashable, Sendable {
     _ hasher: inout SHA256
   ) throws(T.StoreError) {
     guard deadline != old else { return }
-    if let old { try transaction.set(Self.expiry(of: key, at: old).key, to: nil, in: expiries, &hasher) }
-    if let entry = deadline.map({ Self.expiry(of: key, at: $0) }) {
-      try transaction.set(entry.key, to: entry.value, in: expiries, &hasher)
+    if let old {
+      let (position, value) = Self.expiry(of: key, at: old)
+      try transaction.delete(key: position.span, valueBytes: value.count, in: expiries)
     }
-    try transaction.set(key, to: deadline?.bytes, in: deadlines, &hasher)
+    guard let deadline else {
+      return try transaction.delete(key: key.span, valueBytes: KeyDeadline.byteCount, in: deadlines)
+    }
+    let entry = Self.expiry(of: key, at: deadline)
+    try transaction.set(entry.key, to: entry.value, in: expiries, &hasher)
+    try transaction.set(key, to: deadline.bytes, in: deadlines, &hasher)
+    transaction.didSet(deadline, in: owner)
   }
 }
 
@@ -56,6 +72,20 @@ extension EntrySource {
     }
     return deadline
   }
+
+  /// Keys in the order of their deadlines.
+  /// - Parameter floor: a key of `index.expiries`, or a prefix of one.
+  package func expiries(in index: DeadlineIndex, from floor: [UInt8], before end: KeyDeadline, limit: Int)
+    throws(StoreError) -> [(key: [UInt8], deadline: KeyDeadline)]
+  {
+    try entries(in: index.expiries, from: floor, below: end.bytes, limit: limit).map {
+      (entry) throws(StoreError) in
+      guard let expiry = DeadlineIndex.decode(expiry: entry) else {
+        throw damage("keyspace \(index.expiries.name) has an invalid entry")
+      }
+      return expiry
+    }
+  }
 }
 
 extension StateTransaction {
@@ -65,12 +95,12 @@ extension StateTransaction {
       let deadlines = try keyspace(named: name.deadlines),
       let expiries = try keyspace(named: name.expiries)
     else { return nil }
-    return DeadlineIndex(deadlines: deadlines, expiries: expiries)
+    return DeadlineIndex(of: name, deadlines: deadlines, expiries: expiries)
   }
 
   mutating func createDeadlineIndex(of name: KeyspaceName) throws(StoreError) -> DeadlineIndex {
     DeadlineIndex(
-      deadlines: try createKeyspace(name.deadlines, kind: .plain),
+      of: name, deadlines: try createKeyspace(name.deadlines, kind: .plain),
       expiries: try createKeyspace(name.expiries, kind: .plain))
   }
 

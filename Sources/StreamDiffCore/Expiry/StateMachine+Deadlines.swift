@@ -27,6 +27,7 @@ extension StateMachine {
       case .delete:
         try transaction.delete(key: key, in: keyspace)
         try index.set(nil, replacing: old, of: ownKey, in: &transaction, &hasher)
+        if operation.deadline != nil { transaction.didExpireKey() }
       }
     }
     return .decided(conflicts: conflicts)

@@ -69,6 +69,14 @@ public protocol StateTransaction: EntrySource {
   /// Has no effect if the key is absent.
   mutating func delete(key: Span<UInt8>, in keyspace: KeyspaceRecord) throws(StoreError)
 
+  /// Deletes an entry that exists and whose size the caller knows, which spares the store a lookup.
+  mutating func delete(key: Span<UInt8>, valueBytes: Int, in keyspace: KeyspaceRecord) throws(StoreError)
+
+  /// Tells the store that a key has got a deadline. It changes no result.
+  mutating func didSet(_ deadline: KeyDeadline, in keyspace: KeyspaceName)
+  /// Tells the store that a deletion was an expiry. It changes no result.
+  mutating func didExpireKey()
+
   mutating func sessionTable() throws(StoreError) -> SessionTable
   mutating func setSessionTable(_ table: SessionTable) throws(StoreError)
 
@@ -94,4 +102,13 @@ extension StateTransaction {
 
   public mutating func expectAbsence(from first: [UInt8], through last: [UInt8], in keyspace: KeyspaceRecord)
   {}
+
+  public mutating func delete(key: Span<UInt8>, valueBytes: Int, in keyspace: KeyspaceRecord)
+    throws(StoreError)
+  {
+    try delete(key: key, in: keyspace)
+  }
+
+  public mutating func didSet(_ deadline: KeyDeadline, in keyspace: KeyspaceName) {}
+  public mutating func didExpireKey() {}
 }

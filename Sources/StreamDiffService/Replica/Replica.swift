@@ -3,6 +3,7 @@ public import Logging
 public import StreamDiffCore
 public import StreamDiffReplica
 public import StreamDiffStorage
+import StreamDiffSync
 import StreamDiffTransport
 import Synchronization
 
@@ -36,6 +37,7 @@ public final class Replica: Sendable {
   public var store: StateStore { parts.store }
   private var status: ReplicaStatus { parts.status }
   var versionProgress: AsyncCondition<VersionProgress> { parts.versionProgress }
+  var overdueKeys: OverdueKeys { parts.overdueKeys }
   var traces: EntryTraces? { status.traces }
 
   /// Opens the directory, or creates one, and begins to replay what the log has beyond the state: `waitForLeader` returns
@@ -54,6 +56,7 @@ public final class Replica: Sendable {
     let bells = ReplicaPart.allCases.map { _ in Doorbell() }
     var seeded = configuration
     seeded.seed = .random(in: 0 ... .max)
+    seeded.wallClock = configuration.wallClock ?? { .now }
     let parts = try SteppedReplica(
       opening: seeded, locked: locked, adopting: copy, preparesSpares: true, logger: logger,
       now: start.duration(to: .now),

@@ -43,6 +43,9 @@ public final class StateStoreTransaction: StateTransaction {
   private var digestKey = StoreKeyBuffer(.digests, 0)
   /// Number of puts and deletions.
   public private(set) var operations = 0
+  /// The earliest deadline that each keyspace has got.
+  package private(set) var earliestDeadlines: [KeyspaceName: KeyDeadline] = [:]
+  package private(set) var expiredKeys = 0
   /// Approximate memory of the transaction.
   public var byteCount: Int { batch.byteCount + overlay.keptBytes + 128 * (overlay.count + sessions.count) }
 
@@ -175,14 +178,28 @@ public final class StateStoreTransaction: StateTransaction {
   }
 
   public func delete(key: Span<UInt8>, in keyspace: KeyspaceRecord) throws(StorageError) {
-    operations += 1
     // The size is only an estimate: an entry whose record is damaged can be deleted too.
-    if let record = try? digestRecord(of: key, in: keyspace) {
-      deletedBytes[keyspace.id, default: 0] += UInt64(
-        2 * key.count + record.valueBytes + StoredDigest.byteCount)
+    remove(key, valueBytes: (try? digestRecord(of: key, in: keyspace))?.valueBytes, from: keyspace)
+  }
+
+  public func delete(key: Span<UInt8>, valueBytes: Int, in keyspace: KeyspaceRecord) throws(StorageError) {
+    remove(key, valueBytes: valueBytes, from: keyspace)
+  }
+
+  /// - Parameter valueBytes: `nil` if the key is absent.
+  private func remove(_ key: Span<UInt8>, valueBytes: Int?, from keyspace: KeyspaceRecord) {
+    operations += 1
+    if let valueBytes {
+      deletedBytes[keyspace.id, default: 0] += UInt64(2 * key.count + valueBytes + StoredDigest.byteCount)
     }
     key.withRawBytes { overlay.set($0, in: keyspace.id, to: nil) }
   }
+
+  public func didSet(_ deadline: KeyDeadline, in keyspace: KeyspaceName) {
+    if deadline <= earliestDeadlines[keyspace] ?? .latest { earliestDeadlines[keyspace] = deadline }
+  }
+
+  public func didExpireKey() { expiredKeys += 1 }
 
   /// Adds an entry to the batch, or its deletion.
   private func write(
