@@ -22,6 +22,7 @@ final class ExpiryWorker {
 
   private struct Queue {
     var cursor = ExpiryCursor()
+    var sweep = ExpirySweep()
     /// On the clock of the steps.
     var pausedUntil = Duration.zero
   }
@@ -134,8 +135,14 @@ final class ExpiryWorker {
       } else {
         queue.cursor.foundNothing(before: horizon)
       }
-      let due = head.prefix { $0.deadline <= time }
+      var due = head.prefix { $0.deadline <= time }
       overdue.set(due.first?.deadline, of: name)
+      if deletes, !due.isEmpty, let migration = view.controls.migration(of: name), migration.owner == .store,
+        !migration.isFinished
+      {
+        due = try queue.sweep.next(
+          in: index, of: view, from: queue.cursor.floor, at: time, limit: limit, under: migration)
+      }
       if due.isEmpty {
         queue.pausedUntil = now + ExpiryPace.tick
       } else if deletes {
