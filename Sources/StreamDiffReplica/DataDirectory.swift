@@ -240,9 +240,12 @@ extension DataDirectory {
     return lock
   }
 
-  package static func beginRestore(in path: String, _ fileSystem: any FileSystem) throws(StorageError) {
-    // The first format in which a single server's log may name another state than the first.
-    try fileSystem.replaceFile(path + "/" + restoreMarker, with: Array("\(formatPrefix)\(dropFormat)\n".utf8))
+  package static func beginRestore(in path: String, withDeadlines: Bool, _ fileSystem: any FileSystem)
+    throws(StorageError)
+  {
+    // `dropFormat` is the first in which a single server's log may name another state than the first.
+    let format = withDeadlines ? deadlinesFormat : dropFormat
+    try fileSystem.replaceFile(path + "/" + restoreMarker, with: Array("\(formatPrefix)\(format)\n".utf8))
   }
 
   package static func finishRestore(in path: String, _ fileSystem: any FileSystem) throws(StorageError) {

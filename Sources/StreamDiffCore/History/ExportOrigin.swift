@@ -57,7 +57,10 @@ package struct ExportContent: Sendable {
   }
 
   /// Why `former` must be kept when this export replaces it; `nil` if this export is a later version of the same data.
-  package func reasonToKeep(_ former: ExportContent) -> String? {
+  /// - Parameter hasExpired: whether all keys of a keyspace in `former` have passed their deadlines.
+  package func reasonToKeep(
+    _ former: ExportContent, hasExpired: (SnapshotManifest.Keyspace) -> Bool = { _ in false }
+  ) -> String? {
     if let reason = reasonInHistory(toKeep: former) { return reason }
     if former.manifest.index > manifest.index {
       return "its index \(former.manifest.index.rawValue) is higher than \(manifest.index.rawValue)"
@@ -65,7 +68,9 @@ package struct ExportContent: Sendable {
     if let lost = former.manifest.keyspaces.first(where: { manifest[$0.name] == nil }) {
       return "it has keyspace \(lost.name), which the new export lacks"
     }
-    let emptied = former.manifest.keyspaces.first { $0.entries > 0 && manifest[$0.name]?.entries == 0 }
+    let emptied = former.manifest.keyspaces.first {
+      $0.entries > 0 && manifest[$0.name]?.entries == 0 && !hasExpired($0)
+    }
     return emptied.map { "it has entries in keyspace \($0.name), which is now empty" }
   }
 

@@ -21,6 +21,8 @@ public struct SnapshotManifest: Hashable, Sendable {
     public let bytes: Int
     /// Whether a directory push had changed the keyspace and had not completed.
     public fileprivate(set) var hasUnfinishedPush: Bool
+    /// The position of its deadlines; `nil` if it has none. Only backups list it, and `encode` leaves it out.
+    package private(set) var deadlines: KeyspacePosition?
 
     package init(
       name: KeyspaceName, kind: KeyspaceKind, position: KeyspacePosition, hasUnfinishedPush: Bool = false
@@ -34,6 +36,17 @@ public struct SnapshotManifest: Hashable, Sendable {
     }
 
     package var position: KeyspacePosition { KeyspacePosition(root: root, entries: entries, bytes: bytes) }
+
+    /// Its deadlines as the keyspace that holds them; `nil` if it has none.
+    package var deadlineKeyspace: Keyspace? {
+      deadlines.map { Keyspace(name: name.deadlines, kind: .plain, position: $0) }
+    }
+
+    package func with(deadlines position: KeyspacePosition?) -> Keyspace {
+      var keyspace = self
+      keyspace.deadlines = position?.entries == 0 ? nil : position
+      return keyspace
+    }
   }
 
   /// The last log entry that it includes.
@@ -53,6 +66,15 @@ public struct SnapshotManifest: Hashable, Sendable {
 
   public var entries: Int { keyspaces.reduce(0) { $0 &+ $1.entries } }
   public var bytes: Int { keyspaces.reduce(0) { $0 &+ $1.bytes } }
+
+  /// The number of keys that have a deadline.
+  package var deadlineCount: Int { keyspaces.reduce(0) { $0 &+ ($1.deadlines?.entries ?? 0) } }
+
+  /// What a backup stores: each keyspace, followed by that of its deadlines.
+  package var storedKeyspaces: [Keyspace] {
+    keyspaces.flatMap { [$0, $0.deadlineKeyspace].compactMap(\.self) }
+  }
+  package var storedBytes: Int { storedKeyspaces.reduce(0) { $0 &+ $1.bytes } }
 
   public subscript(name: KeyspaceName) -> Keyspace? { keyspaces.first { $0.name == name } }
 }
@@ -118,6 +140,38 @@ extension SnapshotManifest {
     for _ in 0..<count {
       guard let position = reader.u32().map({ Int($0) }), position < keyspaces.count else { return false }
       keyspaces[position].hasUnfinishedPush = true
+    }
+    return true
+  }
+}
+
+/// The positions of the deadlines, which follow the manifest in an export of format 2:
+///
+///     number of keyspaces with deadlines u32 | for each: its position in `keyspaces` u32 | root, 32 bytes | entries u64 | bytes u64
+extension SnapshotManifest {
+  package func encodeDeadlines() -> [UInt8] {
+    var output = [UInt8](littleEndian: UInt32(keyspaces.count { $0.deadlines != nil }))
+    for (position, keyspace) in keyspaces.enumerated() {
+      guard let deadlines = keyspace.deadlines else { continue }
+      output.append(littleEndian: UInt32(position))
+      deadlines.root.append(to: &output)
+      output.append(littleEndian: UInt64(deadlines.entries))
+      output.append(littleEndian: UInt64(deadlines.bytes))
+    }
+    return output
+  }
+
+  /// - Returns: `false` if the positions are malformed.
+  package mutating func readDeadlines(from reader: inout LittleEndianReader) -> Bool {
+    guard let count = reader.u32() else { return false }
+    for _ in 0..<count {
+      guard let position = reader.u32().map({ Int($0) }), position < keyspaces.count,
+        keyspaces[position].kind == .plain, keyspaces[position].deadlines == nil, let root = reader.digest(),
+        let entries = reader.u64().flatMap({ Int(exactly: $0) }), entries > 0,
+        let bytes = reader.u64().flatMap({ Int(exactly: $0) })
+      else { return false }
+      let deadlines = KeyspacePosition(root: root, entries: entries, bytes: bytes)
+      keyspaces[position] = keyspaces[position].with(deadlines: deadlines)
     }
     return true
   }

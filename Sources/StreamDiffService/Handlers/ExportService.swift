@@ -83,6 +83,13 @@ struct ExportService: Sendable {
       }
       manifest.keyspaces = [keyspace]
     }
+    manifest.keyspaces = try await pool.run { [manifest] in try view.addingDeadlines(to: manifest.keyspaces) }
+    if !request.readsDeadlines, let keyspace = manifest.keyspaces.first(where: { $0.deadlines != nil }) {
+      throw GRPCStatus(
+        .failedPrecondition,
+        "keyspace \(keyspace.name) has keys that expire, and this client's release cannot keep their deadlines: "
+          + "upgrade the client")
+    }
     let writer = ExportWriter(
       view: view, manifest: manifest, group: await replica.groupID(pool: pool), filter: chosen,
       pool: background)

@@ -32,7 +32,7 @@ struct ViewService: Sendable {
     }
     let view = try await reads.admitView(ReadCall(.export, of: nil, call.metadata))
     let rights = call.caller.rights
-    let keyspaces = try await pool.run { try view.manifestKeyspaces() }
+    let keyspaces = try await pool.run { try view.addingDeadlines(to: view.manifestKeyspaces()) }
       .filter { rights.allows(Permission(.reader, in: .keyspace($0.name))) }
     for keyspace in keyspaces {
       if let refusal = replica.refusal(of: keyspace.name) { throw refusal }

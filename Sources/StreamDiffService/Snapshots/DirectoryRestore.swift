@@ -6,8 +6,6 @@ import StreamDiffStorage
 /// Builds the data directory of a new single server from an export file or a repository. Members, ids and sessions are
 /// not restored, and the log continues at a far later index, so that no index of the former group is valid in the new one.
 public enum DirectoryRestore {
-  /// Small enough for the allocator to reuse a batch's memory.
-  private static let batchBytes = 1 << 20
   /// Less than a server uses, which leaves memory for the source's buffers. A restore reads almost nothing twice.
   private static let writeBufferBytes = 32 << 20
   private static let cacheBytes = 8 << 20
@@ -32,13 +30,15 @@ public enum DirectoryRestore {
   ) async throws(ClientFailure) -> ExportSummary {
     let reader: ExportReader
     do { reader = try await FileThreads.run(open) } catch { throw ClientFailure(error) }
-    try await run(reader, into: directory, meter: meter)
-    return ExportSummary(reader)
+    var summary = ExportSummary(reader)
+    summary.dueKeys = try await run(reader, into: directory, meter: meter)
+    return summary
   }
 
+  /// - Returns: the number of restored keys whose deadlines have passed.
   package static func run(
     _ source: some RestoreSource, into path: String, meter: ScanMeter
-  ) async throws(ClientFailure) {
+  ) async throws(ClientFailure) -> Int {
     let files = PosixFileSystem()
     let existed = access(path, F_OK) == 0
     var lock: (any FileLock)?
@@ -47,11 +47,12 @@ public enum DirectoryRestore {
       lock = try await FileThreads.run { () throws in try DataDirectory.lockForRestore(path, files) }
       try await FileThreads.run { () throws in
         try clear(path)
-        try DataDirectory.beginRestore(in: path, files)
+        try DataDirectory.beginRestore(in: path, withDeadlines: source.manifest.deadlineCount > 0, files)
       }
       var random = SystemRandomNumberGenerator()
       let base = EntryID(source.manifest.index.afterGap(using: &random), term: Term(1))
-      try await writeState(source, at: base, to: DataDirectory.statePath(stateNumber, in: path), meter)
+      let due = try await writeState(
+        source, at: base, to: DataDirectory.statePath(stateNumber, in: path), meter)
       try await FileThreads.run { () throws in
         let log = try WriteAheadLog(
           opening: path + "/wal", fileSystem: files, segmentBytes: segmentBytes, preparesSpares: false)
@@ -59,6 +60,7 @@ public enum DirectoryRestore {
         try log.begin(with: StateRecord(number: stateNumber, base: base))
         try DataDirectory.finishRestore(in: path, files)
       }
+      return due
     } catch {
       await FileThreads.run { [isLocked = lock != nil] in
         if isLocked, (try? clear(path)) != nil {
@@ -83,8 +85,8 @@ public enum DirectoryRestore {
 
   private static func writeState(
     _ source: some RestoreSource, at base: EntryID, to path: String, _ meter: ScanMeter
-  ) async throws {
-    meter.expect(UInt64(clamping: source.manifest.bytes))
+  ) async throws -> Int {
+    meter.expect(UInt64(clamping: source.manifest.storedBytes))
     let store = try await FileThreads.run { () throws in
       try PosixFileSystem().createDirectory(path)
       var options = StateStore.Options()
@@ -94,17 +96,16 @@ public enum DirectoryRestore {
       try store.startCompaction()
       return store
     }
+    var due = 0
     do {
       for keyspace in source.manifest.keyspaces {
-        let record = try await FileThreads.run { () throws in try create(keyspace, in: store, at: base) }
-        try await source.readBatches(of: keyspace, meter: meter) { batch in
-          try await FileThreads.run { () throws in try write(batch, to: record, in: store, at: base) }
-        }
+        due += try await write(keyspace, of: source, to: store, at: base, meter)
       }
       try await FileThreads.run { () throws in
         // Without keyspaces, nothing else sets the applied index.
         try store.commit(store.transaction(), appliedIndex: base.index, term: base.term)
-        guard try store.refreshedView().manifestKeyspaces() == source.manifest.keyspaces else {
+        let view = try store.refreshedView()
+        guard try view.addingDeadlines(to: view.manifestKeyspaces()) == source.manifest.keyspaces else {
           throw StorageError(.damaged, path: path, "the restored roots differ from those of the backup")
         }
       }
@@ -114,31 +115,26 @@ public enum DirectoryRestore {
       throw error
     }
     try await FileThreads.run { () throws in try store.close() }
+    return due
   }
 
-  private static func create(
-    _ keyspace: SnapshotManifest.Keyspace, in store: StateStore, at base: EntryID
-  ) throws -> KeyspaceRecord {
-    let transaction = try store.transaction()
-    let record = try transaction.createKeyspace(keyspace.name, kind: keyspace.kind)
-    if keyspace.hasUnfinishedPush {
-      let mark = PushMark(on: keyspace.name, session: .random(), at: base.index)
-      try transaction.setWriter(mark.record, of: PushMark.recordName(of: keyspace.name))
-    }
-    try store.commit(transaction, appliedIndex: base.index, term: base.term)
-    return record
-  }
-
+  /// - Returns: the number of its keys that are due.
   private static func write(
-    _ batch: RestoreSource.Batch, to record: KeyspaceRecord, in store: StateStore, at base: EntryID
-  ) throws {
-    var transaction = try store.transaction()
-    try batch { key, value, digest in
-      try transaction.put(key: key, value: value, digest: digest, in: record)
-      guard transaction.byteCount >= batchBytes else { return }
-      try store.commit(transaction, appliedIndex: base.index, term: base.term)
-      transaction = try store.transaction()
+    _ keyspace: SnapshotManifest.Keyspace, of source: some RestoreSource, to store: StateStore,
+    at base: EntryID,
+    _ meter: ScanMeter
+  ) async throws -> Int {
+    let restore = try await FileThreads.run { () throws in try KeyspaceRestore(keyspace, in: store, at: base)
     }
-    try store.commit(transaction, appliedIndex: base.index, term: base.term)
+    try await source.readBatches(of: keyspace, meter: meter) { batch in
+      try await FileThreads.run { () throws in try restore.write(entries: batch) }
+    }
+    guard let deadlines = keyspace.deadlineKeyspace else { return 0 }
+    var due = 0
+    try await source.readBatches(of: deadlines, meter: meter) { batch in
+      due += try await FileThreads.run { () throws in try restore.write(deadlines: batch, countingUntil: .now)
+      }
+    }
+    return due
   }
 }

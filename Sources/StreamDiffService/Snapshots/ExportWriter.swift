@@ -20,26 +20,21 @@ struct ExportWriter {
     var written = manifest
     written.kind = filter == nil ? .export : .partialExport
     written.keyspaces = []
-    var index = ExportIndex()
+    let format: ExportFormat.Version = manifest.deadlineCount > 0 ? .deadlines : .plain
+    var index = ExportIndex(format)
     var versions: [KeyspaceName: VersionNumber] = [:]
-    var message = ExportResponse(data: ExportFormat.header, bytesRead: 0, bytesTotal: UInt64(manifest.bytes))
+    var message = ExportResponse(
+      data: ExportFormat.header(format), bytesRead: 0, bytesTotal: UInt64(manifest.storedBytes))
     try await send(message)
     for keyspace in manifest.keyspaces {
-      let scan = try KeyspaceScan(view, keyspace, filter)
-      var next = try await pool.run { try scan.next() }
-      while let batch = next {
-        async let following = pool.run { try scan.next() }
-        let parts = try await pool.run { try batch.blocks.map { try ExportFormat.block($0.plain) } }
-        message.data.removeAll(keepingCapacity: true)
-        for (block, part) in zip(batch.blocks, parts) {
-          index.add(blockOf: part.count, firstKey: block.firstKey, in: keyspace.name)
-          message.data += part
-        }
-        message.bytesRead += UInt64(batch.bytesRead)
-        try await send(message)
-        next = try await following
+      let decisions = filter.map { FilterDecisions($0, of: keyspace, in: view) }
+      let entries = try KeyspaceScan(view, keyspace, decisions?.includes)
+      var exported = try await write(entries, &index, &message, to: send)
+      if let deadlines = keyspace.deadlineKeyspace {
+        let scan = try KeyspaceScan(view, deadlines, decisions?.includesNextDeadline)
+        exported = exported.with(deadlines: try await write(scan, &index, &message, to: send).position)
       }
-      written.keyspaces.append(try scan.finish())
+      written.keyspaces.append(exported)
       versions[keyspace.name] = try await pool.run { try view.version(of: keyspace.name)?.number }
     }
     let origin = ExportOrigin(group: group, term: view.term, epochs: view.epochs)
@@ -51,6 +46,62 @@ struct ExportWriter {
       try await send(message)
     }
   }
+
+  /// - Returns: the keyspace as it was exported.
+  private func write(
+    _ scan: KeyspaceScan, _ index: inout ExportIndex, _ message: inout ExportResponse,
+    to send: (ExportResponse) async throws -> Void
+  ) async throws -> SnapshotManifest.Keyspace {
+    var next = try await pool.run { try scan.next() }
+    while let batch = next {
+      async let following = pool.run { try scan.next() }
+      let parts = try await pool.run { try batch.blocks.map { try ExportFormat.block($0.plain) } }
+      message.data.removeAll(keepingCapacity: true)
+      for (block, part) in zip(batch.blocks, parts) {
+        index.add(blockOf: part.count, firstKey: block.firstKey, in: scan.expected.name)
+        message.data += part
+      }
+      message.bytesRead += UInt64(batch.bytesRead)
+      try await send(message)
+      next = try await following
+    }
+    return try scan.finish()
+  }
+}
+
+/// Asks a filter once about each entry of a keyspace, and gives the key's deadline the same answer. A filter that samples
+/// would otherwise separate keys from their deadlines.
+private final class FilterDecisions {
+  private let filter: ExportFilter
+  private let keyspace: SnapshotManifest.Keyspace
+  private let view: StateView
+  /// One byte for each key that has a deadline, in key order.
+  private var decisions: ArraySlice<Bool> = []
+
+  init(_ filter: @escaping ExportFilter, of keyspace: SnapshotManifest.Keyspace, in view: StateView) {
+    self.filter = filter
+    self.keyspace = keyspace
+    self.view = view
+  }
+
+  func includes(_ key: [UInt8]) throws -> Bool {
+    guard keyspace.kind == .plain else {
+      // Without the record of its top directory, an archive would no longer be one.
+      return key == DirectoryKey.top || filter(keyspace.name, DirectoryListing.path(of: key))
+    }
+    let isIncluded = filter(keyspace.name, key)
+    if keyspace.deadlines != nil, try view.deadline(of: key, in: keyspace.name) != nil {
+      decisions.append(isIncluded)
+    }
+    return isIncluded
+  }
+
+  func includesNextDeadline(_ key: [UInt8]) throws -> Bool {
+    guard let isIncluded = decisions.popFirst() else {
+      throw StorageError(.damaged, "keyspace \(keyspace.name) has a deadline for a key that it lacks")
+    }
+    return isIncluded
+  }
 }
 
 /// Reads a keyspace in batches of blocks. It holds no iterator between two batches.
@@ -60,10 +111,12 @@ private final class KeyspaceScan: @unchecked Sendable {  // one call at a time
     var bytesRead = 0
   }
 
+  typealias Filter = (_ key: [UInt8]) throws -> Bool
+
+  let expected: SnapshotManifest.Keyspace
   private let view: StateView
-  private let expected: SnapshotManifest.Keyspace
   private let record: KeyspaceRecord
-  private let filter: ExportFilter?
+  private let filter: Filter?
   private var lower: [UInt8]? = []
   private var block = ExportBlock()
   private var entries = 0
@@ -72,9 +125,8 @@ private final class KeyspaceScan: @unchecked Sendable {  // one call at a time
   private var builder = MerkleTreeBuilder()
   private var hash = SHA256()
 
-  init(_ view: StateView, _ expected: SnapshotManifest.Keyspace, _ filter: ExportFilter?) throws(StorageError)
-  {
-    guard let record = view.keyspace(named: expected.name) else {
+  init(_ view: StateView, _ expected: SnapshotManifest.Keyspace, _ filter: Filter?) throws(StorageError) {
+    guard let record = view.stored.keyspace(named: expected.name) else {
       throw StorageError(.damaged, "the record of keyspace \(expected.name) is missing")
     }
     self.view = view
@@ -83,19 +135,24 @@ private final class KeyspaceScan: @unchecked Sendable {  // one call at a time
     self.filter = filter
   }
 
-  func next() throws(StorageError) -> Batch? {
+  func next() throws -> Batch? {
     guard let start = lower else { return nil }
     var batch = Batch()
+    var failure: (any Error)?
     lower = try view.visitEntries(in: record, from: start) { key, value in
       entries += 1
       batch.bytesRead += key.count + value.count
-      if includes(key, value) { block.append(key: key, value: value) }
+      do { if try includes(key, value) { block.append(key: key, value: value) } } catch {
+        failure = error
+        return false
+      }
       if block.isFull {
         batch.blocks.append(block)
         block = ExportBlock()
       }
       return batch.bytesRead < ExportWriter.messageBytes
     }
+    if let failure { throw failure }
     if lower == nil, !block.plain.isEmpty { batch.blocks.append(block) }
     bytes += batch.bytesRead
     return batch
@@ -115,15 +172,10 @@ private final class KeyspaceScan: @unchecked Sendable {  // one call at a time
       hasUnfinishedPush: expected.hasUnfinishedPush)
   }
 
-  private func includes(_ key: UnsafeRawBufferPointer, _ value: UnsafeRawBufferPointer) -> Bool {
+  private func includes(_ key: UnsafeRawBufferPointer, _ value: UnsafeRawBufferPointer) throws -> Bool {
     guard let filter else { return true }
     let copy = Array(key)
-    // Without the record of its top directory, an archive would no longer be one.
-    let isTop = record.kind == .directory && copy == DirectoryKey.top
-    guard isTop || filter(record.name, record.kind == .directory ? DirectoryListing.path(of: copy) : copy)
-    else {
-      return false
-    }
+    guard try filter(copy) else { return false }
     let digest = EntryDigest.of(key: key.bytes, value: value.bytes, using: &hash)
     builder.append(key: copy, digest: digest, valueBytes: value.count)
     return true

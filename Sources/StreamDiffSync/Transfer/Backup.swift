@@ -14,6 +14,11 @@ public struct ExportSummary: Sendable {
   public let versions: [KeyspaceName: VersionNumber]
   /// The earlier file, if the export that replaced it has kept it under another name.
   public fileprivate(set) var kept: KeptExport?
+  /// After a restore, the number of keys whose deadlines had passed. They expire as soon as the new group has a leader.
+  public package(set) var dueKeys: Int?
+
+  /// The number of keys that have a deadline.
+  public var deadlines: Int { manifest.deadlineCount }
 
   package init(_ reader: ExportReader) {
     manifest = reader.manifest
@@ -35,8 +40,10 @@ public struct ExportSummary: Sendable {
     do {
       self = try await FileThreads.run { () throws in
         let reader = try open()
-        meter.expect(UInt64(clamping: reader.manifest.bytes))
-        for keyspace in reader.manifest.keyspaces { try reader.read(keyspace, meter: meter) { _, _, _ in } }
+        meter.expect(UInt64(clamping: reader.manifest.storedBytes))
+        for keyspace in reader.manifest.storedKeyspaces {
+          try reader.read(keyspace, meter: meter) { _, _, _ in }
+        }
         return ExportSummary(reader)
       }
     } catch {

@@ -149,6 +149,14 @@ extension SnapshotInfo {
         SnapshotManifest.Keyspace(
           name: name, kind: kind, position: position, hasUnfinishedPush: keyspace.unfinished_push != 0))
       manifest.keyspaces[number].files = try ProtoCoding.files(keyspace.files)
+      guard let deadlines = keyspace.deadlines?.pointee else { continue }
+      guard kind == .plain, let root = try ProtoCoding.digest(deadlines.root, "root") else {
+        throw WireError(.malformed, "a snapshot's keyspace has invalid deadlines")
+      }
+      manifest.keyspaces[number] = manifest.keyspaces[number].with(
+        deadlines: KeyspacePosition(
+          root: root, entries: try ProtoCoding.count(deadlines.entries, "entries"),
+          bytes: try ProtoCoding.count(deadlines.bytes, "bytes")))
     }
   }
 
@@ -167,6 +175,12 @@ extension SnapshotInfo {
       $0.bytes = UInt64($1.bytes)
       $0.unfinished_push = $1.hasUnfinishedPush ? 1 : 0
       $0.files = ProtoCoding.files($1.files, in: &$2)
+      guard let deadlines = $1.deadlines else { return }
+      $0.deadlines = $2.message(streamdiff__v1__snapshot_deadlines__init) { message, arena in
+        message.root = arena.bytes(deadlines.root.bytes)
+        message.entries = UInt64(deadlines.entries)
+        message.bytes = UInt64(deadlines.bytes)
+      }
     }
   }
 }
@@ -248,8 +262,10 @@ package struct ProveResponse: WireMessage {
 package struct ExportRequest: WireMessage {
   package var isLocal: Bool
   package var rollback: String
+  package var readsDeadlines: Bool
 
-  package init(isLocal: Bool = false, rollback: String = "") {
+  package init(isLocal: Bool = false, rollback: String = "", readsDeadlines: Bool = true) {
+    self.readsDeadlines = readsDeadlines
     self.isLocal = isLocal
     self.rollback = rollback
   }
@@ -257,7 +273,9 @@ package struct ExportRequest: WireMessage {
   package init(decoding bytes: ByteBuffer) throws(WireError) {
     self = try ProtoCoding.decode(bytes, streamdiff__v1__export_request__unpack) {
       message throws(WireError) in
-      Self(isLocal: message.local != 0, rollback: try ProtoCoding.string(message.rollback, "rollback"))
+      Self(
+        isLocal: message.local != 0, rollback: try ProtoCoding.string(message.rollback, "rollback"),
+        readsDeadlines: message.reads_deadlines != 0)
     }
   }
 
@@ -265,6 +283,7 @@ package struct ExportRequest: WireMessage {
     ProtoCoding.encode(into: &buffer, Streamdiff__V1__ExportRequest(), streamdiff__v1__export_request__init) {
       $0.local = isLocal ? 1 : 0
       $0.rollback = $1.string(rollback)
+      $0.reads_deadlines = readsDeadlines ? 1 : 0
     }
   }
 }

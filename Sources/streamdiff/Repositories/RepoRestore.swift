@@ -36,13 +36,13 @@ extension Repo {
       }
       Allocator.reuseLargeBlocks()
       let meter = ScanMeter()
-      try await TerminalObserver(showsProgress: !output.json).show(.scan(meter)) {
+      let due = try await TerminalObserver(showsProgress: !output.json).show(.scan(meter)) {
         try await DirectoryRestore.run(source, into: dataDir, meter: meter)
       }
-      report(source, from: opened)
+      report(source, from: opened, due: due)
     }
 
-    private func report(_ source: RepositoryRestoreSource, from opened: Repository) {
+    private func report(_ source: RepositoryRestoreSource, from opened: Repository, due: Int) {
       let version = source.version
       let counts = opened.store.meter.counts
       let unversioned = version.keyspaces.filter { $0.keptVersions != nil }.map(\.name)
@@ -53,12 +53,14 @@ extension Repo {
           ("bytes_received", .number(counts.bytesRead)),
           ("no_longer_versioned", .array(unversioned.map { .string($0.description) })),
         ]
-        return Output.print(JSON.object(source.manifest.json + own).text)
+        return Output.print(
+          JSON.object(source.manifest.json + own + source.manifest.json(ofDueKeys: due)).text)
       }
       Output.print(
         source.manifest.text(
           "restored \(PathText.display(dataDir)) from v\(version.version) of \(readable(timestamp: version.time)): "
             + "fetched \(readable(bytes: counts.bytesRead)) in \(counts.requests) requests"))
+      if let line = source.manifest.text(ofDueKeys: due) { Output.print(line) }
       for name in unversioned {
         Output.print(
           "keyspace \(name) has only its last published version, and is not versioned until the next `push --atomic`"

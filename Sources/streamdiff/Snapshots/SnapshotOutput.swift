@@ -4,13 +4,14 @@ import StreamDiffService
 extension SnapshotManifest {
   var json: [(String, JSON)] {
     let list: [JSON] = keyspaces.map {
-      .object([
-        ("name", .string($0.name.description)), ("kind", .string($0.kind.name)),
-        ("root", .string($0.root.description)),
-        ("entries", .number($0.entries)), ("bytes", .number($0.bytes)),
-        ("files", $0.files.map { .number($0) } ?? .null),
-        ("unfinished_push", .bool($0.hasUnfinishedPush)),
-      ])
+      .object(
+        [
+          ("name", .string($0.name.description)), ("kind", .string($0.kind.name)),
+          ("root", .string($0.root.description)),
+          ("entries", .number($0.entries)), ("bytes", .number($0.bytes)),
+          ("files", $0.files.map { .number($0) } ?? .null),
+          ("unfinished_push", .bool($0.hasUnfinishedPush)),
+        ] + ($0.deadlines?.deadlinesJSON ?? []))
     }
     return [
       ("index", .number(index.rawValue)), ("created", .string(timestamp)), ("keyspaces", .array(list)),
@@ -28,16 +29,34 @@ extension SnapshotManifest {
   func text(_ headline: String) -> String {
     let lines = keyspaces.map {
       "keyspace \($0.name)   \($0.kind.name), \(EntryCount($0.kind, entries: $0.entries, files: $0.files)), "
+        + ($0.deadlines.map { "\($0.entries) with a deadline, " } ?? "")
         + "\(readable(bytes: $0.bytes)), root \($0.root)"
     }
     return ([headline] + lines).joined(separator: "\n")
   }
+
+  /// What a restore says about the keys whose deadlines have passed; `nil` if no key has a deadline.
+  func text(ofDueKeys due: Int) -> String? {
+    guard deadlineCount > 0 else { return nil }
+    let effect = due == 0 ? "" : ": those keys expire as soon as the new group has a leader"
+    return
+      "keys keep their deadlines, and \(due) of \(deadlineCount) \(due == 1 ? "has" : "have") passed\(effect)"
+  }
+
+  func json(ofDueKeys due: Int) -> [(String, JSON)] { deadlineCount > 0 ? [("due_keys", .number(due))] : [] }
 
   fileprivate var contents: String {
     EntryCount.total(of: keyspaces.map { EntryCount($0.kind, entries: $0.entries, files: $0.files) })
   }
 
   fileprivate var timestamp: String { readable(timestamp: created) }
+}
+
+extension KeyspacePosition {
+  /// The members that describe the deadlines of a keyspace in a backup.
+  var deadlinesJSON: [(String, JSON)] {
+    [("deadlines", .number(entries)), ("deadlines_root", .string(root.description))]
+  }
 }
 
 extension SnapshotInfo {
@@ -102,10 +121,12 @@ extension ExportSummary {
     if let kept {
       own.append(("kept", .object([("path", .string(kept.path)), ("reason", .string(kept.reason))])))
     }
+    if let dueKeys { own += manifest.json(ofDueKeys: dueKeys) }
     let headline =
       "\(action): index \(manifest.index.rawValue) of \(manifest.timestamp), \(readable(bytes: fileBytes))"
     guard !isJSON else { return write(JSON.object(manifest.json + own).text) }
     write(manifest.text(headline))
+    if let line = dueKeys.flatMap(manifest.text(ofDueKeys:)) { write(line) }
     for (name, version) in versions {
       write(
         "the export holds only \(version) of keyspace \(name): once restored, it is not versioned until the next "

@@ -67,7 +67,7 @@ private enum ExportSample {
   }()
 
   static let index: [UInt8] = {
-    var index = ExportIndex()
+    var index = ExportIndex(.plain)
     index.add(blockOf: 4096, firstKey: keys[0], in: .default)
     let id = SessionID(high: 1, low: 2)
     let writer = KeyspaceWriter(session: id, fence: LogIndex(1), name: "term 1 after 0")
@@ -77,7 +77,7 @@ private enum ExportSample {
   }()
 
   static func file(block: [UInt8] = block, index: [UInt8] = index) throws -> [UInt8] {
-    let body = try ExportFormat.header + ExportFormat.block(block)
+    let body = try ExportFormat.header(.plain) + ExportFormat.block(block)
     return body + ExportFormat.tail(index: index, at: body.count)
   }
 

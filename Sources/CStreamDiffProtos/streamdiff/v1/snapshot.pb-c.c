@@ -232,6 +232,51 @@ void   streamdiff__v1__snapshot_keyspace__free_unpacked
   assert(message->base.descriptor == &streamdiff__v1__snapshot_keyspace__descriptor);
   protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
 }
+void   streamdiff__v1__snapshot_deadlines__init
+                     (Streamdiff__V1__SnapshotDeadlines         *message)
+{
+  static const Streamdiff__V1__SnapshotDeadlines init_value = STREAMDIFF__V1__SNAPSHOT_DEADLINES__INIT;
+  *message = init_value;
+}
+size_t streamdiff__v1__snapshot_deadlines__get_packed_size
+                     (const Streamdiff__V1__SnapshotDeadlines *message)
+{
+  assert(message->base.descriptor == &streamdiff__v1__snapshot_deadlines__descriptor);
+  return protobuf_c_message_get_packed_size ((const ProtobufCMessage*)(message));
+}
+size_t streamdiff__v1__snapshot_deadlines__pack
+                     (const Streamdiff__V1__SnapshotDeadlines *message,
+                      uint8_t       *out)
+{
+  assert(message->base.descriptor == &streamdiff__v1__snapshot_deadlines__descriptor);
+  return protobuf_c_message_pack ((const ProtobufCMessage*)message, out);
+}
+size_t streamdiff__v1__snapshot_deadlines__pack_to_buffer
+                     (const Streamdiff__V1__SnapshotDeadlines *message,
+                      ProtobufCBuffer *buffer)
+{
+  assert(message->base.descriptor == &streamdiff__v1__snapshot_deadlines__descriptor);
+  return protobuf_c_message_pack_to_buffer ((const ProtobufCMessage*)message, buffer);
+}
+Streamdiff__V1__SnapshotDeadlines *
+       streamdiff__v1__snapshot_deadlines__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data)
+{
+  return (Streamdiff__V1__SnapshotDeadlines *)
+     protobuf_c_message_unpack (&streamdiff__v1__snapshot_deadlines__descriptor,
+                                allocator, len, data);
+}
+void   streamdiff__v1__snapshot_deadlines__free_unpacked
+                     (Streamdiff__V1__SnapshotDeadlines *message,
+                      ProtobufCAllocator *allocator)
+{
+  if(!message)
+    return;
+  assert(message->base.descriptor == &streamdiff__v1__snapshot_deadlines__descriptor);
+  protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
+}
 void   streamdiff__v1__lease__init
                      (Streamdiff__V1__Lease         *message)
 {
@@ -779,7 +824,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__snapshot__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__snapshot__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__snapshot_keyspace__field_descriptors[7] =
+static const ProtobufCFieldDescriptor streamdiff__v1__snapshot_keyspace__field_descriptors[8] =
 {
   {
     "name",
@@ -865,9 +910,22 @@ static const ProtobufCFieldDescriptor streamdiff__v1__snapshot_keyspace__field_d
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "deadlines",
+    60,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_MESSAGE,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__SnapshotKeyspace, deadlines),
+    &streamdiff__v1__snapshot_deadlines__descriptor,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__snapshot_keyspace__field_indices_by_name[] = {
   4,   /* field[4] = bytes */
+  7,   /* field[7] = deadlines */
   3,   /* field[3] = entries */
   6,   /* field[6] = files */
   1,   /* field[1] = kind */
@@ -875,11 +933,12 @@ static const unsigned streamdiff__v1__snapshot_keyspace__field_indices_by_name[]
   2,   /* field[2] = root */
   5,   /* field[5] = unfinished_push */
 };
-static const ProtobufCIntRange streamdiff__v1__snapshot_keyspace__number_ranges[2 + 1] =
+static const ProtobufCIntRange streamdiff__v1__snapshot_keyspace__number_ranges[3 + 1] =
 {
   { 1, 0 },
   { 50, 5 },
-  { 0, 7 }
+  { 60, 7 },
+  { 0, 8 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__snapshot_keyspace__descriptor =
 {
@@ -889,11 +948,75 @@ const ProtobufCMessageDescriptor streamdiff__v1__snapshot_keyspace__descriptor =
   "Streamdiff__V1__SnapshotKeyspace",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__SnapshotKeyspace),
-  7,
+  8,
   streamdiff__v1__snapshot_keyspace__field_descriptors,
   streamdiff__v1__snapshot_keyspace__field_indices_by_name,
-  2,  streamdiff__v1__snapshot_keyspace__number_ranges,
+  3,  streamdiff__v1__snapshot_keyspace__number_ranges,
   (ProtobufCMessageInit) streamdiff__v1__snapshot_keyspace__init,
+  NULL,NULL,NULL    /* reserved[123] */
+};
+static const ProtobufCFieldDescriptor streamdiff__v1__snapshot_deadlines__field_descriptors[3] =
+{
+  {
+    "root",
+    1,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BYTES,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__SnapshotDeadlines, root),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "entries",
+    2,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__SnapshotDeadlines, entries),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "bytes",
+    3,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__SnapshotDeadlines, bytes),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+};
+static const unsigned streamdiff__v1__snapshot_deadlines__field_indices_by_name[] = {
+  2,   /* field[2] = bytes */
+  1,   /* field[1] = entries */
+  0,   /* field[0] = root */
+};
+static const ProtobufCIntRange streamdiff__v1__snapshot_deadlines__number_ranges[1 + 1] =
+{
+  { 1, 0 },
+  { 0, 3 }
+};
+const ProtobufCMessageDescriptor streamdiff__v1__snapshot_deadlines__descriptor =
+{
+  PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.SnapshotDeadlines",
+  "SnapshotDeadlines",
+  "Streamdiff__V1__SnapshotDeadlines",
+  "streamdiff.v1",
+  sizeof(Streamdiff__V1__SnapshotDeadlines),
+  3,
+  streamdiff__v1__snapshot_deadlines__field_descriptors,
+  streamdiff__v1__snapshot_deadlines__field_indices_by_name,
+  1,  streamdiff__v1__snapshot_deadlines__number_ranges,
+  (ProtobufCMessageInit) streamdiff__v1__snapshot_deadlines__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
 static const ProtobufCFieldDescriptor streamdiff__v1__lease__field_descriptors[4] =
@@ -1140,7 +1263,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__proof_step__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__proof_step__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__export_request__field_descriptors[2] =
+static const ProtobufCFieldDescriptor streamdiff__v1__export_request__field_descriptors[3] =
 {
   {
     "local",
@@ -1166,15 +1289,28 @@ static const ProtobufCFieldDescriptor streamdiff__v1__export_request__field_desc
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "reads_deadlines",
+    3,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__ExportRequest, reads_deadlines),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__export_request__field_indices_by_name[] = {
   0,   /* field[0] = local */
+  2,   /* field[2] = reads_deadlines */
   1,   /* field[1] = rollback */
 };
 static const ProtobufCIntRange streamdiff__v1__export_request__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 2 }
+  { 0, 3 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__export_request__descriptor =
 {
@@ -1184,7 +1320,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__export_request__descriptor =
   "Streamdiff__V1__ExportRequest",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__ExportRequest),
-  2,
+  3,
   streamdiff__v1__export_request__field_descriptors,
   streamdiff__v1__export_request__field_indices_by_name,
   1,  streamdiff__v1__export_request__number_ranges,

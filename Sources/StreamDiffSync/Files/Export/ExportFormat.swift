@@ -3,19 +3,26 @@ package import StreamDiffCore
 /// The layout of an export file. Each part starts at a multiple of 4096 bytes, and a checksum covers every byte. Integers
 /// are little-endian.
 ///
-///     header   magic | version u32 = 1 | zeros | CRC32C u32
+///     header   magic | version u32 = 1 or 2 | zeros | CRC32C u32
 ///     block*   frame length u32 | plain length u32 | zstd frame | zeros | CRC32C u32
-///     index    `SnapshotManifest.encode` | for each keyspace: number of blocks u32
-///              | for each block: its length u32 | key length u16 | its first key
+///     index    `SnapshotManifest.encode` | in version 2: `SnapshotManifest.encodeDeadlines`
+///              | for each keyspace: number of blocks u32 | for each block: its length u32 | key length u16 | its first key
 ///              | [`ExportOrigin.encode` | `SnapshotManifest.encodePushMarks` | versions] | zeros | CRC32C u32
 ///     versions number of versioned keyspaces u32 | for each: its position in the manifest u32 | its version u64
 ///     footer   magic | offset of the index u64 | zeros | CRC32C u32
 ///
 /// A frame holds consecutive entries of one keyspace: key length u16 | value length u32 | key | value. Blocks follow each
 /// other in the order of the index. Release 0.2.0 writes no origin, marks or versions, and skips them like the zeros.
+///
+/// Version 2 is written only if a key has a deadline, so that releases without deadlines refuse the file. In its blocks
+/// and their lists, each keyspace with deadlines is followed by `NAME@deadlines`.
 package enum ExportFormat {
+  package enum Version: UInt32, Sendable {
+    case plain = 1
+    case deadlines = 2
+  }
+
   static let magic: [UInt8] = [0x89] + "SDSNAP\n".utf8
-  static let version: UInt32 = 1
   static let pageBytes = 4096
   static let checksumBytes = 4
   static let blockHeadBytes = 8
@@ -24,7 +31,9 @@ package enum ExportFormat {
   static let blockBytes = 256 << 10
   static let maximumBlockBytes = blockBytes + entryHeadBytes + Limits.keyBytes + Limits.valueBytes
 
-  package static var header: [UInt8] { part(magic + [UInt8](littleEndian: version)) }
+  package static func header(_ version: Version) -> [UInt8] {
+    part(magic + [UInt8](littleEndian: version.rawValue))
+  }
 
   package static func block(_ plain: [UInt8]) throws -> [UInt8] {
     let frame = try BlockCodec.compress(plain)
@@ -72,8 +81,9 @@ package struct ExportIndex: Sendable {
   private var keyspaces: [KeyspaceName: (blocks: UInt32, list: [UInt8])] = [:]
   /// Where the last block ends.
   package private(set) var end = ExportFormat.pageBytes
+  private let format: ExportFormat.Version
 
-  package init() {}
+  package init(_ format: ExportFormat.Version) { self.format = format }
 
   package mutating func add(blockOf bytes: Int, firstKey: [UInt8], in keyspace: KeyspaceName) {
     var entry = keyspaces.removeValue(forKey: keyspace) ?? (blocks: 0, list: [])
@@ -90,7 +100,8 @@ package struct ExportIndex: Sendable {
     with manifest: SnapshotManifest, origin: ExportOrigin?, versions: [KeyspaceName: VersionNumber] = [:]
   ) -> [UInt8] {
     var bytes = manifest.encode()
-    for keyspace in manifest.keyspaces {
+    if format == .deadlines { bytes += manifest.encodeDeadlines() }
+    for keyspace in manifest.storedKeyspaces {
       bytes.append(littleEndian: keyspaces[keyspace.name]?.blocks ?? 0)
       bytes += keyspaces[keyspace.name]?.list ?? []
     }

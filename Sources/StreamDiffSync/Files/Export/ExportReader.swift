@@ -69,15 +69,17 @@ package struct ExportReader: Sendable {
   }
 
   package init(_ bytes: any ExportBytes, path: String) throws {
-    let index = try Self.findIndex(in: bytes, path)
+    let (format, index) = try Self.findIndex(in: bytes, path)
     let malformed = ExportDamage(path: path, offset: index.lowerBound, detail: "the index is malformed")
     var reader = try Self.part(index, of: bytes, path) { LittleEndianReader(Array($0)) }
-    guard let manifest = SnapshotManifest(reading: &reader) else { throw malformed }
+    guard var manifest = SnapshotManifest(reading: &reader),
+      format == .plain || manifest.readDeadlines(from: &reader)
+    else { throw malformed }
     self.manifest = manifest
     self.bytes = bytes
     self.path = path
     var offset = ExportFormat.pageBytes
-    for keyspace in manifest.keyspaces {
+    for keyspace in manifest.storedKeyspaces {
       guard let count = reader.u32() else { throw malformed }
       for _ in 0..<count {
         guard let length = reader.u32().map({ Int($0) }), length > 0,
@@ -105,14 +107,16 @@ package struct ExportReader: Sendable {
   }
 
   /// Checks the header and the footer.
-  private static func findIndex(in bytes: any ExportBytes, _ path: String) throws -> Range<Int> {
+  private static func findIndex(in bytes: any ExportBytes, _ path: String) throws -> (
+    ExportFormat.Version, Range<Int>
+  ) {
     let page = ExportFormat.pageBytes
     let magic = ExportFormat.magic
     guard bytes.count >= page, try bytes.lend(0..<page, to: { $0.starts(with: magic) }) else {
       throw ExportDamage(path: path, offset: 0, detail: "the header is missing")
     }
     let version = try part(0..<page, of: bytes, path) { UInt32(littleEndian: $0.bytes, at: magic.count) } ?? 0
-    guard version == ExportFormat.version else {
+    guard let format = ExportFormat.Version(rawValue: version) else {
       throw FileError(
         .refused, path: path, "export format \(version) is unknown: use the release that wrote it")
     }
@@ -124,7 +128,7 @@ package struct ExportReader: Sendable {
       throw ExportDamage(
         path: path, offset: bytes.count, detail: "the footer is missing: the file may be truncated")
     }
-    return start..<footer.lowerBound
+    return (format, start..<footer.lowerBound)
   }
 
   private static func part<Value>(
@@ -153,6 +157,7 @@ package struct ExportReader: Sendable {
   }
 
   /// Reads all entries of a keyspace in key order, and then checks their root against the manifest.
+  /// - Parameter keyspace: one of `manifest.storedKeyspaces`.
   @discardableResult
   package func read(
     _ keyspace: SnapshotManifest.Keyspace, meter: ScanMeter = ScanMeter(), _ visit: Visitor
@@ -160,6 +165,8 @@ package struct ExportReader: Sendable {
     var builder = MerkleTreeBuilder()
     var batch = EntryDigestBatch()
     var lastKey: [UInt8] = []
+    var deadlines = DeadlineCursor(of: keyspace.name, in: self)
+    let holdsDeadlines = keyspace.name.isHidden
     for block in blocks[keyspace.name] ?? [] {
       guard KeyOrder.precedes(lastKey, block.firstKey) else { throw malformed(block) }
       let entries = try entries(of: block)
@@ -175,6 +182,8 @@ package struct ExportReader: Sendable {
       for (range, digest) in zip(entries.ranges, digests) {
         let key = span.extracting(range.key)
         let value = span.extracting(range.value)
+        if holdsDeadlines, KeyDeadline(bytes: value) == nil { throw malformed(block) }
+        if !deadlines.isAtEnd { try deadlines.pass(plain[range.key]) }
         builder.append(key: key, digest: digest, valueBytes: value.count)
         try visit(key, value, digest)
       }
@@ -187,6 +196,11 @@ package struct ExportReader: Sendable {
       throw ExportDamage(
         path: path, offset: blocks[keyspace.name]?.first?.range.lowerBound ?? 0,
         detail: "the entries of keyspace \(keyspace.name) do not match its root")
+    }
+    guard deadlines.isAtEnd else {
+      throw ExportDamage(
+        path: path, offset: blocks[keyspace.name.deadlines]?.first?.range.lowerBound ?? 0,
+        detail: "keyspace \(keyspace.name) has a deadline for a key that it lacks")
     }
     return tree
   }

@@ -10,6 +10,7 @@ final class ExportSource: SyncSource {
   let tree: MerkleTree
   let countedEntries: Int
   let pushState: PushState
+  let deadlines: (any SyncSource)?
   private let reader: ExportReader
   private let blocks: [ExportReader.Block]
   private let exclusions: Exclusions
@@ -19,13 +20,20 @@ final class ExportSource: SyncSource {
   var isPartial: Bool { reader.manifest.kind == .partialExport }
 
   /// Verifies the keyspace, so that a damaged file changes nothing on the server. Blocks.
-  init(
+  convenience init(
     _ reader: ExportReader, keyspace name: KeyspaceName, excluding exclusions: Exclusions, meter: ScanMeter
   ) throws {
     guard let keyspace = reader.manifest[name] else {
       let names = reader.manifest.keyspaces.prefix(20).map(\.name.description).joined(separator: ", ")
       throw FileError(.incomplete, path: reader.path, "the export has no keyspace \(name); it has: \(names)")
     }
+    try self.init(reader, keyspace, exclusions, meter)
+  }
+
+  private init(
+    _ reader: ExportReader, _ keyspace: SnapshotManifest.Keyspace, _ exclusions: Exclusions,
+    _ meter: ScanMeter
+  ) throws {
     meter.expect(UInt64(keyspace.bytes))
     var included = MerkleTreeBuilder()
     var counted = 0
@@ -42,7 +50,9 @@ final class ExportSource: SyncSource {
     kind = keyspace.kind
     pushState = keyspace.hasUnfinishedPush ? .unfinished : .unknown
     countedEntries = counted
-    blocks = reader.blocks[name] ?? []
+    blocks = reader.blocks[keyspace.name] ?? []
+    let expiring = try keyspace.deadlineKeyspace.map { try ExportSource(reader, $0, exclusions, meter) }
+    deadlines = expiring?.tree.count == 0 ? nil : expiring
     self.reader = reader
     self.exclusions = exclusions
   }

@@ -15,10 +15,11 @@ public struct KeptExport: Hashable, Sendable {
   {
     var status = stat()
     guard stat(path, &status) == 0, status.st_size > 0 else { return nil }
-    guard let former = try? ExportReader(path: path).content else {
+    guard let former = try? ExportReader(path: path) else {
       return KeptExport(path: try addName(path + ".kept", to: path), reason: "it cannot be read")
     }
-    guard let reason = export.reasonToKeep(former) else { return nil }
+    let reason = export.reasonToKeep(former.content) { (try? former.hasExpired($0, at: .now)) == true }
+    guard let reason else { return nil }
     return KeptExport(
       path: try addName("\(path).kept-\(former.manifest.index.rawValue)", to: path), reason: reason)
   }

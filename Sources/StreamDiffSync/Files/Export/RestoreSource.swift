@@ -8,6 +8,7 @@ package protocol RestoreSource: Sendable {
   var manifest: SnapshotManifest { get }
 
   /// Passes every entry of a keyspace to `consume` once, in any order, and one batch at a time.
+  /// - Parameter keyspace: one of `manifest.storedKeyspaces`.
   func readBatches(
     of keyspace: SnapshotManifest.Keyspace, meter: ScanMeter,
     _ consume: (@escaping Batch) async throws -> Void

@@ -22,6 +22,7 @@ typedef struct Streamdiff__V1__SnapshotResponse Streamdiff__V1__SnapshotResponse
 typedef struct Streamdiff__V1__ViewResponse Streamdiff__V1__ViewResponse;
 typedef struct Streamdiff__V1__Snapshot Streamdiff__V1__Snapshot;
 typedef struct Streamdiff__V1__SnapshotKeyspace Streamdiff__V1__SnapshotKeyspace;
+typedef struct Streamdiff__V1__SnapshotDeadlines Streamdiff__V1__SnapshotDeadlines;
 typedef struct Streamdiff__V1__Lease Streamdiff__V1__Lease;
 typedef struct Streamdiff__V1__ProveResponse Streamdiff__V1__ProveResponse;
 typedef struct Streamdiff__V1__ProofStep Streamdiff__V1__ProofStep;
@@ -131,10 +132,29 @@ struct  Streamdiff__V1__SnapshotKeyspace
    * only with count_files
    */
   Streamdiff__V1__FileCount *files;
+  /*
+   * only in a view, and only if a key has a deadline
+   */
+  Streamdiff__V1__SnapshotDeadlines *deadlines;
 };
 #define STREAMDIFF__V1__SNAPSHOT_KEYSPACE__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__snapshot_keyspace__descriptor) \
-    , (char *)protobuf_c_empty_string, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED, {0,NULL}, 0, 0, 0, NULL }
+    , (char *)protobuf_c_empty_string, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED, {0,NULL}, 0, 0, 0, NULL, NULL }
+
+
+/*
+ * The keyspace NAME@deadlines, which maps keys to their deadlines. A pull from the view can read it.
+ */
+struct  Streamdiff__V1__SnapshotDeadlines
+{
+  ProtobufCMessage base;
+  ProtobufCBinaryData root;
+  uint64_t entries;
+  uint64_t bytes;
+};
+#define STREAMDIFF__V1__SNAPSHOT_DEADLINES__INIT \
+ { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__snapshot_deadlines__descriptor) \
+    , {0,NULL}, 0, 0 }
 
 
 struct  Streamdiff__V1__Lease
@@ -205,10 +225,14 @@ struct  Streamdiff__V1__ExportRequest
    * if set, only this keyspace, and the server's hook does not filter it
    */
   char *rollback;
+  /*
+   * whether the caller reads format 2; if not, keys with deadlines are FAILED_PRECONDITION
+   */
+  protobuf_c_boolean reads_deadlines;
 };
 #define STREAMDIFF__V1__EXPORT_REQUEST__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__export_request__descriptor) \
-    , 0, (char *)protobuf_c_empty_string }
+    , 0, (char *)protobuf_c_empty_string, 0 }
 
 
 /*
@@ -324,6 +348,25 @@ Streamdiff__V1__SnapshotKeyspace *
 void   streamdiff__v1__snapshot_keyspace__free_unpacked
                      (Streamdiff__V1__SnapshotKeyspace *message,
                       ProtobufCAllocator *allocator);
+/* Streamdiff__V1__SnapshotDeadlines methods */
+void   streamdiff__v1__snapshot_deadlines__init
+                     (Streamdiff__V1__SnapshotDeadlines         *message);
+size_t streamdiff__v1__snapshot_deadlines__get_packed_size
+                     (const Streamdiff__V1__SnapshotDeadlines   *message);
+size_t streamdiff__v1__snapshot_deadlines__pack
+                     (const Streamdiff__V1__SnapshotDeadlines   *message,
+                      uint8_t             *out);
+size_t streamdiff__v1__snapshot_deadlines__pack_to_buffer
+                     (const Streamdiff__V1__SnapshotDeadlines   *message,
+                      ProtobufCBuffer     *buffer);
+Streamdiff__V1__SnapshotDeadlines *
+       streamdiff__v1__snapshot_deadlines__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data);
+void   streamdiff__v1__snapshot_deadlines__free_unpacked
+                     (Streamdiff__V1__SnapshotDeadlines *message,
+                      ProtobufCAllocator *allocator);
 /* Streamdiff__V1__Lease methods */
 void   streamdiff__v1__lease__init
                      (Streamdiff__V1__Lease         *message);
@@ -435,6 +478,9 @@ typedef void (*Streamdiff__V1__Snapshot_Closure)
                   void *closure_data);
 typedef void (*Streamdiff__V1__SnapshotKeyspace_Closure)
                  (const Streamdiff__V1__SnapshotKeyspace *message,
+                  void *closure_data);
+typedef void (*Streamdiff__V1__SnapshotDeadlines_Closure)
+                 (const Streamdiff__V1__SnapshotDeadlines *message,
                   void *closure_data);
 typedef void (*Streamdiff__V1__Lease_Closure)
                  (const Streamdiff__V1__Lease *message,
@@ -582,6 +628,7 @@ extern const ProtobufCMessageDescriptor streamdiff__v1__snapshot_response__descr
 extern const ProtobufCMessageDescriptor streamdiff__v1__view_response__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__snapshot__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__snapshot_keyspace__descriptor;
+extern const ProtobufCMessageDescriptor streamdiff__v1__snapshot_deadlines__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__lease__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__prove_response__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__proof_step__descriptor;
