@@ -259,10 +259,10 @@ extension Command {
 
   /// The offset of the operations in the payload of a batch; `nil` for other payloads, also for malformed ones.
   static func startOfOperations(in bytes: Span<UInt8>) -> Int? {
-    guard bytes.count > 2, bytes[0] == version,
-      bytes[1] == Kind.operations.rawValue || bytes[1] == Kind.draft.rawValue
-    else { return nil }
-    var reader = CommandReader(position: 2)
+    guard bytes.count > 2, bytes[0] == version else { return nil }
+    let kind = bytes[1] == Kind.withDeadlines.rawValue ? 2 : 1
+    guard bytes[kind] == Kind.operations.rawValue || bytes[kind] == Kind.draft.rawValue else { return nil }
+    var reader = CommandReader(position: kind + 1)
     return (try? reader.batchHead(bytes, version: version)) == nil ? nil : reader.position
   }
 

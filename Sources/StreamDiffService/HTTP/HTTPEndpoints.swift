@@ -42,7 +42,8 @@ struct HTTPEndpoints: Sendable {
       let group = cache.group
       let report = sources.report(on: group.replica)
       return StatusSnapshot(
-        group.builder.status(with: keyspaces ?? []), report, versions: cache.versions, of: group.replica,
+        group.builder.status(with: keyspaces ?? []), report, versions: cache.versions, expiry: cache.expiry,
+        of: group.replica,
         for: rights)
     }
     var status = StatusResponse()

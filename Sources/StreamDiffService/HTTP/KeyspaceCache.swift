@@ -11,6 +11,7 @@ final class KeyspaceCache: Sendable {
   private struct State {
     var keyspaces: [StatusResponse.KeyspaceStatus]?
     var versions = VersionStatus()
+    var expiry = ExpiryStatus()
     var isRefreshing = false
     var nextRefresh = ContinuousClock.now
     var isCounting = false
@@ -49,6 +50,8 @@ final class KeyspaceCache: Sendable {
 
   /// The versions as of the last refresh.
   var versions: VersionStatus { state.withLock { $0.versions } }
+  /// The deadlines as of the last refresh.
+  var expiry: ExpiryStatus { state.withLock { $0.expiry } }
 
   private func refreshIfDue(countsFiles: Bool) {
     let start = ContinuousClock.now
@@ -59,11 +62,13 @@ final class KeyspaceCache: Sendable {
       let view = try? refreshed.get()
       let keyspaces = view.map { group.builder.keyspaces($0, roots: true) }
       let versions = view.map(VersionStatus.init) ?? VersionStatus()
+      let expiry = view.map(ExpiryStatus.init) ?? ExpiryStatus()
       let pause = min((start.duration(to: .now) - Self.cheapRefresh) * Self.pauseFactor, Self.longestPause)
       if countsFiles, let view, let keyspaces { countIfDue(keyspaces, of: view) }
       state.update { state in
         state.keyspaces = keyspaces
         state.versions = versions
+        state.expiry = expiry
         state.isRefreshing = false
         state.nextRefresh = .now + pause
       }

@@ -155,9 +155,11 @@ public struct GroupService: Sendable {
       status.keyspaces.removeAll { !call.caller.rights.maySee($0.name) }
     } else {
       let versions = view.map(VersionStatus.init) ?? VersionStatus()
+      let expiry = view.map(ExpiryStatus.init) ?? ExpiryStatus()
       status =
         StatusSnapshot(
-          status, sources.report(on: replica), versions: versions, of: replica, for: call.caller.rights
+          status, sources.report(on: replica), versions: versions, expiry: expiry, of: replica,
+          for: call.caller.rights
         ).response
     }
     call.respond(status.encode())

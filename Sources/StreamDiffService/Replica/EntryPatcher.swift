@@ -110,7 +110,10 @@ final class SinkPatches: Sendable {
   /// Begins a round that compares `content`, and returns the content for its session to read.
   func beginRound(on content: ReplicaContent, of replica: Replica) -> ReplicaContent {
     var content = content
-    if let patches = replica.memberPatches.withLock({ $0 }), let base = content.storedEntries {
+    // A patch cannot name a hidden keyspace as its base.
+    if let patches = replica.memberPatches.withLock({ $0 }), let base = content.storedEntries,
+      !base.keyspace.name.isHidden
+    {
       content.patcher = EntryPatcher(patches, base: base, tuning: state.withLock { $0.tuning })
     }
     state.withLock { [patcher = content.patcher] in $0.patcher = patcher }

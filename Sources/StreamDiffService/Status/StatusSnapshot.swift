@@ -11,7 +11,7 @@ struct StatusSnapshot {
   ///   - collected: what the `StatusSources` report.
   init(
     _ status: StatusResponse, _ collected: StatusReport, versions: VersionStatus = VersionStatus(),
-    of replica: Replica?, for rights: Rights
+    expiry: ExpiryStatus = ExpiryStatus(), of replica: Replica?, for rights: Rights
   ) {
     func visible(_ rows: [StatusRow]) -> [StatusRow] { rows.filter { rights.maySee($0.text("keyspace")) } }
 
@@ -25,6 +25,7 @@ struct StatusSnapshot {
     versions.report(to: &report, for: rights)
     if let replica {
       ReplicaMetrics(replica: replica, status: response).report(to: &report)
+      expiry.report(to: &report, overdue: replica.overdueKeys, for: rights)
       replica.patches.report(to: &report)
       ReplicaAlarms(replica: replica, status: response).report(to: &report)
     }

@@ -87,7 +87,9 @@ public enum StateInspection {
       summary.keyspaces[keyspace].position = inspection.run()
     }
     findForeignRecords(reads, known: Set(summary.keyspaces.map(\.record.id)), findings)
+    summary.inspectDeadlines(reads, findings: findings)
     if !versioned.isEmpty { summary.inspectVersions(reads, findings: findings, visitor: visitor) }
+    summary.keyspaces.removeAll(where: \.record.name.isHidden)
   }
 
   // MARK: System records

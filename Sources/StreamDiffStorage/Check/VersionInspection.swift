@@ -51,7 +51,7 @@ struct VersionInspection {
 }
 
 extension StateInspection.Summary {
-  /// Checks the versioned keyspaces, and then lists the keyspaces as readers see them.
+  /// Checks the versioned keyspaces, and then lists them as readers see them.
   mutating func inspectVersions(
     _ reads: any EngineReads, findings: Findings, visitor: (KeyspaceRecord) -> StateInspection.EntryVisitor?
   ) {
@@ -60,7 +60,6 @@ extension StateInspection.Summary {
     let stored = StoredView(reads, records, trees)
     keyspaces = keyspaces.compactMap { keyspace in
       var keyspace = keyspace
-      guard !keyspace.record.name.isHidden else { return nil }
       do throws(StorageError) {
         guard let inspection = try VersionInspection(keyspace.record, in: stored) else { return keyspace }
         keyspace.position = try inspection.run(visitor: visitor(keyspace.record))

@@ -94,7 +94,7 @@ public final class TreeRefresh: Sendable {
 extension StateStore {
   /// Begins to bring Merkle trees up to date at the present index. Waits for a commit in progress.
   /// - Parameters:
-  ///   - names: keyspaces whose trees are needed; `nil` for all.
+  ///   - names: keyspaces whose trees are needed, with those of their deadlines; `nil` for all.
   ///   - maximumNoteBytes: memory for keys that change until `adopt`. If it is exceeded, the refresh still answers for
   ///     its view, but the store keeps its old trees.
   public func beginRefresh(
@@ -103,7 +103,10 @@ extension StateStore {
     try trees.withLock { (trees) throws(StorageError) in
       let (engine, state) = try current()
       let keyspaces = state.keyspaces.values.filter { keyspace in
-        names?.contains(keyspace.name) != false && !trees.isClean(keyspace.id)
+        let isWanted = names.map {
+          $0.contains(keyspace.name) || keyspace.name.deadlinesOwner.map($0.contains) == true
+        }
+        return isWanted != false && !trees.isClean(keyspace.id)
       }
       let refresh = TreeRefresh(
         StateView(engine.readView(), state, trees.latest), keyspaces.sorted { $0.name < $1.name },
