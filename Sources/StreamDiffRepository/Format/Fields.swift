@@ -1,5 +1,11 @@
 import StreamDiffCore
 
+/// An extension of the format, without which a reader would misread an object.
+enum RepositoryFeature: String {
+  /// A manifest lists the deadlines of a keyspace as `NAME@deadlines`.
+  case deadlines
+}
+
 /// Writes the fields of which all objects consist. Numbers are LEB128 varints.
 struct FieldWriter {
   private(set) var bytes: [UInt8] = []
@@ -28,8 +34,9 @@ struct FieldWriter {
     for element in elements { write(element, &self) }
   }
 
-  /// Format 1 requires no features.
-  mutating func requiredFeatures() { number(0) }
+  mutating func requiredFeatures(_ features: [RepositoryFeature] = []) {
+    list(features) { $1.counted($0.rawValue.utf8) }
+  }
 }
 
 /// Reads what a `FieldWriter` wrote. The input may be hostile: no field allocates more than the input holds.
@@ -105,17 +112,22 @@ struct FieldReader {
     return elements
   }
 
-  /// Reads the names of the features without which the rest cannot be understood. This release knows none.
-  mutating func requiredFeatures() throws(RepositoryError) {
+  /// Reads the names of the features without which the rest cannot be understood.
+  @discardableResult
+  mutating func requiredFeatures(among known: [RepositoryFeature] = []) throws(RepositoryError)
+    -> [RepositoryFeature]
+  {
     let names = try list("number of features", atMost: Self.featureLimit) { reader throws(RepositoryError) in
       printable(try reader.counted("length of a feature's name", atMost: Self.featureLimit))
     }
-    guard names.isEmpty else {
-      let list = names.joined(separator: ", ")
+    let unknown = names.filter { !known.map(\.rawValue).contains($0) }
+    guard unknown.isEmpty else {
+      let list = unknown.joined(separator: ", ")
       throw RepositoryError(
         .unsupported, "the repository requires features that this release lacks (\(list)): upgrade streamdiff"
       )
     }
+    return names.compactMap(RepositoryFeature.init)
   }
 
   func end() throws(RepositoryError) {

@@ -68,38 +68,48 @@ package struct RepositoryManifest: Hashable, Sendable {
   /// Any text of the user. Escape it before printing it.
   package var message: String
   package var origin: Origin
-  /// Sorted by name.
-  package var keyspaces: [Keyspace]
+  /// Sorted by name. It includes `NAME@deadlines` for each keyspace that has deadlines.
+  package var storedKeyspaces: [Keyspace]
+
+  /// The keyspaces that users see.
+  package var keyspaces: [Keyspace] { storedKeyspaces.filter { !$0.name.isHidden } }
 
   package init(version: UInt64, time: UInt64, message: String, origin: Origin, keyspaces: [Keyspace]) {
     (self.version, self.time, self.message, self.origin) = (version, time, message, origin)
-    self.keyspaces = keyspaces.sorted { $0.name < $1.name }
+    storedKeyspaces = keyspaces.sorted { $0.name < $1.name }
   }
 
-  package subscript(name: KeyspaceName) -> Keyspace? { keyspaces.first { $0.name == name } }
+  package subscript(name: KeyspaceName) -> Keyspace? {
+    let position = storedKeyspaces.partitioningIndex { $0.name >= name }
+    return storedKeyspaces[position...].first.flatMap { $0.name == name ? $0 : nil }
+  }
 
   /// The objects that the manifest names itself. The tables among them name the others.
   var references: [ObjectReference] {
-    keyspaces.flatMap { $0.layers.flatMap(\.table) + $0.patches.flatMap(\.parts) }
+    storedKeyspaces.flatMap { $0.layers.flatMap(\.table) + $0.patches.flatMap(\.parts) }
   }
 }
 
 ///     features | version | time | message | origin | keyspaces
 extension RepositoryManifest {
+  private var features: [RepositoryFeature] {
+    storedKeyspaces.contains(where: \.name.isHidden) ? [.deadlines] : []
+  }
+
   package var encoded: [UInt8] {
     var writer = FieldWriter()
-    writer.requiredFeatures()
+    writer.requiredFeatures(features)
     writer.number(version)
     writer.number(time)
     writer.counted(message.utf8)
     origin.write(to: &writer)
-    writer.list(keyspaces) { $0.write(to: &$1) }
+    writer.list(storedKeyspaces) { $0.write(to: &$1) }
     return writer.bytes
   }
 
   package init(decoding body: [UInt8]) throws(RepositoryError) {
     var reader = FieldReader(body[...], of: "a manifest")
-    try reader.requiredFeatures()
+    let listed = try reader.requiredFeatures(among: [.deadlines])
     version = UInt64(try reader.number("version"))
     time = UInt64(try reader.number("time"))
     let text = try reader.counted("length of the message", atMost: RepositoryLimits.messageBytes)
@@ -108,17 +118,28 @@ extension RepositoryManifest {
     }
     self.message = message
     origin = try Origin.read(from: &reader)
-    keyspaces = try reader.list("number of keyspaces", atMost: RepositoryLimits.keyspaces, Keyspace.read)
+    storedKeyspaces = try reader.list(
+      "number of keyspaces", atMost: RepositoryLimits.keyspaces, Keyspace.read)
     try reader.end()
-    guard zip(keyspaces, keyspaces.dropFirst()).allSatisfy({ $0.name < $1.name }) else {
+    guard zip(storedKeyspaces, storedKeyspaces.dropFirst()).allSatisfy({ $0.name < $1.name }) else {
       throw reader.malformed("its keyspaces are not in order")
     }
+    guard listed == features else { throw reader.malformed("its features do not match its keyspaces") }
     var (entries, bytes) = (0, 0)
-    for keyspace in keyspaces {
+    for keyspace in storedKeyspaces {
+      guard !keyspace.name.isHidden || holdsDeadlines(keyspace) else {
+        throw reader.malformed("\(keyspace.name) does not hold the deadlines of a plain keyspace")
+      }
       entries += keyspace.layers.reduce(keyspace.position.entries) { $0 + $1.puts + $1.deletions }
       bytes += keyspace.layers.reduce(keyspace.position.bytes) { $0 + $1.plainBytes + $1.storedBytes }
       guard max(entries, bytes) <= 1 << 60 else { throw reader.malformed("its totals are too large") }
     }
+  }
+
+  private func holdsDeadlines(_ keyspace: Keyspace) -> Bool {
+    guard let owner = keyspace.name.deadlinesOwner.flatMap({ self[$0] }) else { return false }
+    let count = keyspace.position.entries
+    return owner.kind == .plain && keyspace.kind == .plain && count > 0 && count <= owner.position.entries
   }
 }
 
@@ -168,8 +189,8 @@ extension RepositoryManifest.Keyspace {
   }
 
   fileprivate static func read(from reader: inout FieldReader) throws(RepositoryError) -> Self {
-    let text = try reader.counted("length of a keyspace's name", atMost: KeyspaceName.maximumBytes)
-    guard !text.isEmpty, let name = KeyspaceName(String(decoding: text, as: UTF8.self)),
+    let text = try reader.counted("length of a keyspace's name", atMost: Int(UInt8.max))
+    guard !text.isEmpty, let name = KeyspaceName(stored: String(decoding: text, as: UTF8.self)),
       let kind = KeyspaceKind(rawValue: UInt8(try reader.number("kind of a keyspace", atMost: 255)))
     else { throw reader.malformed("the name or the kind of a keyspace is invalid") }
     let position = KeyspacePosition(

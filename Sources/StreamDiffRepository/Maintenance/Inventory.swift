@@ -77,7 +77,7 @@ struct Inventory {
           keyspaces: [previous?.keyspaces].compactMap(\.self).first { $0 == names } ?? names,
           emptyKeyspaces: [previous?.emptyKeyspaces].compactMap(\.self).first { $0 == empty } ?? empty)
         contents[version.number] = last
-        for keyspace in manifest.keyspaces {
+        for keyspace in manifest.storedKeyspaces {
           for part in keyspace.layers.map(Part.layer) + keyspace.patches.map({ .patch($0.parts) }) {
             let range = users[part] ?? version.number...version.number
             users[part] = min(range.lowerBound, version.number)...max(range.upperBound, version.number)

@@ -95,7 +95,7 @@ package struct RepositoryCheck {
     }
     let (earlierLayers, earlierContents) = (exchange(&layers, with: [:]), exchange(&contents, with: [:]))
     var damages: [Damage] = []
-    for keyspace in manifest.keyspaces {
+    for keyspace in manifest.storedKeyspaces {
       for layer in keyspace.layers where layers[layer] == nil {
         layers[layer] = if let known = earlierLayers[layer] { known } else { try await check(layer) }
       }

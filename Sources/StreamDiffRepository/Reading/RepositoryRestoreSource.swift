@@ -13,9 +13,10 @@ package struct RepositoryRestoreSource: RestoreSource {
     version = try await catalog.manifest(at: selector)
     var index = LogIndex.zero
     if case .backup(let backedUp, _) = version.origin { index = backedUp }
-    let keyspaces = version.keyspaces.map {
+    let keyspaces = version.keyspaces.map { [version] in
       SnapshotManifest.Keyspace(
-        name: $0.name, kind: $0.kind, position: $0.position, hasUnfinishedPush: $0.hasUnfinishedPush)
+        name: $0.name, kind: $0.kind, position: $0.position, hasUnfinishedPush: $0.hasUnfinishedPush
+      ).with(deadlines: version[$0.name.deadlines]?.position)
     }
     manifest = SnapshotManifest(index: index, kind: .export, created: version.time, keyspaces: keyspaces)
   }

@@ -28,7 +28,7 @@ package struct BackupResult: Sendable {
   /// The index at which the round read the server.
   package let index: LogIndex
   package let readAt: ContinuousClock.Instant
-  /// The keyspaces whose content differs from the version before.
+  /// The keyspaces whose content or deadlines differ from the version before.
   package var changed: [KeyspaceName] = []
   /// The round's traffic with the storage.
   package var requests = 0
@@ -133,7 +133,7 @@ package final class GroupBackup: Sendable {
 
   private func lostObjects(of latest: VersionWriter.Latest) async throws -> LostObjects? {
     guard !state.withLock({ $0.options.isFull }) else { return nil }
-    return try await writer.lostObjects(in: latest.manifest?.keyspaces ?? [], of: latest)
+    return try await writer.lostObjects(in: latest.manifest?.storedKeyspaces ?? [], of: latest)
   }
 
   /// - Returns: `nil` if the state differs from `latest`, and `mayWrite` is not set.
@@ -146,9 +146,10 @@ package final class GroupBackup: Sendable {
     return try await source.withView { view, pull in
       let gap = try gap(between: previous, and: view, confirmed: confirmed)
       let selected = try Self.select(options.keyspaces, from: view)
+      let stored = (selected + selected.compactMap(\.deadlineKeyspace)).sorted { $0.name < $1.name }
       let point = Succession.Point(view)
       let isCurrent =
-        (previous?.keyspaces ?? []).elementsEqual(selected) { $0 == $0.describing($1, in: view) }
+        (previous?.storedKeyspaces ?? []).elementsEqual(stored) { $0 == $0.describing($1, in: view) }
       if isCurrent, gap == nil, lost == nil, !options.isFull || previous == nil {
         state.withLock { $0.confirmed = previous.map { ($0.version, point) } }
         return BackupResult(manifest: previous, isNew: false, index: point.index, readAt: readAt)
@@ -156,21 +157,43 @@ package final class GroupBackup: Sendable {
       guard mayWrite else { return nil }
       if let previous {
         if let gap, !options.acceptsNewHistory { throw refusal(of: previous, because: gap) }
-        Succession.losses(from: previous, to: selected, visible: view.manifest).forEach(observer.warn)
+        let losses = try await Succession.losses(from: previous, to: selected, visible: view.manifest) {
+          try await dueKeys(in: $0, of: latest)
+        }
+        losses.forEach(observer.warn)
         if let lost {
           observer.warn(
             "v\(previous.version) cannot be restored, because \(lost.symptom). This backup uploads the affected keyspaces "
               + "again; `streamdiff repo verify` lists all damaged versions")
         }
       }
-      let keyspaces = try await write(selected, of: view, pull, after: latest, lost: lost, options)
+      let keyspaces = try await write(stored, of: view, pull, after: latest, lost: lost, options)
       let manifest = try await writer.publish(
         keyspaces, after: latest, origin: .backup(index: point.index, history: point.history),
         message: options.message)
+      let changed = selected.filter {
+        $0.position != previous?[$0.name]?.position || $0.deadlines != previous?[$0.name.deadlines]?.position
+      }
       return BackupResult(
-        manifest: manifest, isNew: true, index: point.index, readAt: readAt,
-        changed: keyspaces.filter { $0.position != previous?[$0.name]?.position }.map(\.name))
+        manifest: manifest, isNew: true, index: point.index, readAt: readAt, changed: changed.map(\.name))
     }
+  }
+
+  /// How many keys of the latest version have passed their deadlines on this machine's clock; none if those are damaged.
+  private func dueKeys(in name: KeyspaceName, of latest: VersionWriter.Latest) async throws -> Int {
+    guard let listed = latest.manifest?[name.deadlines] else { return 0 }
+    let now = KeyDeadline.now
+    var due = 0
+    do {
+      let content = try await writer.cache.content(
+        of: listed, layers: listed.layers.count, in: latest.catalog)
+      try await content.forEachEntry { entries in
+        due += entries.count { KeyDeadline(bytes: Array($0.value)).map { $0 <= now } ?? false }
+      }
+    } catch  where RepositoryError(damageIn: error) != nil {
+      return 0
+    }
+    return due
   }
 
   private func gap(
@@ -235,7 +258,8 @@ package final class GroupBackup: Sendable {
           let update = KeyspaceUpdate(
             of: keyspace.name, keyspace.kind, after: old, in: latest.catalog, cache: writer.cache)
           let content = try await copy(keyspace, pull, with: update, meter, uploader)
-          let entry = try await update.entry(for: content, patches: options.writesPatches, uploader: uploader)
+          let patches = options.writesPatches && !keyspace.name.isHidden
+          let entry = try await update.entry(for: content, patches: patches, uploader: uploader)
           entries.append(entry.describing(keyspace, in: view))
           if keyspace.hasUnfinishedPush { observer.warn(Self.warning(ofUnfinishedPushIn: keyspace.name)) }
           if !options.isContinuous { writer.cache.forget(keyspace.name) }

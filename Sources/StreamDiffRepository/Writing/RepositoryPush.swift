@@ -97,7 +97,8 @@ package final class RepositoryPush: PushClient {
       return (report, try await update.mergingEarlierLayers(of: entry, uploader: uploader, pool: pool))
     }
     if let entry {
-      let others = latest.manifest?.keyspaces.filter { $0.name != entry.name } ?? []
+      let others =
+        latest.manifest?.storedKeyspaces.filter { ($0.name.deadlinesOwner ?? $0.name) != entry.name } ?? []
       let manifest = try await writer.publish(
         others + [entry], after: latest, origin: .push, message: options.publish?.message ?? "")
       options.resumeState.note(PublishedVersion(number: manifest.version, isNew: true))

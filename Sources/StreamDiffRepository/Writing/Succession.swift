@@ -40,32 +40,42 @@ enum Succession {
   private static let notableEntries = 10
 
   /// What a new version lacks, compared with its predecessor.
-  /// - Parameter visible: the keyspaces that the server shows, whether they are backed up or not.
+  /// - Parameters:
+  ///   - visible: the keyspaces that the server shows, whether they are backed up or not.
+  ///   - dueKeys: counts the keys of a keyspace in `previous` whose deadlines have passed. They are no loss. It is called
+  ///     only for a keyspace that would cause a warning.
   static func losses(
-    from previous: RepositoryManifest, to selected: [SnapshotManifest.Keyspace], visible: SnapshotManifest
-  ) -> [String] {
+    from previous: RepositoryManifest, to selected: [SnapshotManifest.Keyspace], visible: SnapshotManifest,
+    dueKeys: (KeyspaceName) async throws -> Int
+  ) async rethrows -> [String] {
     let entries = Dictionary(selected.map { ($0.name, $0.entries) }) { first, _ in first }
-    return previous.keyspaces.compactMap { old in
-      let former = "v\(previous.version)"
-      switch entries[old.name] {
-      case nil where visible[old.name] != nil:
-        return
-          "keyspace \(old.name) is in \(former), but this backup does not select it, so the new version lacks it: "
-          + "give each selection its own repository"
-      case nil:
-        return
-          "keyspace \(old.name) is in \(former), but the server no longer shows it, so the new version lacks it"
-      case 0 where old.position.entries > 0:
-        return
-          "keyspace \(old.name) is now empty: if that is a mistake, restore its \(old.position.entries) entries "
-          + "from \(former)"
-      case let count? where old.position.entries >= notableEntries && count * 2 < old.position.entries:
-        return
-          "keyspace \(old.name) has only \(count) of the \(old.position.entries) entries in \(former): "
-          + "if that is a mistake, restore them before a prune removes that version"
-      default: return nil
+    let former = "v\(previous.version)"
+    var losses: [String] = []
+    for old in previous.keyspaces {
+      guard let count = entries[old.name] else {
+        losses.append(
+          visible[old.name] != nil
+            ? "keyspace \(old.name) is in \(former), but this backup does not select it, so the new version lacks it: "
+              + "give each selection its own repository"
+            : "keyspace \(old.name) is in \(former), but the server no longer shows it, so the new version lacks it"
+        )
+        continue
       }
+      guard isNotable(from: old.position.entries, to: count) else { continue }
+      let expected = try await old.position.entries - dueKeys(old.name)
+      guard isNotable(from: expected, to: count) else { continue }
+      let held = "\(expected) \(expected < old.position.entries ? "unexpired " : "")entries"
+      losses.append(
+        count == 0
+          ? "keyspace \(old.name) is now empty: if that is a mistake, restore its \(held) from \(former)"
+          : "keyspace \(old.name) has only \(count) of the \(held) in \(former): "
+            + "if that is a mistake, restore them before a prune removes that version")
     }
+    return losses
+  }
+
+  private static func isNotable(from old: Int, to new: Int) -> Bool {
+    new == 0 ? old > 0 : old >= notableEntries && new * 2 < old
   }
 
   static func mixture(in repository: RepositoryAddress, holdsBackups: Bool) -> ClientFailure {

@@ -122,13 +122,14 @@ extension BackupResult {
     let keyspaces = (manifest?.keyspaces ?? []).map { keyspace in
       let isChanged = changed.contains(keyspace.name)
       let patch = isChanged ? keyspace.patches.last : nil
-      return JSON.object([
-        ("name", .string(keyspace.name.description)), ("root", .string(keyspace.position.root.description)),
-        ("entries", .number(keyspace.position.entries)), ("bytes", .number(keyspace.position.bytes)),
-        ("changed", .bool(isChanged)), ("layers", .number(keyspace.layers.count)),
-        ("patch_bytes", patch.map { .number($0.storedBytes) } ?? .null),
-        ("unfinished_push", .bool(keyspace.hasUnfinishedPush)),
-      ])
+      return JSON.object(
+        [
+          ("name", .string(keyspace.name.description)), ("root", .string(keyspace.position.root.description)),
+          ("entries", .number(keyspace.position.entries)), ("bytes", .number(keyspace.position.bytes)),
+          ("changed", .bool(isChanged)), ("layers", .number(keyspace.layers.count)),
+          ("patch_bytes", patch.map { .number($0.storedBytes) } ?? .null),
+          ("unfinished_push", .bool(keyspace.hasUnfinishedPush)),
+        ] + (manifest?[keyspace.name.deadlines]?.position.deadlinesJSON ?? []))
     }
     return .object([
       ("version", manifest.map { .number($0.version) } ?? .null), ("new_version", .bool(isNew)),

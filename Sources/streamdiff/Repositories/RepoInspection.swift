@@ -71,11 +71,12 @@ extension Repo {
 
     private static func json(_ version: RepositoryHead.Version, _ manifest: RepositoryManifest?) -> JSON {
       let keyspaces = manifest?.keyspaces.map {
-        JSON.object([
-          ("name", .string($0.name.description)), ("root", .string($0.position.root.description)),
-          ("entries", .number($0.position.entries)), ("bytes", .number($0.position.bytes)),
-          ("layers", .number($0.layers.count)), ("patches", .number($0.patches.count)),
-        ])
+        JSON.object(
+          [
+            ("name", .string($0.name.description)), ("root", .string($0.position.root.description)),
+            ("entries", .number($0.position.entries)), ("bytes", .number($0.position.bytes)),
+            ("layers", .number($0.layers.count)), ("patches", .number($0.patches.count)),
+          ] + (manifest?[$0.name.deadlines]?.position.deadlinesJSON ?? []))
       }
       return .object([
         ("version", .number(version.number)), ("time", .string(readable(timestamp: version.time))),
