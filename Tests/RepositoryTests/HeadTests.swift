@@ -325,7 +325,7 @@ struct HeadTests {
 
   @Test("an unknown feature is refused by name")
   func features() {
-    let body: [UInt8] = [1, 9] + "deadlines".utf8
+    let body: [UInt8] = [1, 9] + "holograms".utf8
     let errors = [
       #expect(throws: RepositoryError.self) { try RepositoryManifest(decoding: body) },
       #expect(throws: RepositoryError.self) {
@@ -333,7 +333,7 @@ struct HeadTests {
       },
     ]
     for error in errors {
-      #expect(error?.code == .unsupported && error?.detail.contains("(deadlines)") == true)
+      #expect(error?.code == .unsupported && error?.detail.contains("(holograms)") == true)
     }
   }
 

@@ -3,7 +3,7 @@ import StreamDiffService
 import StreamDiffWire
 
 extension EntryPoints {
-  /// The export file. Two entries wrap their input in valid checksums, so that it reaches the parsers behind them.
+  /// The export file. Most entries wrap their input in valid checksums, so that it reaches the parsers behind them.
   static let exports = [
     EntryPoint("export-file", maximumBytes: 20 << 10, cost: 2, seeds: { [(try? ExportSample.file()) ?? []] })
     {
@@ -20,6 +20,12 @@ extension EntryPoints {
     EntryPoint("export-index", maximumBytes: 2048, cost: 2, seeds: { [ExportSample.index] }) {
       input, seen in try ExportSample.read(ExportSample.file(index: input), &seen)
     },
+    EntryPoint("export-deadlines", maximumBytes: 2048, cost: 2, seeds: { [DeadlineSample.block] }) {
+      input, seen in try DeadlineSample.read(DeadlineSample.file(block: input), &seen)
+    },
+    EntryPoint("export-index-2", maximumBytes: 2048, cost: 2, seeds: { [DeadlineSample.index] }) {
+      input, seen in try DeadlineSample.read(DeadlineSample.file(index: input), &seen)
+    },
   ]
 
   static var snapshotMessages: [any WireMessage] {
@@ -31,7 +37,8 @@ extension EntryPoints {
     return [
       SnapshotRequest(index: lease.index, lease: lease.id), proven,
       ExportRequest(isLocal: true, rollback: "users"),
-      SnapshotResponse(snapshots: [SnapshotInfo(ExportSample.manifest)], leases: [lease]),
+      SnapshotResponse(
+        snapshots: [ExportSample.manifest, DeadlineSample.manifest].map(SnapshotInfo.init), leases: [lease]),
       ViewResponse(
         LeasedView(
           lease: lease.id, manifest: ExportSample.manifest,
@@ -101,5 +108,60 @@ private enum ExportSample {
     seen.note("accepted")
     if reader.content.reasonToKeep(reader.content) == nil { seen.note("supersedes itself") }
     try require(values == keys, "an export with other entries passed verification")
+  }
+}
+
+/// `ExportSample` in format 2, with a deadline for its first and its last key.
+private enum DeadlineSample {
+  static let entries = [0, 2].map {
+    (key: ExportSample.keys[$0], value: KeyDeadline(clamping: 1 << 40).bytes)
+  }
+
+  static var manifest: SnapshotManifest {
+    var hash = SHA256()
+    var builder = MerkleTreeBuilder()
+    for (key, value) in entries {
+      builder.append(
+        key: key, digest: EntryDigest.of(key: key, value: value, using: &hash), valueBytes: value.count)
+    }
+    let tree = builder.finish()
+    var manifest = ExportSample.manifest
+    manifest.keyspaces[0] = manifest.keyspaces[0].with(
+      deadlines: KeyspacePosition(root: tree.root, entries: tree.count, bytes: tree.bytes))
+    return manifest
+  }
+
+  static let block: [UInt8] = {
+    var block = ExportBlock()
+    for (key, value) in entries {
+      key.withUnsafeBytes { key in value.withUnsafeBytes { block.append(key: key, value: $0) } }
+    }
+    return block.plain
+  }()
+
+  static let index: [UInt8] = {
+    var index = ExportIndex(.deadlines)
+    for name in [KeyspaceName.default, .default.deadlines] {
+      index.add(blockOf: 4096, firstKey: entries[0].key, in: name)
+    }
+    return index.encode(with: manifest, origin: nil)
+  }()
+
+  static func file(block: [UInt8] = block, index: [UInt8] = index) throws -> [UInt8] {
+    let body =
+      try ExportFormat.header(.deadlines) + ExportFormat.block(ExportSample.block) + ExportFormat.block(block)
+    return body + ExportFormat.tail(index: index, at: body.count)
+  }
+
+  static func read(_ file: [UInt8], _ seen: inout Observation) throws {
+    let reader = try ExportReader(file, path: "export")
+    var values: [[UInt8]] = []
+    for keyspace in reader.manifest.storedKeyspaces {
+      try reader.read(keyspace) { _, value, _ in values.append(value.withUnsafeBufferPointer { Array($0) }) }
+    }
+    seen.note("accepted")
+    try require(
+      values == ExportSample.keys + entries.map(\.value), "an export with other deadlines passed verification"
+    )
   }
 }

@@ -10,7 +10,10 @@ extension EntryPoints {
       _ = try head.version(.time(1_700_000_001))
       _ = try head.adding(RepositorySamples.object, time: 0, token: 0)
     },
-    EntryPoint("repository-manifest", seeds: { [RepositorySamples.manifest.encoded] }) { input, seen in
+    EntryPoint(
+      "repository-manifest",
+      seeds: { [RepositorySamples.manifest.encoded, RepositorySamples.withDeadlines.encoded] }
+    ) { input, seen in
       let manifest = try RepositoryManifest(decoding: input)
       try require(manifest.encoded == input, "a manifest has two encodings")
       seen.note(count: manifest.keyspaces.flatMap(\.patches).reduce(0) { $0 + $1.storedBytes })
@@ -90,6 +93,12 @@ private enum RepositorySamples {
         layers: [.init(table: [object], puts: 2, deletions: 1, plainBytes: 200, storedBytes: 99)],
         patches: [.init(from: digest, to: digest, parts: [object])])
     ])
+
+  static let withDeadlines = RepositoryManifest(
+    version: 3, time: 1_700_000_000, message: "", origin: .backup(index: LogIndex(300), history: nil),
+    keyspaces: [KeyspaceName.default, .default.deadlines].map {
+      .init(name: $0, kind: .plain, position: KeyspacePosition(root: digest, entries: 1, bytes: 9))
+    })
 
   /// PKCS #8 for an Ed25519 key whose bytes are all 7.
   private static let signing: SigningKey? = {
