@@ -249,7 +249,7 @@ def test_wrong_addresses_are_explained(server, tmp_path):
     closed = f"127.0.0.1:{free_port()}"
     for arguments, code, words in [
         ([f"redis://:hunter2@{closed}"], 64, "--store-credentials"),
-        ([f"redis://{closed}/1"], 64, "database 0"),
+        ([f"redis://{closed}/one"], 64, "number of a database"),
         ([f"etcd://{closed}/app"], 64, "--prefix"),
         ([f"reddis://:hunter2@{closed}"], 64, "redis://"),
         ([tmp_path, "--prefix", "a"], 64, "--prefix"),

@@ -58,12 +58,16 @@ package struct StoreCredentials: Sendable {
   }
 
   /// A section applies only if it lists every endpoint of the address, so that its password goes to no other host.
+  /// A section without a database also applies to the databases that have no section.
   package func login(for address: StoreAddress) -> Login {
-    let section = sections.first {
+    let candidates = sections.filter {
       $0.address.kind == address.kind && $0.address.service == address.service
         && Set($0.address.endpoints).isSuperset(of: address.endpoints)
         && (address.usesTLS || !$0.address.usesTLS || $0.login.ca != nil)
     }
+    let section =
+      candidates.first { $0.address.database == address.database }
+      ?? candidates.first { $0.address.database == 0 }
     var login = section?.login ?? fallback
     if allowsCleartext { login.allowsCleartext = true }
     return login

@@ -8,6 +8,8 @@ struct StoreDialer: Sendable {
   let login: StoreCredentials.Login
   let timeout: Duration
   var cluster = ClusterMemory()
+  /// Whether the servers must be able to report deadlines.
+  var needsDeadlines = false
   var dialsSentinels = false
 
   /// Sentinels share the TLS settings of their service, but never receive its password.

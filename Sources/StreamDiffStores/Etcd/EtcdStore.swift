@@ -23,6 +23,7 @@ struct EtcdStore: ExternalStore {
   var isReadOnly: Bool { session.isReadOnly }
 
   func close() async { session.client.close() }
+  func clock() throws -> StoreClock { throw StoreError.leases }
 
   // MARK: Reading
 
@@ -122,7 +123,7 @@ struct EtcdStore: ExternalStore {
 
   // MARK: Writing
 
-  func write(_ operation: Operation, receipt: StoreReceipt?) async throws -> StoreOutcome {
+  func write(_ operation: StoreWrite, receipt: StoreReceipt?) async throws -> StoreOutcome {
     try scope.check([operation])
     guard let receipt else { return try await commit([operation])[0] }
     let key = try session.keys().key(of: receipt)
@@ -136,16 +137,16 @@ struct EtcdStore: ExternalStore {
     }
   }
 
-  func write(_ operations: [Operation]) async throws -> [StoreOutcome] {
+  func write(_ operations: [StoreWrite]) async throws -> [StoreOutcome] {
     try scope.check(operations)
     let batches = operations.batches(count: Self.transactionKeys, bytes: Self.transactionBytes) {
-      if case .put(let value) = $0.change { 2 * $0.key.count + value.count } else { 2 * $0.key.count }
+      2 * $0.key.count + ($0.value?.count ?? 0)
     }
     return try await batches.concurrentMap(width: 4) { try await commit($0) }.flatMap { $0 }
   }
 
   /// Reads the keys, decides each operation, and writes the accepted ones if their keys have not changed meanwhile.
-  private func commit(_ operations: [Operation], along extra: [EtcdTransaction.Step] = []) async throws
+  private func commit(_ operations: [StoreWrite], along extra: [EtcdTransaction.Step] = []) async throws
     -> [StoreOutcome]
   {
     for attempt in 0..<Self.writeAttempts {
@@ -156,14 +157,11 @@ struct EtcdStore: ExternalStore {
       var outcomes: [StoreOutcome] = []
       for (operation, entry) in zip(operations, present) {
         let key = operation.key
-        outcomes.append(StoreRecord(key, entry).refusal(of: operation.expectation) ?? .applied)
+        outcomes.append(StoreRecord(key, entry).refusal(of: operation) ?? .applied)
         guard outcomes.last == .applied else { continue }
         transaction.conditions.append(
           operation.expectation == .any ? .hasNoLease(key) : .modified(key, at: entry?.modified ?? 0))
-        switch operation.change {
-        case .put(let value): transaction.steps.append(.put(key, value: value))
-        case .delete: transaction.steps.append(.delete(EtcdRange(key: key)))
-        }
+        transaction.steps.append(operation.value.map { .put(key, value: $0) } ?? .delete(EtcdRange(key: key)))
       }
       if transaction.conditions.isEmpty { return outcomes }
       if try await session.run(transaction).succeeded { return outcomes }

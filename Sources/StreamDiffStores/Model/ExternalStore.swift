@@ -44,12 +44,16 @@ package protocol ExternalStore: Sendable {
   /// Reads the present content of each key, in the order given.
   func read(_ keys: [[UInt8]]) async throws -> [StoreRecord]
 
-  /// Applies one operation if its expectation holds, and stores the receipt atomically with it.
-  func write(_ operation: Operation, receipt: StoreReceipt?) async throws -> StoreOutcome
+  /// Applies one write if its expectations hold, and stores the receipt atomically with it.
+  func write(_ write: StoreWrite, receipt: StoreReceipt?) async throws -> StoreOutcome
 
-  /// Applies operations on distinct keys. Each is atomic; the batch is not.
-  /// - Returns: one outcome for each operation.
-  func write(_ operations: [Operation]) async throws -> [StoreOutcome]
+  /// Applies writes to distinct keys. Each is atomic; the batch is not.
+  /// - Returns: one outcome for each write.
+  func write(_ writes: [StoreWrite]) async throws -> [StoreOutcome]
+
+  /// Reads the clocks by which the store expires keys.
+  /// - Throws: `.unsuitable` if the store has no deadlines.
+  func clock() async throws -> StoreClock
 
   /// Raises the guard key to the claim's epoch. Once this returns, no write of an older epoch can take effect.
   /// - Parameter identity: what an earlier call returned; `nil` accepts the store as it is and creates the guard key.
@@ -82,6 +86,9 @@ package protocol ExternalStore: Sendable {
 }
 
 /// The queue of keys that changed in a store, by our own writes too. A key is queued once, however often it changes.
+///
+/// A change of a key's deadline queues it too. So does its expiry, but only once Redis notices it, which can take minutes
+/// unless the key is read.
 ///
 /// `take` reads present values. So a task that calls `take` and `scan` in any order, one at a time, never sees a key
 /// go back to an older value. After any error the feed is incomplete: close it, open another, and scan again.

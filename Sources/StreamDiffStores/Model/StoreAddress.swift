@@ -1,8 +1,8 @@
 package import StreamDiffSync
 import StreamDiffWire
 
-/// `etcd://HOST:PORT[,…]`, `redis://HOST:PORT[,…]` or `redis+sentinel://HOST:PORT[,…]/SERVICE`; `etcds` and `rediss`
-/// require TLS. It never holds a password.
+/// `etcd://HOST:PORT[,…]`, `redis://HOST:PORT[,…][/DATABASE]` or `redis+sentinel://HOST:PORT[,…]/SERVICE[/DATABASE]`;
+/// `etcds` and `rediss` require TLS. It never holds a password.
 package struct StoreAddress: Hashable, Sendable, CustomStringConvertible {
   package enum Kind: String, Sendable {
     case etcd, redis
@@ -23,6 +23,8 @@ package struct StoreAddress: Hashable, Sendable, CustomStringConvertible {
   package let endpoints: [ServerAddress]
   /// The name under which the endpoints, which are then Sentinels, monitor the primary.
   package let service: String?
+  /// The number of the Redis database; 0 for etcd.
+  package let database: Int
 
   /// Whether the text has the form of a URL, so that a misspelled scheme is not taken for a file's path.
   package static func isURL(_ text: String) -> Bool {
@@ -49,12 +51,9 @@ package struct StoreAddress: Hashable, Sendable, CustomStringConvertible {
         "a store's address takes no user, password or options; put them in the file of --store-credentials")
     }
     let hosts = text.dropFirst(name.count + 3).prefix { $0 != "/" }
-    let path = text[hosts.endIndex...]
-    service = hasSentinels ? try Self.service(in: path) : nil
-    guard hasSentinels || path.count <= 1 || (scheme.kind == .redis && path == "/0") else {
-      let databases = scheme.kind == .redis ? ", and only database 0 is supported" : ""
-      throw StoreError(.unsuitable, "a store's address has no path\(databases); select keys with --prefix")
-    }
+    var path = text[hosts.endIndex...].split(separator: "/")[...]
+    service = hasSentinels ? try Self.service(path.popFirst()) : nil
+    database = try Self.database(in: path, of: scheme.kind)
     let defaultPort = hasSentinels ? Self.sentinelPort : scheme.kind.defaultPort
     var endpoints: [ServerAddress] = []
     for host in hosts.split(separator: ",", omittingEmptySubsequences: false) {
@@ -71,17 +70,22 @@ package struct StoreAddress: Hashable, Sendable, CustomStringConvertible {
     self.endpoints = endpoints
   }
 
-  private static func service(in path: Substring) throws(StoreError) -> String {
-    let parts = path.split(separator: "/")
-    guard let name = parts.first, name.utf8.allSatisfy({ 0x21...0x7e ~= $0 }),
-      parts.count == 1 || parts[1...] == ["0"]
-    else {
+  private static func service(_ name: Substring?) throws(StoreError) -> String {
+    guard let name, name.utf8.allSatisfy({ 0x21...0x7e ~= $0 }) else {
       throw StoreError(
         .unsuitable,
-        "an address of Sentinels has the form redis+sentinel://HOST:PORT[,HOST:PORT…]/SERVICE, and only database 0 is supported"
-      )
+        "an address of Sentinels has the form redis+sentinel://HOST:PORT[,HOST:PORT…]/SERVICE[/DATABASE]")
     }
     return String(name)
+  }
+
+  private static func database(in path: ArraySlice<Substring>, of kind: Kind) throws(StoreError) -> Int {
+    guard let text = path.first else { return 0 }
+    guard kind == .redis, path.count == 1, text.allSatisfy(\.isNumber), let number = Int32(text) else {
+      let exception = kind == .redis ? " other than the number of a database" : ""
+      throw StoreError(.unsuitable, "a store's address has no path\(exception); select keys with --prefix")
+    }
+    return Int(number)
   }
 
   func scheme(usingTLS: Bool) -> String {
@@ -91,6 +95,7 @@ package struct StoreAddress: Hashable, Sendable, CustomStringConvertible {
   package var description: String {
     let hosts = endpoints.map(\.description).joined(separator: ",")
     return "\(scheme(usingTLS: usesTLS))://\(hosts)\(service.map { "/\($0)" } ?? "")"
+      + (database == 0 ? "" : "/\(database)")
   }
 
   /// Makes a driver, which connects at its first use.
@@ -99,8 +104,10 @@ package struct StoreAddress: Hashable, Sendable, CustomStringConvertible {
     scope: StoreScope, credentials: StoreCredentials, timeout: Duration = .seconds(5),
     cluster: ClusterMemory = ClusterMemory()
   ) throws(StoreError) -> any ExternalStore {
+    guard kind == .redis || !scope.carriesDeadlines else { throw .leases }
     let dialer = StoreDialer(
-      address: self, login: credentials.login(for: self), timeout: timeout, cluster: cluster)
+      address: self, login: credentials.login(for: self), timeout: timeout, cluster: cluster,
+      needsDeadlines: scope.carriesDeadlines)
     for endpoint in endpoints { try dialer.check(endpoint) }
     switch kind {
     case .etcd: return EtcdStore(dialer, scope: scope)

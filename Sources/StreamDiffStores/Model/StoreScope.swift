@@ -1,4 +1,4 @@
-import StreamDiffCore
+package import StreamDiffCore
 
 /// The keys that a transfer or a migration may read and write.
 package struct StoreScope: Hashable, Sendable {
@@ -8,14 +8,23 @@ package struct StoreScope: Hashable, Sendable {
   package let prefix: [UInt8]
   /// Prefixes that are left out.
   package let skipped: [[UInt8]]
+  /// Patterns for keys that are left out.
+  package let excluded: [KeyPattern]
+  /// Whether Redis keys with a TTL are read and written with their deadlines. Otherwise they are unsupported.
+  package let carriesDeadlines: Bool
 
-  package init(prefix: [UInt8], skipped: [[UInt8]] = []) {
+  package init(
+    prefix: [UInt8], skipped: [[UInt8]] = [], excluded: [KeyPattern] = [], carriesDeadlines: Bool = false
+  ) {
     self.prefix = prefix
     self.skipped = skipped
+    self.excluded = excluded
+    self.carriesDeadlines = carriesDeadlines
   }
 
   package func contains(_ key: [UInt8]) -> Bool {
     key.starts(with: prefix) && !skipped.contains { key.starts(with: $0) } && !Self.isReserved(key)
+      && !excluded.contains { $0.matches(key) }
   }
 
   /// The first key after all keys with the prefix; `nil` if there is none.
@@ -23,8 +32,13 @@ package struct StoreScope: Hashable, Sendable {
     prefix.lastIndex { $0 < 0xff }.map { Array(prefix[..<$0]) + [prefix[$0] + 1] }
   }
 
-  func check(_ operations: [Operation]) throws(StoreError) {
-    guard let outside = operations.first(where: { !contains($0.key) }) else { return }
+  func check(_ writes: [StoreWrite]) throws(StoreError) {
+    if !carriesDeadlines, let expiring = writes.first(where: \.needsDeadlines) {
+      throw StoreError(
+        .unsuitable, "the key \(printable(expiring.key)) has a deadline, which only Redis with --ttl can take"
+      )
+    }
+    guard let outside = writes.first(where: { !contains($0.key) }) else { return }
     throw StoreError(.unsuitable, "the key \(printable(outside.key)) is outside the prefix, or reserved")
   }
 

@@ -9,7 +9,10 @@ package enum StoreContent: Hashable, Sendable {
 }
 
 package enum UnsupportedReason: String, Hashable, Sendable, CustomStringConvertible {
-  case lease, ttl, type, size
+  case lease, ttl, type, size, farDeadline
+
+  /// Ends a report that lists a key for the reason `ttl`.
+  package static let ttlAdvice = "pass --ttl to include keys with a TTL"
 
   package var description: String {
     switch self {
@@ -17,6 +20,7 @@ package enum UnsupportedReason: String, Hashable, Sendable, CustomStringConverti
     case .ttl: "has a TTL"
     case .type: "is not a string"
     case .size: "is outside the size limits (keys 1 byte to 8 KiB, values up to 1 MiB)"
+    case .farDeadline: "expires after the year 9999"
     }
   }
 }
@@ -24,30 +28,41 @@ package enum UnsupportedReason: String, Hashable, Sendable, CustomStringConverti
 package struct StoreRecord: Hashable, Sendable {
   package let key: [UInt8]
   package let content: StoreContent
-  /// The value of an entry with a TTL or a lease.
+  /// When the value expires, if the scope carries deadlines. It is read atomically with the value.
+  package let deadline: KeyDeadline?
+  /// Redis's name for the type of an entry that is not a string, such as "hash"; `nil` if it is unknown.
+  package let type: String?
+  /// The value of an entry that is unsupported because of its TTL or lease.
   package let expiringValue: [UInt8]?
 
-  package init(key: [UInt8], content: StoreContent, expiringValue: [UInt8]? = nil) {
+  package init(
+    key: [UInt8], content: StoreContent, deadline: KeyDeadline? = nil, type: String? = nil,
+    expiringValue: [UInt8]? = nil
+  ) {
     self.key = key
+    self.type = type
     self.expiringValue = expiringValue
     if case .value(let value) = content,
       value.count > Limits.valueBytes || !(1...Limits.keyBytes).contains(key.count)
     {
-      self.content = .unsupported(.size)
+      (self.content, self.deadline) = (.unsupported(.size), nil)
     } else {
-      self.content = content
+      (self.content, self.deadline) = (content, deadline)
     }
   }
 
   package var value: [UInt8]? { if case .value(let value) = content { value } else { nil } }
 
-  /// The outcome of an operation that must not replace this record; `nil` if it may.
-  func refusal(of expectation: Expectation) -> StoreOutcome? {
+  /// The outcome of a write that must not change this record; `nil` if it may.
+  func refusal(of write: StoreWrite) -> StoreOutcome? {
     if case .unsupported(let reason) = content { return .unsupported(reason) }
-    if expectation == .any { return nil }
+    if write.changesOnlyDeadline, content == .absent { return .conflict(current: nil) }
+    let hasExpectedDeadline = write.expectedDeadline == .any || write.expectedDeadline == .exactly(deadline)
+    if hasExpectedDeadline, write.expectation == .any { return nil }
     var hash = SHA256()
     let digest = value.map { EntryDigest.of(key: key, value: $0, using: &hash) }
-    return expectation == (digest.map(Expectation.digest) ?? .absent) ? nil : .conflict(current: digest)
+    let holds = hasExpectedDeadline && write.expectation == (digest.map(Expectation.digest) ?? .absent)
+    return holds ? nil : .conflict(current: digest)
   }
 }
 
@@ -218,6 +233,9 @@ package struct StoreError: Error, Hashable, Sendable, CustomStringConvertible {
   static let closed = StoreError(.unavailable, "the connection to the store was closed")
   static let cancelled = StoreError(.unavailable, "interrupted")
   static let unfenced = StoreError(.unsuitable, "the store has not been fenced")
+  package static let leases = StoreError(
+    .unsuitable,
+    "--ttl works only with Redis: an etcd lease belongs to a live client, so keys with one are skipped")
 
   package static func replica(_ server: String) -> StoreError {
     StoreError(

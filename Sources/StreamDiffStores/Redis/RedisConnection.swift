@@ -88,6 +88,9 @@ final class RedisConnection: StoreConnection {
     switch reply.errorCode {
     case "NOAUTH": return dialer.denial("it requires a password")
     case "NOPERM", "DENIED": return dialer.denial(printable(text.utf8.prefix(200)))
+    case "ERR" where text.hasPrefix("ERR The user executing the script") || text.hasPrefix("ERR ACL failure"):
+      return StoreError(
+        .unsuitable, "\(detail); the manual lists the needed rights under \"Rights in the store\"")
     case "OOM": return StoreError(.full, detail)
     case "LOADING", "BUSY", "CLUSTERDOWN", "MASTERDOWN", "TRYAGAIN", "MOVED", "ASK", "NOREPLICAS", "MISCONF":
       return StoreError(.unavailable, detail)
@@ -111,6 +114,14 @@ final class RedisConnection: StoreConnection {
     try dialer.check(mode: mode, of: endpoint)
     let product = [fields["server"], fields["version"]].compactMap { $0 }.joined(separator: " ")
     var server = Server(product: printable(product.utf8), isCluster: mode == "cluster")
+    // Earlier versions report only the remaining time, from which no two reads compute the same deadline.
+    if dialer.needsDeadlines, let major = fields["version"].flatMap({ Int($0.prefix { $0 != "." }) }),
+      major < 7
+    {
+      throw StoreError(
+        .unsuitable, "--ttl needs Redis 7 or later, or Valkey, but \(endpoint) runs \(server.product)")
+    }
+    if !dialer.dialsSentinels { try await select(dialer.address.database, isCluster: server.isCluster) }
     if let name {
       try await call(RedisCommand("CLIENT", "SETNAME", name))
       guard let runID = try await call(RedisCommand("INFO", "server")).info("run_id") else {
@@ -119,6 +130,22 @@ final class RedisConnection: StoreConnection {
       server.runID = runID
     }
     greeting.withLock { $0 = server }
+  }
+
+  private func select(_ database: Int, isCluster: Bool) async throws {
+    guard database != 0 else { return }
+    guard !isCluster else {
+      throw StoreError(
+        .unsuitable,
+        "\(endpoint) is in a cluster, which has only database 0; remove /\(database) from the address")
+    }
+    let command = RedisCommand("SELECT", String(database))
+    let reply = try await send([command])[0]
+    if case .error(let text) = reply, text.contains("out of range") {
+      throw StoreError(
+        .unsuitable, "\(endpoint) has no database \(database); `CONFIG GET databases` shows how many it has")
+    }
+    if let failure = failure(reply, of: command) { throw failure }
   }
 }
 

@@ -2,6 +2,8 @@ import StreamDiffSync
 import Synchronization
 
 /// Follows each primary with client tracking in broadcast mode, which needs no change to the server's configuration.
+///
+/// Tracking also names the changed keys of other databases. They are read from ours, and turn out unchanged.
 struct RedisFeed: StoreFeed {
   static let channel = "__redis__:invalidate"
 
@@ -70,7 +72,7 @@ struct RedisFeed: StoreFeed {
     for connection in connections { connection.close() }
   }
 
-  /// A flush of database 0 removes a guard key. A full resynchronization, which is reported like a flush, may bring the guard
+  /// A flush of our database removes a guard key. A full resynchronization, which is reported like a flush, may bring the guard
   /// back, but it changes the replication id. Any other flush was of another database, and leaves no gap.
   private func checkFlush() async throws {
     guard flush.isPending.exchange(false, ordering: .acquiringAndReleasing) else { return }

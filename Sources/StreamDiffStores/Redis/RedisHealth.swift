@@ -1,6 +1,13 @@
 import StreamDiffCore
 import StreamDiffSync
 
+extension StoreScope {
+  /// Whether a `maxmemory-policy` can evict keys that are copied. The volatile policies evict only keys with a TTL.
+  func isEvicted(under policy: String) -> Bool {
+    policy.hasPrefix("allkeys") || carriesDeadlines && policy.hasPrefix("volatile")
+  }
+}
+
 /// What the servers that hold a store's keys report about replication and memory.
 struct RedisHealth: Sendable {
   struct Server: Sendable {
@@ -29,8 +36,8 @@ struct RedisHealth: Sendable {
       return printable(policy.utf8)
     }
 
-    /// Whether keys without a TTL can be evicted.
-    var evictsAnyKey: Bool { policy?.hasPrefix("allkeys") == true }
+    func evictsKeys(in scope: StoreScope) -> Bool { policy.map(scope.isEvicted) == true }
+
     var evictedKeys: Int? { number("evicted_keys") }
 
     var freeBytes: Int {

@@ -13,6 +13,7 @@ struct RedisMarks {
     """
 
   let session: RedisSession
+  let scope: StoreScope
 
   func observe(_ claim: StoreClaim, raising step: StoreMarkStep?) async throws -> StoreObservation {
     // Slot 0 has a guard key in every slot map.
@@ -46,10 +47,10 @@ struct RedisMarks {
   }
 
   private func inspect() async throws -> StoreObservation {
-    let primaries = try await session.router.map().primaries.concurrentMap { [session] node in
+    let primaries = try await session.router.map().primaries.concurrentMap { [session, scope] node in
       let connection = try await session.router.connection(to: node)
       try session.checkRunID(of: connection)
-      return try await Primary(connection)
+      return try await Primary(connection, scope)
     }
     return StoreObservation(
       marks: [], isAdvanced: false, incarnation: primaries.map(\.incarnation).sorted().joined(separator: ","),
@@ -65,7 +66,7 @@ private struct Primary: Sendable {
   /// The server's address, if it is a replica.
   let replica: String?
 
-  init(_ connection: RedisConnection) async throws {
+  init(_ connection: RedisConnection, _ scope: StoreScope) async throws {
     let commands = ["replication", "stats", "memory", "commandstats"].map { RedisCommand("INFO", $0) }
     var fields: [ArraySlice<UInt8>: ArraySlice<UInt8>] = [:]
     for (reply, command) in zip(try await connection.send(commands), commands) {
@@ -83,7 +84,8 @@ private struct Primary: Sendable {
     let calls = field("cmdstat_config|set").dropFirst("calls=".count).prefix(while: \.isNumber)
     server = StoreObservation.Server(
       id: CRC32C(Array(runID.utf8)).rawValue,
-      policy: policy.hasPrefix("allkeys") ? .allKeys : policy.hasPrefix("volatile") ? .volatile : .noEviction,
+      policy: scope.isEvicted(under: policy)
+        ? .allKeys : policy.hasPrefix("volatile") ? .volatile : .noEviction,
       evictedKeys: UInt64(field("evicted_keys")) ?? 0, reconfigurations: UInt64(calls) ?? 0)
     // A promotion sets both replication ids. The first one alone also changes when a first replica connects.
     let wasPromoted = field("master_replid2").contains { $0 != "0" }

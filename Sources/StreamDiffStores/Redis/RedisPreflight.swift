@@ -23,7 +23,7 @@ struct RedisPreflight {
     for primary in map.primaries {
       let connection = try await router.exclusiveConnection(to: primary)
       let info = try await connection.call(RedisCommand("INFO"))
-      try Self.check(info, of: primary)
+      try check(info, of: primary)
       if info.info("aof_enabled") == "0" {
         warnings.append(
           "\(primary) runs without appendonly: a restart loses all writes since its last snapshot")
@@ -39,15 +39,16 @@ struct RedisPreflight {
       revocation: scope.redisRevocation(isCluster: map.isCluster))
   }
 
-  private static func check(_ info: RedisReply, of node: ServerAddress) throws {
+  private func check(_ info: RedisReply, of node: ServerAddress) throws {
     guard info.info("role") == "master" else {
       throw StoreError(.unsuitable, "\(node) is a replica; give the address of its primary")
     }
-    // The volatile policies evict only keys with a TTL, which are not migrated.
-    if let policy = info.info("maxmemory_policy"), policy.hasPrefix("allkeys") {
+    if let policy = info.info("maxmemory_policy"), scope.isEvicted(under: policy) {
       throw StoreError(
         .unsuitable,
-        "\(node) evicts keys (maxmemory-policy \(printable(policy.utf8))); set the policy to noeviction")
+        "\(node) evicts keys (maxmemory-policy \(printable(policy.utf8)))"
+          + (policy.hasPrefix("volatile") ? ", which with --ttl would count as deletions" : "")
+          + "; set the policy to noeviction")
     }
   }
 }

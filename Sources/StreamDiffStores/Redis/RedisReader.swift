@@ -1,11 +1,19 @@
 import StreamDiffCore
 import Synchronization
 
-/// Reads keys with commands of the ACL category `@read` alone.
+/// Reads keys with commands of the ACL category `@read` alone, and with EVAL_RO if the scope carries deadlines.
 struct RedisReader: Sendable {
   /// Up to this many values are read without asking for their sizes first.
   private static let unmeasuredKeys = 8
   private static let scanCount = "2000"
+
+  /// Returns the value, or 0 for another type, and the result of PEXPIRETIME. The limit keeps Lua's number exact.
+  private static let deadlineScript = """
+    local value = redis.pcall('GETRANGE', KEYS[1], 0, \(Limits.valueBytes))
+    if type(value) ~= 'string' and not value.err:find('WRONGTYPE') then return value end
+    local deadline = math.min(redis.call('PEXPIRETIME', KEYS[1]), \(KeyDeadline.latest.unixMilliseconds + 1))
+    return {type(value) == 'string' and value or 0, deadline}
+    """
 
   let session: RedisSession
   let scope: StoreScope
@@ -44,15 +52,59 @@ struct RedisReader: Sendable {
     return try await read(Array(keys.prefix(max(1, fitting.count))))
   }
 
-  /// GETRANGE fetches one byte more than a value may have, where GET could fetch 512 MiB.
   func read(_ keys: [[UInt8]]) async throws -> [StoreRecord] {
+    var records = try await scope.carriesDeadlines ? readWithDeadlines(keys) : readWithoutDeadlines(keys)
+    if records.contains(where: { $0.content == .absent }) { try await session.checkGuard() }
+    let others = records.indices.filter { records[$0].content == .unsupported(.type) }
+    for (index, type) in zip(others, try await types(of: others.map { keys[$0] })) {
+      records[index] = StoreRecord(key: keys[index], content: .unsupported(.type), type: type)
+    }
+    return records
+  }
+
+  /// Types only improve reports, so a user without the right to TYPE gets none.
+  private func types(of keys: [[UInt8]]) async throws -> [String?] {
+    guard !keys.isEmpty, session.mayAskTypes.load(ordering: .relaxed) else { return [] }
+    do {
+      // The key may have changed since it was read.
+      return try await session.read(keys.map { RedisCommand("TYPE", arguments: [$0]) }).map {
+        ["", "none", "string"].contains($0.text) ? nil : printable($0.text.utf8.prefix(32))
+      }
+    } catch let error as StoreError where error.code == .denied || error.code == .unsuitable {
+      session.mayAskTypes.store(false, ordering: .relaxed)
+      return []
+    }
+  }
+
+  private func readWithDeadlines(_ keys: [[UInt8]]) async throws -> [StoreRecord] {
+    guard !keys.isEmpty else { return [] }
+    let replies = try await session.read(
+      keys.map { RedisCommand("EVAL_RO", Self.deadlineScript, "1", arguments: [$0]) })
+    return try zip(keys, replies).map { key, reply in
+      guard reply.elements.count == 2, let time = reply.elements[1].integer else {
+        throw StoreError(.unsuitable, "\(session.address) sent a malformed reply to EVAL_RO")
+      }
+      // PEXPIRETIME is -2 for an absent key, and -1 for one that does not expire.
+      if time == -2 { return StoreRecord(key: key, content: .absent) }
+      guard let value = reply.elements[0].bytes else {
+        return StoreRecord(key: key, content: .unsupported(.type))
+      }
+      let deadline = KeyDeadline(unixMilliseconds: UInt64(clamping: time))
+      guard deadline != nil || time == -1 else {
+        return StoreRecord(key: key, content: .unsupported(.farDeadline), expiringValue: value)
+      }
+      return StoreRecord(key: key, content: .value(value), deadline: deadline)
+    }
+  }
+
+  /// GETRANGE fetches one byte more than a value may have, where GET could fetch 512 MiB.
+  private func readWithoutDeadlines(_ keys: [[UInt8]]) async throws -> [StoreRecord] {
     let bounds = [0, Limits.valueBytes].map { Array(String($0).utf8) }
     var records = try await read(keys) { RedisCommand("GETRANGE", arguments: [$0] + bounds) }
     // GETRANGE also returns an empty string for a key that is created just after it.
     let empty = records.indices.filter { records[$0].content == .value([]) }
     let confirmed = try await read(empty.map { keys[$0] }) { RedisCommand("GET", arguments: [$0]) }
     for (index, record) in zip(empty, confirmed) { records[index] = record }
-    if records.contains(where: { $0.content == .absent }) { try await session.checkGuard() }
     return records
   }
 

@@ -12,13 +12,18 @@ extension RedisStore {
       let connection = try await session.router.connection(to: primary)
       try await checkRights(on: connection, isCluster: map.isCluster)
       let databases = try await connection.call(RedisCommand("INFO", "keyspace")).text
-        .split(whereSeparator: \.isNewline).filter { $0.hasPrefix("db") && !$0.hasPrefix("db0:") }
+        .split(whereSeparator: \.isNewline).filter {
+          $0.hasPrefix("db") && !$0.hasPrefix("db\(address.database):")
+        }
         .map { printable($0.prefix { $0 != "," }.utf8) }
       if !databases.isEmpty {
         warnings.append(
-          "only database 0 is migrated, but \(primary) has keys in others: \(databases.joined(separator: ", "))"
+          "only database \(address.database) is migrated, but \(primary) has keys in others: \(databases.joined(separator: ", "))"
         )
       }
+    }
+    if scope.carriesDeadlines, let problem = try await clock().skewProblem(of: address) {
+      warnings.append(problem)
     }
     if let refusal = try await writeRefusal() { throw StoreError(.unsuitable, refusal) }
     if try await isFull() {
@@ -70,10 +75,19 @@ extension RedisStore {
         + [RedisCommand("EVAL", "return 1", "1", arguments: [key])]
     }
     let common = [["GET"], ["SET", "", "XX"], ["DEL"]]
+    let key = scope.prefix + Self.probeKey
+    let deadlineProbes =
+      !scope.carriesDeadlines
+      ? []
+      : [
+        RedisCommand("PEXPIRETIME", arguments: [key]), RedisCommand("PERSIST", arguments: [key]),
+        RedisCommand("PEXPIREAT", arguments: [key, Array("1".utf8)]),
+        RedisCommand("EVAL_RO", "return 1", "1", arguments: [key]), RedisCommand("TIME"),
+      ]
     let groups: [(target: String, commands: [RedisCommand])] = [
       (
         " on keys under '\(printable(scope.prefix))'",
-        probes(scope.prefix + Self.probeKey, common + [["GETRANGE", "0", "0"], ["STRLEN"], ["PTTL"]])
+        probes(key, common + [["GETRANGE", "0", "0"], ["STRLEN"], ["PTTL"]]) + deadlineProbes
       ),
       (
         " on keys under '\(printable(StoreScope.marker))'",

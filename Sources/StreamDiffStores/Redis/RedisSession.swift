@@ -63,6 +63,8 @@ final class RedisSession: Sendable {
   let router: RedisRouter
   /// The size of values at which a bulk read stops. Replies count against maxmemory, so they can cause evictions.
   let replyBytes = Atomic(StorePage.targetBytes)
+  /// Cleared when the server refuses TYPE.
+  let mayAskTypes = Atomic(true)
   private let current = Mutex<RedisFence?>(nil)
 
   init(_ dialer: StoreDialer) { router = RedisRouter(dialer) }

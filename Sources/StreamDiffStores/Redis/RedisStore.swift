@@ -1,29 +1,9 @@
 import StreamDiffCore
 import StreamDiffSync
-import Synchronization
 
 /// The driver for Redis 6.2 and later and for Valkey, standalone or as a cluster.
 struct RedisStore: ExternalStore {
   private static let pipelineCommands = 2048
-  private static let writeAttempts = 16
-
-  /// Keys: the entry and, optionally, its slot's receipts. Arguments: the expectation ("*" any, "-" absent, or "=" and
-  /// the value), the change ("-" or "=" and the value), and the receipt's name. Returns nil if it changed nothing.
-  private static let writeScript = """
-    local key, expected, change = KEYS[1], ARGV[1], ARGV[2]
-    local size = redis.pcall('STRLEN', key)
-    if type(size) ~= 'number' or size > \(Limits.valueBytes) or redis.call('PTTL', key) >= 0 then return false end
-    if expected ~= '*' then
-      local value = redis.call('GET', key)
-      if expected ~= (value and '=' .. value or '-') then return false end
-    end
-    if KEYS[2] and redis.acl_check_cmd and not redis.acl_check_cmd('HSET', KEYS[2], '', '') then
-      return redis.error_reply('NOPERM a receipt needs HSET')
-    end
-    if change == '-' then redis.call('DEL', key) else redis.call('SET', key, change:sub(2)) end
-    if KEYS[2] then redis.call('HSET', KEYS[2], ARGV[3], key) end
-    return 1
-    """
 
   /// Writes a key's value again. It also runs on a full server, because a script may exceed maxmemory after its first write.
   private static let touchScript = """
@@ -42,6 +22,7 @@ struct RedisStore: ExternalStore {
     reader = RedisReader(session: session, scope: scope)
   }
 
+  private var writer: RedisWriter { RedisWriter(reader: reader) }
   var address: StoreAddress { session.address }
   var scope: StoreScope { reader.scope }
   var identity: StoreIdentity? { session.fence?.identity }
@@ -51,80 +32,28 @@ struct RedisStore: ExternalStore {
 
   func scan(from cursor: StoreCursor) async throws -> StorePage { try await reader.scan(from: cursor) }
   func read(_ keys: [[UInt8]]) async throws -> [StoreRecord] { try await reader.read(keys) }
+  func clock() async throws -> StoreClock { try await session.router.clock() }
   func close() async { session.router.close() }
 
   // MARK: Writing
 
-  func write(_ operation: Operation, receipt: StoreReceipt?) async throws -> StoreOutcome {
-    try scope.check([operation])
-    guard let receipt else { return try await commit([operation])[0] }
-    let hash = try await session.requireFence().receiptsKey(in: session.router.map().slot(of: operation.key))
+  func write(_ write: StoreWrite, receipt: StoreReceipt?) async throws -> StoreOutcome {
+    try scope.check([write])
+    guard let receipt else { return try await writer.commit([write])[0] }
+    let hash = try await session.requireFence().receiptsKey(in: session.router.map().slot(of: write.key))
     do {
-      return try await commit([operation], receipt: (hash, receipt.name))[0]
+      return try await writer.commit([write], receipt: (hash, receipt.name))[0]
     } catch let error as StoreError where error.code == .unsuitable {
       // An error inside the script does not undo its first write.
       throw StoreError(.unknownOutcome, error.detail)
     }
   }
 
-  func write(_ operations: [Operation]) async throws -> [StoreOutcome] {
-    try scope.check(operations)
+  func write(_ writes: [StoreWrite]) async throws -> [StoreOutcome] {
+    try scope.check(writes)
     var outcomes: [StoreOutcome] = []
-    for batch in operations.batches(count: Self.pipelineCommands) { outcomes += try await commit(batch) }
+    for batch in writes.batches(count: Self.pipelineCommands) { outcomes += try await writer.commit(batch) }
     return outcomes
-  }
-
-  private typealias ReceiptField = (hash: [UInt8], name: [UInt8])
-
-  /// Redis cannot compute our digests. So a key is read to check its digest, and to learn why a write was refused.
-  private func commit(_ operations: [Operation], receipt: ReceiptField? = nil) async throws -> [StoreOutcome]
-  {
-    var outcomes = [StoreOutcome?](repeating: nil, count: operations.count)
-    var open = Array(operations.indices)
-    for attempt in 0..<Self.writeAttempts {
-      let unknown = open.filter { if case .digest = operations[$0].expectation { true } else { attempt > 0 } }
-      var values: [Int: [UInt8]] = [:]
-      for (index, record) in zip(unknown, try await readInParts(unknown.map { operations[$0].key })) {
-        outcomes[index] = record.refusal(of: operations[index].expectation)
-        values[index] = record.value
-      }
-      open.removeAll { outcomes[$0] != nil }
-      let commands = open.map { Self.command(operations[$0], replacing: values[$0], receipt: receipt) }
-      for (index, reply) in zip(open, try await session.write(commands)) where reply != .null {
-        outcomes[index] = .applied
-      }
-      open.removeAll { outcomes[$0] != nil }
-      if open.isEmpty { return outcomes.compactMap { $0 } }
-    }
-    throw StoreError(.unavailable, "other clients of \(address) keep rewriting the same keys")
-  }
-
-  private func readInParts(_ keys: [[UInt8]]) async throws -> [StoreRecord] {
-    guard session.replyBytes.load(ordering: .relaxed) < StorePage.targetBytes else {
-      return try await read(keys)
-    }
-    var records: [StoreRecord] = []
-    while records.count < keys.count { records += try await reader.readSome(Array(keys[records.count...])) }
-    return records
-  }
-
-  private static func command(_ operation: Operation, replacing old: [UInt8]?, receipt: ReceiptField?)
-    -> RedisCommand
-  {
-    func argument(_ value: [UInt8]?) -> [UInt8] {
-      value.map { [UInt8(ascii: "=")] + $0 } ?? [UInt8(ascii: "-")]
-    }
-    let new: [UInt8]? = if case .put(let value) = operation.change { value } else { nil }
-    if let new, operation.expectation == .absent, receipt == nil {
-      return RedisCommand("SET", arguments: [operation.key, new, Array("NX".utf8)])
-    }
-    let expected = operation.expectation == .any ? [UInt8(ascii: "*")] : argument(old)
-    guard let receipt else {
-      return RedisCommand("EVAL", writeScript, "1", arguments: [operation.key, expected, argument(new)])
-    }
-    return RedisCommand(
-      "EVAL", writeScript, "2",
-      arguments: [operation.key, receipt.hash, expected, argument(new), receipt.name])
   }
 
   // MARK: Migration
@@ -138,11 +67,11 @@ struct RedisStore: ExternalStore {
   }
 
   func observe(_ claim: StoreClaim, raising step: StoreMarkStep?) async throws -> StoreObservation {
-    try await RedisMarks(session: session).observe(claim, raising: step)
+    try await RedisMarks(session: session, scope: scope).observe(claim, raising: step)
   }
 
   func holdsGuard(of claim: StoreClaim) async throws -> Bool {
-    try await RedisMarks(session: session).holdsGuard(of: claim)
+    try await RedisMarks(session: session, scope: scope).holdsGuard(of: claim)
   }
 
   func receipts() async throws -> [StoreReceipt] {

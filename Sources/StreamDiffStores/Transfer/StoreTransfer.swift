@@ -8,7 +8,7 @@ package struct StoreTransfer: ExternalDestination {
 
   package init(_ store: any ExternalStore, for use: StoreUse, warn: @escaping @Sendable (String) -> Void) {
     self.store = store
-    checks = (store as? RedisStore).map { TransferChecks($0.session, use: use, warn: warn) }
+    checks = (store as? RedisStore).map { TransferChecks($0, use: use, warn: warn) }
   }
 
   package var name: String { store.address.description }

@@ -19,12 +19,14 @@ final class TransferChecks: Sendable {
   }
 
   private let session: RedisSession
+  private let scope: StoreScope
   private let use: StoreUse
   private let warn: @Sendable (String) -> Void
   private let state = Mutex(State())
 
-  init(_ session: RedisSession, use: StoreUse, warn: @escaping @Sendable (String) -> Void) {
-    self.session = session
+  init(_ store: RedisStore, use: StoreUse, warn: @escaping @Sendable (String) -> Void) {
+    session = store.session
+    scope = store.scope
     self.use = use
     self.warn = warn
   }
@@ -39,7 +41,7 @@ final class TransferChecks: Sendable {
         warnOnce(
           "cannot check whether \(server.address) \(server.isReplica ? "is a current replica" : "evicts keys"): "
             + "allow this user +info")
-      } else if server.evictsAnyKey, server.evictedKeys ?? 0 > 0 {
+      } else if server.evictsKeys(in: scope), server.evictedKeys ?? 0 > 0 {
         warnOnce("\(server.address) has evicted keys before, and a push treats them as deleted")
       }
     }
@@ -49,7 +51,7 @@ final class TransferChecks: Sendable {
     let health = try await inspect()
     try checkReplicas(health)
     guard case .push(let allowsStale) = use,
-      let (server, keys) = evictions(health).first(where: \.server.evictsAnyKey)
+      let (server, keys) = evictions(health).first(where: { $0.server.evictsKeys(in: scope) })
     else { return }
     let problem = "\(server.address) evicted \(keys) keys while it was being read"
     guard allowsStale else {
