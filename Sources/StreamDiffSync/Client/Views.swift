@@ -5,7 +5,7 @@ import StreamDiffWire
 /// Reads keyspaces as they were at the index of one view.
 package struct ViewReader: Sendable {
   package let view: LeasedView
-  fileprivate let client: StreamDiffClient
+  let client: StreamDiffClient
 
   /// Makes `sink` equal to a keyspace of the view.
   package func pull(into sink: some SyncSink, options: SyncOptions) async throws(ClientFailure) -> SyncReport

@@ -40,6 +40,8 @@ package struct PartialContent<Source: SyncSource>: SyncSource {
 
   package var index: LogIndex { source.index }
   package var pushState: PushState { source.pushState }
+  /// Includes the deadlines of excluded keys.
+  package var deadlines: (any SyncSource)? { source.deadlines }
 
   package func readRecords(
     from lower: [UInt8], to upper: [UInt8]?, limit: Int, into records: inout [DigestRecord]

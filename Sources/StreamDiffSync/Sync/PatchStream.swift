@@ -22,7 +22,10 @@ package enum PatchStream {
       keyspace: options.keyspace, kind: options.kind, session: options.session, tree: source.tree)
     configuration.index = source.index
     configuration.pushState = source.pushState
-    for case .send(let hello) in SyncSender(configuration).start() { try await transport.send(hello) }
+    for case .send(.hello(var hello)) in SyncSender(configuration).start() {
+      hello.deadlines = source.deadlineSummary
+      try await transport.send(.hello(hello))
+    }
     let adaptation = SenderAdaptation(options)
     defer { adaptation.flow.leave() }
     // A receiver with settings asks for no single round. Without them the first megabytes would ignore its `rate-max`.

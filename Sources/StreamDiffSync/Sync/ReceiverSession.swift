@@ -7,6 +7,8 @@ final class ReceiverSession<Sink: SyncSink, Transport: SyncTransport>: Sendable 
   private struct State {
     var machine: SyncReceiver
     var content: any SyncContent
+    /// The content before the seal whose result is not sent yet.
+    var compared: (any SyncContent)?
     /// `nil` if the session takes no deltas.
     var deltas: DeltaReceiver?
     /// Runs that the sink is applying.
@@ -54,6 +56,7 @@ final class ReceiverSession<Sink: SyncSink, Transport: SyncTransport>: Sendable 
   private let resumeState: ResumeState
   private let tuning: SessionTuning
   private let pool: ReadPool
+  private let deadlines: ReceiverDeadlines
   /// The last operation that was decided over earlier connections.
   private let lastOrdinal: Ordinal
   /// The sending task waits here for messages, the receiving task for the sink or for room to send.
@@ -68,6 +71,7 @@ final class ReceiverSession<Sink: SyncSink, Transport: SyncTransport>: Sendable 
     meter = options.meter
     resumeState = options.resumeState
     tuning = options.tuning
+    deadlines = ReceiverDeadlines(options)
     lastOrdinal = opening.lastOrdinal
     let content = opening.content
     var configuration = SyncReceiver.Configuration(
@@ -136,7 +140,8 @@ final class ReceiverSession<Sink: SyncSink, Transport: SyncTransport>: Sendable 
   private func receive(_ message: SyncMessage, _ decoder: ChunkDecoder) async throws {
     let actions = try state.withLock { try $0.machine.receive(message) }
     switch message {
-    case .hello:
+    case .hello(let hello):
+      meter.update(peerDeadlines: hello.deadlines, clock: nil)
       resumeState.sending(chunk: meter.report.map { Int($0.chunk) } ?? TransferController.firstChunkBytes)
     case .chunk(let chunk): try await receive(chunk, decoder)
     case .signatureRequest(let request):
@@ -155,7 +160,7 @@ final class ReceiverSession<Sink: SyncSink, Transport: SyncTransport>: Sendable 
     let decoded = decoder.now
     // One group at a time: the sink limits rebuilt bytes, however few bytes they took on the wire.
     for (number, part) in parts.enumerated() {
-      var run = try await operations(of: part)
+      var run = try deadlines.admit(try await operations(of: part), from: state.withLock { $0.machine.peer })
       run.endsPatch = chunk.isLast && number == parts.count - 1
       try await apply(run)
     }
@@ -191,7 +196,10 @@ final class ReceiverSession<Sink: SyncSink, Transport: SyncTransport>: Sendable 
     var waiting = Deque(actions)
     while let action = waiting.popFirst() {
       switch action {
-      case .send(let message): try await enqueue(message)
+      case .send(let message):
+        let (content, compared) = state.withLock { ($0.content, $0.compared.take()) }
+        try await enqueue(
+          try await deadlines.complete(message, about: content, compared: compared ?? content, on: pool))
       case .readRecords(let request):
         let content = state.withLock { $0.content }
         let (records, isEnd) = try await pool.run { try content.read(request) }
@@ -238,7 +246,7 @@ final class ReceiverSession<Sink: SyncSink, Transport: SyncTransport>: Sendable 
     try await wait { $0.runsInFlight == 0 }
     let content = try await sink.seal()
     return state.withLock { state in
-      state.content = content
+      state.compared = exchange(&state.content, with: content)
       if state.deltas != nil { state.deltas = DeltaReceiver(content) }
       return state.machine.sealed(tree: content.tree, index: content.index, salt: .random(in: .min ... .max))
     }

@@ -37,6 +37,7 @@ struct SendPlanner<Source: SyncSource>: Sendable {
   let batches: BoundedChannel<SendBatch>
   let adaptation: SenderAdaptation
   let signatures: SignatureExchange
+  let deadlines: SenderDeadlines
   /// The receiver's hello, which is known before the first work arrives.
   let peer: @Sendable () -> Hello?
 
@@ -52,9 +53,11 @@ struct SendPlanner<Source: SyncSource>: Sendable {
       var round = open.take() ?? makeRound(entries())
       if exchange(&isOutlineDue, with: false) { round.outline = ChangeOutline() }
       switch item {
-      case .plan(let operations, let number):
+      case .plan(let planned, let number):
         round.number = number
-        let sorted = try round.sorter.sort(operations)
+        let operations = try await deadlines.select(planned, round: number, on: pool)
+        var sorted = try round.sorter.sort(operations)
+        sorted.skipped += planned.count - operations.count
         round.finder?.add(operations)
         try options.deletionGuard.check(
           round.sorter.deletions, entries: entries(),
@@ -67,7 +70,7 @@ struct SendPlanner<Source: SyncSource>: Sendable {
           !waits && round.outline == nil && !round.pipeline.buffers && sorted.now.allSatisfy(\.isNew)
         decided(
           Progress(
-            dequeued: operations.count - (dequeues ? sorted.now.count : 0), skipped: sorted.skipped,
+            dequeued: planned.count - (dequeues ? sorted.now.count : 0), skipped: sorted.skipped,
             selected: sorted.selected))
         try await take(sorted, waits: waits, dequeues: dequeues, &round)
         open = round
@@ -93,7 +96,10 @@ struct SendPlanner<Source: SyncSource>: Sendable {
   }
 
   private func makeRound(_ entries: Int) -> Round {
-    let usesDeltas = peer()?.takesDeltas == true && options.resumeState.allowsDeltas && !options.isCompareOnly
+    // A delta group has no field for deadlines.
+    let usesDeltas =
+      peer()?.takesDeltas == true && options.resumeState.allowsDeltas && !options.isCompareOnly
+      && deadlines.carried == nil
     let findsRenames = options.kind == .directory && options.order == .contentFirst && entries > 0
     return Round(
       sorter: makeSorter(), pipeline: BatchPipeline(self, usesDeltas: usesDeltas),
@@ -280,14 +286,16 @@ extension PlannedOperation {
     if case .put(let valueBytes) = change { key.count + valueBytes } else { key.count }
   }
 
-  /// Size when encoded, at most: beside key and value there are two kinds, two lengths and an expected digest.
+  /// Size when encoded, at most: beside key and value there are two kinds, two lengths, an expected digest and a deadline.
   var maximumEncodedBytes: Int { bytes + 48 }
 }
 
 extension EncodedOperations {
   /// Encodes a batch with the values that `source` reads. Blocks.
+  /// - Parameter deadlines: those that the puts carry.
   package init(
-    reading batch: [PlannedOperation], from source: some SyncSource, overwrites: Bool
+    reading batch: [PlannedOperation], from source: some SyncSource, deadlines: (any SyncSource)? = nil,
+    overwrites: Bool
   ) throws {
     var bytes: [UInt8] = []
     bytes.reserveCapacity(batch.reduce(0) { $0 + $1.maximumEncodedBytes })
@@ -304,7 +312,8 @@ extension EncodedOperations {
     }
     let keys = batch.filter { $0.change != .delete }.map(\.key)
     if !keys.isEmpty {
-      try source.readValues(of: keys) { _, value in
+      let keyDeadlines = try deadlines?.valuesAsDeadlines(of: keys)
+      try source.readValues(of: keys) { index, value in
         try appendDeletions()
         guard next < batch.count else {
           throw SyncLocalError(.sourceFailed, "the source gave a value too many")
@@ -313,7 +322,7 @@ extension EncodedOperations {
         try value.withUnsafeBytes { value in
           try OperationEncoding.append(
             put: operation.key.span, expecting: expectation(operation),
-            value: value.bindMemory(to: UInt8.self).span, to: &bytes)
+            value: value.bindMemory(to: UInt8.self).span, deadline: keyDeadlines?[index], to: &bytes)
         }
         next += 1
       }

@@ -37,6 +37,7 @@ final class SenderSession<Source: SyncSource, Transport: SyncTransport>: Sendabl
   private let batches = BoundedChannel<SendBatch>(capacity: SessionLimits.waitingBatches)
   private let adaptation: SenderAdaptation
   private let signatures: SignatureExchange
+  private let deadlines: SenderDeadlines
   /// The sending task waits here for credit.
   private let state: AsyncCondition<State>
   private let control: AsyncStream<Control>
@@ -61,6 +62,7 @@ final class SenderSession<Source: SyncSource, Transport: SyncTransport>: Sendabl
     configuration.isFed = options.feed != nil
     configuration.publish = options.isCompareOnly ? nil : options.publish
     adaptation = options.sharedAdaptation ?? SenderAdaptation(options)
+    deadlines = SenderDeadlines(source: source, options: options)
     state = AsyncCondition(State(machine: SyncSender(configuration)))
     (control, controlInput) = AsyncStream.makeStream()
     (work, workInput) = AsyncStream.makeStream()
@@ -74,7 +76,9 @@ final class SenderSession<Source: SyncSource, Transport: SyncTransport>: Sendabl
       step { $0.machine.start() }
     } else {
       // Known changes need nothing from the control task, so their chunks could overtake a hello in its queue.
-      for case .send(let hello) in state.withLock({ $0.machine.start() }) { try await transport.send(hello) }
+      for case .send(let hello) in state.withLock({ $0.machine.start() }) {
+        try await transport.send(deadlines.announce(in: hello))
+      }
     }
     if let opening { try receive(opening) }
     return try await withThrowingTaskGroup(of: Bool.self) { group in
@@ -141,6 +145,7 @@ final class SenderSession<Source: SyncSource, Transport: SyncTransport>: Sendabl
   }
 
   private func receive(_ message: SyncMessage) throws {
+    try deadlines.receive(message)
     options.resumeState.noteVersion(in: message)
     if case .hello(let hello) = message { options.deletionGuard.connect(to: hello) }
     try step { state in
@@ -182,9 +187,9 @@ final class SenderSession<Source: SyncSource, Transport: SyncTransport>: Sendabl
 
   /// How much of the receiver's keys and digests the comparison needs.
   private var keyFormat: Expand.KeyFormat {
-    guard options.resumeState.allowsDeltas, options.onPlan == nil || options.plansPathsOnly else {
-      return .full
-    }
+    guard options.resumeState.allowsDeltas, deadlines.carried == nil,
+      options.onPlan == nil || options.plansPathsOnly
+    else { return .full }
     let effort = adaptation.deltaEffort
     guard options.kind == .directory, effort > .off else { return effort > .renames ? .packed : .full }
     // The deletion guard of a pull only asks which files the other side lacks.
@@ -214,7 +219,7 @@ final class SenderSession<Source: SyncSource, Transport: SyncTransport>: Sendabl
 
   private func perform(_ action: SyncAction, _ state: inout State) {
     switch action {
-    case .send(let message): controlInput.yield(.send(message))
+    case .send(let message): controlInput.yield(.send(deadlines.announce(in: message)))
     case .readRecords(let request): controlInput.yield(.read(request))
     case .plan(let operations):
       options.meter.begin(round: state.machine.round)
@@ -230,7 +235,7 @@ final class SenderSession<Source: SyncSource, Transport: SyncTransport>: Sendabl
   private func plan() async throws {
     let planner = SendPlanner(
       source: source, options: options, pool: pool, batches: batches, adaptation: adaptation,
-      signatures: signatures
+      signatures: signatures, deadlines: deadlines
     ) { [state] in state.withLock { $0.machine.peer } }
     try await planner.run(work, entries: { state.withLock { $0.peerEntries } }) { progress in
       step { state in

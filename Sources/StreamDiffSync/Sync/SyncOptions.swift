@@ -33,6 +33,15 @@ public struct SyncOptions: Sendable {
   public var tuning = SessionTuning()
   /// Counts what the session does: read it for progress.
   public var meter = SyncMeter()
+  /// Sender: each put has its key's deadline, and a receiver that does not agree is refused. Receiver: it agrees.
+  /// `DeadlineTransfer` also copies the deadlines of unchanged values.
+  package var carriesDeadlines = false
+
+  // MARK: Receiver
+
+  /// Whether this side deletes keys at their deadlines. It then sends its clock, and creates no key that is due.
+  package var expiresKeys = false
+  package var clock: @Sendable () -> KeyDeadline = { .now }
 
   // MARK: Sender
 
@@ -85,6 +94,8 @@ public struct SyncOptions: Sendable {
   package var keepsFileOrder = false
   /// A controller that outlives the session (`SessionSeries`).
   var sharedAdaptation: SenderAdaptation?
+  /// In a session on `NAME@deadlines`: the source of `NAME`. The session leaves all other keys alone.
+  var deadlinesOwner: (any SyncContent)?
 
   // MARK: Client
 
@@ -124,6 +135,7 @@ public final class SyncMeter: Sendable {
   private let flight = Atomic<Int>(0)
   private let currentReport = Mutex<AdaptationReport?>(nil)
   private let version = Mutex<UInt64?>(nil)
+  private let peer = Mutex<(deadlines: DeadlineSummary?, clock: KeyDeadline?)>((nil, nil))
 
   public init() {}
 
@@ -145,6 +157,14 @@ public final class SyncMeter: Sendable {
   /// The version in the server's latest hello; `nil` if the keyspace is not versioned.
   package var servedVersion: UInt64? { version.withLock { $0 } }
   func update(servedVersion: UInt64?) { version.withLock { $0 = servedVersion } }
+
+  /// From the peer's latest hello or seal; `nil` if it has no deadlines.
+  package var peerDeadlines: DeadlineSummary? { peer.withLock { $0.deadlines } }
+  /// See `Hello.clock`.
+  var peerClock: KeyDeadline? { peer.withLock { $0.clock } }
+  func update(peerDeadlines: DeadlineSummary?, clock: KeyDeadline?) {
+    peer.withLock { $0 = (peerDeadlines, clock) }
+  }
 
   /// How the sender sends; `nil` before it has said so.
   public var report: AdaptationReport? { currentReport.withLock { $0 } }

@@ -107,6 +107,7 @@ public struct ClientSyncTransport: SyncTransport {
       }
       meter.update(servedVersion: hello.servedVersion)
       try PushStateCheck.receive(hello)
+      try DeadlineCheck.receive(hello)
     }
     return message
   }

@@ -164,8 +164,10 @@ struct BatchPipeline<Source: SyncSource> {
 
   private func sendWhole(_ operations: [PlannedOperation], dequeued: Int) async throws {
     await context.batches.waitForRoom()
-    let encoded = try await context.pool.run { [source = context.source, overwrites = options.overwrites] in
-      try EncodedOperations(reading: operations, from: source, overwrites: overwrites)
+    let encoded = try await context.pool.run { [context] in
+      try EncodedOperations(
+        reading: operations, from: context.source, deadlines: context.deadlines.carried,
+        overwrites: context.options.overwrites)
     }
     await context.batches.put(.operations(encoded, dequeued: dequeued))
   }

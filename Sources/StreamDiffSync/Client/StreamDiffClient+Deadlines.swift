@@ -1,0 +1,45 @@
+package import StreamDiffCore
+
+extension StreamDiffClient {
+  /// Runs `body` with a client for pulls and comparisons, and the deadlines of the very content that those find.
+  ///
+  /// It first assumes that the keyspace has no deadlines, which costs nothing. If the server's hello shows some, that session
+  /// fails before it has delivered anything, and `body` runs again with a leased view.
+  package func withDeadlines<Value>(
+    of keyspace: KeyspaceName, _ body: (StreamDiffClient, DeadlineTable) async throws -> Value
+  ) async throws -> Value {
+    let check = DeadlineCheck(refuses: true)
+    do {
+      return try await check.run { try await body(self, DeadlineTable()) }
+    } catch {
+      guard check.count > 0 else { throw error }
+    }
+    guard connection.snapshot == nil else {
+      return try await body(self, try await pullDeadlines(of: keyspace))
+    }
+    let views = try ViewClient(beside: self)
+    do {
+      let value = try await views.withView { try await body($0.client, try await $0.deadlines(of: keyspace)) }
+      await views.close()
+      return value
+    } catch {
+      await views.close()
+      throw error
+    }
+  }
+
+  fileprivate func pullDeadlines(of keyspace: KeyspaceName) async throws(ClientFailure) -> DeadlineTable {
+    let sink = DeadlineTableSink()
+    let options = SyncOptions(keyspace: keyspace.deadlines, kind: .plain, session: .random())
+    if case .differs = try await pull(into: sink, options: options).outcome {
+      throw ClientFailure(.verification, "the fetched deadlines differ from those of \(keyspace)")
+    }
+    return await sink.table()
+  }
+}
+
+extension ViewReader {
+  package func deadlines(of keyspace: KeyspaceName) async throws(ClientFailure) -> DeadlineTable {
+    try await client.pullDeadlines(of: keyspace)
+  }
+}

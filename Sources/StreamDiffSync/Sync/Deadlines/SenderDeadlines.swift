@@ -1,0 +1,121 @@
+import StreamDiffCore
+import Synchronization
+
+/// Decides which planned operations a sender leaves out because keys expire, for one connection.
+///
+/// Only the receiver's clock counts. The receiver reads it after it has fixed the content of a round, so every key that it
+/// has expired is due by that time.
+final class SenderDeadlines: Sendable {
+  private struct State {
+    /// `nil` unless the receiver expires keys.
+    var clock: KeyDeadline?
+    /// Keys that the comparison has listed, and that the receiver is about to expire.
+    var expiring: Set<[UInt8]> = []
+    /// Without `carriesDeadlines`: keys that were equal in an earlier round, and have reached their deadlines since.
+    var expired: Set<[UInt8]> = []
+    /// Without `carriesDeadlines`: a hash of each key whose value this session replaces.
+    var replaced: Set<Int> = []
+  }
+
+  /// The deadlines that the puts carry.
+  let carried: (any SyncSource)?
+  private let source: any SyncSource
+  private let options: SyncOptions
+  private let state = Mutex(State())
+
+  init(source: any SyncSource, options: SyncOptions) {
+    (self.source, self.options) = (source, options)
+    carried = options.carriesDeadlines && source.deadlineSummary != nil ? source.deadlines : nil
+  }
+
+  /// Completes the sender's hello.
+  func announce(in message: SyncMessage) -> SyncMessage {
+    guard case .hello(var hello) = message else { return message }
+    hello.deadlines = source.deadlineSummary
+    hello.carriesDeadlines = carried != nil
+    return .hello(hello)
+  }
+
+  /// Call it before the machine gets the message.
+  /// - Throws: `.refused` if the receiver cannot store the deadlines.
+  func receive(_ message: SyncMessage) throws(SyncProtocolError) {
+    switch message {
+    case .hello(let hello):
+      guard carried == nil || hello.carriesDeadlines else {
+        throw SyncProtocolError(
+          .refused,
+          "the source has keys that expire, and the server is too old to store deadlines: upgrade it")
+      }
+      options.meter.update(peerDeadlines: hello.deadlines, clock: hello.clock)
+      state.withLock { $0.clock = hello.clock }
+    case .frontier(let frontier) where !frontier.due.isEmpty:
+      let keys = frontier.packedKeys.isEmpty ? frontier.keys : try frontier.unpackedKeys()
+      guard frontier.due.allSatisfy({ $0 < keys.count }) else {
+        throw SyncProtocolError(.protocolViolation, "frontier \(frontier.request) marks a key that it lacks")
+      }
+      state.withLock { $0.expiring.formUnion(frontier.due.map { keys[Int($0)].key }) }
+    case .sealResult(let result):
+      options.meter.update(peerDeadlines: result.deadlines, clock: result.clock)
+      state.withLock { state in
+        state.clock = result.clock
+        state.expiring = []
+        guard !options.carriesDeadlines else { return }
+        state.expired.formUnion(result.dueKeys.filter { !state.replaced.contains($0.hashValue) })
+      }
+    default: break
+    }
+  }
+
+  /// The operations that the sender still has to consider.
+  func select(_ operations: [PlannedOperation], round: Int, on pool: ReadPool) async throws
+    -> [PlannedOperation]
+  {
+    let clock = state.withLock { $0.clock }
+    if let owner = options.deadlinesOwner {
+      return try await pool.run { try self.selectDeadlineChanges(operations, of: owner, round, clock) }
+    }
+    let selected = withoutExpiring(operations)
+    guard let clock, let carried else { return selected }
+    // The receiver turns any other put of a due key into a deletion.
+    return try await pool.run {
+      try Self.removingDue(from: selected, in: carried, at: clock) { $0.expectation == .absent }
+    }
+  }
+
+  /// Leaves to the receiver the deletions that it makes by itself, so the deletion guard never sees them. Without
+  /// `carriesDeadlines`, it also keeps an unchanged key that expires during the session from coming back without a deadline.
+  private func withoutExpiring(_ operations: [PlannedOperation]) -> [PlannedOperation] {
+    state.withLock { state in
+      guard state.clock != nil || !state.expired.isEmpty else { return operations }
+      return operations.filter { operation in
+        let isExpiring = state.expiring.remove(operation.key) != nil
+        guard operation.change != .delete else { return !isExpiring }
+        guard operation.expectation != .absent else { return !state.expired.contains(operation.key) }
+        if !options.carriesDeadlines, !options.isCompareOnly {
+          state.replaced.insert(operation.key.hashValue)
+        }
+        return true
+      }
+    }
+  }
+
+  /// For a session on `NAME@deadlines`. A key that only the receiver has keeps its deadline.
+  private func selectDeadlineChanges(
+    _ operations: [PlannedOperation], of owner: any SyncContent, _ round: Int, _ clock: KeyDeadline?
+  ) throws -> [PlannedOperation] {
+    let owned = Set(try owner.existing(among: operations.map(\.key)))
+    let selected = operations.filter { owned.contains($0.key) }
+    // The first round sends due deadlines too: the receiver may have the key with a later one, or with none.
+    guard let clock, round > 1 || options.isCompareOnly else { return selected }
+    return try Self.removingDue(from: selected, in: source, at: clock) { $0.change != .delete }
+  }
+
+  private static func removingDue(
+    from operations: [PlannedOperation], in deadlines: any SyncSource, at now: KeyDeadline,
+    where isCandidate: (PlannedOperation) -> Bool
+  ) throws -> [PlannedOperation] {
+    let keys = operations.filter(isCandidate).map(\.key)
+    let due = Set(zip(keys, try deadlines.valuesAsDeadlines(of: keys)).filter { $1.isDue(at: now) }.map(\.0))
+    return operations.filter { !due.contains($0.key) }
+  }
+}
