@@ -16,7 +16,7 @@ import mixed_patches
 import snapshots
 from altered_state import Alteration
 from load import Load
-from mixed_backups import check_backups
+from mixed_backups import check_backups, check_exports_with_deadlines
 from mixed_files import check_files
 from mixed_formats import check_downgrade
 from mixed_health import check_health
@@ -202,6 +202,7 @@ def check_all() -> None:
             ("patches between old and new members", check_member_patches, (old, BINARY)),
             ("histories with old members", check_history, (old,)),
             ("repository backups with old members", check_backups, (old,)),
+            ("exports with deadlines and old clients", check_exports_with_deadlines, (old,)),
             ("downgrade before and after the first version", check_downgrade, (old,)),
             ("unfinished pushes with old members", check_unfinished_pushes, (old,)),
             ("mirror: a detach on record under an old leader", mixed_mirrors.check_detach_record, (old, BINARY)),
