@@ -128,7 +128,7 @@ enum MethodRoles {
       throw GRPCStatus(.invalidArgument, "the first message is not a hello")
     }
     let writes = hello.role == .sender && !hello.isCompareOnly
-    let access = Permission(writes ? .writer : .reader, in: .keyspace(hello.keyspace))
+    let access = Permission(writes ? .writer : .reader, in: .keyspace(hello.governingKeyspace))
     // Only a repair reads the state at a mark.
     return hello.mark == .zero ? [access] : [Permission(.node), access]
   }

@@ -29,12 +29,14 @@ extension SyncService {
 
   /// Runs the session of a client that only compares.
   func compare(
-    _ hello: Hello, _ content: some SyncContent, of kind: KeyspaceKind?, _ transport: ServerSyncTransport,
+    _ hello: Hello, _ content: some SyncContent, of kind: KeyspaceKind?, expiringOn replica: Replica?,
+    _ transport: ServerSyncTransport,
     _ meter: SyncMeter, _ tuning: SessionTuning
   ) async throws {
     try await checkArchive(content, of: kind, hello, transport)
     var options = SyncOptions(keyspace: hello.keyspace, kind: kind ?? hello.kind, session: .random())
     (options.meter, options.tuning) = (meter, tuning)
+    options.agreeOnDeadlines(with: hello, expiringOn: replica)
     _ = try await SyncSession.runReceiver(
       sink: ComparedSink(compared: content), over: transport, options: options, pool: pool,
       opening: .hello(hello))

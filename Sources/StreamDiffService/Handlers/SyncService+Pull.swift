@@ -22,8 +22,9 @@ extension SyncService {
   }
 
   private func patches(for hello: Hello, to source: ReplicaContent) async -> [[UInt8]] {
-    // A patch would reveal and change the excluded paths.
-    guard let root = hello.root, root != source.tree.root, !hello.isPartial,
+    // A patch would reveal and change the excluded paths. It carries no deadlines.
+    guard let root = hello.root, root != source.tree.root, !hello.isPartial, !hello.keyspace.isHidden,
+      !hello.carriesDeadlines || source.deadlines == nil,
       let chain = await replica.patches.chain(from: root, to: source),
       chain.count <= PatchStream.maximumPatches
     else { return [] }

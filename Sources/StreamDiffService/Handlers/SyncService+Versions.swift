@@ -13,6 +13,7 @@ extension SyncService {
   ) async throws {
     if hello.isCompareOnly { return try await ordinary() }
     if hello.publish?.needsVersions == true || replica.store.isVersioned(hello.keyspace) {
+      guard !hello.carriesDeadlines else { throw SyncProtocolError(.version(hello.keyspace, .deadlines)) }
       return try await receiveAtomically(hello, transport, meter, tuning)
     }
     do {

@@ -43,7 +43,8 @@ struct SyncService: Sendable {
       let meter = SyncMeter()
       let timeout = IdleTimeout()
       let number = try registry.add(
-        peer: stream.peer, keyspace: opening.keyspace, isSending: opening.role == .receiver, meter: meter,
+        peer: stream.peer, keyspace: opening.governingKeyspace, isSending: opening.role == .receiver,
+        meter: meter,
         timeout: timeout)
       defer { registry.remove(number) }
       let totals = opening.role == .receiver ? counters.sent : counters.received
@@ -57,8 +58,9 @@ struct SyncService: Sendable {
       try await withTaskExecutorPreference(opening.mark == .zero ? nil : background) {
         try await timeout.run(limit: SessionLimits.idle, timeout: status, on: stream) {
           if let snapshot {
-            return try await snapshot.run(treeOf: opening.keyspace, progress: timeout) { view in
-              try await serve(snapshot: view, opening, transport, meter, tuning, peer: stream.peer)
+            return try await snapshot.run(treeOf: opening.governingKeyspace, progress: timeout) { view in
+              try await serve(
+                snapshot: view, isFixed: true, opening, transport, meter, tuning, peer: stream.peer)
             }
           }
           // The leader runs a comparison with an ordinary keyspace as a push that writes nothing.
@@ -89,7 +91,7 @@ struct SyncService: Sendable {
     guard hello.role == .receiver || hello.isCompareOnly, hello.mark == .zero, !hello.awaitsTurn else {
       return nil
     }
-    return ReadCall(.pull, of: hello.keyspace, metadata)
+    return ReadCall(.pull, of: hello.governingKeyspace, metadata)
   }
 
   /// Reads the client's hello. One that cannot be read is the mistake of a foreign client, not damage.
@@ -100,10 +102,7 @@ struct SyncService: Sendable {
     guard case .hello(var hello) = try SyncMessage(decoding: bytes) else {
       throw GRPCStatus(.invalidArgument, "the first message is not a hello")
     }
-    let isRepair = hello.mark > .zero && hello.role == .receiver && !hello.awaitsTurn
-    guard isRepair || !hello.keyspace.isHidden else {
-      throw GRPCStatus(.invalidArgument, "keyspace \"\(hello.keyspace)\": 1 to 128 of A-Z a-z 0-9 . _ -")
-    }
+    try hello.checkKeyspace()
     if hello.writer.isEmpty { hello.writer = stream.peer }
     return hello
   }
@@ -114,11 +113,12 @@ struct SyncService: Sendable {
   ) async throws {
     if let content = try await contentWithoutExcluded(hello) {
       let kind = replica.store.keyspace(named: hello.keyspace)?.kind
-      return try await compare(hello, content, of: kind, transport, meter, tuning)
+      return try await compare(hello, content, of: kind, expiringOn: replica, transport, meter, tuning)
     }
     let kind = replica.store.keyspace(named: hello.keyspace)?.kind ?? hello.kind ?? .plain
     var options = SyncOptions(keyspace: hello.keyspace, kind: kind, session: hello.session ?? .random())
     (options.meter, options.tuning) = (meter, tuning)
+    options.agreeOnDeadlines(with: hello, expiringOn: replica)
     let sink = ReplicaSink(replica: replica, keyspace: hello.keyspace, kind: kind, session: hello.session)
     if !hello.isCompareOnly { sink.patches.request(through: tuning) }
     do {
@@ -135,7 +135,7 @@ struct SyncService: Sendable {
     }
     await sink.leave()
     // Nothing was pushed: the keyspace is there all the same, and empty.
-    if !hello.isCompareOnly, hello.root == MerkleTree().root,
+    if !hello.isCompareOnly, !hello.keyspace.isHidden, hello.root == MerkleTree().root,
       replica.store.keyspace(named: hello.keyspace) == nil
     {
       _ = try await replica.propose(.createKeyspace(hello.keyspace, kind))
@@ -172,13 +172,18 @@ struct SyncService: Sendable {
   }
 
   /// Runs a pull from a snapshot or an admitted view, or a comparison with it.
+  /// - Parameter isFixed: the client has named the view, so its keys do not expire.
   private func serve(
-    snapshot view: StateView, at version: VersionRead? = nil, _ hello: Hello,
+    snapshot view: StateView, at version: VersionRead? = nil, isFixed: Bool = false, _ hello: Hello,
     _ transport: ServerSyncTransport, _ meter: SyncMeter,
     _ tuning: SessionTuning, peer: String
   ) async throws {
     let served = try await ServedView(withTree: view, of: hello.keyspace, at: version, pool: pool)
     let view = served.view
+    if view.mayHaveDeadlines(hello.governingKeyspace) {
+      // A snapshot has not loaded their tree yet.
+      _ = try await pool.run { try view.deadlinePosition(of: hello.governingKeyspace) }
+    }
     var transport = transport
     transport.servedVersion = served.version
     if hello.role == .receiver {
@@ -186,10 +191,11 @@ struct SyncService: Sendable {
     }
     guard hello.isCompareOnly else { throw SnapshotRead.writeRefusal }
     let content = try ReplicaContent(view, keyspace: hello.keyspace)
+    let (kind, expiring) = (content.keyspace?.kind, isFixed ? nil : replica)
     if let part = try await contentWithoutExcluded(hello, of: content) {
-      try await compare(hello, part, of: content.keyspace?.kind, transport, meter, tuning)
+      try await compare(hello, part, of: kind, expiringOn: expiring, transport, meter, tuning)
     } else {
-      try await compare(hello, content, of: content.keyspace?.kind, transport, meter, tuning)
+      try await compare(hello, content, of: kind, expiringOn: expiring, transport, meter, tuning)
     }
   }
 
@@ -210,6 +216,7 @@ struct SyncService: Sendable {
     options.deletions = .allowed  // the client has its own limit
     options.order = .byKey
     options.keepsFileOrder = snapshot != nil
+    options.carriesDeadlines = hello.carriesDeadlines
     (options.meter, options.tuning) = (meter, tuning)
     options.trace = trace?.trace
     (options.governor, options.refusals) = (governor, self.tuning.refusals)

@@ -10,11 +10,14 @@ public struct ReplicaContent: SyncSource {
   /// `nil`: there is no such keyspace, and the content is empty.
   public let keyspace: KeyspaceRecord?
   private let view: any EntryView
+  private let state: StateView
   /// Learns which values a push reads.
   var patcher: EntryPatcher?
 
   /// The published content. Blocks while it updates the keyspace's tree, unless the view has done so.
-  public init(_ view: StateView, keyspace name: KeyspaceName) throws { try self.init(view, of: view, name) }
+  public init(_ view: StateView, keyspace name: KeyspaceName) throws {
+    try self.init(name.deadlinesOwner == nil ? view : view.stored, of: view, name)
+  }
 
   /// The stored content, which includes a draft: only for the keyspace's writer, and for repairs.
   public init(stored view: StateView, keyspace name: KeyspaceName) throws {
@@ -22,7 +25,7 @@ public struct ReplicaContent: SyncSource {
   }
 
   private init(_ view: any EntryView, of state: StateView, _ name: KeyspaceName) throws {
-    self.view = view
+    (self.view, self.state) = (view, state)
     index = state.index
     pushState = state.pushState(of: name)
     keyspace = view.keyspace(named: name)
@@ -68,6 +71,13 @@ public struct ReplicaContent: SyncSource {
 
   private static var missingValue: SyncLocalError {
     SyncLocalError(.sourceChanged, "a value that the view's records announce is not there")
+  }
+}
+
+extension ReplicaContent: DueKeyIndex {
+  package func indexedDueKeys(at now: KeyDeadline, limit: Int) throws -> [[UInt8]] {
+    guard let index = keyspace.flatMap({ state.deadlineIndex(of: $0.name) }) else { return [] }
+    return try state.expiries(in: index, from: [], before: now + .milliseconds(1), limit: limit).map(\.key)
   }
 }
 

@@ -73,9 +73,10 @@ public final class ReplicaSink: SyncSink {
       return SinkOpening(content: content)
     }
     try sender.check(is: .sender, of: keyspace, kind: kind)
+    if sender.carriesDeadlines || keyspace.isHidden { try await replica.require(.deadlines) }
     // A push that lost its connection does not resume across a drop.
     if sender.resumes, let record = try replica.store.session(session),
-      let refusal = replica.store.drops.refusal(ofPushTo: keyspace, since: record.used.index)
+      let refusal = replica.store.drops.refusal(ofPushTo: sender.governingKeyspace, since: record.used.index)
     {
       throw SyncProtocolError(refusal)
     }
@@ -109,6 +110,7 @@ public final class ReplicaSink: SyncSink {
     await proposeWaiting()
     await state.wait { $0.failure != nil || $0.waiting.isEmpty && !$0.isProposing ? () : nil }
     if let failure = state.withLock({ $0.failure }) { throw failure }
+    if keyspace.isHidden { try await replica.require(.deadlines) }
     try await marker.willSeal(fence: state.withLock { $0.fence })
     let applied = try await replica.propose(.seal(keyspace))
     guard let view = applied.view else { preconditionFailure("a seal was applied without its view") }
@@ -173,12 +175,13 @@ public final class ReplicaSink: SyncSink {
       let bytes = runs.reduce(0) { $0 + $1.bytes }
       do {
         let batch = batch(of: runs)
+        if batch.usesDeadlines { try await replica.require(.deadlines) }
         let completion: ProposalCompletion = { self.finished(runs, bytes: bytes, $0) }
         if state.withLock({ $0.writesDraft }) {
           try await replica.submitDraft(
             batch, willSubmit: { await patches.patcher?.prepare($0) }, completion: completion)
         } else {
-          await patches.patcher?.prepare(batch)
+          if !batch.usesDeadlines { await patches.patcher?.prepare(batch) }
           try await marker.submit(.operations(batch), fence: batch.fence, completion: completion)
         }
       } catch {

@@ -159,12 +159,33 @@ enum LocalSource {
     }
   }
 
-  func push(to client: any PushClient, options: SyncOptions) async throws(ClientFailure) -> SyncReport {
+  /// Whether the source says which keys expire. A keyspace then gets exactly its deadlines.
+  var carriesDeadlines: Bool {
     switch self {
-    case .directory(let source): try await client.push(source, options: options)
-    case .entries(let source): try await client.push(source, options: options)
-    case .external(let source): try await client.push(source, options: options)
-    case .export(let source): try await client.push(source, options: options)
+    case .export: kind == .plain
+    case .directory, .entries, .external: false
+    }
+  }
+
+  var content: any SyncSource {
+    switch self {
+    case .directory(let source): source
+    case .entries(let source): source
+    case .external(let source): source
+    case .export(let source): source
+    }
+  }
+
+  func push(to client: any PushClient, options: SyncOptions) async throws(ClientFailure) -> SyncReport {
+    var options = options
+    // A push into a repository has no second session.
+    options.carriesDeadlines = carriesDeadlines && client is StreamDiffClient
+    do {
+      return try await DeadlineTransfer(content, options: options).run {
+        try await client.push($0, options: $1)
+      }
+    } catch {
+      throw ClientFailure(error)
     }
   }
 }

@@ -32,6 +32,8 @@ public struct VerifyResult: Sendable {
   package internal(set) var unsupported = UnsupportedKeys()
   /// Whether the entries are the files and links of a directory.
   package internal(set) var countsFiles = false
+  /// How many keys of the keyspace have deadlines that were not compared, because the location holds none.
+  public internal(set) var deadlinesNotCarried = 0
 }
 
 /// Reads every byte of a location and compares it with a keyspace. It writes nothing on either side.
@@ -66,19 +68,25 @@ struct Verification {
     options.onCompare = { _ in found.begin() }
     options.onPlan = { _, operations in found.add(operations) }
     let check = PushStateCheck()
-    let report = try await check.run { try await local.push(to: client, options: options) }
+    let deadlines = DeadlineCheck()
+    let report = try await deadlines.run {
+      try await check.run { try await local.push(to: client, options: options) }
+    }
     try await judgeDeferredFiles(in: found, local, client)
     let root = report.outcome.position.content.root
     if check.state.isUnfinished { observer.warn(PushState.warning(about: keyspace)) }
     observer.warn(ofStrays: found.strays.count)
-    // Only equal roots prove equal content. The list decides only if the keyspace has keys that are not compared.
+    let notCarried = local.carriesDeadlines ? 0 : deadlines.count
+    if notCarried > 0 { observer.warn(DeadlineNotice.comparison(with: location, of: keyspace)) }
+    // Only equal roots prove equal content. The list decides only if the keyspace has keys that are not compared, or if
+    // keys expire: roots cover the due ones, and no deadlines.
     let isEqual =
-      found.hasUncoveredKeys
+      found.hasUncoveredKeys || deadlines.count > 0 || local.content.deadlines != nil
       ? found.count == 0 : root == local.root(withRights: found.rights, strays: found.strays)
     return VerifyResult(
       isEqual: isEqual, differences: found.listed, differenceCount: found.count, entries: local.entries,
       root: root, localRoot: local.tree.root, hasUnfinishedPush: check.state.isUnfinished,
-      unsupported: local.unsupported, countsFiles: local.kind == .directory)
+      unsupported: local.unsupported, countsFiles: local.kind == .directory, deadlinesNotCarried: notCarried)
   }
 
   /// The record of a hard link names the first path of its inode. If that path is left out, no local record can name it.
@@ -146,7 +154,11 @@ private final class Differences: Sendable {
   }
 
   var count: Int { state.withLock { $0.count } }
-  var listed: [Difference] { state.withLock { $0.listed } }
+  /// Differences of deadlines are found after all others.
+  var listed: [Difference] {
+    let found = state.withLock { $0.listed }
+    return local.carriesDeadlines ? found.sorted { KeyOrder.precedes($0.key, $1.key) } : found
+  }
   var rights: [[UInt8]: UInt16] { state.withLock { $0.rights } }
   var strays: [DigestRecord] { state.withLock { $0.strays } }
   var hasUncoveredKeys: Bool { state.withLock { $0.hasUncoveredKeys } }

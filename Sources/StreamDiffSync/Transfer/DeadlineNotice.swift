@@ -1,0 +1,22 @@
+import StreamDiffCore
+
+/// The warnings of transfers that cannot carry deadlines. They have no counts, so a continuous transfer shows each once.
+enum DeadlineNotice {
+  static func pull(of keyspace: KeyspaceName) -> String {
+    "\(keyspace) has keys that expire, and NDJSON does not carry deadlines: the copy has their values only; "
+      + "`snapshot export` and `mirror` keep deadlines"
+  }
+
+  static func push(of source: TransferLocation, to keyspace: KeyspaceName) -> String {
+    "\(finding(source, keyspace)): unchanged keys keep their deadlines, and keys that this push writes have none"
+  }
+
+  static func comparison(with location: TransferLocation, of keyspace: KeyspaceName) -> String {
+    "\(finding(location, keyspace)): only values are compared"
+  }
+
+  private static func finding(_ location: TransferLocation, _ keyspace: KeyspaceName) -> String {
+    let carrier = if case .external = location { "this transfer" } else { "NDJSON" }
+    return "\(keyspace) has keys that expire, and \(carrier) does not carry deadlines"
+  }
+}
