@@ -6,7 +6,9 @@ import Simulator
 @main struct Simulate: ParsableCommand {
   static let configuration = CommandConfiguration(
     commandName: "simulate", abstract: "Runs replicas on virtual time, with the code that serves.",
-    subcommands: [Histories.self, Groups.self, Versions.self, Linearizable.self, Quorum.self, Speed.self]
+    subcommands: [
+      Histories.self, Groups.self, Versions.self, Expiry.self, Linearizable.self, Quorum.self, Speed.self,
+    ]
       + fleet)
 
   // tools/bench mutations builds this program without the server's modules.

@@ -49,17 +49,17 @@ def groups(first, count):
     return f"{count} groups: {seconds} virtual seconds in a second of CPU (aim 1000), {hourly} seeds an hour of CPU"
 
 
-def versions(first: int, count: int) -> None:
-    """Runs groups with atomic pushes in parts, and prints how often each thing happened."""
+def workload(name: str, first: int, count: int, result: str) -> None:
+    """Runs groups with a further workload in parts, and prints how often each thing happened."""
     part = 250
     parts = [(start, min(part, first + count - start)) for start in range(first, first + count, part)]
     events: collections.Counter[str] = collections.Counter()
     with concurrent.futures.ThreadPoolExecutor(os.cpu_count()) as pool:
-        for run in pool.map(lambda each: simulate("versions", "--first", each[0], "--seeds", each[1]), parts):
+        for run in pool.map(lambda each: simulate(name, "--first", each[0], "--seeds", each[1]), parts):
             events.update({event: int(times) for times, event in re.findall(r"^(\d+) × (.*)$", run, re.MULTILINE)})
     for event, times in events.items():
         print(f"{times} × {event}")
-    print(f"{count} groups with a versioned keyspace: readers saw only published versions", flush=True)
+    print(f"{count} groups with {result}", flush=True)
 
 
 def law():
@@ -67,6 +67,7 @@ def law():
     parser.add_argument("--histories", type=int, default=20_000)
     parser.add_argument("--groups", type=int, default=20_000, help="of 60 virtual seconds, with 3 and 5 replicas")
     parser.add_argument("--versions", type=int, default=2000, help="further groups, with atomic pushes and reverts")
+    parser.add_argument("--expiry", type=int, default=1000, help="further groups, with keys that expire")
     parser.add_argument("--first", type=int, default=0, help="the first of them, to go on where an earlier run ended")
     parser.add_argument("--runs", type=int, default=5)
     options = parser.parse_args()
@@ -78,7 +79,8 @@ def law():
         require(seconds >= wanted, f"{seconds} virtual seconds in a second of CPU; wanted {wanted}")
         require(rate == 1 or cost <= 100, f"{cost} µs of CPU a put; wanted 100")
     print(simulate("histories", "--seeds", options.histories))
-    versions(options.first, options.versions)
+    workload("versions", options.first, options.versions, "a versioned keyspace: readers saw only published versions")
+    workload("expiry", options.first, options.expiry, "skewed clocks: no key went before its last deadline")
     return groups(options.first, options.groups)
 
 

@@ -5,7 +5,7 @@ extension EntryPoints {
   /// Parsers of Core: operations, commands, names, and content to cut.
   static let core = [
     operations, command, stateMachine, leafRecord, fastCDC, names, addresses, mirrorHistory, storeProof,
-    versionRecords, versionLog,
+    versionRecords, versionLog, deadlineLog,
     migrationJournal,
   ]
 
@@ -66,6 +66,8 @@ extension EntryPoints {
         seen.note(error.detail)
         continue
       }
+      // No leader proposes these before their feature level, and they store a key three times.
+      guard command.requiredLevel < .deadlines else { continue }
       let before = store.bytes
       switch machine.apply(command, at: LogIndex(UInt64(index) + 1), to: &store) {
       case .none: seen.note("none")

@@ -121,6 +121,7 @@ extension VirtualGroup {
     count(members[position].isAltered ? .repair : isJudged ? .copy : .unjudgedCopy)
     if view.controls.hasZonesOrMirror { count(.copyWithControl) }
     if view.isVersioned(VersionWorkload.name) { versions?.count(.repair) }
+    if view.mayHaveDeadlines(ExpiryWorkload.name) { expiry?.count(.repair) }
     if !view.controls.migrations.isEmpty { count(.copyInMigration) }
     // An entry that no digest knows stays where it is: nobody asks for it.
     let isRight = try states[base.index].map { $0 == image.content } ?? !Self.hasAlteredEntry(image)

@@ -153,6 +153,7 @@ extension VirtualGroup {
     }
     stopsClients = true
     versions?.hasEnded = true
+    expiry?.hasEnded = true
     try run(for: .seconds(4)) { _ in false }
     // A member that has just joined may have a slow sync before it, and needs a copy then.
     try run(for: .seconds(30)) { $0.agrees || $0.isDisputed }
@@ -171,6 +172,7 @@ extension VirtualGroup {
     }
     try clients.check()
     try checkSettledVersions(on: leader)
+    try checkSettledTokens(on: leader)
   }
 
   private var leader: VirtualProcess? {

@@ -10,7 +10,7 @@ extension VirtualGroup {
   package var versionCounts: [VersionEvent: Int] { versions?.counts ?? [:] }
 
   /// Any member that believes that it leads. The keyspace waits for the default one, which `alterState` then chooses.
-  private mutating func anyLeader() -> VirtualProcess? {
+  mutating func anyLeader() -> VirtualProcess? {
     members.compactMap(\.process)
       .filter { $0.replica.groupTime(at: .zero) != nil && $0.replica.store.keyspace(named: .default) != nil }
       .randomElement(using: &random)
@@ -30,7 +30,7 @@ extension VirtualGroup {
   }
 
   /// Submits a command whose result does not matter.
-  private mutating func send(_ command: Command, to process: VirtualProcess) {
+  mutating func send(_ command: Command, to process: VirtualProcess) {
     try? process.replica.submit(command, now: process.time(at: simulation.now)) { _ in }
     simulation.schedule(process)
   }

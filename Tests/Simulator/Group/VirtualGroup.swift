@@ -39,6 +39,9 @@ package struct VirtualGroup {
     case push(client: Int)
     /// An operator reverts, discards or tags.
     case changeVersions
+    /// A client puts a key with a deadline.
+    case createToken
+    case refreshToken(Int)
   }
 
   static let directory = "data"
@@ -56,6 +59,8 @@ package struct VirtualGroup {
   var clients = GroupClients(count: 4)
   /// `nil` in a run without atomic pushes.
   var versions: VersionWorkload?
+  /// `nil` in a run without deadlines.
+  var expiry: ExpiryWorkload?
   /// The last client makes calls only where there are two leaders.
   var tempter: Int { clients.count - 1 }
   /// The older of two leaders, until a client has asked it.
@@ -98,7 +103,10 @@ package struct VirtualGroup {
   ///   - replicas: the voters with which the group begins.
   ///   - spares: others that may become members.
   ///   - pushesVersions: whether further clients use a versioned keyspace.
-  package init(replicas: Int, spares: Int = 0, pushesVersions: Bool = false, seed: Seed) throws {
+  ///   - expiresKeys: whether further clients give keys deadlines.
+  package init(
+    replicas: Int, spares: Int = 0, pushesVersions: Bool = false, expiresKeys: Bool = false, seed: Seed
+  ) throws {
     var random = SeededRandom(seed: seed.number &* 16 &+ UInt64(replicas))
     simulation = Simulation(seed: random.next())
     let disks = (0..<replicas + spares).map { _ in VirtualDisk(seed: random.next()) }
@@ -133,6 +141,10 @@ package struct VirtualGroup {
         GroupMember(node: member.id, directory: member.directory, address: "node-\(member.id.rawValue):1")
       })
     (lists, changesMembers) = ([group], spares > 0)
+    if expiresKeys {
+      expiry = ExpiryWorkload(members: members.count, using: &random)
+      simulation.add(.createToken, after: .zero)
+    }
     self.random = random
     for position in replicas..<members.count { try prepare(position) }
     for (position, member) in group.members.enumerated() {
@@ -217,6 +229,7 @@ package struct VirtualGroup {
     configuration.fileSystem = disk
     configuration.openState = { (path, _) throws(StorageError) in try StateStore.open(on: disk.engine(path)) }
     configuration.removeState = { path in disk.erase(path) }
+    configuration.wallClock = expiry?.wallClock(of: position, on: clock)
     clock.restart(at: simulation.now)
     let (speed, number) = (members[position].speed, processes << 3 | UInt64(position))
     let links = VirtualLinks(of: disk, clock: clock, speed: speed)
@@ -235,6 +248,7 @@ package struct VirtualGroup {
   mutating func end(_ position: Int, losesPower: Bool) {
     tally(position)
     countInterruptedVersions(of: position, losesPower: losesPower)
+    countInterruptedExpiry(of: position)
     if losesPower, let controls = members[position].process?.replica.store.controls {
       if controls.hasZonesOrMirror { count(.powerCutWithControl) }
       for (_, record) in controls.migrations {
@@ -273,6 +287,7 @@ package struct VirtualGroup {
           followMembers(position)
         }
         if part == .roots { tellRoots(from: position) }
+        if part == .sessions { noteWallTime(of: position) }
         try check(position, part)
       }
       try receiveAnswers()
@@ -300,6 +315,8 @@ package struct VirtualGroup {
     case .discovery: try discoverCopy()
     case .push(let client): try push(by: client)
     case .changeVersions: try changeVersions()
+    case .createToken: try createToken()
+    case .refreshToken(let number): try refreshToken(number)
     }
   }
 
@@ -341,6 +358,7 @@ package struct VirtualGroup {
         throw Broken("replica \(position + 1) has another state at entry \(index.rawValue)")
       }
       try checkVersions(of: position)
+      try checkTokens(of: position)
     default: return
     }
   }
