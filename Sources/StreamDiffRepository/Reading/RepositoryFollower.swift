@@ -10,10 +10,12 @@ package struct RepositoryFollower {
   /// What decides whether a version needs a round.
   private struct Content: Equatable {
     let root: Digest
+    let deadlines: Digest?
     let hasUnfinishedPush: Bool
 
     init(_ choice: RepositoryPull.Choice) {
       root = choice.keyspace.position.root
+      deadlines = choice.deadlines?.position.root
       hasUnfinishedPush = choice.keyspace.hasUnfinishedPush
     }
   }

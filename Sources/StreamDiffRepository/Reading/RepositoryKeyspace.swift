@@ -8,6 +8,7 @@ extension RepositoryContent: StoredContent {}
 final class RepositoryKeyspace: StoredKeyspace {
   private let catalog: Catalog
   private let listed: RepositoryManifest.Keyspace
+  private let listedDeadlines: RepositoryManifest.Keyspace?
   private let believesManifest: Bool
   private let bytesBefore: UInt64
   private let earlier: RepositoryContent?
@@ -19,12 +20,13 @@ final class RepositoryKeyspace: StoredKeyspace {
   ///   - earlier: the content of an earlier version, whose layers need not be fetched again.
   ///   - bytesBefore: what the storage had delivered before this pull.
   init(
-    _ listed: RepositoryManifest.Keyspace, version: UInt64, in catalog: Catalog, believesManifest: Bool,
+    _ choice: RepositoryPull.Choice, believesManifest: Bool,
     reusing earlier: RepositoryContent?, bytesBefore: UInt64
   ) {
-    self.listed = listed
-    self.version = believesManifest ? version : nil
-    self.catalog = catalog
+    listed = choice.keyspace
+    listedDeadlines = choice.deadlines
+    version = believesManifest ? choice.version : nil
+    catalog = choice.catalog
     self.believesManifest = believesManifest
     self.earlier = earlier
     self.bytesBefore = bytesBefore
@@ -34,6 +36,9 @@ final class RepositoryKeyspace: StoredKeyspace {
   var kind: KeyspaceKind { listed.kind }
   var position: KeyspacePosition { listed.position }
   var pushState: PushState { listed.hasUnfinishedPush ? .unfinished : .finished }
+  var deadlineSummary: DeadlineSummary? {
+    listedDeadlines.map { DeadlineSummary(root: $0.position.root, count: $0.position.entries) }
+  }
   var bytesFetched: UInt64 { UInt64(catalog.repository.store.meter.counts.bytesRead) - bytesBefore }
 
   /// The newest content whose indexes are at hand.
@@ -61,6 +66,20 @@ final class RepositoryKeyspace: StoredKeyspace {
       try await FileThreads.run { [listed] () throws in try Self.check(listed, against: content) }
     }
     return content
+  }
+
+  func deadlines() async throws -> DeadlineTable {
+    guard let listedDeadlines else { return DeadlineTable() }
+    var deadlines: [[UInt8]: KeyDeadline] = [:]
+    try await catalog.content(of: listedDeadlines).forEachEntry { entries in
+      for entry in entries {
+        guard let deadline = KeyDeadline(bytes: Array(entry.value)) else {
+          throw RepositoryError(.damaged, "keyspace \(name) has an invalid deadline: choose another version")
+        }
+        deadlines[entry.key] = deadline
+      }
+    }
+    return await FileThreads.run { [deadlines] in DeadlineTable(deadlines) }
   }
 
   func cancelReads() { loaded.withLock { $0 }?.cancelReads() }

@@ -15,6 +15,7 @@ package struct RepositoryPull: Sendable {
     let catalog: Catalog
     let version: UInt64
     let keyspace: RepositoryManifest.Keyspace
+    let deadlines: RepositoryManifest.Keyspace?
   }
 
   private static let listedNames = 10
@@ -43,7 +44,7 @@ package struct RepositoryPull: Sendable {
     -> RepositoryKeyspace
   {
     RepositoryKeyspace(
-      choice.keyspace, version: choice.version, in: choice.catalog,
+      choice,
       believesManifest: root == nil || repository.keys.trusted != nil, reusing: earlier,
       bytesBefore: UInt64(start.bytesRead))
   }
@@ -74,7 +75,9 @@ package struct RepositoryPull: Sendable {
         "v\(manifest.version) of \(repository.store.address) has \(problem)"
           + (names.isEmpty ? "" : ": choose one of \(list)\(more) with --keyspace"))
     }
-    return Choice(catalog: catalog, version: manifest.version, keyspace: listed)
+    return Choice(
+      catalog: catalog, version: manifest.version, keyspace: listed,
+      deadlines: manifest[listed.name.deadlines])
   }
 
   /// Searches the manifests, from the latest one back. A damaged one matters only if no other has the root.
@@ -89,7 +92,11 @@ package struct RepositoryPull: Sendable {
         if damages.count < Self.skippedManifests { continue } else { break }
       }
       let listed = manifest.keyspaces.first { $0.position.root == root && $0.name == keyspace ?? $0.name }
-      if let listed { return Choice(catalog: catalog, version: version.number, keyspace: listed) }
+      if let listed {
+        return Choice(
+          catalog: catalog, version: version.number, keyspace: listed,
+          deadlines: manifest[listed.name.deadlines])
+      }
     }
     if let damage = damages.first { throw damage }
     let place = version == nil ? "any version" : "v\(searched[0].number)"

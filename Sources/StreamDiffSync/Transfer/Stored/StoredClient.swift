@@ -85,7 +85,7 @@ struct StoredClient: PullClient {
 
   func compare(_ content: ComparedContent, options: SyncOptions) async throws -> SyncReport {
     try await InProcessTransport.call(serving: serve) { transport in
-      let observed = ObservedTransport(base: transport, meter: options.meter, version: stored.version)
+      let observed = ObservedTransport(base: transport, meter: options.meter, stored: stored)
       return try await SyncSession.runSender(source: content, over: observed, options: options, pool: pool)
     }
   }
@@ -94,7 +94,7 @@ struct StoredClient: PullClient {
     into sink: some SyncSink, options: SyncOptions, over wrap: (any SyncTransport) -> any SyncTransport
   ) async throws -> SyncReport {
     try await InProcessTransport.call(serving: serve) { transport in
-      let observed = ObservedTransport(base: transport, meter: options.meter, version: stored.version)
+      let observed = ObservedTransport(base: transport, meter: options.meter, stored: stored)
       return try await SyncSession.runReceiver(sink: sink, over: wrap(observed), options: options, pool: pool)
     }
   }
@@ -108,7 +108,7 @@ struct StoredClient: PullClient {
 private struct ObservedTransport: SyncTransport {
   let base: InProcessTransport
   let meter: SyncMeter
-  let version: UInt64?
+  let stored: any StoredKeyspace
 
   var link: ConnectionLink? { nil }
 
@@ -117,10 +117,12 @@ private struct ObservedTransport: SyncTransport {
 
   func receive() async throws -> SyncMessage? {
     let message = try await base.receive()
-    if case .hello(let hello) = message {
-      meter.update(servedVersion: version)
-      try PushStateCheck.receive(hello)
-    }
-    return message
+    guard case .hello(var hello) = message else { return message }
+    // The manifest describes the deadlines, so a session need not fetch them.
+    hello.deadlines = stored.deadlineSummary
+    meter.update(servedVersion: stored.version)
+    try PushStateCheck.receive(hello)
+    try DeadlineCheck.receive(hello)
+    return .hello(hello)
   }
 }

@@ -8,6 +8,8 @@ package protocol StoredKeyspace: Sendable {
   var kind: KeyspaceKind { get }
   var position: KeyspacePosition { get }
   var pushState: PushState { get }
+  /// `nil` if no key has a deadline.
+  var deadlineSummary: DeadlineSummary? { get }
   /// The number by which users name this state.
   var version: UInt64? { get }
   /// Bytes fetched from the storage so far, including those that finding this state took.
@@ -20,6 +22,9 @@ package protocol StoredKeyspace: Sendable {
 
   /// The entries, whose root is that of `position`. Later calls return the same content.
   func content() async throws -> any StoredContent
+
+  /// The deadlines that `deadlineSummary` describes, including those that have passed.
+  func deadlines() async throws -> DeadlineTable
 
   /// Makes the reads of `content` that block a thread fail with `CancellationError`.
   func cancelReads()
