@@ -64,6 +64,7 @@ ALLOWED = {
     "Versions/Untag": OPERATORS,
     "Versions/Keep": OPERATORS,
     "Migration/Start": OPERATORS,
+    "Migration/StartWithOptions": OPERATORS,
     "Migration/Status": OPERATORS,
     "Migration/Cutover": OPERATORS,
     "Migration/Rollback": OPERATORS,

@@ -221,7 +221,8 @@ package struct CoordinatorState: Sendable {
     }
     if evidence.unsupportedKeys > 0 {
       notes.append(
-        "Remove the skipped keys from the store, or repeat `streamdiff migrate start` with --skip PREFIX.")
+        "Remove the skipped keys from the store, or repeat `streamdiff migrate start` with --skip PREFIX or --exclude GLOB."
+      )
     }
     if record.owner == .store, let revocation {
       let step = record.plan.origin == .store ? "the cutover" : "a rollback"

@@ -82,6 +82,7 @@ enum MethodRoles {
 
     "/streamdiff.v1.Migration/Status": .needs(Permission(.operator)),
     "/streamdiff.v1.Migration/Start": migration("start"),
+    "/streamdiff.v1.Migration/StartWithOptions": migration("start"),
     "/streamdiff.v1.Migration/Cutover": migration("cutover"),
     "/streamdiff.v1.Migration/Rollback": migration("rollback"),
     "/streamdiff.v1.Migration/Finish": migration("finish"),

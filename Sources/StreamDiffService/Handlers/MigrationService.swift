@@ -25,21 +25,24 @@ struct MigrationService: Sendable {
           }
         ]))
     }
-    add("Start") {
-      var status = try await MigrationStart(
-        host: host, keyspace: $0.keyspace, request: $0.request, snapshot: snapshot
-      )
-      .run()
-      if !status.id.isEmpty {
-        status.notes += try await StaleCopies(keyspace: $0.keyspace, status: status).notes()
-      }
-      return status
-    }
+    add("Start", start)
+    add("StartWithOptions", start)
     add("Status", isExclusive: false) { try await $0.status() }
     add("Cutover") { try await $0.cutover() }
     add("Rollback") { try await $0.rollback() }
     add("Finish") { try await $0.finish() }
     return router
+  }
+
+  @Sendable private func start(_ control: MigrationControl) async throws -> MigrationStatus {
+    var status = try await MigrationStart(
+      host: host, keyspace: control.keyspace, request: control.request, snapshot: snapshot
+    )
+    .run()
+    if !status.id.isEmpty {
+      status.notes += try await StaleCopies(keyspace: control.keyspace, status: status).notes()
+    }
+    return status
   }
 
   private func run(

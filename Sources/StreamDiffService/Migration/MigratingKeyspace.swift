@@ -39,7 +39,9 @@ struct MigrationEnvironment: Sendable {
   func openStore(_ plan: MigrationPlan) async throws -> any ExternalStore {
     try await pool.run {
       try StoreAddress(plan.store).open(
-        scope: StoreScope(prefix: plan.prefix, skipped: plan.skipped), credentials: credentials(),
+        scope: StoreScope(
+          prefix: plan.prefix, skipped: plan.skipped, excluded: plan.patterns,
+          carriesDeadlines: plan.movesDeadlines), credentials: credentials(),
         cluster: clusterMemory(of: plan.store))
     }
   }

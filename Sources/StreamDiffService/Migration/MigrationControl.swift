@@ -127,9 +127,16 @@ struct MigrationControl {
     }
     if record.owner == .store {
       status.notes.append("`streamdiff drop \(keyspace.name)` removes the group's copy.")
-      if record.plan.origin == .group, !record.plan.skipped.isEmpty {
+      if record.plan.movesDeadlines {
+        status.notes.append("Until then, the keys of that copy expire at the deadlines that they have now.")
+      }
+      let options = [("--skip", record.plan.skipped), ("--exclude", record.plan.excluded)].filter {
+        !$1.isEmpty
+      }
+      if record.plan.origin == .group, !options.isEmpty {
         status.notes.append(
-          "The store lacks the keys under --skip: save them with `streamdiff pull` before the drop.")
+          "The store lacks the keys under \(options.map(\.0).joined(separator: " and ")): save them with `streamdiff pull` before the drop."
+        )
       }
     }
     keyspace.log(.notice, "finished; the \(record.owner) owns the data")

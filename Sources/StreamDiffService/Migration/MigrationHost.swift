@@ -1,6 +1,7 @@
 import StreamDiffCore
 import StreamDiffReplica
 import StreamDiffStorage
+import StreamDiffStores
 
 /// Keeps a coordinator running for each migration while its replica leads.
 final class MigrationHost: Sendable {
@@ -58,6 +59,9 @@ final class MigrationHost: Sendable {
     var status =
       (record.suspension == nil ? coordinator(of: name)?.progress.status(of: record) : nil)
       ?? MigrationStatus(of: name, record)
+    if status.skipped.contains(where: { $0.reason == UnsupportedReason.ttl.description }) {
+      status.notes.append("To move the keys that have a TTL, repeat `streamdiff migrate start` with --ttl.")
+    }
     guard record.phase == .suspended, record.suspension == .storeReplaced else { return status }
     if record.owner == .group {
       status.problem = "the store was replaced by one with entries that the group did not write"

@@ -5,7 +5,7 @@ import StreamDiffStores
 import StreamDiffSync
 import StreamDiffWire
 
-/// `migrate start`: begins a migration, adds skipped prefixes to it, changes its store's address, or resumes it.
+/// `migrate start`: begins a migration, adds to its plan, changes its store's address, or resumes it.
 struct MigrationStart {
   /// Each takes a thread, about 30 descriptors and up to 100 MiB on the leader.
   private static let maximumRunning = 4
@@ -35,11 +35,12 @@ struct MigrationStart {
       if record == nil { try await checkNew(plan, store) }
       let newAddress = try await addressChange(of: record, to: plan, store)
       if request.isDryRun {
-        let survey = try await StoreSurvey(of: store, keyspace)
-        var status = survey.status(for: plan, record)
-        status.notes = ["Dry run against \(description.product): \(survey). Nothing was changed."] + notes
+        var status = try await dryRun(plan, record, against: description.product)
+        status.notes += notes
         return status
       }
+      // A member of an earlier release could neither read such a plan nor open such an address.
+      if plan.hasOptions || store.address.database != 0 { try await keyspace.replica.require(.deadlines) }
       if let record {
         notes += try await change(record, to: plan, newAddress, store)
       } else {
@@ -58,7 +59,21 @@ struct MigrationStart {
     }
   }
 
-  /// The requested plan, with the address in its usual spelling and the prefixes that are already skipped.
+  private func dryRun(_ plan: MigrationPlan, _ record: MigrationRecord?, against product: String) async throws
+    -> MigrationStatus
+  {
+    // The survey counts the excluded keys too, so that a pattern that is too wide shows.
+    var unfiltered = plan
+    unfiltered.excluded = []
+    let survey = try await host.environment.withStore(unfiltered) {
+      try await StoreSurvey(of: $0, keyspace, plan)
+    }
+    var status = survey.status(of: record)
+    status.notes = ["Dry run against \(product): \(survey). Nothing was changed."] + survey.census.remedies
+    return status
+  }
+
+  /// The requested plan, with the address in its usual spelling and the options that the migration already has.
   private func checkedPlan() throws -> MigrationPlan {
     guard var plan = request.plan else { throw GRPCStatus(.invalidArgument, "a migration needs a plan") }
     let address = try StoreAddress(plan.store)
@@ -66,6 +81,7 @@ struct MigrationStart {
     guard plan.skipped.allSatisfy({ $0.count > plan.prefix.count || !plan.prefix.starts(with: $0) }) else {
       throw GRPCStatus(.invalidArgument, "--skip leaves out every key of the prefix")
     }
+    if let fault = plan.fault ?? address.fault(of: plan) { throw GRPCStatus(.invalidArgument, fault) }
     if let record = keyspace.record {
       guard !record.isFinished else {
         throw refusal("has moved to \(record.plan.store): drop it before you migrate into it again")
@@ -77,14 +93,18 @@ struct MigrationStart {
           "is already migrating \(record.plan.origin == .store ? "from" : "to") \(record.plan.store) with the prefix "
             + "'\(printable(record.plan.prefix))': repeat those options, or finish that migration")
       }
-      plan.skipped = record.plan.skipped + plan.skipped.filter { !record.plan.skips($0) }
+      plan = record.plan.adding(plan)
+      plan.store = address.description
+      if let fault = plan.fault { throw GRPCStatus(.invalidArgument, fault) }
     }
     guard
-      plan.skipped.reduce(plan.store.utf8.count + plan.prefix.count, { $0 + 4 + $1.count })
+      (plan.skipped + plan.excluded).reduce(plan.store.utf8.count + plan.prefix.count, { $0 + 4 + $1.count })
         <= Self.maximumPlanBytes
     else {
       throw GRPCStatus(
-        .invalidArgument, "the address and the prefixes take more than \(Self.maximumPlanBytes) bytes")
+        .invalidArgument,
+        "the address and the prefixes\(plan.excluded.isEmpty ? "" : " and patterns") take more than \(Self.maximumPlanBytes) bytes"
+      )
     }
     return plan
   }
@@ -104,6 +124,9 @@ struct MigrationStart {
       throw GRPCStatus(.notFound, "there is no keyspace \(keyspace.name)")
     }
     if let refusal = try await refusalOfContent(plan) { throw refusal }
+    if let reason = plan.refusal(ofDeadlinesIn: keyspace.name), try await hasDeadlines() {
+      throw GRPCStatus(.failedPrecondition, reason)
+    }
     var next: StoreCursor? = plan.origin == .group ? .start : nil
     while let cursor = next {
       let page = try await store.scan(from: cursor)
@@ -114,6 +137,14 @@ struct MigrationStart {
         )
       }
       next = page.next
+    }
+  }
+
+  private func hasDeadlines() async throws -> Bool {
+    try await host.environment.pool.run { [keyspace] in
+      let view = try keyspace.replica.view()
+      guard let index = view.deadlineIndex(of: keyspace.name) else { return false }
+      return try !view.digests(in: index.deadlines, ranges: [([], nil)], limit: 1).isEmpty
     }
   }
 
@@ -133,10 +164,12 @@ struct MigrationStart {
     }
   }
 
-  /// Addresses with a common endpoint name the same store, unless they name two services of the same Sentinels.
+  /// Addresses with a common endpoint name the same store, unless they name two databases, or two services of the same
+  /// Sentinels.
   private static func sharesKeys(_ running: MigrationPlan, _ new: MigrationPlan) -> Bool {
     guard let first = try? StoreAddress(running.store), let second = try? StoreAddress(new.store),
-      first.service == second.service, !Set(first.endpoints).isDisjoint(with: second.endpoints)
+      first.service == second.service, first.database == second.database,
+      !Set(first.endpoints).isDisjoint(with: second.endpoints)
     else { return false }
     var new = new
     new.store = running.store
@@ -150,11 +183,16 @@ struct MigrationStart {
       guard let record = view.keyspace(named: keyspace.name) else { return nil }
       let allowed = plan.origin == .group ? [plan.prefix] + plan.skipped : []
       var next: [UInt8]? = []
-      while let start = next,
-        let key = try view.digests(in: record, ranges: [(start, nil)], limit: 1).first?.key
-      {
-        guard let prefix = allowed.first(where: { key.starts(with: $0) }) else { return key }
-        next = StoreScope(prefix: prefix).end
+      while let start = next.take() {
+        let limit = plan.excluded.isEmpty ? 1 : 1024
+        for key in try view.digests(in: record, ranges: [(start, nil)], limit: limit).map(\.key) {
+          if let prefix = allowed.first(where: { key.starts(with: $0) }) {
+            next = StoreScope(prefix: prefix).end
+            break
+          }
+          guard plan.origin == .group, plan.skips(key) else { return key }
+          next = key + [0]
+        }
       }
       return nil
     }
@@ -198,7 +236,7 @@ struct MigrationStart {
       record = try keyspace.existingRecord()
     }
     if record.suspension != nil, record.owner == .store {
-      let survey = try await StoreSurvey(of: store, keyspace)
+      let survey = try await StoreSurvey(of: store, keyspace, plan)
       // In a store that went back in time, a key that the group lacks may be one whose deletion was lost.
       let revived = record.suspension == .storeReplaced && record.stage != .copy ? survey.onlyInStore : 0
       guard request.acceptsLoss || survey.onlyInGroup + survey.different + revived == 0 else {
@@ -210,7 +248,7 @@ struct MigrationStart {
         "Resumed: \(survey). Snapshot \(try await snapshot().rawValue) keeps the group's former copy.")
     } else if record.suspension != nil, !request.acceptsLoss {
       // The group may be an old clone, or may have taken over before its first copy was complete.
-      let survey = try await StoreSurvey(of: store, keyspace)
+      let survey = try await StoreSurvey(of: store, keyspace, plan)
       let overwritten = record.suspension == .storeReplaced ? survey.different : 0
       guard survey.onlyInStore + overwritten == 0 else {
         throw refusal(
@@ -224,6 +262,10 @@ struct MigrationStart {
       if plan.skipped != record.plan.skipped {
         epoch = try await keyspace.commit(.skip(plan.skipped), epoch: epoch)
       }
+      if plan.excluded != record.plan.excluded || plan.movesDeadlines != record.plan.movesDeadlines {
+        epoch = try await keyspace.commit(
+          .amend(excluded: plan.excluded, movesDeadlines: plan.movesDeadlines), epoch: epoch)
+      }
       guard record.suspension != nil else { return }
       try await keyspace.commit(
         .resume(host.environment.home, acceptsLoss: request.acceptsLoss), epoch: epoch)
@@ -234,64 +276,5 @@ struct MigrationStart {
 
   private func refusal(_ predicate: String) -> GRPCStatus {
     GRPCStatus(.failedPrecondition, "keyspace \(keyspace.name) \(predicate)")
-  }
-}
-
-/// How a store differs from a keyspace, found without writing to either.
-private struct StoreSurvey: CustomStringConvertible {
-  private(set) var onlyInGroup = 0
-  private(set) var onlyInStore = 0
-  private(set) var different = 0
-  private var unsupported = 0
-  private var measured: MigrationStatus
-
-  init(of store: any ExternalStore, _ keyspace: MigratingKeyspace) async throws {
-    measured = MigrationStatus(of: keyspace.name)
-    var survey = self
-    try await ReadPool.onOwnThread { try await survey.read(store, keyspace) }
-    self = survey
-  }
-
-  private mutating func read(_ store: any ExternalStore, _ keyspace: MigratingKeyspace) async throws {
-    let index = try StoreIndex(in: keyspace.environment.scratchDirectory)
-    var next: StoreCursor? = .start
-    while let cursor = next {
-      let page = try await store.scan(from: cursor)
-      try index.adopt(index.compare(page.records))
-      next = page.next
-    }
-    let group = try await keyspace.content()
-    var pages = try DifferencePages(group, index)
-    while let page = try pages.next() {
-      for pair in page where store.scope.contains(pair.key) {
-        if pair.store == nil {
-          onlyInGroup += 1
-        } else if pair.group == nil {
-          onlyInStore += 1
-        } else {
-          different += 1
-        }
-      }
-    }
-    unsupported = index.scratch.excludedCount
-    measured.groupEntries = group.tree.count
-    measured.storeEntries = index.count
-    measured.groupRoot = group.tree.root
-    measured.storeRoot = try index.scratch.refreshedTree().root
-    measured.skipped = try index.listExclusions()
-    measured.records = [.scanned: index.count + unsupported, .skipped: unsupported]
-  }
-
-  func status(for plan: MigrationPlan, _ record: MigrationRecord?) -> MigrationStatus {
-    var status = measured
-    status.plan = plan
-    status.owner = record?.owner ?? plan.origin
-    status.phase = record?.phase ?? .copy
-    return status
-  }
-
-  var description: String {
-    "\(onlyInStore) keys are only in the store, \(onlyInGroup) only in the group, \(different) differ, "
-      + "and \(unsupported) cannot be carried over"
   }
 }

@@ -11,7 +11,11 @@ struct StaleCopies {
   /// The notes for `start` and `finish`.
   func notes() async throws -> [String] {
     let plan = status.plan
-    let (underSkip, unsupported) = try await keyspace.environment.pool.run { try keysOfGroup() }
+    let (underSkip, unsupported, isCut) = try await keyspace.environment.pool.run { try keysOfGroup() }
+    let cut =
+      isCut
+      ? ["The search for stale copies of excluded keys stopped after \(PatternSearch.examinedKeys) keys."]
+      : []
     var copied = unsupported
     if plan.origin == .store {
       // The keyspace was empty at the start, so these keys were once part of the migration.
@@ -19,18 +23,19 @@ struct StaleCopies {
     } else if !underSkip.isEmpty {
       do { copied += try await keysOfStore(among: Array(underSkip.joined())) } catch let error as StoreError {
         return Self.note(on: copied) + [
-          "Keys under --skip may have stale copies, and the store cannot be read: \(error)."
+          "Keys under --skip\(plan.excluded.isEmpty ? "" : " or --exclude") may have stale copies, and the store cannot be read: \(error)."
         ]
       }
     }
-    return Self.note(on: copied)
+    return Self.note(on: copied) + cut
   }
 
   /// Blocks.
-  /// - Returns: the first keys under each skipped prefix, and those that the store now holds in a form that is not copied.
-  private func keysOfGroup() throws -> (underSkip: [[[UInt8]]], unsupported: [[UInt8]]) {
+  /// - Returns: the first keys under each skipped prefix and of the patterns, those that the store now holds in a form that
+  ///   is not copied, and whether the search for the patterns was cut short.
+  private func keysOfGroup() throws -> (underSkip: [[[UInt8]]], unsupported: [[UInt8]], isCut: Bool) {
     let view = try keyspace.replica.view()
-    guard let record = view.keyspace(named: keyspace.name) else { return ([], []) }
+    guard let record = view.keyspace(named: keyspace.name) else { return ([], [], false) }
     let plan = status.plan
     let underSkip = try plan.skipped.filter { $0.starts(with: plan.prefix) }.map {
       try view.digests(
@@ -38,9 +43,11 @@ struct StaleCopies {
       )
       .map(\.key)
     }
+    let excluded = try PatternSearch(
+      for: plan.patterns, under: plan.prefix, in: record, of: view, limit: MigrationStatus.listLimit + 1)
     let listed = status.skipped.map(\.key).filter { plan.contains($0) }.sorted(by: KeyOrder.precedes)
     let unsupported = try view.digests(in: record, ranges: listed.map { ($0, $0 + [0]) }).map(\.key)
-    return (underSkip.filter { !$0.isEmpty }, unsupported)
+    return ((underSkip + [excluded.keys]).filter { !$0.isEmpty }, unsupported, excluded.isCut)
   }
 
   private func keysOfStore(among keys: [[UInt8]]) async throws -> [[UInt8]] {

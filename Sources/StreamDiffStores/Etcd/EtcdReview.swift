@@ -57,10 +57,13 @@ extension StoreScope {
   /// The commands that take away a role's write rights, except for the skipped keys.
   var etcdRevocation: String {
     let grants = skipped.filter { $0.starts(with: prefix) }.map { ("readwrite", $0) } + [("read", prefix)]
+    let remark =
+      excluded.isEmpty
+      ? "" : " # etcd cannot grant rights by pattern: write the keys under --exclude as another role"
     return grants.map { right, keys in
       let separator = keys.first == UInt8(ascii: "-") ? "-- " : ""
       return "etcdctl role grant-permission ROLE --prefix=true \(right) \(separator)\(shellWord(keys))"
-    }.joined(separator: " && ")
+    }.joined(separator: " && ") + remark
   }
 
   /// The prefix's range without the skipped prefixes.

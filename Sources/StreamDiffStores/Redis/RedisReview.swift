@@ -119,23 +119,30 @@ extension RedisStore {
 }
 
 extension StoreScope {
-  /// The command that takes away a user's write rights, except for the skipped keys. It needs a selector of Redis 7.
+  /// The command that takes away a user's write rights, except for the skipped and excluded keys. It needs a selector of Redis 7.
   func redisRevocation(isCluster: Bool) -> String {
-    // A pattern in a selector cannot contain spaces, quotes or NUL, so "?" stands for them.
-    let patterns = skipped.flatMap { prefix -> [UInt8] in
-      let escaped = prefix.flatMap { byte -> [UInt8] in
-        if byte <= 0x20 || "'\"".utf8.contains(byte) { return [UInt8(ascii: "?")] }
-        return "*?[]\\".utf8.contains(byte) ? [UInt8(ascii: "\\"), byte] : [byte]
-      }
-      return Array(" ~".utf8) + escaped + [UInt8(ascii: "*")]
+    let globs = skipped.map { prefix in
+      prefix.flatMap { "*?[]\\".utf8.contains($0) ? [UInt8(ascii: "\\"), $0] : [$0] } + [UInt8(ascii: "*")]
     }
+    let patterns = (globs + excluded.map(\.bytes)).flatMap { Array(" ~".utf8) + Self.forSelector($0) }
     let selector = shellWord(Array("(+@write -@dangerous".utf8) + patterns + [UInt8(ascii: ")")])
     let remarks: [String?] = [
       isCluster ? "on every node" : nil, prefix.isEmpty ? nil : "it also blocks keys outside the prefix",
-      skipped.isEmpty ? nil : "before Redis 7, write the skipped keys as another user instead",
+      patterns.isEmpty ? nil : "before Redis 7, write the skipped keys as another user instead",
     ]
     let remark = remarks.compactMap { $0 }.joined(separator: "; ")
-    return "redis-cli ACL SETUSER USER -@write" + (skipped.isEmpty ? "" : " \(selector)")
+    return "redis-cli ACL SETUSER USER -@write" + (patterns.isEmpty ? "" : " \(selector)")
       + (remark.isEmpty ? "" : " # \(remark)")
+  }
+
+  /// A pattern in a selector cannot contain spaces, quotes or NUL, so "?" stands for them.
+  private static func forSelector(_ glob: [UInt8]) -> [UInt8] {
+    var result: [UInt8] = []
+    var rest = glob[...]
+    while let first = rest.popFirst() {
+      let token = first == UInt8(ascii: "\\") ? [first] + (rest.popFirst().map { [$0] } ?? []) : [first]
+      result += token.contains { $0 <= 0x20 || "'\"".utf8.contains($0) } ? [UInt8(ascii: "?")] : token
+    }
+    return result
   }
 }

@@ -16,7 +16,8 @@ public struct Migration: Sendable {
 
   private var request: MigrationRequest { MigrationRequest(keyspace: keyspace.description) }
 
-  /// Begins the migration, adds skipped prefixes to it, or resumes it after a suspension.
+  /// Begins the migration, adds to its plan, or resumes it after a suspension. A repeated call can add skipped prefixes,
+  /// excluded patterns and `movesDeadlines`, and removes none of them.
   /// - Parameters:
   ///   - dryRun: only checks the plan and compares the two sides.
   ///   - acceptingLoss: lets a resumed migration delete or revert keys of the copy.
@@ -25,11 +26,14 @@ public struct Migration: Sendable {
   public func start(_ plan: MigrationPlan, dryRun: Bool = false, acceptingLoss: Bool = false)
     async throws(ClientFailure) -> MigrationStatus
   {
+    if let fault = plan.fault { throw ClientFailure(.refused, fault) }
     var request = request
     request.plan = plan
     request.isDryRun = dryRun
     request.acceptsLoss = acceptingLoss
-    return try await send("Start", request, timeout: Self.startTimeout)
+    guard plan.hasOptions else { return try await send("Start", request, timeout: Self.startTimeout) }
+    return try await send(
+      "StartWithOptions", request, timeout: Self.startTimeout, feature: "migrate --ttl and --exclude")
   }
 
   /// - Throws: `.failed` if the keyspace has no migration.
@@ -112,7 +116,11 @@ public struct Migration: Sendable {
       "the \(status.owner) still owns the data: \(reason)")
   }
 
-  private func send(_ method: String, _ request: MigrationRequest, timeout: Duration = .seconds(60))
+  /// - Parameter feature: what a release without this method lacks.
+  private func send(
+    _ method: String, _ request: MigrationRequest, timeout: Duration = .seconds(60),
+    feature: String = "migrate"
+  )
     async throws(ClientFailure) -> MigrationStatus
   {
     if let fault = request.limits.fault { throw ClientFailure(.refused, fault) }
@@ -124,7 +132,7 @@ public struct Migration: Sendable {
       }
       return try MigrationStatus(decoding: bytes)
     } catch {
-      throw StreamDiffClient.failure(error, of: "migrate")
+      throw StreamDiffClient.failure(error, of: feature)
     }
   }
 }

@@ -26,11 +26,15 @@ struct Migrate: AsyncParsableCommand {
       commandName: "start",
       abstract: "Begin to copy, resume a suspended migration, or change its store's address.",
       discussion: """
-        STORE is etcd://HOST:PORT[,…], redis://HOST:PORT[,…] or redis+sentinel://HOST:PORT[,…]/SERVICE, as every member \
-        reaches it. Passwords and certificates come from `serve --store-credentials`. The destination must be empty.
+        STORE is etcd://HOST:PORT[,…], redis://HOST:PORT[,…][/DATABASE] or \
+        redis+sentinel://HOST:PORT[,…]/SERVICE[/DATABASE], as every member reaches it. Passwords and certificates come from \
+        `serve --store-credentials`. The destination must be empty.
+
+        Repeat the command to add --skip, --exclude or --ttl to a running migration. Omitting one does not remove it.
 
         Examples:
           streamdiff migrate start --from etcd://127.0.0.1:2379 --prefix /app/ --skip /app/locks/
+          streamdiff migrate start --from redis://127.0.0.1:6379/2 --ttl --exclude 'rq:*' --dry-run
           streamdiff migrate start --to redis://127.0.0.1:6379 --keyspace users
 
         \(Exit.table)
@@ -44,7 +48,14 @@ struct Migrate: AsyncParsableCommand {
     @Option(
       help: ArgumentHelp("Leave keys with this prefix where they are. Can be repeated.", valueName: "prefix"))
     var skip: [String] = []
-    @Flag(help: "Check the store, list what cannot be carried over, and change nothing.") var dryRun = false
+    @Option(
+      help: ArgumentHelp(
+        "Leave keys that match this pattern where they are, as in Redis's SCAN MATCH. Can be repeated.",
+        valueName: "glob"))
+    var exclude: [String] = []
+    @Flag(help: "Also move keys that expire, with their deadlines. Needs Redis 7 or later.") var ttl = false
+    @Flag(help: "Check the store, count what can and cannot be carried over, and change nothing.")
+    var dryRun = false
     @Flag(help: "Let a resumed migration delete or revert keys of the copy.") var acceptLoss = false
 
     func validate() throws { _ = try plan() }
@@ -61,10 +72,13 @@ struct Migrate: AsyncParsableCommand {
         throw ValidationError("give either --from or --to")
       }
       // Checked here, so that an address with a password is never sent.
-      do { _ = try StoreAddress(store) } catch { throw ValidationError("\(error)") }
-      return MigrationPlan(
+      let address: StoreAddress
+      do { address = try StoreAddress(store) } catch { throw ValidationError("\(error)") }
+      let plan = MigrationPlan(
         store: store, origin: from == nil ? .group : .store, prefix: Array(prefix.utf8),
-        skipped: skip.map { Array($0.utf8) })
+        skipped: skip.map { Array($0.utf8) }, excluded: exclude.map { Array($0.utf8) }, movesDeadlines: ttl)
+      if let fault = plan.fault ?? address.fault(of: plan) { throw ValidationError(fault) }
+      return plan
     }
   }
 

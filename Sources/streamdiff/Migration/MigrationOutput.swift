@@ -4,9 +4,12 @@ import StreamDiffService
 extension MigrationStatus {
   var headline: String {
     guard !id.isEmpty else { return "keyspace \(keyspace) has no running migration" }
-    let prefix = plan.prefix.isEmpty ? "" : " (prefix \(printable(plan.prefix)))"
+    let traits =
+      (plan.prefix.isEmpty ? [] : ["prefix \(printable(plan.prefix))"])
+      + (plan.movesDeadlines ? ["with TTLs"] : [])
+    let scope = traits.isEmpty ? "" : " (\(traits.joined(separator: ", ")))"
     return
-      "keyspace \(keyspace) \(plan.origin == .store ? "from" : "to") \(plan.store)\(prefix): phase \(phase), the \(owner) owns the data"
+      "keyspace \(keyspace) \(plan.origin == .store ? "from" : "to") \(plan.store)\(scope): phase \(phase), the \(owner) owns the data"
   }
 
   /// What a cutover is waiting for.
@@ -18,12 +21,15 @@ extension MigrationStatus {
   var lines: [String] {
     guard !gates.isEmpty else { return [headline] + remarks }
     let counts = Outcome.allCases.compactMap { outcome in records[outcome].map { "\($0) \(outcome)" } }
-    let facts = [
+    var facts = [
       ["id", "\(id), epoch \(epoch.rawValue)"],
       ["progress", (["\(Int(progress * 100))%"] + counts).joined(separator: ", ")],
       ["group", groupRoot.map { "\(groupEntries) keys, root \($0)" } ?? "not compared yet"],
       ["store", storeRoot.map { "\(storeEntries) keys, root \($0)" } ?? "\(storeEntries) keys so far"],
     ]
+    for (option, values) in [("skip", plan.skipped), ("exclude", plan.excluded)] where !values.isEmpty {
+      facts.append([option, values.map { printable($0) }.joined(separator: ", ")])
+    }
     let header = [owner == plan.origin ? "CUTOVER GATE" : "ROLLBACK GATE", "STATE", "VALUE", "REQUIRED"]
     let rows = gates.map { [$0.name, $0.isOpen ? "open" : "closed", $0.value, $0.limit] }
     let sections = [
@@ -51,7 +57,13 @@ extension MigrationStatus {
     if max(skipped.count, strays.count) == Self.listLimit {
       lines.append("note: Lists show the first \(Self.listLimit) keys.")
     }
-    return lines + notes.map { "note: \($0)" }
+    return lines + countLines + notes.map { "note: \($0)" }
+  }
+
+  private var countLines: [String] {
+    guard !keyCounts.isEmpty else { return [] }
+    let rows = keyCounts.map { ["\($0.keys)", $0.kind, $0.fate.rawValue, printable($0.example)] }
+    return TextTable.lines([["KEYS", "KIND", "FATE", "EXAMPLE"]] + rows, right: [0])
   }
 
   var json: JSON {
@@ -75,11 +87,19 @@ extension MigrationStatus {
       ])
     }
     let counts: [(String, JSON)] = Outcome.allCases.map { ($0.rawValue, .number(records[$0] ?? 0)) }
+    let kinds: [JSON] = keyCounts.map {
+      let head: [(String, JSON)] = [
+        ("fate", .string($0.fate.rawValue)), ("kind", .string($0.kind)), ("keys", .number($0.keys)),
+      ]
+      return .object(head + JSON.key($0.example, named: "example"))
+    }
     var members: [(String, JSON)] = [
       ("id", .string(id)), ("keyspace", .string("\(keyspace)")), ("store", .string(plan.store)),
     ]
     members += JSON.key(plan.prefix, named: "prefix")
     members.append(("skip", .array(plan.skipped.map { .string(printable($0)) })))
+    members.append(("exclude", .array(plan.excluded.map { .string(printable($0)) })))
+    members += [("ttl", .bool(plan.movesDeadlines)), ("key_counts", .array(kinds))]
     members += [
       ("origin", .string(plan.origin.rawValue)), ("owner", .string(owner.rawValue)),
       ("phase", .string(phase.rawValue)),
