@@ -106,6 +106,7 @@ struct Verify: AsyncParsableCommand {
             ("keys", .array(keys)), ("root", .string(result.root.description)),
             ("local_root", .string(result.localRoot.description)),
             ("unfinished_push", .bool(result.hasUnfinishedPush)),
+            ("deadlines_not_carried", .number(result.deadlinesNotCarried)),
             ("entries_skipped", .number(result.unsupported.count)),
             ("skipped", .array(result.unsupported.json)),
           ]).text)

@@ -1,4 +1,5 @@
 import StreamDiffCore
+import Synchronization
 
 /// The warnings of transfers that cannot carry deadlines. They have no counts, so a continuous transfer shows each once.
 enum DeadlineNotice {
@@ -19,4 +20,12 @@ enum DeadlineNotice {
     let carrier = if case .external = location { "this transfer" } else { "NDJSON" }
     return "\(keyspace) has keys that expire, and \(carrier) does not carry deadlines"
   }
+}
+
+/// Lets only the first of several rounds give a warning.
+final class FirstWarning: Sendable {
+  private let isGiven = Atomic(false)
+
+  /// - Returns: true for the first call.
+  func claim() -> Bool { !isGiven.exchange(true, ordering: .relaxed) }
 }

@@ -26,6 +26,8 @@ public struct PullOptions: Sendable {
   package var requestedSettings: [Setting] = []
   /// Shared by the rounds of a continuous pull. It counts only guarded deletions.
   package var deletionTally: DeletionTally?
+  /// Shared by the rounds of a continuous pull.
+  let deadlineWarning = FirstWarning()
 
   public init(deletions: SyncOptions.Deletions = .guarded, exclude: [String] = [], isDryRun: Bool = false) {
     self.deletions = deletions
@@ -95,7 +97,14 @@ struct PullTransfer {
 
   private func pull(from client: any PullClient) async throws -> PullResult {
     switch dest {
-    case .path, .stream: return try await pullFiles(from: client)
+    case .path, .stream:
+      let deadlines = DeadlineCheck()
+      var result = try await deadlines.run { try await pullFiles(from: client) }
+      result.summary.deadlinesNotCarried = deadlines.count
+      if deadlines.count > 0, options.cache.watched == nil || options.deadlineWarning.claim() {
+        observer.warn(DeadlineNotice.pull(of: keyspace))
+      }
+      return result
     case .export, .external:
       guard case .external(let database) = dest, let destination = database.destination else {
         throw ClientFailure(.refused, "\(dest.name) can only be read")

@@ -41,6 +41,11 @@ struct PushAttempt {
         content: outcome.position.content, hasVersion: hasFoundVersion, sourceRoot: local.tree.root
       )
       refusal = try await client.refusal(ofDryRun: options, run) ?? refusal
+      if hasFoundVersion || options.publish?.needsVersions == true, local.content.deadlines != nil,
+        client is StreamDiffClient
+      {
+        refusal = ClientFailure(.refused, VersionRefusal.deadlines.description(for: options.keyspace))
+      }
     } else if options.resumeState.writesDraft, options.resumeState.published == nil {
       throw ClientFailure(.verification, "the draft still differs from SOURCE, so nothing was published")
     }

@@ -136,7 +136,12 @@ struct PushTransfer {
         var attempt = PushAttempt(
           local: local, observer: observer, options: session, isDryRun: session.isCompareOnly,
           onChange: options.onChange, early: early)
-        var result = try await attempt.run(client)
+        let deadlines = DeadlineCheck()
+        var result = try await deadlines.run { try await attempt.run(client) }
+        if deadlines.count > 0, !local.carriesDeadlines {
+          result.summary.deadlinesNotCarried = deadlines.count
+          observer.warn(DeadlineNotice.push(of: source, to: keyspace))
+        }
         result.unsupported = local.unsupported
         if result.summary.root == local.tree.root { watched?.history.isReplaced = false }
         if onlyCompares { watched?.pushed?.isRepeated = true }

@@ -23,6 +23,8 @@ public struct TransferSummary: Sendable {
   public internal(set) var bytesReceived: UInt64 = 0
   public internal(set) var seconds: Double = 0
   public internal(set) var root: Digest
+  /// How many keys of the keyspace have deadlines that the transfer did not carry, as in a pull into NDJSON.
+  public internal(set) var deadlinesNotCarried = 0
   /// Whether the entries are the files and links of a directory.
   package internal(set) var countsFiles = false
 }

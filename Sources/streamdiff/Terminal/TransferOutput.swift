@@ -9,7 +9,7 @@ extension TransferSummary {
       ("bytes_logical", .number(bytesLogical)), ("bytes_sent", .number(bytesSent)),
       ("bytes_received", .number(bytesReceived)), ("bytes_reused", .number(bytesReused)),
       ("seconds", .decimal(seconds)),
-      ("root", .string(root.description)),
+      ("root", .string(root.description)), ("deadlines_not_carried", .number(deadlinesNotCarried)),
     ]
   }
 
