@@ -12,6 +12,11 @@ enum DeadlineNotice {
     "\(finding(source, keyspace)): unchanged keys keep their deadlines, and keys that this push writes have none"
   }
 
+  static func publication(of source: TransferLocation) -> String {
+    "\(source.name) has keys that expire, and `push --repo` does not carry deadlines: the version has their values only; "
+      + "`repo backup` keeps deadlines"
+  }
+
   static func comparison(with location: TransferLocation, of keyspace: KeyspaceName) -> String {
     "\(finding(location, keyspace)): only values are compared"
   }
@@ -23,8 +28,10 @@ enum DeadlineNotice {
 }
 
 /// Lets only the first of several rounds give a warning.
-final class FirstWarning: Sendable {
+package final class FirstWarning: Sendable {
   private let isGiven = Atomic(false)
+
+  package init() {}
 
   /// - Returns: true for the first call.
   func claim() -> Bool { !isGiven.exchange(true, ordering: .relaxed) }
