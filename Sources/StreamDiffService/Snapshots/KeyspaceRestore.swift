@@ -24,6 +24,7 @@ struct KeyspaceRestore: Sendable {
     if keyspace.deadlines != nil {
       transaction.featureLevel = .deadlines
       index = DeadlineIndex(
+        of: keyspace.name,
         deadlines: try transaction.createKeyspace(keyspace.name.deadlines, kind: .plain),
         expiries: try transaction.createKeyspace(keyspace.name.expiries, kind: .plain))
     } else {
