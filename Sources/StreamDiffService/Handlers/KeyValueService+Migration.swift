@@ -18,7 +18,7 @@ extension KeyValueService {
       if source == .state { return false }
       try migrations.enqueue(call) { [self] in
         do {
-          let value = try await migrations.get(request.key, in: name, deadline: call.deadline)
+          let value = try await migrations.get(request.key, in: name, deadline: call.deadline).value
           counters.get.add(1)
           call.respond(request.response(value: value, index: replica.applied, kind: .plain).encode())
         } catch {

@@ -111,6 +111,17 @@ struct MigratingKeyspace: Sendable {
     return if case .found(let value, _) = result { value } else { nil }
   }
 
+  /// The key's value and deadline, as of one index.
+  func record(of key: [UInt8]) async throws -> StoreRecord {
+    try await environment.pool.run {
+      let view = try replica.view()
+      let value = try view.keyspace(named: name).flatMap { try view.get(key, in: $0) }
+      return StoreRecord(
+        key: key, content: value.map { .value($0) } ?? .absent, deadline: try view.deadline(of: key, in: name)
+      )
+    }
+  }
+
   func log(_ level: Logger.Level, _ message: String) {
     environment.logger.log(level: level, "migration of keyspace \(name): \(message)")
   }

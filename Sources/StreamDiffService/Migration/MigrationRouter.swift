@@ -82,17 +82,16 @@ final class MigrationRouter: Sendable {
 
   /// Call it after a ReadIndex. If the owner changes during the read, the former one is by then a copy of the new one,
   /// so the value was current at some moment of the call.
-  func get(_ key: [UInt8], in name: KeyspaceName, deadline: NIODeadline?) async throws -> [UInt8]? {
-    let content: StoreContent = try await route(name, deadline: deadline, isWrite: false) {
-      try await host[name].get(key).map { .value($0) } ?? .absent
+  func get(_ key: [UInt8], in name: KeyspaceName, deadline: NIODeadline?) async throws -> (
+    value: [UInt8]?, deadline: KeyDeadline?
+  ) {
+    let found: StoreRecord = try await route(name, deadline: deadline, isWrite: false) {
+      try await host[name].record(of: key)
     } store: { link, _ in
-      try await link.read(key)
+      try await link.record(of: key)
     }
-    switch content {
-    case .absent: return nil
-    case .value(let value): return value
-    case .unsupported(let reason): throw GRPCStatus(unsupported: key, reason)
-    }
+    if case .unsupported(let reason) = found.content { throw GRPCStatus(unsupported: key, reason) }
+    return (found.value, found.deadline)
   }
 
   /// Reads the first page of the owning store, which fixes the revision of the scan.
@@ -163,25 +162,30 @@ final class MigrationRouter: Sendable {
     return nil
   }
 
-  /// - Parameter batch: `operation` as the group would apply it.
+  /// - Parameter batch: `operation` as the group would apply it. One that is addressed to `KeyspaceName.deadlines` changes
+  ///   the key's deadline alone, and is a conflict if the key is absent.
   func write(_ operation: Operation, as batch: OperationBatch, deadline: NIODeadline?) async throws
     -> WriteResult
   {
     let receipt = batch.session.map {
       StoreReceipt(session: $0, ordinal: batch.firstOrdinal, key: operation.key)
     }
+    let name = batch.keyspace.deadlinesOwner ?? batch.keyspace
     var doubt: WriteInDoubt?
     do {
-      return try await route(batch.keyspace, deadline: deadline, isWrite: true) { () -> WriteResult? in
+      return try await route(name, deadline: deadline, isWrite: true) { () -> WriteResult? in
         let applied = try await replica.propose(.operations(batch))
-        return applied.outcome == .refused(.migrating(batch.keyspace))
+        return applied.outcome == .refused(.migrating(name))
           ? nil : (applied.index, applied.outcome)
       } store: { link, progress in
-        if let record = record(of: batch.keyspace) { try Self.check(operation.key, record) }
+        if let record = record(of: name) { try Self.check(operation.key, record) }
+        let isOnDeadline = name != batch.keyspace
+        func forward() async throws -> WriteResult? {
+          try await link.forward(
+            operation, isOnDeadline: isOnDeadline, receipt: receipt, ledger: progress.ledger)
+        }
         do {
-          return try await host[batch.keyspace].forwarding(operation, progress) {
-            try await link.forward(operation, receipt: receipt, ledger: progress.ledger)
-          }
+          return try await isOnDeadline ? forward() : host[name].forwarding(operation, progress, forward)
         } catch let error as WriteInDoubt {
           doubt = error
           if receipt == nil { throw error }

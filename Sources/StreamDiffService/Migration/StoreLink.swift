@@ -21,6 +21,8 @@ final class StoreLink: Sendable {
 
   /// Receipts that wait for their removal. The next epoch removes any beyond these.
   private static let maximumSettled = 1 << 16
+  /// How often a change of a deadline reads the key's value and expects it.
+  private static let conditionalAttempts = 8
   private static let checkPeriod = Duration.milliseconds(500)
 
   let store: any ExternalStore
@@ -150,18 +152,22 @@ final class StoreLink: Sendable {
 
   // MARK: Clients' calls
 
-  func read(_ key: [UInt8]) async throws -> StoreContent {
+  func read(_ key: [UInt8]) async throws -> StoreContent { try await record(of: key).content }
+
+  func record(of key: [UInt8]) async throws -> StoreRecord {
     guard prover.failure == nil else { throw StoreError(.unavailable, "the store has changed") }
-    do { return try await store.read([key])[0].content } catch {
+    do { return try await store.read([key])[0] } catch {
       note(error)
       throw error
     }
   }
 
   /// Forwards a write. The caller allows one attempt per session at a time.
+  /// - Parameter isOnDeadline: whether the operation is addressed to `KeyspaceName.deadlines`.
   /// - Returns: `nil` if nothing was sent and the write needs another route.
   /// - Throws: `WriteInDoubt`, or why the write had no effect.
-  func forward(_ operation: Operation, receipt: StoreReceipt?, ledger: SharedLedger) async throws
+  func forward(_ operation: Operation, isOnDeadline: Bool, receipt: StoreReceipt?, ledger: SharedLedger)
+    async throws
     -> WriteResult?
   {
     guard prover.failure == nil,
@@ -171,10 +177,12 @@ final class StoreLink: Sendable {
     defer { state.update { $0.writes.end(isSettled: isSettled) } }
     do {
       if let receipt, let answer = try await recordedAnswer(to: receipt) { return answer }
-      let outcome = try await ledger.noting([operation]) { try await send(operation, receipt) }
+      let outcome =
+        try await isOnDeadline
+        ? sendDeadline(operation, receipt, ledger) : send(ForwardedWrite(operation), receipt, ledger)
       if case .unsupported(let reason) = outcome { throw GRPCStatus(unsupported: operation.key, reason) }
       if outcome == .applied {
-        if operation.change == .delete { prover.noteDeletion() }
+        if operation.change == .delete, !isOnDeadline { prover.noteDeletion() }
         do { try await prover.prove() } catch { throw WriteInDoubt(cause: error) }
       }
       let index = try await settle(receipt, isConflict: outcome != .applied)
@@ -196,8 +204,32 @@ final class StoreLink: Sendable {
     }
   }
 
-  private func send(_ operation: Operation, _ receipt: StoreReceipt?) async throws -> StoreOutcome {
-    do { return try await store.write(operation, receipt: receipt) } catch {
+  /// The last attempt expects no value, so that a key that changes constantly still gets its deadline. The copier then takes
+  /// that change for a direct write, which only delays a cutover.
+  private func sendDeadline(_ operation: Operation, _ receipt: StoreReceipt?, _ ledger: SharedLedger)
+    async throws
+    -> StoreOutcome
+  {
+    let key = operation.key
+    let deadline: KeyDeadline? =
+      if case .put(let bytes) = operation.change { KeyDeadline(bytes: bytes) } else { nil }
+    for _ in 0..<Self.conditionalAttempts {
+      guard let value = try await record(of: key).value else { break }
+      let outcome = try await send(
+        ForwardedWrite(setting: deadline, of: key, holding: value), receipt, ledger)
+      guard case .conflict(current: .some) = outcome else { return outcome }
+    }
+    return try await send(ForwardedWrite(setting: deadline, of: key, holding: nil), receipt, ledger)
+  }
+
+  private func send(_ forwarded: ForwardedWrite, _ receipt: StoreReceipt?, _ ledger: SharedLedger)
+    async throws -> StoreOutcome
+  {
+    do {
+      return try await ledger.noting(forwarded.effects) {
+        try await store.write(forwarded.write, receipt: receipt)
+      }
+    } catch {
       note(error)
       switch (error as? StoreError)?.code {
       case .unavailable, .fenced, .denied, .full, .unsuitable: throw error
@@ -236,6 +268,7 @@ extension GRPCStatus {
   init(unsupported key: [UInt8], _ reason: UnsupportedReason) {
     self.init(
       .failedPrecondition,
-      "the key \(printable(key.prefix(200))) \(reason) in the store: use the store's own client for it")
+      "the key \(printable(key.prefix(200))) \(reason) in the store: use the store's own client for it"
+        + (reason == .ttl ? ", or repeat `streamdiff migrate start` with --ttl" : ""))
   }
 }
