@@ -214,6 +214,7 @@ def check_all() -> None:
             ("atomic: a mixed group refuses", mixed_atomic.check_mixed_group, (old, BINARY)),
             ("migration from etcd: old and new leaders", mixed_migrations.check_continuation, (old, BINARY, "etcd")),
             ("migration from Redis: old and new leaders", mixed_migrations.check_continuation, (old, BINARY, "redis")),
+            ("migration: options that need an upgrade", mixed_migrations.check_options, (old, BINARY)),
             ("migration: a failover after an old leader", mixed_migrations.check_unproven_failover, (old, BINARY)),
             ("interrupted scan, one old member", check_interrupted_scan, (old, BINARY, BINARY)),
             ("interrupted scan, two old members", check_interrupted_scan, (old, BINARY, old)),

@@ -44,6 +44,28 @@ def check_continuation(work: Path, old: Path, new: Path, kind: str) -> None:
         require(store.migration_keys() == [], "finish left keys in the store")
 
 
+def check_options(work: Path, old: Path, new: Path) -> None:
+    """Whichever member leads, an old one keeps --ttl, --exclude and a database number from starting a migration."""
+    with Redis(work) as store, mixed_group(work, [new, new, old]) as group:
+        store.load(entries(range(10)))
+        remaining = group.replicas[2]
+        starts = [(store.url, "--ttl"), (store.url, "--exclude=*:token"), (f"{store.url}/2",)]
+        for leader in (remaining, group.replicas[0]):
+            wait_for_success(group, "transfer-leader", leader.number)
+            for start in starts:
+                refusal = run("migrate", "start", "--from", *start, server=group, codes=(5,)).stderr
+                require("upgrade" in refusal or "only database 0" in refusal, f"{start}: {refusal}")
+        require(store.migration_keys() == [], "a refused migration has fenced the store")
+        wait_for_success(group, "migrate", "start", "--from", store.url)
+        run("migrate", "start", "--from", store.url, "--ttl", server=group, codes=(5,))
+        _lead(group, remaining.number, "app/old")
+        remaining.stop()
+        remaining.binary = new
+        group.rejoin(remaining)
+        wait_for_success(group, "migrate", "start", "--from", store.url, "--ttl", "--exclude=*:token")
+        require(migrate(group, "status")["ttl"], "the upgraded group did not add --ttl")
+
+
 def check_unproven_failover(work: Path, old: Path, new: Path) -> None:
     """A replica has the last mark, but lacks a write that an old leader acknowledged. A new leader suspends."""
     with Redis(work, proxied=True) as store, Redis(work) as replica, mixed_group(work, [new, new, old]) as group:

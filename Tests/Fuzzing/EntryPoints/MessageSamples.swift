@@ -86,11 +86,19 @@ enum MessageSamples {
     scrub.damages = [.init(keyspace: "k", key: [5], detail: "d")]
     return [
       StatusRequest(skipRoots: true), status, StatusResponse(), VerifyRequest(), verification,
-      MigrationRequest(keyspace: "a"), MigrationStatus(of: .default), DropKeyspaceRequest(),
+      MigrationRequest(keyspace: "a"), MigrationStatus(of: .default), dryRun, DropKeyspaceRequest(),
       DropKeyspaceResponse(), CompactResponse(), ScrubRequest(),
       scrub,
     ] + changes
   }()
+
+  private static var dryRun: MigrationStatus {
+    var status = MigrationStatus(of: .default)
+    status.plan = MigrationPlan(
+      store: "redis://a:1", origin: .store, excluded: [Array("a[b-c]*".utf8)], movesDeadlines: true)
+    status.keyCounts = [.init(.excluded, kind: "hash", keys: 3, example: [1])]
+    return status
+  }
 
   static let tuning: [any WireMessage] = {
     let settings = [Setting(name: "chunk-max", value: "32KiB"), Setting(name: "rate-max", value: "none")]

@@ -65,6 +65,18 @@ enum Samples {
             home: MigrationHome(nil, inode: 3))),
         in: .default, epoch: .zero)),
     .control(ControlUpdate(key: ControlKey(kind: .mirror, keyspace: photos), expected: [1], value: [2, 3])),
+    .migration(
+      MigrationCommand(
+        .start(
+          MigrationRecord(
+            id: MigrationID(high: 1, low: 3),
+            plan: MigrationPlan(
+              store: "redis://a:1", origin: .group, excluded: [Array("a?*".utf8)], movesDeadlines: true),
+            home: MigrationHome(nil, inode: 3))),
+        in: photos, epoch: .zero)),
+    .migration(
+      MigrationCommand(
+        .amend(excluded: [Array("[^a]".utf8)], movesDeadlines: true), in: .default, epoch: .zero)),
   ]
 
   static let commands = commandValues.map { $0.encode() }

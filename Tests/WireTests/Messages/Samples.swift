@@ -83,6 +83,14 @@ enum Samples {
     return request
   }
 
+  static var dryRun: MigrationStatus {
+    var status = MigrationStatus(of: .default)
+    status.plan = MigrationPlan(
+      store: "redis://a:1/2", origin: .store, excluded: [[0x2a, 0xff]], movesDeadlines: true)
+    status.keyCounts = [.init(.unsupported, kind: "hash", keys: 3, example: [0xff])]
+    return status
+  }
+
   static let operations: [any WireMessage] = [
     StatusRequest(skipRoots: true), StatusRequest(fromLeader: true), status, StatusResponse(),
     VerifyRequest(),
@@ -92,7 +100,7 @@ enum Samples {
     ]),
     ChangeMembersRequest.promote([NodeID(4), NodeID(2)]), ChangeMembersRequest.remove([NodeID(1)]),
     ScrubRequest(), scrub, ScrubResponse(),
-    cutover, MigrationStatus(of: .default), DropKeyspaceRequest(),
+    cutover, dryRun, MigrationStatus(of: .default), DropKeyspaceRequest(),
     DropKeyspaceResponse(), CompactRequest(), CompactResponse(),
     HealthCheckRequest(service: "streamdiff.v1.KeyValue"), HealthCheckResponse(status: .notServing),
     ReflectionRequest(host: "h", query: .file(named: "a.proto")),
