@@ -9,6 +9,7 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "lib"))
 import mixed_atomic
+import mixed_deadlines
 import mixed_migrations
 import mixed_mirrors
 import mixed_parts
@@ -204,6 +205,8 @@ def check_all() -> None:
             ("repository backups with old members", check_backups, (old,)),
             ("exports with deadlines and old clients", check_exports_with_deadlines, (old,)),
             ("downgrade before and after the first version", check_downgrade, (old,)),
+            ("downgrade before and after the first deadline", mixed_deadlines.check_directory, (old,)),
+            ("deadlines: a mixed group refuses", mixed_deadlines.check_group, (old,)),
             ("unfinished pushes with old members", check_unfinished_pushes, (old,)),
             ("mirror: a detach on record under an old leader", mixed_mirrors.check_detach_record, (old, BINARY)),
             ("mirror: attached and detached by an old leader", mixed_mirrors.check_old_leader, (old, BINARY)),

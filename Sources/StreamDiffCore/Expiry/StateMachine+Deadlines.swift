@@ -6,14 +6,14 @@ extension StateMachine {
     _ transaction: inout T
   ) throws(T.StoreError) -> Decision {
     guard keyspace.kind == .plain else { return .refused(.wrongKind(keyspace.name, is: keyspace.kind)) }
-    let index = if let known { known } else { try transaction.createDeadlineIndex(of: keyspace.name) }
+    var index = known
     let bytes = batch.operations.bytes.span
     var digests = PutDigests(of: batch.operations, skipping: skipped)
     var conflicts: [Ordinal] = []
     for (offset, operation) in batch.operations.enumerated().dropFirst(skipped) {
       let key = bytes.extracting(operation.key)
       let ownKey = [UInt8](copying: key)
-      let old = try transaction.deadline(of: ownKey, in: index)
+      let old: KeyDeadline? = if let index { try transaction.deadline(of: ownKey, in: index) } else { nil }
       let isStaleExpiry = operation.kind == .delete && operation.deadline != nil && operation.deadline != old
       guard !isStaleExpiry, try Self.holds(operation.expectation, of: key, in: keyspace, &transaction) else {
         conflicts.append(batch.firstOrdinal + UInt64(offset))
@@ -23,10 +23,13 @@ extension StateMachine {
       case .put:
         let digest = digests.digest(of: operation, in: bytes, using: &hasher)
         try transaction.put(key: key, value: bytes.extracting(operation.value), digest: digest, in: keyspace)
-        try index.set(operation.deadline, replacing: old, of: ownKey, in: &transaction, &hasher)
+        if index == nil, operation.deadline != nil {
+          index = try transaction.createDeadlineIndex(of: keyspace.name)
+        }
+        try index?.set(operation.deadline, replacing: old, of: ownKey, in: &transaction, &hasher)
       case .delete:
         try transaction.delete(key: key, in: keyspace)
-        try index.set(nil, replacing: old, of: ownKey, in: &transaction, &hasher)
+        try index?.set(nil, replacing: old, of: ownKey, in: &transaction, &hasher)
         if operation.deadline != nil { transaction.didExpireKey() }
       }
     }

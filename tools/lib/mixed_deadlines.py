@@ -1,0 +1,37 @@
+"""What the former release does in a group, and with a data directory, that is asked for deadlines."""
+
+from pathlib import Path
+
+from streamdiff_tools import BINARY, Server, require, run, run_json
+from versions import mixed_group, wait_for_success
+
+
+def check_directory(work: Path, old: Path) -> None:
+    """It opens a directory until the first deadline, and refuses it afterwards."""
+    data = work / "data"
+    with Server(data) as server:
+        run("put", "key", "value", server=server)
+        server.stop()
+    with Server(data, binary=old) as server:
+        require(run("get", "key", server=server).stdout == "value", "the old release shows another value")
+        server.stop()
+    with Server(data) as server:
+        run("expire", "key", "1h", server=server)
+        server.stop()
+    for command in (["serve", "--listen", "127.0.0.1:0"], ["check"]):
+        done = run(*command, "--data-dir", data, binary=old, codes=None, timeout=60)
+        require(done.returncode != 0 and "data format 7 is newer" in done.stderr, f"an unclear refusal: {done.stderr}")
+    run("check", "--data-dir", data)
+
+
+def check_group(work: Path, old: Path) -> None:
+    """Under an old and under a new leader, a deadline is refused and nothing is written."""
+    with mixed_group(work, [old, BINARY, BINARY]) as group:
+        wait_for_success(group, "put", "key", "before")
+        for leader in group.replicas[:2]:
+            wait_for_success(group, "transfer-leader", leader.number)
+            for command in (["put", "key", "after", "--ttl", "1h"], ["expire", "key", "1h"]):
+                refusal = run(*command, server=group, codes=(5,)).stderr
+                require("upgrade" in refusal, f"an unclear refusal: {refusal}")
+            found = run_json("get", "key", server=group)
+            require(found["value"] == "before" and "deadline" not in found, f"a refused command wrote {found}")
