@@ -129,7 +129,8 @@ def mass(work: pathlib.Path, group: Group, client: Client, count: int, lead: int
         during = client.put_times(is_over)
         wait_until(lambda: is_over() and "Redis" in ends, 120, "Redis's expiry", pause=0.1)
     require(keyspace(group.leader())["entries"] == 0, "keys are left")
-    print(f"{count:,} keys with one deadline: Redis took {ends['Redis']:.1f} s, ratio {ends['group'] / ends['Redis']:.1f}")
+    ratio = ends["group"] / ends["Redis"]
+    print(f"{count:,} keys with one deadline: {ratio:.1f} times the {ends['Redis']:.1f} s that Redis took")
     print(f"  p99 of other puts: {p99(before) * 1000:.2f} ms before, {p99(during) * 1000:.2f} ms meanwhile")
     growth = max(peak.peak - baseline for peak, baseline in zip(peaks, baselines, strict=True))
     return [

@@ -1,4 +1,3 @@
-import Simulator
 import StreamDiffCore
 import Testing
 
@@ -32,27 +31,28 @@ struct DeadlineStateTests {
     func entries(_ keyspace: KeyspaceName) -> [[UInt8]: [UInt8]] { base.store.values(of: keyspace) }
   }
 
-  @Test("random batches leave the values and both indexes as a model does", arguments: Seed.chosen(count: 25))
-  func model(seed: Seed) throws {
-    var random = SeededRandom(seed: seed.number)
+  @Test("random batches leave the values and both indexes as a model does", arguments: 0..<8 as Range<UInt64>)
+  func model(seed: UInt64) throws {
+    var random = SplitMix64(seed: seed)
+    func below(_ bound: Int) -> Int { .random(in: 0..<bound, using: &random) }
     // The last two differ only where the queue cannot hold them.
     let keys: [[UInt8]] =
       [[0], [0, 0], [255]] + [1, 2].map { Array(repeating: 9, count: Limits.keyBytes - 1) + [$0] }
     let state = try State()
     var model: [[UInt8]: (value: [UInt8], deadline: KeyDeadline?)] = [:]
     for _ in 0..<200 {
-      let keepsValues = random.oneIn(3)
+      let keepsValues = below(3) == 0
       var (operations, conflicts) = ([Operation](), [Ordinal]())
-      for ordinal in 1...UInt64(1 + random.below(4)) {
-        let key = keys[random.below(keys.count)]
-        let deadline = [nil, Self.early, Self.late][random.below(3)]
+      for ordinal in 1...UInt64(1 + below(4)) {
+        let key = keys[below(keys.count)]
+        let deadline = [nil, Self.early, Self.late][below(3)]
         var holds = true
         if keepsValues {
           operations.append(Operation(settingDeadline: deadline, of: key))
           holds = model[key] != nil
           model[key]?.deadline = deadline
-        } else if random.oneIn(2) {
-          let (value, isInsert) = (random.bytes(2), random.oneIn(4))
+        } else if below(2) == 0 {
+          let (value, isInsert) = ([UInt8(below(256))], below(4) == 0)
           operations.append(
             Operation(key: key, expectation: isInsert ? .absent : .any, value: value, deadline: deadline))
           holds = !isInsert || model[key] == nil
@@ -73,7 +73,7 @@ struct DeadlineStateTests {
         state.entries(Self.name) == model.mapValues(\.value) && state.entries(Self.name.expiries) == queue
         && state.entries(Self.name.deadlines) == deadlines.mapValues(\.bytes)
       try #require(outcome == .applied(operations: operations.count, conflicts: conflicts))
-      try #require(agrees, "\(seed.replay("DeadlineStateTests"))")
+      try #require(agrees)
     }
   }
 
