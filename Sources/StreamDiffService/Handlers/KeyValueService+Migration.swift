@@ -15,7 +15,7 @@ extension KeyValueService {
     do {
       try Self.check(key: request.key)
       try migrations.admitRead(of: request.key, in: name, record)
-      if source == .state { return false }
+      if source == .state, !migrations.mayBeDue(request.key, in: name, record) { return false }
       try migrations.enqueue(call) { [self] in
         do {
           let value = try await migrations.get(request.key, in: name, deadline: call.deadline).value
@@ -38,14 +38,20 @@ extension KeyValueService {
     response: @escaping @Sendable (LogIndex) -> ByteBuffer
   ) throws -> Bool {
     guard let migrations else { return false }
+    let name = batch.keyspace.deadlinesOwner ?? batch.keyspace
     switch outcome {
     case nil:
-      guard let record = migrations.record(of: batch.keyspace), record.writeRoute != .group else {
+      guard let record = migrations.record(of: name) else { return false }
+      let dependsOnKey = name != batch.keyspace || operation.expectation != .any
+      guard
+        record.writeRoute != .group || (dependsOnKey && migrations.mayBeDue(operation.key, in: name, record))
+      else {
         return false
       }
     case .refused(.migrating): break
     // The session's previous write may be held.
-    case .refused(.gap) where migrations.record(of: batch.keyspace) != nil: break
+    case .refused(.gap) where migrations.record(of: name) != nil: break
+    case .refused(.sessionUnknown) where migrations.record(of: name)?.plan.movesDeadlines == true: break
     default: return false
     }
     try migrations.enqueue(call, session: batch.session) { [self] in

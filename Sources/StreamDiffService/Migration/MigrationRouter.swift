@@ -42,6 +42,11 @@ final class MigrationRouter: Sendable {
 
   func record(of name: KeyspaceName) -> MigrationRecord? { replica.store.controls.migration(of: name) }
 
+  /// Whether a call that depends on this key needs the router although the group owns it, since the key may be due.
+  func mayBeDue(_ key: [UInt8], in name: KeyspaceName, _ record: MigrationRecord) -> Bool {
+    record.plan.movesDeadlines && host[name].mayBeDue(key)
+  }
+
   /// Runs `body` in a task, after the earlier calls of its session.
   /// - Throws: if too many calls are waiting.
   func enqueue(_ call: UnaryCall, session: SessionID? = nil, _ body: @escaping @Sendable () async -> Void)
@@ -86,7 +91,7 @@ final class MigrationRouter: Sendable {
     value: [UInt8]?, deadline: KeyDeadline?
   ) {
     let found: StoreRecord = try await route(name, deadline: deadline, isWrite: false) {
-      try await host[name].record(of: key)
+      try await host[name].liveRecord(of: key)
     } store: { link, _ in
       try await link.record(of: key)
     }
@@ -174,6 +179,7 @@ final class MigrationRouter: Sendable {
     var doubt: WriteInDoubt?
     do {
       return try await route(name, deadline: deadline, isWrite: true) { () -> WriteResult? in
+        guard try await host[name].expireIfDue(operation.key) else { return nil }
         let applied = try await replica.propose(.operations(batch))
         return applied.outcome == .refused(.migrating(name))
           ? nil : (applied.index, applied.outcome)
