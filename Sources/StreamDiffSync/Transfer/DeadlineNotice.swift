@@ -28,10 +28,8 @@ enum DeadlineNotice {
 }
 
 /// Lets only the first of several rounds give a warning.
-package final class FirstWarning: Sendable {
+final class FirstWarning: Sendable {
   private let isGiven = Atomic(false)
-
-  package init() {}
 
   /// - Returns: true for the first call.
   func claim() -> Bool { !isGiven.exchange(true, ordering: .relaxed) }

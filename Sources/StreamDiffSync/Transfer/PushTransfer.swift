@@ -141,6 +141,9 @@ struct PushTransfer {
         if deadlines.count > 0, !local.carriesDeadlines {
           result.summary.deadlinesNotCarried = deadlines.count
           observer.warn(DeadlineNotice.push(of: source, to: keyspace))
+        } else if let omitted = local.content.deadlineSummary, !(client is StreamDiffClient) {
+          result.summary.deadlinesNotCarried = omitted.count
+          observer.warn(DeadlineNotice.publication(of: source))
         }
         result.unsupported = local.unsupported
         if result.summary.root == local.tree.root { watched?.history.isReplaced = false }
