@@ -151,6 +151,9 @@ def test_a_sync_is_authorized_by_its_hello(secured, authority):
         (sender, WRITERS),
         (sender + field(3, b"docs"), WRITERS),
         (sender + field(3, b"photos"), WRITERS | {"scoped"}),
+        (receiver + field(3, b"docs@deadlines"), ANY_ROLE),
+        (sender + field(3, b"docs@deadlines"), WRITERS),
+        (sender + field(3, b"photos@deadlines"), WRITERS | {"scoped"}),
         (sender + repairs, set()),
     ]:
         call = (leader, "/streamdiff.v1.StreamDiff/Sync", b"", field(6, field(2, 1) + hello))
