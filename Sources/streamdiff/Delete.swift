@@ -26,9 +26,7 @@ struct Delete: AsyncParsableCommand {
       let (index, lacksKeyspace) = try await client.deletion(of: key, in: keyspace.name)
       await client.close()
       if lacksKeyspace { Output.complain("warning: there is no keyspace \(keyspace.name)") }
-      if server.json {
-        Output.print(JSON.object([("outcome", "applied"), ("index", .number(index.rawValue))]).text)
-      }
+      if server.json { Output.print(JSON.applied(at: index).text) }
     } catch {
       throw Exit.because(of: error, json: server.json)
     }

@@ -9,6 +9,7 @@ struct Get: AsyncParsableCommand {
     discussion: """
       Examples:
         streamdiff get colour
+        streamdiff get session/42 --deadline
         streamdiff get css/site.css --keyspace site > site.css
 
       In a directory keyspace the key is a path: the bytes of the file, or the target of the link, are \
@@ -24,6 +25,8 @@ struct Get: AsyncParsableCommand {
   @OptionGroup var snapshot: SnapshotReadOptions
   @Argument(help: "A key, or a path in a directory keyspace.") var key: String
 
+  @Flag(help: "Print when the key expires, or `never`, instead of its value; --json has both.")
+  var deadline = false
   @Flag(help: "Fetch a Merkle proof of the value and check it; --json prints it.") var proof = false
   @Option(
     help: ArgumentHelp(
@@ -31,6 +34,9 @@ struct Get: AsyncParsableCommand {
   var root: String?
 
   func validate() throws {
+    if deadline, proof || root != nil {
+      throw ValidationError("a proof covers only the value: omit --deadline, or --proof and --root")
+    }
     if let root, Digest(hex: root) == nil {
       throw ValidationError("--root \(root): a root has 64 hexadecimal digits")
     }
@@ -58,6 +64,9 @@ struct Get: AsyncParsableCommand {
   private func read(_ key: [UInt8], _ entry: StreamDiffClient.Entry, from client: StreamDiffClient)
     async throws
   {
+    if deadline, entry.kind == .directory {
+      throw ClientFailure(.refused, "\(keyspace.name) holds a directory, and files have no deadlines")
+    }
     let key = entry.kind == .directory ? Self.path(key) : key
     var printer = Printer(isJSON: server.json, version: entry.version)
     var isFound = entry.value != nil
@@ -67,7 +76,8 @@ struct Get: AsyncParsableCommand {
     } else if entry.kind == .directory {
       isFound = try await DirectoryListing.read(key, in: keyspace.name, from: client) { printer.add($0) }
     } else if let value = entry.value {
-      printer.add(value)
+      printer.add(
+        deadline && !server.json ? Array("\(entry.deadline?.description ?? "never")\n".utf8) : value)
     }
     guard isFound else {
       if server.json { Output.print(JSON.object([("found", .bool(false))]).text) }
@@ -76,7 +86,7 @@ struct Get: AsyncParsableCommand {
           ? "there is no keyspace \(keyspace.name)" : "\(self.key) is not in \(keyspace.name)")
       throw Exit.failed
     }
-    printer.finish(index: entry.index)
+    printer.finish(index: entry.index, deadline: entry.deadline)
   }
 
   /// Drops a leading "/" or "./", as `ls` does.
@@ -124,9 +134,10 @@ struct Get: AsyncParsableCommand {
       if isJSON { bytes += more } else { Output.write(more) }
     }
 
-    func finish(index: LogIndex, proof: JSON? = nil) {
+    func finish(index: LogIndex, deadline: KeyDeadline? = nil, proof: JSON? = nil) {
       guard isJSON else { return }
       var value = JSONText.member("value", bytes)
+      if let deadline { value += deadline.jsonSuffix }
       if let version { value += ",\"version\":\(version)".utf8 }
       if let proof { value += ",\"proof\":\(proof.text)".utf8 }
       Output.write(Array("{\"found\":true,\"index\":\(index.rawValue),".utf8) + value + Array("}\n".utf8))

@@ -13,6 +13,7 @@ struct Put: AsyncParsableCommand {
         streamdiff put picture - < picture.png
         streamdiff put lock alice --if-absent
         streamdiff put colour green --if-value blue
+        streamdiff put session/42 alice --ttl 30m
 
       Returns when the value is on disk and visible. If the connection breaks, the write is sent again and \
       applied once. Without a response for 30 seconds its outcome is unknown (4).
@@ -28,6 +29,12 @@ struct Put: AsyncParsableCommand {
   @Flag(help: "Write only if the key does not exist.") var ifAbsent = false
   @Option(help: ArgumentHelp("Write only if the key holds this value.", valueName: "value")) var ifValue:
     String?
+  @Option(
+    help: ArgumentHelp(
+      "Delete the key after this time, such as 90s, 30m or 7d. Without it the key has no deadline.",
+      valueName: "time"),
+    transform: { try TimeToLive(argument: $0, otherwise: "omit --ttl for a key that never expires") })
+  var ttl: TimeToLive?
 
   func validate() throws {
     if ifAbsent, ifValue != nil { throw ValidationError("give --if-absent or --if-value, not both") }
@@ -41,27 +48,33 @@ struct Put: AsyncParsableCommand {
         throw ClientFailure(.refused, "the value is larger than \(Limits.valueBytes) bytes")
       }
       let client = try await server.connect()
-      let index = try await write(key, bytes, with: client)
+      let result = try await write(key, bytes, with: client)
       await client.close()
-      if server.json {
-        Output.print(JSON.object([("outcome", "applied"), ("index", .number(index.rawValue))]).text)
-      }
+      if server.json { Output.print(result.text) }
     } catch {
       throw Exit.because(of: error, json: server.json)
     }
   }
 
   private func write(_ key: [UInt8], _ bytes: [UInt8], with client: StreamDiffClient)
-    async throws(ClientFailure)
-    -> LogIndex
+    async throws(ClientFailure) -> JSON
   {
-    guard ifAbsent || ifValue != nil else { return try await client.put(key, bytes, in: keyspace.name) }
+    guard ifAbsent || ifValue != nil else {
+      guard let ttl else { return .applied(at: try await client.put(key, bytes, in: keyspace.name)) }
+      let change = try await client.put(key, bytes, ttl: ttl.duration, in: keyspace.name)
+      return .applied(at: change.index, deadline: change.deadline)
+    }
     // Even a put that fails its condition would create the keyspace.
     if ifValue != nil, try await client.get(key, in: keyspace.name).kind == nil {
       throw conflict("there is no keyspace \(keyspace.name)")
     }
     do {
-      return try await client.put(key, bytes, replacing: ifValue.map { Array($0.utf8) }, in: keyspace.name)
+      let current = ifValue.map { Array($0.utf8) }
+      guard let ttl else {
+        return .applied(at: try await client.put(key, bytes, replacing: current, in: keyspace.name))
+      }
+      let change = try await client.put(key, bytes, replacing: current, ttl: ttl.duration, in: keyspace.name)
+      return .applied(at: change.index, deadline: change.deadline)
     } catch {
       guard error.reason == .conflict else { throw error }
       let problem = ifAbsent ? "already exists" : "is absent or holds another value"

@@ -25,6 +25,8 @@ struct Scan: AsyncParsableCommand {
   @OptionGroup var snapshot: SnapshotReadOptions
   @Argument(help: "Only keys that begin with this.") var prefix = ""
   @Flag(help: "Print keys without their values.") var keysOnly = false
+  @Flag(help: "Add the deadline to the line of each key that has one; --json always does.")
+  var deadlines = false
   @Option(help: ArgumentHelp("Stop after this many entries or paths.", valueName: "count")) var limit: Int?
 
   func validate() throws {
@@ -38,7 +40,8 @@ struct Scan: AsyncParsableCommand {
         let kind = try await client.get(prefix.isEmpty ? [0] : prefix, in: keyspace.name).kind
         let isDirectory = kind == .directory
         var lines = Lines(
-          isJSON: server.json, isDirectory: isDirectory, keysOnly: keysOnly, limit: limit ?? .max)
+          isJSON: server.json, isDirectory: isDirectory, keysOnly: keysOnly,
+          showsDeadlines: deadlines || server.json, limit: limit ?? .max)
         var exists = false
         // The server would count the pieces of files too.
         try await client.scan(
@@ -62,17 +65,21 @@ struct Scan: AsyncParsableCommand {
     let isJSON: Bool
     let isDirectory: Bool
     let keysOnly: Bool
+    let showsDeadlines: Bool
     let limit: Int
     private var index: LogIndex = .zero
     private var history: HistoryID?
     private var version: UInt64?
     private var count = 0
+    /// Entries that were printed without their deadline.
+    private var omittedDeadlines = 0
 
     var isFull: Bool { count == limit }
 
-    init(isJSON: Bool, isDirectory: Bool, keysOnly: Bool, limit: Int) {
+    init(isJSON: Bool, isDirectory: Bool, keysOnly: Bool, showsDeadlines: Bool, limit: Int) {
       (self.isJSON, self.isDirectory) = (isJSON, isDirectory)
       self.keysOnly = keysOnly
+      self.showsDeadlines = showsDeadlines
       self.limit = limit
       if isJSON { Output.write(Array("{\"entries\":[".utf8)) }
     }
@@ -87,6 +94,13 @@ struct Scan: AsyncParsableCommand {
         } else {
           begin(&text)
           text += keysOnly ? JSONText.object("key", key) : JSONText.entry(key: key, value: value)
+          if let deadline = page.deadlines[key] {
+            if showsDeadlines {
+              text.insert(contentsOf: deadline.jsonSuffix, at: text.count - 1)
+            } else if !keysOnly {
+              omittedDeadlines += 1
+            }
+          }
         }
         if !isJSON { text.append(0x0a) }
       }
@@ -102,6 +116,10 @@ struct Scan: AsyncParsableCommand {
     }
 
     func finish() {
+      if omittedDeadlines > 0 {
+        Output.complain(
+          "note: these lines omit the deadlines of \(omittedDeadlines) of the keys; --deadlines prints them")
+      }
       guard isJSON else { return }
       let origin = history.map { ",\"group_id\":\"\($0.group)\",\"history\":\"\($0)\"" } ?? ""
       let version = version.map { ",\"version\":\($0)" } ?? ""

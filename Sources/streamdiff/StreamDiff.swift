@@ -55,7 +55,7 @@ struct StreamDiff: AsyncParsableCommand {
       CommandGroup(name: "Transfer", subcommands: [Push.self, Pull.self, Verify.self, Versions.self]),
       CommandGroup(
         name: "Key and file",
-        subcommands: [ListFiles.self, Get.self, Put.self, Delete.self, Scan.self, Watch.self]),
+        subcommands: [ListFiles.self, Get.self, Put.self, Expire.self, Delete.self, Scan.self, Watch.self]),
       CommandGroup(
         name: "Server",
         subcommands: [Serve.self, Status.self, Health.self, Member.self, TransferLeader.self, Certs.self]),

@@ -31,11 +31,17 @@ extension KeyValueService {
     return true
   }
 
+  /// Refuses a change of deadlines that the keyspace's migration cannot carry.
+  func admitDeadlines(in name: KeyspaceName) throws(GRPCStatus) {
+    guard let reason = migrations?.record(of: name)?.plan.refusal(ofNewDeadlineIn: name) else { return }
+    throw GRPCStatus(.failedPrecondition, reason)
+  }
+
   /// - Parameter outcome: what the group made of the write; `nil` before it is proposed.
   /// - Returns: whether the migration's router has taken the call.
   func routeToOwner(
     _ operation: Operation, as batch: OperationBatch, after outcome: StateMachine.Outcome?, _ call: UnaryCall,
-    response: @escaping @Sendable (LogIndex) -> ByteBuffer
+    _ method: WriteTarget.Method, completion: @escaping @Sendable (WriteResult) throws -> Void
   ) throws -> Bool {
     guard let migrations else { return false }
     let name = batch.keyspace.deadlinesOwner ?? batch.keyspace
@@ -57,9 +63,9 @@ extension KeyValueService {
     try migrations.enqueue(call, session: batch.session) { [self] in
       do {
         let result = try await migrations.write(operation, as: batch, deadline: call.deadline)
-        call.respond(response(try Self.index(of: result, batch.firstOrdinal)))
+        try completion(result)
       } catch {
-        fail(call, operation.change == .delete ? "Delete" : "Put", error)
+        fail(call, method.rawValue, error)
       }
     }
     return true

@@ -49,6 +49,8 @@ public final class KeyValueService: Sendable {
     RPCRouter([
       "/\(Self.name)/Get": .largeUnary(get),
       "/\(Self.name)/Put": .unary(put),
+      "/\(Self.name)/PutExpiring": .unary(put),
+      "/\(Self.name)/Expire": .unary(expire),
       "/\(Self.name)/Delete": .unary(delete),
       "/\(Self.name)/Scan": .stream(scan),
     ])
@@ -94,6 +96,7 @@ public final class KeyValueService: Sendable {
     let value = try keyspace.flatMap { try served.view.get(request.key, in: $0) }
     var response = request.response(value: value, index: served.view.index, kind: keyspace?.kind)
     response.version = served.version
+    if value != nil { response.deadline = try served.view.deadline(of: request.key, in: name) }
     return response
   }
 
@@ -111,20 +114,21 @@ public final class KeyValueService: Sendable {
       try Self.check(key: request.key)
       // This also refuses a key in a damaged range.
       let cached = try replica.get(request.key, in: keyspace, blocking: false)
-      let needsView = read.version != nil || replica.store.isVersioned(keyspace)
-      if !needsView, respond(to: call, request, cached, keyspace) { return }
+      // Evaluate it after a read, since the value may have come with the keyspace's first deadline.
+      let needsView: @Sendable () -> Bool = { [replica] in
+        read.version != nil || replica.store.hasVersionsOrDeadlines(keyspace)
+      }
+      if !needsView(), respond(to: call, request, cached, keyspace) { return }
       let isTaken = pool.submit { [self] in
         do {
-          if needsView {
-            let served = try ServedView(replica.view(), of: keyspace, at: read.version)
-            let response = try Self.get(request, in: keyspace, served)
-            counters.get.add(1)
-            return call.respond(response.encode())
+          if !needsView() {
+            let found = try replica.get(request.key, in: keyspace, blocking: true)
+            if !needsView(), respond(to: call, request, found, keyspace) { return }
           }
-          let found = try replica.get(request.key, in: keyspace, blocking: true)
-          guard respond(to: call, request, found, keyspace) else {
-            preconditionFailure("a blocking read would block")
-          }
+          let served = try ServedView(replica.view(), of: keyspace, at: read.version)
+          let response = try Self.get(request, in: keyspace, served)
+          counters.get.add(1)
+          call.respond(response.encode())
         } catch {
           fail(call, read, error)
         }
@@ -161,10 +165,11 @@ public final class KeyValueService: Sendable {
     return true
   }
 
-  // MARK: Put and Delete
+  // MARK: Writes
 
   @Sendable private func put(_ call: UnaryCall) { whenLeading(call, "Put") { try $0.putNow($1) } }
   @Sendable private func delete(_ call: UnaryCall) { whenLeading(call, "Delete") { try $0.deleteNow($1) } }
+  @Sendable private func expire(_ call: UnaryCall) { whenLeading(call, "Expire") { try $0.expireNow($1) } }
 
   private func whenLeading(
     _ call: UnaryCall, _ method: String,
@@ -188,58 +193,65 @@ public final class KeyValueService: Sendable {
 
   private func putNow(_ call: UnaryCall) throws {
     let request = try PutRequest(decoding: call.request)
+    if let ttl = request.ttl { return try put(request, for: ttl, call) }
+    let target = try WriteTarget(request.keyspace, request.session, request.ordinal, .put)
     let operation = Operation(
       key: request.key, expectation: request.expectation, change: .put(value: request.value))
-    try write(operation, request.keyspace, request.session, request.ordinal, call) { [counters] index in
+    try write(operation, to: target, call) { [counters] result in
+      let index = try Self.index(of: result, target.ordinal)
       counters.put.add(1)
-      return PutResponse(index: index).encode()
+      call.respond(PutResponse(index: index).encode())
     }
   }
 
   private func deleteNow(_ call: UnaryCall) throws {
     let request = try DeleteRequest(decoding: call.request)
+    let target = try WriteTarget(request.keyspace, request.session, request.ordinal, .delete)
     let operation = Operation(key: request.key, expectation: request.expectation, change: .delete)
-    try write(operation, request.keyspace, request.session, request.ordinal, call) { [self] index in
+    try write(operation, to: target, call) { [self] result in
+      var response = DeleteResponse(index: try Self.index(of: result, target.ordinal))
+      response.lacksKeyspace = lacks(target.keyspace)
       counters.delete.add(1)
-      var response = DeleteResponse(index: index)
-      if let name = KeyspaceName(request.keyspace), replica.store.keyspace(named: name) == nil {
-        response.lacksKeyspace = migrations?.record(of: name) == nil
-      }
-      return response.encode()
+      call.respond(response.encode())
     }
   }
 
+  func lacks(_ keyspace: KeyspaceName) -> Bool {
+    replica.store.keyspace(named: keyspace) == nil && migrations?.record(of: keyspace) == nil
+  }
+
   /// Proposes one operation as a log entry of its own.
-  private func write(
-    _ operation: Operation, _ keyspace: String, _ session: SessionID?, _ ordinal: Ordinal,
-    _ call: UnaryCall, response: @escaping @Sendable (LogIndex) -> ByteBuffer
+  /// - Parameter completion: ends the call, or throws its error.
+  func write(
+    _ operation: Operation, to target: WriteTarget, _ call: UnaryCall,
+    completion: @escaping @Sendable (WriteResult) throws -> Void
   ) throws {
-    let name = try Self.keyspace(keyspace)
-    guard (session == nil) == (ordinal == .zero) else {
-      throw GRPCStatus(
-        .invalidArgument, session == nil ? "an ordinal without a session" : "a session without an ordinal")
+    let batch = try target.batch(of: operation)
+    if try routeToOwner(operation, as: batch, after: nil, call, target.method, completion: completion) {
+      return
     }
-    let batch = OperationBatch(
-      keyspace: name, kind: .plain, session: session, firstOrdinal: session == nil ? Ordinal(1) : ordinal,
-      operations: try EncodedOperations([operation]))
-    let method = operation.change == .delete ? "Delete" : "Put"
-    if try routeToOwner(operation, as: batch, after: nil, call, response: response) { return }
     let start = ContinuousClock.now
     try replica.submit(.operations(batch)) { [self] result in
       do {
         let applied = try result.get()
         governor.committed(in: start.duration(to: .now))
-        if try routeToOwner(operation, as: batch, after: applied.outcome, call, response: response) { return }
-        call.respond(response(try Self.index(of: (applied.index, applied.outcome), ordinal)))
+        if try !routeToOwner(
+          operation, as: batch, after: applied.outcome, call, target.method, completion: completion)
+        {
+          try completion((applied.index, applied.outcome))
+        }
       } catch {
-        fail(call, method, error)
+        fail(call, target.method.rawValue, error)
       }
     }
   }
 
   /// Ends a call with `error`, or forwards it if the error only says that another member leads.
   func fail(_ call: UnaryCall, _ method: String, _ error: any Error) {
-    fail(call, path: "/\(Self.name)/\(method)", error)
+    // A leader of an older release would ignore the TTL of a `Put`. An invalid one must not reach it either.
+    let mayExpire =
+      method == "Put" && ((try? PutRequest(decoding: call.request)).map { $0.ttl != nil } ?? true)
+    fail(call, path: "/\(Self.name)/\(mayExpire ? "PutExpiring" : method)", error)
   }
 
   func fail(_ call: UnaryCall, path: String, _ error: any Error) {
@@ -253,17 +265,25 @@ public final class KeyValueService: Sendable {
   /// - Returns: the log index that applied the operation.
   /// - Throws: why it had no effect, or that this is no longer known.
   static func index(of applied: WriteResult, _ ordinal: Ordinal) throws -> LogIndex {
-    func conflict(_ index: LogIndex) -> GRPCStatus {
-      GRPCStatus(.aborted, "the key does not hold what was expected at entry \(index.rawValue)")
-    }
+    let (index, isConflict) = try decision(of: applied, ordinal)
+    if isConflict { throw conflict(at: index) }
+    return index
+  }
+
+  static func conflict(at index: LogIndex) -> GRPCStatus {
+    GRPCStatus(.aborted, "the key does not hold what was expected at entry \(index.rawValue)")
+  }
+
+  /// - Throws: why the operation was refused, or that its outcome is no longer known.
+  static func decision(of applied: WriteResult, _ ordinal: Ordinal) throws -> (
+    index: LogIndex, isConflict: Bool
+  ) {
     switch applied.outcome {
-    case .applied(_, let conflicts):
-      guard conflicts.isEmpty else { throw conflict(applied.index) }
-      return applied.index
+    case .applied(_, let conflicts): return (applied.index, !conflicts.isEmpty)
     case .advanced(let advance):
       switch advance.record.outcome(of: ordinal) {
-      case .applied(let index): return index
-      case .conflict(let index): throw conflict(index)
+      case .applied(let index): return (index, false)
+      case .conflict(let index): return (index, true)
       case .forgotten:
         throw GRPCStatus(
           .aborted,

@@ -140,6 +140,12 @@ final class LeaderForwarding: Sendable {
     let message = "forwarding to the leader at \(target.leader) failed: \(error)"
     if let error = error as? RPCError {
       if case .lost = error { return RPCError(.unavailable, "\(message); the outcome is unknown") }
+      if error.status.code == .unimplemented {
+        return RPCError(
+          .unimplemented,
+          "the leader at \(target.leader) runs an older release (\(error.status.message)): upgrade all members"
+        )
+      }
       if case .status = error, Redirect(error) == nil { return error }
     }
     return .status(GRPCStatus(.unavailable, message), trailers: RPCError.notApplied)

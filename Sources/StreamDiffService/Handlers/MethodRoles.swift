@@ -18,6 +18,8 @@ enum MethodRoles {
     "/streamdiff.v1.KeyValue/Scan": keyed(.reader) { try ScanRequest(decoding: $0).keyspace },
     "/streamdiff.v1.KeyValue/Watch": keyed(.reader) { try WatchRequest(decoding: $0).keyspace },
     "/streamdiff.v1.KeyValue/Put": keyed(.writer) { try PutRequest(decoding: $0).keyspace },
+    "/streamdiff.v1.KeyValue/PutExpiring": keyed(.writer) { try PutRequest(decoding: $0).keyspace },
+    "/streamdiff.v1.KeyValue/Expire": keyed(.writer) { try ExpireRequest(decoding: $0).keyspace },
     "/streamdiff.v1.KeyValue/Delete": keyed(.writer) { try DeleteRequest(decoding: $0).keyspace },
     "/streamdiff.v1.StreamDiff/Sync": .byOpening(permissions(forSync:)),
 

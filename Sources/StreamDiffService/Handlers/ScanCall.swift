@@ -150,7 +150,10 @@ struct ScanCall: Sendable {
     try await stream.reserveSpace(for: KeyValueService.longestPage)
     return try await service.pool.run { () throws -> Page in
       let page = try self.entries(of: view, after: after, limit: limit)
-      let entries = page.entries.map { self.entry($0.key, $0.value) }
+      var entries = page.entries.map { self.entry($0.key, $0.value) }
+      for (offset, deadline) in try view.deadlines(of: page, in: self.keyspace) {
+        entries[offset].deadline = deadline
+      }
       let kind = view.keyspace(named: self.keyspace)?.kind
       return Page(
         message: self.encode(entries, index: view.index, kind: kind, root: root, version: served.version),

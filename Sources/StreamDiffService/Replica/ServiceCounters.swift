@@ -5,6 +5,7 @@ public final class ServiceCounters: Sendable {
   public let get = Count()
   public let put = Count()
   public let delete = Count()
+  let expire = Count()
   public let scan = Count()
   public let status = Count()
   /// Sync sessions, by what the client did.
@@ -28,7 +29,7 @@ public final class ServiceCounters: Sendable {
   func report(to report: inout StatusReport) {
     let calls = [
       ("get", get), ("put", put), ("delete", delete), ("scan", scan), ("status", status), ("push", push),
-      ("pull", pull),
+      ("pull", pull), ("expire", expire),
     ]
     for (method, count) in calls {
       report.add(.counter("requests_ok_\(method)", "Successful \(method) calls."), count.value)

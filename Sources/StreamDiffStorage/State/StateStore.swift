@@ -115,6 +115,12 @@ public final class StateStore: Sendable {
     published.withLock { $0.versioned.contains(name) }
   }
 
+  /// Whether a read needs a view, because it takes more than the entry. It is true before `get` can return a value
+  /// that has a deadline.
+  package func hasVersionsOrDeadlines(_ name: KeyspaceName) -> Bool {
+    published.withLock { $0.versioned.contains(name) || $0.expiring.contains(name) }
+  }
+
   /// Data about all sessions together.
   public var sessions: SessionTable { published.withLock { $0.sessions } }
 
@@ -162,6 +168,11 @@ public final class StateStore: Sendable {
         trees.mark(transaction.overlay, in: batch)
         // Last, so that it covers what the same batch wrote to those keyspaces.
         for id in transaction.removedKeyspaces { batch.deleteKeyspace(id) }
+        if transaction.hasNewKeyspaces {
+          // Reads without a view see the batch before it is published; see `hasVersionsOrDeadlines`.
+          let expiring = transaction.keyspaces.keys.compactMap(\.deadlinesOwner)
+          published.withLock { $0.expiring.formUnion(expiring) }
+        }
         try transaction.engine.write(batch, .stateBatch)
         for id in transaction.removedKeyspaces { trees.remove(id) }
         published.withLock { state in

@@ -26,7 +26,7 @@ public final class StateStoreTransaction: StateTransaction {
   private static let dropGarbage: UInt64 = 256 << 10
   /// Whether copies of unchanged system records are written too.
   let needsCopies: Bool
-  private var hasNewKeyspaces = false
+  private(set) var hasNewKeyspaces = false
   private(set) var hasNewWriters = false
   private var hasNewMembers = false
   private var hasNewLevel = false

@@ -126,6 +126,8 @@ public final class StreamDiffClient: Sendable {
     public let index: LogIndex
     /// The version that was read; `nil` if the keyspace is not versioned.
     public let version: UInt64?
+    /// When the key expires; `nil` if it does not. A key stays readable from then until the group has deleted it.
+    public let deadline: KeyDeadline?
   }
 
   public func get(_ key: [UInt8], in keyspace: KeyspaceName = .default) async throws(ClientFailure) -> Entry {
@@ -133,7 +135,9 @@ public final class StreamDiffClient: Sendable {
     let response: GetResponse = try await call("KeyValue/Get", request, over: reads.routed())
     try checkSnapshot(of: response.index)
     try checkVersion(response.version)
-    return Entry(value: response.value, kind: response.kind, index: response.index, version: response.version)
+    return Entry(
+      value: response.value, kind: response.kind, index: response.index, version: response.version,
+      deadline: response.deadline)
   }
 
   /// A page of a scan: entries in key order.
@@ -146,6 +150,8 @@ public final class StreamDiffClient: Sendable {
     public let history: HistoryID?
     /// The version that was read; `nil` if the keyspace is not versioned.
     public let version: UInt64?
+    /// The deadlines of those entries that have one, by key.
+    public let deadlines: [[UInt8]: KeyDeadline]
   }
 
   /// Reads all entries with `prefix`, and hands them to `visit` page by page.
@@ -178,9 +184,11 @@ public final class StreamDiffClient: Sendable {
         try checkSnapshot(of: response.index)
         try checkVersion(response.version)
         let entries = response.entries.map { (key: $0.key, value: $0.value) }
+        var deadlines: [[UInt8]: KeyDeadline] = [:]
+        for entry in response.entries where entry.deadline != nil { deadlines[entry.key] = entry.deadline }
         let page = Page(
           entries: entries, kind: response.kind, index: response.index, history: response.history,
-          version: response.version)
+          version: response.version, deadlines: deadlines)
         guard try visit(page) else { throw Enough() }
       }
     } catch is Enough {

@@ -20,7 +20,7 @@ extension StreamDiffClient {
   public func put(
     _ key: [UInt8], _ value: [UInt8], in keyspace: KeyspaceName = .default
   ) async throws(ClientFailure) -> LogIndex {
-    try await put(key, value, expecting: .any, in: keyspace)
+    try await put(key, value, expecting: .any, in: keyspace).index
   }
 
   /// Writes a value only if the key still holds `current`, like a compare-and-swap.
@@ -30,22 +30,30 @@ extension StreamDiffClient {
   public func put(
     _ key: [UInt8], _ value: [UInt8], replacing current: [UInt8]?, in keyspace: KeyspaceName = .default
   ) async throws(ClientFailure) -> LogIndex {
-    let expectation = current.map {
-      var hash = SHA256()
-      return Expectation.digest(EntryDigest.of(key: key, value: $0, using: &hash))
-    }
-    return try await put(key, value, expecting: expectation ?? .absent, in: keyspace)
+    try await put(key, value, expecting: Self.expectation(of: key, holding: current), in: keyspace).index
   }
 
-  private func put(
-    _ key: [UInt8], _ value: [UInt8], expecting expectation: Expectation, in keyspace: KeyspaceName
-  ) async throws(ClientFailure) -> LogIndex {
-    let response: PutResponse = try await write("KeyValue/Put", isConditional: expectation != .any) { id in
-      PutRequest(
+  static func expectation(of key: [UInt8], holding value: [UInt8]?) -> Expectation {
+    guard let value else { return .absent }
+    var hash = SHA256()
+    return .digest(EntryDigest.of(key: key, value: value, using: &hash))
+  }
+
+  func put(
+    _ key: [UInt8], _ value: [UInt8], expecting expectation: Expectation, ttl: TimeToLive? = nil,
+    in keyspace: KeyspaceName
+  ) async throws(ClientFailure) -> PutResponse {
+    // The `Put` of an older release would ignore the TTL.
+    try await write(
+      ttl == nil ? "KeyValue/Put" : "KeyValue/PutExpiring", isConditional: expectation != .any,
+      feature: ttl == nil ? nil : Self.expiryFeature
+    ) { id in
+      var request = PutRequest(
         keyspace: keyspace.description, key: key, value: value, expectation: expectation, session: id.session,
         ordinal: id.ordinal)
+      request.ttl = ttl
+      return request
     }
-    return response.index
   }
 
   /// Deletes a key exactly once, like `put`.
@@ -68,8 +76,10 @@ extension StreamDiffClient {
     return (response.index, response.lacksKeyspace)
   }
 
-  private func write<Response: WireMessage>(
-    _ method: String, isConditional: Bool = false, _ request: (WriteID) -> some WireMessage
+  /// - Parameter feature: what a release without this method lacks.
+  func write<Response: WireMessage>(
+    _ method: String, isConditional: Bool = false, feature: String? = nil,
+    _ request: (WriteID) -> some WireMessage
   ) async throws(ClientFailure) -> Response {
     let end = ContinuousClock.now + Self.writePatience
     var id = writes.take()
@@ -92,7 +102,7 @@ extension StreamDiffClient {
             throw ClientFailure(.failed, printable(error.status.message.utf8), reason: .conflict)
           case .refused where doubt == nil:
             // The session is not reused: a refusal may not have consumed the ordinal, and a gap would fail later writes.
-            throw ClientFailure(error)
+            throw feature.map { Self.failure(error, of: $0) } ?? ClientFailure(error)
           case .refused: throw Self.unknown(error)  // an earlier attempt may have been applied
           case .expired where doubt == nil: id = WriteSessions.new()
           case .expired: throw Self.unknown(error)

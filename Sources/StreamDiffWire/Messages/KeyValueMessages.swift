@@ -47,6 +47,7 @@ public struct GetResponse: WireMessage {
   package var version: UInt64?
   /// The entry's digest, if the request asked for it and the key exists.
   package var digest: Digest?
+  package var deadline: KeyDeadline?
 
   public init(value: [UInt8]?, index: LogIndex, kind: KeyspaceKind?) {
     (self.value, self.index, self.kind) = (value, index, kind)
@@ -59,6 +60,7 @@ public struct GetResponse: WireMessage {
         kind: KeyspaceKind(message.kind))
       response.version = message.version == 0 ? nil : message.version
       response.digest = try ProtoCoding.digest(message.digest, "digest")
+      response.deadline = try ProtoCoding.deadline(ofKey: message.deadline_ms)
       return response
     }
   }
@@ -72,6 +74,7 @@ public struct GetResponse: WireMessage {
         message.index = index.rawValue
         message.kind = .init(kind)
         message.version = version ?? 0
+        message.deadline_ms = deadline?.unixMilliseconds ?? 0
         message.digest = arena.bytes(digest?.bytes ?? [])
       }
     }
@@ -89,6 +92,8 @@ public struct PutRequest: WireMessage {
   public var session: SessionID?
   /// The operation's number within the session.
   public var ordinal: Ordinal
+  /// `nil` removes the key's deadline.
+  package var ttl: TimeToLive?
 
   public init(
     keyspace: String = "", key: [UInt8], value: [UInt8], expectation: Expectation = .any,
@@ -100,13 +105,15 @@ public struct PutRequest: WireMessage {
 
   public init(decoding bytes: ByteBuffer) throws(WireError) {
     self = try ProtoCoding.decode(bytes, streamdiff__v1__put_request__unpack) { message throws(WireError) in
-      Self(
+      var request = Self(
         keyspace: try ProtoCoding.string(message.keyspace, "keyspace"), key: [UInt8](message.key),
         value: [UInt8](message.value),
         expectation: message.condition_case == STREAMDIFF__V1__PUT_REQUEST__CONDITION_EXPECTED
           ? try ProtoCoding.expectation(message.expected) : .any,
         session: try ProtoCoding.session(message.session),
         ordinal: try ProtoCoding.ordinal(message.ordinal, "ordinal"))
+      request.ttl = try ProtoCoding.ttl(message.ttl_ms)
+      return request
     }
   }
 
@@ -116,6 +123,7 @@ public struct PutRequest: WireMessage {
         $0.keyspace = $1.string(keyspace)
         $0.key = $1.bytes(key)
         $0.value = value
+        $0.ttl_ms = ttl?.milliseconds ?? 0
         if let expected = ProtoCoding.expected(expectation) {
           $0.condition_case = STREAMDIFF__V1__PUT_REQUEST__CONDITION_EXPECTED
           $0.expected = $1.bytes(expected)
@@ -175,20 +183,25 @@ public struct DeleteRequest: WireMessage {
 public struct PutResponse: WireMessage {
   /// The log index at which the write was applied.
   public var index: LogIndex
+  package var deadline: KeyDeadline?
 
   public init(index: LogIndex) {
     self.index = index
   }
 
   public init(decoding bytes: ByteBuffer) throws(WireError) {
-    self = try ProtoCoding.decode(bytes, streamdiff__v1__put_response__unpack) { message in
-      Self(index: LogIndex(message.index))
+    self = try ProtoCoding.decode(bytes, streamdiff__v1__put_response__unpack) { message throws(WireError) in
+      var response = Self(index: LogIndex(message.index))
+      response.deadline = try ProtoCoding.deadline(ofKey: message.deadline_ms)
+      return response
     }
   }
 
   public func encode(into buffer: inout ByteBuffer) {
     ProtoCoding.encode(into: &buffer, Streamdiff__V1__PutResponse(), streamdiff__v1__put_response__init) {
-      message, _ in message.index = index.rawValue
+      message, _ in
+      message.index = index.rawValue
+      message.deadline_ms = deadline?.unixMilliseconds ?? 0
     }
   }
 }
@@ -275,6 +288,7 @@ public struct ScanResponse: WireMessage {
     public var key: [UInt8]
     /// Empty when the request has `keysOnly`.
     public var value: [UInt8]
+    package var deadline: KeyDeadline?
 
     public init(key: [UInt8], value: [UInt8] = []) {
       (self.key, self.value) = (key, value)
@@ -303,9 +317,11 @@ public struct ScanResponse: WireMessage {
     self = try ProtoCoding.decode(bytes, amplification: 32, streamdiff__v1__scan_response__unpack) {
       message throws(WireError) in
       var response = Self(
-        entries: (0..<message.n_entries).map {
-          let entry = message.entries[$0]!.pointee
-          return Entry(key: [UInt8](entry.key), value: [UInt8](entry.value))
+        entries: try (0..<message.n_entries).map { offset throws(WireError) in
+          let fields = message.entries[offset]!.pointee
+          var entry = Entry(key: [UInt8](fields.key), value: [UInt8](fields.value))
+          entry.deadline = try ProtoCoding.deadline(ofKey: fields.deadline_ms)
+          return entry
         },
         index: LogIndex(message.index), kind: KeyspaceKind(message.kind))
       response.root = try ProtoCoding.digest(message.root, "root")
@@ -326,6 +342,7 @@ public struct ScanResponse: WireMessage {
       $0.entries = $1.messages(entries, streamdiff__v1__scan_entry__init) {
         $0.key = $2.bytes($1.key)
         $0.value = $2.bytes($1.value)
+        $0.deadline_ms = $1.deadline?.unixMilliseconds ?? 0
       }
       $0.index = index.rawValue
       $0.version = version ?? 0

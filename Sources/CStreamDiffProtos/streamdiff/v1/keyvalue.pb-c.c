@@ -187,6 +187,96 @@ void   streamdiff__v1__put_response__free_unpacked
   assert(message->base.descriptor == &streamdiff__v1__put_response__descriptor);
   protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
 }
+void   streamdiff__v1__expire_request__init
+                     (Streamdiff__V1__ExpireRequest         *message)
+{
+  static const Streamdiff__V1__ExpireRequest init_value = STREAMDIFF__V1__EXPIRE_REQUEST__INIT;
+  *message = init_value;
+}
+size_t streamdiff__v1__expire_request__get_packed_size
+                     (const Streamdiff__V1__ExpireRequest *message)
+{
+  assert(message->base.descriptor == &streamdiff__v1__expire_request__descriptor);
+  return protobuf_c_message_get_packed_size ((const ProtobufCMessage*)(message));
+}
+size_t streamdiff__v1__expire_request__pack
+                     (const Streamdiff__V1__ExpireRequest *message,
+                      uint8_t       *out)
+{
+  assert(message->base.descriptor == &streamdiff__v1__expire_request__descriptor);
+  return protobuf_c_message_pack ((const ProtobufCMessage*)message, out);
+}
+size_t streamdiff__v1__expire_request__pack_to_buffer
+                     (const Streamdiff__V1__ExpireRequest *message,
+                      ProtobufCBuffer *buffer)
+{
+  assert(message->base.descriptor == &streamdiff__v1__expire_request__descriptor);
+  return protobuf_c_message_pack_to_buffer ((const ProtobufCMessage*)message, buffer);
+}
+Streamdiff__V1__ExpireRequest *
+       streamdiff__v1__expire_request__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data)
+{
+  return (Streamdiff__V1__ExpireRequest *)
+     protobuf_c_message_unpack (&streamdiff__v1__expire_request__descriptor,
+                                allocator, len, data);
+}
+void   streamdiff__v1__expire_request__free_unpacked
+                     (Streamdiff__V1__ExpireRequest *message,
+                      ProtobufCAllocator *allocator)
+{
+  if(!message)
+    return;
+  assert(message->base.descriptor == &streamdiff__v1__expire_request__descriptor);
+  protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
+}
+void   streamdiff__v1__expire_response__init
+                     (Streamdiff__V1__ExpireResponse         *message)
+{
+  static const Streamdiff__V1__ExpireResponse init_value = STREAMDIFF__V1__EXPIRE_RESPONSE__INIT;
+  *message = init_value;
+}
+size_t streamdiff__v1__expire_response__get_packed_size
+                     (const Streamdiff__V1__ExpireResponse *message)
+{
+  assert(message->base.descriptor == &streamdiff__v1__expire_response__descriptor);
+  return protobuf_c_message_get_packed_size ((const ProtobufCMessage*)(message));
+}
+size_t streamdiff__v1__expire_response__pack
+                     (const Streamdiff__V1__ExpireResponse *message,
+                      uint8_t       *out)
+{
+  assert(message->base.descriptor == &streamdiff__v1__expire_response__descriptor);
+  return protobuf_c_message_pack ((const ProtobufCMessage*)message, out);
+}
+size_t streamdiff__v1__expire_response__pack_to_buffer
+                     (const Streamdiff__V1__ExpireResponse *message,
+                      ProtobufCBuffer *buffer)
+{
+  assert(message->base.descriptor == &streamdiff__v1__expire_response__descriptor);
+  return protobuf_c_message_pack_to_buffer ((const ProtobufCMessage*)message, buffer);
+}
+Streamdiff__V1__ExpireResponse *
+       streamdiff__v1__expire_response__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data)
+{
+  return (Streamdiff__V1__ExpireResponse *)
+     protobuf_c_message_unpack (&streamdiff__v1__expire_response__descriptor,
+                                allocator, len, data);
+}
+void   streamdiff__v1__expire_response__free_unpacked
+                     (Streamdiff__V1__ExpireResponse *message,
+                      ProtobufCAllocator *allocator)
+{
+  if(!message)
+    return;
+  assert(message->base.descriptor == &streamdiff__v1__expire_response__descriptor);
+  protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
+}
 void   streamdiff__v1__delete_request__init
                      (Streamdiff__V1__DeleteRequest         *message)
 {
@@ -624,7 +714,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__get_request__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__get_request__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__get_response__field_descriptors[6] =
+static const ProtobufCFieldDescriptor streamdiff__v1__get_response__field_descriptors[7] =
 {
   {
     "found",
@@ -698,8 +788,21 @@ static const ProtobufCFieldDescriptor streamdiff__v1__get_response__field_descri
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "deadline_ms",
+    7,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__GetResponse, deadline_ms),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__get_response__field_indices_by_name[] = {
+  6,   /* field[6] = deadline_ms */
   5,   /* field[5] = digest */
   0,   /* field[0] = found */
   2,   /* field[2] = index */
@@ -710,7 +813,7 @@ static const unsigned streamdiff__v1__get_response__field_indices_by_name[] = {
 static const ProtobufCIntRange streamdiff__v1__get_response__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 6 }
+  { 0, 7 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__get_response__descriptor =
 {
@@ -720,14 +823,14 @@ const ProtobufCMessageDescriptor streamdiff__v1__get_response__descriptor =
   "Streamdiff__V1__GetResponse",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__GetResponse),
-  6,
+  7,
   streamdiff__v1__get_response__field_descriptors,
   streamdiff__v1__get_response__field_indices_by_name,
   1,  streamdiff__v1__get_response__number_ranges,
   (ProtobufCMessageInit) streamdiff__v1__get_response__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__put_request__field_descriptors[6] =
+static const ProtobufCFieldDescriptor streamdiff__v1__put_request__field_descriptors[7] =
 {
   {
     "keyspace",
@@ -801,6 +904,18 @@ static const ProtobufCFieldDescriptor streamdiff__v1__put_request__field_descrip
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "ttl_ms",
+    10,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PutRequest, ttl_ms),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__put_request__field_indices_by_name[] = {
   3,   /* field[3] = expected */
@@ -808,13 +923,14 @@ static const unsigned streamdiff__v1__put_request__field_indices_by_name[] = {
   0,   /* field[0] = keyspace */
   5,   /* field[5] = ordinal */
   4,   /* field[4] = session */
+  6,   /* field[6] = ttl_ms */
   2,   /* field[2] = value */
 };
 static const ProtobufCIntRange streamdiff__v1__put_request__number_ranges[2 + 1] =
 {
   { 1, 0 },
   { 7, 3 },
-  { 0, 6 }
+  { 0, 7 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__put_request__descriptor =
 {
@@ -824,14 +940,14 @@ const ProtobufCMessageDescriptor streamdiff__v1__put_request__descriptor =
   "Streamdiff__V1__PutRequest",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__PutRequest),
-  6,
+  7,
   streamdiff__v1__put_request__field_descriptors,
   streamdiff__v1__put_request__field_indices_by_name,
   2,  streamdiff__v1__put_request__number_ranges,
   (ProtobufCMessageInit) streamdiff__v1__put_request__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__put_response__field_descriptors[1] =
+static const ProtobufCFieldDescriptor streamdiff__v1__put_response__field_descriptors[2] =
 {
   {
     "index",
@@ -845,14 +961,27 @@ static const ProtobufCFieldDescriptor streamdiff__v1__put_response__field_descri
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "deadline_ms",
+    2,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PutResponse, deadline_ms),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__put_response__field_indices_by_name[] = {
+  1,   /* field[1] = deadline_ms */
   0,   /* field[0] = index */
 };
 static const ProtobufCIntRange streamdiff__v1__put_response__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 1 }
+  { 0, 2 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__put_response__descriptor =
 {
@@ -862,11 +991,192 @@ const ProtobufCMessageDescriptor streamdiff__v1__put_response__descriptor =
   "Streamdiff__V1__PutResponse",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__PutResponse),
-  1,
+  2,
   streamdiff__v1__put_response__field_descriptors,
   streamdiff__v1__put_response__field_indices_by_name,
   1,  streamdiff__v1__put_response__number_ranges,
   (ProtobufCMessageInit) streamdiff__v1__put_response__init,
+  NULL,NULL,NULL    /* reserved[123] */
+};
+static const ProtobufCFieldDescriptor streamdiff__v1__expire_request__field_descriptors[6] =
+{
+  {
+    "keyspace",
+    1,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_STRING,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__ExpireRequest, keyspace),
+    NULL,
+    &protobuf_c_empty_string,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "key",
+    2,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BYTES,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__ExpireRequest, key),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "ttl_ms",
+    3,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__ExpireRequest, ttl_ms),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "never",
+    4,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__ExpireRequest, never),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "session",
+    8,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BYTES,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__ExpireRequest, session),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "ordinal",
+    9,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__ExpireRequest, ordinal),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+};
+static const unsigned streamdiff__v1__expire_request__field_indices_by_name[] = {
+  1,   /* field[1] = key */
+  0,   /* field[0] = keyspace */
+  3,   /* field[3] = never */
+  5,   /* field[5] = ordinal */
+  4,   /* field[4] = session */
+  2,   /* field[2] = ttl_ms */
+};
+static const ProtobufCIntRange streamdiff__v1__expire_request__number_ranges[2 + 1] =
+{
+  { 1, 0 },
+  { 8, 4 },
+  { 0, 6 }
+};
+const ProtobufCMessageDescriptor streamdiff__v1__expire_request__descriptor =
+{
+  PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.ExpireRequest",
+  "ExpireRequest",
+  "Streamdiff__V1__ExpireRequest",
+  "streamdiff.v1",
+  sizeof(Streamdiff__V1__ExpireRequest),
+  6,
+  streamdiff__v1__expire_request__field_descriptors,
+  streamdiff__v1__expire_request__field_indices_by_name,
+  2,  streamdiff__v1__expire_request__number_ranges,
+  (ProtobufCMessageInit) streamdiff__v1__expire_request__init,
+  NULL,NULL,NULL    /* reserved[123] */
+};
+static const ProtobufCFieldDescriptor streamdiff__v1__expire_response__field_descriptors[4] =
+{
+  {
+    "index",
+    1,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__ExpireResponse, index),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "found",
+    2,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__ExpireResponse, found),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "deadline_ms",
+    3,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__ExpireResponse, deadline_ms),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "no_keyspace",
+    4,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__ExpireResponse, no_keyspace),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+};
+static const unsigned streamdiff__v1__expire_response__field_indices_by_name[] = {
+  2,   /* field[2] = deadline_ms */
+  1,   /* field[1] = found */
+  0,   /* field[0] = index */
+  3,   /* field[3] = no_keyspace */
+};
+static const ProtobufCIntRange streamdiff__v1__expire_response__number_ranges[1 + 1] =
+{
+  { 1, 0 },
+  { 0, 4 }
+};
+const ProtobufCMessageDescriptor streamdiff__v1__expire_response__descriptor =
+{
+  PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.ExpireResponse",
+  "ExpireResponse",
+  "Streamdiff__V1__ExpireResponse",
+  "streamdiff.v1",
+  sizeof(Streamdiff__V1__ExpireResponse),
+  4,
+  streamdiff__v1__expire_response__field_descriptors,
+  streamdiff__v1__expire_response__field_indices_by_name,
+  1,  streamdiff__v1__expire_response__number_ranges,
+  (ProtobufCMessageInit) streamdiff__v1__expire_response__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
 static const ProtobufCFieldDescriptor streamdiff__v1__delete_request__field_descriptors[5] =
@@ -1243,7 +1553,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__scan_response__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__scan_response__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__scan_entry__field_descriptors[2] =
+static const ProtobufCFieldDescriptor streamdiff__v1__scan_entry__field_descriptors[3] =
 {
   {
     "key",
@@ -1269,15 +1579,28 @@ static const ProtobufCFieldDescriptor streamdiff__v1__scan_entry__field_descript
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "deadline_ms",
+    3,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__ScanEntry, deadline_ms),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__scan_entry__field_indices_by_name[] = {
+  2,   /* field[2] = deadline_ms */
   0,   /* field[0] = key */
   1,   /* field[1] = value */
 };
 static const ProtobufCIntRange streamdiff__v1__scan_entry__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 2 }
+  { 0, 3 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__scan_entry__descriptor =
 {
@@ -1287,7 +1610,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__scan_entry__descriptor =
   "Streamdiff__V1__ScanEntry",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__ScanEntry),
-  2,
+  3,
   streamdiff__v1__scan_entry__field_descriptors,
   streamdiff__v1__scan_entry__field_indices_by_name,
   1,  streamdiff__v1__scan_entry__number_ranges,
@@ -1603,20 +1926,24 @@ const ProtobufCMessageDescriptor streamdiff__v1__watch_event__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__watch_event__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCMethodDescriptor streamdiff__v1__key_value__method_descriptors[5] =
+static const ProtobufCMethodDescriptor streamdiff__v1__key_value__method_descriptors[7] =
 {
   { "Get", &streamdiff__v1__get_request__descriptor, &streamdiff__v1__get_response__descriptor },
   { "Put", &streamdiff__v1__put_request__descriptor, &streamdiff__v1__put_response__descriptor },
+  { "PutExpiring", &streamdiff__v1__put_request__descriptor, &streamdiff__v1__put_response__descriptor },
+  { "Expire", &streamdiff__v1__expire_request__descriptor, &streamdiff__v1__expire_response__descriptor },
   { "Delete", &streamdiff__v1__delete_request__descriptor, &streamdiff__v1__delete_response__descriptor },
   { "Scan", &streamdiff__v1__scan_request__descriptor, &streamdiff__v1__scan_response__descriptor },
   { "Watch", &streamdiff__v1__watch_request__descriptor, &streamdiff__v1__watch_response__descriptor },
 };
 const unsigned streamdiff__v1__key_value__method_indices_by_name[] = {
-  2,        /* Delete */
+  4,        /* Delete */
+  3,        /* Expire */
   0,        /* Get */
   1,        /* Put */
-  3,        /* Scan */
-  4         /* Watch */
+  2,        /* PutExpiring */
+  5,        /* Scan */
+  6         /* Watch */
 };
 const ProtobufCServiceDescriptor streamdiff__v1__key_value__descriptor =
 {
@@ -1625,7 +1952,7 @@ const ProtobufCServiceDescriptor streamdiff__v1__key_value__descriptor =
   "KeyValue",
   "Streamdiff__V1__KeyValue",
   "streamdiff.v1",
-  5,
+  7,
   streamdiff__v1__key_value__method_descriptors,
   streamdiff__v1__key_value__method_indices_by_name
 };
@@ -1645,13 +1972,29 @@ void streamdiff__v1__key_value__put(ProtobufCService *service,
   assert(service->descriptor == &streamdiff__v1__key_value__descriptor);
   service->invoke(service, 1, (const ProtobufCMessage *) input, (ProtobufCClosure) closure, closure_data);
 }
+void streamdiff__v1__key_value__put_expiring(ProtobufCService *service,
+                                             const Streamdiff__V1__PutRequest *input,
+                                             Streamdiff__V1__PutResponse_Closure closure,
+                                             void *closure_data)
+{
+  assert(service->descriptor == &streamdiff__v1__key_value__descriptor);
+  service->invoke(service, 2, (const ProtobufCMessage *) input, (ProtobufCClosure) closure, closure_data);
+}
+void streamdiff__v1__key_value__expire(ProtobufCService *service,
+                                       const Streamdiff__V1__ExpireRequest *input,
+                                       Streamdiff__V1__ExpireResponse_Closure closure,
+                                       void *closure_data)
+{
+  assert(service->descriptor == &streamdiff__v1__key_value__descriptor);
+  service->invoke(service, 3, (const ProtobufCMessage *) input, (ProtobufCClosure) closure, closure_data);
+}
 void streamdiff__v1__key_value__delete(ProtobufCService *service,
                                        const Streamdiff__V1__DeleteRequest *input,
                                        Streamdiff__V1__DeleteResponse_Closure closure,
                                        void *closure_data)
 {
   assert(service->descriptor == &streamdiff__v1__key_value__descriptor);
-  service->invoke(service, 2, (const ProtobufCMessage *) input, (ProtobufCClosure) closure, closure_data);
+  service->invoke(service, 4, (const ProtobufCMessage *) input, (ProtobufCClosure) closure, closure_data);
 }
 void streamdiff__v1__key_value__scan(ProtobufCService *service,
                                      const Streamdiff__V1__ScanRequest *input,
@@ -1659,7 +2002,7 @@ void streamdiff__v1__key_value__scan(ProtobufCService *service,
                                      void *closure_data)
 {
   assert(service->descriptor == &streamdiff__v1__key_value__descriptor);
-  service->invoke(service, 3, (const ProtobufCMessage *) input, (ProtobufCClosure) closure, closure_data);
+  service->invoke(service, 5, (const ProtobufCMessage *) input, (ProtobufCClosure) closure, closure_data);
 }
 void streamdiff__v1__key_value__watch(ProtobufCService *service,
                                       const Streamdiff__V1__WatchRequest *input,
@@ -1667,7 +2010,7 @@ void streamdiff__v1__key_value__watch(ProtobufCService *service,
                                       void *closure_data)
 {
   assert(service->descriptor == &streamdiff__v1__key_value__descriptor);
-  service->invoke(service, 4, (const ProtobufCMessage *) input, (ProtobufCClosure) closure, closure_data);
+  service->invoke(service, 6, (const ProtobufCMessage *) input, (ProtobufCClosure) closure, closure_data);
 }
 void streamdiff__v1__key_value__init (Streamdiff__V1__KeyValue_Service *service,
                                       Streamdiff__V1__KeyValue_ServiceDestroy destroy)

@@ -20,6 +20,8 @@ typedef struct Streamdiff__V1__GetRequest Streamdiff__V1__GetRequest;
 typedef struct Streamdiff__V1__GetResponse Streamdiff__V1__GetResponse;
 typedef struct Streamdiff__V1__PutRequest Streamdiff__V1__PutRequest;
 typedef struct Streamdiff__V1__PutResponse Streamdiff__V1__PutResponse;
+typedef struct Streamdiff__V1__ExpireRequest Streamdiff__V1__ExpireRequest;
+typedef struct Streamdiff__V1__ExpireResponse Streamdiff__V1__ExpireResponse;
 typedef struct Streamdiff__V1__DeleteRequest Streamdiff__V1__DeleteRequest;
 typedef struct Streamdiff__V1__DeleteResponse Streamdiff__V1__DeleteResponse;
 typedef struct Streamdiff__V1__ScanRequest Streamdiff__V1__ScanRequest;
@@ -79,10 +81,14 @@ struct  Streamdiff__V1__GetResponse
    * Release 0.2.0 always leaves it empty.
    */
   ProtobufCBinaryData digest;
+  /*
+   * it may have passed
+   */
+  uint64_t deadline_ms;
 };
 #define STREAMDIFF__V1__GET_RESPONSE__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__get_response__descriptor) \
-    , 0, {0,NULL}, 0, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED, 0, {0,NULL} }
+    , 0, {0,NULL}, 0, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED, 0, {0,NULL}, 0 }
 
 
 typedef enum {
@@ -114,6 +120,10 @@ struct  Streamdiff__V1__PutRequest
    * within the session; 0 without one
    */
   uint64_t ordinal;
+  /*
+   * The time until the key expires, at most 36,500 days; see PutExpiring. 0 removes the key's deadline.
+   */
+  uint64_t ttl_ms;
   Streamdiff__V1__PutRequest__ConditionCase condition_case;
   union {
     /*
@@ -124,7 +134,7 @@ struct  Streamdiff__V1__PutRequest
 };
 #define STREAMDIFF__V1__PUT_REQUEST__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__put_request__descriptor) \
-    , (char *)protobuf_c_empty_string, {0,NULL}, {0,NULL}, {0,NULL}, 0, STREAMDIFF__V1__PUT_REQUEST__CONDITION__NOT_SET, {0} }
+    , (char *)protobuf_c_empty_string, {0,NULL}, {0,NULL}, {0,NULL}, 0, 0, STREAMDIFF__V1__PUT_REQUEST__CONDITION__NOT_SET, {0} }
 
 
 struct  Streamdiff__V1__PutResponse
@@ -134,10 +144,54 @@ struct  Streamdiff__V1__PutResponse
    * the log index that applied it
    */
   uint64_t index;
+  uint64_t deadline_ms;
 };
 #define STREAMDIFF__V1__PUT_RESPONSE__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__put_response__descriptor) \
-    , 0 }
+    , 0, 0 }
+
+
+/*
+ * Set exactly one of `ttl_ms` and `never`.
+ */
+struct  Streamdiff__V1__ExpireRequest
+{
+  ProtobufCMessage base;
+  char *keyspace;
+  ProtobufCBinaryData key;
+  /*
+   * as in PutRequest
+   */
+  uint64_t ttl_ms;
+  /*
+   * removes the deadline
+   */
+  protobuf_c_boolean never;
+  ProtobufCBinaryData session;
+  uint64_t ordinal;
+};
+#define STREAMDIFF__V1__EXPIRE_REQUEST__INIT \
+ { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__expire_request__descriptor) \
+    , (char *)protobuf_c_empty_string, {0,NULL}, 0, 0, {0,NULL}, 0 }
+
+
+struct  Streamdiff__V1__ExpireResponse
+{
+  ProtobufCMessage base;
+  uint64_t index;
+  /*
+   * false: the key is absent, and nothing has changed
+   */
+  protobuf_c_boolean found;
+  uint64_t deadline_ms;
+  /*
+   * as in DeleteResponse
+   */
+  protobuf_c_boolean no_keyspace;
+};
+#define STREAMDIFF__V1__EXPIRE_RESPONSE__INIT \
+ { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__expire_response__descriptor) \
+    , 0, 0, 0, 0 }
 
 
 typedef enum {
@@ -249,10 +303,14 @@ struct  Streamdiff__V1__ScanEntry
   ProtobufCMessage base;
   ProtobufCBinaryData key;
   ProtobufCBinaryData value;
+  /*
+   * also with `keys_only`
+   */
+  uint64_t deadline_ms;
 };
 #define STREAMDIFF__V1__SCAN_ENTRY__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__scan_entry__descriptor) \
-    , {0,NULL}, {0,NULL} }
+    , {0,NULL}, {0,NULL}, 0 }
 
 
 /*
@@ -425,6 +483,44 @@ Streamdiff__V1__PutResponse *
 void   streamdiff__v1__put_response__free_unpacked
                      (Streamdiff__V1__PutResponse *message,
                       ProtobufCAllocator *allocator);
+/* Streamdiff__V1__ExpireRequest methods */
+void   streamdiff__v1__expire_request__init
+                     (Streamdiff__V1__ExpireRequest         *message);
+size_t streamdiff__v1__expire_request__get_packed_size
+                     (const Streamdiff__V1__ExpireRequest   *message);
+size_t streamdiff__v1__expire_request__pack
+                     (const Streamdiff__V1__ExpireRequest   *message,
+                      uint8_t             *out);
+size_t streamdiff__v1__expire_request__pack_to_buffer
+                     (const Streamdiff__V1__ExpireRequest   *message,
+                      ProtobufCBuffer     *buffer);
+Streamdiff__V1__ExpireRequest *
+       streamdiff__v1__expire_request__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data);
+void   streamdiff__v1__expire_request__free_unpacked
+                     (Streamdiff__V1__ExpireRequest *message,
+                      ProtobufCAllocator *allocator);
+/* Streamdiff__V1__ExpireResponse methods */
+void   streamdiff__v1__expire_response__init
+                     (Streamdiff__V1__ExpireResponse         *message);
+size_t streamdiff__v1__expire_response__get_packed_size
+                     (const Streamdiff__V1__ExpireResponse   *message);
+size_t streamdiff__v1__expire_response__pack
+                     (const Streamdiff__V1__ExpireResponse   *message,
+                      uint8_t             *out);
+size_t streamdiff__v1__expire_response__pack_to_buffer
+                     (const Streamdiff__V1__ExpireResponse   *message,
+                      ProtobufCBuffer     *buffer);
+Streamdiff__V1__ExpireResponse *
+       streamdiff__v1__expire_response__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data);
+void   streamdiff__v1__expire_response__free_unpacked
+                     (Streamdiff__V1__ExpireResponse *message,
+                      ProtobufCAllocator *allocator);
 /* Streamdiff__V1__DeleteRequest methods */
 void   streamdiff__v1__delete_request__init
                      (Streamdiff__V1__DeleteRequest         *message);
@@ -591,6 +687,12 @@ typedef void (*Streamdiff__V1__PutRequest_Closure)
 typedef void (*Streamdiff__V1__PutResponse_Closure)
                  (const Streamdiff__V1__PutResponse *message,
                   void *closure_data);
+typedef void (*Streamdiff__V1__ExpireRequest_Closure)
+                 (const Streamdiff__V1__ExpireRequest *message,
+                  void *closure_data);
+typedef void (*Streamdiff__V1__ExpireResponse_Closure)
+                 (const Streamdiff__V1__ExpireResponse *message,
+                  void *closure_data);
 typedef void (*Streamdiff__V1__DeleteRequest_Closure)
                  (const Streamdiff__V1__DeleteRequest *message,
                   void *closure_data);
@@ -630,6 +732,14 @@ struct Streamdiff__V1__KeyValue_Service
               const Streamdiff__V1__PutRequest *input,
               Streamdiff__V1__PutResponse_Closure closure,
               void *closure_data);
+  void (*put_expiring)(Streamdiff__V1__KeyValue_Service *service,
+                       const Streamdiff__V1__PutRequest *input,
+                       Streamdiff__V1__PutResponse_Closure closure,
+                       void *closure_data);
+  void (*expire)(Streamdiff__V1__KeyValue_Service *service,
+                 const Streamdiff__V1__ExpireRequest *input,
+                 Streamdiff__V1__ExpireResponse_Closure closure,
+                 void *closure_data);
   void (*delete)(Streamdiff__V1__KeyValue_Service *service,
                  const Streamdiff__V1__DeleteRequest *input,
                  Streamdiff__V1__DeleteResponse_Closure closure,
@@ -652,6 +762,8 @@ void streamdiff__v1__key_value__init (Streamdiff__V1__KeyValue_Service *service,
     { STREAMDIFF__V1__KEY_VALUE__BASE_INIT,\
       function_prefix__ ## get,\
       function_prefix__ ## put,\
+      function_prefix__ ## put_expiring,\
+      function_prefix__ ## expire,\
       function_prefix__ ## delete,\
       function_prefix__ ## scan,\
       function_prefix__ ## watch  }
@@ -663,6 +775,14 @@ void streamdiff__v1__key_value__put(ProtobufCService *service,
                                     const Streamdiff__V1__PutRequest *input,
                                     Streamdiff__V1__PutResponse_Closure closure,
                                     void *closure_data);
+void streamdiff__v1__key_value__put_expiring(ProtobufCService *service,
+                                             const Streamdiff__V1__PutRequest *input,
+                                             Streamdiff__V1__PutResponse_Closure closure,
+                                             void *closure_data);
+void streamdiff__v1__key_value__expire(ProtobufCService *service,
+                                       const Streamdiff__V1__ExpireRequest *input,
+                                       Streamdiff__V1__ExpireResponse_Closure closure,
+                                       void *closure_data);
 void streamdiff__v1__key_value__delete(ProtobufCService *service,
                                        const Streamdiff__V1__DeleteRequest *input,
                                        Streamdiff__V1__DeleteResponse_Closure closure,
@@ -682,6 +802,8 @@ extern const ProtobufCMessageDescriptor streamdiff__v1__get_request__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__get_response__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__put_request__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__put_response__descriptor;
+extern const ProtobufCMessageDescriptor streamdiff__v1__expire_request__descriptor;
+extern const ProtobufCMessageDescriptor streamdiff__v1__expire_response__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__delete_request__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__delete_response__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__scan_request__descriptor;

@@ -1,0 +1,61 @@
+import ArgumentParser
+import StreamDiffCore
+import StreamDiffService
+
+struct Expire: AsyncParsableCommand {
+  static let configuration = CommandConfiguration(
+    commandName: "expire",
+    abstract: "Set or remove the deadline of a key.",
+    discussion: """
+      Examples:
+        streamdiff expire session/42 30m
+        streamdiff expire session/42 never
+
+      The value stays as it is. The group deletes the key at its deadline, which `get --deadline` prints.
+
+      \(Exit.table)
+      An absent key is 1.
+      """)
+
+  @OptionGroup var server: ServerOptions
+  @OptionGroup var keyspace: KeyspaceOptions
+  @Argument(help: "1 byte to 8 KiB.") var key: String
+  @Argument(help: "The time from now, such as 500ms, 90s, 30m, 12h or 7d; or never.") var ttl: String
+
+  func validate() throws { _ = try duration() }
+
+  private func duration() throws -> Duration? {
+    ttl == "never" ? nil : try TimeToLive(argument: ttl, otherwise: "`never` removes the deadline").duration
+  }
+
+  func run() async throws {
+    do {
+      let key = try keyBytes(key)
+      let client = try await server.connect()
+      let (change, lacksKeyspace) = try await client.expiry(of: key, after: duration(), in: keyspace.name)
+      await client.close()
+      guard let change else {
+        if server.json { Output.print(JSON.object([("outcome", "absent")]).text) }
+        Output.complain(
+          lacksKeyspace
+            ? "there is no keyspace \(keyspace.name)" : "\(printable(key)) is not in \(keyspace.name)")
+        throw Exit.failed
+      }
+      if server.json { Output.print(JSON.applied(at: change.index, deadline: change.deadline).text) }
+    } catch {
+      throw Exit.because(of: error, json: server.json)
+    }
+  }
+}
+
+extension TimeToLive {
+  /// - Parameter alternative: how to get a key that does not expire.
+  init(argument: String, otherwise alternative: String) throws(ValidationError) {
+    guard let ttl = TimeSpan(argument).flatMap({ TimeToLive($0.duration) }) else {
+      throw ValidationError(
+        "'\(printable(argument.utf8.prefix(80)))': \(Self.limits), as a whole number with a unit, such as 500ms, "
+          + "90s, 30m, 12h or 7d; \(alternative)")
+    }
+    self = ttl
+  }
+}
