@@ -12,8 +12,8 @@ struct MirrorCommand: AsyncParsableCommand {
         streamdiff mirror --from a1,a2,a3 --to b1,b2,b3 --keyspace users --follow
         streamdiff mirror --detach --to b1,b2,b3 --keyspace users
 
-      Only what differs is sent, deletions included. The target stores its position, so the same command resumes from \
-      any machine. The target keyspace refuses other writers and `drop` until --detach.
+      Only what differs is sent, deletions and deadlines included. The target stores its position, so the same command resumes from \
+      any machine. The target keyspace refuses other writers and `drop`, and expires no key by itself, until --detach.
 
       With --atomic, the target becomes versioned and publishes each round as one version. It keeps its own history.
 
@@ -150,7 +150,8 @@ struct MirrorCommand: AsyncParsableCommand {
       return Output.print(
         """
         mirrored \(keyspace.name) at source index \(round.sourceIndex.rawValue): \
-        \(round.files?.changed ?? round.entriesChanged) changed, \(total) of \(readable(bytes: round.bytesLogical)) in all
+        \(round.files?.changed ?? round.entriesChanged) changed, \(total) of \(readable(bytes: round.bytesLogical)) in all\
+        \(round.expiringKeys > 0 ? ", \(round.expiringKeys) with deadlines" : "")
         sent \(readable(bytes: round.bytesSent)), received \(readable(bytes: round.bytesReceived)) in \
         \(fixed(round.seconds, digits: 2)) s
         root \(round.root)\(round.version.map { ", version v\($0)" } ?? "")
@@ -162,6 +163,7 @@ struct MirrorCommand: AsyncParsableCommand {
         ("keyspace", .string(keyspace.keyspace)), ("mode", .string(mode)),
         ("source_index", .number(round.sourceIndex.rawValue)),
         ("entries_total", .number(round.entriesTotal)), ("entries_changed", .number(round.entriesChanged)),
+        ("expiring_keys", .number(round.expiringKeys)),
         ("files_total", round.files.map { .number($0.total) } ?? .null),
         ("files_changed", round.files.map { .number($0.changed) } ?? .null),
         ("bytes_logical", .number(round.bytesLogical)), ("bytes_sent", .number(round.bytesSent)),

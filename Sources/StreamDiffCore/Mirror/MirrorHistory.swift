@@ -3,6 +3,8 @@
 ///     flags u8 | index u64 LE | keyspace id u32 LE
 ///     | [1: anchor index u64 LE, epoch 16] | [2: session 16] | [4: root 32, index u64 LE]
 ///     | [8: count u8, handovers] | sources, 16 each
+///
+/// Flag 16 is `isComplete`.
 package struct MirrorHistory: Hashable, Sendable {
   /// An entry of the source's log that the target has received.
   package struct Anchor: Hashable, Sendable {
@@ -20,17 +22,21 @@ package struct MirrorHistory: Hashable, Sendable {
   package private(set) var anchor: Anchor?
   /// While the mirror record has this session, its position lies in the anchor's epoch. A round therefore needs no second commit.
   private var session: SessionID?
-  /// The keyspace's root at the detach. It is `nil` while the mirror is attached, and if release 0.2.0 detached it.
+  /// The keyspace's root at the detach, including its deadlines. It is `nil` while the mirror is attached, and if release
+  /// 0.2.0 detached it.
   package private(set) var detachedRoot: Digest?
   /// The index of `detachedRoot` in the target's own log.
   private(set) var detachedAt = LogIndex.zero
+  /// Whether the target had all of the source's writes up to `index` at the detach. Only a keyspace with deadlines records it.
+  private(set) var isComplete = false
   /// The former sources of `sources`, the latest first.
   private(set) var handovers: [MirrorHandover] = []
 
   package var source: GroupID { sources[0] }
 
-  package mutating func detach(with root: Digest, at index: LogIndex) {
+  package mutating func detach(with root: Digest, at index: LogIndex, isComplete: Bool = false) {
     detachedRoot = root
+    self.isComplete = isComplete
     detachedAt = index
   }
 
@@ -91,7 +97,8 @@ extension MirrorHistory {
     let sessionFlag: UInt8 = session == nil ? 0 : 2
     let rootFlag: UInt8 = detachedRoot == nil ? 0 : 4
     let handoverFlag: UInt8 = handovers.isEmpty ? 0 : 8
-    var bytes = [anchorFlag | sessionFlag | rootFlag | handoverFlag]
+    let completeFlag: UInt8 = isComplete ? 16 : 0
+    var bytes = [anchorFlag | sessionFlag | rootFlag | handoverFlag | completeFlag]
     bytes.append(littleEndian: index.rawValue)
     bytes.append(littleEndian: keyspaceID)
     if let anchor {
@@ -126,7 +133,7 @@ extension MirrorHistory {
     else { return nil }
     self.init(
       sources: sources, keyspaceID: keyspaceID, index: LogIndex(index), anchor: anchor, session: session)
-    if let root, let detachedAt { detach(with: root, at: LogIndex(detachedAt)) }
+    if let root, let detachedAt { detach(with: root, at: LogIndex(detachedAt), isComplete: flags & 16 != 0) }
     self.handovers = handovers
     guard encode() == bytes else { return nil }
   }

@@ -49,6 +49,11 @@ package struct MirrorOrigin: Hashable, Sendable {
   /// The entries, or the files and links of a directory; `nil` unless the client counts deletions.
   package var count: Int?
   package var isVersioned = false
+  /// Whether the source and the client support deadlines. Set together with `past`.
+  package var carriesDeadlines = false
+  package var deadlines: DeadlineSummary?
+  /// With `count`, if the previous round had deadlines: the deletions since then, without those of keys that were due.
+  package var deletedCount: Int?
 
   package init(_ identity: MirrorIdentity, keyspaceID: UInt32, kind: KeyspaceKind, index: LogIndex) {
     self.identity = identity

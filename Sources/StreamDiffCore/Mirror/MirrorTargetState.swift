@@ -5,8 +5,9 @@ package struct MirrorTargetState: Sendable {
   package var record: MirrorRecord?
   /// The history as it is stored.
   package var history: MirrorHistory?
-  /// The present root of the keyspace.
+  /// The present root of the keyspace, including its deadlines.
   package var root: Digest
+  package var hasDeadlines = false
 
   package init(
     _ identity: MirrorIdentity, epochs: EpochHistory, record: MirrorRecord?, history: MirrorHistory?,
@@ -35,7 +36,7 @@ package struct MirrorTargetState: Sendable {
       }
       // This mirror has not changed the keyspace yet, so the checks of a first copy still apply.
     }
-    if root == origin.root || wasReceived(by: origin) { return nil }
+    if root == origin.content || wasReceived(by: origin) { return nil }
     guard let history else { return lossOfFormerSource(copying: origin) }
     guard let detachedRoot = history.detachedRoot else {
       return

@@ -2,7 +2,7 @@
 package struct MassDeletionGuard: Sendable {
   package struct Loss: Hashable, Sendable {
     package let deleted: Int
-    /// The most entries that there were within the window.
+    /// The most entries that there were within the window, without those that have expired since.
     package let peak: Int
   }
 
@@ -10,6 +10,10 @@ package struct MassDeletionGuard: Sendable {
     let start: Duration
     var deleted = 0
     var peak = 0
+    /// Entries that have expired since the peak, and that no new ones have replaced.
+    var expired = 0
+
+    var unexpiredPeak: Int { peak - expired }
   }
 
   /// The window slides in this many steps, which bounds the memory.
@@ -25,6 +29,16 @@ package struct MassDeletionGuard: Sendable {
     loss(deleting: count, leaving: remaining, now: now) == nil
   }
 
+  /// Notes entries that have expired. They count neither as lost nor as left.
+  package mutating func expire(_ count: Int) {
+    for index in intervals.indices { intervals[index].expired += count }
+  }
+
+  /// Notes new entries. They replace expired ones first, so that steady expiry does not hide a slow wipe.
+  package mutating func grow(by count: Int) {
+    for index in intervals.indices { intervals[index].expired -= min(count, intervals[index].expired) }
+  }
+
   /// Counts deletions, and reports when they have taken more than half of the entries: ten or more, or all of at least two.
   /// Entries that are created at the same rate, as in a queue, make up for them.
   package mutating func loss(deleting count: Int, leaving remaining: Int, now: Duration) -> Loss? {
@@ -34,8 +48,10 @@ package struct MassDeletionGuard: Sendable {
     if intervals.last.map({ now - $0.start >= step }) ?? true { intervals.append(Interval(start: now)) }
     let last = intervals.count - 1
     intervals[last].deleted += count
-    intervals[last].peak = max(intervals[last].peak, count + remaining)
-    let peak = intervals.reduce(0) { max($0, $1.peak) }
+    if count + remaining > intervals[last].unexpiredPeak {
+      (intervals[last].peak, intervals[last].expired) = (count + remaining, 0)
+    }
+    let peak = intervals.reduce(0) { max($0, $1.unexpiredPeak) }
     let lost = min(intervals.reduce(0) { $0 + $1.deleted }, peak - remaining)
     return lost <= remaining || lost < (remaining == 0 ? 2 : 10) ? nil : Loss(deleted: lost, peak: peak)
   }

@@ -26,8 +26,11 @@ struct MirrorAttachment: Sendable {
     kind = origin.kind
     var state = try await host.state(of: start.keyspace)
     identity = state.identity
+    report.isVersioned = isAtomic || host.replica.store.isVersioned(keyspace)
+    state = try await host.undoingExpiry(in: state, of: keyspace, copying: origin)
     // A refused mirror must neither raise the feature level nor make the target read-only.
     _ = try acceptedLoss(of: state, copying: origin)
+    if origin.deadlines != nil { try await host.replica.require(.deadlines) }
     if isAtomic { try await host.replica.require(.versions) }
     // The first draft creates a versioned keyspace, which readers see only once it is published.
     if !isAtomic || host.replica.store.keyspace(named: keyspace) != nil {
@@ -59,6 +62,7 @@ struct MirrorAttachment: Sendable {
     do {
       var state = try await host.state(of: keyspace)
       state.record = previous
+      state = try await host.undoingExpiry(in: state, of: keyspace, copying: origin)
       guard let loss = try acceptedLoss(of: state, copying: origin) else { return }
       report.loss = loss
       do { report.snapshot = try await host.snapshot() } catch {
@@ -96,6 +100,7 @@ struct MirrorAttachment: Sendable {
 
   /// Checks the source of a round, and stores its upstream groups if they have changed.
   func accept(_ origin: MirrorOrigin) async throws {
+    try checkDeadlines(of: origin, targetHasDeadlines: false)
     try await host.changeRecord(of: keyspace) { _ in
       var record = try record()
       if let reason = origin.refusal(by: identity, record: record) {
@@ -104,6 +109,7 @@ struct MirrorAttachment: Sendable {
       record.upstream = origin.upstream
       return record
     }
+    if origin.deadlines != nil { try await host.replica.require(.deadlines) }
   }
 
   /// Stores the source's epoch. Call it before a round first changes the keyspace or the position, and no earlier: a first copy
@@ -127,10 +133,17 @@ struct MirrorAttachment: Sendable {
     // A reconnect must not overwrite a target that an operator has promoted in the meantime.
     if start.resumes { _ = try start.owned(state.record) }
     if let loop = origin.refusal(by: identity, record: nil) { throw SyncProtocolError(.refused, loop) }
+    try checkDeadlines(of: origin, targetHasDeadlines: state.hasDeadlines)
     let source = start.acceptsLoss ? origin : state.updated(origin)
     guard let loss = state.loss(copying: source, rootsDiffered: start.compares) else { return nil }
     guard start.acceptsLoss else { throw SyncProtocolError(.refused, MirrorOrigin.refusal(ofLoss: loss)) }
     return loss
+  }
+
+  private func checkDeadlines(of origin: MirrorOrigin, targetHasDeadlines: Bool) throws {
+    let reason = origin.deadlineRefusal(
+      targetHasDeadlines: targetHasDeadlines, isVersioned: report.isVersioned)
+    if let reason { throw SyncProtocolError(.refused, reason) }
   }
 }
 

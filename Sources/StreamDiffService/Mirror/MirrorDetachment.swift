@@ -59,7 +59,8 @@ struct MirrorDetachment {
     var history = MirrorHistory.current(host.history(of: keyspace), record: last) ?? .init(attaching: last)
     // A history that still has a root belongs to an earlier mirror, and this one has changed nothing.
     if history.detachedRoot == nil, let root = try await root() {
-      history.detach(with: root, at: host.replica.store.appliedIndex)
+      let isComplete = host.hasHadDeadlines(keyspace) && history.index == last.position.index
+      history.detach(with: root, at: host.replica.store.appliedIndex, isComplete: isComplete)
     }
     guard host.record(of: keyspace)?.session == session else { return nil }
     let isStored = try await host.store(history, of: keyspace)

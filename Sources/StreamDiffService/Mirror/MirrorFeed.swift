@@ -8,6 +8,9 @@ struct MirrorFeed: Sendable {
     var backlog = MirrorBacklog()
     /// All changes up to here are in the backlog; `nil` until a watch without history has started.
     var index: LogIndex?
+    var watchesDeadlines = false
+    /// An index at or after the last change of a deadline alone.
+    var deadlineChange = LogIndex.zero
   }
 
   private let state = AsyncCondition(State())
@@ -36,6 +39,24 @@ struct MirrorFeed: Sendable {
     }
   }
 
+  /// Call it once the keyspace has deadlines.
+  func beginWatchingDeadlines() { state.update { $0.watchesDeadlines = true } }
+
+  /// Ends `waitForWork` when a deadline alone changes, until the task is cancelled. A round finds these changes by itself, so
+  /// one that this watch misses is only delayed.
+  func followDeadlines(of keyspace: KeyspaceName, on replica: Replica, pool: ReadPool) async throws {
+    try await state.waitUnlessCancelled { $0.watchesDeadlines ? () : nil }
+    while true {
+      do {
+        return try await replica.watch(
+          WatchFilter(keyspace: keyspace.deadlines, keysOnly: true), after: nil, pool: pool
+        ) { update in
+          if let last = update.events.last { state.update { $0.deadlineChange = last.index } }
+        }
+      } catch let status as GRPCStatus where status.code == .outOfRange {}
+    }
+  }
+
   /// Waits until the watch has passed `index`.
   func reach(_ index: LogIndex) async throws {
     try await state.waitUnlessCancelled { ($0.index ?? .zero) >= index ? () : nil }
@@ -48,7 +69,9 @@ struct MirrorFeed: Sendable {
 
   func waitForWork(after position: LogIndex, until deadline: ContinuousClock.Instant) async throws {
     try await withDeadline(deadline) {
-      try await state.waitUnlessCancelled { $0.backlog.hasWork(after: position) ? true : nil }
+      try await state.waitUnlessCancelled {
+        $0.backlog.hasWork(after: position) || $0.deadlineChange > position ? true : nil
+      }
     }
   }
 }

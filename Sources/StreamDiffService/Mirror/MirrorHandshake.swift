@@ -15,10 +15,12 @@ struct MirrorHandshake {
     let attachment = try await attach(to: origin)
     var progress = MirrorMessage.Progress(index: try attachment.record().position.index)
     var attached = attachment.report
+    attached.takesDeadlines = true
     if start.counts, progress.index > .zero {
       let view = try await host.replica.refreshedView(of: start.keyspace)
       attached.count = try await ReplicaContent(view, keyspace: start.keyspace).userEntries(
         by: host.replica.fileCounter, on: host.pool)
+      attached.dueKeys = try await host.dueKeys(of: start.keyspace, in: view)
     }
     progress.attached = attached
     try await stream.send(.progress(progress))

@@ -20,10 +20,13 @@ struct MirrorHost: Sendable {
   func state(of keyspace: KeyspaceName) async throws -> MirrorTargetState {
     let identity = try await replica.mirrorIdentity(on: pool)
     let view = try await replica.refreshedView(of: keyspace)
-    return MirrorTargetState(
+    let content = try ReplicaContent(view, keyspace: keyspace)
+    var state = MirrorTargetState(
       identity, epochs: view.epochs, record: view.controls.mirror(of: keyspace),
       history: view.controls.mirrorHistory(of: view.keyspace(named: keyspace)),
-      root: try ReplicaContent(view, keyspace: keyspace).tree.root)
+      root: content.tree.root.including(content.deadlineSummary))
+    state.hasDeadlines = content.deadlines != nil
+    return state
   }
 
   func record(of keyspace: KeyspaceName) -> MirrorRecord? { replica.store.controls.mirror(of: keyspace) }

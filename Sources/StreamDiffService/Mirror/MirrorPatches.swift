@@ -18,7 +18,10 @@ struct MirrorPatches<Transport: SyncTransport>: Sendable {
 
   /// - Parameter base: the view of the previous round; `nil` in the first round of a call.
   func send(from base: StateView?, to content: ReplicaContent, pool: ReadPool) async throws -> Outcome {
-    guard let keyspace = content.keyspace, targetGreetsFirst, MirrorPatchOffer.isAllowed(by: options) else {
+    // A patch has no field for deadlines.
+    guard let keyspace = content.keyspace, content.deadlines == nil, targetGreetsFirst,
+      MirrorPatchOffer.isAllowed(by: options)
+    else {
       return .session(opening: nil)
     }
     // Without a base, known changes do not show which values they replace.

@@ -2,8 +2,10 @@ import StreamDiffCore
 import StreamDiffStorage
 import StreamDiffTransport
 import StreamDiffWire
+import Synchronization
 
-/// The source's side of a mirror. Each round is one sending session from one view.
+/// The source's side of a mirror. Each round is one sending session from one view, and a second one if the target's
+/// deadlines still differ.
 struct MirrorSource: Sendable {
   /// Changes within this time share a round, and so a commit at the target.
   private static let shortestRound = Duration.milliseconds(20)
@@ -29,19 +31,20 @@ struct MirrorSource: Sendable {
       defer { group.cancelAll() }
       group.addTask { try await series.adapt(to: stream.call.link) }
       group.addTask { try await feed.follow(start.keyspace, after: position, on: replica, pool: pool) }
+      group.addTask { try await feed.followDeadlines(of: start.keyspace, on: replica, pool: pool) }
       group.addTask {
         try await sendRounds(
           after: position, feed, series, MirrorIdentity(group: identity.group),
-          isAttached: target.attached != nil)
+          attached: target.attached)
       }
       try await group.next()
     }
   }
 
-  /// - Parameter isAttached: the target has attached before the first round.
+  /// - Parameter attached: `nil` unless the target has attached before the first round.
   private func sendRounds(
     after position: LogIndex, _ feed: MirrorFeed, _ series: SessionSeries, _ identity: MirrorIdentity,
-    isAttached: Bool
+    attached: MirrorMessage.Attached?
   ) async throws {
     // If the watch has to start anew, the first view must not precede that start.
     try await feed.reach(replica.store.appliedIndex)
@@ -53,9 +56,8 @@ struct MirrorSource: Sendable {
       let view = try await currentView()
       counter.isDuringPush = try await isCountingDuringPush() || wasPushing
       let round = try await feed.takeRound(after: base?.index ?? position, through: view.index)
-      try await send(
-        round, from: base, to: view, identity, series.next(), &counter,
-        targetGreetsFirst: isAttached || base != nil)
+      if view.mayHaveDeadlines(start.keyspace) { feed.beginWatchingDeadlines() }
+      try await send(round, from: base, to: view, identity, series, &counter, attached: attached)
       base = view
       try await series.idle {
         try await Task.sleep(until: began + Self.shortestRound)
@@ -86,11 +88,15 @@ struct MirrorSource: Sendable {
   /// - Parameter base: the view that the target equals; `nil` in the first round of a call.
   private func send(
     _ round: MirrorBacklog.Round, from base: StateView?, to view: StateView, _ identity: MirrorIdentity,
-    _ options: SyncOptions, _ counter: inout MirrorCounter, targetGreetsFirst: Bool
+    _ series: SessionSeries, _ counter: inout MirrorCounter, attached: MirrorMessage.Attached?
   ) async throws {
     var origin = try origin(of: view, identity, withPast: base == nil)
-    var options = options
+    guard origin.deadlines == nil || attached?.takesDeadlines == true else {
+      throw SyncProtocolError(.refused, MirrorOrigin.oldTarget)
+    }
+    var options = series.next()
     options.kind = origin.kind
+    options.carriesDeadlines = true
     options.overwrites = true
     options.deletions = round == .gap && !start.deletesAnyway ? .guarded : .allowed
     // The order that keeps files complete depends on what the target has, which an interrupted round leaves unknown.
@@ -106,15 +112,41 @@ struct MirrorSource: Sendable {
     }
     if start.counts { origin.count = counter.report(content.countedEntries) }
     if options.deletions == .guarded { origin.guardedCount = content.countedEntries }
+    let old = try base.map { try ReplicaContent($0, keyspace: start.keyspace) }
+    let changes = old.map { MirrorChanges(from: $0, to: entries, known: options.knownChanges) }
+    if start.counts, old?.deadlines != nil {
+      origin.deletedCount = try await pool.run { try changes?.deletions(at: .now) }
+    }
     try await stream.send(.origin(origin))
     let transport = RoundTransport(stream: stream, origin: origin, settings: start.settings)
     let patches = MirrorPatches(
-      keeper: replica.patches, transport: transport, options: options, targetGreetsFirst: targetGreetsFirst)
-    guard case .session(let hello) = try await patches.send(from: base, to: entries, pool: pool) else {
-      return
+      keeper: replica.patches, transport: transport, options: options,
+      targetGreetsFirst: attached != nil || base != nil)
+    if case .session(let hello) = try await patches.send(from: base, to: entries, pool: pool) {
+      _ = try await SyncSession.runSender(
+        source: content, over: transport, options: options, pool: pool, opening: hello)
     }
-    _ = try await SyncSession.runSender(
-      source: content, over: transport, options: options, pool: pool, opening: hello)
+    guard transport.needsDeadlines else { return }
+    try await sendDeadlines(of: entries, changes, in: origin, series.next())
+  }
+
+  /// Continues a round whose values have arrived.
+  /// - Parameter changes: `nil` in the first round of a call.
+  private func sendDeadlines(
+    of content: ReplicaContent, _ changes: MirrorChanges?, in origin: MirrorOrigin, _ options: SyncOptions
+  ) async throws {
+    var options = options
+    options.keyspace = start.keyspace.deadlines
+    options.kind = .plain
+    options.overwrites = true
+    options.deletions = .allowed
+    options.knownChanges = try await pool.run { try changes?.deadlineOperations() }
+    // This session deletes no key, so it needs no guard before it falls back to a comparison.
+    var origin = origin
+    origin.compares = true
+    let transport = RoundTransport(stream: stream, origin: origin, settings: start.settings)
+    let deadlines: any SyncSource = content.deadlines ?? DeadlineTable()
+    _ = try await SyncSession.runSender(source: deadlines, over: transport, options: options, pool: pool)
   }
 
   private func netEffect(on keys: [[UInt8]], from base: StateView?, to view: StateView) async throws
@@ -150,18 +182,34 @@ struct MirrorSource: Sendable {
     origin.epoch = view.epoch(at: view.index)
     origin.history = MirrorHistory.current(
       view.controls.mirrorHistory(of: keyspace), record: view.controls.mirror(of: keyspace.name))
-    if withPast { origin.past = MirrorPast(view.epochs, term: view.term) }
+    if withPast {
+      origin.past = MirrorPast(view.epochs, term: view.term)
+      origin.carriesDeadlines = start.carriesDeadlines
+    }
+    origin.deadlines = try ReplicaContent(view, keyspace: keyspace.name).deadlineSummary
+    guard origin.deadlines == nil || start.carriesDeadlines else {
+      throw SyncProtocolError(
+        .refused,
+        "keyspace \(keyspace.name) has keys that expire, which this `mirror` command cannot copy: upgrade it")
+    }
     return origin
   }
 }
 
-/// Carries the session of one round, which ends with the target's progress.
-private struct RoundTransport: SyncTransport {
+/// Carries one session of a round, which ends with the target's progress.
+private final class RoundTransport: SyncTransport {
   let stream: MirrorStream
   let origin: MirrorOrigin
   /// The client's requests. Those of the target's operator take precedence.
   let settings: [Setting]
+  private let isContinued = Atomic(false)
 
+  init(stream: MirrorStream, origin: MirrorOrigin, settings: [Setting]) {
+    (self.stream, self.origin, self.settings) = (stream, origin, settings)
+  }
+
+  /// Whether the session has ended with the target's request for the deadlines.
+  var needsDeadlines: Bool { isContinued.load(ordering: .relaxed) }
   var link: ConnectionLink? { stream.call.link }
 
   func send(_ message: SyncMessage) async throws { try await stream.send(.sync(message.encode())) }
@@ -169,7 +217,9 @@ private struct RoundTransport: SyncTransport {
 
   func receive() async throws -> SyncMessage? {
     switch try await stream.next() {
-    case .progress: return nil
+    case .progress(let progress):
+      isContinued.store(progress.needsDeadlines, ordering: .relaxed)
+      return nil
     case .start, .origin: throw MirrorStream.outOfTurn
     case .sync(let bytes):
       switch try SyncMessage(arriving: bytes) {
@@ -200,6 +250,7 @@ private struct MirroredContent: SyncSource {
   var index: LogIndex { content.index }
   var tree: MerkleTree { content.tree }
   var pushState: PushState { content.pushState }
+  var deadlines: (any SyncSource)? { content.deadlines }
 
   func readRecords(from lower: [UInt8], to upper: [UInt8]?, limit: Int, into records: inout [DigestRecord])
     throws

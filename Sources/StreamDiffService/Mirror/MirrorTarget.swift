@@ -5,13 +5,18 @@ import StreamDiffTransport
 import StreamDiffWire
 import Synchronization
 
-/// The target's side of a mirror. Each round is one receiving session; all rounds of a call share one session record.
+/// The target's side of a mirror. Each round is one receiving session, and a second one if deadlines still differ.
+/// All sessions of a call share one session record.
 final class MirrorTarget: Sendable {
   private struct Round {
     let origin: MirrorOrigin
     let position: MirrorPosition
     var isInHistory = false
     var isCommitted = false
+    /// If either side has deadlines, the position waits until their roots are known to be equal.
+    var defersPosition = false
+    /// Whether the session on `NAME@deadlines` has begun.
+    var isOnDeadlines = false
     var seals = 0
     var changedFiles = 0
     var sourceRoot: Digest?
@@ -21,6 +26,9 @@ final class MirrorTarget: Sendable {
   private let attachment: MirrorAttachment
   private let stream: MirrorStream
   private let sink: ReplicaSink
+  private let deadlineSink: ReplicaSink
+  /// The keyspace's deadlines when its content was last read.
+  private let deadlines = Mutex<DeadlineSummary?>(nil)
   /// `nil` unless the target is versioned.
   private let publisher: MirrorPublisher?
   private let lastOrdinal = Mutex(Ordinal.zero)
@@ -36,6 +44,9 @@ final class MirrorTarget: Sendable {
     sink = ReplicaSink(
       replica: attachment.host.replica, keyspace: attachment.keyspace, kind: attachment.kind,
       session: attachment.session)
+    deadlineSink = ReplicaSink(
+      replica: attachment.host.replica, keyspace: attachment.keyspace.deadlines, kind: .plain,
+      session: attachment.session)
     publisher = attachment.report.isVersioned ? MirrorPublisher(attachment, sink: sink) : nil
   }
 
@@ -43,6 +54,8 @@ final class MirrorTarget: Sendable {
   func run(_ options: SyncOptions, pool: ReadPool) async throws {
     var options = options
     options.kind = attachment.kind
+    options.carriesDeadlines = true
+    options.marksDueKeys = true
     sink.patches.request(through: options.tuning)
     // The session ends with this call, so its draft has no writer. A cancelled task could not propose that.
     defer { if publisher?.hasDraft == true { Task { [sink] in await sink.leave() } } }
@@ -69,6 +82,8 @@ final class MirrorTarget: Sendable {
     guard let round = round.withLock({ $0 }) else { throw MirrorStream.outOfTurn }
     let content = report.outcome.position.content
     var progress = MirrorMessage.Progress(index: round.position.index)
+    progress.changed = report.operations
+    progress.deadlines = round.origin.deadlines?.count ?? 0
     if let publisher {
       // The draft stays open, and a later round completes it.
       if round.sourcePushState.isUnfinished { return .init(index: try attachment.record().position.index) }
@@ -76,12 +91,14 @@ final class MirrorTarget: Sendable {
       try await addRoundToHistory()
       progress.version = try await publisher.publish(content, at: round.position).rawValue
     } else {
+      if deadlines.withLock({ $0 }) != round.origin.deadlines {
+        progress.changed += try await receiveDeadlines(for: round, options, pool: pool)
+      }
       try await addRoundToHistory()
       try await sink.marker.complete(as: round.sourcePushState, fence: attachment.fence)
       if !round.isCommitted { try await attachment.commit(round.position, fence: attachment.fence) }
     }
     progress.content = content
-    progress.changed = report.operations
     if attachment.kind == .directory {
       progress.files = await files(withRoot: content.root, on: pool)
       progress.changedFiles = round.changedFiles
@@ -89,6 +106,32 @@ final class MirrorTarget: Sendable {
     progress.bytesReused = options.meter.reusedBytes.value - reused
     return progress
   }
+
+  /// Continues a round whose values are equal to the source's.
+  /// - Returns: the number of deadlines that have changed.
+  private func receiveDeadlines(for current: Round, _ options: SyncOptions, pool: ReadPool) async throws
+    -> Int
+  {
+    var request = MirrorMessage.Progress(index: try attachment.record().position.index)
+    request.needsDeadlines = true
+    try await stream.send(.progress(request))
+    round.withLock { round in
+      round?.isOnDeadlines = true
+      round?.seals = 0
+    }
+    deadlineSink.beginMirrorRound(to: current.position, fence: attachment.fence)
+    var options = options
+    options.keyspace = attachment.keyspace.deadlines
+    let report = try await SyncSession.runReceiver(sink: self, over: self, options: options, pool: pool)
+    guard
+      report.outcome.position.content.root == current.origin.deadlines?.root ?? KeyspacePosition.empty.root
+    else {
+      throw SyncProtocolError(.dataLoss, "the target's deadlines differ from the source's")
+    }
+    return report.operations
+  }
+
+  private var isOnDeadlines: Bool { round.withLock { $0?.isOnDeadlines == true } }
 
   private func files(withRoot root: Digest, on pool: ReadPool) async -> Int? {
     let counter = attachment.host.replica.fileCounter
@@ -124,7 +167,8 @@ extension MirrorTarget: SyncTransport {
       guard case .origin(let origin) = try await next() else { throw MirrorStream.outOfTurn }
       let position = MirrorPosition(index: origin.index, time: UnixTime.milliseconds)
       try await attachment.accept(origin)
-      round.withLock { $0 = Round(origin: origin, position: position) }
+      let hasDeadlines = origin.deadlines != nil || deadlines.withLock { $0 != nil }
+      round.withLock { $0 = Round(origin: origin, position: position, defersPosition: hasDeadlines) }
       if publisher == nil { sink.beginMirrorRound(to: position, fence: attachment.fence) }
     }
     guard case .sync(let bytes) = try await next() else { throw MirrorStream.outOfTurn }
@@ -141,7 +185,11 @@ extension MirrorTarget: SyncTransport {
 
 extension MirrorTarget: SyncSink {
   func content() async throws -> any SyncContent {
-    if let publisher { try await publisher.content() } else { try await sink.content() }
+    if let publisher { return try await publisher.content() }
+    if isOnDeadlines { return try await deadlineSink.content() }
+    let content = try await sink.content()
+    deadlines.withLock { $0 = content.deadlineSummary }
+    return content
   }
 
   func open(for sender: Hello?) async throws -> SinkOpening {
@@ -152,6 +200,9 @@ extension MirrorTarget: SyncSink {
     try await publisher?.begin()
     try await addRoundToHistory()
     lastOrdinal.withLock { $0 = run.lastOrdinal }
+    var run = run
+    // The sink stores the position with the run that ends a patch.
+    if round.withLock({ $0?.defersPosition == true }) { run.endsPatch = false }
     round.withLock { $0?.isCommitted = run.endsPatch }
     if attachment.kind == .directory {
       let files = run.operations.count { DirectoryKey.isFileRecord(Array(run.operations.bytes[$0.key])) }
@@ -160,7 +211,7 @@ extension MirrorTarget: SyncSink {
     if let publisher {
       try await publisher.apply(run, done: done)
     } else {
-      try await sink.apply(run, done: done)
+      try await (isOnDeadlines ? deadlineSink : sink).apply(run, done: done)
     }
   }
 

@@ -16,12 +16,17 @@ package final class DeletionTally: Sendable {
   }
 
   /// Counts a round before its first deletion. Only the net loss counts, so a rename within the round does not.
-  /// - Parameter noun: what is counted, in the plural.
+  /// - Parameters:
+  ///   - deletions: how many entries the round deletes that are not due. The rest of its loss is expiry.
+  ///   - noun: what is counted, in the plural.
   /// - Throws: `.tooManyDeletions` if the copy must stop.
-  func count(from before: Int, to after: Int, noun: String) throws(SyncLocalError) {
-    guard after < before else { return }
+  func count(from before: Int, to after: Int, deletions: Int = .max, noun: String) throws(SyncLocalError) {
+    guard after < before else { return recent.withLock { $0.grow(by: after - before) } }
+    let deleted = min(before - after, deletions)
+    recent.withLock { $0.expire(before - after - deleted) }
+    guard deleted > 0 else { return }
     let now = began.duration(to: .now)
-    guard let loss = recent.withLock({ $0.loss(deleting: before - after, leaving: after, now: now) }) else {
+    guard let loss = recent.withLock({ $0.loss(deleting: deleted, leaving: after, now: now) }) else {
       return
     }
     let finding =

@@ -56,7 +56,7 @@ struct SendPlanner<Source: SyncSource>: Sendable {
       case .plan(let planned, let number):
         round.number = number
         let operations = try await deadlines.select(planned, round: number, on: pool)
-        var sorted = try round.sorter.sort(operations)
+        var sorted = try deadlines.sort(operations, with: &round.sorter)
         sorted.skipped += planned.count - operations.count
         round.finder?.add(operations)
         try options.deletionGuard.check(

@@ -41,6 +41,8 @@ public struct SyncOptions: Sendable {
 
   /// Whether this side deletes keys at their deadlines. It then sends its clock, and creates no key that is due.
   package var expiresKeys = false
+  /// For a mirror's target, which expires nothing: the sender deletes the keys that are due here, but its guard does not count them.
+  package var marksDueKeys = false
   package var clock: @Sendable () -> KeyDeadline = { .now }
 
   // MARK: Sender

@@ -12,6 +12,7 @@ final class MirrorRelay: Sendable {
   /// `nil` if the target, or the source, runs release 0.2.0.
   let attached: MirrorMessage.Attached?
   let isSourceVersioned: Bool
+  let sourceHasDeadlines: Bool
   private let deletions: MirrorDeletions?
   private let source: MirrorCall
   private let target: MirrorCall
@@ -30,8 +31,10 @@ final class MirrorRelay: Sendable {
     if case .origin(let origin) = source.greeting {
       try deletions?.check(origin)
       isSourceVersioned = origin.isVersioned
+      sourceHasDeadlines = origin.deadlines != nil
     } else {
       isSourceVersioned = false
+      sourceHasDeadlines = false
     }
     let target = try await MirrorCall(
       isAtomic ? MirrorCall.atomicMethod : "Receive", on: to, side: "target",
@@ -41,7 +44,7 @@ final class MirrorRelay: Sendable {
     }
     position = progress.index
     attached = progress.attached
-    deletions?.begin(at: progress.attached?.count)
+    deletions?.begin(at: progress.attached?.count, dueKeys: progress.attached?.dueKeys ?? 0)
     self.deletions = deletions
     self.source = source
     self.target = target
@@ -67,7 +70,7 @@ final class MirrorRelay: Sendable {
           if case .sync(let inner) = message, case .ack? = try? SyncMessage(decoding: inner) {
             meter.appliedOperations.add(1)
           }
-          if case .progress(let progress) = message,
+          if case .progress(let progress) = message, !progress.needsDeadlines,
             let value = try onRound(progress, isComparing.load(ordering: .relaxed))
           {
             return value

@@ -30,14 +30,16 @@ public struct MirrorOptions: Sendable {
 
 /// A complete round of a mirror. In a directory keyspace, entries are the records and pieces of files.
 public struct MirrorResult: Sendable {
-  /// The source index at which source and target have the same root.
+  /// The source index at which source and target have the same root and the same deadlines.
   public let sourceIndex: LogIndex
   public let root: Digest
   /// Whether the round compared Merkle trees. Otherwise it sent the net effect of the source's log.
   public let compared: Bool
   public let entriesTotal: Int
-  /// The number of puts and deletes.
+  /// The number of puts, deletes and changes of a deadline alone.
   public let entriesChanged: Int
+  /// The number of keys that have a deadline.
+  package let expiringKeys: Int
   /// Files and links: all of them, and those written or deleted. `nil` unless the target has counted those of a directory.
   package let files: (total: Int, changed: Int)?
   public let bytesLogical: Int
@@ -142,6 +144,7 @@ private struct MirrorTransfer {
     start = MirrorMessage.Start(keyspace, client: .random())
     start.deletesAnyway = options.deletesAnyway
     start.acceptsLoss = options.acceptsLoss
+    start.carriesDeadlines = true
     start.counts = options.follows && !options.deletesAnyway
     deletions =
       start.counts ? MirrorDeletions(stops: options.stopsOnMassDeletion, warn: options.onWarning) : nil
@@ -170,6 +173,10 @@ private struct MirrorTransfer {
       start, from: source, to: target, meter: meter, deletions: deletions, isAtomic: options.isAtomic)
     start.resumes = true
     position = relay.position
+    if relay.sourceHasDeadlines, relay.attached?.takesDeadlines != true {
+      if position == .zero { _ = try await target.detach(start) }
+      throw ClientFailure(.refused, MirrorOrigin.oldTarget)
+    }
     if start.acceptsLoss { try await reportLoss(relay.attached) }
     if relay.isSourceVersioned, relay.attached?.isVersioned != true { warnOfOrdinaryTarget() }
     return try await relay.run { progress, compared in
@@ -187,7 +194,8 @@ private struct MirrorTransfer {
       }
       let result = MirrorResult(
         sourceIndex: progress.index, root: content.root, compared: compared, entriesTotal: content.entries,
-        entriesChanged: progress.changed, files: progress.files.map { ($0, progress.changedFiles) },
+        entriesChanged: progress.changed, expiringKeys: progress.deadlines,
+        files: progress.files.map { ($0, progress.changedFiles) },
         bytesLogical: content.bytes, bytesReused: progress.bytesReused,
         bytesSent: target.bytesSent - sentBefore, bytesReceived: target.bytesReceived - receivedBefore,
         seconds: began.duration(to: .now).seconds, snapshot: snapshot,

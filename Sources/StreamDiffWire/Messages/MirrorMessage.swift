@@ -21,6 +21,7 @@ package enum MirrorMessage: WireMessage {
     package var settings: [Setting] = []
     package var acceptsLoss = false
     package var counts = false
+    package var carriesDeadlines = false
 
     package init(_ keyspace: KeyspaceName, client: SessionID) {
       self.keyspace = keyspace
@@ -41,6 +42,9 @@ package enum MirrorMessage: WireMessage {
     package var isUnfinished = false
     /// Zero unless the target is versioned.
     package var version: UInt64 = 0
+    package var needsDeadlines = false
+    /// The number of keys that have a deadline.
+    package var deadlines = 0
 
     package init(index: LogIndex) { self.index = index }
   }
@@ -50,6 +54,8 @@ package enum MirrorMessage: WireMessage {
     package var snapshot = LogIndex.zero
     package var count: Int?
     package var isVersioned = false
+    package var takesDeadlines = false
+    package var dueKeys = 0
 
     package init() {}
   }
@@ -117,6 +123,7 @@ extension MirrorMessage.Start {
     settings = try [Setting](message.settings, message.n_settings)
     acceptsLoss = message.accepts_loss != 0
     counts = message.counts != 0
+    carriesDeadlines = message.carries_deadlines != 0
   }
 
   fileprivate func fill(_ message: inout Streamdiff__V1__MirrorStart, _ arena: inout MessageArena) {
@@ -127,6 +134,7 @@ extension MirrorMessage.Start {
     message.compares = compares ? 1 : 0
     message.accepts_loss = acceptsLoss ? 1 : 0
     message.counts = counts ? 1 : 0
+    message.carries_deadlines = carriesDeadlines ? 1 : 0
     message.n_settings = settings.count
     message.settings = arena.messages(settings, streamdiff__v1__setting__init) { $1.fill(&$0, &$2) }
   }
@@ -156,6 +164,13 @@ extension MirrorOrigin {
     count = try decodeCount(message.count)
     isVersioned = message.versioned != 0
     guardedCount = try decodeCount(message.guarded)
+    carriesDeadlines = message.carries_deadlines != 0
+    deletedCount = try decodeCount(message.deleted)
+    guard let summary = message.deadlines?.pointee else { return }
+    guard let root = try ProtoCoding.digest(summary.root, "deadlines") else {
+      throw WireError(.malformed, "the deadlines of an origin have no root")
+    }
+    deadlines = DeadlineSummary(root: root, count: try ProtoCoding.count(summary.count, "deadlines"))
   }
 
   /// - Returns: `nil` for an empty field.
@@ -183,6 +198,13 @@ extension MirrorOrigin {
     message.guarded = encodeCount(guardedCount, &arena)
     message.versioned = isVersioned ? 1 : 0
     message.count = encodeCount(count, &arena)
+    message.carries_deadlines = carriesDeadlines ? 1 : 0
+    message.deleted = encodeCount(deletedCount, &arena)
+    guard let deadlines else { return }
+    message.deadlines = arena.message(streamdiff__v1__mirror_deadlines__init) { message, arena in
+      message.root = arena.bytes(deadlines.root.bytes)
+      message.count = UInt64(deadlines.count)
+    }
   }
 }
 
@@ -195,6 +217,8 @@ extension MirrorMessage.Progress {
     bytesReused = message.bytes_reused
     isUnfinished = message.unfinished != 0
     version = message.version
+    needsDeadlines = message.needs_deadlines != 0
+    deadlines = try ProtoCoding.count(message.deadlines, "deadlines")
     if let fields = message.attached?.pointee { attached = try MirrorMessage.Attached(fields) }
     guard let root = try ProtoCoding.digest(message.root, "root") else { return }
     content = KeyspacePosition(
@@ -213,6 +237,8 @@ extension MirrorMessage.Progress {
     message.bytes_reused = bytesReused
     message.unfinished = isUnfinished ? 1 : 0
     message.version = version
+    message.needs_deadlines = needsDeadlines ? 1 : 0
+    message.deadlines = UInt64(deadlines)
     guard let attached else { return }
     message.attached = arena.message(streamdiff__v1__mirror_attached__init) { attached.fill(&$0, &$1) }
   }
@@ -225,11 +251,15 @@ extension MirrorMessage.Attached {
     snapshot = try ProtoCoding.index(message.snapshot, "snapshot")
     isVersioned = message.versioned != 0
     count = try decodeCount(message.count)
+    takesDeadlines = message.takes_deadlines != 0
+    dueKeys = try ProtoCoding.count(message.due, "due")
   }
 
   fileprivate func fill(_ message: inout Streamdiff__V1__MirrorAttached, _ arena: inout MessageArena) {
     message.loss = arena.string(loss)
     message.snapshot = snapshot.rawValue
+    message.takes_deadlines = takesDeadlines ? 1 : 0
+    message.due = UInt64(dueKeys)
     message.versioned = isVersioned ? 1 : 0
     message.count = encodeCount(count, &arena)
   }

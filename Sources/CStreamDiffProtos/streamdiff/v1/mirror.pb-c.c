@@ -142,6 +142,51 @@ void   streamdiff__v1__mirror_origin__free_unpacked
   assert(message->base.descriptor == &streamdiff__v1__mirror_origin__descriptor);
   protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
 }
+void   streamdiff__v1__mirror_deadlines__init
+                     (Streamdiff__V1__MirrorDeadlines         *message)
+{
+  static const Streamdiff__V1__MirrorDeadlines init_value = STREAMDIFF__V1__MIRROR_DEADLINES__INIT;
+  *message = init_value;
+}
+size_t streamdiff__v1__mirror_deadlines__get_packed_size
+                     (const Streamdiff__V1__MirrorDeadlines *message)
+{
+  assert(message->base.descriptor == &streamdiff__v1__mirror_deadlines__descriptor);
+  return protobuf_c_message_get_packed_size ((const ProtobufCMessage*)(message));
+}
+size_t streamdiff__v1__mirror_deadlines__pack
+                     (const Streamdiff__V1__MirrorDeadlines *message,
+                      uint8_t       *out)
+{
+  assert(message->base.descriptor == &streamdiff__v1__mirror_deadlines__descriptor);
+  return protobuf_c_message_pack ((const ProtobufCMessage*)message, out);
+}
+size_t streamdiff__v1__mirror_deadlines__pack_to_buffer
+                     (const Streamdiff__V1__MirrorDeadlines *message,
+                      ProtobufCBuffer *buffer)
+{
+  assert(message->base.descriptor == &streamdiff__v1__mirror_deadlines__descriptor);
+  return protobuf_c_message_pack_to_buffer ((const ProtobufCMessage*)message, buffer);
+}
+Streamdiff__V1__MirrorDeadlines *
+       streamdiff__v1__mirror_deadlines__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data)
+{
+  return (Streamdiff__V1__MirrorDeadlines *)
+     protobuf_c_message_unpack (&streamdiff__v1__mirror_deadlines__descriptor,
+                                allocator, len, data);
+}
+void   streamdiff__v1__mirror_deadlines__free_unpacked
+                     (Streamdiff__V1__MirrorDeadlines *message,
+                      ProtobufCAllocator *allocator)
+{
+  if(!message)
+    return;
+  assert(message->base.descriptor == &streamdiff__v1__mirror_deadlines__descriptor);
+  protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
+}
 void   streamdiff__v1__mirror_count__init
                      (Streamdiff__V1__MirrorCount         *message)
 {
@@ -354,7 +399,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__mirror_message__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__mirror_message__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__mirror_start__field_descriptors[8] =
+static const ProtobufCFieldDescriptor streamdiff__v1__mirror_start__field_descriptors[9] =
 {
   {
     "keyspace",
@@ -452,9 +497,22 @@ static const ProtobufCFieldDescriptor streamdiff__v1__mirror_start__field_descri
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "carries_deadlines",
+    9,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MirrorStart, carries_deadlines),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__mirror_start__field_indices_by_name[] = {
   6,   /* field[6] = accepts_loss */
+  8,   /* field[8] = carries_deadlines */
   1,   /* field[1] = client */
   4,   /* field[4] = compares */
   7,   /* field[7] = counts */
@@ -466,7 +524,7 @@ static const unsigned streamdiff__v1__mirror_start__field_indices_by_name[] = {
 static const ProtobufCIntRange streamdiff__v1__mirror_start__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 8 }
+  { 0, 9 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__mirror_start__descriptor =
 {
@@ -476,14 +534,14 @@ const ProtobufCMessageDescriptor streamdiff__v1__mirror_start__descriptor =
   "Streamdiff__V1__MirrorStart",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__MirrorStart),
-  8,
+  9,
   streamdiff__v1__mirror_start__field_descriptors,
   streamdiff__v1__mirror_start__field_indices_by_name,
   1,  streamdiff__v1__mirror_start__number_ranges,
   (ProtobufCMessageInit) streamdiff__v1__mirror_start__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__mirror_origin__field_descriptors[13] =
+static const ProtobufCFieldDescriptor streamdiff__v1__mirror_origin__field_descriptors[16] =
 {
   {
     "groups",
@@ -641,11 +699,50 @@ static const ProtobufCFieldDescriptor streamdiff__v1__mirror_origin__field_descr
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "carries_deadlines",
+    14,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MirrorOrigin, carries_deadlines),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "deadlines",
+    15,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_MESSAGE,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MirrorOrigin, deadlines),
+    &streamdiff__v1__mirror_deadlines__descriptor,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "deleted",
+    16,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_MESSAGE,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MirrorOrigin, deleted),
+    &streamdiff__v1__mirror_count__descriptor,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__mirror_origin__field_indices_by_name[] = {
   1,   /* field[1] = aliases */
+  13,   /* field[13] = carries_deadlines */
   5,   /* field[5] = compares */
   10,   /* field[10] = count */
+  14,   /* field[14] = deadlines */
+  15,   /* field[15] = deleted */
   7,   /* field[7] = epoch */
   0,   /* field[0] = groups */
   12,   /* field[12] = guarded */
@@ -660,7 +757,7 @@ static const unsigned streamdiff__v1__mirror_origin__field_indices_by_name[] = {
 static const ProtobufCIntRange streamdiff__v1__mirror_origin__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 13 }
+  { 0, 16 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__mirror_origin__descriptor =
 {
@@ -670,11 +767,62 @@ const ProtobufCMessageDescriptor streamdiff__v1__mirror_origin__descriptor =
   "Streamdiff__V1__MirrorOrigin",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__MirrorOrigin),
-  13,
+  16,
   streamdiff__v1__mirror_origin__field_descriptors,
   streamdiff__v1__mirror_origin__field_indices_by_name,
   1,  streamdiff__v1__mirror_origin__number_ranges,
   (ProtobufCMessageInit) streamdiff__v1__mirror_origin__init,
+  NULL,NULL,NULL    /* reserved[123] */
+};
+static const ProtobufCFieldDescriptor streamdiff__v1__mirror_deadlines__field_descriptors[2] =
+{
+  {
+    "root",
+    1,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BYTES,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MirrorDeadlines, root),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "count",
+    2,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MirrorDeadlines, count),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+};
+static const unsigned streamdiff__v1__mirror_deadlines__field_indices_by_name[] = {
+  1,   /* field[1] = count */
+  0,   /* field[0] = root */
+};
+static const ProtobufCIntRange streamdiff__v1__mirror_deadlines__number_ranges[1 + 1] =
+{
+  { 1, 0 },
+  { 0, 2 }
+};
+const ProtobufCMessageDescriptor streamdiff__v1__mirror_deadlines__descriptor =
+{
+  PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.MirrorDeadlines",
+  "MirrorDeadlines",
+  "Streamdiff__V1__MirrorDeadlines",
+  "streamdiff.v1",
+  sizeof(Streamdiff__V1__MirrorDeadlines),
+  2,
+  streamdiff__v1__mirror_deadlines__field_descriptors,
+  streamdiff__v1__mirror_deadlines__field_indices_by_name,
+  1,  streamdiff__v1__mirror_deadlines__number_ranges,
+  (ProtobufCMessageInit) streamdiff__v1__mirror_deadlines__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
 static const ProtobufCFieldDescriptor streamdiff__v1__mirror_count__field_descriptors[1] =
@@ -715,7 +863,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__mirror_count__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__mirror_count__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__mirror_progress__field_descriptors[11] =
+static const ProtobufCFieldDescriptor streamdiff__v1__mirror_progress__field_descriptors[13] =
 {
   {
     "index",
@@ -849,6 +997,30 @@ static const ProtobufCFieldDescriptor streamdiff__v1__mirror_progress__field_des
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "needs_deadlines",
+    12,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MirrorProgress, needs_deadlines),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "deadlines",
+    13,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MirrorProgress, deadlines),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__mirror_progress__field_indices_by_name[] = {
   6,   /* field[6] = attached */
@@ -856,9 +1028,11 @@ static const unsigned streamdiff__v1__mirror_progress__field_indices_by_name[] =
   5,   /* field[5] = bytes_reused */
   4,   /* field[4] = changed */
   10,   /* field[10] = changed_files */
+  12,   /* field[12] = deadlines */
   2,   /* field[2] = entries */
   9,   /* field[9] = files */
   0,   /* field[0] = index */
+  11,   /* field[11] = needs_deadlines */
   1,   /* field[1] = root */
   7,   /* field[7] = unfinished */
   8,   /* field[8] = version */
@@ -866,7 +1040,7 @@ static const unsigned streamdiff__v1__mirror_progress__field_indices_by_name[] =
 static const ProtobufCIntRange streamdiff__v1__mirror_progress__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 11 }
+  { 0, 13 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__mirror_progress__descriptor =
 {
@@ -876,14 +1050,14 @@ const ProtobufCMessageDescriptor streamdiff__v1__mirror_progress__descriptor =
   "Streamdiff__V1__MirrorProgress",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__MirrorProgress),
-  11,
+  13,
   streamdiff__v1__mirror_progress__field_descriptors,
   streamdiff__v1__mirror_progress__field_indices_by_name,
   1,  streamdiff__v1__mirror_progress__number_ranges,
   (ProtobufCMessageInit) streamdiff__v1__mirror_progress__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__mirror_attached__field_descriptors[4] =
+static const ProtobufCFieldDescriptor streamdiff__v1__mirror_attached__field_descriptors[6] =
 {
   {
     "loss",
@@ -933,17 +1107,43 @@ static const ProtobufCFieldDescriptor streamdiff__v1__mirror_attached__field_des
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "takes_deadlines",
+    5,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MirrorAttached, takes_deadlines),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "due",
+    6,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MirrorAttached, due),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__mirror_attached__field_indices_by_name[] = {
   2,   /* field[2] = count */
+  5,   /* field[5] = due */
   0,   /* field[0] = loss */
   1,   /* field[1] = snapshot */
+  4,   /* field[4] = takes_deadlines */
   3,   /* field[3] = versioned */
 };
 static const ProtobufCIntRange streamdiff__v1__mirror_attached__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 4 }
+  { 0, 6 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__mirror_attached__descriptor =
 {
@@ -953,7 +1153,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__mirror_attached__descriptor =
   "Streamdiff__V1__MirrorAttached",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__MirrorAttached),
-  4,
+  6,
   streamdiff__v1__mirror_attached__field_descriptors,
   streamdiff__v1__mirror_attached__field_indices_by_name,
   1,  streamdiff__v1__mirror_attached__number_ranges,

@@ -11,11 +11,14 @@ struct ReceiverDeadlines: Sendable {
   private let isIndex: Bool
   /// `nil` unless this side expires keys.
   private let clock: (@Sendable () -> KeyDeadline)?
+  /// `nil` unless frontiers mark due keys.
+  private let frontierClock: (@Sendable () -> KeyDeadline)?
 
   init(_ options: SyncOptions) {
     takesDeadlines = options.carriesDeadlines
     isIndex = options.keyspace.deadlinesOwner != nil
     clock = options.expiresKeys ? options.clock : nil
+    frontierClock = options.marksDueKeys ? options.clock : clock
   }
 
   /// Completes a message of the receiver's machine.
@@ -32,7 +35,7 @@ struct ReceiverDeadlines: Sendable {
       hello.clock = time(for: content)
       return .hello(hello)
     case .frontier(var frontier) where content.deadlines != nil:
-      guard let now = clock?() else { return message }
+      guard let now = frontierClock?() else { return message }
       let keys = (frontier.packedKeys.isEmpty ? frontier.keys : try frontier.unpackedKeys()).map(\.key)
       guard !keys.isEmpty else { return message }
       let deadlines = try await pool.run { try content.deadlines(of: keys) }

@@ -82,6 +82,23 @@ final class SenderDeadlines: Sendable {
     }
   }
 
+  /// Sorts selected operations. A receiver that marks due keys and sends no clock does not expire them, so their deletions
+  /// are sent, but pass by the sorter, which counts for the guard.
+  func sort(_ operations: [PlannedOperation], with sorter: inout any OperationSorter) throws
+    -> SortedOperations
+  {
+    let due: Set<[UInt8]> = state.withLock { state in
+      guard state.clock == nil, !state.expiring.isEmpty, options.deletions == .guarded else { return [] }
+      return Set(
+        operations.filter { state.expiring.remove($0.key) != nil && $0.change == .delete }.map(\.key))
+    }
+    guard !due.isEmpty else { return try sorter.sort(operations) }
+    var sorted = try sorter.sort(operations.filter { !due.contains($0.key) })
+    sorted.later += operations.filter { due.contains($0.key) }.map { ($0, .removals) }
+    sorted.later.sort { KeyOrder.precedes($0.operation.key, $1.operation.key) }
+    return sorted
+  }
+
   /// Leaves to the receiver the deletions that it makes by itself, so the deletion guard never sees them. Without
   /// `carriesDeadlines`, it also keeps an unchanged key that expires during the session from coming back without a deadline.
   private func withoutExpiring(_ operations: [PlannedOperation]) -> [PlannedOperation] {

@@ -19,6 +19,7 @@ PROTOBUF_C__BEGIN_DECLS
 typedef struct Streamdiff__V1__MirrorMessage Streamdiff__V1__MirrorMessage;
 typedef struct Streamdiff__V1__MirrorStart Streamdiff__V1__MirrorStart;
 typedef struct Streamdiff__V1__MirrorOrigin Streamdiff__V1__MirrorOrigin;
+typedef struct Streamdiff__V1__MirrorDeadlines Streamdiff__V1__MirrorDeadlines;
 typedef struct Streamdiff__V1__MirrorCount Streamdiff__V1__MirrorCount;
 typedef struct Streamdiff__V1__MirrorProgress Streamdiff__V1__MirrorProgress;
 typedef struct Streamdiff__V1__MirrorAttached Streamdiff__V1__MirrorAttached;
@@ -90,10 +91,14 @@ struct  Streamdiff__V1__MirrorStart
    * request `count` from both sides
    */
   protobuf_c_boolean counts;
+  /*
+   * the client supports keys that expire
+   */
+  protobuf_c_boolean carries_deadlines;
 };
 #define STREAMDIFF__V1__MIRROR_START__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__mirror_start__descriptor) \
-    , (char *)protobuf_c_empty_string, {0,NULL}, 0, 0, 0, 0,NULL, 0, 0 }
+    , (char *)protobuf_c_empty_string, {0,NULL}, 0, 0, 0, 0,NULL, 0, 0, 0 }
 
 
 struct  Streamdiff__V1__MirrorOrigin
@@ -148,10 +153,33 @@ struct  Streamdiff__V1__MirrorOrigin
    * the source's count, if the deletion guard applies to this round
    */
   Streamdiff__V1__MirrorCount *guarded;
+  /*
+   * the source and the client support keys that expire. Sent with `past`.
+   */
+  protobuf_c_boolean carries_deadlines;
+  /*
+   * absent if no key has a deadline
+   */
+  Streamdiff__V1__MirrorDeadlines *deadlines;
+  /*
+   * with `count`, if the last round had deadlines: the deletions since, without expired keys
+   */
+  Streamdiff__V1__MirrorCount *deleted;
 };
 #define STREAMDIFF__V1__MIRROR_ORIGIN__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__mirror_origin__descriptor) \
-    , {0,NULL}, {0,NULL}, 0, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED, 0, 0, {0,NULL}, {0,NULL}, {0,NULL}, {0,NULL}, NULL, 0, NULL }
+    , {0,NULL}, {0,NULL}, 0, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED, 0, 0, {0,NULL}, {0,NULL}, {0,NULL}, {0,NULL}, NULL, 0, NULL, 0, NULL, NULL }
+
+
+struct  Streamdiff__V1__MirrorDeadlines
+{
+  ProtobufCMessage base;
+  ProtobufCBinaryData root;
+  uint64_t count;
+};
+#define STREAMDIFF__V1__MIRROR_DEADLINES__INIT \
+ { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__mirror_deadlines__descriptor) \
+    , {0,NULL}, 0 }
 
 
 struct  Streamdiff__V1__MirrorCount
@@ -208,10 +236,18 @@ struct  Streamdiff__V1__MirrorProgress
    * with `files`: the files and links that the round wrote or deleted
    */
   uint64_t changed_files;
+  /*
+   * the values are equal, and the round continues with the deadlines
+   */
+  protobuf_c_boolean needs_deadlines;
+  /*
+   * at the end of a round: the keys that have a deadline
+   */
+  uint64_t deadlines;
 };
 #define STREAMDIFF__V1__MIRROR_PROGRESS__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__mirror_progress__descriptor) \
-    , 0, {0,NULL}, 0, 0, 0, 0, NULL, 0, 0, NULL, 0 }
+    , 0, {0,NULL}, 0, 0, 0, 0, NULL, 0, 0, NULL, 0, 0, 0 }
 
 
 struct  Streamdiff__V1__MirrorAttached
@@ -233,10 +269,18 @@ struct  Streamdiff__V1__MirrorAttached
    * the target publishes each round as a version
    */
   protobuf_c_boolean versioned;
+  /*
+   * the target's leader supports keys that expire
+   */
+  protobuf_c_boolean takes_deadlines;
+  /*
+   * with `count`: the keys whose deadlines have passed
+   */
+  uint64_t due;
 };
 #define STREAMDIFF__V1__MIRROR_ATTACHED__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__mirror_attached__descriptor) \
-    , (char *)protobuf_c_empty_string, 0, NULL, 0 }
+    , (char *)protobuf_c_empty_string, 0, NULL, 0, 0, 0 }
 
 
 /* Streamdiff__V1__MirrorMessage methods */
@@ -295,6 +339,25 @@ Streamdiff__V1__MirrorOrigin *
                       const uint8_t       *data);
 void   streamdiff__v1__mirror_origin__free_unpacked
                      (Streamdiff__V1__MirrorOrigin *message,
+                      ProtobufCAllocator *allocator);
+/* Streamdiff__V1__MirrorDeadlines methods */
+void   streamdiff__v1__mirror_deadlines__init
+                     (Streamdiff__V1__MirrorDeadlines         *message);
+size_t streamdiff__v1__mirror_deadlines__get_packed_size
+                     (const Streamdiff__V1__MirrorDeadlines   *message);
+size_t streamdiff__v1__mirror_deadlines__pack
+                     (const Streamdiff__V1__MirrorDeadlines   *message,
+                      uint8_t             *out);
+size_t streamdiff__v1__mirror_deadlines__pack_to_buffer
+                     (const Streamdiff__V1__MirrorDeadlines   *message,
+                      ProtobufCBuffer     *buffer);
+Streamdiff__V1__MirrorDeadlines *
+       streamdiff__v1__mirror_deadlines__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data);
+void   streamdiff__v1__mirror_deadlines__free_unpacked
+                     (Streamdiff__V1__MirrorDeadlines *message,
                       ProtobufCAllocator *allocator);
 /* Streamdiff__V1__MirrorCount methods */
 void   streamdiff__v1__mirror_count__init
@@ -364,6 +427,9 @@ typedef void (*Streamdiff__V1__MirrorStart_Closure)
 typedef void (*Streamdiff__V1__MirrorOrigin_Closure)
                  (const Streamdiff__V1__MirrorOrigin *message,
                   void *closure_data);
+typedef void (*Streamdiff__V1__MirrorDeadlines_Closure)
+                 (const Streamdiff__V1__MirrorDeadlines *message,
+                  void *closure_data);
 typedef void (*Streamdiff__V1__MirrorCount_Closure)
                  (const Streamdiff__V1__MirrorCount *message,
                   void *closure_data);
@@ -430,6 +496,7 @@ void streamdiff__v1__mirror__detach(ProtobufCService *service,
 extern const ProtobufCMessageDescriptor streamdiff__v1__mirror_message__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__mirror_start__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__mirror_origin__descriptor;
+extern const ProtobufCMessageDescriptor streamdiff__v1__mirror_deadlines__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__mirror_count__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__mirror_progress__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__mirror_attached__descriptor;
