@@ -127,9 +127,7 @@ extension KeyValueService {
     }
     Task {
       do {
-        let current = try await pool.run { [replica] in
-          try replica.view().deadline(of: key, in: target.keyspace)
-        }
+        let current = try await currentDeadline(of: key, in: target.keyspace, call)
         try completion(Outcome(index: outcome.index, deadline: current))
       } catch {
         // The write was applied, so the client must not learn the opposite from the error of a read.

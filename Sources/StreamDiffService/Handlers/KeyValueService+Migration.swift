@@ -1,5 +1,7 @@
 import NIOCore
 import StreamDiffCore
+import StreamDiffReplica
+import StreamDiffStorage
 import StreamDiffTransport
 import StreamDiffWire
 
@@ -18,9 +20,11 @@ extension KeyValueService {
       if source == .state, !migrations.mayBeDue(request.key, in: name, record) { return false }
       try migrations.enqueue(call) { [self] in
         do {
-          let value = try await migrations.get(request.key, in: name, deadline: call.deadline).value
+          let found = try await migrations.get(request.key, in: name, deadline: call.deadline)
           counters.get.add(1)
-          call.respond(request.response(value: value, index: replica.applied, kind: .plain).encode())
+          var response = request.response(value: found.value, index: replica.applied, kind: .plain)
+          response.deadline = found.deadline
+          call.respond(response.encode())
         } catch {
           fail(call, "Get", error)
         }
@@ -32,9 +36,20 @@ extension KeyValueService {
   }
 
   /// Refuses a change of deadlines that the keyspace's migration cannot carry.
-  func admitDeadlines(in name: KeyspaceName) throws(GRPCStatus) {
-    guard let reason = migrations?.record(of: name)?.plan.refusal(ofNewDeadlineIn: name) else { return }
+  func admitDeadlines(in name: KeyspaceName) throws {
+    guard let record = migrations?.record(of: name), let reason = record.plan.refusal(ofNewDeadlineIn: name)
+    else { return }
+    if let refusal = record.refusal(ofCallsTo: name) { throw refusal }
     throw GRPCStatus(.failedPrecondition, reason)
+  }
+
+  /// The key's deadline at its owner. The group's copy of a store may lag.
+  func currentDeadline(of key: [UInt8], in name: KeyspaceName, _ call: UnaryCall) async throws -> KeyDeadline?
+  {
+    if let migrations, migrations.record(of: name)?.owner == .store {
+      return try await migrations.get(key, in: name, deadline: call.deadline).deadline
+    }
+    return try await pool.run { [replica] in try replica.view().deadline(of: key, in: name) }
   }
 
   /// - Parameter outcome: what the group made of the write; `nil` before it is proposed.
