@@ -212,6 +212,8 @@ def check_all() -> None:
             ("mirror: attached and detached by an old leader", mixed_mirrors.check_old_leader, (old, BINARY)),
             ("mirror: old client", mixed_mirrors.check_old_client, (old,)),
             ("mirror: old source", mixed_mirrors.check_old_source, (old, BINARY)),
+            ("mirror: deadlines and the former release", mixed_mirrors.check_deadlines, (old, BINARY)),
+            ("mirror: deadlines and an old member", mixed_mirrors.check_deadlines_with_old_member, (old, BINARY)),
             ("mirror: patches and the former release", mixed_patches.check_mirror, (old, BINARY)),
             ("atomic: old client", mixed_atomic.check_old_client, (old,)),
             ("atomic: a mixed group refuses", mixed_atomic.check_mixed_group, (old, BINARY)),

@@ -5,7 +5,7 @@ import shutil
 from pathlib import Path
 
 from altered_state import Alteration
-from mirrors import Addressed, mirror_command
+from mirrors import Addressed, FollowingMirror, mirror_command
 from replica_group import Group
 from stores import Redis
 from streamdiff_tools import Server, require, run, run_json
@@ -114,3 +114,39 @@ def check_old_source(work: Path, old: Path, new: Path) -> None:
         run("put", "a", "newer", server=target)
         run(*mirror_command(source, target, "--accept-loss"))
         require(run("get", "a", server=target).stdout == "new", "--accept-loss did not overwrite the target")
+
+
+def check_deadlines(work: Path, old: Path, new: Path) -> None:
+    """No deadline reaches or meets a side that knows none, also if it appears while the mirror runs."""
+    with Server(work / "east") as east, Server(work / "west") as west, Server(work / "old", binary=old) as former:
+        fill(east)
+        with FollowingMirror(work, east, former) as process:
+            run("put", "session", "value", "--ttl", "1h", server=east)
+            code, message = process.ending()
+        require(code == 5 and "upgrade the target" in message, f"exit {code}: {message}")
+        require_refusal(east, former, new, "upgrade the target")
+        require_refusal(east, former, old, "command cannot copy")
+        require_refusal(east, west, old, "command cannot copy")
+        run("get", "session", server=former, codes=(1,))
+        detach(former, new)
+        require_refusal(east, former, new, "upgrade the target")
+        run("put", "still", "writable", server=former)
+
+        run("put", "a", "old", "--ttl", "1h", server=west)
+        for client in (old, new):
+            require_refusal(former, west, client, "knows no deadlines")
+        run("delete", "session", server=east)
+        require_refusal(east, west, old, "knows no deadlines")
+        require("deadline" in run_json("get", "a", server=west), "a refused mirror cleared a deadline")
+        run("expire", "a", "never", server=west)
+        run(*mirror_command(east, west), binary=old)
+
+
+def check_deadlines_with_old_member(work: Path, old: Path, new: Path) -> None:
+    """A target with an old member refuses deadlines, and stays writable."""
+    with Server(work / "source") as source, mixed_group(work, [new, new, old]) as group:
+        run("put", "session", "value", "--ttl", "1h", server=source)
+        wait_for_success(group, "put", "key", "value")
+        wait_for_success(group, "transfer-leader", 1)
+        require_refusal(source, group, new, "upgrade")
+        run("put", "still", "writable", server=group)

@@ -68,13 +68,16 @@ package struct SnapshotRetention: Sendable {
   }
 
   /// Estimates the deleted data in a snapshot: what its keyspaces have lost since, and garbage that its files already held.
-  /// - Parameter live: the present size of each keyspace.
+  /// - Parameters:
+  ///   - live: the present size of each keyspace.
+  ///   - expiring: the keyspaces that have had deadlines, which take space that a manifest does not list.
   package static func deletedBytes(
-    in manifest: SnapshotManifest, fileBytes: UInt64, live: [KeyspaceName: Int]
+    in manifest: SnapshotManifest, fileBytes: UInt64, live: [KeyspaceName: Int], expiring: Set<KeyspaceName>
   ) -> UInt64 {
     let lost = manifest.keyspaces.reduce(0) { $0 + max(0, $1.bytes - live[$1.name, default: 0]) }
-    // The allowance covers digest records, indexes and filters.
-    let expected = UInt64(manifest.bytes + manifest.bytes / 4 + 100 * manifest.entries)
+    // The allowance covers digest records, indexes and filters. A deadline adds two entries that repeat the key.
+    let deadlines = manifest.keyspaces.reduce(0) { $0 + (expiring.contains($1.name) ? $1.entries : 0) }
+    let expected = UInt64(manifest.bytes + manifest.bytes / 4 + 100 * manifest.entries + 300 * deadlines)
     return UInt64(lost) + fileBytes - min(fileBytes, expected)
   }
 }

@@ -114,6 +114,7 @@ struct AutomaticSnapshots {
     let leased = Set(catalog.leases.map(\.index))
     // A replica that cannot read which snapshots a migration holds keeps all of them within the budget.
     let held = replica.health.isWithdrawn ? nil : try? context.heldSnapshots(replica)
+    let expiring = Set(replica.store.keyspaces.compactMap(\.name.deadlinesOwner))
     return automatic.map { manifest in
       let pinned = tables[manifest.index, default: [:]].filter {
         live[$0.key] == nil && !manual.contains($0.key)
@@ -121,7 +122,8 @@ struct AutomaticSnapshots {
       var candidate = SnapshotRetention.Candidate(index: manifest.index, pinned: pinned)
       if manifest.index <= measured.index {
         candidate.deletedBytes = SnapshotRetention.deletedBytes(
-          in: manifest, fileBytes: tables[manifest.index]?.values.reduce(0, +) ?? 0, live: measured.bytes)
+          in: manifest, fileBytes: tables[manifest.index]?.values.reduce(0, +) ?? 0, live: measured.bytes,
+          expiring: expiring)
       }
       candidate.isLeased = leased.contains(manifest.index)
       candidate.isHeld = held?.contains(manifest.index) ?? true

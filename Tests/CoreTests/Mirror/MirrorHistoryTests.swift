@@ -210,4 +210,29 @@ import Testing
     #expect(forgotten == Array(UInt32(3)...38))
     #expect(page[1] != nil && page[2] == nil && page[39] != nil)
   }
+
+  @Test("content with other deadlines is other content")
+  func deadlinesAreContent() {
+    let deadlines = DeadlineSummary(root: Self.root("deadlines"), count: 1)
+    var target = Self.target(2, holding: "copied", history: Self.detached())
+    target.root = target.root.including(deadlines)
+    var origin = Self.origin(1, at: 60, holding: "copied")
+    #expect(target.loss(copying: origin)?.contains("was written") == true)
+    origin.deadlines = deadlines
+    #expect(target.loss(copying: origin) == nil)
+  }
+
+  @Test("a former source looks past its expiry only from a complete round in its own history")
+  func contentBeforeExpiry() {
+    func indexes(group: UInt64 = 1, epoch: UInt64 = 1, isComplete: Bool = true) -> [LogIndex] {
+      var history = Self.detached(at: 40, holding: nil)
+      history.detach(with: Self.root("copied"), at: LogIndex(7), isComplete: isComplete)
+      let origin = Self.origin(2, at: 9, history: MirrorHistory(decoding: history.encode()))
+      return Self.target(group, holding: "less", epoch: epoch).recordedContents(copying: origin).map(\.index)
+    }
+    #expect(indexes() == [LogIndex(40)])
+    #expect(indexes(isComplete: false) == [])
+    #expect(indexes(epoch: 5) == [], "it was rolled back")
+    #expect(indexes(group: 3) == [])
+  }
 }

@@ -158,4 +158,19 @@ import Testing
       #expect(!forged.proves(key: key, value: [2], root: tree.root))
     }
   }
+
+  @Test("the space of deadlines is no deleted data, and that of expired keys is")
+  func deadlinesInFiles() {
+    let position = KeyspacePosition(root: KeyspacePosition.empty.root, entries: 1000, bytes: 80_000)
+    let manifest = SnapshotManifest(
+      index: LogIndex(1), kind: .automatic, created: 0,
+      keyspaces: [.init(name: .default, kind: .plain, position: position)])
+    func deleted(live: Int, expiring: Set<KeyspaceName>) -> UInt64 {
+      SnapshotRetention.deletedBytes(
+        in: manifest, fileBytes: 450_000, live: [.default: live], expiring: expiring)
+    }
+    #expect(deleted(live: 80_000, expiring: []) == 250_000)
+    #expect(deleted(live: 80_000, expiring: [.default]) == 0)
+    #expect(deleted(live: 0, expiring: [.default]) == 80_000)
+  }
 }

@@ -12,6 +12,9 @@ extension EntryPoints {
     origin.past = MirrorPast(
       decoding: Array([number, [1, 0, 0, 0], epoch.bytes, number, number, number].joined()))
     origin.count = 9
+    origin.carriesDeadlines = true
+    origin.deadlines = DeadlineSummary(root: KeyspacePosition.empty.root, count: 2)
+    origin.deletedCount = 1
     let session = SessionID(high: 1, low: 2)
     let record = MirrorRecord(
       of: origin, client: session, session: session, position: MirrorPosition(index: LogIndex(1), time: 0))
@@ -20,7 +23,7 @@ extension EntryPoints {
     origin.history = MirrorHistory(
       attaching: MirrorRecord(of: former, client: session, session: session, position: record.position))
     var history = MirrorHistory.receiving(origin, by: record, stored: nil)
-    history.detach(with: KeyspacePosition.empty.root, at: LogIndex(3))
+    history.detach(with: KeyspacePosition.empty.root, at: LogIndex(3), isComplete: true)
     origin.history = history
     return origin
   }
