@@ -14,6 +14,11 @@ package struct CoordinatorState: Sendable {
   package struct Comparison: Sendable {
     package var groupRoot: Digest
     package var storeRoot: Digest
+    /// The roots do not cover deadlines, which have a tree of their own on each side.
+    package var areDeadlinesEqual = true
+    /// Whether every difference is a key that the store has dropped at its deadline, and that the owning group has yet to
+    /// remove, or a key that the plan leaves out. All live keys of the migration are then equal.
+    package var differsOnlyByExpiry = false
     package var groupEntries = 0
     /// The number of keys that cannot be carried over, and the first of them.
     package var unsupportedKeys = 0
@@ -26,6 +31,8 @@ package struct CoordinatorState: Sendable {
       self.groupRoot = groupRoot
       self.storeRoot = storeRoot
     }
+
+    package var areLiveKeysEqual: Bool { differsOnlyByExpiry || (groupRoot == storeRoot && areDeadlinesEqual) }
   }
 
   /// The fields of the status that events set directly.
@@ -44,6 +51,8 @@ package struct CoordinatorState: Sendable {
 
   package private(set) var comparison: Comparison?
   package private(set) var estimatedKeys = 0
+  /// How far the store's clock is at least ahead of the leader's, or behind it if negative.
+  private var clockSkew: Duration?
   /// The number of changes in the store that this leader did not make.
   package private(set) var directWrites = 0
   /// The last call that went to the store, or may have gone there under another leader.
@@ -70,7 +79,7 @@ package struct CoordinatorState: Sendable {
   /// Whether the last comparison found both sides equal and complete, and no read has contradicted it.
   package var areSidesEqual: Bool {
     guard let comparison, !needsVerification else { return false }
-    return comparison.groupRoot == comparison.storeRoot && comparison.unsupportedKeys == 0
+    return comparison.areLiveKeysEqual && comparison.unsupportedKeys == 0
   }
 
   // MARK: The copier
@@ -108,6 +117,7 @@ package struct CoordinatorState: Sendable {
   /// - Parameter share: the completed part of a full pass, from 0 to 1.
   package mutating func passAdvanced(to share: Double) { reported.progress = share }
   package mutating func indexed(entries: Int) { reported.storeEntries = entries }
+  package mutating func measured(clockSkew: Duration) { self.clockSkew = clockSkew }
   package mutating func beganVerification() { shadow = nil }
   package mutating func endedVerification() { needsVerification = false }
 
@@ -161,6 +171,12 @@ package struct CoordinatorState: Sendable {
     shadow?.read(origin: origin, destination: destination, isProbe: isProbe, now: now)
   }
 
+  /// Whether either side may have expired a key by now, so that its absence from one of them is no mismatch.
+  /// - Parameter time: the leader's time of day.
+  package func mayHaveExpired(_ deadline: KeyDeadline?, at time: KeyDeadline) -> Bool {
+    deadline.hasPassed(at: time + (max(.zero, clockSkew ?? .zero) + CutoverLimits.maximumSkew))
+  }
+
   package mutating func shadowMatched(_ count: Int) { for _ in 0..<count { shadow?.matched() } }
 
   package mutating func shadowMismatched() {
@@ -198,7 +214,9 @@ package struct CoordinatorState: Sendable {
     status.lag = max(lastRound, now - (roundStart ?? now))
     var evidence = CutoverEvidence()
     evidence.isFollowing = isFollowing && !needsVerification
-    evidence.areRootsEqual = status.groupRoot.map { $0 == status.storeRoot }
+    evidence.areRootsEqual = status.groupRoot == nil ? nil : comparison?.areLiveKeysEqual
+    evidence.deadlinesDiffer = status.groupRoot == status.storeRoot && evidence.areRootsEqual == false
+    evidence.clockSkew = clockSkew
     evidence.lag = status.lag
     evidence.unsupportedKeys = comparison?.unsupportedKeys ?? 0
     evidence.pushes = pushes
@@ -223,6 +241,11 @@ package struct CoordinatorState: Sendable {
       notes.append(
         "Remove the skipped keys from the store, or repeat `streamdiff migrate start` with --skip PREFIX or --exclude GLOB."
       )
+    }
+    if let clockSkew, max(clockSkew, .zero - clockSkew) > CutoverLimits.maximumSkew {
+      notes.append(
+        "The store's clock is \(clockSkew > .zero ? "ahead of" : "behind") the leader's, so the two expire keys at "
+          + "different moments: synchronize the clocks.")
     }
     if record.owner == .store, let revocation {
       let step = record.plan.origin == .store ? "the cutover" : "a rollback"

@@ -5,6 +5,8 @@ public struct CutoverLimits: Hashable, Sendable {
   package static let maximumPause = Duration.seconds(4)
   /// A switch that takes longer is reported. It cannot be aborted, since it may already be committed.
   package static let switchTime = Duration.milliseconds(100)
+  /// With a larger difference between the clocks of the store and the leader, a switch would change the life of keys noticeably.
+  package static let maximumSkew = Duration.seconds(1)
 
   /// Consecutive reads that found both sides equal.
   public var matches = 1000
@@ -62,6 +64,10 @@ package struct CutoverEvidence: Sendable {
   package var isFollowing = false
   /// As of the last comparison; `nil` before the first.
   package var areRootsEqual: Bool?
+  /// Whether the two sides differ only in deadlines.
+  package var deadlinesDiffer = false
+  /// How far the store's clock is ahead of the leader's; `nil` until it is read.
+  package var clockSkew: Duration?
   package var lag = Duration.zero
   package var unsupportedKeys = 0
   package var pushes = 0
@@ -75,7 +81,7 @@ package struct CutoverEvidence: Sendable {
   package func gates(for record: MigrationRecord, _ limits: CutoverLimits) -> [MigrationGate] {
     let isRollback = record.owner != record.plan.origin
     let isCopied = isFollowing && record.stage == .shadow && record.suspension == nil
-    let roots = areRootsEqual.map { $0 ? "equal" : "different" } ?? "unknown"
+    let roots = areRootsEqual.map { $0 ? "equal" : deadlinesDiffer ? "deadlines differ" : "different" } ?? "unknown"
     var gates = [
       MigrationGate("copy", isOpen: isCopied, value: isCopied ? "verified" : "incomplete", limit: "verified"),
       MigrationGate(MigrationGate.roots, isOpen: areRootsEqual == true, value: roots, limit: "equal"),
@@ -84,6 +90,10 @@ package struct CutoverEvidence: Sendable {
       Self.gate("skipped_keys", unsupportedKeys, atMost: 0) { "\($0)" },
       Self.gate("pushes", pushes, atMost: 0) { "\($0)" },
     ]
+    if record.plan.movesDeadlines {
+      let skew = clockSkew.map { max($0, .zero - $0) }
+      gates.append(Self.gate("clock_skew", skew, atMost: CutoverLimits.maximumSkew, Self.text))
+    }
     if !isRollback || record.owner == .store {
       gates.append(Self.gate("no_direct_writes", quiet, atLeast: limits.window, Self.text))
     }

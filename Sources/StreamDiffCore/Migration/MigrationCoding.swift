@@ -68,7 +68,7 @@ extension MigrationRecord {
 extension MigrationCommand {
   private enum Tag: UInt8 {
     case start, claim, identify, relocate, advance, copy, settle, freeze, thaw, switchOwner, skip, suspend,
-      resume, finish, amend
+      resume, finish, amend, copyDeadlines
   }
 
   package func encode() -> [UInt8] {
@@ -90,6 +90,9 @@ extension MigrationCommand {
     case .advance(let stage): bytes += [Tag.advance.rawValue, stage.rawValue]
     case .copy(let operations):
       bytes.append(Tag.copy.rawValue)
+      bytes.append(string: operations.bytes)
+    case .copyDeadlines(let operations):
+      bytes.append(Tag.copyDeadlines.rawValue)
       bytes.append(string: operations.bytes)
     case .settle(let session, let ordinal, let isConflict):
       bytes += [Tag.settle.rawValue] + session.bytes
@@ -135,6 +138,8 @@ extension MigrationCommand {
     case .relocate: return reader.home().map { .relocate($0) }
     case .advance: return reader.u8().flatMap(MigrationRecord.Stage.init).map { .advance($0) }
     case .copy: return reader.string().flatMap { try? EncodedOperations($0) }.map { .copy($0) }
+    case .copyDeadlines:
+      return reader.string().flatMap { try? EncodedOperations($0) }.map { .copyDeadlines($0) }
     case .settle:
       guard let session: SessionID = reader.id(), let ordinal = reader.u64(),
         1...Ordinal.maximum.rawValue ~= ordinal, let isConflict = reader.flag()

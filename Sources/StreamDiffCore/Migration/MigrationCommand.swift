@@ -24,8 +24,12 @@ public struct MigrationCommand: Hashable, Sendable {
 
   /// The entries that the command changes.
   package var batch: OperationBatch? {
-    guard case .copy(let operations) = action else { return nil }
-    return OperationBatch(keyspace: keyspace, kind: .plain, operations: operations)
+    switch action {
+    case .copy(let operations): OperationBatch(keyspace: keyspace, kind: .plain, operations: operations)
+    case .copyDeadlines(let operations):
+      OperationBatch(keyspace: keyspace.deadlines, kind: .plain, operations: operations)
+    default: nil
+    }
   }
 }
 
@@ -40,6 +44,8 @@ package enum MigrationAction: Hashable, Sendable {
   case advance(MigrationRecord.Stage)
   /// Applies entries that were read from the owning store.
   case copy(EncodedOperations)
+  /// Like `copy`, for keys of which only the deadline has changed. See `Operation(settingDeadline:of:)`.
+  case copyDeadlines(EncodedOperations)
   /// Records in the session table what the store did with a forwarded write.
   case settle(SessionID, Ordinal, isConflict: Bool)
   case freeze
@@ -58,7 +64,7 @@ package enum MigrationAction: Hashable, Sendable {
   var beginsEpoch: Bool {
     switch self {
     case .start, .claim, .skip, .amend, .suspend, .resume, .finish: true
-    case .identify, .relocate, .advance, .copy, .settle, .freeze, .thaw, .switchOwner: false
+    case .identify, .relocate, .advance, .copy, .copyDeadlines, .settle, .freeze, .thaw, .switchOwner: false
     }
   }
 }

@@ -100,7 +100,7 @@ package struct MigrationRecord: Hashable, Sendable {
       guard freeze == nil, suspension == nil, stage.rawValue <= self.stage.rawValue + 1 else { return nil }
       next.stage = stage
       next.acceptsLoss = false
-    case .copy: guard owner == .store, suspension == nil else { return nil }
+    case .copy, .copyDeadlines: guard owner == .store, suspension == nil else { return nil }
     case .settle: guard owner == .store else { return nil }
     case .freeze:
       guard phase == .shadow || phase == .switched else { return nil }

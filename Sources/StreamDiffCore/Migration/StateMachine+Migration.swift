@@ -13,7 +13,10 @@ extension StateMachine {
         command.action, of: command.epoch, at: index)
     else { return .refused(.controlChanged) }
     if let batch = command.batch {
-      switch try write(batch, skipping: 0, to: &transaction) {
+      let decision =
+        try batch.keyspace == name
+        ? write(batch, skipping: 0, to: &transaction) : writeDeadlines(batch, of: name, skipping: 0, &transaction)
+      switch decision {
       case .refused(let refusal): return .refused(refusal)
       case .decided(let conflicts): return .applied(operations: batch.operations.count, conflicts: conflicts)
       }

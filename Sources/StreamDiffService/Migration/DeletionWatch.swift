@@ -22,15 +22,23 @@ final class DeletionWatch {
     snapshots = try journal.snapshots()
   }
 
+  /// Reports changes of the store that are copied without a check.
+  func saw(expired: Int, created: Int) {
+    deletionGuard.expire(expired)
+    deletionGuard.grow(by: created)
+  }
+
   /// Returns once the keys that the store lacks may be deleted from the group.
+  /// - Parameter storeTime: keys with a deadline up to this have expired, perhaps under no leader, and do not count.
   /// - Throws: `Suspension.massDeletion`.
-  func check(_ group: ReplicaContent, against index: StoreIndex, over link: StoreLink) async throws {
+  func check(_ group: ReplicaContent, against index: StoreIndex, over link: StoreLink, storeTime: KeyDeadline?) async throws {
     var pages = try DifferencePages(group, index)
     var hash = SHA256()
     var forwarded: Set<WriteLedger.Write>?
     var count = (direct: 0, own: 0)
     while let page = try pages.next() {
       for pair in page where pair.store == nil && link.store.scope.contains(pair.key) {
+        if pair.isExpiry(at: storeTime) { continue }
         if forwarded == nil { forwarded = try journal.deletions() }
         let isOwn = forwarded?.contains(WriteLedger.Write(key: pair.key, value: nil, using: &hash)) == true
         if isOwn { count.own += 1 } else { count.direct += 1 }

@@ -29,6 +29,7 @@ final class MigrationCopier {
   private var compared: LogIndex?
   private var lastBarrier = Duration.zero
   private var hasDirectDeletions = false
+  private var storeTime = StoreTime()
 
   var now: Duration { keyspace.replica.now }
   private var store: any ExternalStore { link.store }
@@ -57,7 +58,9 @@ final class MigrationCopier {
       try await readAll { try await readFeed(feed.pending) }
       baseline = nil
       link.prover.checkedAllKeys()
-      if try link.check().owner == .group { try await strays.endPass(over: store) }
+      try await readClock()
+      try index.moveHorizon(for: storeTime.latest)
+      if try link.check().owner == .group { try await strays.endPass(over: store, storeTime: storeTime.latest) }
       try await synchronize(toBarrier: true)
     }
     progress.report { $0.beganFollowing(now: now) }
@@ -65,6 +68,9 @@ final class MigrationCopier {
       try await advance()
       try await synchronize(toBarrier: false)
       try await deletions.tidy()
+      if try index.moveHorizon(for: storeTime.latest), keyspace.record?.owner == .group {
+        try await strays.announce([])
+      }
       if let side = progress.current.wantedOwner {
         try await changeOwner(to: side)
         if keyspace.record?.owner == .group { try await strays.announce([]) }
@@ -145,6 +151,19 @@ final class MigrationCopier {
     try await readFeed(feed.barrier())
     progress.ledger.withLock { $0.endBarrier() }
     lastBarrier = now
+    try await readClock()
+  }
+
+  private func readClock() async throws { storeTime = try await StoreTime(of: store, progress) }
+
+  /// Redis reports an expiry only when it notices it, which can take minutes. A read makes it notice.
+  private func readDueKeys() async throws {
+    guard let time = storeTime.passed else { return }
+    var page = try index.due(at: time, after: nil)
+    while let last = page.last {
+      try await readAgain(page.map(\.key))
+      page = try index.due(at: time, after: last)
+    }
   }
 
   /// Takes in records that were just read from the store.
@@ -153,7 +172,8 @@ final class MigrationCopier {
     guard !records.isEmpty else { return }
     let observations = try index.compare(records)
     let changes = observations.filter { $0.old != $0.new }
-    let direct = changes.filter { !$0.isSupported || !isOurs($0) }
+    if changes.contains(where: { $0.new == nil && cause(of: $0) == .directWrite }) { try await readClock() }
+    let direct = changes.filter { !$0.isSupported || cause(of: $0) == .directWrite }
     if !changes.isEmpty { compared = nil }
     if !direct.isEmpty {
       hasDirectDeletions = hasDirectDeletions || direct.contains { $0.new == nil }
@@ -169,15 +189,19 @@ final class MigrationCopier {
     progress.count(.skipped, changes.count { !$0.isSupported })
     progress.report { $0.indexed(entries: index.count) }
     guard owner == .store else { return }
+    deletions.saw(
+      expired: changes.count { $0.isSupported && cause(of: $0) == .expiry }, created: changes.count { $0.old == nil })
     if areFromFeed, store.address.kind == .etcd { try await rewriteUnchanged(observations) }
     // A key that reads the same may have moved to another shard, whose mark has to cover it from now on.
     if areFromFeed, store.address.kind != .etcd, changes.count < observations.count {
       try await link.prover.prove()
     }
     // Direct deletions wait for the comparison, which sees how many there are.
-    let wanted = observations.filter { $0.digest != nil || ($0.new == nil && isOurs($0)) }
+    let wanted = observations.filter { $0.digest != nil || ($0.new == nil && cause(of: $0) != .directWrite) }
+    let differences = try differing(wanted, from: keyspace.replica.view())
     try await copyToGroup(
-      differing(wanted, from: keyspace.replica.view()).map { Operation($0.record.key, $0.record.value) })
+      differences.filter { !$0.isInDeadlineAlone }.map { Operation($0.observation.record) },
+      deadlines: differences.filter(\.isInDeadlineAlone).map(\.observation.record))
   }
 
   private func checkForRestoredKeys(_ observations: [StoreIndex.Observation]) async throws {
@@ -190,30 +214,34 @@ final class MigrationCopier {
 
   /// Gives watchers an event for each key that changed and changed back. A scan of etcd may have seen the value between.
   private func rewriteUnchanged(_ observations: [StoreIndex.Observation]) async throws {
-    let changed = Set(try differing(observations, from: keyspace.replica.view()).map(\.record.key))
+    let changed = Set(try differing(observations, from: keyspace.replica.view()).map(\.observation.record.key))
     let operations = observations.filter { $0.isSupported && !changed.contains($0.record.key) }
-      .map { Operation($0.record.key, $0.record.value) }
+      .map { Operation($0.record) }
     try await link.copy(operations)
   }
 
-  private func isOurs(_ observation: StoreIndex.Observation) -> Bool {
-    progress.ledger.withLock { $0.contains(observation.write) }
+  private func cause(of observation: StoreIndex.Observation) -> WriteLedger.Cause {
+    progress.ledger.withLock { [time = storeTime.latest] in
+      $0.cause(of: observation.write, replacing: observation.old?.deadline, storeTime: time)
+    }
   }
 
-  private func differing(_ observations: [StoreIndex.Observation], from view: StateView) throws -> [StoreIndex
-    .Observation]
-  {
+  private func differing(_ observations: [StoreIndex.Observation], from view: StateView) throws -> [(
+    observation: StoreIndex.Observation, isInDeadlineAlone: Bool
+  )] {
     guard let record = view.keyspace(named: keyspace.name) else { throw MigrationSuperseded() }
     var known = try view.digests(
       in: record, ranges: observations.map { ($0.record.key, $0.record.key + [0]) })[...]
-    return observations.filter {
-      $0.digest != (known.first?.key == $0.record.key ? known.popFirst()?.digest : nil)
+    return try observations.compactMap {
+      let key = $0.record.key
+      guard $0.digest == (known.first?.key == key ? known.popFirst()?.digest : nil) else { return ($0, false) }
+      return try view.deadline(of: key, in: keyspace.name) == $0.new?.deadline ? nil : ($0, true)
     }
   }
 
   private func saveStrays(_ direct: [StoreIndex.Observation], areFromFeed: Bool) async throws {
     guard let baseline else { return try await strays.save(direct) }
-    try await strays.suspect(differing(direct, from: baseline), areFromFeed: areFromFeed)
+    try await strays.suspect(differing(direct, from: baseline).map(\.observation), areFromFeed: areFromFeed)
   }
 
   // MARK: Rounds
@@ -223,6 +251,7 @@ final class MigrationCopier {
     let round = progress.report { $0.beganRound(now: now) }
     let period = progress.ledger.withLock { $0.isEmpty } ? Self.idleBarrierPeriod : Self.busyBarrierPeriod
     let doubt = link.prover.doubt
+    try await readDueKeys()
     if toBarrier || doubt != nil || round.isAwaited || round.start - lastBarrier > period {
       try await readToBarrier()
     } else {
@@ -240,13 +269,13 @@ final class MigrationCopier {
     var group = try await keyspace.content()
     compared = group.index
     if record.owner == .store, !record.acceptsLoss {
-      try await deletions.check(group, against: index, over: link)
+      try await deletions.check(group, against: index, over: link, storeTime: storeTime.latest)
     }
     var pages = try DifferencePages(group, index)
     var outside: [[UInt8]] = []
     var hasCopied = false
     while let page = try pages.next() {
-      try index.leaveOut(page.filter { record.plan.skips($0.key) }.compactMap(\.group))
+      try index.leaveOut(page.filter { record.plan.skips($0.key) })
       let wanted = page.filter { store.scope.contains($0.key) }
       if wanted.count < page.count, outside.count < MigrationStatus.listLimit {
         outside += page.map(\.key).filter { !store.scope.contains($0) && !record.plan.skips($0) }
@@ -260,20 +289,24 @@ final class MigrationCopier {
           progress.report { $0.passAdvanced(to: share) }
         }
       } else {
-        try await copyToGroup(wanted.filter { $0.store == nil }.map { Operation($0.key, nil) })
-        try await readAgain(wanted.compactMap(\.store?.key))
+        try await copyToGroup(wanted.filter { $0.store == nil }.map { Operation(key: $0.key, change: .delete) })
+        try await readAgain(wanted.filter { $0.store != nil }.map(\.key))
       }
     }
     if hasCopied, record.owner == .store { group = try await keyspace.content() }
-    try publish(group, outside: outside)
+    try publish(group, record, outside: outside)
   }
 
-  private func publish(_ group: ReplicaContent, outside: [[UInt8]]) throws {
+  private func publish(_ group: ReplicaContent, _ record: MigrationRecord, outside: [[UInt8]]) throws {
     let tree = try index.scratch.refreshedTree()
     let excluded = index.scratch.excludedCount
     var skipped = outside.map { MigrationStatus.ListedKey($0, reason: "is outside the prefix, or reserved") }
     if excluded > 0 { skipped += try index.listExclusions() }
     var comparison = CoordinatorState.Comparison(groupRoot: group.tree.root, storeRoot: tree.root)
+    if record.plan.movesDeadlines {
+      comparison.areDeadlinesEqual = try group.deadlineTree.root == index.scratch.refreshedTree(of: .deadlines).root
+      comparison.differsOnlyByExpiry = try !comparison.areLiveKeysEqual && differsOnlyByExpiry(group, record)
+    }
     comparison.groupEntries = max(0, group.tree.count - index.leftOut)
     comparison.unsupportedKeys = excluded + outside.count
     comparison.skipped = skipped
@@ -282,40 +315,67 @@ final class MigrationCopier {
     progress.report { $0.compared(comparison) }
   }
 
+  /// Redis goes on expiring keys while an owning group cannot, as in a freeze, so their roots may never be equal.
+  private func differsOnlyByExpiry(_ group: ReplicaContent, _ record: MigrationRecord) throws -> Bool {
+    guard index.scratch.excludedCount == 0 else { return false }
+    let time = record.owner == .group ? storeTime.latest : nil
+    var pages = try DifferencePages(group, index)
+    while let page = try pages.next() {
+      guard page.allSatisfy({ $0.isExpiry(at: time) || record.plan.skips($0.key) }) else { return false }
+    }
+    return true
+  }
+
   // MARK: Writing the copy
 
-  private func copyToGroup(_ operations: [Operation]) async throws {
+  /// - Parameter deadlines: keys whose values the group has. Its watchers see nothing of these.
+  private func copyToGroup(_ operations: [Operation], deadlines: [StoreRecord] = []) async throws {
     if operations.contains(where: { $0.change == .delete }) { link.prover.noteDeletion() }
     do {
-      try await link.copy(operations)
+      try await link.copy(operations, deadlines: deadlines.map { Operation(settingDeadline: $0.deadline, of: $0.key) })
     } catch {
-      progress.count(.failed, operations.count)
+      progress.count(.failed, operations.count + deadlines.count)
       throw error
     }
     count(copied: operations)
+    progress.count(.copied, deadlines.count)
   }
 
   /// Each write expects what the index has, so that it cannot replace a direct write that is not saved yet.
-  private func copyToStore(_ differences: [DifferencePages.Difference], of group: ReplicaContent) async throws
-  {
+  private func copyToStore(_ page: [DifferencePages.Difference], of group: ReplicaContent) async throws {
+    // A key that is due counts as absent. The store would drop it at once, but may hold an older version that lives longer.
+    var differences = page.filter { !$0.isExpiry(at: storeTime.latest) }
+    for position in differences.indices where (differences[position].group?.deadline).hasPassed(at: storeTime.latest) {
+      differences[position].group = nil
+    }
+    guard !differences.isEmpty else { return }
     var operations = differences.map {
-      Operation(key: $0.key, expectation: $0.store.map { .digest($0.digest) } ?? .absent, change: .delete)
+      Operation(key: $0.key, expectation: $0.store?.digest.map { .digest($0) } ?? .absent, change: .delete)
     }
     let puts = differences.indices.filter { differences[$0].group != nil }
     try group.readValues(of: puts.map { differences[$0].key }) { position, value in
       operations[puts[position]].change = .put(value: value.withUnsafeBytes { Array($0) })
+      operations[puts[position]].deadline = differences[puts[position]].group?.deadline
+    }
+    let writes = zip(operations, differences).map { [scope = store.scope] in
+      StoreWrite($0, expectingDeadline: scope.carriesDeadlines && $1.store != nil ? .exactly($1.store?.deadline) : .any)
     }
     try await strays.announce(differences)
     let outcomes: [StoreOutcome]
-    do { outcomes = try await progress.ledger.noting(operations) { try await store.write(operations) } } catch
-    {
+    do { outcomes = try await progress.ledger.noting(operations) { try await store.write(writes) } } catch {
       progress.count(.failed, operations.count)
       throw error
     }
     count(copied: zip(operations, outcomes).filter { $1 == .applied }.map(\.0))
-    try await readAgain(zip(operations, outcomes).filter { $1 != .applied }.map(\.0.key))
+    let refused = zip(differences, outcomes).filter { $1 != .applied }.map(\.0)
+    try await readAgain(refused.map(\.key))
     try await readToBarrier()
     compared = nil
+    // The store dropped these just as the group refreshed them. They cannot wait for the next round, which a cutover lacks.
+    let dropped = try refused.filter {
+      try $0.group != nil && $0.store?.deadline != nil && index.scratch.entry(of: $0.key) == nil
+    }
+    try await copyToStore(dropped.map { .init(key: $0.key, group: $0.group, store: nil) }, of: group)
   }
 
   private func count(copied operations: [Operation]) {
@@ -326,8 +386,8 @@ final class MigrationCopier {
 }
 
 extension Operation {
-  /// - Parameter value: `nil` deletes the key.
-  fileprivate init(_ key: [UInt8], _ value: [UInt8]?) {
-    self.init(key: key, change: value.map { .put(value: $0) } ?? .delete)
+  fileprivate init(_ record: StoreRecord) {
+    self.init(key: record.key, change: record.value.map { .put(value: $0) } ?? .delete)
+    if record.value != nil { deadline = record.deadline }
   }
 }

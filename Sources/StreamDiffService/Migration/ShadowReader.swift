@@ -3,6 +3,7 @@ import Logging
 import StreamDiffCore
 import StreamDiffStorage
 import StreamDiffStores
+import StreamDiffSync
 import Synchronization
 
 /// Repeats clients' reads on both sides, off the request path, and probes random keys when there are too few.
@@ -66,14 +67,18 @@ final class ShadowReader: Sendable {
   /// Counts the matches of a batch only when each of its differences has turned out to be lag.
   private func compare(_ reads: [[UInt8]], probes: Int, _ link: StoreLink) async throws {
     var matches = 0
-    var suspects: [[UInt8]: StoreContent] = [:]
+    var suspects: [[UInt8]: StoreRecord] = [:]
     for position in 0..<reads.count + probes {
       let isProbe = position >= reads.count
       let key = isProbe ? try await randomKey(in: link.store.scope) : reads[position]
-      switch try await readBoth(key, isProbe: isProbe, link) {
-      case (_, nil): try await Task.sleep(for: Self.probePeriod)
-      case (.unsupported, _), (_, .unsupported?): break  // such keys have their own gate
-      case (let original, let copy): if original == copy { matches += 1 } else { suspects[key] = original }
+      let (original, copy) = try await readBoth(key, isProbe: isProbe, link)
+      guard let copy else {
+        try await Task.sleep(for: Self.probePeriod)
+        continue
+      }
+      switch (original.content, copy.content) {
+      case (.unsupported, _), (_, .unsupported): break  // such keys have their own gate
+      default: if original == copy { matches += 1 } else if !isExpiring(original, copy) { suspects[key] = original }
       }
     }
     for _ in 0..<Self.confirmations where !suspects.isEmpty {
@@ -82,7 +87,7 @@ final class ShadowReader: Sendable {
         let copy = try await read(key, on: plan.origin.other, link)
         let isUnchanged = try await read(key, on: plan.origin, link) == original
         if isUnchanged, copy == original { matches += 1 }
-        if !isUnchanged || copy == original { suspects[key] = nil }
+        if !isUnchanged || copy == original || isExpiring(original, copy) { suspects[key] = nil }
       }
     }
     progress.count(.matched, matches)
@@ -92,9 +97,16 @@ final class ShadowReader: Sendable {
     keyspace.log(.warning, "the two sides differ in a key that was read; verifying the copy again")
   }
 
+  /// Whether one side may have expired the key before the other. That counts neither way.
+  private func isExpiring(_ first: StoreRecord, _ second: StoreRecord) -> Bool {
+    guard first.content == .absent || second.content == .absent, let deadline = first.deadline ?? second.deadline
+    else { return false }
+    return progress.current.mayHaveExpired(deadline, at: .now)
+  }
+
   /// - Returns: no copy if the destination failed.
   private func readBoth(_ key: [UInt8], isProbe: Bool, _ link: StoreLink) async throws -> (
-    original: StoreContent, copy: StoreContent?
+    original: StoreRecord, copy: StoreRecord?
   ) {
     let start = now
     let original = try await read(key, on: plan.origin, link)
@@ -109,10 +121,14 @@ final class ShadowReader: Sendable {
   }
 
   /// Reads as a client of that side would.
-  private func read(_ key: [UInt8], on side: MigrationSide, _ link: StoreLink) async throws -> StoreContent {
-    guard side == .group else { return try await link.read(key) }
+  private func read(_ key: [UInt8], on side: MigrationSide, _ link: StoreLink) async throws -> StoreRecord {
+    guard side == .group else {
+      let found = try await link.record(of: key)
+      return StoreRecord(key: key, content: found.content, deadline: found.deadline)
+    }
     try await keyspace.replica.waitUntilCurrent()
-    return try await keyspace.get(key).map { .value($0) } ?? .absent
+    if plan.movesDeadlines { return try await keyspace.record(of: key) }
+    return StoreRecord(key: key, content: try await keyspace.get(key).map { .value($0) } ?? .absent)
   }
 
   /// - Returns: a key that probably does not exist if the chosen part of the keyspace has none in scope.

@@ -12,10 +12,10 @@ final class StoreIndex {
 
     var new: ScratchIndex.Entry? {
       if case .unsupported(let reason) = record.content { return .excluded(reason: "\(reason)") }
-      return digest.map { .value($0, bytes: record.value?.count ?? 0) }
+      return digest.map { .value($0, bytes: record.value?.count ?? 0, deadline: record.deadline) }
     }
 
-    var digest: Digest? { if case .put(let entry) = write { entry } else { nil } }
+    var digest: Digest? { if case .put(let entry, _) = write { entry } else { nil } }
     var isSupported: Bool { if case .unsupported = record.content { false } else { true } }
   }
 
@@ -35,6 +35,10 @@ final class StoreIndex {
     deinit { try? StateStore.remove(path) }
   }
 
+  typealias Expiry = (deadline: KeyDeadline, key: [UInt8])
+
+  private static let expiryPageKeys = 1024
+
   let scratch: ScratchIndex
   private let directory: Directory
   /// The number of the running or the last full pass over the store.
@@ -46,6 +50,8 @@ final class StoreIndex {
   /// The group's keys under skipped prefixes.
   private(set) var leftOut = 0
   private(set) var fingerprint = StoreFingerprint()
+  /// No key of the store has an earlier deadline. Searches begin here, behind the rows that were deleted.
+  private var earliestDeadline: KeyDeadline?
   /// Set before the first pass, and cleared when its suspects are saved.
   var audit: Audit?
 
@@ -68,7 +74,7 @@ final class StoreIndex {
     var observations: [Observation] = []
     for record in records.sorted(by: { KeyOrder.precedes($0.key, $1.key) }) {
       if observations.last?.record.key == record.key { observations.removeLast() }
-      let write = WriteLedger.Write(key: record.key, value: record.value, using: &hash)
+      let write = WriteLedger.Write(key: record.key, value: record.value, deadline: record.deadline, using: &hash)
       observations.append(Observation(record: record, write: write, old: try scratch.entry(of: record.key)))
     }
     return observations
@@ -77,13 +83,48 @@ final class StoreIndex {
   func adopt(_ observations: [Observation]) throws {
     try scratch.update(observations.map { ($0.record.key, $0.old, $0.new) }, pass: pass)
     for observation in observations {
-      let old: Digest? = if case .value(let digest, _) = observation.old { digest } else { nil }
+      let old = observation.old?.digest
       if old != nil { count -= 1 }
       if observation.digest != nil { count += 1 }
-      guard old != observation.digest else { continue }
-      fingerprint.replace(old, with: observation.digest, for: observation.record.key)
-      audit?.found.replace(old, with: observation.digest, for: observation.record.key)
+      let deadlines = (old: observation.old?.deadline, new: observation.new?.deadline)
+      guard old != observation.digest || deadlines.old != deadlines.new else { continue }
+      if let deadline = deadlines.new { earliestDeadline = min(earliestDeadline ?? deadline, deadline) }
+      let key = observation.record.key
+      fingerprint.replace(old, with: observation.digest, for: key, deadlines: deadlines)
+      audit?.found.replace(old, with: observation.digest, for: key, deadlines: deadlines)
     }
+  }
+
+  /// A page of the keys whose deadlines are `time` or earlier.
+  /// - Parameter previous: the end of the page before.
+  func due(at time: KeyDeadline, after previous: Expiry?) throws -> [Expiry] {
+    if let previous { return try expiries(from: (previous.deadline, previous.key + [0]), through: time) }
+    guard let earliest = earliestDeadline, earliest <= time else { return [] }
+    let found = try scratch.expiries(from: (earliest, []), through: time, limit: Self.expiryPageKeys)
+    earliestDeadline = found.first?.deadline
+    return found.filter { $0.deadline <= time }
+  }
+
+  /// Keeps the fingerprint's horizon ahead of the store's clock.
+  /// - Returns: whether it has moved.
+  @discardableResult
+  func moveHorizon(for storeTime: KeyDeadline?) throws -> Bool {
+    // A failure must not leave half of the entries refiled.
+    var moved = fingerprint
+    guard let storeTime, let passed = moved.moveHorizon(for: storeTime) else { return false }
+    var page = try expiries(from: (passed.lowerBound, []), through: passed.upperBound)
+    while let last = page.last {
+      for (deadline, key) in page {
+        if let digest = try scratch.entry(of: key)?.digest { moved.refile(digest, for: key, deadline: deadline) }
+      }
+      page = try due(at: passed.upperBound, after: last)
+    }
+    fingerprint = moved
+    return true
+  }
+
+  private func expiries(from start: Expiry, through time: KeyDeadline) throws -> [Expiry] {
+    try scratch.expiries(from: start, through: time, limit: Self.expiryPageKeys).filter { $0.deadline <= time }
   }
 
   func listExclusions() throws -> [MigrationStatus.ListedKey] {
@@ -92,67 +133,11 @@ final class StoreIndex {
     }
   }
 
-  /// Makes entries of the group count on both sides. Nobody can write them, so the roots then differ only by the
-  /// other keys, and the group needs no second tree.
-  func leaveOut(_ records: [DigestRecord]) throws {
-    guard !records.isEmpty else { return }
-    try scratch.update(records.map { ($0.key, nil, .value($0.digest, bytes: $0.valueBytes)) }, pass: pass)
-    leftOut += records.count
-  }
-}
-
-/// Lists the keys in which a keyspace and a store's index differ, except those that cannot be carried over.
-struct DifferencePages {
-  struct Difference {
-    let key: [UInt8]
-    let group: DigestRecord?
-    let store: DigestRecord?
-  }
-
-  private static let pageKeys = 1024
-  /// The size of the keys and values that one page stands for.
-  private static let pageBytes = 4 << 20
-
-  private let group: ReplicaContent
-  private let index: ScratchIndex
-  /// Descending.
-  private var ranges: [KeyRange]
-
-  init(_ group: ReplicaContent, _ index: StoreIndex) throws {
-    self.group = group
-    self.index = index.scratch
-    ranges = group.tree.ranges(differingFrom: try index.scratch.refreshedTree()).reversed()
-  }
-
-  /// - Returns: differences in key order; `nil` at the end.
-  mutating func next() throws -> [Difference]? {
-    var page: [Difference] = []
-    var bytes = 0
-    var hasRoom: Bool { page.count < Self.pageKeys && bytes < Self.pageBytes }
-    while hasRoom, let range = ranges.popLast() {
-      var records: [DigestRecord] = []
-      try group.readRecords(from: range.lower, to: range.upper, limit: Self.pageKeys, into: &records)
-      var ours = records[...]
-      var theirs = try index.records(in: range, limit: Self.pageKeys)[...]
-      // A side that filled its page is unknown behind its last key.
-      let known = [ours, theirs].filter { $0.count == Self.pageKeys }.compactMap(\.last?.key).min(
-        by: KeyOrder.precedes)
-      while let merged = DigestPair(takingFrom: &ours, &theirs) {
-        let pair = Difference(key: merged.key, group: merged.left, store: merged.right)
-        if merged.differs, try !isExcluded(pair) {
-          page.append(pair)
-          bytes += pair.key.count + max(pair.group?.valueBytes ?? 0, pair.store?.valueBytes ?? 0)
-        }
-        guard hasRoom, pair.key != known else {
-          ranges.append(KeyRange(from: pair.key + [0], to: range.upper))
-          break
-        }
-      }
-    }
-    return page.isEmpty ? nil : page
-  }
-
-  private func isExcluded(_ pair: Difference) throws -> Bool {
-    try pair.store == nil && index.excludedCount > 0 && index.entry(of: pair.key) != nil
+  /// Makes entries of the group count on both sides. Nobody can write them, and they only expire. So the roots then differ
+  /// only by the other keys, and the group needs no second tree.
+  func leaveOut(_ differences: [DifferencePages.Difference]) throws {
+    guard !differences.isEmpty else { return }
+    try scratch.update(differences.map { ($0.key, $0.store, $0.group) }, pass: pass, listsExpiries: false)
+    leftOut += differences.count { $0.store == nil } - differences.count { $0.group == nil }
   }
 }

@@ -121,10 +121,12 @@ final class StoreLink: Sendable {
   }
 
   /// Commits entries that were read from the owning store, once the store has proved that it lost nothing before.
-  func copy(_ operations: [Operation]) async throws {
-    guard !operations.isEmpty else { return }
+  /// - Parameter deadlines: operations for `KeyspaceName.deadlines`, on other keys.
+  func copy(_ operations: [Operation], deadlines: [Operation] = []) async throws {
+    guard !operations.isEmpty || !deadlines.isEmpty else { return }
     try await prover.prove()
     for part in try operations.logEntries() { try await commit(.copy(part)) }
+    for part in try deadlines.logEntries() { try await commit(.copyDeadlines(part)) }
   }
 
   /// Notices a demotion or an eviction while nothing is copied.
@@ -151,8 +153,6 @@ final class StoreLink: Sendable {
   }
 
   // MARK: Clients' calls
-
-  func read(_ key: [UInt8]) async throws -> StoreContent { try await record(of: key).content }
 
   func record(of key: [UInt8]) async throws -> StoreRecord {
     guard prover.failure == nil else { throw StoreError(.unavailable, "the store has changed") }
@@ -257,7 +257,7 @@ extension SharedLedger {
   /// Records operations as ours while `write` sends them to the store.
   func noting<Value>(_ operations: [Operation], _ write: () async throws -> Value) async rethrows -> Value {
     var hash = SHA256()
-    let writes = operations.map { WriteLedger.Write($0, using: &hash) }
+    let writes = operations.flatMap { WriteLedger.Write.effects(of: $0, using: &hash) }
     withLock { for write in writes { $0.begin(write) } }
     defer { withLock { for write in writes { $0.end(write) } } }
     return try await write()

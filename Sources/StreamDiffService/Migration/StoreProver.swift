@@ -223,7 +223,7 @@ extension MigratingKeyspace {
       for entry in page.records {
         guard let value = entry.value, try await get(entry.key) != value else { continue }
         var hash = SHA256()
-        let write = WriteLedger.Write(Operation(key: entry.key, change: .put(value: value)), using: &hash)
+        let write = WriteLedger.Write(key: entry.key, value: value, deadline: entry.deadline, using: &hash)
         guard ledger.withLock({ $0.contains(write) }) else { throw MigrationRecord.Suspension.storeReplaced }
       }
       next = page.next

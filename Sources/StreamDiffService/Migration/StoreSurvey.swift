@@ -5,7 +5,6 @@ import StreamDiffSync
 
 /// How a store differs from a keyspace, found without writing to either.
 struct StoreSurvey: CustomStringConvertible {
-  /// It leaves out keys whose deadlines have passed, which a store has dropped rightly.
   private(set) var onlyInGroup = 0
   private(set) var onlyInStore = 0
   /// Keys that have another value or another deadline.
@@ -37,12 +36,12 @@ struct StoreSurvey: CustomStringConvertible {
       // A scan may return a key twice.
       let new = observations.filter { $0.old == nil }
       for observation in new { census.add(observation.record, isExcluded: false) }
-      if plan.movesDeadlines { different += try Self.otherDeadlines(among: new, in: keyspace) }
       try index.adopt(observations)
       next = page.next
     }
     let group = try await keyspace.content()
-    try count(DifferencePages(group, index), of: group) { store.scope.contains($0) && plan.contains($0) }
+    let storeTime = try await plan.movesDeadlines ? store.clock().latest : nil
+    try count(DifferencePages(group, index), storeTime: storeTime) { store.scope.contains($0) && plan.contains($0) }
     unsupported = index.scratch.excludedCount
     measured.groupEntries = group.tree.count
     measured.storeEntries = index.count
@@ -52,39 +51,23 @@ struct StoreSurvey: CustomStringConvertible {
     measured.records = [.scanned: index.count + unsupported, .skipped: unsupported]
   }
 
+  /// A key that is due counts as absent: the store may have dropped it, and the group may have expired the store's copy.
   private mutating func count(
-    _ differences: DifferencePages, of group: ReplicaContent, where isInPlan: ([UInt8]) -> Bool
+    _ differences: DifferencePages, storeTime: KeyDeadline?, where isInPlan: ([UInt8]) -> Bool
   ) throws {
     var pages = differences
-    let now = KeyDeadline.now
+    let eitherTime = storeTime.map { max($0, .now) }
     while let page = try pages.next() {
       for pair in page where isInPlan(pair.key) {
-        if pair.store == nil {
-          let deadline = try group.publishedView?.deadline(of: pair.key, in: measured.keyspace)
-          if deadline.map({ $0 > now }) ?? true { onlyInGroup += 1 }
-        } else if pair.group == nil {
-          onlyInStore += 1
-        } else {
-          different += 1
+        let isInGroup = pair.group.map { !$0.deadline.hasPassed(at: storeTime) } ?? false
+        let isInStore = pair.store.map { !$0.deadline.hasPassed(at: isInGroup ? storeTime : eitherTime) } ?? false
+        switch (isInGroup, isInStore) {
+        case (true, true): different += 1
+        case (true, false): onlyInGroup += 1
+        case (false, true): onlyInStore += 1
+        case (false, false): break
         }
       }
-    }
-  }
-
-  /// The number of keys that the group has with the same value and another deadline.
-  private static func otherDeadlines(
-    among observations: [StoreIndex.Observation], in keyspace: MigratingKeyspace
-  )
-    throws -> Int
-  {
-    let view = try keyspace.replica.view()
-    guard let record = view.keyspace(named: keyspace.name) else { return 0 }
-    let known = try view.digests(
-      in: record, ranges: observations.map { ($0.record.key, $0.record.key + [0]) })
-    let digests = Set(known.map(\.digest))
-    return try observations.count {
-      guard let digest = $0.digest, digests.contains(digest) else { return false }
-      return try view.deadline(of: $0.record.key, in: keyspace.name) != $0.record.deadline
     }
   }
 

@@ -32,7 +32,7 @@ final class StrayCollector {
 
   /// - Parameter direct: changes that this leader did not make.
   func save(_ direct: [StoreIndex.Observation]) async throws {
-    try await save(direct.filter { !$0.hasExpired }.map { ($0.new == nil ? .delete : .put, $0.record) })
+    try await save(direct.filter { !$0.hasExpired }.map(\.stray))
   }
 
   /// - Parameter found: values that differ from the group's when the first pass began.
@@ -49,7 +49,7 @@ final class StrayCollector {
     try await save(uncertain)
   }
 
-  /// Saves values with a TTL or a lease. The group writes none, and it restores its own value when they expire.
+  /// Saves values with a TTL or a lease that the migration does not move. The group writes none, and it restores its own value when they expire.
   func saveExpiring(_ observations: [StoreIndex.Observation]) async throws {
     let records = observations.compactMap { observation in
       observation.record.expiringValue.map { StoreRecord(key: observation.record.key, content: .value($0)) }
@@ -58,9 +58,13 @@ final class StrayCollector {
   }
 
   /// Saves the suspects that the recorded fingerprint does not explain. Call it after each pass that precedes a round.
-  func endPass(over store: any ExternalStore) async throws {
+  /// - Parameter storeTime: read after the pass.
+  func endPass(over store: any ExternalStore, storeTime: KeyDeadline?) async throws {
     if let audit = index.audit {
-      var keys = audit.suspects.filter { !audit.found.agrees(with: audit.recorded, on: $0) }[...]
+      var keys = try audit.suspects.filter {
+        let deadline = try index.scratch.entry(of: $0)?.deadline
+        return !audit.found.agrees(with: audit.recorded, on: $0, deadline: deadline, storeTime: storeTime)
+      }[...]
       while !keys.isEmpty {
         // Few at a time, because each value may have 1 MiB.
         let records = try await store.read(Array(keys.prefix(16)))
@@ -76,7 +80,7 @@ final class StrayCollector {
   func announce(_ differences: [DifferencePages.Difference]) async throws {
     var fingerprint = index.fingerprint
     for pair in differences {
-      fingerprint.allow(replacing: pair.store?.digest, with: pair.group?.digest, for: pair.key)
+      fingerprint.allow(replacing: pair.store?.digest, with: pair.group?.digest, for: pair.key, deadlines: (pair.store?.deadline, pair.group?.deadline))
     }
     try await journal.record(fingerprint)
   }
@@ -90,6 +94,14 @@ final class StrayCollector {
 }
 
 extension StoreIndex.Observation {
+  /// What is saved of a direct write.
+  fileprivate var stray: (kind: StrayKeyspace.Kind, record: StoreRecord) {
+    guard let digest else { return (.delete, record) }
+    guard digest == old?.digest else { return (.put, record) }
+    let deadline = record.deadline?.description ?? "never"
+    return (.expire, StoreRecord(key: record.key, content: .value(Array(deadline.utf8))))
+  }
+
   /// Whether a key with a TTL or a lease is gone. Its value was saved, and no client deleted the group's.
   fileprivate var hasExpired: Bool {
     new == nil && [UnsupportedReason.ttl, .lease].contains { old == .excluded(reason: "\($0)") }

@@ -9,6 +9,8 @@ struct StrayKeyspace: Sendable {
   /// The first part of a saved key, before a slash and the store's key.
   enum Kind: String {
     case put, delete
+    /// A change of the deadline alone. The saved value is the new deadline in RFC 3339 form, or `never`.
+    case expire
     /// Found by a new leader, which cannot tell a direct write from a value that was not yet replaced.
     case uncertain
   }
