@@ -32,7 +32,9 @@ package struct CoordinatorState: Sendable {
       self.storeRoot = storeRoot
     }
 
-    package var areLiveKeysEqual: Bool { differsOnlyByExpiry || (groupRoot == storeRoot && areDeadlinesEqual) }
+    package var areLiveKeysEqual: Bool {
+      differsOnlyByExpiry || (groupRoot == storeRoot && areDeadlinesEqual)
+    }
   }
 
   /// The fields of the status that events set directly.
@@ -174,7 +176,7 @@ package struct CoordinatorState: Sendable {
   /// Whether either side may have expired a key by now, so that its absence from one of them is no mismatch.
   /// - Parameter time: the leader's time of day.
   package func mayHaveExpired(_ deadline: KeyDeadline?, at time: KeyDeadline) -> Bool {
-    deadline.hasPassed(at: time + (max(.zero, clockSkew ?? .zero) + CutoverLimits.maximumSkew))
+    deadline.isDue(at: time + (max(.zero, clockSkew ?? .zero) + CutoverLimits.maximumSkew))
   }
 
   package mutating func shadowMatched(_ count: Int) { for _ in 0..<count { shadow?.matched() } }

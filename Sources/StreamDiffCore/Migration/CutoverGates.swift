@@ -81,7 +81,8 @@ package struct CutoverEvidence: Sendable {
   package func gates(for record: MigrationRecord, _ limits: CutoverLimits) -> [MigrationGate] {
     let isRollback = record.owner != record.plan.origin
     let isCopied = isFollowing && record.stage == .shadow && record.suspension == nil
-    let roots = areRootsEqual.map { $0 ? "equal" : deadlinesDiffer ? "deadlines differ" : "different" } ?? "unknown"
+    let roots =
+      areRootsEqual.map { $0 ? "equal" : deadlinesDiffer ? "deadlines differ" : "different" } ?? "unknown"
     var gates = [
       MigrationGate("copy", isOpen: isCopied, value: isCopied ? "verified" : "incomplete", limit: "verified"),
       MigrationGate(MigrationGate.roots, isOpen: areRootsEqual == true, value: roots, limit: "equal"),

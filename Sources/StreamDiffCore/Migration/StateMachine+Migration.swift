@@ -15,7 +15,8 @@ extension StateMachine {
     if let batch = command.batch {
       let decision =
         try batch.keyspace == name
-        ? write(batch, skipping: 0, to: &transaction) : writeDeadlines(batch, of: name, skipping: 0, &transaction)
+        ? write(batch, skipping: 0, to: &transaction)
+        : writeDeadlines(batch, of: name, skipping: 0, &transaction)
       switch decision {
       case .refused(let refusal): return .refused(refusal)
       case .decided(let conflicts): return .applied(operations: batch.operations.count, conflicts: conflicts)

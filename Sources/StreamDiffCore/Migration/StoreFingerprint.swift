@@ -35,7 +35,11 @@ package struct StoreFingerprint: Hashable, Sendable {
   ) {
     for (digest, deadline) in [(old, deadlines.old), (new, deadlines.new)] {
       guard let word = Self.word(digest, deadline), !ignored.contains(word) else { continue }
-      if let second = second(of: deadline) { flip(word, in: second) } else { buckets[Self.bucket(of: key)] ^= word }
+      if let second = second(of: deadline) {
+        flip(word, in: second)
+      } else {
+        buckets[Self.bucket(of: key)] ^= word
+      }
     }
   }
 
@@ -81,7 +85,7 @@ package struct StoreFingerprint: Hashable, Sendable {
   }
 
   private func second(of deadline: KeyDeadline?) -> UInt64? {
-    deadline.hasPassed(at: horizon) ? deadline?.second : nil
+    deadline.isDue(at: horizon) ? deadline?.second : nil
   }
 
   private static func bucket(of key: [UInt8]) -> Int { Int(CRC32C(key).rawValue % UInt32(bucketCount)) }
@@ -115,7 +119,9 @@ extension StoreFingerprint {
   package init?(decoding bytes: [UInt8]) {
     var reader = LittleEndianReader(bytes)
     if !bytes.count.isMultiple(of: 2) {
-      guard reader.u8() == Self.horizonTag, let time = reader.u64(), let count = reader.u64() else { return nil }
+      guard reader.u8() == Self.horizonTag, let time = reader.u64(), let count = reader.u64() else {
+        return nil
+      }
       horizon = KeyDeadline(unixMilliseconds: time)
       for _ in 0..<count {
         guard let second = reader.u64(), let sum = reader.u64() else { return nil }

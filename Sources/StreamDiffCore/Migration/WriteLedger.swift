@@ -14,7 +14,8 @@ package struct WriteLedger: Sendable {
 
     package init(_ operation: Operation, using hash: inout SHA256) {
       switch operation.change {
-      case .put(let value): self.init(key: operation.key, value: value, deadline: operation.deadline, using: &hash)
+      case .put(let value):
+        self.init(key: operation.key, value: value, deadline: operation.deadline, using: &hash)
       case .delete: self.init(key: operation.key, value: nil, using: &hash)
       }
     }
@@ -58,7 +59,7 @@ package struct WriteLedger: Sendable {
   package func cause(of found: Write, replacing deadline: KeyDeadline?, storeTime: KeyDeadline?) -> Cause {
     if contains(found) { return .migration }
     guard case .delete(let key) = found else { return .directWrite }
-    return deadline.hasPassed(at: storeTime) || expiries[key].hasPassed(at: storeTime) ? .expiry : .directWrite
+    return deadline.isDue(at: storeTime) || expiries[key].isDue(at: storeTime) ? .expiry : .directWrite
   }
 
   package mutating func begin(_ write: Write) {
@@ -85,13 +86,15 @@ package struct WriteLedger: Sendable {
   }
 
   private mutating func noteExpiry(_ write: Write) {
-    if case .expiry(let key, let deadline) = write { expiries[key] = min(expiries[key] ?? deadline, deadline) }
+    if case .expiry(let key, let deadline) = write {
+      expiries[key] = min(expiries[key] ?? deadline, deadline)
+    }
   }
 }
 
 extension KeyDeadline? {
   /// False for a key without a deadline, and if the time is not known.
-  package func hasPassed(at time: KeyDeadline?) -> Bool {
+  package func isDue(at time: KeyDeadline?) -> Bool {
     guard let deadline = self, let time else { return false }
     return deadline <= time
   }

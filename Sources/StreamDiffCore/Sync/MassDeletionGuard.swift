@@ -29,7 +29,7 @@ package struct MassDeletionGuard: Sendable {
     loss(deleting: count, leaving: remaining, now: now) == nil
   }
 
-  /// Notes entries that have expired. They count neither as lost nor as left.
+  /// Notes entries that have expired. They are not lost, and make up for no deletion that follows.
   package mutating func expire(_ count: Int) {
     for index in intervals.indices { intervals[index].expired += count }
   }
@@ -48,11 +48,15 @@ package struct MassDeletionGuard: Sendable {
     if intervals.last.map({ now - $0.start >= step }) ?? true { intervals.append(Interval(start: now)) }
     let last = intervals.count - 1
     intervals[last].deleted += count
-    if count + remaining > intervals[last].unexpiredPeak {
+    if max(count + remaining, intervals[last].expired) > intervals[last].unexpiredPeak {
       (intervals[last].peak, intervals[last].expired) = (count + remaining, 0)
     }
-    let peak = intervals.reduce(0) { max($0, $1.unexpiredPeak) }
-    let lost = min(intervals.reduce(0) { $0 + $1.deleted }, peak - remaining)
-    return lost <= remaining || lost < (remaining == 0 ? 2 : 10) ? nil : Loss(deleted: lost, peak: peak)
+    let deleted = intervals.reduce(0) { $0 + $1.deleted }
+    // Entries that expired after a peak were not lost from it. A later peak lacks them, so they hide no later wipe.
+    return intervals.compactMap { interval in
+      let lost = min(deleted, interval.unexpiredPeak - remaining)
+      return lost <= remaining + interval.expired || lost < (remaining == 0 ? 2 : 10)
+        ? nil : Loss(deleted: lost, peak: interval.unexpiredPeak)
+    }.max { $0.peak < $1.peak }
   }
 }

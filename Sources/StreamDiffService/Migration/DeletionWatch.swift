@@ -31,7 +31,9 @@ final class DeletionWatch {
   /// Returns once the keys that the store lacks may be deleted from the group.
   /// - Parameter storeTime: keys with a deadline up to this have expired, perhaps under no leader, and do not count.
   /// - Throws: `Suspension.massDeletion`.
-  func check(_ group: ReplicaContent, against index: StoreIndex, over link: StoreLink, storeTime: KeyDeadline?) async throws {
+  func check(
+    _ group: ReplicaContent, against index: StoreIndex, over link: StoreLink, storeTime: KeyDeadline?
+  ) async throws {
     var pages = try DifferencePages(group, index)
     var hash = SHA256()
     var forwarded: Set<WriteLedger.Write>?

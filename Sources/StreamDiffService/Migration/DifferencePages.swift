@@ -12,7 +12,9 @@ struct DifferencePages {
     var store: ScratchIndex.Entry?
 
     /// Whether the store lacks the key, and may have expired it.
-    func isExpiry(at storeTime: KeyDeadline?) -> Bool { store == nil && (group?.deadline).hasPassed(at: storeTime) }
+    func isExpiry(at storeTime: KeyDeadline?) -> Bool {
+      store == nil && (group?.deadline).isDue(at: storeTime)
+    }
   }
 
   private static let pageKeys = 1024
@@ -82,7 +84,9 @@ struct DifferencePages {
   }
 
   private func entry(_ record: DigestRecord) throws -> ScratchIndex.Entry {
-    let deadline = try group.keyspace.flatMap { try group.publishedView?.deadline(of: record.key, in: $0.name) }
+    let deadline = try group.keyspace.flatMap {
+      try group.publishedView?.deadline(of: record.key, in: $0.name)
+    }
     return .value(record.digest, bytes: record.valueBytes, deadline: deadline)
   }
 }

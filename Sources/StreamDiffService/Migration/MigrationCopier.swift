@@ -60,7 +60,9 @@ final class MigrationCopier {
       link.prover.checkedAllKeys()
       try await readClock()
       try index.moveHorizon(for: storeTime.latest)
-      if try link.check().owner == .group { try await strays.endPass(over: store, storeTime: storeTime.latest) }
+      if try link.check().owner == .group {
+        try await strays.endPass(over: store, storeTime: storeTime.latest)
+      }
       try await synchronize(toBarrier: true)
     }
     progress.report { $0.beganFollowing(now: now) }
@@ -190,7 +192,8 @@ final class MigrationCopier {
     progress.report { $0.indexed(entries: index.count) }
     guard owner == .store else { return }
     deletions.saw(
-      expired: changes.count { $0.isSupported && cause(of: $0) == .expiry }, created: changes.count { $0.old == nil })
+      expired: changes.count { $0.isSupported && cause(of: $0) == .expiry },
+      created: changes.count { $0.old == nil })
     if areFromFeed, store.address.kind == .etcd { try await rewriteUnchanged(observations) }
     // A key that reads the same may have moved to another shard, whose mark has to cover it from now on.
     if areFromFeed, store.address.kind != .etcd, changes.count < observations.count {
@@ -214,7 +217,8 @@ final class MigrationCopier {
 
   /// Gives watchers an event for each key that changed and changed back. A scan of etcd may have seen the value between.
   private func rewriteUnchanged(_ observations: [StoreIndex.Observation]) async throws {
-    let changed = Set(try differing(observations, from: keyspace.replica.view()).map(\.observation.record.key))
+    let changed = Set(
+      try differing(observations, from: keyspace.replica.view()).map(\.observation.record.key))
     let operations = observations.filter { $0.isSupported && !changed.contains($0.record.key) }
       .map { Operation($0.record) }
     try await link.copy(operations)
@@ -234,7 +238,9 @@ final class MigrationCopier {
       in: record, ranges: observations.map { ($0.record.key, $0.record.key + [0]) })[...]
     return try observations.compactMap {
       let key = $0.record.key
-      guard $0.digest == (known.first?.key == key ? known.popFirst()?.digest : nil) else { return ($0, false) }
+      guard $0.digest == (known.first?.key == key ? known.popFirst()?.digest : nil) else {
+        return ($0, false)
+      }
       return try view.deadline(of: key, in: keyspace.name) == $0.new?.deadline ? nil : ($0, true)
     }
   }
@@ -289,7 +295,8 @@ final class MigrationCopier {
           progress.report { $0.passAdvanced(to: share) }
         }
       } else {
-        try await copyToGroup(wanted.filter { $0.store == nil }.map { Operation(key: $0.key, change: .delete) })
+        try await copyToGroup(
+          wanted.filter { $0.store == nil }.map { Operation(key: $0.key, change: .delete) })
         try await readAgain(wanted.filter { $0.store != nil }.map(\.key))
       }
     }
@@ -304,7 +311,8 @@ final class MigrationCopier {
     if excluded > 0 { skipped += try index.listExclusions() }
     var comparison = CoordinatorState.Comparison(groupRoot: group.tree.root, storeRoot: tree.root)
     if record.plan.movesDeadlines {
-      comparison.areDeadlinesEqual = try group.deadlineTree.root == index.scratch.refreshedTree(of: .deadlines).root
+      comparison.areDeadlinesEqual =
+        try group.deadlineTree.root == index.scratch.refreshedTree(of: .deadlines).root
       comparison.differsOnlyByExpiry = try !comparison.areLiveKeysEqual && differsOnlyByExpiry(group, record)
     }
     comparison.groupEntries = max(0, group.tree.count - index.leftOut)
@@ -332,7 +340,8 @@ final class MigrationCopier {
   private func copyToGroup(_ operations: [Operation], deadlines: [StoreRecord] = []) async throws {
     if operations.contains(where: { $0.change == .delete }) { link.prover.noteDeletion() }
     do {
-      try await link.copy(operations, deadlines: deadlines.map { Operation(settingDeadline: $0.deadline, of: $0.key) })
+      try await link.copy(
+        operations, deadlines: deadlines.map { Operation(settingDeadline: $0.deadline, of: $0.key) })
     } catch {
       progress.count(.failed, operations.count + deadlines.count)
       throw error
@@ -345,7 +354,8 @@ final class MigrationCopier {
   private func copyToStore(_ page: [DifferencePages.Difference], of group: ReplicaContent) async throws {
     // A key that is due counts as absent. The store would drop it at once, but may hold an older version that lives longer.
     var differences = page.filter { !$0.isExpiry(at: storeTime.latest) }
-    for position in differences.indices where (differences[position].group?.deadline).hasPassed(at: storeTime.latest) {
+    for position in differences.indices
+    where (differences[position].group?.deadline).isDue(at: storeTime.latest) {
       differences[position].group = nil
     }
     guard !differences.isEmpty else { return }
@@ -358,7 +368,9 @@ final class MigrationCopier {
       operations[puts[position]].deadline = differences[puts[position]].group?.deadline
     }
     let writes = zip(operations, differences).map { [scope = store.scope] in
-      StoreWrite($0, expectingDeadline: scope.carriesDeadlines && $1.store != nil ? .exactly($1.store?.deadline) : .any)
+      StoreWrite(
+        $0, expectingDeadline: scope.carriesDeadlines && $1.store != nil ? .exactly($1.store?.deadline) : .any
+      )
     }
     try await strays.announce(differences)
     let outcomes: [StoreOutcome]

@@ -78,7 +78,8 @@ final class ShadowReader: Sendable {
       }
       switch (original.content, copy.content) {
       case (.unsupported, _), (_, .unsupported): break  // such keys have their own gate
-      default: if original == copy { matches += 1 } else if !isExpiring(original, copy) { suspects[key] = original }
+      default:
+        if original == copy { matches += 1 } else if !isExpiring(original, copy) { suspects[key] = original }
       }
     }
     for _ in 0..<Self.confirmations where !suspects.isEmpty {
@@ -99,7 +100,8 @@ final class ShadowReader: Sendable {
 
   /// Whether one side may have expired the key before the other. That counts neither way.
   private func isExpiring(_ first: StoreRecord, _ second: StoreRecord) -> Bool {
-    guard first.content == .absent || second.content == .absent, let deadline = first.deadline ?? second.deadline
+    guard first.content == .absent || second.content == .absent,
+      let deadline = first.deadline ?? second.deadline
     else { return false }
     return progress.current.mayHaveExpired(deadline, at: .now)
   }

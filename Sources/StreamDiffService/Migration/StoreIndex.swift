@@ -74,7 +74,8 @@ final class StoreIndex {
     var observations: [Observation] = []
     for record in records.sorted(by: { KeyOrder.precedes($0.key, $1.key) }) {
       if observations.last?.record.key == record.key { observations.removeLast() }
-      let write = WriteLedger.Write(key: record.key, value: record.value, deadline: record.deadline, using: &hash)
+      let write = WriteLedger.Write(
+        key: record.key, value: record.value, deadline: record.deadline, using: &hash)
       observations.append(Observation(record: record, write: write, old: try scratch.entry(of: record.key)))
     }
     return observations
@@ -115,7 +116,9 @@ final class StoreIndex {
     var page = try expiries(from: (passed.lowerBound, []), through: passed.upperBound)
     while let last = page.last {
       for (deadline, key) in page {
-        if let digest = try scratch.entry(of: key)?.digest { moved.refile(digest, for: key, deadline: deadline) }
+        if let digest = try scratch.entry(of: key)?.digest {
+          moved.refile(digest, for: key, deadline: deadline)
+        }
       }
       page = try due(at: passed.upperBound, after: last)
     }
@@ -124,7 +127,9 @@ final class StoreIndex {
   }
 
   private func expiries(from start: Expiry, through time: KeyDeadline) throws -> [Expiry] {
-    try scratch.expiries(from: start, through: time, limit: Self.expiryPageKeys).filter { $0.deadline <= time }
+    try scratch.expiries(from: start, through: time, limit: Self.expiryPageKeys).filter {
+      $0.deadline <= time
+    }
   }
 
   func listExclusions() throws -> [MigrationStatus.ListedKey] {

@@ -41,7 +41,9 @@ struct StoreSurvey: CustomStringConvertible {
     }
     let group = try await keyspace.content()
     let storeTime = try await plan.movesDeadlines ? store.clock().latest : nil
-    try count(DifferencePages(group, index), storeTime: storeTime) { store.scope.contains($0) && plan.contains($0) }
+    try count(DifferencePages(group, index), storeTime: storeTime) {
+      store.scope.contains($0) && plan.contains($0)
+    }
     unsupported = index.scratch.excludedCount
     measured.groupEntries = group.tree.count
     measured.storeEntries = index.count
@@ -59,8 +61,8 @@ struct StoreSurvey: CustomStringConvertible {
     let eitherTime = storeTime.map { max($0, .now) }
     while let page = try pages.next() {
       for pair in page where isInPlan(pair.key) {
-        let isInGroup = pair.group.map { !$0.deadline.hasPassed(at: storeTime) } ?? false
-        let isInStore = pair.store.map { !$0.deadline.hasPassed(at: isInGroup ? storeTime : eitherTime) } ?? false
+        let isInGroup = pair.group.map { !$0.deadline.isDue(at: storeTime) } ?? false
+        let isInStore = pair.store.map { !$0.deadline.isDue(at: isInGroup ? storeTime : eitherTime) } ?? false
         switch (isInGroup, isInStore) {
         case (true, true): different += 1
         case (true, false): onlyInGroup += 1

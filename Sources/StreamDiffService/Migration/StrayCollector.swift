@@ -80,7 +80,9 @@ final class StrayCollector {
   func announce(_ differences: [DifferencePages.Difference]) async throws {
     var fingerprint = index.fingerprint
     for pair in differences {
-      fingerprint.allow(replacing: pair.store?.digest, with: pair.group?.digest, for: pair.key, deadlines: (pair.store?.deadline, pair.group?.deadline))
+      fingerprint.allow(
+        replacing: pair.store?.digest, with: pair.group?.digest, for: pair.key,
+        deadlines: (pair.store?.deadline, pair.group?.deadline))
     }
     try await journal.record(fingerprint)
   }

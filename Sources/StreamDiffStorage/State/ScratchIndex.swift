@@ -57,7 +57,8 @@ package final class ScratchIndex: Sendable {
   package func entry(of key: [UInt8]) throws(StorageError) -> Entry? {
     if let stored = try read(key, in: .digests)?.withBytes({ StoredDigest($0) }) {
       let deadline = try hasDeadlines.load(ordering: .relaxed) ? read(key, in: .deadlines) : nil
-      return .value(stored.digest, bytes: stored.valueBytes, deadline: deadline.flatMap { KeyDeadline(bytes: $0) })
+      return .value(
+        stored.digest, bytes: stored.valueBytes, deadline: deadline.flatMap { KeyDeadline(bytes: $0) })
     }
     guard excludedCount > 0 else { return nil }
     return try read(key, in: .exclusions).map { .excluded(reason: String(decoding: $0, as: UTF8.self)) }
@@ -66,7 +67,9 @@ package final class ScratchIndex: Sendable {
   /// - Parameters:
   ///   - changes: distinct keys, each with the entry that the index has and the one that it gets.
   ///   - listsExpiries: whether `expiries` is to list these keys.
-  package func update(_ changes: [(key: [UInt8], old: Entry?, new: Entry?)], pass: UInt32, listsExpiries: Bool = true)
+  package func update(
+    _ changes: [(key: [UInt8], old: Entry?, new: Entry?)], pass: UInt32, listsExpiries: Bool = true
+  )
     throws(StorageError)
   {
     let batch = WriteBatch()
@@ -118,7 +121,8 @@ package final class ScratchIndex: Sendable {
       return batch.delete(Table.deadlineDigests.prefix + key)
     }
     var hash = SHA256()
-    let stored = StoredDigest(digest: EntryDigest.of(key: key, value: bytes, using: &hash), valueBytes: bytes.count)
+    let stored = StoredDigest(
+      digest: EntryDigest.of(key: key, value: bytes, using: &hash), valueBytes: bytes.count)
     batch.put(Table.deadlines.prefix + key, bytes)
     batch.put(Table.deadlineDigests.prefix + key, stored.withBytes { Array($0) })
     if isListed { batch.put(Table.expiries.prefix + bytes + key, []) }
@@ -138,7 +142,9 @@ package final class ScratchIndex: Sendable {
     }
   }
 
-  package func records(of part: Part = .values, in range: KeyRange, limit: Int) throws(StorageError) -> [DigestRecord] {
+  package func records(of part: Part = .values, in range: KeyRange, limit: Int) throws(StorageError)
+    -> [DigestRecord]
+  {
     var records: [DigestRecord] = []
     try cursor(part).forEach(from: range.lower, to: range.upper) { key, stored in
       records.append(DigestRecord(key: Array(key), digest: stored.digest, valueBytes: stored.valueBytes))
@@ -164,7 +170,9 @@ package final class ScratchIndex: Sendable {
   }
 
   /// Lists keys by deadline and then by key, from `start` on. It ends with the first whose deadline is after `end`.
-  package func expiries(from start: (deadline: KeyDeadline, key: [UInt8]), through end: KeyDeadline, limit: Int)
+  package func expiries(
+    from start: (deadline: KeyDeadline, key: [UInt8]), through end: KeyDeadline, limit: Int
+  )
     throws(StorageError) -> [(deadline: KeyDeadline, key: [UInt8])]
   {
     let last = end.bytes
@@ -189,7 +197,9 @@ package final class ScratchIndex: Sendable {
     }
   }
 
-  private func rows(of table: Table, from start: [UInt8], limit: Int, isLast: ([UInt8]) -> Bool = { _ in false }) throws(StorageError) -> [(
+  private func rows(
+    of table: Table, from start: [UInt8], limit: Int, isLast: ([UInt8]) -> Bool = { _ in false }
+  ) throws(StorageError) -> [(
     key: [UInt8], value: [UInt8]
   )] {
     let prefix = table.prefix
