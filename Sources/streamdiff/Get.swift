@@ -117,7 +117,7 @@ struct Get: AsyncParsableCommand {
     } else {
       printer.add(proven.value)
     }
-    printer.finish(index: proven.index, proof: proven.json)
+    printer.finish(index: proven.index, deadline: proven.deadline, proof: proven.json)
     if trusted == nil, !server.json {
       Output.complain("the proof leads to root \(proven.root); --root checks it against yours")
     }
@@ -134,7 +134,7 @@ struct Get: AsyncParsableCommand {
       if isJSON { bytes += more } else { Output.write(more) }
     }
 
-    func finish(index: LogIndex, deadline: KeyDeadline? = nil, proof: JSON? = nil) {
+    func finish(index: LogIndex, deadline: KeyDeadline?, proof: JSON? = nil) {
       guard isJSON else { return }
       var value = JSONText.member("value", bytes)
       if let deadline { value += deadline.jsonSuffix }

@@ -23,6 +23,8 @@ def collect(work: Path) -> Outputs:
     with Server(work / "single", *HTTP_FLAGS) as server:
         for scenario in (_keys, _transfers, _refusals, _watch, _session, _snapshots, _mirror, _disk, _damage):
             scenario(outputs, server, work)
+    with Server(work / "expiring", *HTTP_FLAGS) as server:
+        _deadlines(outputs, server)
     _stores(outputs, work)
     # A slow machine must not degrade a member, which would move leadership.
     with ZonedGroup(work, (*HTTP_FLAGS, "--degraded-latency=10s")) as group:
@@ -41,6 +43,18 @@ def _keys(outputs: Outputs, server: Server, work: Path) -> None:
     outputs.run("delete", "binary", server=server)
     outputs.run("tune", "level-max=6", "--peer", "127.0.0.1", server=server)
     outputs.run("tune", server=server)
+
+
+def _deadlines(outputs: Outputs, server: Server) -> None:
+    keyspace = ("--keyspace", "expiring")
+    outputs.run("put", "key", "value", "--ttl=1h", *keyspace, server=server)
+    for key, code in (("key", 0), ("absent", 1)):
+        outputs.run("expire", key, "2h", *keyspace, server=server, code=code)
+    for command in ("get", "get --proof"):
+        outputs.run(command, "key", *keyspace, server=server)
+    outputs.run("scan", *keyspace, server=server)
+    outputs.run("status", server=server)
+    outputs.scrape(server, "expiring_keys")
 
 
 def _transfers(outputs: Outputs, server: Server, work: Path) -> None:

@@ -28,6 +28,8 @@ ALLOWED = {
     "KeyValue/Scan": READERS,
     "KeyValue/Watch": READERS,
     "KeyValue/Put": WRITERS,
+    "KeyValue/PutExpiring": WRITERS,
+    "KeyValue/Expire": WRITERS | {"scoped"},  # an empty request is invalid
     "KeyValue/Delete": WRITERS,
     "Files/Stat": READERS,
     "Files/List": READERS,
@@ -199,6 +201,9 @@ def test_commands_exit_with_5_without_their_role(secured, authority, tmp_path):
     for name, role, *arguments in [
         ("reader", "writer", "put", "k", "other"),
         ("reader", "writer", "delete", "k"),
+        ("reader", "writer", "expire", "k", "1h"),
+        ("scoped", "writer", "expire", "k", "1h", "--keyspace=docs"),
+        ("scoped", "writer", "put", "k", "other", "--ttl=1h", "--keyspace=docs"),
         ("reader", "writer", "push", source, "--keyspace=docs"),
         ("scoped", "writer", "push", source, "--keyspace=docs"),
         ("scoped", "reader", "pull", tmp_path / "out.ndjson"),

@@ -1,12 +1,21 @@
+extension ControlTable {
+  /// Refuses a change to a mirror's target, unless it comes from the mirror's session.
+  package func mirrorRefusal(toChange keyspace: KeyspaceName, by session: SessionID? = nil) -> StateMachine
+    .Refusal?
+  {
+    guard let record = mirror(of: keyspace), record.session != session else { return nil }
+    return .control(
+      "keyspace \(keyspace) is a read-only mirror of group \(record.source): change it there, or run `mirror --detach`"
+    )
+  }
+}
+
 extension StateTransaction {
   /// Refuses a change to a mirror's target, unless it comes from the mirror's session.
   package func mirrorRefusal(toChange keyspace: KeyspaceName, by session: SessionID? = nil) -> StateMachine
     .Refusal?
   {
-    guard let record = controls.mirror(of: keyspace), record.session != session else { return nil }
-    return .control(
-      "keyspace \(keyspace) is a read-only mirror of group \(record.source): change it there, or run `mirror --detach`"
-    )
+    controls.mirrorRefusal(toChange: keyspace, by: session)
   }
 
   /// Stores the position that an applied batch carries.

@@ -134,6 +134,7 @@ struct ExportService: Sendable {
     response.root = tree.root
     response.value = try view.get(key, in: keyspace)
     guard response.value != nil else { return response }
+    response.deadline = try view.deadline(of: key, in: name)
     response.proof = try MerkleProof(of: key, in: tree) { range in
       try view.digests(in: keyspace, ranges: [(lower: range.lower, upper: range.upper)]).map(\.digest)
     }

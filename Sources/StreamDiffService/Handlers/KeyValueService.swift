@@ -118,7 +118,11 @@ public final class KeyValueService: Sendable {
       let needsView: @Sendable () -> Bool = { [replica] in
         read.version != nil || replica.store.hasVersionsOrDeadlines(keyspace)
       }
-      if !needsView(), respond(to: call, request, cached, keyspace) { return }
+      if !needsView() {
+        if respond(to: call, request, cached, keyspace) { return }
+      } else if read.version == nil, let entry = try replica.cachedEntry(request.key, in: keyspace) {
+        if respond(to: call, request, entry.read, keyspace, deadline: entry.deadline) { return }
+      }
       let isTaken = pool.submit { [self] in
         do {
           if !needsView() {
@@ -151,15 +155,17 @@ public final class KeyValueService: Sendable {
 
   /// - Returns: `false` when the read would have to wait for the disk.
   private func respond(
-    to call: UnaryCall, _ request: GetRequest, _ read: ReadResult, _ keyspace: KeyspaceName
+    to call: UnaryCall, _ request: GetRequest, _ read: ReadResult, _ keyspace: KeyspaceName,
+    deadline: KeyDeadline? = nil
   ) -> Bool {
-    let response: GetResponse
+    var response: GetResponse
     let kind = replica.store.keyspace(named: keyspace)?.kind
     switch read {
     case .found(let value, let index): response = request.response(value: value, index: index, kind: kind)
     case .absent(let index): response = GetResponse(value: nil, index: index, kind: kind)
     case .wouldBlock: return false
     }
+    response.deadline = deadline
     counters.get.add(1)
     call.respond(response.encode())
     return true

@@ -8,6 +8,8 @@ public struct ProvenEntry: Sendable {
   public let index: LogIndex
   public let root: Digest
   public let proof: MerkleProof
+  /// When the key expires. The proof does not cover it.
+  public let deadline: KeyDeadline?
 }
 
 extension StreamDiffClient {
@@ -93,7 +95,8 @@ extension StreamDiffClient {
     guard response.proof.proves(key: key, value: value, root: root) else {
       throw ClientFailure(.verification, "the proof of \(printable(key)) does not lead to root \(root)")
     }
-    return ProvenEntry(value: value, index: response.index, root: root, proof: response.proof)
+    return ProvenEntry(
+      value: value, index: response.index, root: root, proof: response.proof, deadline: response.deadline)
   }
 
   /// Refuses an answer from a server that has ignored the snapshot, as an older release behind a proxy would.

@@ -211,6 +211,7 @@ package struct ProveResponse: WireMessage {
   package var index = LogIndex.zero
   package var root = KeyspacePosition.empty.root
   package var proof = MerkleProof(leaf: [], path: [])
+  package var deadline: KeyDeadline?
   /// The version that was read; `nil` if the keyspace is not versioned.
   package var version: UInt64?
 
@@ -237,6 +238,7 @@ package struct ProveResponse: WireMessage {
       response.index = LogIndex(message.index)
       response.root = root
       response.version = message.version == 0 ? nil : message.version
+      response.deadline = try ProtoCoding.deadline(ofKey: message.deadline_ms)
       response.proof = MerkleProof(leaf: leaf, path: path)
       return response
     }
@@ -249,6 +251,7 @@ package struct ProveResponse: WireMessage {
       $0.index = index.rawValue
       $0.root = $1.bytes(root.bytes)
       $0.version = version ?? 0
+      $0.deadline_ms = deadline?.unixMilliseconds ?? 0
       $0.leaf = $1.bytes(proof.leaf.flatMap(\.bytes))
       $0.n_path = proof.path.count
       $0.path = $1.messages(proof.path, streamdiff__v1__proof_step__init) {

@@ -174,6 +174,7 @@ private enum ServerSamples {
       PutRequest(key: key, value: [1], session: Samples.session, ordinal: Ordinal(1))),
     call(
       "/streamdiff.v1.KeyValue/Put", PutRequest(key: key, value: [2], expectation: .digest(Samples.digest))),
+    call("/streamdiff.v1.KeyValue/Expire", ExpireRequest(key: key, ttl: TimeToLive(.seconds(3600)))),
     call("/streamdiff.v1.KeyValue/Delete", DeleteRequest(key: [9], expectation: .absent)),
     call("/streamdiff.v1.KeyValue/Scan", ScanRequest(prefix: Array("key-10000".utf8))),
     call("/streamdiff.v1.KeyValue/Scan", ScanRequest(after: key, limit: 3, keysOnly: true)),

@@ -52,6 +52,25 @@ struct MessageCodingTests {
     #expect(Array(message.encode().readableBytesView) == bytes)
   }
 
+  @Test("TTLs and deadlines have their field numbers, and values out of range are refused")
+  func deadlines() throws {
+    func check<M: WireMessage>(_ message: M, _ change: (inout M) -> Void, head: [UInt8]) throws {
+      var message = message
+      change(&message)
+      #expect(Array(message.encode().readableBytesView) == head + [5])
+      #expect(try M(decoding: Samples.buffer(head + [5])) == message)
+      let largest = [UInt8](repeating: 0xff, count: 9) + [1]
+      #expect(throws: WireError.self) { try M(decoding: Samples.buffer(head + largest)) }
+    }
+    let ttl = TimeToLive(.microseconds(4001))
+    let deadline = KeyDeadline(unixMilliseconds: 5)
+    try check(PutRequest(key: [], value: []), { $0.ttl = ttl }, head: [0x50])
+    try check(ExpireRequest(key: [], ttl: nil), { $0.ttl = ttl }, head: [0x18])
+    try check(PutResponse(index: .zero), { $0.deadline = deadline }, head: [0x10])
+    try check(ExpireResponse(index: .zero, isFound: false), { $0.deadline = deadline }, head: [0x18])
+    try check(GetResponse(value: nil, index: .zero, kind: nil), { $0.deadline = deadline }, head: [0x38])
+  }
+
   @Test("fields of a newer version are skipped")
   func unknownFields() throws {
     let bytes: [UInt8] = [0x12, 1, 1, 0x98, 6, 1, 0xa2, 6, 2, 7, 7]

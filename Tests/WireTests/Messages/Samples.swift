@@ -16,6 +16,10 @@ enum Samples {
     PutRequest(keyspace: "a", key: [1], value: [], expectation: .absent),
     PutRequest(keyspace: "a", key: [1], value: [2], expectation: .digest(digest)),
     PutResponse(index: LogIndex(12)),
+    ExpireRequest(
+      keyspace: "a", key: [1], ttl: TimeToLive(.seconds(9)), session: session, ordinal: Ordinal(2)),
+    ExpireRequest(key: [1], ttl: nil),
+    ExpireResponse(index: LogIndex(14), isFound: true, deadline: .latest),
     DeleteRequest(keyspace: "a", key: [1], expectation: .absent, session: session, ordinal: Ordinal(9)),
     DeleteRequest(key: [1], expectation: .digest(digest)),
     DeleteRequest(key: [1]),

@@ -1096,7 +1096,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__lease__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__lease__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__prove_response__field_descriptors[7] =
+static const ProtobufCFieldDescriptor streamdiff__v1__prove_response__field_descriptors[8] =
 {
   {
     "found",
@@ -1182,8 +1182,21 @@ static const ProtobufCFieldDescriptor streamdiff__v1__prove_response__field_desc
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "deadline_ms",
+    8,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__ProveResponse, deadline_ms),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__prove_response__field_indices_by_name[] = {
+  7,   /* field[7] = deadline_ms */
   0,   /* field[0] = found */
   2,   /* field[2] = index */
   4,   /* field[4] = leaf */
@@ -1195,7 +1208,7 @@ static const unsigned streamdiff__v1__prove_response__field_indices_by_name[] = 
 static const ProtobufCIntRange streamdiff__v1__prove_response__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 7 }
+  { 0, 8 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__prove_response__descriptor =
 {
@@ -1205,7 +1218,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__prove_response__descriptor =
   "Streamdiff__V1__ProveResponse",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__ProveResponse),
-  7,
+  8,
   streamdiff__v1__prove_response__field_descriptors,
   streamdiff__v1__prove_response__field_indices_by_name,
   1,  streamdiff__v1__prove_response__number_ranges,

@@ -194,10 +194,14 @@ struct  Streamdiff__V1__ProveResponse
    * as in GetResponse
    */
   uint64_t version;
+  /*
+   * as in GetResponse; the proof does not cover it
+   */
+  uint64_t deadline_ms;
 };
 #define STREAMDIFF__V1__PROVE_RESPONSE__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__prove_response__descriptor) \
-    , 0, {0,NULL}, 0, {0,NULL}, {0,NULL}, 0,NULL, 0 }
+    , 0, {0,NULL}, 0, {0,NULL}, {0,NULL}, 0,NULL, 0, 0 }
 
 
 struct  Streamdiff__V1__ProofStep
