@@ -227,6 +227,7 @@ struct Pull: AsyncParsableCommand {
         client, flags.keyspace.name, wait: flags.wait?.duration ?? PushWait.defaultLimit
       ) { Output.complain($0) }
       follower.beforeRound = beforeRound
+      follower.followsDeadlines = store.ttl
       if flags.waitForKeyspace { try await follower.waitForKeyspace(andPush: !flags.paths.isEmpty) }
       try await follower.run(options, onRound: { report($0, of: flags.keyspace.name) }) {
         try await client.pull(flags.keyspace.name, to: location, options: $0, observer: observer)

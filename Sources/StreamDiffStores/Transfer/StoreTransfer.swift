@@ -13,6 +13,12 @@ package struct StoreTransfer: ExternalDestination {
 
   package var name: String { store.address.description }
   package var prefix: [UInt8] { store.scope.prefix }
+  package var carriesDeadlines: Bool { store.scope.carriesDeadlines }
+
+  package var deadlineRefusal: String {
+    "has a deadline"
+      + (store.address.kind == .redis ? "; pass --ttl to include it" : ", which etcd cannot store")
+  }
 
   package func covers(_ key: [UInt8]) -> Bool { store.scope.contains(key) }
 
@@ -24,8 +30,13 @@ package struct StoreTransfer: ExternalDestination {
       var puts: [Operation] = []
       for record in page.records {
         switch record.content {
-        case .value(let value): puts.append(Operation(key: record.key, change: .put(value: value)))
-        case .unsupported(let reason): collector.skip(record.key, reason.description)
+        case .value(let value):
+          var put = Operation(key: record.key, change: .put(value: value))
+          put.deadline = record.deadline
+          puts.append(put)
+        case .unsupported(let reason):
+          collector.skip(record.key, reason.description)
+          if reason == .ttl, !collector.exclusions.contains(record.key) { checks?.adviseTTL() }
         case .absent: break
         }
       }
@@ -38,8 +49,16 @@ package struct StoreTransfer: ExternalDestination {
   package func beginWriting() async throws -> SpaceBudget? { try await checks?.beforeWriting() }
   package func endWriting() async throws { try await checks?.afterWriting(isComplete: true) }
 
-  package func write(_ operations: [Operation]) async throws -> [String?] {
-    let outcomes = try await store.write(operations)
+  /// Within the tolerated skew this machine's clock counts too, so that a key which the group has just expired is due.
+  package func now() async throws -> KeyDeadline {
+    let clock = try await store.clock()
+    return clock.skewProblem(of: store.address) == nil ? max(clock.latest, .now) : clock.earliest
+  }
+
+  package func write(_ writes: [ExternalWrite]) async throws -> [String?] {
+    var outcomes = try await store.write(
+      writes.map { StoreWrite($0.operation, expectingDeadline: .exactly($0.oldDeadline)) })
+    try await repeatAfterExpiry(writes, &outcomes)
     try await checks?.afterWriting(isComplete: false)
     return outcomes.map { outcome in
       switch outcome {
@@ -48,6 +67,24 @@ package struct StoreTransfer: ExternalDestination {
       case .unsupported(let reason): reason.description
       }
     }
+  }
+
+  /// A key that has expired since it was read is no conflict: its deletion is done, and its put now expects no entry.
+  private func repeatAfterExpiry(_ writes: [ExternalWrite], _ outcomes: inout [StoreOutcome]) async throws {
+    let gone = writes.indices.filter {
+      outcomes[$0] == .conflict(current: nil) && writes[$0].oldDeadline != nil
+    }
+    guard !gone.isEmpty else { return }
+    let now = try await store.clock().latest
+    let expired = gone.filter { writes[$0].oldDeadline.map { $0 <= now } == true }
+    for index in expired { outcomes[index] = .applied }
+    let puts = expired.filter { writes[$0].operation.change != .delete }
+    let operations = puts.map { index in
+      var operation = writes[index].operation
+      operation.expectation = .absent
+      return operation
+    }
+    for (index, outcome) in zip(puts, try await store.write(operations)) { outcomes[index] = outcome }
   }
 }
 

@@ -16,6 +16,8 @@ final class TransferChecks: Sendable {
     var baseline: RedisHealth?
     /// `--follow` repeats the checks in each round, but not the warnings.
     var warnings: Set<String> = []
+    /// The size of the skew, and so the text of its warning, varies.
+    var hasReportedSkew = false
   }
 
   private let session: RedisSession
@@ -35,6 +37,7 @@ final class TransferChecks: Sendable {
     let health = try await inspect()
     state.withLock { $0.baseline = health }
     try checkReplicas(health)
+    try await checkClock()
     guard case .push = use else { return }
     for server in health.servers {
       if server.info == nil {
@@ -89,6 +92,16 @@ final class TransferChecks: Sendable {
       .failed,
       "\(server.address) evicted \(keys) keys during the pull, so pulled keys and others may be missing"
         + (isComplete ? "" : "; the pull has stopped") + ". Raise its maxmemory, and run the command again")
+  }
+
+  func adviseTTL() { warnOnce(UnsupportedReason.ttlAdvice) }
+
+  private func checkClock() async throws {
+    guard scope.carriesDeadlines,
+      let problem = try await session.router.clock().skewProblem(of: session.address),
+      !state.withLock({ exchange(&$0.hasReportedSkew, with: true) })
+    else { return }
+    warn(problem)
   }
 
   private func inspect() async throws -> RedisHealth {

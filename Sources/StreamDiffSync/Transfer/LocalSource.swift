@@ -163,7 +163,8 @@ enum LocalSource {
   var carriesDeadlines: Bool {
     switch self {
     case .export: kind == .plain
-    case .directory, .entries, .external: false
+    case .external(let content): content.carriesDeadlines
+    case .directory, .entries: false
     }
   }
 

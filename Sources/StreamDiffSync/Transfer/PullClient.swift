@@ -24,6 +24,11 @@ protocol PullClient: Sendable {
     of paths: [[UInt8]], in keyspace: KeyspaceName, _ visit: ([UInt8], DirectoryRecord) -> Void
   ) async throws
 
+  /// Runs `body`, perhaps twice, with a client and the deadlines of the very content that its sessions find.
+  func withContentAndDeadlines<Value>(
+    of keyspace: KeyspaceName, _ body: (any PullClient, DeadlineTable) async throws -> Value
+  ) async throws -> Value
+
   /// Runs a session that only compares (`SyncOptions.isCompareOnly`).
   func compare(_ content: ComparedContent, options: SyncOptions) async throws -> SyncReport
   /// Makes `sink` equal to the keyspace.
@@ -82,6 +87,12 @@ extension PullClient {
 }
 
 extension StreamDiffClient: PullClient {
+  func withContentAndDeadlines<Value>(
+    of keyspace: KeyspaceName, _ body: (any PullClient, DeadlineTable) async throws -> Value
+  ) async throws -> Value {
+    try await withDeadlines(of: keyspace) { try await body($0, $1) }
+  }
+
   func root(of keyspace: KeyspaceName, without exclusions: Exclusions) async throws -> Digest {
     try await comparedRoot(of: keyspace, without: exclusions)
   }

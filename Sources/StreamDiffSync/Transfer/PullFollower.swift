@@ -32,6 +32,8 @@ package struct PullFollower: Sendable {
 
   /// An error ends the follower.
   package var beforeRound: @Sendable () async throws -> Void = {}
+  /// Whether a change of a deadline alone is a reason for a round.
+  package var followsDeadlines = false
 
   private let client: StreamDiffClient
   private let keyspace: KeyspaceName
@@ -94,10 +96,13 @@ package struct PullFollower: Sendable {
       try await withThrowingTaskGroup(of: Void.self) { group in
         defer { group.cancelAll() }
         group.addTask { try await watch(selection) }
+        let deadlines = followsDeadlines ? DeadlinePoll(client, keyspace) : nil
+        if let deadlines { group.addTask { try await deadlines.run { changes.update { $0 += 1 } } } }
         group.addTask { [options] in
           try await FollowedHistory.$current.withValue(history) {
             try await pull(options, onRound) {
               try await beforeRound()
+              await deadlines?.refresh()
               await destination.roundBegins()
               return try await round(options)
             }

@@ -12,6 +12,9 @@ struct StoreOptions: ParsableArguments {
   @Option(help: "Use only keys that start with this. All others stay as they are on both sides.")
   var prefix: String?
 
+  @Flag(help: "Include keys that expire, with their deadlines. Needs Redis 7 or Valkey.")
+  var ttl = false
+
   @Option(
     help: ArgumentHelp(
       """
@@ -31,6 +34,7 @@ struct StoreOptions: ParsableArguments {
     if columnFamily != nil, location?.rocksDBDirectory == nil {
       throw ValidationError("--column-family needs rocksdb:DIR")
     }
+    if ttl { try validateTTL(for: location) }
     switch location?.kind {
     case .rocksDB(let directory):
       guard !directory.isEmpty else { throw ValidationError("name the database's directory: rocksdb:DIR") }
@@ -43,6 +47,13 @@ struct StoreOptions: ParsableArguments {
           "--prefix and --store-credentials need a store: etcd://HOST:PORT or redis://HOST:PORT")
       }
     }
+  }
+
+  private func validateTTL(for location: LocationArgument?) throws {
+    guard case .store(let address) = location?.kind else {
+      throw ValidationError("--ttl needs a Redis: redis://HOST:PORT")
+    }
+    if (try? address.get())?.kind == .etcd { throw ValidationError(StoreError.leases.detail) }
   }
 
   func location(_ argument: LocationArgument, _ server: ServerOptions, for use: StoreUse = .verify) throws
@@ -68,7 +79,7 @@ struct StoreOptions: ParsableArguments {
     credentials.fallback.user = credentials.fallback.user ?? Self.variable("STREAMDIFF_STORE_USER")
     credentials.fallback.password =
       credentials.fallback.password ?? Self.variable("STREAMDIFF_STORE_PASSWORD")
-    let scope = StoreScope(prefix: try keyBytes(prefix ?? ""))
+    let scope = StoreScope(prefix: try keyBytes(prefix ?? ""), carriesDeadlines: ttl)
     let store = try address.open(scope: scope, credentials: credentials, timeout: Self.timeout)
     return StoreTransfer(store, for: use) { Output.complain($0) }
   }

@@ -13,6 +13,11 @@ extension Push {
     if let flag = forServers.first(where: \.1)?.0 ?? tunables.given.first.map({ "--\($0.name)" }) {
       throw ValidationError("\(flag) has no effect with --repo, which needs no server")
     }
+    if store.ttl {
+      throw ValidationError(
+        "--ttl cannot be used with --repo, which carries no deadlines: push to a group, then run `repo backup`"
+      )
+    }
     if versions.tag != nil {
       throw ValidationError("--tag cannot be used with --repo: a repository has no tags, but keeps --message")
     }

@@ -3,6 +3,7 @@ import StreamDiffCore
 /// The entries of an `ExternalSource` as they were read.
 struct ExternalContent: SyncSource {
   let entries: SortedEntries
+  let deadlineTable: DeadlineTable
   let skipped: SkippedEntries
   /// Replaces `entries` in a push or a comparison.
   private let adopted: (any SyncSource)?
@@ -17,6 +18,7 @@ struct ExternalContent: SyncSource {
       try await source.read(into: collector)
       return try await collector.entries()
     }
+    deadlineTable = await collector.deadlines()
     skipped = collector.skipped
     adopted = collector.adopted
     self.source = source
@@ -24,6 +26,7 @@ struct ExternalContent: SyncSource {
   }
 
   var prefix: [UInt8] { source.prefix }
+  var carriesDeadlines: Bool { source.carriesDeadlines }
 
   /// Whether a transfer may change the key, on either side.
   func covers(_ key: [UInt8]) -> Bool {
@@ -32,6 +35,7 @@ struct ExternalContent: SyncSource {
 
   var index: LogIndex { .zero }
   var tree: MerkleTree { adopted?.tree ?? entries.tree }
+  var deadlines: (any SyncSource)? { deadlineTable.count == 0 ? nil : deadlineTable }
 
   func readRecords(
     from lower: [UInt8], to upper: [UInt8]?, limit: Int, into records: inout [DigestRecord]

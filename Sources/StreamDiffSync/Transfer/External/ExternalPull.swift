@@ -1,7 +1,9 @@
 import StreamDiffCore
 
 /// Pulls into another database. It fetches all differences into a temporary file first, so the deletion guard decides
-/// before the first write. Each write is conditional on the value that was read, and deletions come last.
+/// before the first write. Each write is conditional on the value and the deadline that were read, and deletions come last.
+///
+/// A key that is due counts as absent, on either side. A key with a deadline is never written without it.
 struct ExternalPull {
   let keyspace: KeyspaceName
   let destination: any ExternalDestination
@@ -14,18 +16,24 @@ struct ExternalPull {
       throw ClientFailure(.refused, "--exclude: \(error)")
     }
     let before = try await ExternalContent(reading: destination, excluding: exclusions, observer: observer)
-    let after = try await fetch(over: before.entries, excluding: exclusions, from: client)
+    let (after, deadlines) = try await client.withContentAndDeadlines(of: keyspace) { client, deadlines in
+      (try await fetch(over: before.entries, excluding: exclusions, from: client), deadlines)
+    }
     let budget = try await destination.beginWriting()
+    let expiry: EntryChanges.Expiry =
+      destination.carriesDeadlines
+      ? .carried(now: try await destination.now()) : .refused(reason: destination.deadlineRefusal)
+    let changes = EntryChanges(from: before, to: after, deadlines: deadlines, expiry: expiry)
     let plan = try await FileThreads.run { [options] () throws in
-      try ExternalPullPlan(from: before, to: after, budget: budget, options: options)
+      try ExternalPullPlan(changes, skipped: before.skipped, budget: budget, options: options)
     }
     let mode: TransferSummary.Mode = plan.changed == 0 ? .equal : before.tree.count == 0 ? .full : .merkle
     let summary = TransferSummary(
       mode: mode, entriesTotal: plan.tree.count, entriesChanged: plan.changed, conflicts: 0,
       bytesLogical: UInt64(plan.tree.bytes), root: plan.tree.root)
     var result = PullResult(summary: summary, deleted: plan.deleted)
-    var skipped = before.skipped
-    let refusal = refusal(deleting: plan.deleted, of: before.tree.count) ?? plan.budget?.refusal
+    var skipped = plan.skipped
+    let refusal = refusal(deleting: plan.deleted, of: plan.held) ?? plan.budget?.refusal
     if options.isDryRun {
       result.isDryRun = true
       result.changes = plan.listed
@@ -33,9 +41,8 @@ struct ExternalPull {
     } else {
       if let refusal { throw refusal }
       if options.deletions == .guarded {
-        try options.deletionTally?.count(from: before.tree.count, to: plan.tree.count, noun: "entries")
+        try options.deletionTally?.count(from: plan.held, to: plan.tree.count, noun: "entries")
       }
-      let changes = EntryChanges(from: before, to: after)
       let refusedPuts = plan.written == 0 ? 0 : try await write(changes, deletions: false, skipped: &skipped)
       let kept = plan.deleted == 0 ? 0 : try await write(changes, deletions: true, skipped: &skipped)
       try await destination.endWriting()
@@ -88,7 +95,7 @@ struct ExternalPull {
       }
       guard !batch.isEmpty else { return refused }
       remaining = rest
-      for (operation, reason) in zip(batch, try await destination.write(batch)) {
+      for (operation, reason) in zip(batch.map(\.operation), try await destination.write(batch)) {
         guard let reason else {
           options.onChange?(PullResult.Change(path: operation.key, isDeletion: deletions))
           continue
@@ -97,37 +104,6 @@ struct ExternalPull {
         refused += 1
       }
     }
-  }
-}
-
-private struct ExternalPullPlan: Sendable {
-  var written = 0
-  var deleted = 0
-  /// Only in a dry run.
-  var listed: [PullResult.Change] = []
-  /// The covered entries of the destination after the pull.
-  let tree: MerkleTree
-  var budget: SpaceBudget?
-
-  var changed: Int { written + deleted }
-
-  init(from before: ExternalContent, to after: SortedEntries, budget: SpaceBudget?, options: PullOptions)
-    throws
-  {
-    self.budget = budget
-    var changes = EntryChanges(from: before, to: after)
-    var builder = MerkleTreeBuilder()
-    while let pair = try changes.next() {
-      let result = pair.right ?? (options.deletions == .none ? pair.left : nil)
-      if let result { builder.append(key: result.key, digest: result.digest, valueBytes: result.valueBytes) }
-      guard result?.digest != pair.left?.digest else { continue }
-      if result == nil { deleted += 1 } else { written += 1 }
-      if let result {
-        self.budget?.put(pair.key, valueBytes: result.valueBytes, replacing: pair.left?.valueBytes)
-      }
-      if options.isDryRun { listed.append(PullResult.Change(path: pair.key, isDeletion: result == nil)) }
-    }
-    tree = builder.finish()
   }
 }
 

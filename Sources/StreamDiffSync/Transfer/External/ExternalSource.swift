@@ -9,6 +9,9 @@ package protocol ExternalSource: Sendable {
   /// All covered keys start with it.
   var prefix: [UInt8] { get }
 
+  /// Whether `read` gives keys that expire with their deadlines. Otherwise it skips them.
+  var carriesDeadlines: Bool { get }
+
   /// Whether the transfer is about this key. Other keys stay as they are on both sides.
   func covers(_ key: [UInt8]) -> Bool
 
@@ -20,6 +23,7 @@ package protocol ExternalSource: Sendable {
 }
 
 extension ExternalSource {
+  package var carriesDeadlines: Bool { false }
   package var destination: (any ExternalDestination)? { nil }
 
   /// Refuses a keyspace whose entries another database cannot hold.
@@ -29,8 +33,20 @@ extension ExternalSource {
   }
 }
 
+/// An operation of a pull, with the deadline that its key had when the pull read it.
+package struct ExternalWrite: Sendable {
+  package var operation: Operation
+  package let oldDeadline: KeyDeadline?
+}
+
 /// Another database that a pull can write.
 package protocol ExternalDestination: ExternalSource {
+  /// The reason that a pull gives for skipping a key with a deadline, unless `carriesDeadlines`.
+  var deadlineRefusal: String { get }
+
+  /// The time by which keys are due here. Only called if `carriesDeadlines`.
+  func now() async throws -> KeyDeadline
+
   /// Precedes the writes of a pull, also of a dry run.
   /// - Returns: the space that the pull may use; `nil` if it need not be checked.
   func beginWriting() async throws -> SpaceBudget?
@@ -39,9 +55,9 @@ package protocol ExternalDestination: ExternalSource {
   /// - Throws: if the database has evicted keys since `read` began.
   func endWriting() async throws
 
-  /// Applies operations on distinct keys.
+  /// Applies operations on distinct keys, each only if its key is as it was read, or has expired since.
   /// - Returns: for each operation the reason why it was refused, or `nil` if it was applied.
-  func write(_ operations: [Operation]) async throws -> [String?]
+  func write(_ writes: [ExternalWrite]) async throws -> [String?]
 }
 
 extension ExternalDestination {
@@ -60,7 +76,7 @@ package struct UnsupportedKeys: Sendable {
   }
 }
 
-/// Sorts entries into temporary files. The last operation on a key wins.
+/// Sorts entries into temporary files. The last operation on a key wins. Deadlines stay in memory.
 package final class EntryCollector: Sendable {
   private struct State {
     var sorter = RunSorter(SortBounds())
@@ -68,6 +84,7 @@ package final class EntryCollector: Sendable {
     var settled: SortedEntries?
     var adopted: (any SyncSource)?
     var skipped = SkippedEntries()
+    var deadlines: [[UInt8]: KeyDeadline] = [:]
   }
 
   private let state: Mutex<State>
@@ -99,6 +116,10 @@ package final class EntryCollector: Sendable {
   var adopted: (any SyncSource)? { state.withLock { $0.adopted } }
   var skipped: SkippedEntries { state.withLock { $0.skipped } }
 
+  func deadlines() async -> DeadlineTable {
+    await FileThreads.run { DeadlineTable(self.state.withLock { $0.deadlines }) }
+  }
+
   /// The result of all operations so far.
   func entries() async throws -> SortedEntries {
     try await FileThreads.run { () throws in
@@ -115,6 +136,9 @@ package final class EntryCollector: Sendable {
   }
 
   private func add(_ operation: Operation, to state: inout State) throws {
+    if operation.deadline != nil || !state.deadlines.isEmpty, !exclusions.contains(operation.key) {
+      state.deadlines[operation.key] = operation.deadline
+    }
     state.sequence += 1
     state.sorter.add(sequence: state.sequence) { arena throws(Never) -> (keyBytes: Int, valueBytes: Int?)? in
       arena += operation.key

@@ -15,6 +15,8 @@ package struct SpaceBudget: Sendable {
 
   /// The hash table's entry and bucket, the object's header, and the headers of two strings.
   private static let entryOverhead = 64
+  /// An entry and a bucket in the table of keys that expire.
+  private static let deadlineOverhead = 40
 
   private var shards: [Shard]
   private let shardOfKey: @Sendable ([UInt8]) -> Int?
@@ -26,10 +28,11 @@ package struct SpaceBudget: Sendable {
   }
 
   /// Counts a put. Deletions free nothing for it, because they come last.
-  mutating func put(_ key: [UInt8], valueBytes: Int, replacing oldBytes: Int?) {
+  mutating func put(_ key: [UInt8], valueBytes: Int, replacing oldBytes: Int?, addsDeadline: Bool) {
     guard let shard = shardOfKey(key) else { return }
     let freed = oldBytes.map(Self.allocation) ?? -(Self.allocation(key.count) + Self.entryOverhead)
-    shards[shard].neededBytes += Self.allocation(valueBytes) - freed
+    shards[shard].neededBytes +=
+      Self.allocation(valueBytes) - freed + (addsDeadline ? Self.deadlineOverhead : 0)
   }
 
   var refusal: ClientFailure? {

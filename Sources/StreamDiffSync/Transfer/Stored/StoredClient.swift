@@ -83,6 +83,12 @@ struct StoredClient: PullClient {
 
   // MARK: Sessions
 
+  func withContentAndDeadlines<Value>(
+    of keyspace: KeyspaceName, _ body: (any PullClient, DeadlineTable) async throws -> Value
+  ) async throws -> Value {
+    try await body(self, try await stored.deadlines())
+  }
+
   func compare(_ content: ComparedContent, options: SyncOptions) async throws -> SyncReport {
     try await InProcessTransport.call(serving: serve) { transport in
       let observed = ObservedTransport(base: transport, meter: options.meter, stored: stored)
