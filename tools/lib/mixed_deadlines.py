@@ -2,6 +2,9 @@
 
 from pathlib import Path
 
+import grpc
+
+from streamdiff_grpc import stubs
 from streamdiff_tools import BINARY, Server, require, run, run_json
 from versions import mixed_group, wait_for_success
 
@@ -26,6 +29,7 @@ def check_directory(work: Path, old: Path) -> None:
 
 def check_group(work: Path, old: Path) -> None:
     """Under an old and under a new leader, a deadline is refused and nothing is written."""
+    messages, service = stubs(work)
     with mixed_group(work, [old, BINARY, BINARY]) as group:
         wait_for_success(group, "put", "key", "before")
         for leader in group.replicas[:2]:
@@ -33,5 +37,9 @@ def check_group(work: Path, old: Path) -> None:
             for command in (["put", "key", "after", "--ttl", "1h"], ["expire", "key", "1h"]):
                 refusal = run(*command, server=group, codes=(5,)).stderr
                 require("upgrade" in refusal, f"an unclear refusal: {refusal}")
+            with grpc.insecure_channel(group.replicas[2].address) as channel:
+                request = messages.PutRequest(key=b"key", value=b"after", ttl_ms=3_600_000)
+                call = service.KeyValueStub(channel).Put.future(request, timeout=60)
+                require("upgrade" in str(call.details()), f"a forwarded put with a TTL got {call.code()}")
             found = run_json("get", "key", server=group)
             require(found["value"] == "before" and "deadline" not in found, f"a refused command wrote {found}")

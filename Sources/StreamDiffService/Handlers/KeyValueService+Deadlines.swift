@@ -146,7 +146,7 @@ extension KeyValueService {
 extension StateView {
   /// Why the state machine would refuse a client's deadline in this keyspace.
   fileprivate func refusal(ofDeadlinesIn name: KeyspaceName) -> StateMachine.Refusal? {
-    if controls.mirror(of: name) != nil { return .control("keyspace \(name) is a read-only mirror") }
+    if let refusal = controls.mirrorRefusal(toChange: name) { return refusal }
     if isVersioned(name) { return .version(name, .versioned) }
     return keyspace(named: name)?.kind == .directory ? .wrongKind(name, is: .directory) : nil
   }
