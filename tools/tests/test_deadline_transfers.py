@@ -83,7 +83,7 @@ def test_an_export_sets_moves_and_clears_deadlines_of_unchanged_values(group, tm
     run("snapshot", "export", export, server=leader)
     put_all(leader, {"set": 0, "move": 2 * HOUR_MS, "clear": HOUR_MS, "own": HOUR_MS})
     changed = deadlines(leader)
-    follower = next(each for each in group.servers if each is not leader)
+    follower = next(each for each in group.replicas if each is not leader)
 
     result, notices = reported("verify", export, server=follower, codes=(3,))
     differences = [(each["key"], each["how"]) for each in result["keys"]]

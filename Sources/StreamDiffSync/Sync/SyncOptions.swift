@@ -98,6 +98,8 @@ public struct SyncOptions: Sendable {
   var sharedAdaptation: SenderAdaptation?
   /// In a session on `NAME@deadlines`: the source of `NAME`. The session leaves all other keys alone.
   var deadlinesOwner: (any SyncContent)?
+  /// In such a session: called before `onPlan` with the operations that set a deadline which has passed.
+  var onDue: (@Sendable ([PlannedOperation]) -> Void)?
 
   // MARK: Client
 

@@ -115,6 +115,22 @@ import Testing
     #expect(keyspace.written.sorted() == ["later", "never"])
   }
 
+  @Test("a key that reaches its deadline during a transfer ends on both sides, and is no change")
+  func expiresMeanwhile() async throws {
+    let source: Entries = ["same": .init("v", until: 1500), "shortened": .init("v", until: 1500)]
+    let keyspace = ExpiringKeyspace(["same": .init("v", until: 1500), "shortened": .init("v")], now: 1000) {
+      event, state in
+      if case .session(let name) = event, name.isHidden { state.now = 1500 }
+      state.expire()
+    }
+    let planned = Reported()
+    let report = try await keyspace.receive(source) { options in
+      options.onPlan = { _, operations in planned.keys.withLock { $0 += operations.map { "\($0)" } } }
+    }
+    #expect(Self.succeeded(report) && keyspace.entries == [:])
+    #expect(planned.keys.withLock { $0 } == [])
+  }
+
   @Test("a put that becomes due on its way creates nothing, and removes the old value")
   func dueOnArrival() async throws {
     let keyspace = ExpiringKeyspace(["old": .init("1")], now: 1000) { event, state in

@@ -80,7 +80,8 @@ package struct DeadlineTransfer {
     return report
   }
 
-  /// The options of a session on `NAME@deadlines`. The caller sees each of its operations as a change of the key.
+  /// The options of a session on `NAME@deadlines`. The caller sees each of its operations as a change of the key, except
+  /// where the key has expired during the transfer.
   private func deadlineOptions(of source: any SyncSource) -> SyncOptions {
     var step = SyncOptions(keyspace: options.keyspace.deadlines, kind: .plain, session: .random())
     step.deadlinesOwner = source
@@ -91,13 +92,15 @@ package struct DeadlineTransfer {
     step.tuning = options.tuning
     step.governor = options.governor
     step.exclusionsThere = options.exclusionsThere
-    if let onPlan = options.onPlan { step.onPlan = { onPlan($0, $1.map(Self.changeOfKey)) } }
-    if let onSend = options.onSend { step.onSend = { onSend($0.map(Self.changeOfKey)) } }
+    let due = KeySet()
+    step.onDue = { _ = due.insertNew($0) }
+    let changes: @Sendable ([PlannedOperation]) -> [PlannedOperation] = { operations in
+      operations.filter { !due.contains($0.key) }
+        .map { PlannedOperation(key: $0.key, change: .put(valueBytes: 0), expectation: .any) }
+    }
+    if let onPlan = options.onPlan { step.onPlan = { onPlan($0, changes($1)) } }
+    if let onSend = options.onSend { step.onSend = { onSend(changes($0)) } }
     return step
-  }
-
-  private static func changeOfKey(_ operation: PlannedOperation) -> PlannedOperation {
-    PlannedOperation(key: operation.key, change: .put(valueBytes: 0), expectation: .any)
   }
 }
 
@@ -131,6 +134,7 @@ private final class KeySet: Sendable {
   private let hashes = Mutex(Set<Int>())
 
   var count: Int { hashes.withLock { $0.count } }
+  func contains(_ key: [UInt8]) -> Bool { hashes.withLock { $0.contains(key.hashValue) } }
 
   /// - Returns: the operations whose keys it has not seen before.
   func insertNew(_ operations: [PlannedOperation]) -> [PlannedOperation] {

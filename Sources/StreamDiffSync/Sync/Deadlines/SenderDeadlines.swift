@@ -77,9 +77,10 @@ final class SenderDeadlines: Sendable {
     let selected = withoutExpiring(operations)
     guard let clock, let carried else { return selected }
     // The receiver turns any other put of a due key into a deletion.
-    return try await pool.run {
-      try Self.removingDue(from: selected, in: carried, at: clock) { $0.expectation == .absent }
+    let due = try await pool.run {
+      try Self.dueKeys(of: selected.filter { $0.expectation == .absent }, in: carried, at: clock)
     }
+    return selected.filter { !due.contains($0.key) }
   }
 
   /// Sorts selected operations. A receiver that marks due keys and sends no clock does not expire them, so their deletions
@@ -122,17 +123,20 @@ final class SenderDeadlines: Sendable {
   ) throws -> [PlannedOperation] {
     let owned = Set(try owner.existing(among: operations.map(\.key)))
     let selected = operations.filter { owned.contains($0.key) }
+    guard let clock else { return selected }
+    let due = try Self.dueKeys(of: selected.filter { $0.change != .delete }, in: source, at: clock)
     // The first round sends due deadlines too: the receiver may have the key with a later one, or with none.
-    guard let clock, round > 1 || options.isCompareOnly else { return selected }
-    return try Self.removingDue(from: selected, in: source, at: clock) { $0.change != .delete }
+    guard round == 1, !options.isCompareOnly else { return selected.filter { !due.contains($0.key) } }
+    options.onDue?(selected.filter { due.contains($0.key) })
+    return selected
   }
 
-  private static func removingDue(
-    from operations: [PlannedOperation], in deadlines: any SyncSource, at now: KeyDeadline,
-    where isCandidate: (PlannedOperation) -> Bool
-  ) throws -> [PlannedOperation] {
-    let keys = operations.filter(isCandidate).map(\.key)
-    let due = Set(zip(keys, try deadlines.valuesAsDeadlines(of: keys)).filter { $1.isDue(at: now) }.map(\.0))
-    return operations.filter { !due.contains($0.key) }
+  private static func dueKeys(
+    of operations: [PlannedOperation], in deadlines: any SyncSource, at now: KeyDeadline
+  )
+    throws -> Set<[UInt8]>
+  {
+    let keys = operations.map(\.key)
+    return Set(zip(keys, try deadlines.valuesAsDeadlines(of: keys)).filter { $1.isDue(at: now) }.map(\.0))
   }
 }
