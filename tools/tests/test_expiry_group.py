@@ -1,0 +1,94 @@
+"""Deadlines in a group: watchers, elections, restarts, repairs, and what status and check report."""
+
+import struct
+
+from altered_state import ENTRIES, Alteration
+from background_command import BackgroundCommand
+from monitoring import metrics
+from replica_group import Group
+from streamdiff_tools import Server, run, run_json, status, wait_until
+
+
+def put(server, key, ttl):
+    return run_json("put", key, "value", "--ttl", ttl, server=server)["deadline_ms"]
+
+
+def deadlines(server, *flags):
+    """Each key with its deadline; None while the server cannot answer."""
+    if run("scan", *flags, server=server, codes=None).returncode:
+        return None
+    return {entry["key"]: entry.get("deadline_ms") for entry in run_json("scan", *flags, server=server)["entries"]}
+
+
+def wait_for(server, expected, *flags):
+    wait_until(lambda: deadlines(server, *flags) == expected, 90, f"the keys {expected}", pause=0.1)
+
+
+def test_a_follower_reports_an_expiry_as_a_deletion_and_a_new_leader_keeps_deadlines(tmp_path):
+    with Group(tmp_path) as group:
+        leader = group.leader()
+        follower = next(replica for replica in group.replicas if replica is not leader)
+        expected = {"kept": put(group, "kept", "1h")}
+        with BackgroundCommand(tmp_path, "watch", "--progress", "brief", server=follower) as watch:
+            watch.wait_until(watch.lines, "the start")
+            put(group, "brief", "1ms")
+            watch.wait_until(lambda: any(line.get("deleted") for line in watch.lines()), "the deletion")
+            assert [line.get("deleted", False) for line in watch.lines() if "key" in line] == [False, True]
+        put(group, "orphan", "500ms")
+        group.leader().kill()
+        wait_for(group, expected)
+        put(group, "later", "1ms")
+        wait_for(group, expected)
+
+
+def test_a_repair_restores_deadlines_and_the_repaired_member_expires_keys(tmp_path):
+    with Group(tmp_path) as group:
+        expected = {key: put(group, key, "1h") for key in ("first", "second")}
+        group.agreed()
+        member = next(replica for replica in group.replicas if replica is not group.leader())
+        member.stop()
+        # The deadlines are the state's second keyspace.
+        Alteration(tmp_path).write(member, {bytes([ENTRIES]) + struct.pack(">I", 2) + b"first": b""})
+        assert "default@deadlines" in run("check", "--data-dir", member.data_dir, codes=(3,)).stdout
+        group.rejoin(member)
+
+        def is_repaired():
+            is_sound = run("verify", "--deep", server=member, codes=None).returncode == 0
+            return is_sound and status(member)["counters"]["copies_taken"] >= 1
+
+        wait_until(is_repaired, 90, "the repair", pause=0.2)
+        wait_for(member, expected, "--consistency", "local")
+        handover = ("transfer-leader", member.number)
+        wait_until(lambda: run(*handover, server=group, codes=None).returncode == 0, 60, "the handover", pause=0.2)
+        run("expire", "first", "1ms", server=group)
+        wait_for(member, {"second": expected["second"]}, "--consistency", "local")
+        member.stop()
+        run("check", "--data-dir", member.data_dir)
+
+
+def test_status_metrics_and_check_count_deadlines_and_show_no_hidden_keyspace(tmp_path):
+    with Server(tmp_path / "data", "--http", "127.0.0.1:0") as server:
+        expected = {"kept": put(server, "kept", "1h")}
+        put(server, "brief", "1ms")
+        wait_for(server, expected)
+        settled = [{"keyspace": "default", "keys": 1, "overdue_ms": 0}]
+
+        def rows():
+            return [{name: row[name] for name in settled[0]} for row in status(server)["expiry"]]
+
+        wait_until(lambda: rows() == settled, 60, "the status", pause=0.1)
+        assert [keyspace["name"] for keyspace in status(server)["keyspaces"]] == ["default"]
+        samples = {
+            "keys_expired_total": 1,
+            'expiring_keys{keyspace="default"}': 1,
+            'expiry_overdue_seconds{keyspace="default"}': 0,
+        }
+        wait_until(lambda: samples.items() <= metrics(server).items(), 60, "the metrics", pause=0.1)
+        run("snapshot", "create", server=server)
+        put(server, "interrupted", "300ms")
+        server.kill()
+        server.start()
+        wait_for(server, expected)
+        server.stop()
+    checked = run_json("check", "--data-dir", tmp_path / "data")
+    assert checked["sound"] and [keyspace["name"] for keyspace in checked["state"]["keyspaces"]] == ["default"]
