@@ -95,7 +95,10 @@ public struct MigrationPlan: Hashable, Sendable {
       let pattern: KeyPattern
       do { pattern = try KeyPattern(glob) } catch { return "--exclude: \(error)" }
       if pattern.matchesAll(under: prefix) { return "\(option) leaves out every key" }
-      if !pattern.literalPrefix.starts(with: prefix), !prefix.starts(with: pattern.literalPrefix) {
+      // Moving out, such a pattern leaves keys of the group behind.
+      if origin == .store, !pattern.literalPrefix.starts(with: prefix),
+        !prefix.starts(with: pattern.literalPrefix)
+      {
         return
           "\(option) matches no key with the prefix '\(printable(prefix))': a pattern covers the whole key"
       }
