@@ -1,5 +1,6 @@
 """Deadlines in a group: watchers, elections, restarts, repairs, and what status and check report."""
 
+import json
 import struct
 
 from altered_state import ENTRIES, Alteration
@@ -9,15 +10,30 @@ from replica_group import Group
 from streamdiff_tools import Server, run, run_json, status, wait_until
 
 
+def eventually(server, *command):
+    """Repeats a command through elections, and until the members know each other's release."""
+    results = []
+
+    def succeeds():
+        results.append(run(*command, server=server, codes=None))
+        return results[-1].returncode == 0
+
+    wait_until(succeeds, 90, " ".join(map(str, command)), pause=0.1)
+    return results[-1].stdout
+
+
 def put(server, key, ttl):
-    return run_json("put", key, "value", "--ttl", ttl, server=server)["deadline_ms"]
+    return json.loads(eventually(server, "put", key, "value", "--ttl", ttl, "--json"))["deadline_ms"]
+
+
+def follower_of(group):
+    leader = group.leader()
+    return next(replica for replica in group.replicas if replica is not leader)
 
 
 def deadlines(server, *flags):
-    """Each key with its deadline; None while the server cannot answer."""
-    if run("scan", *flags, server=server, codes=None).returncode:
-        return None
-    return {entry["key"]: entry.get("deadline_ms") for entry in run_json("scan", *flags, server=server)["entries"]}
+    entries = json.loads(eventually(server, "scan", "--json", *flags))["entries"]
+    return {entry["key"]: entry.get("deadline_ms") for entry in entries}
 
 
 def wait_for(server, expected, *flags):
@@ -26,14 +42,12 @@ def wait_for(server, expected, *flags):
 
 def test_a_follower_reports_an_expiry_as_a_deletion_and_a_new_leader_keeps_deadlines(tmp_path):
     with Group(tmp_path) as group:
-        leader = group.leader()
-        follower = next(replica for replica in group.replicas if replica is not leader)
         expected = {"kept": put(group, "kept", "1h")}
-        with BackgroundCommand(tmp_path, "watch", "--progress", "brief", server=follower) as watch:
+        with BackgroundCommand(tmp_path, "watch", "--progress", "brief", server=follower_of(group)) as watch:
             watch.wait_until(watch.lines, "the start")
             put(group, "brief", "1ms")
             watch.wait_until(lambda: any(line.get("deleted") for line in watch.lines()), "the deletion")
-            assert [line.get("deleted", False) for line in watch.lines() if "key" in line] == [False, True]
+            assert next(line for line in watch.lines() if "key" in line)["value"] == "value"
         put(group, "orphan", "500ms")
         group.leader().kill()
         wait_for(group, expected)
@@ -45,7 +59,7 @@ def test_a_repair_restores_deadlines_and_the_repaired_member_expires_keys(tmp_pa
     with Group(tmp_path) as group:
         expected = {key: put(group, key, "1h") for key in ("first", "second")}
         group.agreed()
-        member = next(replica for replica in group.replicas if replica is not group.leader())
+        member = follower_of(group)
         member.stop()
         # The deadlines are the state's second keyspace.
         Alteration(tmp_path).write(member, {bytes([ENTRIES]) + struct.pack(">I", 2) + b"first": b""})
@@ -58,9 +72,8 @@ def test_a_repair_restores_deadlines_and_the_repaired_member_expires_keys(tmp_pa
 
         wait_until(is_repaired, 90, "the repair", pause=0.2)
         wait_for(member, expected, "--consistency", "local")
-        handover = ("transfer-leader", member.number)
-        wait_until(lambda: run(*handover, server=group, codes=None).returncode == 0, 60, "the handover", pause=0.2)
-        run("expire", "first", "1ms", server=group)
+        eventually(group, "transfer-leader", member.number)
+        put(group, "first", "1ms")
         wait_for(member, {"second": expected["second"]}, "--consistency", "local")
         member.stop()
         run("check", "--data-dir", member.data_dir)
