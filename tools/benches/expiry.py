@@ -26,6 +26,7 @@ from snapshot import judge
 from stores import Redis
 from streamdiff_grpc import stubs
 from streamdiff_tools import keyspace, require, run, scratch, wait_until
+from versions import wait_for_success
 
 VALUE = b"v" * 100
 TTL_MS = 2000
@@ -79,11 +80,10 @@ def steady(client: Client, rate: int, seconds: int) -> list[bool]:
     watcher.join(60)
     stream.cancel()
     require(len(deleted) == count, f"{len(deleted)} of {count} keys expired")
-    require(reached >= 0.9 * rate, f"only {reached:.0f} puts a second")
     delays = [deleted[key] - deadline for key, deadline in deadlines.items()]
     require(min(delays) >= 0, f"a key went {-min(delays):.3f} s early")
     print(f"{count:,} keys at {reached:.0f} a second: median delay {statistics.median(delays):.3f} s")
-    return [judge("longest delay, s", max(delays), 1)]
+    return [judge("longest delay, s", max(delays), 1), judge("wanted / reached rate", rate / reached, 1.1)]
 
 
 def session_key(number: int) -> bytes:
@@ -150,6 +150,8 @@ def main() -> int:
     with scratch() as directory, Group(directory) as group:
         work = pathlib.Path(directory)
         messages, service = stubs(work)
+        # The first deadline raises the feature level, which needs all members.
+        wait_for_success(group, "put", "first", "value", "--ttl", "1ms", "--keyspace", "first")
         with grpc.insecure_channel(group.leader().address) as channel:
             client = Client(messages, service.KeyValueStub(channel))
             results = steady(client, options.rate, options.seconds)
