@@ -53,8 +53,7 @@ extension TimeToLive {
   init(argument: String, otherwise alternative: String) throws(ValidationError) {
     guard let ttl = TimeSpan(argument).flatMap({ TimeToLive($0.duration) }) else {
       throw ValidationError(
-        "'\(printable(argument.utf8.prefix(80)))': \(Self.limits), as a whole number with a unit, such as 500ms, "
-          + "90s, 30m, 12h or 7d; \(alternative)")
+        "\(Self.limits), as a whole number with a unit, such as 500ms, 90s, 30m, 12h or 7d; \(alternative)")
     }
     self = ttl
   }

@@ -1,0 +1,242 @@
+"""`put --ttl`, `expire`, and the deadlines that reads return, through the commands and a stock gRPC client."""
+
+import json
+import time
+from concurrent.futures import ThreadPoolExecutor
+from datetime import datetime
+
+import grpc
+import pytest
+
+from mirrors import mirror_command
+from streamdiff_tools import Server, run, run_json, wait_until
+from tripping_proxy import TrippingProxy
+
+HOUR = 3_600_000
+SESSION = b"0123456789abcdef"
+
+
+def now():
+    return time.time_ns() // 1_000_000
+
+
+def deadline(key, server, *flags):
+    return run_json("get", key, *flags, server=server).get("deadline_ms")
+
+
+def can_downgrade(tmp_path):
+    """Whether the directory of the `server` fixture is still without the format of deadlines."""
+    return int((tmp_path / "data/format").read_text().split()[-1]) < 7
+
+
+@pytest.fixture
+def stub(server, modules):
+    with grpc.insecure_channel(server.address) as channel:
+        yield modules[1].KeyValueStub(channel)
+
+
+def test_writes_set_change_and_clear_a_deadline(server):
+    before = now()
+    put = run_json("put", "k", "v", "--ttl=1h", server=server)
+    assert before + HOUR <= put["deadline_ms"] <= now() + HOUR
+    assert round(datetime.fromisoformat(put["deadline"]).timestamp() * 1000) == put["deadline_ms"]
+    assert run_json("get", "k", server=server) | {"index": 0} == {
+        "found": True,
+        "index": 0,
+        "value": "v",
+        "deadline": put["deadline"],
+        "deadline_ms": put["deadline_ms"],
+    }
+    assert run("get", "k", server=server).stdout == "v"
+    assert run("get", "k", "--deadline", server=server).stdout == put["deadline"] + "\n"
+    assert run_json("get", "k", "--proof", server=server)["deadline_ms"] == put["deadline_ms"]
+
+    snapshot = run_json("snapshot", "create", server=server)["index"]
+    later = run_json("expire", "k", "7d", server=server)["deadline_ms"]
+    assert deadline("k", server) == later >= before + 7 * 24 * HOUR
+    assert deadline("k", server, "--at", snapshot) == put["deadline_ms"]
+    assert run_json("scan", "--at", snapshot, server=server)["entries"][0]["deadline_ms"] == put["deadline_ms"]
+
+    run("put", "k", "no", "--if-absent", "--ttl=1h", server=server, codes=(5,))
+    assert deadline("k", server) == later
+    assert set(run_json("expire", "k", "never", server=server)) == {"outcome", "index"}
+    assert run("get", "k", "--deadline", server=server).stdout == "never\n"
+    assert run_json("put", "k", "w", "--if-value=v", "--ttl=1h", server=server)["deadline_ms"] == deadline("k", server)
+    run("put", "k", "x", server=server)
+    assert set(run_json("get", "k", server=server)) == {"found", "index", "value"}
+
+    assert run_json("expire", "absent", "1h", server=server, codes=(1,)) == {"outcome": "absent"}
+    assert "no keyspace typo" in run("expire", "k", "never", "--keyspace=typo", server=server, codes=(1,)).stderr
+    run("expire", "k", "1ms", server=server)
+    wait_until(lambda: run("get", "k", server=server, codes=(0, 1)).returncode, 60, "the expiry", pause=0.05)
+
+
+def test_a_scan_has_the_deadlines_of_every_page(server, stub, modules):
+    messages = modules[0]
+    puts = {
+        b"%03d" % number: stub.PutExpiring.future(
+            messages.PutRequest(key=b"%03d" % number, value=b"v" * 30_000, ttl_ms=number % 3 * (HOUR + number))
+        )
+        for number in range(40)
+    }
+    expected = {key: put.result().deadline_ms for key, put in puts.items()}
+    assert sum(map(bool, expected.values())) == 26
+    for options in ({}, {"keys_only": True}, {"local": True}, {"after": b"010"}, {"prefix": b"02"}):
+        pages = list(stub.Scan(messages.ScanRequest(**options)))
+        assert len(pages) > 1
+        assert {entry.key: entry.deadline_ms for page in pages for entry in page.entries} == {
+            key: value
+            for key, value in expected.items()
+            if key > options.get("after", b"") and key.startswith(options.get("prefix", b""))
+        }
+
+    plain = run("scan", "--limit=3", server=server)
+    assert all(set(json.loads(line)) == {"key", "value"} for line in plain.stdout.splitlines())
+    assert "omit the deadlines of 2 of the keys" in plain.stderr
+    assert run("scan", "--limit=1", server=server).stderr == ""
+    listed = run("scan", "--deadlines", "--keys-only", server=server)
+    lines = [json.loads(line) for line in listed.stdout.splitlines()]
+    assert {line["key"].encode(): line.get("deadline_ms", 0) for line in lines} == expected
+    assert (lines, listed.stderr) == (run_json("scan", "--keys-only", server=server)["entries"], "")
+    # A push must not take these lines and drop their deadlines.
+    dump = run("scan", "--deadlines", "--limit=2", server=server).stdout
+    assert "deadline" in run("push", "-", "--keyspace=copy", stdin=dump, server=server, codes=(1, 5)).stderr
+
+
+def test_a_bad_ttl_is_a_usage_error(server):
+    run("put", "k", "v", server=server)
+    commands = [("put", "k", "w", f"--ttl={ttl}") for ttl in ("0s", "-1s", "0.5ms", "36501d", "never")]
+    commands += [("expire", "k", ttl) for ttl in ("0ms", "30", "500us", "9" * 30 + "d", "")]
+    for command in commands:
+        assert "a TTL is from 1ms to 36500d" in run(*command, server=server, codes=(64,)).stderr
+    assert run("scan", "--deadlines", server=server).stdout == '{"key":"k","value":"v"}\n'
+
+
+def test_calls_that_set_no_deadline_leave_a_downgrade_possible(server, stub, modules, tmp_path):
+    messages = modules[0]
+    (tmp_path / "tree").mkdir()
+    (tmp_path / "tree/k").write_text("v")
+    run("push", tmp_path / "tree", "--keyspace=tree", server=server)
+    run("push", "-", "--atomic", "--keyspace=versioned", stdin='{"key":"k","value":"v"}\n', server=server)
+    with Server(tmp_path / "source") as source:
+        run("put", "k", "v", "--keyspace=copy", server=source)
+        run(*mirror_command(source, server, "--keyspace=copy"))
+    run("put", "k", "v", server=server)
+
+    def assert_nothing_is_written():
+        for name, reason in (("tree", "holds a directory"), ("versioned", "is versioned"), ("copy", "read-only mirror")):
+            for command in (["put", "k", "w", "--ttl=1h"], ["expire", "k", "1h"], ["expire", "k", "never"]):
+                assert reason in run(*command, "--keyspace", name, server=server, codes=(5,)).stderr
+        run("expire", "k", "never", server=server)
+        run("expire", "absent", "never", server=server, codes=(1,))
+        run("expire", "absent", "1h", server=server, codes=(1,))
+        run("put", "k", "w", "--ttl=1h", "--if-absent", server=server, codes=(5,))
+        for call, request in (
+            (stub.PutExpiring, messages.PutRequest(key=b"k", ttl_ms=2**64 - 1)),
+            (stub.PutExpiring, messages.PutRequest(key=b"", ttl_ms=HOUR)),
+            (stub.PutExpiring, messages.PutRequest(key=b"k", ttl_ms=HOUR, ordinal=1)),
+            (stub.Expire, messages.ExpireRequest(key=b"k")),
+            (stub.Expire, messages.ExpireRequest(key=b"k", ttl_ms=HOUR, never=True)),
+            (stub.Expire, messages.ExpireRequest(key=b"k", ttl_ms=36_500 * 24 * HOUR + 1)),
+        ):
+            assert call.future(request).code() == grpc.StatusCode.INVALID_ARGUMENT, request
+        found = stub.Get(messages.GetRequest(key=b"k"))
+        assert (found.value, found.deadline_ms) == (b"v", 0)
+
+    assert_nothing_is_written()
+    # Such a call still uses up its ordinal.
+    assert stub.Expire(messages.ExpireRequest(key=b"k", never=True, session=SESSION, ordinal=1)).found
+    assert can_downgrade(tmp_path)
+    assert stub.Put(messages.PutRequest(key=b"other", ttl_ms=HOUR, session=SESSION, ordinal=2)).deadline_ms
+    assert not can_downgrade(tmp_path)
+    assert_nothing_is_written()
+
+    refusal = run("push", "-", "--atomic", stdin='{"key":"k","value":"w"}\n', server=server, codes=(5,)).stderr
+    assert "both versions and keys that expire" in refusal
+    assert "no deadlines" in run("get", "k", "--deadline", "--keyspace=tree", server=server, codes=(5,)).stderr
+
+
+def test_a_repeated_call_is_applied_once(stub, modules):
+    messages = modules[0]
+    put = messages.PutRequest(key=b"k", ttl_ms=HOUR, session=SESSION, ordinal=1)
+    first = stub.PutExpiring(put)
+    wait_until(lambda: now() + HOUR > first.deadline_ms, 10, "the next millisecond")
+    assert stub.PutExpiring(put) == first
+
+    expire = messages.ExpireRequest(key=b"k", ttl_ms=2 * HOUR, session=SESSION, ordinal=2)
+    changed = stub.Expire(expire)
+    assert changed.found and changed.deadline_ms > first.deadline_ms + HOUR
+    stub.Put(messages.PutRequest(key=b"k"))
+    assert stub.Expire(expire) == messages.ExpireResponse(index=changed.index, found=True)
+
+    missing = messages.ExpireRequest(key=b"later", ttl_ms=HOUR, session=SESSION, ordinal=3)
+    answer = stub.Expire(missing)
+    stub.Put(messages.PutRequest(key=b"later"))
+    assert stub.Expire(missing) == answer == messages.ExpireResponse(index=answer.index)
+    assert [stub.Get(messages.GetRequest(key=key)).deadline_ms for key in (b"k", b"later")] == [0, 0]
+
+
+def test_a_lost_reply_does_not_extend_a_deadline(server):
+    start_of_response = b"\0\0\0\0\x09\x08"
+    with TrippingProxy(server.address, reply=start_of_response) as proxy, ThreadPoolExecutor() as pool:
+        put = pool.submit(run_json, "put", "lock", "mine", "--if-absent", "--ttl=1h", server=proxy)
+        proxy.wait()
+        applied = deadline("lock", server)
+        proxy.cut()
+        assert put.result()["deadline_ms"] == applied == deadline("lock", server)
+
+
+def test_followers_forward_deadlines_and_return_them(group, modules):
+    messages, service = modules
+    for replica in group.replicas:
+        wait_until(lambda replica=replica: (group.status(replica) or {}).get("leader"), 30, "a leader")
+    for replica in group.replicas:
+        with grpc.insecure_channel(replica.address) as channel:
+            stub = service.KeyValueStub(channel)
+            calls = [
+                (stub.Put, messages.PutRequest(key=b"k", ttl_ms=HOUR)),
+                (stub.PutExpiring, messages.PutRequest(key=b"k", ttl_ms=2 * HOUR)),
+                (stub.Expire, messages.ExpireRequest(key=b"k", ttl_ms=3 * HOUR)),
+            ]
+            for call, request in calls:
+                before = now()
+                written = answered(call, request).deadline_ms
+                assert before <= written - request.ttl_ms <= now()
+                assert answered(stub.Get, messages.GetRequest(key=b"k")).deadline_ms == written
+    group.agreed()
+    assert {deadline("k", replica, "--consistency=local") for replica in group.replicas} == {written}
+
+
+def answered(method, request):
+    """Calls a method until no election interferes."""
+    calls = []
+
+    def has_answer():
+        calls.append(method.future(request, timeout=60))
+        return calls[-1].code() != grpc.StatusCode.UNAVAILABLE
+
+    wait_until(has_answer, 60, "an answer", pause=0.05)
+    return calls[-1].result()
+
+
+def test_a_release_without_deadlines_gets_no_write(modules):
+    """A gRPC server that has only `Put`, and would ignore a TTL."""
+    messages = modules[0]
+    written = []
+
+    def put(request, _):
+        written.append(messages.PutRequest.FromString(request).key)
+        return messages.PutResponse(index=1).SerializeToString()
+
+    handlers = {"Put": grpc.unary_unary_rpc_method_handler(put)}
+    with ThreadPoolExecutor(2) as pool:
+        old = grpc.server(pool, [grpc.method_handlers_generic_handler("streamdiff.v1.KeyValue", handlers)])
+        address = f"--server=127.0.0.1:{old.add_insecure_port('127.0.0.1:0')}"
+        old.start()
+        try:
+            run("put", "lasting", "v", address)
+            for command in (["put", "k", "v", "--ttl=1h"], ["expire", "lasting", "1h"]):
+                assert "a release without keys that expire" in run(*command, address, codes=(5,)).stderr
+        finally:
+            old.stop(None).wait()
+    assert written == [b"lasting"]
