@@ -19,7 +19,15 @@ extension StreamDiffClient {
     }
     let views = try ViewClient(beside: self)
     do {
-      let value = try await views.withView { try await body($0.client, try await $0.deadlines(of: keyspace)) }
+      let value = try await views.withView { view in
+        // A view serves no watch, so a continuous pull checks the server's history here, once the view is fixed.
+        if let history = FollowedHistory.current {
+          try await connection.run { try await history.check(on: $0) }
+        }
+        return try await FollowedHistory.$current.withValue(nil) {
+          try await body(view.client, try await view.deadlines(of: keyspace))
+        }
+      }
       await views.close()
       return value
     } catch {

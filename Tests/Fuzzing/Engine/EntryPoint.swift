@@ -79,7 +79,10 @@ public enum EntryPoints {
   public static let all: [EntryPoint] =
     core + selection + chunks + sync + wire + http2 + storage + state + entryFiles + unfinishedFiles + service
     + exports + adapters + tuning + access + tracing + rootPatches + repositoryFormat + objectStores
-    + [rocksDBRecord, rocksDBBatch, rocksDBFile, storeCredentials, remotes, clusterNodes, peerChunks]
+    + [
+      rocksDBRecord, rocksDBBatch, rocksDBFile, storeCredentials, keyPattern, remotes, clusterNodes,
+      peerChunks,
+    ]
 
   public static func named(_ name: String) -> EntryPoint? { (all + live).first { $0.name == name } }
 }
