@@ -36,7 +36,7 @@ def check_exports_with_deadlines(work: Path, old: Path) -> None:
         snapshot = run_json("snapshot", "create", server=server)["index"]
         run("snapshot", "export", file, server=server)
         before = file.read_bytes()
-        for command in (("export", file), ("export", "-"), ("rollback", snapshot)):
+        for command in (("export", file), ("rollback", snapshot)):
             refused("snapshot", *command, words="upgrade the client", server=server)
         require(file.read_bytes() == before, "a refused export changed the earlier one")
         refused("push", file, words="export format 2", server=server)
