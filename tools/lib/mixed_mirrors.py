@@ -120,6 +120,7 @@ def check_deadlines(work: Path, old: Path, new: Path) -> None:
     """No deadline reaches or meets a side that knows none, also if it appears while the mirror runs."""
     with Server(work / "east") as east, Server(work / "west") as west, Server(work / "old", binary=old) as former:
         fill(east)
+        fill(west)
         with FollowingMirror(work, east, former) as process:
             run("put", "session", "value", "--ttl", "1h", server=east)
             code, message = process.ending()
