@@ -156,7 +156,12 @@ final class MigrationCopier {
     try await readClock()
   }
 
-  private func readClock() async throws { storeTime = try await StoreTime(of: store, progress) }
+  private func readClock() async throws {
+    let before = storeTime.latest
+    storeTime = try await StoreTime(of: store, progress)
+    // A clock that goes back makes keys live that the last comparison excused.
+    if let old = before, let new = storeTime.latest, new < old { compared = nil }
+  }
 
   /// Redis reports an expiry only when it notices it, which can take minutes. A read makes it notice.
   private func readDueKeys() async throws {
@@ -201,7 +206,7 @@ final class MigrationCopier {
     }
     // Direct deletions wait for the comparison, which sees how many there are.
     let wanted = observations.filter { $0.digest != nil || ($0.new == nil && cause(of: $0) != .directWrite) }
-    let differences = try differing(wanted, from: keyspace.replica.view())
+    let differences = try wanted.differing(from: keyspace.replica.view(), in: keyspace.name)
     try await copyToGroup(
       differences.filter { !$0.isInDeadlineAlone }.map { Operation($0.observation.record) },
       deadlines: differences.filter(\.isInDeadlineAlone).map(\.observation.record))
@@ -218,7 +223,7 @@ final class MigrationCopier {
   /// Gives watchers an event for each key that changed and changed back. A scan of etcd may have seen the value between.
   private func rewriteUnchanged(_ observations: [StoreIndex.Observation]) async throws {
     let changed = Set(
-      try differing(observations, from: keyspace.replica.view()).map(\.observation.record.key))
+      try observations.differing(from: keyspace.replica.view(), in: keyspace.name).map(\.observation.record.key))
     let operations = observations.filter { $0.isSupported && !changed.contains($0.record.key) }
       .map { Operation($0.record) }
     try await link.copy(operations)
@@ -230,24 +235,9 @@ final class MigrationCopier {
     }
   }
 
-  private func differing(_ observations: [StoreIndex.Observation], from view: StateView) throws -> [(
-    observation: StoreIndex.Observation, isInDeadlineAlone: Bool
-  )] {
-    guard let record = view.keyspace(named: keyspace.name) else { throw MigrationSuperseded() }
-    var known = try view.digests(
-      in: record, ranges: observations.map { ($0.record.key, $0.record.key + [0]) })[...]
-    return try observations.compactMap {
-      let key = $0.record.key
-      guard $0.digest == (known.first?.key == key ? known.popFirst()?.digest : nil) else {
-        return ($0, false)
-      }
-      return try view.deadline(of: key, in: keyspace.name) == $0.new?.deadline ? nil : ($0, true)
-    }
-  }
-
   private func saveStrays(_ direct: [StoreIndex.Observation], areFromFeed: Bool) async throws {
     guard let baseline else { return try await strays.save(direct) }
-    try await strays.suspect(differing(direct, from: baseline).map(\.observation), areFromFeed: areFromFeed)
+    try await strays.suspect(direct.differing(from: baseline, in: keyspace.name).map(\.observation), areFromFeed: areFromFeed)
   }
 
   // MARK: Rounds

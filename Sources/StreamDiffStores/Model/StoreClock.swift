@@ -3,7 +3,7 @@ package import StreamDiffCore
 /// The time of day on a store's primaries, by which they expire keys.
 package struct StoreClock: Hashable, Sendable {
   /// The skew above which a key's life differs noticeably between the two sides.
-  package static let tolerance = Duration.seconds(1)
+  package static let tolerance = CutoverLimits.maximumSkew
 
   package let earliest: KeyDeadline
   /// A key that was absent before this reading, and whose deadline is later, did not expire.

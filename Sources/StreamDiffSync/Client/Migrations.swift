@@ -111,8 +111,13 @@ public struct Migration: Sendable {
     let closed = status.gates.filter { !$0.isOpen }.map { "\($0.name) is \($0.value) (must be \($0.limit))" }
     let reason =
       status.problem ?? (closed.isEmpty ? status.lastAbort ?? "try again" : closed.joined(separator: "; "))
+    // Roots do not show deadlines, and they show keys that are due.
+    let differ =
+      status.plan.movesDeadlines
+      ? status.groupRoot != nil && status.gates.contains { $0.name == MigrationGate.roots && !$0.isOpen }
+      : status.groupRoot != status.storeRoot
     return ClientFailure(
-      status.groupRoot == status.storeRoot ? .refused : .verification,
+      differ ? .verification : .refused,
       "the \(status.owner) still owns the data: \(reason)")
   }
 

@@ -91,7 +91,3 @@ extension KeyDeadline {
     self = deadline
   }
 }
-
-extension KeyDeadline? {
-  func isDue(at now: KeyDeadline) -> Bool { map { $0 <= now } ?? false }
-}
