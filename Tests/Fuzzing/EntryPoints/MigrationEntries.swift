@@ -16,7 +16,13 @@ extension EntryPoints {
 
   /// The values in the keyspace `NAME.migration`, which clients can overwrite.
   static let migrationJournal = EntryPoint(
-    "migration-journal", seeds: { [StoreFingerprint().encode(), [UInt8](repeating: 0, count: 32)] }
+    "migration-journal",
+    seeds: {
+      var expiring = StoreFingerprint()
+      _ = expiring.moveHorizon(for: KeyDeadline(clamping: 1000))
+      expiring.replace(nil, with: SHA256.digest([1]), for: [1], deadlines: (nil, KeyDeadline(clamping: 5000)))
+      return [StoreFingerprint().encode(), expiring.encode(), [UInt8](repeating: 0, count: 32)]
+    }
   ) { input, seen in
     var snapshots = DeletionSnapshots(decoding: input)
     seen.note(count: snapshots.held.count)
