@@ -124,7 +124,7 @@ def test_calls_that_set_no_deadline_leave_a_downgrade_possible(server, stub, mod
     run("put", "k", "v", server=server)
 
     def assert_nothing_is_written():
-        for name, reason in (("tree", "holds a directory"), ("versioned", "is versioned"), ("copy", "read-only mirror")):
+        for name, reason in (("tree", "holds a directory"), ("versioned", "is versioned"), ("copy", "a read-only")):
             for command in (["put", "k", "w", "--ttl=1h"], ["expire", "k", "1h"], ["expire", "k", "never"]):
                 assert reason in run(*command, "--keyspace", name, server=server, codes=(5,)).stderr
         run("expire", "k", "never", server=server)
