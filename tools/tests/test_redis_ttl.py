@@ -14,7 +14,7 @@ from migration_workload import CUTOVER, ROLLBACK, is_verified, migrate, status_w
 from sentinels import SERVICE, Sentinel
 from store_link import StoreLink, Trap
 from stores import Etcd, Redis, RedisCluster
-from streamdiff_tools import run, run_json, wait_until
+from streamdiff_tools import Server, run, run_json, wait_until
 
 HOUR_MS = 3_600_000
 each_topology = pytest.mark.parametrize("running", [Redis, RedisCluster], indirect=True, ids=["redis", "cluster"])
@@ -78,8 +78,8 @@ def in_store(store):
     return {key.decode(): (store.get(key), None if time == -1 else time) for key, time in deadlines.items()}
 
 
-def in_group(server, *flags):
-    entries = run_json("scan", *flags, server=server)["entries"]
+def in_group(server):
+    entries = run_json("scan", server=server)["entries"]
     return {entry["key"]: (entry["value"].encode(), entry.get("deadline_ms")) for entry in entries}
 
 
@@ -162,6 +162,7 @@ def test_a_pull_from_a_snapshot_or_a_repository_has_its_deadlines(store, server,
     run("put", "session", "v", "--ttl", "1h", server=server)
     saved = in_group(server)
     index = run_json("snapshot", "create", server=server)["index"]
+    run("repo", "init", tmp_path / "repo")
     run("repo", "backup", tmp_path / "repo", "--all", server=server)
     run("expire", "session", "never", server=server)
     for flags, source in [(["--at", index], server), (["--repo", tmp_path / "repo"], None)]:
@@ -263,6 +264,33 @@ def test_the_rights_in_the_manual_suffice(store, server, monkeypatch):
     run("expire", "app:a", "never", server=server)
     run("pull", *flags, server=server)
     assert database(store, 2).pttl("app:a") == -1
+
+
+@each_topology
+def test_a_migration_follows_and_writes_deadlines_with_the_rights_in_the_manual(store, tmp_path):
+    rights = "~app:* +@read +set +del +eval ~!streamdiff-migration/* &__redis__:invalidate +hset +hdel +append +info"
+    rights += " +client +subscribe +ping +wait +cluster|slots +cluster|nodes +asking +eval_ro +time"
+    store.everywhere("ACL", "SETUSER", "mover", "reset", "on", ">secret", *rights.split())
+    credentials = tmp_path / "credentials"
+    credentials.touch(0o600)
+    credentials.write_text("user = mover\npassword = secret\n")
+    load(store, {"app:a": HOUR_MS, "app:b": HOUR_MS, "app:c": None, "app:d": HOUR_MS})
+    start = ["migrate", "start", "--from", store.url, "--prefix=app:", "--ttl"]
+    with Server(tmp_path / "data", "--store-credentials", credentials) as server:
+        assert "PERSIST, PEXPIREAT" in run(*start, server=server, codes=(5,)).stderr
+        store.everywhere("ACL", "SETUSER", "mover", "+pexpireat", "+persist")
+        run(*start, server=server)
+        status_when(server, is_verified)
+        store.client(b"app:a").persist("app:a")
+        store.client(b"app:c").pexpire("app:c", HOUR_MS)
+        store.client(b"app:d").pexpire("app:d", 1)
+        run("expire", "app:b", "2h", server=server)
+        run("put", "app:e", "v", "--ttl", "1h", server=server)
+        run("expire", "app:missing", "1h", server=server, codes=(1,))
+        wait_until(lambda: store.get(b"app:d") is None, 60, "the expiry")
+        wanted = in_store(store)
+        assert wanted["app:b"][1] > wanted["app:e"][1] > wanted["app:c"][1]
+        wait_until(lambda: in_group(server) == wanted, 90, "the copy", pause=0.05)
 
 
 def test_ttl_is_refused_where_it_cannot_work(store, link, server, tmp_path):
