@@ -34,8 +34,8 @@ class Session:
 class Sessions(Load):
     """Stock gRPC clients, each with keys of its own. The servers must use this machine's clock.
 
-    The load fails if a key is absent before its deadline, returns after it was absent, or shows another value or deadline.
-    It assumes no speed: a key whose deadline passes during a call may be present or absent.
+    The load fails if a key is absent before its deadline, returns after it was absent, or shows another value or
+    deadline. It assumes no speed: a key whose deadline passes during a call may be present or absent.
     """
 
     def __init__(self, address: str, modules: Any, prefix: bytes, count: int = 3) -> None:

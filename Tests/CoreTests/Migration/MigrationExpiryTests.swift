@@ -14,7 +14,8 @@ struct MigrationExpiryTests {
   }
 
   private static func ledger(afterPutUntil deadline: Int) -> WriteLedger {
-    var (ledger, hash) = (WriteLedger(), SHA256())
+    var ledger = WriteLedger()
+    var hash = SHA256()
     let put = Operation(key: [1], value: [2], deadline: time(deadline))
     for write in WriteLedger.Write.effects(of: put, using: &hash) {
       ledger.begin(write)
@@ -39,7 +40,8 @@ struct MigrationExpiryTests {
   @Test("a direct EXPIRE or PERSIST after our put is a direct write")
   func directDeadline() {
     let causes = [100, 200, nil].map {
-      Self.ledger(afterPutUntil: 100).cause(of: Self.write([2], until: $0), replacing: nil, storeTime: Self.time(500))
+      Self.ledger(afterPutUntil: 100).cause(
+        of: Self.write([2], until: $0), replacing: nil, storeTime: Self.time(500))
     }
     #expect(causes == [.migration, .directWrite, .directWrite])
   }
@@ -71,7 +73,9 @@ struct MigrationExpiryTests {
   }
 
   private static func adding(_ entries: [Entry], to empty: StoreFingerprint) -> StoreFingerprint {
-    entries.reduce(into: empty) { $0.replace(nil, with: $1.digest, for: $1.key, deadlines: (nil, $1.deadline)) }
+    entries.reduce(into: empty) {
+      $0.replace(nil, with: $1.digest, for: $1.key, deadlines: (nil, $1.deadline))
+    }
   }
 
   private static func moveHorizon(of fingerprint: inout StoreFingerprint, for storeTime: Int) throws {
@@ -83,7 +87,9 @@ struct MigrationExpiryTests {
     }
   }
 
-  @Test("expiry between two leaders makes no live key suspect, and hides no direct write", arguments: [0, 4500, 140_300])
+  @Test(
+    "expiry between two leaders makes no live key suspect, and hides no direct write",
+    arguments: [0, 4500, 140_300])
   func absence(milliseconds: Int) throws {
     var announced = Self.adding(Self.entries, to: StoreFingerprint())
     try Self.moveHorizon(of: &announced, for: 0)
@@ -92,11 +98,13 @@ struct MigrationExpiryTests {
     let live = Self.entries.filter { !$0.deadline.isDue(at: now) }
     let found = Self.adding(live, to: StoreFingerprint(toCompareWith: recorded))
     #expect((found == recorded) == (milliseconds == 0))
-    #expect(live.allSatisfy { found.agrees(with: recorded, on: $0.key, deadline: $0.deadline, storeTime: now) })
+    #expect(
+      live.allSatisfy { found.agrees(with: recorded, on: $0.key, deadline: $0.deadline, storeTime: now) })
     for entry in live.prefix(8) + live.suffix(8) {
       for deadline in [nil, now + .seconds(2), now + .seconds(3600)] where deadline != entry.deadline {
         var changed = found
-        changed.replace(entry.digest, with: entry.digest, for: entry.key, deadlines: (entry.deadline, deadline))
+        changed.replace(
+          entry.digest, with: entry.digest, for: entry.key, deadlines: (entry.deadline, deadline))
         #expect(!changed.agrees(with: recorded, on: entry.key, deadline: deadline, storeTime: now))
       }
     }
@@ -153,7 +161,8 @@ struct MigrationExpiryTests {
 
   @Test("only the copier of an owning store changes a deadline alone, and only that of a key that exists")
   func copyDeadlines() throws {
-    let operations = try EncodedOperations([[1], [1, 2]].map { Operation(settingDeadline: Self.time(5), of: $0) })
+    let operations = try EncodedOperations(
+      [[1], [1, 2]].map { Operation(settingDeadline: Self.time(5), of: $0) })
     func step(_ state: MigratingState) -> Command {
       .migration(MigrationCommand(.copyDeadlines(operations), in: .default, epoch: state.record.epoch))
     }
@@ -167,7 +176,8 @@ struct MigrationExpiryTests {
 
   // MARK: The guard
 
-  @Test("deletions before a mass expiry are not measured against the keys that it leaves", arguments: [0, 30])
+  @Test(
+    "deletions before a mass expiry are not measured against the keys that it leaves", arguments: [0, 30])
   func expiryAfterDeletions(seconds: Int) {
     var logouts = MassDeletionGuard()
     #expect(logouts.loss(deleting: 100, leaving: 900, now: .zero) == nil)
