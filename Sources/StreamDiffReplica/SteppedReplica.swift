@@ -275,7 +275,7 @@ package final class SteppedReplica: @unchecked Sendable {  // each part is used 
       throw ReplicaError(
         .unavailable, "the group has not committed feature level \(command.requiredLevel.rawValue)")
     }
-    guard let refusal = status.refusalOfData(disk.refusal, now: now) else { return }
+    guard let refusal = refusalOfData(now: now) else { return }
     switch command.spaceDemand {
     case .upkeep: return
     case .deletion where disk.accepted >= .deletion && status.outlook(now: now).takesDeletions: return
@@ -407,6 +407,9 @@ package final class SteppedReplica: @unchecked Sendable {  // each part is used 
 
   /// Why no write is accepted although reads are served; `nil` while writes are accepted.
   package var readOnly: ReplicaError? { status.halt ?? disk.refusal }
+
+  /// Why the group has no room for new data; `nil` if it has.
+  package func refusalOfData(now: Duration) -> ReplicaError? { status.refusalOfData(disk.refusal, now: now) }
 
   // MARK: The end
 

@@ -80,9 +80,14 @@ extension KeyValueService {
     if replica.store.featureLevel >= .deadlines { return try propose() }
     beforeFirstDeadline(of: request.key, target, call, propose) { [self] current in
       if current != nil, request.ttl != nil { return false }
-      try write(Self.conflictingOperation(on: request.key), to: target, call) {
-        completion(Outcome(index: try Self.outcome(of: $0, target.ordinal).index, isConflict: current == nil))
+      // The session must record a conflict exactly if the key is absent, since a retry is answered from it. A deletion
+      // from a keyspace that does not exist succeeds without an effect.
+      var (operation, place) = (Self.conflictingOperation(on: request.key), target)
+      if current != nil {
+        operation.expectation = .absent
+        place.keyspace = try Self.keyspace("unused-\(UInt64.random(in: 0 ... .max))")
       }
+      try write(operation, to: place, call) { completion(try Self.outcome(of: $0, target.ordinal)) }
       return true
     }
   }
@@ -106,6 +111,8 @@ extension KeyValueService {
         }
         // The level never falls, so the view had no deadlines either.
         if replica.store.featureLevel < .deadlines, try answer(value) { return }
+        // A full disk would accept the level, and then refuse the write.
+        if replica.store.featureLevel < .deadlines, let refusal = replica.refusalOfData { throw refusal }
         try await replica.require(.deadlines)
         try propose()
       } catch {

@@ -403,6 +403,7 @@ public final class Replica: Sendable {
 
   /// Why the replica accepts no writes although it serves reads; `nil` while it accepts them.
   public var readOnly: ReplicaError? { parts.readOnly }
+  var refusalOfData: ReplicaError? { parts.refusalOfData(now: now) }
 
   /// What the replica can still do. Cheap enough for every request.
   var health: ReplicaHealth { ReplicaHealth(status) }
