@@ -27,6 +27,10 @@ public struct WeightReport: Hashable, Sendable {
   package var stores: StoreReach
   /// The sender's `RepositoryLedger`.
   package var backups: [RepositoryBackup] = []
+  /// The sender's time of day.
+  package var clock: KeyDeadline?
+  /// The receiver's clock is at least so far ahead of the sender's.
+  package var receiverAhead = Duration.zero
 
   package init(
     weight: MemberWeight, linkLoss: Double, sinceTransfer: Duration?, stores: StoreReach = StoreReach()

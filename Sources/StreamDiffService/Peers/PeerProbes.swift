@@ -1,4 +1,5 @@
 public import StreamDiffCore
+import StreamDiffSync
 import StreamDiffTransport
 import StreamDiffWire
 import Synchronization
@@ -7,6 +8,14 @@ import Synchronization
 struct PeerProbes: Sendable {
   var meter = LinkMeter()
   var report: (content: WeightReport, received: Duration)?
+  /// The peer's clock is at least so far ahead of this member's. A delayed report only lowers this bound, so a slow link
+  /// never looks like a wrong clock. The peer measures the other direction.
+  private(set) var peerAhead = Duration.zero
+
+  mutating func received(_ content: WeightReport, now: Duration) {
+    report = (content, now)
+    peerAhead = content.clock.map { max(.zero, $0 - .now) } ?? .zero
+  }
 
   /// The link's quality, with the loss of its worse direction.
   var quality: LinkQuality? {
@@ -25,6 +34,7 @@ extension PeerLink {
     guard hello.supportsRouting else { return }
     let loss = probes.withLock { $0.meter.quality?.loss ?? 0 }
     var report = WeightReport(weight: weight, linkLoss: loss, sinceTransfer: sinceTransfer, stores: stores)
+    (report.clock, report.receiverAhead) = (.now, probes.withLock { $0.peerAhead })
     if isMember { report.backups = backups }
     queue.add(PeerQueue.Element(message: .weight(report)))
   }

@@ -1,8 +1,13 @@
 import StreamDiffCore
 import StreamDiffReplica
+import StreamDiffStorage
+import Synchronization
 
 extension ZoneMonitor {
   func report(on replica: Replica, to report: inout StatusReport) {
+    if replica.store.keyspaces.contains(where: { $0.name.deadlinesOwner != nil }) {
+      compareClocks(to: &report)
+    }
     let table = table(of: replica)
     report.table("weights", table.namesZones ? table.entries.map(\.row) : [])
     for phase in replica.lastTransfer?.phases ?? [] {
@@ -24,6 +29,19 @@ extension ZoneMonitor {
     report.add(
       .gauge("quorum_loss_ratio", "Packet loss between this member and its best quorum."), quality.loss,
       labels)
+  }
+
+  private func compareClocks(to report: inout StatusReport) {
+    for link in network.controlLinks.sorted(by: { $0.key.node < $1.key.node }) where link.isMember {
+      let (ahead, behind) = link.probes.withLock { ($0.peerAhead, $0.report?.content.receiverAhead ?? .zero) }
+      let skew = max(ahead, behind)
+      guard skew > .seconds(1) else { continue }
+      report.alarm(
+        .warning,
+        "the clock of node \(link.key.node.rawValue) is \(Int(skew.seconds.rounded())) s "
+          + "\(ahead > behind ? "ahead of" : "behind") that of node \(network.node.rawValue)",
+        remedy: "Synchronize the clocks. A leader whose clock is ahead deletes keys before their deadlines.")
+    }
   }
 }
 

@@ -104,6 +104,8 @@ extension WeightReport {
         reached: Set(Array(message.reached_stores, count: message.n_reached_stores)),
         missed: Set(Array(message.missed_stores, count: message.n_missed_stores))))
     backups = try RepositoryBackup.list(message.backups, count: message.n_backups)
+    clock = KeyDeadline(unixMilliseconds: message.clock_ms)
+    receiverAhead = .milliseconds(min(message.receiver_ahead_ms, KeyDeadline.latest.unixMilliseconds))
   }
 
   func fill(_ message: inout Streamdiff__V1__WeightReport, _ arena: inout MessageArena) {
@@ -111,6 +113,8 @@ extension WeightReport {
     message.link_loss_ppm = perMillion(linkLoss)
     message.has_transferred = sinceTransfer == nil ? 0 : 1
     message.since_transfer_us = sinceTransfer?.microseconds ?? 0
+    message.clock_ms = clock?.unixMilliseconds ?? 0
+    message.receiver_ahead_ms = receiverAhead.microseconds / 1000
     message.n_reached_stores = stores.reached.count
     message.reached_stores = arena.array(copying: stores.reached.sorted())
     message.n_missed_stores = stores.missed.count

@@ -2919,7 +2919,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__append_refusal__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__append_refusal__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__weight_report__field_descriptors[7] =
+static const ProtobufCFieldDescriptor streamdiff__v1__weight_report__field_descriptors[9] =
 {
   {
     "weight",
@@ -3005,20 +3005,46 @@ static const ProtobufCFieldDescriptor streamdiff__v1__weight_report__field_descr
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "clock_ms",
+    8,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__WeightReport, clock_ms),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "receiver_ahead_ms",
+    9,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__WeightReport, receiver_ahead_ms),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__weight_report__field_indices_by_name[] = {
   6,   /* field[6] = backups */
+  7,   /* field[7] = clock_ms */
   2,   /* field[2] = has_transferred */
   1,   /* field[1] = link_loss_ppm */
   5,   /* field[5] = missed_stores */
   4,   /* field[4] = reached_stores */
+  8,   /* field[8] = receiver_ahead_ms */
   3,   /* field[3] = since_transfer_us */
   0,   /* field[0] = weight */
 };
 static const ProtobufCIntRange streamdiff__v1__weight_report__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 7 }
+  { 0, 9 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__weight_report__descriptor =
 {
@@ -3028,7 +3054,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__weight_report__descriptor =
   "Streamdiff__V1__WeightReport",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__WeightReport),
-  7,
+  9,
   streamdiff__v1__weight_report__field_descriptors,
   streamdiff__v1__weight_report__field_indices_by_name,
   1,  streamdiff__v1__weight_report__number_ranges,

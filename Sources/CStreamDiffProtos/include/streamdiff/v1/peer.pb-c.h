@@ -644,10 +644,18 @@ struct  Streamdiff__V1__WeightReport
    */
   size_t n_backups;
   Streamdiff__V1__RepositoryBackup **backups;
+  /*
+   * the sender's time of day, in Unix milliseconds; 0: unknown
+   */
+  uint64_t clock_ms;
+  /*
+   * the receiver's clock is at least so far ahead of the sender's
+   */
+  uint64_t receiver_ahead_ms;
 };
 #define STREAMDIFF__V1__WEIGHT_REPORT__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__weight_report__descriptor) \
-    , NULL, 0, 0, 0, 0,NULL, 0,NULL, 0,NULL }
+    , NULL, 0, 0, 0, 0,NULL, 0,NULL, 0,NULL, 0, 0 }
 
 
 /* Streamdiff__V1__PeerMessage methods */
