@@ -234,6 +234,34 @@ def test_a_following_pull_copies_a_change_of_the_deadline_alone(store, server, t
             pull.wait_until(lambda wanted=wanted: in_store(store) == wanted, f"the TTL {ttl}")
 
 
+def test_a_following_pull_does_not_add_expired_keys_to_its_losses(store, link, server, tmp_path):
+    plain = [f"plain{number}" for number in range(15)]
+    load(store, dict.fromkeys(plain) | {f"session{number}": HOUR_MS for number in range(30)})
+    run("push", store.url, "--ttl", server=server)
+    flags = ["--ttl", "--follow", "--stop-on-mass-deletion"]
+    with (
+        database(store, 1) as copy,
+        BackgroundCommand(tmp_path, "pull", f"{link.url}/1", *flags, server=server) as pull,
+    ):
+        pull.wait_until(lambda: copy.dbsize() == 45, "the first round")
+        store.clients[0].delete(*plain[3:])
+        run("push", store.url, "--ttl", server=server)
+        pull.wait_until(lambda: copy.dbsize() == 33, "the deletions")
+        link.hours_ahead = 2
+        run("delete", "plain0", server=server)
+        pull.wait_until(lambda: not copy.exists("plain0"), "the deletion after the expiry")
+
+
+def test_a_pull_of_deadlines_survives_a_cut_and_counts_its_traffic(store, server):
+    value = random.Random(1).randbytes(20_000).hex()
+    run("put", "session", value, "--ttl", "1h", server=server)
+    with contextlib.closing(StoreLink(int(server.address.rpartition(":")[2]))) as cut:
+        trap = cut.trap = Trap(b"default@deadlines", disconnects=True)
+        result = run_json("pull", store.url, "--ttl", "--server", f"127.0.0.1:{cut.port}")
+        assert trap.caught.is_set()
+    assert in_store(store) == in_group(server) and result["bytes_received"] > 20_000
+
+
 def test_volatile_eviction_counts_only_with_ttl(server, tmp_path):
     with Redis(tmp_path, "--maxmemory-policy", "volatile-lru") as store:
         load(store, {"evicted": HOUR_MS, "plain": None})

@@ -92,6 +92,12 @@ final class FailoverConnection: Sendable {
   var bytesSent: UInt64 { state.withLock { $0.sent + ($0.rpc?.bytesSent ?? 0) } }
   var bytesReceived: UInt64 { state.withLock { $0.received + ($0.rpc?.bytesReceived ?? 0) } }
 
+  /// Adds the socket bytes of a sibling that has finished its work.
+  func addTraffic(of sibling: FailoverConnection) {
+    let (sent, received) = (sibling.bytesSent, sibling.bytesReceived)
+    state.withLock { ($0.sent, $0.received) = ($0.sent + sent, $0.received + received) }
+  }
+
   /// Whether the caller has named one server, and no redirect has led away from it.
   var isAtOnlyServer: Bool { servers == [state.withLock { $0.server }] }
 

@@ -1,23 +1,43 @@
 package import StreamDiffCore
 
 extension StreamDiffClient {
+  private static let viewAttempts = 5
+
   /// Runs `body` with a client for pulls and comparisons, and the deadlines of the very content that those find.
   ///
   /// It first assumes that the keyspace has no deadlines, which costs nothing. If the server's hello shows some, that session
-  /// fails before it has delivered anything, and `body` runs again with a leased view.
+  /// fails before it has delivered anything, and `body` runs again with a leased view. If the view is lost with its
+  /// connection or its leader, all of this is repeated, and the first session waits for the group as any other does.
   package func withDeadlines<Value>(
     of keyspace: KeyspaceName, _ body: (StreamDiffClient, DeadlineTable) async throws -> Value
   ) async throws -> Value {
-    let check = DeadlineCheck(refuses: true)
-    do {
-      return try await check.run { try await body(self, DeadlineTable()) }
-    } catch {
-      guard check.count > 0 else { throw error }
+    var backoff = Backoff.resume
+    var attempts = 0
+    while true {
+      let check = DeadlineCheck(refuses: true)
+      do {
+        return try await check.run { try await body(self, DeadlineTable()) }
+      } catch {
+        guard check.count > 0 else { throw error }
+      }
+      guard connection.snapshot == nil else {
+        return try await body(self, try await pullDeadlines(of: keyspace))
+      }
+      do {
+        return try await withLeasedDeadlines(of: keyspace, body)
+      } catch let failure as ClientFailure where failure.isResumable {
+        attempts += 1
+        guard attempts < Self.viewAttempts else { throw failure }
+        try await backoff.wait()
+      }
     }
-    guard connection.snapshot == nil else {
-      return try await body(self, try await pullDeadlines(of: keyspace))
-    }
+  }
+
+  private func withLeasedDeadlines<Value>(
+    of keyspace: KeyspaceName, _ body: (StreamDiffClient, DeadlineTable) async throws -> Value
+  ) async throws -> Value {
     let views = try ViewClient(beside: self)
+    defer { connection.addTraffic(of: views.connection) }
     do {
       let value = try await views.withView { view in
         // A view serves no watch, so a continuous pull checks the server's history here, once the view is fixed.

@@ -27,6 +27,8 @@ package final class ViewClient: Sendable {
 
   package var bytesReceived: UInt64 { client.bytesReceived }
 
+  var connection: FailoverConnection { client.connection }
+
   package func close() async { await client.close() }
 
   /// Runs `body` with a view from the leader, and renews its lease meanwhile.

@@ -9,10 +9,20 @@ package final class DeletionTally: Sendable {
   private let warn: @Sendable (String) -> Void
   private let began = ContinuousClock.now
   private let recent = Mutex(MassDeletionGuard(window: window))
+  /// What the last round has left in a copy that expires keys by itself.
+  private let left = Mutex((entries: 0, deadlines: 0))
 
   package init(stops: Bool, warn: @escaping @Sendable (String) -> Void) {
     self.stops = stops
     self.warn = warn
+  }
+
+  /// Counts a round of a copy that expires keys by itself. The keys that it has expired since the last round are not lost.
+  /// - Parameter deadlines: at most so many of the entries have a deadline after this round.
+  func count(from before: Int, to after: Int, deadlines: Int) throws(SyncLocalError) {
+    let last = left.withLock { exchange(&$0, with: (after, deadlines)) }
+    recent.withLock { $0.expire(min(max(last.entries - before, 0), last.deadlines)) }
+    try count(from: before, to: after, noun: "entries")
   }
 
   /// Counts a round before its first deletion. Only the net loss counts, so a rename within the round does not.

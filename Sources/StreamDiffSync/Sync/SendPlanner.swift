@@ -58,6 +58,9 @@ struct SendPlanner<Source: SyncSource>: Sendable {
         let operations = try await deadlines.select(planned, round: number, on: pool)
         var sorted = try deadlines.sort(operations, with: &round.sorter)
         sorted.skipped += planned.count - operations.count
+        if number == 1 {
+          round.notCreated += planned.count(where: \.isCreation) - operations.count(where: \.isCreation)
+        }
         round.finder?.add(operations)
         try options.deletionGuard.check(
           round.sorter.deletions, entries: entries(),
@@ -115,6 +118,8 @@ struct SendPlanner<Source: SyncSource>: Sendable {
 
   private struct Round {
     var number = 1
+    /// Keys that the receiver lacks and does not get, because they are due. They are no part of the guard's total.
+    var notCreated = 0
     var sorter: any OperationSorter
     var pipeline: BatchPipeline<Source>
     var finder: RenameFinder?
@@ -181,7 +186,7 @@ struct SendPlanner<Source: SyncSource>: Sendable {
     var deletions = round.sorter.deletions
     deletions.discount(round.renames.moves)
     try options.deletionGuard.pass(
-      deletions, entries: entries, source: (source.tree.count, source.countedEntries))
+      deletions, entries: entries, source: (source.tree.count, source.countedEntries - round.notCreated))
     try options.deletionTally?.count(
       from: source.countedEntries - deletions.added + deletions.files.count, to: source.countedEntries,
       noun: deletions.fileNoun)
@@ -281,6 +286,8 @@ extension SyncSource {
 }
 
 extension PlannedOperation {
+  fileprivate var isCreation: Bool { change != .delete && expectation == .absent }
+
   /// Size of key and value.
   var bytes: Int {
     if case .put(let valueBytes) = change { key.count + valueBytes } else { key.count }

@@ -24,7 +24,7 @@ protocol PullClient: Sendable {
     of paths: [[UInt8]], in keyspace: KeyspaceName, _ visit: ([UInt8], DirectoryRecord) -> Void
   ) async throws
 
-  /// Runs `body`, perhaps twice, with a client and the deadlines of the very content that its sessions find.
+  /// Runs `body`, perhaps several times, with a client and the deadlines of the very content that its sessions find.
   func withContentAndDeadlines<Value>(
     of keyspace: KeyspaceName, _ body: (any PullClient, DeadlineTable) async throws -> Value
   ) async throws -> Value

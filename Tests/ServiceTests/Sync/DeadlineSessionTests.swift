@@ -183,6 +183,18 @@ import Testing
         try await ExpiringKeyspace(due, now: 1000).receive([:]) { $0.carriesDeadlines = carriesDeadlines }))
   }
 
+  @Test("keys that only the source has, and that become due before the comparison, do not dilute the guard")
+  func dueAfterProbe() async throws {
+    let there = Self.entries("k", 4) { _ in nil }
+    let keyspace = ExpiringKeyspace(there, now: 1000) { event, state in
+      if case .session = event, state.sessions.count == 2 { state.now = 1500 }
+    }
+    let source = Self.entries("short", 100) { _ in 1500 }.merging(["k0": .init("v")]) { $1 }
+    let error = await #expect(throws: SyncLocalError.self) { try await keyspace.receive(source) }
+    #expect(error?.code == .tooManyDeletions(count: 3, of: 4))
+    #expect(keyspace.entries == there)
+  }
+
   // MARK: Sources without deadlines
 
   @Test("unchanged keys that expire during a push without deadlines neither fail it nor come back")

@@ -41,7 +41,8 @@ struct ExternalPull {
     } else {
       if let refusal { throw refusal }
       if options.deletions == .guarded {
-        try options.deletionTally?.count(from: plan.held, to: plan.tree.count, noun: "entries")
+        try options.deletionTally?.count(
+          from: plan.held, to: plan.tree.count, deadlines: destination.carriesDeadlines ? deadlines.count : 0)
       }
       let refusedPuts = plan.written == 0 ? 0 : try await write(changes, deletions: false, skipped: &skipped)
       let kept = plan.deleted == 0 ? 0 : try await write(changes, deletions: true, skipped: &skipped)
