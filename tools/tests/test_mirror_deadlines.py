@@ -4,10 +4,12 @@ import itertools
 import json
 import random
 import time
+from pathlib import Path
 
 import grpc
 import pytest
 
+from broken_disk_shim import shim
 from load import Load
 from mirrors import FollowingMirror, mirror_command
 from snapshots import create
@@ -260,6 +262,20 @@ def test_a_following_mirror_counts_deletions_but_not_expiry(put, tmp_path, serve
         code, message = process.ending()
     assert code == 5 and "has lost 11 of 12 entries" in message
     assert content(target).keys() == set(long)
+
+
+def test_keys_that_a_jump_of_the_sources_clock_expires_count_as_deleted(put, tmp_path, target):
+    jumped = tmp_path / "jumped"
+    clock = {"LD_PRELOAD": shim(tmp_path, Path(__file__).with_name("jumping_clock.c")), "CLOCK_JUMPED": jumped}
+    keys = names("key", 12)
+    with Server(tmp_path / "source", environment=clock) as source:
+        put(source, keys, ttl=HOUR_MS)
+        with FollowingMirror(tmp_path, source, target, STOP) as process:
+            jumped.touch()
+            wait_for_expiry(source, keys)
+            code, message = process.ending()
+    assert code == 5 and "has lost 12 of 12 entries" in message
+    assert content(target).keys() == set(keys)
 
 
 def test_a_rollback_restores_deadlines_and_revives_no_due_key(put, server):

@@ -22,6 +22,7 @@ struct MirrorHandshake {
         by: host.replica.fileCounter, on: host.pool)
       attached.dueKeys = try await host.dueKeys(of: start.keyspace, in: view)
     }
+    if start.counts { attached.clock = .now }
     progress.attached = attached
     try await stream.send(.progress(progress))
     return MirrorTarget(attachment, stream: stream)

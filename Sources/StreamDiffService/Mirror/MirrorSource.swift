@@ -46,6 +46,7 @@ struct MirrorSource: Sendable {
     after position: LogIndex, _ feed: MirrorFeed, _ series: SessionSeries, _ identity: MirrorIdentity,
     attached: MirrorMessage.Attached?
   ) async throws {
+    let clock = MirrorClock(target: attached?.clock)
     // If the watch has to start anew, the first view must not precede that start.
     try await feed.reach(replica.store.appliedIndex)
     var base: StateView?
@@ -57,7 +58,7 @@ struct MirrorSource: Sendable {
       counter.isDuringPush = try await isCountingDuringPush() || wasPushing
       let round = try await feed.takeRound(after: base?.index ?? position, through: view.index)
       if view.mayHaveDeadlines(start.keyspace) { feed.beginWatchingDeadlines() }
-      try await send(round, from: base, to: view, identity, series, &counter, attached: attached)
+      try await send(round, from: base, to: view, identity, series, &counter, clock, attached: attached)
       base = view
       try await series.idle {
         try await Task.sleep(until: began + Self.shortestRound)
@@ -88,7 +89,8 @@ struct MirrorSource: Sendable {
   /// - Parameter base: the view that the target equals; `nil` in the first round of a call.
   private func send(
     _ round: MirrorBacklog.Round, from base: StateView?, to view: StateView, _ identity: MirrorIdentity,
-    _ series: SessionSeries, _ counter: inout MirrorCounter, attached: MirrorMessage.Attached?
+    _ series: SessionSeries, _ counter: inout MirrorCounter, _ clock: MirrorClock,
+    attached: MirrorMessage.Attached?
   ) async throws {
     var origin = try origin(of: view, identity, withPast: base == nil)
     guard origin.deadlines == nil || attached?.takesDeadlines == true else {
@@ -115,7 +117,7 @@ struct MirrorSource: Sendable {
     let old = try base.map { try ReplicaContent($0, keyspace: start.keyspace) }
     let changes = old.map { MirrorChanges(from: $0, to: entries, known: options.knownChanges) }
     if start.counts, old?.deadlines != nil {
-      origin.deletedCount = try await pool.run { try changes?.deletions(at: .now) }
+      origin.deletedCount = try await pool.run { try changes?.deletions(at: clock.now) }
     }
     try await stream.send(.origin(origin))
     let transport = RoundTransport(stream: stream, origin: origin, settings: start.settings)

@@ -56,6 +56,7 @@ package enum MirrorMessage: WireMessage {
     package var isVersioned = false
     package var takesDeadlines = false
     package var dueKeys = 0
+    package var clock: KeyDeadline?
 
     package init() {}
   }
@@ -253,6 +254,7 @@ extension MirrorMessage.Attached {
     count = try decodeCount(message.count)
     takesDeadlines = message.takes_deadlines != 0
     dueKeys = try ProtoCoding.count(message.due, "due")
+    clock = KeyDeadline(unixMilliseconds: message.clock)
   }
 
   fileprivate func fill(_ message: inout Streamdiff__V1__MirrorAttached, _ arena: inout MessageArena) {
@@ -260,6 +262,7 @@ extension MirrorMessage.Attached {
     message.snapshot = snapshot.rawValue
     message.takes_deadlines = takesDeadlines ? 1 : 0
     message.due = UInt64(dueKeys)
+    message.clock = clock?.unixMilliseconds ?? 0
     message.versioned = isVersioned ? 1 : 0
     message.count = encodeCount(count, &arena)
   }

@@ -1057,7 +1057,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__mirror_progress__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__mirror_progress__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__mirror_attached__field_descriptors[6] =
+static const ProtobufCFieldDescriptor streamdiff__v1__mirror_attached__field_descriptors[7] =
 {
   {
     "loss",
@@ -1131,8 +1131,21 @@ static const ProtobufCFieldDescriptor streamdiff__v1__mirror_attached__field_des
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "clock",
+    7,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MirrorAttached, clock),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__mirror_attached__field_indices_by_name[] = {
+  6,   /* field[6] = clock */
   2,   /* field[2] = count */
   5,   /* field[5] = due */
   0,   /* field[0] = loss */
@@ -1143,7 +1156,7 @@ static const unsigned streamdiff__v1__mirror_attached__field_indices_by_name[] =
 static const ProtobufCIntRange streamdiff__v1__mirror_attached__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 6 }
+  { 0, 7 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__mirror_attached__descriptor =
 {
@@ -1153,7 +1166,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__mirror_attached__descriptor =
   "Streamdiff__V1__MirrorAttached",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__MirrorAttached),
-  6,
+  7,
   streamdiff__v1__mirror_attached__field_descriptors,
   streamdiff__v1__mirror_attached__field_indices_by_name,
   1,  streamdiff__v1__mirror_attached__number_ranges,

@@ -277,10 +277,14 @@ struct  Streamdiff__V1__MirrorAttached
    * with `count`: the keys whose deadlines have passed
    */
   uint64_t due;
+  /*
+   * the time on the target's leader, in Unix milliseconds
+   */
+  uint64_t clock;
 };
 #define STREAMDIFF__V1__MIRROR_ATTACHED__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__mirror_attached__descriptor) \
-    , (char *)protobuf_c_empty_string, 0, NULL, 0, 0, 0 }
+    , (char *)protobuf_c_empty_string, 0, NULL, 0, 0, 0, 0 }
 
 
 /* Streamdiff__V1__MirrorMessage methods */
