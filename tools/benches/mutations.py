@@ -172,6 +172,11 @@ GROUP_MUTATIONS = [
         f"{CORE}/Group/RepairTarget.swift", "case .open, .agreed: return .wait",
         "case .open, .agreed: return ownRoot(mark) == nil ? .wait : .offerAgreed(mark)",
     ),
+    # A last item names another workload than `groups`.
+    (
+        "expiry: a key goes although its deadline has changed",
+        f"{CORE}/Expiry/StateMachine+Deadlines.swift", "operation.deadline != old", "old == nil", "expiry",
+    ),
 ]  # fmt: skip
 
 
@@ -385,8 +390,8 @@ let package = Package(
     copied += [CORE, "Sources/CIPSecMB", "Sources/StreamDiffStorage", REPLICA, "Tests/Simulator", "Tests/SimulationDriver"]
     build_options = ["--product", "simulate"]
 
-    def command(self):
-        return [str(self.programs / "simulate"), "groups", "--seeds", str(SEEDS)]
+    def command(self, workload: str = "groups") -> list[str]:
+        return [str(self.programs / "simulate"), workload, "--seeds", str(SEEDS)]
 
     def found(self, line):
         return re.search(r"^seed \d+, .*", line)

@@ -1,13 +1,16 @@
 """Deadlines in a group: watchers, elections, restarts, repairs, and what status and check report."""
 
 import json
+import re
 import struct
+import time
 
 from altered_state import ENTRIES, Alteration
 from background_command import BackgroundCommand
+from broken_disk_shim import shim
 from monitoring import metrics
 from replica_group import Group
-from streamdiff_tools import Server, run, run_json, status, wait_until
+from streamdiff_tools import ROOT, Server, run, run_json, status, wait_until
 
 
 def eventually(server, *command):
@@ -77,6 +80,28 @@ def test_a_repair_restores_deadlines_and_the_repaired_member_expires_keys(tmp_pa
         wait_for(member, {"second": expected["second"]}, "--consistency", "local")
         member.stop()
         run("check", "--data-dir", member.data_dir)
+
+
+def test_members_warn_of_a_wrong_clock_once_keys_have_deadlines(tmp_path):
+    group = Group(tmp_path)
+    first, _, fast = group.replicas
+    clock = shim(tmp_path, ROOT / "tools/tests/stopped_clock.c")
+    fast.environment |= {"LD_PRELOAD": str(clock), "STOPPED_CLOCK": str(int(time.time()) + 3600)}
+
+    def warnings(member):
+        problems = [alarm["problem"] for alarm in (group.status(member) or {}).get("alarms", [])]
+        return [re.sub(r"\d+ s", "N s", problem) for problem in problems if "clock" in problem]
+
+    with group:
+        eventually(group, "put", "lasting", "value")
+        assert not warnings(first)
+        put(group, "kept", "7d")
+        expected = [
+            ["the clock of node 3 is N s ahead of that of node 1"],
+            [f"the clock of node {number} is N s behind that of node 3" for number in (1, 2)],
+        ]
+        wait_until(lambda: [warnings(first), warnings(fast)] == expected, 90, "the warnings", pause=0.1)
+        assert "Synchronize the clocks" in run("health", server=group, codes=(1,)).stdout
 
 
 def test_status_metrics_and_check_count_deadlines_and_show_no_hidden_keyspace(tmp_path):

@@ -8,8 +8,9 @@ from datetime import datetime
 import grpc
 import pytest
 
+from broken_disk_shim import shim
 from mirrors import mirror_command
-from streamdiff_tools import Server, run, run_json, wait_until
+from streamdiff_tools import ROOT, Server, run, run_json, status, wait_until
 from tripping_proxy import TrippingProxy
 
 HOUR = 3_600_000
@@ -174,6 +175,52 @@ def test_a_repeated_call_is_applied_once(stub, modules):
     stub.Put(messages.PutRequest(key=b"later"))
     assert stub.Expire(missing) == answer == messages.ExpireResponse(index=answer.index)
     assert [stub.Get(messages.GetRequest(key=key)).deadline_ms for key in (b"k", b"later")] == [0, 0]
+
+
+def test_a_call_from_before_the_first_deadline_is_repeated_with_its_answer(server, stub, modules, tmp_path):
+    messages = modules[0]
+    run("put", "present", "v", server=server)
+    requests = [
+        messages.ExpireRequest(key=key, never=True, session=key.ljust(16), ordinal=1) for key in (b"present", b"absent")
+    ]
+    answers = [stub.Expire(request) for request in requests]
+    assert [answer.found for answer in answers] == [True, False]
+    assert [keyspace["name"] for keyspace in status(server)["keyspaces"]] == ["default"]
+    run("put", "absent", "v", server=server)
+    assert [stub.Expire(request) for request in requests] == answers
+    assert can_downgrade(tmp_path)
+    kept = run_json("expire", "present", "1h", server=server)["deadline_ms"]
+    assert [stub.Expire(request) for request in requests] == answers
+    assert deadline("present", server) == kept
+
+
+def test_a_full_disk_expires_keys_and_takes_no_new_deadline(server, tmp_path):
+    def restart(*flags, **environment):
+        server.stop()
+        server.arguments = flags
+        server.environment |= environment
+        server.start()
+        wait_until(lambda: bool(status(server)["read_only"]) == bool(flags), 60, "a sample of the disk", pause=0.05)
+
+    def assert_refusals():
+        for command in (["put", "kept", "w", "--ttl=1h"], ["expire", "kept", "1h"]):
+            assert "read-only" in run(*command, server=server, codes=(5,)).stderr
+
+    full = ("--disk-floor", "900000GiB")
+    run("put", "kept", "v", server=server)
+    restart(*full)
+    assert_refusals()
+    assert can_downgrade(tmp_path)
+
+    restart()
+    run("put", "due", "v", "--ttl=1h", server=server)
+    run("expire", "kept", "7d", server=server)
+    clock = shim(tmp_path, ROOT / "tools/tests/stopped_clock.c")
+    restart(*full, LD_PRELOAD=str(clock), STOPPED_CLOCK=str((now() + 2 * HOUR) // 1000))
+    wait_until(lambda: run("get", "due", server=server, codes=(0, 1)).returncode, 60, "the expiry", pause=0.05)
+    assert_refusals()
+    run("expire", "kept", "never", server=server)
+    assert run("scan", "--deadlines", server=server).stdout == '{"key":"kept","value":"v"}\n'
 
 
 def test_a_lost_reply_does_not_extend_a_deadline(server):

@@ -104,6 +104,24 @@ def test_a_mirror_target_sends_patches(forced, server, tmp_path):
     assert_stored(forced, tree.path, "mirrored")
 
 
+def test_changed_deadlines_reach_followers_without_patches(forced, server):
+    keys = [f"{number}".ljust(300, "k") for number in range(3)]
+    scope = ("--keyspace", "expiring")
+    for key in keys:
+        run("put", key, "value", *scope, server=server)
+    run(*mirror_command(server, forced, *scope))
+    forced.agreed()
+    sent = total(forced, "sent", "patches")
+    for ttl in ("1h", "2h"):
+        for key in keys:
+            run("expire", key, ttl, *scope, server=server)
+        run(*mirror_command(server, forced, *scope))
+    forced.agreed()
+    scan = ("scan", "--deadlines", "--consistency=local", *scope)
+    assert {run(*scan, server=member).stdout for member in forced.replicas} == {run(*scan, server=server).stdout}
+    assert total(forced, "sent", "patches") == sent
+
+
 def test_a_damaged_patch_is_sent_again(forced, tmp_path):
     tree = ChangingTree(tmp_path / "tree")
     run("push", tree.path, "--keyspace", "damaged", server=forced)

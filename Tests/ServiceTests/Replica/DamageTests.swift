@@ -99,6 +99,35 @@ struct DamageTests {
     try? again.stop()
   }
 
+  @Test("a change of a deadline that cannot be applied makes its key and the deadlines unknown")
+  func staleDeadlines() async throws {
+    let replica = try await filled()
+    let other = try #require(KeyspaceName("other"))
+    _ = try await replica.propose(.featureLevel(.deadlines))
+    try await replica.write("broken", "v", in: other)
+    try replica.stop()
+    let writer = try await Replica.test(configuration)
+    try await writer.write(
+      "broken", nil, expecting: .digest(digest("broken", "v")), in: other)
+    let change = try EncodedOperations([
+      StreamDiffCore.Operation(settingDeadline: .latest, of: Array("key 9".utf8))
+    ])
+    let deadlines = KeyspaceName.default.deadlines
+    _ = try await writer.propose(
+      .operations(OperationBatch(keyspace: deadlines, kind: .plain, operations: change)))
+    disk.kill()
+    disk.damage(keysEndingWith: "broken")
+    let again = try await Replica.test(configuration)
+    let refusal = #expect(throws: ReplicaError.self) { try again.get("key 9") }
+    #expect(refusal?.code == .damaged)
+    #expect(try again.get("key 5") == "old 5")
+    for name in [.default, deadlines] {
+      let error = await expectFailure(ReplicaError.self) { try await again.refreshedView(of: name) }
+      #expect(error?.detail.contains("entries that cannot be applied") == true, "\(name): \(error as Any)")
+    }
+    try? again.stop()
+  }
+
   @Test(
     "a state that cannot be written or flushed can still be read, and neither call is repeated",
     arguments: [

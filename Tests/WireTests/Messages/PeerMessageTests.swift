@@ -67,12 +67,18 @@ enum PeerSamples {
     return [CopyRequest(), CopyRequest(mark: LogIndex(300)), first, next, CopyPart()]
   }()
 
+  private static let clocks = {
+    var report = WeightReport(weight: MemberWeight(), linkLoss: 0, sinceTransfer: nil)
+    (report.clock, report.receiverAhead) = (.latest, .milliseconds(1500))
+    return report
+  }()
+
   static let all: [PeerMessage] =
     [
       .root(RootReport(root)), .root(RootReport(root, isUnjudged: true)), .hello(hello, .control),
       .hello(newcomer, .bulk), .refusal(PeerRefusal(.forgetful, "verloren: größer")),
       .promise(hello.held), .promise(.none),
-      .probe(1), .probeEcho(.max),
+      .probe(1), .probeEcho(.max), .weight(clocks),
       .weight(WeightReport(weight: MemberWeight(), linkLoss: 0, sinceTransfer: nil)),
       .weight(
         WeightReport(
