@@ -45,3 +45,7 @@ def check_exports_with_deadlines(work: Path, old: Path) -> None:
         refused("serve", "--data-dir", restored, "--listen", "127.0.0.1:0", words="data format 7")
         run("expire", "key", "never", server=server)
         run("snapshot", "export", file, server=server, binary=old)
+        without = run_json("snapshot", "create", server=server)["index"]
+        run("snapshot", "rollback", without, server=server, binary=old)
+        run("expire", "key", "1h", server=server)
+        refused("snapshot", "rollback", without, words="upgrade the client", server=server)

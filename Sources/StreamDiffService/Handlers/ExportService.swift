@@ -67,6 +67,19 @@ struct ExportService: Sendable {
     }
   }
 
+  private func hasLiveDeadlines(_ name: KeyspaceName, _ stream: ServerStream) async throws -> Bool {
+    guard replica.store.keyspace(named: name.deadlines) != nil else { return false }
+    let view = try await reads.refreshedView(for: ReadCall(.export, of: name, stream.metadata, isLocal: true))
+    return try await pool.run { try view.deadlinePosition(of: name).entries > 0 }
+  }
+
+  private static func oldClient(of keyspace: KeyspaceName) -> GRPCStatus {
+    GRPCStatus(
+      .failedPrecondition,
+      "keyspace \(keyspace) has keys that expire, and this client's release cannot keep their deadlines: "
+        + "upgrade the client")
+  }
+
   private func send(
     _ view: StateView, _ all: SnapshotManifest, _ request: ExportRequest, _ stream: ServerStream,
     _ timeout: IdleTimeout
@@ -82,13 +95,12 @@ struct ExportService: Sendable {
         throw GRPCStatus(.notFound, "there is no keyspace \(name) at index \(all.index.rawValue)")
       }
       manifest.keyspaces = [keyspace]
+      // Such a client would leave a deadline on each key whose value is unchanged.
+      if !request.readsDeadlines, try await hasLiveDeadlines(name, stream) { throw Self.oldClient(of: name) }
     }
     manifest.keyspaces = try await pool.run { [manifest] in try view.addingDeadlines(to: manifest.keyspaces) }
     if !request.readsDeadlines, let keyspace = manifest.keyspaces.first(where: { $0.deadlines != nil }) {
-      throw GRPCStatus(
-        .failedPrecondition,
-        "keyspace \(keyspace.name) has keys that expire, and this client's release cannot keep their deadlines: "
-          + "upgrade the client")
+      throw Self.oldClient(of: keyspace.name)
     }
     let writer = ExportWriter(
       view: view, manifest: manifest, group: await replica.groupID(pool: pool), filter: chosen,
