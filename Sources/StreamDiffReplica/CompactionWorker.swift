@@ -30,6 +30,8 @@ final class CompactionWorker {
   private static let pauseFactor = 3
   /// Requests that may wait. One compaction serves all of them.
   private static let maximumRequests = 64
+  /// If more keys expire between two checks, a backlog is being deleted. A compaction would rewrite keys that are about to go.
+  private static let massExpiry: UInt64 = 10_000
 
   private let store: StateStore
   private let node: NodeInbox
@@ -48,6 +50,7 @@ final class CompactionWorker {
   /// `nil` before the first check.
   private var wasBelowFloor: Bool?
   private var hasWarned = false
+  private var expiredKeys: UInt64 = 0
 
   init(
     store: StateStore, node: NodeInbox, flush: FlushWorker, disk: DiskSpaceMonitor, marked: MarkedViews,
@@ -109,7 +112,9 @@ final class CompactionWorker {
     let isBelowFloor = disk.refusal != nil
     if wasBelowFloor == nil || isBelowFloor && wasBelowFloor == false { findGarbage(files) }
     wasBelowFloor = isBelowFloor
-    guard isBelowFloor || now >= pauseEnd else { return }
+    let expiredBefore = exchange(&expiredKeys, with: status.counters.expiredKeys.value)
+    let isExpiring = expiredKeys - expiredBefore > Self.massExpiry
+    guard isBelowFloor || (now >= pauseEnd && !isExpiring) else { return }
     let latest = Plan(CompactionPolicy(isBelowFloor: isBelowFloor).select(from: files.garbage), files)
     guard let earlier = plan, !latest.garbage.isEmpty else {
       plan = latest.garbage.isEmpty ? nil : latest

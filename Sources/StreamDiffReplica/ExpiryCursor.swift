@@ -7,7 +7,7 @@ import StreamDiffCore
 enum ExpiryPace {
   /// A million keys take 25 s.
   static let keysPerSecond = 40_000
-  static let batchKeys = 64...512
+  static let batchKeys = 64...256
   static let batchBytes = 256 << 10
   /// The pause between the batches of a keyspace without a backlog, so that keys that expire close together share an entry.
   static let tick = Duration.milliseconds(100)

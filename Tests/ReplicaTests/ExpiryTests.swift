@@ -142,7 +142,7 @@ struct ExpiryTests {
     for _ in 0..<5000 where counter.value < 3001 {
       let before = counter.value
       alone.run(for: .microseconds(200))
-      #expect(counter.value - before <= 512)
+      #expect(counter.value - before <= 256)
       if !isOtherGone, counter.value > 1500 {
         isOtherGone = try alone.count(Self.other) == 0
         try #require(isOtherGone)

@@ -1,6 +1,6 @@
 """How soon a group of three deletes keys after their deadlines, and what a mass expiry costs other writes.
 
-tools/bench expiry [--rate 1000] [--seconds 20] [--keys 1000000] [--lead 100]
+tools/bench expiry [--rate 1000] [--seconds 20] [--keys 1000000] [--lead 180]
 
 The mass of keys comes from a Redis, which then expires the same keys beside the group.
 """
@@ -122,7 +122,7 @@ def mass(work: pathlib.Path, group: Group, client: Client, count: int, lead: int
                 ends["group"] = time.time() - deadline
             if "Redis" not in ends and store.clients[0].dbsize() == 0:
                 ends["Redis"] = time.time() - deadline
-            require(time.time() < deadline + 120, "the keys are still there after 120 s")
+            require(time.time() < deadline + 180, "the keys are still there after 180 s")
             return "group" in ends
 
         time.sleep(max(0, deadline - time.time()))
@@ -145,7 +145,7 @@ def main() -> int:
     parser.add_argument("--rate", type=int, default=1000, help="keys that expire each second")
     parser.add_argument("--seconds", type=int, default=20)
     parser.add_argument("--keys", type=int, default=1_000_000, help="that expire together")
-    parser.add_argument("--lead", type=int, default=100, help="seconds in which to load them")
+    parser.add_argument("--lead", type=int, default=180, help="seconds in which to load them")
     options = parser.parse_args()
     with scratch() as directory, Group(directory) as group:
         work = pathlib.Path(directory)

@@ -258,6 +258,8 @@ public final class StateStoreTransaction: StateTransaction {
   /// Completes the batch. The records of each area follow one another, so that RocksDB inserts a record next to the
   /// previous one without a search (4 µs of CPU a put instead of 9 if keys ascend).
   func seal(appliedIndex index: LogIndex, term: Term) -> any EngineBatch {
+    // Each change of a deadline alternates between three keyspaces.
+    if expiredKeys > 0 || !earliestDeadlines.isEmpty { overlay.groupByKeyspace() }
     overlay.forEachKept { write($0, in: $1, $2) }
     overlay.forEach { key, keyspace, record in
       digestKey.set(.digests, keyspace)

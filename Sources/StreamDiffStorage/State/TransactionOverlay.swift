@@ -43,7 +43,7 @@ struct TransactionOverlay {
     _ key: UnsafeRawBufferPointer, in keyspace: UInt32, hash: Int? = nil, to record: StoredDigest?,
     keeping value: UnsafeRawBufferPointer? = nil
   ) {
-    if 2 * (items.count + 1) > slots.count { grow() }
+    if 2 * (items.count + 1) > slots.count { fillSlots(count: 2 * slots.count) }
     let hash = hash ?? Self.hash(key, keyspace)
     let slot = slot(of: key, in: keyspace, hash: hash)
     let start = value.map { value in
@@ -75,7 +75,13 @@ struct TransactionOverlay {
   /// Bytes of keys and values that are kept.
   var keptBytes: Int { keys.count + values.count }
 
-  /// Every changed key once, in the order of first change.
+  /// Puts the keys of each keyspace next to one another, and keeps their order.
+  mutating func groupByKeyspace() {
+    items = Dictionary(grouping: items, by: \.keyspace).sorted { $0.key < $1.key }.flatMap(\.value)
+    fillSlots(count: slots.count)
+  }
+
+  /// Every changed key once, in the order of first change or of `groupByKeyspace`.
   func forEach(_ body: (_ key: UnsafeRawBufferPointer, _ keyspace: UInt32, _ record: StoredDigest?) -> Void) {
     keys.withBytes { keys in
       for item in items {
@@ -136,8 +142,8 @@ struct TransactionOverlay {
     }
   }
 
-  private mutating func grow() {
-    slots = [Int32](repeating: 0, count: 2 * slots.count)
+  private mutating func fillSlots(count: Int) {
+    slots = [Int32](repeating: 0, count: count)
     let mask = slots.count - 1
     for (index, item) in items.enumerated() {
       var slot = item.hash & mask
