@@ -184,7 +184,9 @@ def test_transfers_complete_while_keys_expire(store, server):
     for command in ["push", "verify", "pull", "push", "verify"]:
         run(command, store.url, "--ttl", server=server)
     wait_until(lambda: len(store.dump()) == 2 and in_group(server) == kept, 120, "the expiry", pause=0.05)
-    assert in_store(store) == kept and store.clients[0].info("stats")["expired_keys"] >= expired + 1500
+    assert in_store(store) == kept
+    # Redis counts a key when it reclaims it, which can be later. A key that a pull had deleted would not count.
+    wait_until(lambda: store.clients[0].info("stats")["expired_keys"] >= expired + 1500, 120, "the count", pause=0.05)
 
 
 def test_only_keys_whose_deadline_has_passed_are_exempt_from_the_guard(store, link, server):
