@@ -46,9 +46,12 @@ package struct StoreAddress: Hashable, Sendable, CustomStringConvertible {
       )
     }
     guard !text.contains("@"), !text.contains("?") else {
+      let namesDatabase =
+        scheme.kind == .redis && text.split { "?&".contains($0) }.contains { $0.hasPrefix("db=") }
       throw StoreError(
         .unsuitable,
-        "a store's address takes no user, password or options; put them in the file of --store-credentials")
+        "a store's address takes no user, password or options; put them in the file of --store-credentials"
+          + (namesDatabase ? ". The database is the path: for ?db=2, write redis://HOST:PORT/2" : ""))
     }
     let hosts = text.dropFirst(name.count + 3).prefix { $0 != "/" }
     var path = text[hosts.endIndex...].split(separator: "/")[...]

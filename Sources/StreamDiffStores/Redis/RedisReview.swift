@@ -1,6 +1,15 @@
 import StreamDiffCore
 import StreamDiffSync
 
+extension RedisConnection {
+  /// The other databases that have keys, each as "db2:keys=10".
+  func databases(besides database: Int) async throws -> [String] {
+    try await call(RedisCommand("INFO", "keyspace")).text.split(whereSeparator: \.isNewline)
+      .filter { $0.hasPrefix("db") && !$0.hasPrefix("db\(database):") }
+      .map { printable($0.prefix { $0 != "," }.utf8) }
+  }
+}
+
 extension RedisStore {
   /// No store has a key with this name, and no scope contains it.
   private static let probeKey = StoreScope.marker + Array("probe".utf8)
@@ -11,11 +20,7 @@ extension RedisStore {
     for primary in map.primaries {
       let connection = try await session.router.connection(to: primary)
       try await checkRights(on: connection, isCluster: map.isCluster)
-      let databases = try await connection.call(RedisCommand("INFO", "keyspace")).text
-        .split(whereSeparator: \.isNewline).filter {
-          $0.hasPrefix("db") && !$0.hasPrefix("db\(address.database):")
-        }
-        .map { printable($0.prefix { $0 != "," }.utf8) }
+      let databases = try await connection.databases(besides: address.database)
       if !databases.isEmpty {
         warnings.append(
           "only database \(address.database) is migrated, but \(primary) has keys in others: \(databases.joined(separator: ", "))"

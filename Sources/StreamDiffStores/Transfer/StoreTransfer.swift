@@ -25,8 +25,10 @@ package struct StoreTransfer: ExternalDestination {
   package func read(into collector: EntryCollector) async throws {
     try await checks?.beforeReading()
     var next: StoreCursor? = .snapshot
+    var isEmpty = true
     while let cursor = next {
       let page = try await store.scan(from: cursor)
+      isEmpty = isEmpty && page.records.isEmpty
       var puts: [Operation] = []
       for record in page.records {
         switch record.content {
@@ -44,6 +46,7 @@ package struct StoreTransfer: ExternalDestination {
       next = page.next
     }
     try await checks?.afterReading()
+    if isEmpty { await checks?.explainEmptiness() }
   }
 
   package func beginWriting() async throws -> SpaceBudget? { try await checks?.beforeWriting() }

@@ -1,3 +1,4 @@
+import StreamDiffCore
 import StreamDiffSync
 import Synchronization
 
@@ -95,6 +96,24 @@ final class TransferChecks: Sendable {
   }
 
   func adviseTTL() { warnOnce(UnsupportedReason.ttlAdvice) }
+
+  /// Names the likely mistakes when a source has no key in scope. An empty destination is normal.
+  func explainEmptiness() async {
+    if case .pull = use { return }
+    let address = session.address
+    let problem = "\(address) has no keys" + (scope.prefix.isEmpty ? "" : " under \(printable(scope.prefix))")
+    if scope.prefix.contains(UInt8(ascii: "*")) {
+      warnOnce("\(problem): --prefix is literal text, not a pattern; omit the *")
+    }
+    // A failure costs only the hint. A cluster has no other databases, so one primary is enough.
+    guard let primary = try? await session.router.map().primaries.first,
+      let others = try? await session.router.connection(to: primary).databases(besides: address.database),
+      !others.isEmpty
+    else { return }
+    warnOnce(
+      "\(problem), but other databases have keys (\(others.joined(separator: ", "))); "
+        + "to read database N, write redis://HOST:PORT/N")
+  }
 
   private func checkClock() async throws {
     guard scope.carriesDeadlines,

@@ -32,6 +32,7 @@ enum CommandSuggestion {
   private static func guesses(for word: String, among commands: [any ParsableCommand.Type]) -> [String] {
     let names = commands.map { $0._commandName }
     if names.contains(word) { return [word] }
+    if ["ttl", "pttl"].contains(word), names.contains("get") { return ["get KEY --deadline"] }
     if let synonym = synonyms[word], names.contains(synonym) { return [synonym] }
     let parents = commands.filter { $0.configuration.subcommands.contains { $0._commandName == word } }
     if !parents.isEmpty { return parents.map { "\($0._commandName) \(word)" } }

@@ -51,7 +51,8 @@ struct StoreOptions: ParsableArguments {
 
   private func validateTTL(for location: LocationArgument?) throws {
     guard case .store(let address) = location?.kind else {
-      throw ValidationError("--ttl needs a Redis: redis://HOST:PORT")
+      throw ValidationError(
+        "--ttl needs a Redis: redis://HOST:PORT. An export file carries its deadlines without --ttl")
     }
     if (try? address.get())?.kind == .etcd { throw ValidationError(StoreError.leases.detail) }
   }
@@ -97,5 +98,9 @@ extension UnsupportedKeys {
     Output.complain("skipped \(count) that cannot be carried over; they stay as they are on both sides:")
     for entry in listed { Output.note("  \(printable(entry.path)): \(entry.reason)\n") }
     if count > listed.count { Output.note("  and \(count - listed.count) more\n") }
+    // The transfer gave this advice when it met the first such key, but a long list pushes it out of sight.
+    if listed.count > 10, listed.contains(where: { $0.reason == UnsupportedReason.ttl.description }) {
+      Output.complain(UnsupportedReason.ttlAdvice)
+    }
   }
 }

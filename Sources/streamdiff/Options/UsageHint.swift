@@ -2,6 +2,13 @@ import ArgumentParser
 
 /// Adds the remedy to ArgumentParser's errors for mistakes that users of other tools make.
 enum UsageHint {
+  /// For commands that have no `--ttl`, where ArgumentParser would suggest `--tls`.
+  private static let ttlAdvice = [
+    "expire": "The time follows the key: streamdiff expire KEY 1h",
+    "get": "To see when a key expires: streamdiff get KEY --deadline",
+    "scan": "To see when keys expire: streamdiff scan --deadlines",
+  ]
+
   /// - Returns: the whole text to print, or `nil` if there is no hint for `error`.
   static func fullMessage(for error: any Error, in arguments: [String]) -> String? {
     guard StreamDiff.exitCode(for: error) == .validationFailure,
@@ -23,6 +30,7 @@ enum UsageHint {
     if option == "--delete", ["push", "pull"].contains(first) {
       return "\(unknown) A \(first) deletes by default; --no-delete turns that off."
     }
+    if option == "--ttl", let advice = ttlAdvice[first] { return "\(unknown) \(advice)" }
     if !option.hasPrefix("--"), ["put", "get", "delete"].contains(first) {
       return "\(unknown) If it is a key or a value, write the options first, then --, then the arguments."
     }

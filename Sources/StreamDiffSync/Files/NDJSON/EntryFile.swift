@@ -284,9 +284,13 @@ public struct EntryLine {
     defer { buffer.removeSubrange(start...) }
     let name = buffer[start...]
     for (text, member) in Self.members where name.elementsEqual(text) { return member }
+    let advice =
+      name.elementsEqual("deadline".utf8) || name.elementsEqual("deadline_ms".utf8)
+      ? "; NDJSON carries no deadlines: copy them with `snapshot export` or `mirror`, or scan without --deadlines"
+      : ""
     throw Problem(
       column: column + 1,
-      reason: "the member \(printable(name)) is not one of key, key_base64, value, value_base64")
+      reason: "the member \(printable(name)) is not one of key, key_base64, value, value_base64\(advice)")
   }
 
   private static let members: [([UInt8], (isKey: Bool, isBase64: Bool))] = [

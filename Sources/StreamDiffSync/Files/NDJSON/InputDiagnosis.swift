@@ -31,6 +31,8 @@ package struct InputDiagnosis {
     } else if let encoding = Self.wideEncoding(of: head) {
       kind = "\(encoding) text"
       remedy = pipe("iconv -f \(encoding) -t UTF-8 FILE")
+    } else if !hasKey, Self.isScannedWithDeadline(line) {
+      kind = "the output of `scan --deadlines`"
     } else if isObject(line) {
       var buffer: [UInt8] = []
       guard !hasKey, line.withUnsafeBytes({ (try? EntryLine($0, into: &buffer)) == nil }) else { return nil }
@@ -53,6 +55,13 @@ package struct InputDiagnosis {
     } else {
       return nil
     }
+  }
+
+  private static func isScannedWithDeadline(_ line: ArraySlice<UInt8>) -> Bool {
+    let fields = line.withUnsafeBytes { RecordLine.candidates(in: $0) ?? [] }
+    let names = Set(fields.map { String(decoding: $0.field, as: UTF8.self) })
+    return names.contains("deadline_ms")
+      && names.isSubset(of: ["key", "key_base64", "value", "value_base64", "deadline", "deadline_ms"])
   }
 
   private static func wideEncoding(of head: [UInt8]) -> String? {
