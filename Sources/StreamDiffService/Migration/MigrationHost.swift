@@ -60,7 +60,9 @@ final class MigrationHost: Sendable {
       (record.suspension == nil ? coordinator(of: name)?.progress.status(of: record) : nil)
       ?? MigrationStatus(of: name, record)
     if status.skipped.contains(where: { $0.reason == UnsupportedReason.ttl.description }) {
-      status.notes.append("To move the keys that have a TTL, repeat `streamdiff migrate start` with --ttl.")
+      // It precedes the advice to remove or exclude skipped keys.
+      status.notes.insert(
+        "To move the keys that have a TTL, repeat `streamdiff migrate start` with --ttl.", at: 0)
     }
     guard record.phase == .suspended, record.suspension == .storeReplaced else { return status }
     if record.owner == .group {
