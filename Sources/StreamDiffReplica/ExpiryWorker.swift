@@ -68,7 +68,7 @@ final class ExpiryWorker {
     guard receive(now: now) else { return .ended }
     guard let wallClock, !queues.isEmpty else {
       lastReading = nil
-      return sleep(until: nil, wakingAt: .latest)
+      return idle(until: nil, wakingAt: .latest)
     }
     let time = wallClock()
     noteJump(to: time, now: now)
@@ -85,7 +85,7 @@ final class ExpiryWorker {
         return .again
       }
     }
-    return sleep(until: wake, wakingAt: time + (wake - now))
+    return idle(until: wake, wakingAt: time + (wake - now))
   }
 
   /// - Returns: false once the worker is closed.
@@ -104,7 +104,7 @@ final class ExpiryWorker {
     return !content.isClosed
   }
 
-  private func sleep(until wake: Duration?, wakingAt time: KeyDeadline) -> Step {
+  private func idle(until wake: Duration?, wakingAt time: KeyDeadline) -> Step {
     let isUrgent: Bool? = mailbox.take { content in
       content.wakesAt = time
       return content.isUrgent ? true : nil

@@ -223,7 +223,8 @@ final class MigrationCopier {
   /// Gives watchers an event for each key that changed and changed back. A scan of etcd may have seen the value between.
   private func rewriteUnchanged(_ observations: [StoreIndex.Observation]) async throws {
     let changed = Set(
-      try observations.differing(from: keyspace.replica.view(), in: keyspace.name).map(\.observation.record.key))
+      try observations.differing(from: keyspace.replica.view(), in: keyspace.name).map(
+        \.observation.record.key))
     let operations = observations.filter { $0.isSupported && !changed.contains($0.record.key) }
       .map { Operation($0.record) }
     try await link.copy(operations)
@@ -237,7 +238,8 @@ final class MigrationCopier {
 
   private func saveStrays(_ direct: [StoreIndex.Observation], areFromFeed: Bool) async throws {
     guard let baseline else { return try await strays.save(direct) }
-    try await strays.suspect(direct.differing(from: baseline, in: keyspace.name).map(\.observation), areFromFeed: areFromFeed)
+    try await strays.suspect(
+      direct.differing(from: baseline, in: keyspace.name).map(\.observation), areFromFeed: areFromFeed)
   }
 
   // MARK: Rounds

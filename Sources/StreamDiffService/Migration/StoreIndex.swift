@@ -149,12 +149,16 @@ final class StoreIndex {
 
 extension [StoreIndex.Observation] {
   /// The observations whose values or deadlines the keyspace lacks.
-  func differing(from view: StateView, in name: KeyspaceName) throws -> [(observation: Element, isInDeadlineAlone: Bool)] {
+  func differing(from view: StateView, in name: KeyspaceName) throws -> [(
+    observation: Element, isInDeadlineAlone: Bool
+  )] {
     guard let record = view.keyspace(named: name) else { throw MigrationSuperseded() }
     var known = try view.digests(in: record, ranges: map { ($0.record.key, $0.record.key + [0]) })[...]
     return try compactMap {
       let key = $0.record.key
-      guard $0.digest == (known.first?.key == key ? known.popFirst()?.digest : nil) else { return ($0, false) }
+      guard $0.digest == (known.first?.key == key ? known.popFirst()?.digest : nil) else {
+        return ($0, false)
+      }
       return try view.deadline(of: key, in: name) == $0.new?.deadline ? nil : ($0, true)
     }
   }
