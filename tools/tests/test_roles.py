@@ -139,7 +139,17 @@ def test_every_served_method_has_its_roles(secured, authority):
             found[name] = admitted(authority, leader, path, b"")
             assert found[name] == ALLOWED.get(name), f"{path} needs the same entry here and in MethodRoles"
     assert found == ALLOWED
-    assert "operator (operator) needs the role node for /streamdiff.v1.Peer/Copy" in leader.log_text()
+
+
+def test_a_denied_call_is_logged(secured, authority):
+    leader, path = secured.leader(), "/streamdiff.v1.Peer/Copy"
+
+    # The server logs 100 refusals in 10 s, and other tests may have used them up.
+    def is_logged():
+        assert outcome(authority["operator"], leader, path, b"") == DENIED
+        return f"operator (operator) needs the role node for {path}" in leader.log_text()
+
+    wait_until(is_logged, 60, "the refusal in the log", pause=0.5)
 
 
 def test_a_sync_is_authorized_by_its_hello(secured, authority):
