@@ -54,7 +54,7 @@ extension EntryPoints {
 
   /// Commands as log entries, one after the other, to a state machine: what a log can make it do.
   static let stateMachine = EntryPoint(
-    "state-machine", shape: .parts, seeds: { Samples.commandLogs }
+    "state-machine", shape: .parts, maximumBytes: 5 << 10, seeds: { Samples.commandLogs }
   ) { input, seen in
     var machine = StateMachine()
     var store = MapStore()
