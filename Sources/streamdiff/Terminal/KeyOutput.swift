@@ -13,6 +13,6 @@ extension KeyDeadline {
     [("deadline", .string(description)), ("deadline_ms", .number(unixMilliseconds))]
   }
 
-  /// The same members as text, each after a comma.
+  /// The deadline's JSON fields, each after a comma, to append to an object's other fields.
   var jsonSuffix: [UInt8] { Array(jsonMembers.map { ",\"\($0)\":\($1.text)" }.joined().utf8) }
 }
