@@ -47,7 +47,7 @@ def law():
     missed, figures = [], {}
     with scratch() as work:
         work = pathlib.Path(work)
-        with Group(work, arguments=["--log-keep", "1MiB"]) as group:
+        with Group(work, arguments=["--log-keep", "1MiB"], election=None) as group:
             member = LaggingMember(group, work, entries)
             for percent in options.changed:
                 changed = member.falls_behind(percent)

@@ -52,7 +52,7 @@ def same_leader(replicas):
 
 def push(work, options):
     source = adaptation.source("random", options.bytes)
-    with Group(work) as group, same_leader(group.replicas):
+    with Group(work, election=None) as group, same_leader(group.replicas):
         started = time.monotonic()
         run("push", source, server=group)
         return f"{options.bytes / 1e6:.0f} MB in {time.monotonic() - started:.0f} s"
@@ -61,7 +61,7 @@ def push(work, options):
 def refresh(work, options):
     source = work / "entries.ndjson"
     ndjson(source, options.entries)
-    with Group(work) as group:
+    with Group(work, election=None) as group:
         run("push", source, server=group)
         # Whoever is killed before its state reached the disk applies its log again: all that it applies counts as changed.
         for replica in group.replicas:
@@ -87,7 +87,7 @@ def link(work, options):
     require(reason is None, f"no lab on this machine: {reason}")
     source = adaptation.source("random", options.link_bytes)
     with Lab(*LINK) as lab:
-        group, hosts = Group(work), (lab.left, lab.left, lab.right)
+        group, hosts = Group(work, election=None), (lab.left, lab.left, lab.right)
         peers = ",".join(f"{replica.number}={host.address}:{replica.port}" for replica, host in zip(group.replicas, hosts))
         try:
             for replica, host in zip(group.replicas, hosts):

@@ -22,11 +22,11 @@ import grpc
 
 from memory import MIB, Sampler, anonymous
 from replica_group import Group
+from retries import eventually
 from snapshot import judge
 from stores import Redis
 from streamdiff_grpc import stubs
 from streamdiff_tools import keyspace, require, run, scratch, wait_until
-from versions import wait_for_success
 
 VALUE = b"v" * 100
 TTL_MS = 2000
@@ -147,11 +147,11 @@ def main() -> int:
     parser.add_argument("--keys", type=int, default=1_000_000, help="that expire together")
     parser.add_argument("--lead", type=int, default=180, help="seconds in which to load them")
     options = parser.parse_args()
-    with scratch() as directory, Group(directory) as group:
+    with scratch() as directory, Group(directory, election=None) as group:
         work = pathlib.Path(directory)
         messages, service = stubs(work)
         # The first deadline raises the feature level, which needs all members.
-        wait_for_success(group, "put", "first", "value", "--ttl", "1ms", "--keyspace", "first")
+        eventually("put", "first", "value", "--ttl", "1ms", "--keyspace", "first", server=group)
         with grpc.insecure_channel(group.leader().address) as channel:
             client = Client(messages, service.KeyValueStub(channel))
             results = steady(client, options.rate, options.seconds)

@@ -99,7 +99,7 @@ def law():
     options = parser.parse_args()
     with scratch() as work:
         modules = stubs(work)
-        with Group(work) as group:
+        with Group(work, election=None) as group:
             settled(group)
             writer = Writer(GroupClient(group.replicas, modules))
             writer.start()

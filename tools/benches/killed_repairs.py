@@ -47,7 +47,7 @@ def law():
     times, network, costs, all_kills = random.Random(options.seed), PeerNetwork(), [], 0
     with scratch() as work:
         work = pathlib.Path(work)
-        with Group(work, network=network, arguments=["--log-keep", "8MiB"]) as group:
+        with Group(work, network=network, arguments=["--log-keep", "8MiB"], election=None) as group:
             member = LaggingMember(group, work, (options.mebibytes << 20) // ENTRY_BYTES)
             usual = None
             for _ in range(options.repairs + 1):

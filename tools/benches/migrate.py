@@ -36,7 +36,7 @@ def spread(values: list[float]) -> str:
 
 def pause(kind: str, work: Path, options: argparse.Namespace) -> None:
     modules = streamdiff_grpc.stubs(work)
-    with KINDS[kind](work) as store, Group(work) as group:
+    with KINDS[kind](work) as store, Group(work, election=None) as group:
         fill(store, options.keys)
         leader = group.leader()
         migrate(group, "start", "--from", store.url, "--prefix", PREFIX)
@@ -74,7 +74,7 @@ def memory(kind: str, work: Path, options: argparse.Namespace) -> None:
         growth = {}
         for name, commands in ways.items():
             (work / name).mkdir()
-            with Group(work / name) as group:
+            with Group(work / name, election=None) as group:
                 leader = group.leader()
                 idle = rss_anon(leader.pid)
                 start = time.monotonic()
@@ -109,7 +109,7 @@ def await_outcome(group: Group, primary: Redis, writers: Writers) -> bool:
 
 def failovers(work: Path, options: argparse.Namespace) -> None:
     modules = streamdiff_grpc.stubs(work)
-    with SentinelService(work, down_after_ms=1000) as service, Group(work) as group:
+    with SentinelService(work, down_after_ms=1000) as service, Group(work, election=None) as group:
         fill(service.primary, options.keys)
         leader = group.leader()
         start = ("start", "--from", service.url, "--prefix", PREFIX)

@@ -29,12 +29,12 @@ import grpc
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "lib"))
 import raw_http2 as h2
-from cutting_proxy import CuttingProxy
 from mirrors import FollowingMirror, mirror_command
 from replica_group import Group
 from steady_writer import percentile
 from streamdiff_grpc import stubs
 from streamdiff_tools import Server, free_port, keyspace, main, require, rss_anon, run, scratch, wait_until
+from tcp_proxy import Proxy
 
 Entries = dict[str, str]
 
@@ -78,7 +78,7 @@ def lag(work: Path, options: argparse.Namespace) -> bool:
     count = options.rate * options.seconds
     lags: list[float] = []
     (work / "target").mkdir()
-    with Group(work) as source, Group(work / "target") as target:
+    with Group(work, election=None) as source, Group(work / "target", election=None) as target:
         run("put", "first", "value", server=source)
         # A new server fills two spare log segments, and here six of them share a disk.
         wait_until(lambda: len(list(work.rglob("spare-*"))) == 12, 60, "the spare segments", pause=0.1)
@@ -109,10 +109,6 @@ def running(*command: object) -> Iterator[None]:
             process.kill()
 
 
-def counting(address: str | None) -> contextlib.closing[CuttingProxy]:
-    return contextlib.closing(CuttingProxy(address, seed=1, cuts=0, least=0, most=0, most_back=0))
-
-
 def etcd_put(address: str, entries: list[tuple[str, str]]) -> int:
     """Returns the revision afterwards, or 0 if etcd is not ready."""
     encoded = [[base64.b64encode(text.encode()).decode() for text in entry] for entry in entries]
@@ -141,7 +137,7 @@ def etcd_resume_bytes(work: Path, old: Entries, new: Entries) -> int:
     """make-mirror stores no position: every start puts every key."""
     with etcd_with(new, work / "etcd-source") as source, etcd_with(old, work / "etcd-target") as target:
         done = etcd_put(target, []) + len(new)
-        with counting(source) as near, counting(target) as far:
+        with Proxy(source) as near, Proxy(target) as far:
             with running("etcdctl", "--endpoints", near.address, "make-mirror", far.address):
                 wait_until(lambda: etcd_put(target, []) >= done, 60 + len(new) / 20, "make-mirror", pause=0.2)
             return near.carried + far.carried
@@ -152,7 +148,7 @@ def resume_bytes(old: Entries, new: Entries, compares: bool) -> int:
         for entries in (old, new):
             lines = "".join(json.dumps({"key": key, "value": value}) + "\n" for key, value in entries.items())
             run("push", "-", stdin=lines, server=source)
-            with counting(source.address) as near, counting(target.address) as far:
+            with Proxy(source.address) as near, Proxy(target.address) as far:
                 run(*mirror_command(near, far))
             if compares:
                 run("mirror", "--detach", "--to", target.address)

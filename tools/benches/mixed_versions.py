@@ -26,9 +26,10 @@ from mixed_member_patches import check_member_patches
 from mixed_pulls import check_pulls
 from mixed_pushes import check_unfinished_pushes
 from replica_group import Group
+from retries import eventually
 from streamdiff_tools import BINARY, Server, main, ndjson, require, run, scratch, wait_until
 from upgrades import Writer, signal_upgrade
-from versions import RELEASE, binary_of, mixed_group, repair, wait_for_success
+from versions import RELEASE, binary_of, mixed_group, repair
 
 
 class Workload:
@@ -86,17 +87,17 @@ def check_group(work: Path, majority: Path, minority: Path) -> None:
     alteration = Alteration(work)
     with mixed_group(work, [majority, majority, minority]) as group:
         for position, leader in enumerate(group.replicas):
-            wait_for_success(group, "transfer-leader", leader.number)
+            eventually("transfer-leader", leader.number, server=group)
             workload.round_trip(group, majority, minority)
             workload.round_trip(group, minority, majority)
             repair(group, group.replicas[position - 1], lambda member: alteration.alter_value(member, b"round"))
         for member in group.replicas:
-            wait_for_success(group, "transfer-leader", member.number)
+            eventually("transfer-leader", member.number, server=group)
             member.kill()
             workload.round_trip(group, majority, minority)
             member.binary = BINARY
             group.rejoin(member)
-            wait_for_success(group, "verify", "--group")
+            eventually("verify", "--group", server=group)
         workload.round_trip(group, minority, majority)
         group.agreed()
         run("verify", "--deep", server=group)
@@ -114,7 +115,7 @@ def check_rolling_upgrade(work: Path, old: Path, new: Path) -> None:
                     require(member.stop() == 0, f"node {member.number} did not stop cleanly")
                     member.binary = binary
                     group.rejoin(member)
-                    wait_for_success(group, "verify", "--group")
+                    eventually("verify", "--group", server=group)
         for writer in writers:
             writer.check()
         group.agreed()
@@ -126,7 +127,7 @@ def check_handover(work: Path, old: Path, new: Path, members: int) -> None:
     for link in links:
         link.symlink_to(old)
     with mixed_group(work, links) as group:
-        wait_for_success(group, "put", "key", "before")
+        eventually("put", "key", "before", server=group)
         snapshot = snapshots.create(group)
         run("put", "key", "after", server=group)
         writers = [Writer(group, "old", old), Writer(group, "new", new)]
@@ -138,7 +139,7 @@ def check_handover(work: Path, old: Path, new: Path, members: int) -> None:
                     link.symlink_to(binary.resolve())
                     signal_upgrade(member)
                     require(binary.samefile(f"/proc/{member.pid}/exe"), f"node {member.number} does not run {binary}")
-                    wait_for_success(group, "verify", "--group")
+                    eventually("verify", "--group", server=group)
                     require(snapshot in snapshots.kept(member), f"node {member.number} lost its snapshot")
                     require(run("get", "key", "--at", snapshot, server=member).stdout == "before", "a snapshot changed")
             load.advance()
@@ -152,7 +153,7 @@ def check_interrupted_scan(work: Path, old: Path, new: Path, other: Path) -> Non
     ndjson(work / "lines.ndjson", 10_000)
     with mixed_group(work, [new, old, other]) as group:
         damaged, leader, _ = group.replicas
-        wait_for_success(group, "transfer-leader", leader.number)
+        eventually("transfer-leader", leader.number, server=group)
         run("push", work / "lines.ndjson", server=group)
         expected = run("scan", server=leader).stdout
         group.agreed()

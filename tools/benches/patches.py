@@ -205,7 +205,7 @@ def measure_memory(work: Path, mebibytes: int, edits: int) -> None:
         for number in range(mebibytes):
             image.write(noise(number, MIB))
     shutil.copytree(source, copy)
-    with Group(work, arguments=FORCED) as group:
+    with Group(work, arguments=FORCED, election=None) as group:
         run("push", source, server=group.leader(), timeout=3600)
         group.agreed(600)
         numbers = random.Random(1)

@@ -35,7 +35,7 @@ class Ours:
     key_field = 2
 
     def __init__(self, directory):
-        self.group = Group(directory).__enter__()
+        self.group = Group(directory, election=None).__enter__()
         self.first = self.group.leader()
         self.leader = self.first.address
 

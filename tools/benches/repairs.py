@@ -58,7 +58,7 @@ def law():
     with scratch() as work:
         work = pathlib.Path(work)
         modules = stubs(work)
-        with Group(work, arguments=["--log-keep", "8MiB"]) as group:
+        with Group(work, arguments=["--log-keep", "8MiB"], election=None) as group:
             member = LaggingMember(group, work, (options.mebibytes << 20) // ENTRY_BYTES)
 
             def fall_behind():

@@ -93,7 +93,7 @@ def measure(work: pathlib.Path, megabytes: int, rounds: int) -> tuple[float, boo
     print(f"{megabytes} MB", flush=True)
     with open(work / "source", "wb") as file:
         file.writelines(b'{"key":"%s","value":"%s"}\n' % entry for entry in entries(megabytes))
-    with Group(work, count=1, arguments=["--snapshot-profile", "off"]) as group:
+    with Group(work, count=1, arguments=["--snapshot-profile", "off"], election=None) as group:
         server = group.leader()
         run("push", work / "source", server=server)
         (work / "source").unlink()

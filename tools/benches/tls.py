@@ -41,7 +41,7 @@ def put_seconds(authority: Authority | None, requests: int) -> float:
     if authority:
         client = authority["client"]
         environment.update(PUTS_CERT=str(client.certificate), PUTS_KEY=str(client.key), PUTS_CA=str(client.ca))
-    with scratch() as work, Group(work, arguments=flags(authority, "node")) as group:
+    with scratch() as work, Group(work, arguments=flags(authority, "node"), election=None) as group:
         group.client_flags = flags(authority, "client")
         target = [*group.leader().address.split(":"), "/streamdiff.v1.KeyValue/Put"]
         for count in (requests // 4, requests):  # the first run warms up

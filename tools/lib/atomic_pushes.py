@@ -10,10 +10,12 @@ from typing import Any
 
 import snapshots
 from background_command import BackgroundCommand
+from file_trees import read_tree
 from local_files import write_tree
+from proxy_faults import Hold
 from replica_group import Group
 from streamdiff_tools import Server, require, run, run_json, status, wait_until
-from tripping_proxy import TrippingProxy
+from tcp_proxy import Proxy
 
 FILE_BYTES = 50_000
 
@@ -31,7 +33,7 @@ def tree(path: Path, files: Mapping[str, bytes]) -> Path:
 
 def pulled(server: Server | Group, work: Path, *flags: str) -> dict[str, bytes]:
     run("pull", work / "pulled", "--delete-anyway", *flags, server=server)
-    return {path.name: path.read_bytes() for path in (work / "pulled").iterdir()}
+    return read_tree(work / "pulled")
 
 
 def data_format(server: Server) -> int:
@@ -47,7 +49,7 @@ def history(server: Server | Group) -> list[dict[str, Any]]:
 @contextlib.contextmanager
 def stalled_push(
     server: Server, source: Path, *flags: str, limit: int = 1_500_000, others: Sequence[str] = ()
-) -> Iterator[tuple[BackgroundCommand, TrippingProxy]]:
+) -> Iterator[tuple[BackgroundCommand, Hold]]:
     """A push that has sent `limit` bytes, of which the server has applied some. The end of the block kills it.
 
     `others` lists further servers for the client.
@@ -57,13 +59,13 @@ def stalled_push(
         return int(status(server)["counters"]["operations_applied"])
 
     before = applied()
-    with TrippingProxy(server.address, limit=limit) as proxy:
-        servers = proxy.followed_by(others)
+    hold = Hold(limit)
+    with Proxy(server.address, hold) as proxy, hold.failover(proxy, others) as servers:
         arguments = ["push", source, "--json", "--chunk-max", "65536", "--server", servers, *flags]
         with BackgroundCommand(source.parent, *arguments) as push:
-            proxy.wait()
+            hold.wait()
             wait_until(lambda: applied() > before, 60, "the first operations of the push", pause=0.05)
-            yield push, proxy
+            yield push, hold
 
 
 def abandon_push(server: Server, source: Path, *flags: str) -> None:

@@ -19,7 +19,7 @@ def demo():
     print(f"{name}: {describe(tree)}")
     with scratch() as work:
         work = pathlib.Path(work)
-        with Group(work) as group:
+        with Group(work, election=None) as group:
             leader = group.leader()
             say(f"three replicas, {group.address}; node {leader.number} leads. A push, and kill -9 of the leader in the middle")
             push = subprocess.Popen([BINARY, "push", tree, "--keyspace", "demo", "--server", group.address])

@@ -20,7 +20,7 @@ def show(group: Group, *arguments: str) -> None:
 
 def demo(work: Path, keys: int) -> None:
     modules = streamdiff_grpc.stubs(work)
-    with Etcd(work) as etcd, Group(work) as group:
+    with Etcd(work) as etcd, Group(work, election=None) as group:
         say(f"etcd with {keys:,} keys, and an empty group of three")
         fill(etcd, keys)
         leader = group.leader()

@@ -28,7 +28,7 @@ def demo(old: Path, new: Path) -> None:
     show("repo", "init", "backups", *key)
 
     Path("group").mkdir()
-    with Group(Path("group").resolve()) as group:
+    with Group(Path("group").resolve(), election=None) as group:
         say(f"a group of three, with a tree ({describe(old)}) and 100,000 keys")
         group.leader()
         ndjson("users.ndjson", 100_000)

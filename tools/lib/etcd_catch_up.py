@@ -8,20 +8,19 @@ import random
 import threading
 import time
 
-from cutting_proxy import CuttingProxy
 from etcd_group import Etcd
 from streamdiff_tools import free_port, wait_until
+from tcp_proxy import Proxy
 
 
 class EtcdLaggingMember:
     """Three members with entries of so many bytes. The last one is away while some of them change."""
 
     def __init__(self, work, entries, value_bytes):
-        # It cuts nothing, and counts bytes.
         port, self.random, self.value_bytes = free_port(), random.Random(1), value_bytes
-        self.proxy = CuttingProxy(f"127.0.0.1:{port}", seed=1, cuts=0, least=0, most=0, most_back=0)
+        self.proxy = Proxy(port)
         flags = ["--quota-backend-bytes", str(8 << 30), "--snapshot-count", "1000"]
-        self.group = Etcd(work, *flags, ports={2: port}, advertised={2: int(self.proxy.address.rpartition(":")[2])})
+        self.group = Etcd(work, *flags, ports={2: port}, advertised={2: self.proxy.port})
         self.entries = entries
         wait_until(lambda: self.revision(2) is not None, 60, "etcd's third member")
         batches = [range(start, min(start + 100, entries)) for start in range(0, entries, 100)]

@@ -6,8 +6,9 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from background_command import BackgroundCommand
+from proxy_faults import Hold
 from streamdiff_tools import Server, require, run_json, status, wait_until
-from unfinished_pushes import HoldingProxy
+from tcp_proxy import Proxy
 
 
 def edition(number: int, count: int = 70, size: int = 2000) -> dict[str, str]:
@@ -32,14 +33,15 @@ def held_draft(server: Server, source: Path, *flags: str, budget: int = 50_000) 
         return int(status(server)["counters"]["operations_applied"])
 
     before = applied()
-    with HoldingProxy(server, budget) as proxy:
+    hold = Hold(budget)
+    with Proxy(server.port, hold) as proxy:
         arguments = ["push", source, "--atomic", "--chunk-max", "16384", *flags, "--server", proxy.address]
         with BackgroundCommand(source.parent, *arguments) as push:
 
             def complete() -> None:
-                proxy.release()
+                hold.resume()
                 require(push.process.wait(90) == 0, f"the push failed: {push.stderr.read_text()}")
 
-            push.wait_until(proxy.is_holding.is_set, "the proxy to hold the push")
+            push.wait_until(lambda: hold.is_holding, "the proxy to hold the push")
             wait_until(lambda: applied() >= before + 2, 60, "the first operations of the draft", pause=0.05)
             yield complete

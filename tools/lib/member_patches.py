@@ -7,8 +7,8 @@ from typing import NamedTuple
 from monitoring import HTTP_FLAGS, metrics
 from peer_network import PeerNetwork
 from replica_group import Group
+from retries import eventually
 from streamdiff_tools import Server, run, wait_until
-from versions import wait_for_success
 
 FORCED = ("--delta", "always", *HTTP_FLAGS)
 
@@ -29,7 +29,7 @@ def counters(member: Server, direction: str) -> Counters:
 def lead(group: Group, member: Server) -> None:
     """Makes a member the leader."""
     group.leader()
-    wait_for_success(group, "transfer-leader", group.replicas.index(member) + 1)
+    eventually("transfer-leader", group.replicas.index(member) + 1, server=group)
     wait_until(lambda: group.leader() is member, 60, f"{member.address} to lead", pause=0.1)
 
 

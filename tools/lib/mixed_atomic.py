@@ -4,8 +4,9 @@ from pathlib import Path
 
 from atomic_pushes import data_format, history, tree
 from mirrors import mirror_command
+from retries import eventually
 from streamdiff_tools import Server, keyspace, require, run, run_json
-from versions import mixed_group, wait_for_success
+from versions import mixed_group
 
 
 def check_old_client(work: Path, old: Path) -> None:
@@ -34,13 +35,13 @@ def check_old_client(work: Path, old: Path) -> None:
 def check_mixed_group(work: Path, old: Path, new: Path) -> None:
     """Under an old and under a new leader, `--atomic` is refused and changes nothing."""
     with mixed_group(work, [old, new, new]) as group, Server(work / "origin") as origin:
-        wait_for_success(group, "push", tree(work / "source", {"file": b"before"}))
+        eventually("push", tree(work / "source", {"file": b"before"}), server=group)
         before = group.agreed()
         source = tree(work / "source", {"file": b"after"})
         for name in ("default", "missing"):
             run("push", source, "--keyspace", name, server=origin)
         for leader in group.replicas[:2]:
-            wait_for_success(group, "transfer-leader", leader.number)
+            eventually("transfer-leader", leader.number, server=group)
             for name in ("default", "missing"):
                 flags = ("--atomic", "--keyspace", name)
                 push = ["push", str(source), *flags, "--server", group.address]

@@ -2,8 +2,9 @@
 
 from pathlib import Path
 
+from retries import eventually
 from streamdiff_tools import BINARY, Server, require, run, run_json
-from versions import mixed_group, wait_for_success
+from versions import mixed_group
 
 
 def check_backups(work: Path, old: Path) -> None:
@@ -11,14 +12,14 @@ def check_backups(work: Path, old: Path) -> None:
     backup = ("repo", "backup", work / "repo", "--all")
     run("repo", "init", work / "repo")
     with mixed_group(work, [BINARY, old, old]) as group:
-        wait_for_success(group, "transfer-leader", 1)
+        eventually("transfer-leader", 1, server=group)
         run("put", "key", "first", server=group)
         require(run_json(*backup, server=group)["version"] == 1, "no backup under a new leader")
-        wait_for_success(group, "transfer-leader", 2)
+        eventually("transfer-leader", 2, server=group)
         run("put", "key", "second", server=group)
         refusal = run(*backup, server=group, codes=(5,)).stderr
         require("upgrade all members" in refusal, f"an old leader was refused with: {refusal}")
-        wait_for_success(group, "transfer-leader", 1)
+        eventually("transfer-leader", 1, server=group)
         require(run_json(*backup, server=group)["version"] == 2, "no backup after an old leader's term")
 
 

@@ -4,9 +4,10 @@ from pathlib import Path
 
 import grpc
 
+from retries import eventually
 from streamdiff_grpc import stubs
 from streamdiff_tools import BINARY, Server, require, run, run_json
-from versions import mixed_group, wait_for_success
+from versions import mixed_group
 
 
 def check_directory(work: Path, old: Path) -> None:
@@ -31,9 +32,9 @@ def check_group(work: Path, old: Path) -> None:
     """Under an old and under a new leader, a deadline is refused and nothing is written."""
     messages, service = stubs(work)
     with mixed_group(work, [old, BINARY, BINARY]) as group:
-        wait_for_success(group, "put", "key", "before")
+        eventually("put", "key", "before", server=group)
         for leader in group.replicas[:2]:
-            wait_for_success(group, "transfer-leader", leader.number)
+            eventually("transfer-leader", leader.number, server=group)
             for command in (["put", "key", "after", "--ttl", "1h"], ["expire", "key", "1h"]):
                 refusal = run(*command, server=group, codes=(5,)).stderr
                 require("upgrade" in refusal, f"an unclear refusal: {refusal}")

@@ -2,16 +2,17 @@
 
 from pathlib import Path
 
+from retries import eventually
 from stock_files import generate, report_backup
 from streamdiff_tools import require, run, status, wait_until
-from versions import mixed_group, wait_for_success
+from versions import mixed_group
 
 
 def check_files(work: Path, old: Path, new: Path) -> None:
     """An old leader refuses `ls` clearly and honours conditions, and the new members share reports beside it."""
     with mixed_group(work, [old, new, new]) as group:
         former, second, third = group.replicas
-        wait_for_success(group, "transfer-leader", former.number)
+        eventually("transfer-leader", former.number, server=group)
         (work / "tree").mkdir()
         (work / "tree/file").write_text("content")
         run("push", work / "tree", "--keyspace=site", server=group, binary=new)

@@ -5,8 +5,9 @@ from pathlib import Path
 
 from altered_state import Alteration
 from background_command import BackgroundCommand
+from retries import eventually
 from streamdiff_tools import BINARY, Server, require, run, run_json
-from versions import mixed_group, repair, wait_for_success
+from versions import mixed_group, repair
 
 
 def _position(server: Server) -> tuple[object, ...]:
@@ -24,16 +25,16 @@ def check_history(work: Path, old: Path) -> None:
     """An old leader causes no false alarm, old members pass epochs on in a repair, and they read a new export."""
     with mixed_group(work, [BINARY, old, old]) as group:
         new = group.replicas[0]
-        wait_for_success(group, "transfer-leader", new.number)
+        eventually("transfer-leader", new.number, server=group)
         run("put", "key", "value", server=group)
         first = _position(new)
-        wait_for_success(group, "transfer-leader", 2)
-        wait_for_success(group, "verify", "--group")
+        eventually("transfer-leader", 2, server=group)
+        eventually("verify", "--group", server=group)
         for member in group.replicas:
             _resume(work, member, first)
         repair(group, new, lambda member: Alteration(work).alter_value(member, b"key"))
         require(_position(new)[3] == first[3], "the repair from an old member lost the epoch")
-        wait_for_success(group, "transfer-leader", new.number)
+        eventually("transfer-leader", new.number, server=group)
         run("snapshot", "export", work / "export", server=group)
         run("snapshot", "verify", work / "export", binary=old)
 

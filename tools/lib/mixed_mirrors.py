@@ -7,9 +7,10 @@ from pathlib import Path
 from altered_state import Alteration
 from mirrors import Addressed, FollowingMirror, mirror_command
 from replica_group import Group
+from retries import eventually
 from stores import Redis
 from streamdiff_tools import Server, require, run, run_json
-from versions import mixed_group, repair, wait_for_success
+from versions import mixed_group, repair
 
 
 def detach(target: Addressed, binary: Path, *flags: str) -> None:
@@ -32,21 +33,21 @@ def check_detach_record(work: Path, old: Path, new: Path) -> None:
     with Server(work / "source") as source, mixed_group(work, [new, new, old]) as group, Redis(work) as store:
         fill(source)
         run("put", "key", "value", "--keyspace", "migrated", server=source)
-        wait_for_success(group, "transfer-leader", 1)
+        eventually("transfer-leader", 1, server=group)
         for name in ("default", "migrated"):
             run(*mirror_command(source, group, "--keyspace", name))
             detach(group, new, "--keyspace", name)
-        wait_for_success(group, "transfer-leader", 3)
+        eventually("transfer-leader", 3, server=group)
         run("put", "a", "new", server=group, binary=old)
         run("migrate", "start", "--to", store.url, "--keyspace", "migrated", server=group, binary=old)
-        wait_for_success(group, "verify", "--group")
+        eventually("verify", "--group", server=group)
         repair(group, group.replicas[1], lambda member: Alteration(work).alter_value(member, b"a"))
-        wait_for_success(group, "transfer-leader", 2)
-        wait_for_success(group, "verify", "--group")
+        eventually("transfer-leader", 2, server=group)
+        eventually("verify", "--group", server=group)
         require_refusal(source, group, new, "was written after it was detached")
         repair(group, group.replicas[2], lambda member: Alteration(work).alter_value(member, b"a"))
         run("drop", "default", "--yes", server=group)
-        wait_for_success(group, "verify", "--group")
+        eventually("verify", "--group", server=group)
 
 
 def check_old_leader(work: Path, old: Path, new: Path) -> None:
@@ -54,22 +55,22 @@ def check_old_leader(work: Path, old: Path, new: Path) -> None:
     with Server(work / "source") as source, mixed_group(work, [new, new, old]) as group:
         fill(source)
         for leader in (3, 1, 3, 2):
-            wait_for_success(group, "transfer-leader", leader)
+            eventually("transfer-leader", leader, server=group)
             # Each restart begins an epoch, which the old leader does not record.
             source.stop()
             source.start()
             run("put", "a", leader, server=source)
             run(*mirror_command(source, group))
-        wait_for_success(group, "transfer-leader", 3)
+        eventually("transfer-leader", 3, server=group)
         message = run(*mirror_command(source, group, "--accept-loss"), codes=(5,)).stderr
         require("takes no snapshot" in message, f"an old leader accepted a loss: {message}")
         detach(group, old)
         run("put", "b", "new", server=group)
-        wait_for_success(group, "transfer-leader", 1)
+        eventually("transfer-leader", 1, server=group)
         require_refusal(source, group, new, "no record of its content")
         run(*mirror_command(source, group, "--accept-loss"))
         require(run("get", "b", server=group).stdout == "old", "--accept-loss did not overwrite the target")
-        wait_for_success(group, "verify", "--group")
+        eventually("verify", "--group", server=group)
 
 
 def check_old_client(work: Path, old: Path) -> None:
@@ -147,7 +148,7 @@ def check_deadlines_with_old_member(work: Path, old: Path, new: Path) -> None:
     """A target with an old member refuses deadlines, and stays writable."""
     with Server(work / "source") as source, mixed_group(work, [new, new, old]) as group:
         run("put", "session", "value", "--ttl", "1h", server=source)
-        wait_for_success(group, "put", "key", "value")
-        wait_for_success(group, "transfer-leader", 1)
+        eventually("put", "key", "value", server=group)
+        eventually("transfer-leader", 1, server=group)
         require_refusal(source, group, new, "upgrade")
         run("put", "still", "writable", server=group)

@@ -5,9 +5,11 @@ from pathlib import Path
 
 from altered_state import Alteration
 from background_command import BackgroundCommand
+from file_trees import read_tree
+from retries import eventually
 from streamdiff_tools import BINARY, Server, require, run, wait_until
-from unfinished_pushes import HoldingProxy, files_of, interrupt_push, is_marked, started_push, write_release
-from versions import mixed_group, repair, wait_for_success
+from unfinished_pushes import held_push, interrupt_push, is_marked, write_release
+from versions import mixed_group, repair
 
 
 def check_unfinished_pushes(work: Path, old: Path) -> None:
@@ -43,17 +45,17 @@ def _check_group(work: Path, old: Path) -> None:
     release = write_release(work / "release", 1)
     with mixed_group(work, [BINARY, old, old]) as group:
         new = group.replicas[0]
-        wait_for_success(group, "transfer-leader", new.number)
+        eventually("transfer-leader", new.number, server=group)
         run("put", "key", "value", "--keyspace", "plain", server=group)
         interrupt_push(release, new, signal.SIGKILL)
-        wait_for_success(group, "verify", "--group")
-        wait_for_success(group, "transfer-leader", 2)
+        eventually("verify", "--group", server=group)
+        eventually("transfer-leader", 2, server=group)
         repair(group, new, lambda member: Alteration(work).alter_value(member, b"key"))
         require(is_marked(new), "the repair from an old member lost the mark")
-        wait_for_success(group, "transfer-leader", new.number)
+        eventually("transfer-leader", new.number, server=group)
         run("push", release, server=group)
         require(not is_marked(new), "a completed push left the mark")
-        wait_for_success(group, "verify", "--group")
+        eventually("verify", "--group", server=group)
         for member in group.replicas[1:]:
             status = group.status(member)
             require(status and not status["counters"]["copies_taken"], f"member {member.number} diverged")
@@ -66,24 +68,24 @@ def _check_old_leader(work: Path, old: Path) -> None:
     deploy = ("pull", work / "app", "--atomic")
     with mixed_group(work, [BINARY, old, BINARY]) as group:
         new, former, _ = group.replicas
-        wait_for_success(group, "transfer-leader", new.number)
+        eventually("transfer-leader", new.number, server=group)
         run("push", first, server=group)
         with BackgroundCommand(work, "pull", work / "followed", "--atomic", "--follow", server=new) as follower:
             follower.wait_until((work / "followed/current").exists, "the first deployment")
-            wait_for_success(group, "transfer-leader", former.number)
-            with HoldingProxy(former) as proxy, started_push(second, former, through=proxy.address) as push:
+            eventually("transfer-leader", former.number, server=group)
+            with held_push(second, former) as (push, hold):
                 require("unfinished push" in run(*deploy, server=new, codes=(5,)).stderr, "a running push is hidden")
-                proxy.release()
+                hold.resume()
                 require(push.wait(60) == 0, "the held push failed")
             follower.wait_until(lambda: "too old" in follower.stderr.read_text(), "the refusal")
             interrupt_push(third, former, signal.SIGTERM)
             run(*deploy, server=new, codes=(5,))
             require(not (work / "app").exists(), "content of an old leader was deployed")
-            require(files_of(work / "followed/current") == files_of(first), "the follower deployed it")
+            require(read_tree(work / "followed/current") == read_tree(first), "the follower deployed it")
             run("push", third, server=group)
-            wait_for_success(group, "transfer-leader", new.number)
-            wait_until(lambda: files_of(work / "followed/current") == files_of(third), 120, "the next deployment")
-        wait_for_success(group, "verify", "--group")
+            eventually("transfer-leader", new.number, server=group)
+            wait_until(lambda: read_tree(work / "followed/current") == read_tree(third), 120, "the next deployment")
+        eventually("verify", "--group", server=group)
 
 
 def _check_upgrade(work: Path, old: Path) -> None:
@@ -92,7 +94,7 @@ def _check_upgrade(work: Path, old: Path) -> None:
     first, second = (write_release(work / f"release-{number}", number) for number in (1, 2))
     with Server(work / "data", binary=old) as server:
         run("push", first, server=server)
-        with started_push(second, server, "--rate-max", "100KB", "--chunk-max", "16KiB"):
+        with held_push(second, server, "--chunk-max", "16KiB"):
             server.kill()
         server.binary = BINARY
         run("pull", work / "app", "--atomic", server=server.start(), codes=(5,))
@@ -102,4 +104,4 @@ def _check_upgrade(work: Path, old: Path) -> None:
         require(is_marked(server), "the mark went with the writer record")
         run("push", second, server=server)
         run("pull", work / "app", "--atomic", server=server)
-        require(files_of(work / "app/current") == files_of(second), "the completed push was not deployed")
+        require(read_tree(work / "app/current") == read_tree(second), "the completed push was not deployed")

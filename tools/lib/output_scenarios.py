@@ -12,9 +12,9 @@ from migration_workload import CUTOVER, ROLLBACK, is_verified, status_when
 from monitoring import HTTP_FLAGS
 from public_interface import Outputs
 from replica_group import Group
+from retries import eventually
 from stores import Etcd
 from streamdiff_tools import BINARY, Server, free_port, ndjson, run, run_json, status, wait_until
-from versions import wait_for_success
 from zoned_group import ZonedGroup
 
 
@@ -220,17 +220,17 @@ def _is_measured(leader: Any) -> bool:
 
 
 def _members(outputs: Outputs, group: Group, work: Path) -> None:
-    wait_for_success(group, "put", "key", "value")
-    wait_for_success(group, "verify", "--group")
+    eventually("put", "key", "value", server=group)
+    eventually("verify", "--group", server=group)
     outputs.run("verify --group", server=group)
     outputs.poll("status", group.leader(), _is_measured)
     outputs.scrape(group.leader(), "member_rtt_seconds")
     outputs.run("member list", server=group)
     wait_until(lambda: run("health", server=group, codes=None).returncode == 0, 60, "a healthy group", pause=0.1)
     outputs.add("health", json.loads(run("health", "--json", server=group, codes=(0, 1)).stdout))
-    wait_for_success(group, "transfer-leader", 1)
+    eventually("transfer-leader", 1, server=group)
     outputs.run("transfer-leader", 1, server=group)
-    wait_for_success(group, "verify", "--group")
+    eventually("verify", "--group", server=group)
     with Server(work / "node-4", "--join", "--node-id=4") as joining:
         outputs.run("member add", f"4={joining.address}", server=group)
         outputs.run("member promote", 4, server=group)

@@ -1,99 +1,95 @@
 """The network between the replicas of a group: proxies that hold back what one of them sends to another."""
 
-import pathlib
-import socket
 import threading
-import time
+import weakref
+
+from tcp_proxy import Connection, Fault, Proxy, Stream
 
 
 class PeerNetwork:
-    """One proxy before each replica. `cut` and `heal` may be called at any time, from any thread."""
+    """One proxy before each replica. `cut` and `heal` may be called at any time, from any thread.
 
-    def __init__(self):
-        self.cuts = set()
-        self.held = set()  # the cuts that have held back traffic since the last `heal`
-        self.pids = {}  # of the replicas, by number
-        self.carried = 0  # bytes, both ways
-        self.lock = threading.Lock()
+    A `Group` closes its network when it ends.
+    """
 
-    def proxy(self, number, port):
+    def __init__(self, delay: float = 0, rate: float | None = None) -> None:
+        self.cuts: set[tuple[int, int]] = set()
+        self.held: set[tuple[int | None, int | None]] = set()  # the cuts that have held back traffic since `heal`
+        self.pids: dict[int, int] = {}  # of the replicas, by number
+        self.proxies: dict[int, Proxy] = {}  # by the number of the replica behind it
+        self.lock = threading.Condition()
+        self._delay, self._rate = delay, rate
+
+    @property
+    def carried(self) -> int:
+        """Bytes, both ways."""
+        return sum(proxy.carried for proxy in self.proxies.values())
+
+    def proxy(self, number: int, port: int) -> int:
         """Returns the port at which the others reach replica `number`."""
-        listener = socket.create_server(("127.0.0.1", 0))
-        threading.Thread(target=self._accept, args=(listener, number, port), daemon=True).start()
-        return listener.getsockname()[1]
+        self.proxies[number] = Proxy(port, _Partition(self, number), delay=self._delay, rate=self._rate)
+        return self.proxies[number].port
 
-    def cut(self, sender, receiver):
-        self.cuts.add((sender, receiver))
+    def set_delay(self, seconds: float) -> None:
+        for proxy in self.proxies.values():
+            proxy.delay = seconds
 
-    def isolate(self, number):
-        for other in self.pids:
-            if other != number:
+    def cut(self, sender: int, receiver: int) -> None:
+        with self.lock:
+            self.cuts.add((sender, receiver))
+
+    def isolate(self, number: int) -> None:
+        with self.lock:
+            for other in self.pids.keys() - {number}:
                 self.cuts |= {(number, other), (other, number)}
 
-    def heal(self):
+    def heal(self) -> None:
         with self.lock:
             self.cuts, self.held = set(), set()
+            self.lock.notify_all()
 
-    def alter(self, data):
+    def close(self) -> None:
+        for proxy in self.proxies.values():
+            proxy.close()
+        self.heal()
+
+    def alter(self, data: bytes) -> bytes:
         """Returns the bytes to forward. A subclass may damage them."""
         return data
 
-    def _accept(self, listener, number, port):
-        while True:
-            client, address = listener.accept()
-            threading.Thread(target=self._connect, args=(client, address[1], number, port), daemon=True).start()
 
-    def _connect(self, client, source, number, port):
-        caller, proxy = None, client.getsockname()[1]
+class _Partition(Fault):
+    """Applies a network's cuts to the connections to one replica."""
 
-        def is_cut(inbound):
-            # Looked up at the first cut: a replica connects before its process id is in `pids`.
-            nonlocal caller
-            if self.cuts and caller is None:
-                caller = self._replica(source, proxy)
-            direction = (caller, number) if inbound else (number, caller)
-            with self.lock:
-                self.held |= self.cuts & {direction}
-                return direction in self.cuts
+    def __init__(self, network: PeerNetwork, number: int) -> None:
+        self._network = network
+        self._number = number
+        self._callers: weakref.WeakKeyDictionary[Connection, int] = weakref.WeakKeyDictionary()
 
-        while is_cut(True) or is_cut(False):
-            time.sleep(0.02)
-        try:
-            server = socket.create_connection(("127.0.0.1", port), timeout=5)
-        except OSError:
-            client.close()
+    def admits(self, connection: Connection) -> bool:
+        self._wait(connection, is_reply=False)
+        self._wait(connection, is_reply=True)
+        return True
+
+    def filter(self, stream: Stream, data: bytes) -> bytes:
+        self._wait(stream.connection, stream.is_reply)
+        return self._network.alter(data)
+
+    def _wait(self, connection: Connection, is_reply: bool) -> None:
+        network = self._network
+        if not network.cuts:
             return
-        server.settimeout(None)
-        for each in (client, server):
-            each.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        threading.Thread(target=self._forward, args=(client, server, lambda: is_cut(True)), daemon=True).start()
-        self._forward(server, client, lambda: is_cut(False))
+        caller = self._caller(connection)
+        direction = (self._number, caller) if is_reply else (caller, self._number)
+        with network.lock:
+            while direction in network.cuts:
+                network.held.add(direction)
+                network.lock.wait()
 
-    def _replica(self, port, proxy):
-        """The replica whose socket has this port: the system knows which process that is."""
-        rows = (line.split() for line in pathlib.Path("/proc/net/tcp").read_text().splitlines())
-        found = {f"socket:[{row[9]}]" for row in rows if row[1].endswith(f":{port:04X}") and row[2].endswith(f":{proxy:04X}")}
-        for number, pid in self.pids.items():
-            for descriptor in pathlib.Path(f"/proc/{pid}/fd").glob("*") if found else ():
-                try:
-                    if str(descriptor.readlink()) in found:
-                        return number
-                except OSError:
-                    continue
-        return None
-
-    def _forward(self, source, destination, is_cut):
-        try:
-            while data := source.recv(1 << 16):
-                while is_cut():
-                    time.sleep(0.005)
-                destination.sendall(self.alter(data))
-                with self.lock:
-                    self.carried += len(data)
-        except OSError:
-            pass
-        for each in (source, destination):
-            try:
-                each.shutdown(socket.SHUT_RDWR)
-            except OSError:
-                pass
+    def _caller(self, connection: Connection) -> int | None:
+        """Looked up at the first cut, because a replica connects before its process id is in `pids`."""
+        if connection not in self._callers:
+            numbers = {pid: number for number, pid in list(self._network.pids.items())}
+            if owner := connection.owner(numbers):
+                self._callers[connection] = numbers[owner]
+        return self._callers.get(connection)

@@ -12,16 +12,22 @@ class Group:
     """Replicas 1 to N. `address` names all of them, as a client's --server does.
 
     `network` stands between them if it is given: a `PeerNetwork`.
+
+    The long `election` timeout keeps a busy machine from causing elections. None leaves the product's default, for
+    benchmarks, demos and tests of elections.
     """
 
     client_flags: tuple[str, ...] = ()
+    network = None
 
-    def __init__(self, directory, count=3, arguments=(), network=None, ports=None):
+    def __init__(self, directory, count=3, arguments=(), network=None, ports=None, election="2s"):
         ports = ports or [free_port() for _ in range(count)]
         known = [network.proxy(number, port) for number, port in enumerate(ports, 1)] if network else ports
         self.peers = ",".join(f"{number}=127.0.0.1:{port}" for number, port in enumerate(known, 1))
         self.address = ",".join(f"127.0.0.1:{port}" for port in ports)
+        self.network = network
         self.replicas = []
+        arguments = [*(["--election", election] if election else []), *arguments]
         for number, port in enumerate(ports, 1):
             flags = ["--node-id", str(number), "--peers", self.peers, *arguments]
             replica = Server(pathlib.Path(directory) / f"node-{number}", *flags)
@@ -37,6 +43,8 @@ class Group:
         for replica in self.replicas:
             if replica.process and replica.process.poll() is None:
                 replica.kill()
+        if self.network:
+            self.network.close()
 
     def status(self, replica):
         """What one replica says of itself; None if it does not answer."""
@@ -44,7 +52,7 @@ class Group:
         done = subprocess.run(command, capture_output=True, text=True, timeout=60)
         return json.loads(done.stdout) if done.returncode == 0 else None
 
-    def leader(self, seconds=20):
+    def leader(self, seconds=60):
         """The replica that leads now."""
         end = time.monotonic() + seconds
         while time.monotonic() < end:
@@ -55,6 +63,11 @@ class Group:
                         return replica
             time.sleep(0.05)
         raise Failure(f"no leader within {seconds} s: " + "".join(replica.messages() for replica in self.replicas))
+
+    def followers(self) -> list[Server]:
+        """The members other than the one that leads now."""
+        leader = self.leader()
+        return [replica for replica in self.replicas if replica is not leader]
 
     def rejoin(self, replica, seconds=30):
         """Starts a replica again, and waits until it hears its leader: then the others have told it what they know."""

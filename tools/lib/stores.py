@@ -55,7 +55,7 @@ class Store(abc.ABC):
     def __exit__(self, *_: object) -> None:
         self.kill()
         for link in self.links:
-            link.close()
+            link.proxy.close()
 
     def start(self) -> None:
         """Starts the servers on the data that they had."""

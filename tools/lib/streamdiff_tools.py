@@ -35,9 +35,22 @@ class Failure(Exception):
     """A law did not hold; the message says which."""
 
 
+class TimedOut(Failure):
+    """An event did not happen in time."""
+
+
+class DataVerdict(Failure):
+    """Data is lost or wrong, or a process has crashed. tools/test never repeats a test that fails in this way."""
+
+
 def require(condition, message):
     if not condition:
         raise Failure(message)
+
+
+def require_data(condition: object, message: str) -> None:
+    if not condition:
+        raise DataVerdict(message)
 
 
 class Server:
@@ -266,13 +279,17 @@ def free_port():
     return holder.getsockname()[1]
 
 
-def wait_until(condition, seconds, what, pause=0.002):
-    """Polls for an event that another process brings about."""
+def wait_until(condition, seconds, what, pause=0.05):
+    """Polls for an event that another process brings about, and returns the condition's first true value.
+
+    Only a condition that starts no process may take a shorter `pause`: the polls would compete with the event.
+    """
     end = time.monotonic() + seconds
-    while not condition():
+    while not (value := condition()):
         if time.monotonic() > end:
-            raise Failure(f"waited {seconds} s for {what}")
+            raise TimedOut(f"waited {seconds} s for {what}")
         time.sleep(pause)
+    return value
 
 
 def main(law):

@@ -5,6 +5,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 
 from replica_group import Group
+from retries import eventually
 from streamdiff_tools import ROOT, Server, cache_directory, run, scratch, wait_until
 
 FIRST_RELEASE = "dbcb328"  # 0.1.0
@@ -33,11 +34,6 @@ def mixed_group(directory: Path, binaries: Sequence[Path]) -> Group:
     return group
 
 
-def wait_for_success(group: Group, *command: object) -> None:
-    """Repeats a command that a group may refuse during an election or a repair."""
-    wait_until(lambda: run(*command, server=group, codes=None).returncode == 0, 60, f"{command} to succeed", pause=0.1)
-
-
 def repair(group: Group, member: Server, damage: Callable[[Server], None]) -> None:
     """Stops a member, damages its state, and waits until the group has repaired it."""
 
@@ -51,4 +47,4 @@ def repair(group: Group, member: Server, damage: Callable[[Server], None]) -> No
     damage(member)
     group.rejoin(member)
     wait_until(is_repaired, 60, f"the repair of {member.address}", pause=0.2)
-    wait_for_success(group, "verify", "--group")
+    eventually("verify", "--group", server=group)

@@ -18,9 +18,10 @@ import pytest
 
 from altered_state import Alteration
 from local_files import run_unprivileged, wait_until_cacheable, write_tree
+from retries import eventually
 from streamdiff_tools import ROOT, Server, keyspace, run, run_json, scratch
 from sync_client import generate_stubs
-from versions import repair, wait_for_success
+from versions import repair
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="only root can set owners and create devices")
 
@@ -208,7 +209,7 @@ def test_an_archive_survives_a_repair(group, tmp_path):
 
     def damage_and_push(member):
         Alteration(tmp_path).alter_value(member, b"key")
-        wait_for_success(group, "push", source, "--archive", *flags)
+        eventually("push", source, "--archive", *flags, server=group)
 
     # The feature level can only rise while every member is present.
     run("push", source, "--archive", "--keyspace", "first", server=group)

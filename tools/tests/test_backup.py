@@ -14,9 +14,9 @@ from pathlib import Path
 import pytest
 
 from broken_disk_shim import shim
+from retries import eventually
 from snapshots import create, roots, write_entries, write_tree, writing
 from streamdiff_tools import BINARY, ROOT, Server, free_port, run, run_json, status, wait_until
-from versions import wait_for_success
 
 USERS = {f"user/{number}": f"name {number} " * 20 for number in range(2000)}
 EXTRA = {f"extra/{number}": "" for number in range(3000)}
@@ -67,7 +67,7 @@ def test_the_backup_page(group, tmp_path, monkeypatch):
     fill(group, tmp_path)
     before = {keyspace["name"]: keyspace["root"] for keyspace in group.agreed()}
     with writing(group):
-        wait_for_success(group, "get", "load/1")
+        eventually("get", "load/1", server=group)
         follow("Back up")
     exported = roots(run_json("snapshot", "verify", "backup.sdx"))
     assert before.items() < exported.items()
@@ -79,7 +79,7 @@ def test_the_backup_page(group, tmp_path, monkeypatch):
         assert [roots(status(server)) for server in servers] == [exported] * 3
         servers[0].stop()
         run("check", "--data-dir", servers[0].data_dir)
-        wait_for_success(servers[1], "put", "k", "v")
+        eventually("put", "k", "v", server=servers[1])
         monkeypatch.setenv("STREAMDIFF_SERVER", servers[1].address)
         run("delete", "user/7", "--keyspace", "users")
         follow("Restore one keyspace")

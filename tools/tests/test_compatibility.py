@@ -25,9 +25,10 @@ from migration_load import keyspace_entries
 from migration_workload import CUTOVER, migrate, status_when
 from mirrors import mirror_command
 from replica_group import Group
+from retries import eventually
 from stores import Etcd
 from streamdiff_tools import Server, cache_directory, run, run_json, scratch, status
-from versions import repair, wait_for_success
+from versions import repair
 
 
 @functools.cache
@@ -66,7 +67,7 @@ def recorded_ports():
 @contextlib.contextmanager
 def recorded_group(directory):
     with recorded_ports(), Group(directory, ports=PORTS) as group:
-        wait_for_success(group, "verify", "--group")
+        eventually("verify", "--group", server=group)
         yield group
 
 
@@ -77,7 +78,7 @@ def recorded_deployment(directory):
     for member, zone in zip(group.replicas, "abc", strict=True):
         member.arguments += ("--zone", zone)
     with recorded_ports(), Etcd(directory, port=ETCD_PORT) as store, Server(directory / "source") as source, group:
-        wait_for_success(group, "verify", "--group")
+        eventually("verify", "--group", server=group)
         yield group, source, store
 
 
@@ -112,7 +113,7 @@ def test_released_group_opens_and_accepts_writes(release, tmp_path):
             assert {entry["key"]: entry["value"] for entry in map(json.loads, lines)} == content
             assert group.status(member)["counters"]["copies_taken"] == 0, "a repair hid an unreadable state"
 
-        wait_for_success(group, "transfer-leader", 3)  # the repaired member
+        eventually("transfer-leader", 3, server=group)  # the repaired member
         run("pull", tmp_path / "copy", "--keyspace", "tree", server=group)
         same_tree(tmp_path / "tree", tmp_path / "copy")
         (tmp_path / "tree/docs/text.txt").write_text("new\n")
@@ -136,7 +137,7 @@ def test_released_snapshots_mirror_drain_and_migration_continue(release, tmp_pat
         continue_mirror(group, source, recorded["mirror"])
         continue_drain(group)
         continue_migration(group, store, recorded["migration"])
-        wait_for_success(group, "verify", "--group")
+        eventually("verify", "--group", server=group)
         run("verify", "--deep", server=group)
         repairs = [status(member)["counters"]["copies_taken"] for member in group.replicas]
         assert repairs == [0, 0, 0], "a repair hid an unreadable state"
@@ -181,7 +182,7 @@ def continue_drain(group):
     assert [member["drained"] for member in members] == [False, False, True]
     assert "drained" in run("transfer-leader", 3, server=group, codes=(5,)).stderr
     run("member", "undrain", "--zone=c", server=group)
-    wait_for_success(group, "transfer-leader", 3)
+    eventually("transfer-leader", 3, server=group)
 
 
 def continue_migration(group, store, recorded):

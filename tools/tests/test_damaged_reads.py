@@ -8,8 +8,8 @@ import time
 import pytest
 
 from altered_state import Alteration
+from retries import eventually
 from streamdiff_tools import BINARY, run, run_json, wait_until
-from versions import wait_for_success
 
 # The damaged entry is on the fourth page of a scan.
 ENTRIES = {f"user/{number:04d}": f"{number:01000d}" for number in range(1000)}
@@ -33,7 +33,7 @@ def damaged_member(group, work, key, leads=False):
     Alteration(work).alter_value(member, key.encode())
     group.rejoin(member)
     if leads:
-        wait_for_success(group, "transfer-leader", member.number)
+        eventually("transfer-leader", member.number, server=group)
     return member
 
 

@@ -11,8 +11,8 @@ import pytest
 
 from broken_disk_shim import shim
 from replica_group import Group
+from retries import eventually
 from streamdiff_tools import Server, run, run_json, status, wait_until
-from versions import wait_for_success
 
 MIB = 1 << 20
 
@@ -100,19 +100,19 @@ def test_a_group_that_filled_its_disks_recovers(way_out, small_disk, tmp_path):
         run("push", kept, "--keyspace", "kept", server=group)
         run("push", large, server=group, codes=(4, 5))
         if way_out == "drop":
-            wait_for_success(group, "drop", "default", "--yes")
+            eventually("drop", "default", "--yes", server=group)
         else:
-            wait_for_success(group, "push", tree(tmp_path / "empty", 0), "--delete-anyway")
+            eventually("push", tree(tmp_path / "empty", 0), "--delete-anyway", server=group)
         for member in group.replicas:
             wait_for_size(member, 32)
-        wait_for_success(group, "put", "key", "value", "--keyspace", "new")
+        eventually("put", "key", "value", "--keyspace", "new", server=group)
         group.agreed()
         run("verify", kept, "--keyspace", "kept", server=group)
 
 
 def test_a_group_accepts_deletions_until_its_logs_have_no_space(small_disk, tmp_path):
     with group_on(small_disk, tmp_path, 64) as group:
-        wait_for_success(group, "put", "key", "value")
+        eventually("put", "key", "value", server=group)
         group.agreed()
         for member in group.replicas:
             leave_free(member, 12)

@@ -16,8 +16,9 @@ from pathlib import Path
 import pytest
 
 from altered_state import Alteration
+from retries import eventually
 from streamdiff_tools import BINARY, ROOT, Server, keyspace, run, run_json, scratch, status, wait_until
-from versions import repair, wait_for_success
+from versions import repair
 
 FIXTURE = ROOT / "Tests/Fixtures/format-4/data.tar.xz"
 
@@ -120,9 +121,9 @@ def test_ids_are_not_reused_after_restarts_or_a_repair(group, tmp_path):
         assert data_format(member) == 4
         assert run_json("check", "--data-dir", member.data_dir)["sound"]
         member.start()
-    wait_for_success(group, "transfer-leader", 3)
+    eventually("transfer-leader", 3, server=group)
     assert create_and_drop(group, "old") == 3
-    wait_for_success(group, "verify", "--group")
+    eventually("verify", "--group", server=group)
     assert [each["name"] for each in group.agreed()] == ["default"]
 
 
@@ -135,7 +136,7 @@ def test_recorded_format_4_opens_alone_and_can_found_a_group(tmp_path):
         assert names(server) == ["default"]
         run("member", "add", f"2={new.address}", server=server)
         assert create_and_drop(server, "next") == 4
-        wait_for_success(server, "verify", "--group")
+        eventually("verify", "--group", server=server)
         assert data_format(new) == 4
         assert server.stop() == 0
     assert (server.data_dir / "mode").read_text() == "group\n"

@@ -44,7 +44,7 @@ def promote(server):
 def redirect(store, to):
     """Makes the store's address lead to another server, as a managed service or a load balancer does."""
     store.cut()
-    store.links[0].target = to.ports[0]
+    store.links[0].proxy.target = to.ports[0]
     store.heal()
 
 

@@ -11,8 +11,9 @@ import pytest
 import snapshots
 from altered_state import Alteration
 from mirrors import FollowingMirror, mirror_command
+from retries import eventually
 from streamdiff_tools import Server, keyspace, run, run_json, status, wait_until
-from versions import repair, wait_for_success
+from versions import repair
 
 OLD = {"a": "old", "b": "old", "c": "old"}
 
@@ -245,5 +246,5 @@ def test_history_travels_in_a_repair(tmp_path, server, group):
     leader = group.leader()
     member = next(replica for replica in group.replicas if replica is not leader)
     repair(group, member, lambda stopped: Alteration(tmp_path).alter_value(stopped, b"a"))
-    wait_for_success(group, "transfer-leader", member.number)
+    eventually("transfer-leader", member.number, server=group)
     assert_refused(server, group, "was written after it was detached")

@@ -11,11 +11,12 @@ import pytest
 from background_command import BackgroundCommand
 from certificates import Authority
 from faulty_proxy import Reply, s3_error
+from file_trees import read_tree
 from migration_workload import is_verified, migrate, status_when
 from snapshots import roots, write_entries, write_tree
 from stores import KINDS
 from streamdiff_tools import Server, run, run_json, status
-from unfinished_pushes import files_of, interrupt_push, write_release
+from unfinished_pushes import interrupt_push, write_release
 
 
 @pytest.fixture
@@ -91,7 +92,7 @@ def test_a_draft_is_left_out_and_an_unfinished_push_is_marked(server, repo, tmp_
         push.wait_until(lambda: run_json("version", "log", server=server)["draft"], "a draft")
         assert not backup(repo, server)["keyspaces"][0]["unfinished_push"]
     run("pull", tmp_path / "copy", "--repo", repo)
-    assert files_of(tmp_path / "copy") == files_of(old)
+    assert read_tree(tmp_path / "copy") == read_tree(old)
 
 
 def test_a_version_shows_all_keyspaces_at_its_index(server, s3, s3_proxy, tmp_path):

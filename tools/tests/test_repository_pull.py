@@ -8,10 +8,11 @@ import shutil
 import pytest
 
 from background_command import BackgroundCommand
+from file_trees import read_tree
 from local_files import write_tree
 from published_repository import PublishedRepository, content, each_fault, release
 from streamdiff_tools import run, run_json
-from unfinished_pushes import files_of, interrupt_push, write_release
+from unfinished_pushes import interrupt_push, write_release
 
 FOLLOW = ["--follow", "--interval", "50ms", "--json"]
 
@@ -293,11 +294,11 @@ def test_atomic_never_switches_to_an_unfinished_push(repo, dest, server, tmp_pat
 
     with BackgroundCommand(tmp_path, "pull", dest, "--atomic", *repo.reading, *FOLLOW) as follower:
         follower.wait_until(lambda: "unfinished push" in follower.stderr.read_text(), "the refusal")
-        assert files_of(dest / "current") == files_of(first)
+        assert read_tree(dest / "current") == read_tree(first)
         run("push", second, server=server)
         repo.backup(server)
         follower.wait_until(follower.lines, "the switch")
-    assert files_of(dest / "current") == files_of(second)
+    assert read_tree(dest / "current") == read_tree(second)
 
 
 @pytest.mark.parametrize(

@@ -8,10 +8,10 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from background_command import BackgroundCommand
+from file_trees import read_tree
 from snapshots import write_entries
 from stores import KINDS
 from streamdiff_tools import BINARY, run, run_json
-from unfinished_pushes import files_of
 
 
 @pytest.fixture
@@ -32,7 +32,7 @@ def repo(tmp_path, site):
 
 def published(repo, *flags):
     run("pull", repo.parent / "copy", "--repo", repo, "--delete-anyway", *flags)
-    return files_of(repo.parent / "copy")
+    return read_tree(repo.parent / "copy")
 
 
 def stored(repo):
@@ -44,7 +44,7 @@ def test_each_kind_of_source_is_published_beside_the_others(repo, site, server, 
     for name, *source in [("lines", lines), ("archive", site, "--archive"), ("file", site / "a", "--file")]:
         result = run_json("push", *source, "--keyspace", name, "--repo", repo)
         assert result["root"] == run_json("push", *source, "--keyspace", name, server=server)["root"]
-    assert published(repo) == files_of(site)
+    assert published(repo) == read_tree(site)
     assert json.loads(run("pull", "-", "--repo", repo, "--keyspace", "lines").stdout) == {"key": "k", "value": "v"}
     # The keyspace remembers --archive.
     assert run_json("push", site, "--repo", repo, "--keyspace", "archive")["new_version"] is False
@@ -80,7 +80,7 @@ def test_an_unreadable_file_publishes_nothing(repo, site):
 
 
 def test_merges_keep_what_the_source_leaves_out(repo, site):
-    expected = files_of(site)
+    expected = read_tree(site)
     (site / "a").unlink()
     (site / "b").write_text("excluded")
     for number in range(9):
@@ -113,7 +113,7 @@ def test_a_push_does_not_build_on_lost_objects(repo, site):
     run("repo", "prune", repo, "--keep-last", "1", codes=(3,))
     assert stored(repo) == before
     assert run_json("push", site, "--repo", repo, "--delete-anyway")["version"] == 3
-    assert published(repo) == files_of(site)
+    assert published(repo) == read_tree(site)
     for text in ("2-1", "1-", "1-2-3", "1-99999999999"):
         run("repo", "prune", repo, "--forget", text, codes=(64,))
     assert run_json("repo", "prune", repo, "--forget", "v1-v2")["removed"] == [1, 2]
@@ -126,7 +126,7 @@ def test_racing_pushes_lose_no_keyspace(repo, site):
         results = list(pool.map(lambda name: run_json("push", site, "--repo", repo, "--keyspace", name), names))
     assert sorted(result["version"] for result in results) == [2, 3, 4, 5]
     for name in names:
-        assert published(repo, "--keyspace", name) == files_of(site)
+        assert published(repo, "--keyspace", name) == read_tree(site)
 
 
 def test_follow_publishes_each_change(repo, site, tmp_path):
@@ -135,7 +135,7 @@ def test_follow_publishes_each_change(repo, site, tmp_path):
             (tmp_path / "next").write_text(f"version {version}")
             (tmp_path / "next").rename(site / "a")
             follower.wait_until(lambda v=version: v in [line["version"] for line in follower.lines()], "a version")
-    assert published(repo) == files_of(site)
+    assert published(repo) == read_tree(site)
 
 
 @pytest.mark.parametrize(

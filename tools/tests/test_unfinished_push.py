@@ -14,20 +14,13 @@ import grpc
 import pytest
 
 from background_command import BackgroundCommand
+from file_trees import read_tree
 from mirrors import FollowingMirror, mirror_command
 from monitoring import HTTP_FLAGS, metrics, page_status
 from stock_files import FilesClient, module
 from streamdiff_tools import BINARY, ROOT, Server, run, run_json, scratch, status, wait_until
 from test_disk_space import leave_free
-from unfinished_pushes import (
-    HoldingProxy,
-    described,
-    files_of,
-    interrupt_push,
-    is_marked,
-    started_push,
-    write_release,
-)
+from unfinished_pushes import HoldingProxy, described, interrupt_push, is_marked, started_push, write_release
 
 FIXTURE = ROOT / "Tests/Fixtures/unfinished-push/data.tar.xz"
 WARNING = "unfinished push"
@@ -95,7 +88,7 @@ def test_readers_report_an_interrupted_push_until_one_completes(tmp_path, site, 
     assert is_marked(site)
     run("push", new, server=site)
     assert not any(readers(0))
-    assert files_of(tmp_path / "copy") == files_of(new)
+    assert read_tree(tmp_path / "copy") == read_tree(new)
 
 
 @pytest.mark.parametrize("flags", [(), ("--no-delete",), ("--exclude", "file-01")])
@@ -205,7 +198,7 @@ def test_recorded_marks_are_still_read(tmp_path):
     with Server(tmp_path / "data") as server:
         assert reports("snapshot", "list", server=server)
         assert reports("pull", tmp_path / "copy", server=server)
-        assert files_of(tmp_path / "copy") == {"a": b"a\n"}
+        assert read_tree(tmp_path / "copy") == {"a": b"a\n"}
         # Equal roots complete a push, and a marked source marks an equal keyspace.
         assert run_json("push", tmp_path / "copy", server=server)["mode"] == "equal"
         assert not is_marked(server)
@@ -240,12 +233,12 @@ def test_a_follower_writes_only_completed_pushes(tmp_path, site, old, new):
         roots = {described(site)["root"]}
         with held_push(new, site) as complete:
             follower.wait_until(lambda: "waiting" in follower.stderr.read_text(), "the wait")
-            assert files_of(tmp_path / "copy") == files_of(old)
+            assert read_tree(tmp_path / "copy") == read_tree(old)
             complete()
         roots.add(described(site)["root"])
         follower.wait_until(lambda: {line["root"] for line in follower.lines()} >= roots, "the second round")
         assert {(line["root"], line["unfinished_push"]) for line in follower.lines()} == {(r, False) for r in roots}
-        assert files_of(tmp_path / "copy") == files_of(new)
+        assert read_tree(tmp_path / "copy") == read_tree(new)
 
 
 def test_a_follower_stops_waiting_and_notices_a_completion_without_changes(tmp_path, site, new):

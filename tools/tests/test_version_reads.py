@@ -10,12 +10,13 @@ import pytest
 import snapshots
 from altered_state import ENTRIES, Alteration, record
 from background_command import BackgroundCommand
+from file_trees import read_tree
 from held_drafts import edition, held_draft, scanned
 from mirrors import FollowingMirror
 from snapshots import write_entries
 from streamdiff_tools import Server, keyspace, run, run_json, status, wait_until
 from sync_client import generate_stubs
-from unfinished_pushes import files_of, write_release
+from unfinished_pushes import write_release
 from versions import repair
 
 # The longest key does not fit behind the prefix of an undo record.
@@ -227,16 +228,16 @@ def test_following_pulls_and_mirrors_move_only_at_a_publish(server, tmp_path):
     ):
         pull.wait_until(pull.lines, "the first round")
         with held_draft(server, new, budget=1_000_000) as complete, FollowingMirror(tmp_path, server, target) as mirror:
-            assert keyspace(target)["root"] == roots[0] and files_of(tmp_path / "copy") == files_of(old)
+            assert keyspace(target)["root"] == roots[0] and read_tree(tmp_path / "copy") == read_tree(old)
             run("pull", tmp_path / "during", server=server)
-            assert files_of(tmp_path / "during") == files_of(old)
+            assert read_tree(tmp_path / "during") == read_tree(old)
             complete()
             roots.append(keyspace(server)["root"])
             # An idle round advances the mirror's index during the draft, so only the root shows the publish.
             wait_until(lambda: mirror.rounds[-1]["root"] != roots[0], 90, "the mirror to move", pause=0.05)
             assert keyspace(target)["root"] == roots[1]
         pull.wait_until(lambda: pull.lines()[-1]["root"] == roots[1], "the second round")
-        assert [line["root"] for line in pull.lines()] == roots and files_of(tmp_path / "copy") == files_of(new)
+        assert [line["root"] for line in pull.lines()] == roots and read_tree(tmp_path / "copy") == read_tree(new)
 
 
 @pytest.mark.parametrize("role, mark", [("RECEIVER", 0), ("SENDER", 0), ("SENDER", 1)])
