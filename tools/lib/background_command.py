@@ -1,13 +1,16 @@
 """A client command that keeps running beside a test."""
 
+import contextlib
 import json
 import pathlib
 import subprocess
 import tempfile
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 
+from proxy_faults import Hold
 from streamdiff_tools import BINARY, require, wait_until
+from tcp_proxy import Proxy
 
 
 class BackgroundCommand:
@@ -32,7 +35,22 @@ class BackgroundCommand:
         """The complete lines of NDJSON so far."""
         return [json.loads(line) for line in self.stdout.read_bytes().split(b"\n")[:-1]]
 
-    def wait_until(self, condition: Callable[[], object], what: str) -> None:
+    def wait_until(self, condition: Callable[[], object], what: str, pause: float = 0.05) -> None:
         """Fails at once if the command ends first."""
-        wait_until(lambda: self.process.poll() is not None or condition(), 90, what, pause=0.05)
+        wait_until(lambda: self.process.poll() is not None or condition(), 90, what, pause)
         require(self.process.poll() is None, f"exit {self.process.returncode} before {what}: {self.stderr.read_text()}")
+
+
+@contextlib.contextmanager
+def held_command(
+    work: pathlib.Path, *arguments: object, server: Any, after: int, replies: bool = False
+) -> Iterator[tuple[BackgroundCommand, Hold]]:
+    """A push, or with `replies` a pull, that a proxy holds after so many bytes. The end of the block kills it.
+
+    Its chunks are small, so that the receiver can use nearly all that has passed.
+    """
+    hold = Hold(after, replies=replies)
+    with Proxy(server.address, hold) as proxy:
+        with BackgroundCommand(work, *arguments, "--chunk-max", "16KiB", server=proxy) as command:
+            command.wait_until(lambda: hold.is_holding, "the proxy to hold the transfer")
+            yield command, hold

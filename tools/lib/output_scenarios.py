@@ -1,12 +1,11 @@
 """Runs every command in the states that make it print its optional JSON fields, and scrapes the servers."""
 
 import json
-import subprocess
 from pathlib import Path
 from typing import Any
 
 from altered_state import Alteration
-from background_command import BackgroundCommand
+from background_command import BackgroundCommand, held_command
 from certificates import Identity
 from migration_workload import CUTOVER, ROLLBACK, is_verified, status_when
 from monitoring import HTTP_FLAGS
@@ -14,7 +13,7 @@ from public_interface import Outputs
 from replica_group import Group
 from retries import eventually
 from stores import Etcd
-from streamdiff_tools import BINARY, Server, free_port, ndjson, run, run_json, status, wait_until
+from streamdiff_tools import Server, free_port, ndjson, run, run_json, status, wait_until
 from zoned_group import ZonedGroup
 
 
@@ -107,15 +106,11 @@ def _watch(outputs: Outputs, server: Server, work: Path) -> None:
 
 
 def _session(outputs: Outputs, server: Server, work: Path) -> None:
+    """The controller reports on a transfer that is moving, so this one has a rate, at which it would take minutes."""
     ndjson(work / "slow.ndjson", 10_000)
-    push = [str(BINARY), "push", str(work / "slow.ndjson"), "--keyspace", "slow", "--rate-max", "2KiB"]
-    with subprocess.Popen([*push, "--server", server.address]) as client:
-        try:
-            wait_until(lambda: any("reason" in each for each in status(server)["sessions"]), 60, "a report", pause=0.1)
-            outputs.run("status", server=server)
-            outputs.run("status --sessions", server=server)
-        finally:
-            client.kill()
+    with BackgroundCommand(work, "push", work / "slow.ndjson", "--keyspace=slow", "--rate-max=2KiB", server=server):
+        for command in ("status", "status --sessions"):
+            outputs.poll(command, server, lambda printed: any("reason" in each for each in printed["sessions"]))
 
 
 def _snapshots(outputs: Outputs, server: Server, work: Path) -> None:
@@ -123,8 +118,8 @@ def _snapshots(outputs: Outputs, server: Server, work: Path) -> None:
     index = outputs.run("snapshot create", server=server)["index"]
     outputs.run("snapshot list", server=server)
     outputs.run("status", server=server)
-    pull = ("pull", work / "leased.ndjson", "--keyspace=leased", "--at", index, "--rate-max=2KiB")
-    with BackgroundCommand(work, *pull, server=server):
+    pull = ("pull", work / "leased.ndjson", "--keyspace=leased", "--at", index, "--inflight-max=64KiB")
+    with held_command(work, *pull, server=server, after=20_000, replies=True):
         leases = outputs.poll("snapshot leases", server, lambda printed: printed["leases"])["leases"]
         outputs.run("snapshot revoke", leases[0]["id"], server=server)
     outputs.run("snapshot rollback", index, server=server)
@@ -190,9 +185,7 @@ def _damage(outputs: Outputs, server: Server, work: Path) -> None:
     Alteration(work).alter_value(server, b"key")
     outputs.run("check --data-dir", server.data_dir, code=3)
     outputs.run("verify --deep", server=server.start(), code=3)
-    wait_until(lambda: "last_scrub_seconds_ago" in status(server)["counters"], 60, "a finished scrub", pause=0.1)
-    wait_until(lambda: status(server)["alarm"], 60, "an alarm", pause=0.1)
-    outputs.run("status", server=server)
+    outputs.poll("status", server, lambda now: now["alarm"] and "last_scrub_seconds_ago" in now["counters"])
     outputs.scrape(server)
 
 
@@ -221,13 +214,11 @@ def _is_measured(leader: Any) -> bool:
 
 def _members(outputs: Outputs, group: Group, work: Path) -> None:
     eventually("put", "key", "value", server=group)
-    eventually("verify", "--group", server=group)
-    outputs.run("verify --group", server=group)
+    outputs.add("verify --group", json.loads(eventually("verify", "--group", "--json", server=group).stdout))
     outputs.poll("status", group.leader(), _is_measured)
     outputs.scrape(group.leader(), "member_rtt_seconds")
     outputs.run("member list", server=group)
-    wait_until(lambda: run("health", server=group, codes=None).returncode == 0, 60, "a healthy group", pause=0.1)
-    outputs.add("health", json.loads(run("health", "--json", server=group, codes=(0, 1)).stdout))
+    outputs.add("health", json.loads(eventually("health", "--json", server=group).stdout))
     eventually("transfer-leader", 1, server=group)
     outputs.run("transfer-leader", 1, server=group)
     eventually("verify", "--group", server=group)
