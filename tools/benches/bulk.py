@@ -14,7 +14,7 @@ from memory import MIB, write_lines
 from streamdiff_grpc import stubs
 from streamdiff_tools import BINARY, Server, main, require, run, scratch
 from transfer_cost import Cost, median_cost, transfer
-from versions import FIRST_RELEASE, binary_of
+from versions import RELEASES, V0_1, binary_of
 
 
 def move_entries(binary: Path, source: Path) -> list[Cost]:
@@ -88,9 +88,9 @@ def bench() -> None:
     parser = argparse.ArgumentParser(prog="tools/bench bulk", description=__doc__)
     parser.add_argument("--scale", type=float, default=1, help="millions of entries; the targets apply to it")
     parser.add_argument("--runs", type=int, default=1)
-    parser.add_argument("--binary", type=Path, help=f"the release to compare with (default: build {FIRST_RELEASE})")
+    parser.add_argument("--binary", type=Path, help=f"the release to compare with (default: build {RELEASES[V0_1]})")
     options = parser.parse_args()
-    release = options.binary or binary_of(FIRST_RELEASE)
+    release = options.binary or binary_of(RELEASES[V0_1])
     print("| measurement | ratio | target | seconds | peer's seconds | client CPU s | server CPU s | server MiB |")
     print("|---" * 8 + "|")
     with scratch() as work:

@@ -1,4 +1,7 @@
-"""tools/bench mixed_versions: this build and an older one work together as client, server and group members."""
+"""tools/bench mixed_versions: this build and each release work together as client, server and group members.
+
+Each check runs against every release that it suits, newest first. The first run builds the releases into the cache.
+"""
 
 import argparse
 import random
@@ -6,10 +9,14 @@ import subprocess
 import sys
 from collections.abc import Callable
 from pathlib import Path
+from typing import NamedTuple
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "lib"))
 import mixed_atomic
 import mixed_deadlines
+import mixed_features
+import mixed_files
+import mixed_member_patches
 import mixed_migrations
 import mixed_mirrors
 import mixed_parts
@@ -18,18 +25,16 @@ import snapshots
 from altered_state import Alteration
 from load import Load
 from mixed_backups import check_backups, check_exports_with_deadlines
-from mixed_files import check_files
 from mixed_formats import check_downgrade
 from mixed_health import check_health
-from mixed_history import check_history
-from mixed_member_patches import check_member_patches
+from mixed_history import check_history, check_restore
 from mixed_pulls import check_pulls
-from mixed_pushes import check_unfinished_pushes
+from mixed_pushes import check_leader_without_marks, check_unfinished_pushes
 from replica_group import Group
 from retries import eventually
 from streamdiff_tools import BINARY, Server, main, ndjson, require, run, scratch, wait_until
 from upgrades import Writer, signal_upgrade
-from versions import RELEASE, binary_of, mixed_group, repair
+from versions import RELEASES, V0_1, V0_2, V0_3, Release, binary_of, mixed_group, release_of, repair
 
 
 class Workload:
@@ -149,7 +154,7 @@ def check_handover(work: Path, old: Path, new: Path, members: int) -> None:
 
 
 def check_interrupted_scan(work: Path, old: Path, new: Path, other: Path) -> None:
-    """A damaged new member begins a scan. The old leader reports no root, so only a new third member may finish it."""
+    """A damaged new member begins a scan. Only a member that reports a root may finish it; 0.2.0 reports none."""
     ndjson(work / "lines.ndjson", 10_000)
     with mixed_group(work, [new, old, other]) as group:
         damaged, leader, _ = group.replicas
@@ -168,69 +173,135 @@ def check_interrupted_scan(work: Path, old: Path, new: Path, other: Path) -> Non
 
         wait_until(has_met_damage, 60, "a scan to meet the damage")
         scan = scans[-1]
-        if other == new:
+        if release_of(other) >= V0_3:
             require(scan.returncode == 0 and scan.stdout == expected, f"the scan was not finished: {scan.stderr}")
         else:
             require(scan.returncode == 4 and "root" in scan.stderr, f"exit {scan.returncode}: {scan.stderr}")
             require(expected.startswith(scan.stdout), "the scan printed wrong entries")
 
 
-def check_all() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    source = parser.add_mutually_exclusive_group()
-    source.add_argument("--revision", default=RELEASE, help="git revision to build (default: %(default)s)")
-    source.add_argument("--binary", type=Path, help="an older streamdiff that is already built")
-    parser.add_argument("--only", default="", metavar="TEXT", help="run only the checks with TEXT in their name")
-    options = parser.parse_args()
-    old = options.binary.resolve() if options.binary else binary_of(options.revision)
-    require(old.is_file(), f"--binary {old}: no such file")
-    checks: list[tuple[str, Callable[..., None], tuple[object, ...]]] = [
-        ("old client, new server", check_pair, (old, BINARY)),
-        ("new client, old server", check_pair, (BINARY, old)),
-        ("two old members, one new", check_group, (old, BINARY)),
-        ("two new members, one old", check_group, (BINARY, old)),
-        ("rolling upgrade under load", check_rolling_upgrade, (old, BINARY)),
-    ]
-    # SIGUSR2 kills release 0.1.0, which also lacks the commands that the following checks use.
-    if run("--version", binary=old).stdout.split()[0] != "0.1.0":
-        checks += [
-            ("SIGUSR2 handover of a single server", check_handover, (old, BINARY, 1)),
-            ("SIGUSR2 handover of a group", check_handover, (old, BINARY, 3)),
-            ("pulls: old client", check_pulls, (old, BINARY)),
-            ("pulls: old server", check_pulls, (BINARY, old)),
-            ("--path and counts of files: old server", mixed_parts.check_old_server, (old,)),
-            ("health with old members", check_health, (old, BINARY)),
-            ("files and keys with old members", check_files, (old, BINARY)),
-            ("patches between old and new members", check_member_patches, (old, BINARY)),
-            ("histories with old members", check_history, (old,)),
-            ("repository backups with old members", check_backups, (old,)),
-            ("exports with deadlines and old clients", check_exports_with_deadlines, (old,)),
-            ("downgrade before and after the first version", check_downgrade, (old,)),
-            ("downgrade before and after the first deadline", mixed_deadlines.check_directory, (old,)),
-            ("deadlines: a mixed group refuses", mixed_deadlines.check_group, (old,)),
-            ("unfinished pushes with old members", check_unfinished_pushes, (old,)),
-            ("mirror: a detach on record under an old leader", mixed_mirrors.check_detach_record, (old, BINARY)),
-            ("mirror: attached and detached by an old leader", mixed_mirrors.check_old_leader, (old, BINARY)),
-            ("mirror: old client", mixed_mirrors.check_old_client, (old,)),
-            ("mirror: old source", mixed_mirrors.check_old_source, (old, BINARY)),
-            ("mirror: deadlines and the former release", mixed_mirrors.check_deadlines, (old, BINARY)),
-            ("mirror: deadlines and an old member", mixed_mirrors.check_deadlines_with_old_member, (old, BINARY)),
-            ("mirror: patches and the former release", mixed_patches.check_mirror, (old, BINARY)),
-            ("atomic: old client", mixed_atomic.check_old_client, (old,)),
-            ("atomic: a mixed group refuses", mixed_atomic.check_mixed_group, (old, BINARY)),
-            ("migration from etcd: old and new leaders", mixed_migrations.check_continuation, (old, BINARY, "etcd")),
-            ("migration from Redis: old and new leaders", mixed_migrations.check_continuation, (old, BINARY, "redis")),
-            ("migration: options that need an upgrade", mixed_migrations.check_options, (old, BINARY)),
-            ("migration: a failover after an old leader", mixed_migrations.check_unproven_failover, (old, BINARY)),
-            ("interrupted scan, one old member", check_interrupted_scan, (old, BINARY, BINARY)),
-            ("interrupted scan, two old members", check_interrupted_scan, (old, BINARY, old)),
-        ]
-    checks = [check for check in checks if options.only in check[0]]
-    require(checks, f"no check has {options.only!r} in its name")
-    for name, check, arguments in checks:
-        print(name, flush=True)
+class Check(NamedTuple):
+    """`function` takes a scratch directory and then `arguments`, in which OLD stands for the older binary."""
+
+    name: str
+    function: Callable[..., None]
+    arguments: tuple[object, ...]
+    first: Release
+    last: Release | None
+
+    def suits(self, release: Release) -> bool:
+        return self.first <= release <= (self.last or release)
+
+
+def for_releases(
+    first: Release, last: Release | None, *rows: tuple[str, Callable[..., None], tuple[object, ...]]
+) -> list[Check]:
+    return [Check(*row, first, last) for row in rows]
+
+
+OLD, NEW = object(), BINARY
+CHECKS = [
+    *for_releases(
+        V0_1,
+        None,
+        ("old client, new server", check_pair, (OLD, NEW)),
+        ("new client, old server", check_pair, (NEW, OLD)),
+        ("two old members, one new", check_group, (OLD, NEW)),
+        ("two new members, one old", check_group, (NEW, OLD)),
+        ("rolling upgrade under load", check_rolling_upgrade, (OLD, NEW)),
+    ),
+    # SIGUSR2 kills release 0.1.0, which also lacks the commands that these checks use.
+    *for_releases(
+        V0_2,
+        None,
+        ("SIGUSR2 handover of a single server", check_handover, (OLD, NEW, 1)),
+        ("SIGUSR2 handover of a group", check_handover, (OLD, NEW, 3)),
+        ("pulls: old client", check_pulls, (OLD, NEW)),
+        ("pulls: old server", check_pulls, (NEW, OLD)),
+        ("health with old members", check_health, (OLD, NEW)),
+        ("conditional puts and backup reports", mixed_files.check_conditions_and_reports, (OLD, NEW)),
+        ("exports, restores and rollbacks", check_restore, (OLD,)),
+        ("unfinished pushes with old members", check_unfinished_pushes, (OLD,)),
+        ("mirror: a detach on record under an old leader", mixed_mirrors.check_detach_record, (OLD, NEW)),
+        ("mirror: old and new leaders", mixed_mirrors.check_changing_leaders, (OLD, NEW)),
+        ("mirror: old client", mixed_mirrors.check_old_client, (OLD,)),
+        ("mirror: old source", mixed_mirrors.check_old_source, (OLD, NEW)),
+        ("mirror: patches", mixed_patches.check_mirror, (OLD, NEW)),
+        ("migration from etcd: old and new leaders", mixed_migrations.check_continuation, (OLD, NEW, "etcd")),
+        ("migration from Redis: old and new leaders", mixed_migrations.check_continuation, (OLD, NEW, "redis")),
+        ("interrupted scan, one old member", check_interrupted_scan, (OLD, NEW, NEW)),
+        ("interrupted scan, two old members", check_interrupted_scan, (OLD, NEW, OLD)),
+    ),
+    # These need a release that lacks what 0.3.0 added.
+    *for_releases(
+        V0_2,
+        V0_2,
+        ("--path and counts of files: old server", mixed_parts.check_old_server, (OLD,)),
+        ("ls: an old leader refuses", mixed_files.check_missing_ls, (OLD, NEW)),
+        ("patches for new members only", mixed_member_patches.check_member_patches, (OLD, NEW)),
+        ("histories with old members", check_history, (OLD,)),
+        ("repository backups with old members", check_backups, (OLD,)),
+        ("exports with deadlines and old clients", check_exports_with_deadlines, (OLD,)),
+        ("downgrade before and after the first version", check_downgrade, (OLD,)),
+        ("downgrade before and after the first deadline", mixed_deadlines.check_directory, (OLD,)),
+        ("deadlines: a mixed group refuses", mixed_deadlines.check_group, (OLD,)),
+        ("unfinished pushes under a leader without marks", check_leader_without_marks, (OLD,)),
+        ("mirror: attached and detached by an old leader", mixed_mirrors.check_old_leader, (OLD, NEW)),
+        ("mirror: a source that counts no deletions", mixed_mirrors.check_uncounted_deletions, (OLD,)),
+        ("mirror: deadlines and an old server or client", mixed_mirrors.check_deadlines, (OLD, NEW)),
+        ("mirror: deadlines and an old member", mixed_mirrors.check_deadlines_with_old_member, (OLD, NEW)),
+        ("atomic: old client", mixed_atomic.check_old_client, (OLD,)),
+        ("atomic: a mixed group refuses", mixed_atomic.check_mixed_group, (OLD, NEW)),
+        ("migration: options that need an upgrade", mixed_migrations.check_options, (OLD, NEW)),
+        ("migration: a failover after an old leader", mixed_migrations.check_unproven_failover, (OLD, NEW)),
+    ),
+    *for_releases(
+        V0_3,
+        None,
+        ("features of 0.3.0: old client, new server", mixed_features.check_pair, (OLD, NEW)),
+        ("features of 0.3.0: new client, old server", mixed_features.check_pair, (NEW, OLD)),
+        ("features of 0.3.0: a mixed group", mixed_features.check_group, (OLD, NEW)),
+        ("patches between old and new members", mixed_member_patches.check_both_directions, (OLD, NEW)),
+    ),
+]
+
+
+def run_checks(checks: list[Check], old: Path) -> int:
+    """Runs those that suit the binary, and returns their number."""
+    require(old.is_file(), f"{old}: no such file")
+    release = release_of(old)
+    suited = [check for check in checks if check.suits(release)]
+    for check in suited:
+        print(f"{release}: {check.name}", flush=True)
         with scratch() as work:
-            check(Path(work), *arguments)
+            check.function(Path(work), *(old if each is OLD else each for each in check.arguments))
+    return len(suited)
+
+
+def check_all() -> str:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument(
+        "--revision", action="append", default=[], help="run against this git revision only; repeatable"
+    )
+    parser.add_argument(
+        "--binary", action="append", default=[], type=Path, help="run against this older build only; repeatable"
+    )
+    parser.add_argument("--only", default="", metavar="TEXT", help="run only the checks with TEXT in their name")
+    parser.add_argument("--list", action="store_true", help="list the checks and the releases that each one suits")
+    options = parser.parse_args()
+    checks = [check for check in CHECKS if options.only in check.name]
+    require(checks, f"no check has {options.only!r} in its name")
+    if options.list:
+        for check in checks:
+            print(f"{check.name:<50}", *filter(check.suits, RELEASES))
+        return f"{len(checks)} checks listed"
+    revisions = options.revision
+    if not revisions and not options.binary:
+        revisions = [RELEASES[each] for each in reversed(RELEASES) if any(check.suits(each) for check in checks)]
+    count = sum(run_checks(checks, binary.resolve()) for binary in options.binary)
+    count += sum(run_checks(checks, binary_of(revision)) for revision in revisions)
+    require(count, f"no check with {options.only!r} in its name suits that release; see --list")
+    return f"{count} checks"
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""tools/bench patches: the processor time and memory that patches cost, beside the last release.
+"""tools/bench patches: the processor time and memory that patches cost, beside release 0.2.0, which has none.
 
 All runs are on loopback, with default flags. Each measurement fails unless patches were used where it expects them.
 """
@@ -26,7 +26,7 @@ from replica_group import Group
 from streamdiff_tools import BINARY, Server, main, require, run, scratch, status, wait_until
 from unary import checked_rate, field, framed
 from update_data import Versions, fresh_copy, json_tree, libraries, source_tree
-from versions import RELEASE, binary_of
+from versions import RELEASES, V0_2, binary_of
 
 TREES = {"json": json_tree, "source": source_tree, "libraries": libraries}
 PULLS = 20
@@ -232,7 +232,7 @@ def bench() -> None:
     if options.memory:
         with scratch() as work:
             return measure_memory(Path(work), options.mebibytes, edits=10 * options.mebibytes)
-    release = binary_of(RELEASE)
+    release = binary_of(RELEASES[V0_2])
     with builds(release) as (own, former):
         missed = report_loss(f"{PUTS} puts", *alternating([own.puts, former.puts], options.repeats))
     for name in options.trees:

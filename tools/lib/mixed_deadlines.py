@@ -1,4 +1,4 @@
-"""What the former release does in a group, and with a data directory, that is asked for deadlines."""
+"""What a release without deadlines does in a group, and with a data directory, that is asked for them."""
 
 from pathlib import Path
 

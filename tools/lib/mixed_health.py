@@ -2,8 +2,9 @@
 
 from pathlib import Path
 
+from retries import eventually
 from streamdiff_tools import require, run, run_json, wait_until
-from versions import mixed_group
+from versions import V0_3, mixed_group, release_of
 
 
 def check_health(work: Path, old: Path, new: Path) -> None:
@@ -16,6 +17,7 @@ def check_health(work: Path, old: Path, new: Path) -> None:
         survivor, *others = group.replicas
         for member in others:
             member.kill()
-        wait_until(lambda: len(group.status(survivor)["alarms"]) == 3, 60, "the lost quorum", pause=0.1)
-        printed = run("health", server=survivor, codes=(1,)).stdout
-        require("no quorum" in printed and "member remove" not in printed, printed)
+        if release_of(old) < V0_3:
+            wait_until(lambda: len(group.status(survivor)["alarms"]) == 3, 60, "the survivor's advice", pause=0.1)
+        printed = eventually("health", server=survivor, codes=(1,), until=lambda done: "no quorum" in done.stdout)
+        require("member remove" not in printed.stdout, printed.stdout)

@@ -1,4 +1,4 @@
-"""A check of `tools/bench mixed_versions`: epochs and exports in a group with members that know neither."""
+"""Checks of `tools/bench mixed_versions`: epochs, exports and restores with an older release."""
 
 import shutil
 from pathlib import Path
@@ -22,7 +22,7 @@ def _resume(work: Path, server: Server, position: tuple[object, ...]) -> None:
 
 
 def check_history(work: Path, old: Path) -> None:
-    """An old leader causes no false alarm, old members pass epochs on in a repair, and they read a new export."""
+    """A leader without epochs causes no false alarm, and such members pass epochs on in a repair."""
     with mixed_group(work, [BINARY, old, old]) as group:
         new = group.replicas[0]
         eventually("transfer-leader", new.number, server=group)
@@ -38,6 +38,14 @@ def check_history(work: Path, old: Path) -> None:
         run("snapshot", "export", work / "export", server=group)
         run("snapshot", "verify", work / "export", binary=old)
 
+
+def check_restore(work: Path, old: Path) -> None:
+    """The old release reads a new export and serves a new restore. A rollback that it has served is detected."""
+    with Server(work / "data") as server:
+        run("put", "key", "value", server=server)
+        first = _position(server)
+        run("snapshot", "export", work / "export", server=server)
+    run("snapshot", "verify", work / "export", binary=old)
     run("snapshot", "restore", work / "export", "--data-dir", work / "restored")
     with Server(work / "restored", binary=old) as server:
         require(run("get", "key", server=server).stdout == "value", "the old release cannot serve a new restore")

@@ -34,3 +34,25 @@ def check_member_patches(work: Path, old: Path, new: Path) -> None:
         require(sent == received, f"the leader sent {sent}, and the new follower received {received}")
         lead(group, oldest)
         require(update(new) == 0, "the old leader sent patches")
+
+
+def check_both_directions(work: Path, old: Path, new: Path) -> None:
+    """If both releases have patches, a leader of each saves bytes for a follower of the other."""
+    tree = ChangingTree(work / "tree")
+    size = sum(file.stat().st_size for file in tree.files())
+    group = mixed_group(work, [new, old, old])
+    for member in group.replicas:
+        member.arguments += FORCED
+    with group:
+        first, second, _ = group.replicas
+        for leader, follower in ((first, second), (second, first)):
+            lead(group, leader)
+            run("push", tree.path, server=group)
+            group.agreed()
+            before = counters(follower, "received").saved_bytes
+            tree.change()
+            run("push", tree.path, server=group)
+            group.agreed()
+            run("verify", tree.path, server=group)
+            saved = counters(follower, "received").saved_bytes - before
+            require(saved > size / 2, f"the patches of node {leader.number} saved {saved} of {size} bytes")

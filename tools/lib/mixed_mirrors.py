@@ -1,4 +1,4 @@
-"""Checks for `tools/bench mixed_versions`: mirror histories together with the former release."""
+"""Checks for `tools/bench mixed_versions`: mirror histories together with an older release."""
 
 import json
 import shutil
@@ -50,17 +50,29 @@ def check_detach_record(work: Path, old: Path, new: Path) -> None:
         eventually("verify", "--group", server=group)
 
 
-def check_old_leader(work: Path, old: Path, new: Path) -> None:
-    """An old leader attaches, continues and detaches mirrors between those of a new leader."""
+def _mirror_under_each_leader(source: Server, group: Group) -> None:
+    fill(source)
+    for leader in (3, 1, 3, 2):
+        eventually("transfer-leader", leader, server=group)
+        # Each restart begins an epoch, which a leader of release 0.2.0 does not record.
+        source.stop()
+        source.start()
+        run("put", "a", leader, server=source)
+        run(*mirror_command(source, group))
+        require(run("get", "a", server=group).stdout == str(leader), f"the round under node {leader} missed a put")
+
+
+def check_changing_leaders(work: Path, old: Path, new: Path) -> None:
+    """An old leader attaches and continues a mirror between the rounds of new leaders."""
     with Server(work / "source") as source, mixed_group(work, [new, new, old]) as group:
-        fill(source)
-        for leader in (3, 1, 3, 2):
-            eventually("transfer-leader", leader, server=group)
-            # Each restart begins an epoch, which the old leader does not record.
-            source.stop()
-            source.start()
-            run("put", "a", leader, server=source)
-            run(*mirror_command(source, group))
+        _mirror_under_each_leader(source, group)
+        eventually("verify", "--group", server=group)
+
+
+def check_old_leader(work: Path, old: Path, new: Path) -> None:
+    """A leader that records no histories refuses --accept-loss, and a new leader distrusts its detach."""
+    with Server(work / "source") as source, mixed_group(work, [new, new, old]) as group:
+        _mirror_under_each_leader(source, group)
         eventually("transfer-leader", 3, server=group)
         message = run(*mirror_command(source, group, "--accept-loss"), codes=(5,)).stderr
         require("takes no snapshot" in message, f"an old leader accepted a loss: {message}")
@@ -97,13 +109,19 @@ def check_old_client(work: Path, old: Path) -> None:
             require_refusal(restored, west, old, "another history")
 
 
-def check_old_source(work: Path, old: Path, new: Path) -> None:
-    """A new target protects its writes from an old source, which can neither prove its history nor count deletions."""
+def check_uncounted_deletions(work: Path, old: Path) -> None:
+    """A source that cannot count deletions does not ignore --stop-on-mass-deletion."""
     with Server(work / "source", binary=old) as source, Server(work / "target") as target:
         fill(source)
         flags = ("--follow", "--stop-on-mass-deletion")
         message = run(*mirror_command(source, target, *flags), codes=(5,), timeout=60).stderr
         require("cannot count deletions" in message, f"the flag was ignored: {message}")
+
+
+def check_old_source(work: Path, old: Path, new: Path) -> None:
+    """A new target protects its writes from an old source, even from one that cannot prove its history."""
+    with Server(work / "source", binary=old) as source, Server(work / "target") as target:
+        fill(source)
         run(*mirror_command(source, target))
         detach(target, new)
         run("put", "a", "new", server=target)

@@ -1,4 +1,4 @@
-"""Pulls between this build and a release that knows neither patches nor outlines."""
+"""Pulls between this build and an older release, without patches."""
 
 import json
 import random
@@ -6,6 +6,7 @@ from pathlib import Path
 
 from local_files import wait_until_cacheable, write_tree
 from streamdiff_tools import BINARY, Server, require, run, status
+from versions import V0_3, release_of
 
 
 def check_pulls(work: Path, client: Path, serving: Path) -> None:
@@ -13,11 +14,13 @@ def check_pulls(work: Path, client: Path, serving: Path) -> None:
     contents = random.Random(1)
     source = write_tree(work / "source", {f"old/{number}": contents.randbytes(20_000) for number in range(10)})
     dest = work / "dest"
+    # If only one side has patches, the two must find that out themselves.
+    unpatched = ["--delta", "never"] if min(release_of(client), release_of(serving)) >= V0_3 else []
     with Server(work / "data", binary=serving) as server:
 
         def push_and_pull(mode: str, *flags: str) -> None:
             run("push", source, "--delete-anyway", server=server, binary=client)
-            result = json.loads(run("pull", dest, "--json", *flags, server=server, binary=client).stdout)
+            result = json.loads(run("pull", dest, "--json", *unpatched, *flags, server=server, binary=client).stdout)
             require(result["mode"] == mode and not result.get("patches"), f"expected {mode} without patches: {result}")
             run("verify", dest, server=server, binary=client)
 
@@ -27,12 +30,12 @@ def check_pulls(work: Path, client: Path, serving: Path) -> None:
         push_and_pull("equal")
         push_and_pull("equal")
         (source / "old").rename(source / "new")
-        # The guard of an old client counts renames as deletions.
-        push_and_pull("merkle", *([] if client == BINARY else ["--delete-anyway"]))
+        # The guard of release 0.2.0 counts renames as deletions.
+        push_and_pull("merkle", *([] if release_of(client) >= V0_3 else ["--delete-anyway"]))
         write_tree(source, {"new/0": b"changed"})
         push_and_pull("merkle")
         run("push", write_tree(work / "other", {"a": b"first"}), "--delete-anyway", server=server, binary=client)
-        run("pull", dest, server=server, binary=client, codes=(5,))
+        run("pull", dest, *unpatched, server=server, binary=client, codes=(5,))
         require([path.name for path in dest.iterdir()] == ["new"], "a refused pull has written")
         require(len(list((dest / "new").iterdir())) == 10, "a refused pull has deleted")
         if serving == BINARY:

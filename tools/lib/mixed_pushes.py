@@ -1,4 +1,4 @@
-"""A check of `tools/bench mixed_versions`: the unfinished-push mark among clients and members that do not know it."""
+"""Checks of `tools/bench mixed_versions`: the unfinished-push mark among clients and members of an older release."""
 
 import signal
 from pathlib import Path
@@ -15,7 +15,6 @@ from versions import mixed_group, repair
 def check_unfinished_pushes(work: Path, old: Path) -> None:
     _check_downgrade(work, old)
     _check_group(work, old)
-    _check_old_leader(work / "old-leader", old)
     _check_upgrade(work / "upgrade", old)
 
 
@@ -61,9 +60,8 @@ def _check_group(work: Path, old: Path) -> None:
             require(status and not status["counters"]["copies_taken"], f"member {member.number} diverged")
 
 
-def _check_old_leader(work: Path, old: Path) -> None:
+def check_leader_without_marks(work: Path, old: Path) -> None:
     """A new member does not let `pull --atomic` deploy what a leader without marks has half changed."""
-    work.mkdir()
     first, second, third = (write_release(work / f"release-{number}", number) for number in (1, 2, 3))
     deploy = ("pull", work / "app", "--atomic")
     with mixed_group(work, [BINARY, old, BINARY]) as group:

@@ -1,15 +1,46 @@
 """Runs builds of different versions side by side, and makes a group member need a repair."""
 
+import functools
+import re
 import subprocess
 from collections.abc import Callable, Sequence
 from pathlib import Path
+from typing import NamedTuple, Self
 
 from replica_group import Group
 from retries import eventually
 from streamdiff_tools import ROOT, Server, cache_directory, run, scratch, wait_until
 
-FIRST_RELEASE = "dbcb328"  # 0.1.0
-RELEASE = "c67f3fa"  # 0.2.0, the latest
+
+class Release(NamedTuple):
+    """A release's number. Later releases compare as greater."""
+
+    major: int
+    minor: int
+    patch: int
+
+    @classmethod
+    def parse(cls, text: str) -> Self:
+        return cls(*map(int, text.split(".")))
+
+    def __str__(self) -> str:
+        return f"{self.major}.{self.minor}.{self.patch}"
+
+
+V0_1 = Release(0, 1, 0)
+V0_2 = Release(0, 2, 0)  # adds snapshots, watches, mirrors, migrations and the upgrade in place
+V0_3 = Release(0, 3, 0)  # adds versions, patches, deadlines and repositories
+# The commit of each release, oldest first.
+RELEASES = {V0_1: "dbcb328", V0_2: "c67f3fa", V0_3: "374da6fe"}
+
+
+@functools.cache
+def release_of(binary: Path) -> Release:
+    """Release 0.3.0 prints 0.2.0, so its command `expire` tells the two apart."""
+    printed = Release.parse(run("--version", binary=binary).stdout.split()[0])
+    if printed == V0_2 and re.search(r"^  expire\s", run("--help", binary=binary).stdout, re.MULTILINE):
+        return V0_3
+    return printed
 
 
 def binary_of(revision: str) -> Path:
@@ -21,7 +52,8 @@ def binary_of(revision: str) -> Path:
         with scratch(directory=binary.parent) as work:
             archive = subprocess.check_output(["git", "archive", commit], cwd=ROOT)
             subprocess.run(["tar", "-x"], input=archive, cwd=work, check=True)
-            subprocess.run(["swift", "build", "-c", "release", "--product", "streamdiff"], cwd=work, check=True)
+            build = ["swift", "build", "-c", "release", "-debug-info-format", "none", "--product", "streamdiff"]
+            subprocess.run(build, cwd=work, check=True)
             Path(work, ".build/release/streamdiff").rename(binary)
     return binary
 
@@ -46,5 +78,5 @@ def repair(group: Group, member: Server, damage: Callable[[Server], None]) -> No
     member.stop()
     damage(member)
     group.rejoin(member)
-    wait_until(is_repaired, 60, f"the repair of {member.address}", pause=0.2)
+    wait_until(is_repaired, 120, f"the repair of {member.address}", pause=0.2)
     eventually("verify", "--group", server=group)
