@@ -8,17 +8,18 @@ import argparse
 import json
 import os
 import pathlib
-import socket
-import subprocess
+import stat
 import sys
 import tarfile
-import threading
 
 import hpack
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
+from file_trees import read_entries
+from proxy_faults import Rewrite
 from raw_http2 import DATA, END_STREAM, HEADERS, PREFACE, SYNC, Peer
-from streamdiff_tools import ROOT, Server, keyspace, main, require, run, scratch
+from streamdiff_tools import ROOT, Server, keyspace, main, require, require_data, run, scratch
+from tcp_proxy import Proxy
 
 FIXTURES = ROOT / "Tests/Fixtures"
 DIRECTORY, PUSH, EXPECTED = "data.tar.xz", "push.grpc", "expected.json"
@@ -48,8 +49,13 @@ def tree(path):
 
 
 def same_tree(one, other):
-    done = subprocess.run(["diff", "-r", "--no-dereference", one, other], capture_output=True, text=True)
-    require(done.returncode == 0, f"the tree came back changed: {done.stdout[:500]}")
+    """Of the permissions it compares only the owner's, because the others depend on the umask of the recording."""
+    first, second = (
+        {name: (entry.mode & ~(stat.S_IRWXG | stat.S_IRWXO), entry.content) for name, entry in read_entries(root).items()}
+        for root in (one, other)
+    )
+    differing = sorted({name for name, _ in first.items() ^ second.items()})
+    require_data(not differing, f"the tree came back changed: {differing}")
 
 
 def pulled(server, name, path):
@@ -60,57 +66,42 @@ def pulled(server, name, path):
 # MARK: Recording
 
 
-class Tap:
-    """Forwards one connection and keeps what the client says."""
+def recorded_push(server, *arguments):
+    """Pushes, and returns the gRPC messages of the one session that brought chunks."""
+    blocks = []
 
-    def __init__(self, target):
-        host, port = target.rsplit(":", 1)
-        self.target, self.said = (host, int(port)), b""
-        self.listener = socket.create_server(("127.0.0.1", 0))
-        self.address = "127.0.0.1:%d" % self.listener.getsockname()[1]
-        threading.Thread(target=self.forward, daemon=True).start()
+    def keep(block):
+        blocks.append(block)
+        return block
 
-    def forward(self):
-        client, _ = self.listener.accept()
-        server = socket.create_connection(self.target)
-
-        def back():
-            while data := server.recv(65536):
-                client.sendall(data)
-
-        threading.Thread(target=back, daemon=True).start()
-        while data := client.recv(65536):
-            self.said += data
-            server.sendall(data)
-        server.shutdown(socket.SHUT_WR)
-
-    def messages(self):
-        """The gRPC messages of the one session that brought chunks."""
-        require(self.said.startswith(PREFACE), "the client began without a preface")
-        decoder, paths, data, position = hpack.Decoder(), {}, {}, len(PREFACE)
-        while position + 9 <= len(self.said):
-            length = int.from_bytes(self.said[position : position + 3], "big")
-            kind, stream = self.said[position + 3], int.from_bytes(self.said[position + 5 : position + 9], "big")
-            payload = self.said[position + 9 : position + 9 + length]
-            position += 9 + length
-            if kind == HEADERS:
-                paths[stream] = dict(decoder.decode(payload)).get(":path")
-            if kind == DATA:
-                data[stream] = data.get(stream, b"") + payload
-        return max((data[stream] for stream in data if paths[stream] == SYNC), key=len)
+    with Proxy(server.address, Rewrite(keep)) as proxy:
+        run("push", *arguments, server=proxy)
+    said = b"".join(blocks)
+    require(proxy.connections == 1, f"the client made {proxy.connections} connections, whose bytes are mixed")
+    require(said.startswith(PREFACE), "the client began without a preface")
+    decoder, paths, data, position = hpack.Decoder(), {}, {}, len(PREFACE)
+    while position + 9 <= len(said):
+        length = int.from_bytes(said[position : position + 3], "big")
+        kind, stream = said[position + 3], int.from_bytes(said[position + 5 : position + 9], "big")
+        payload = said[position + 9 : position + 9 + length]
+        position += 9 + length
+        if kind == HEADERS:
+            paths[stream] = dict(decoder.decode(payload)).get(":path")
+        if kind == DATA:
+            data[stream] = data.get(stream, b"") + payload
+    return max((data[stream] for stream in data if paths[stream] == SYNC), key=len)
 
 
 def record(folder):
-    folder.mkdir(parents=True)
+    require(not any(folder.glob("*.*")), f"{folder} already holds a recording: remove its files to record again")
+    folder.mkdir(parents=True, exist_ok=True)  # it may hold API
     with scratch() as work:
         work = pathlib.Path(work)
         tree(work / "tree")
         write_lines(work / "first.ndjson", 300, "first")
         write_lines(work / "pushed.ndjson", 400, "pushed")
         with Server(work / "other") as server:
-            tap = Tap(server.address)
-            run("push", work / "pushed.ndjson", "--keyspace", "pushed", "--server", tap.address)
-            (folder / PUSH).write_bytes(tap.messages())
+            (folder / PUSH).write_bytes(recorded_push(server, work / "pushed.ndjson", "--keyspace", "pushed"))
             root = keyspace(server, "pushed")["root"]
         with Server(work / "data") as server:
             run("push", work / "first.ndjson", server=server)

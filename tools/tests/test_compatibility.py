@@ -1,6 +1,6 @@
 """Each release's commands, JSON fields, metrics and protos still exist, and its groups' data directories still work.
 
-To record a release, run this file in its checkout:
+To record a release, run this file in its checkout, or set STREAMDIFF_BIN to its binary while Protos is unchanged:
   PYTHONPATH=tools/lib .venv-tools/bin/python tools/tests/test_compatibility.py Tests/Fixtures/VERSION
 """
 
@@ -19,6 +19,7 @@ import former_release
 import output_scenarios
 import public_interface
 import snapshots
+import version_scenarios
 from altered_state import Alteration
 from former_release import FIXTURES, entries, same_tree, tree, write_lines
 from migration_load import keyspace_entries
@@ -34,7 +35,9 @@ from versions import repair
 @functools.cache
 def outputs():
     with scratch() as work:
-        return output_scenarios.collect(Path(work))
+        collected = output_scenarios.collect(Path(work))
+        version_scenarios.collect(collected, Path(work) / "versions")
+        return collected
 
 
 def releases_with(name):
@@ -83,16 +86,25 @@ def recorded_deployment(directory):
 
 
 def roots(group):
-    return {keyspace["name"]: keyspace["root"] for keyspace in group.agreed()}
+    return {keyspace["name"]: keyspace["root"] for keyspace in group.agreed(120)}
 
 
-def test_interface_only_grows(tmp_path):
+def check_only_grows(work, *names):
     missing = []
-    for name, describe in INTERFACES.items():
+    for name in names:
         recorded = [(FIXTURES / release / name).read_text().splitlines() for release in releases_with(name)]
         assert all(recorded)
-        missing += [f"{name}: {line}" for line in sorted(set().union(*recorded) - describe(tmp_path))]
+        missing += [f"{name}: {line}" for line in sorted(set().union(*recorded) - INTERFACES[name](work))]
     assert not missing, "removed or changed since a release:\n" + "\n".join(missing)
+
+
+@pytest.mark.quick
+def test_commands_and_protos_only_grow(tmp_path):
+    check_only_grows(tmp_path, "commands.txt", "protos.txt")
+
+
+def test_json_fields_and_metrics_only_grow(tmp_path):
+    check_only_grows(tmp_path, "json-fields.txt", "metrics.txt")
 
 
 @pytest.mark.parametrize("release", releases_with("group.tar.xz"))
@@ -118,6 +130,8 @@ def test_released_group_opens_and_accepts_writes(release, tmp_path):
         same_tree(tmp_path / "tree", tmp_path / "copy")
         (tmp_path / "tree/docs/text.txt").write_text("new\n")
         run("push", tmp_path / "tree", "--keyspace", "tree", server=group)
+        if (recorded := FIXTURES / release / "group-versions.json").exists():  # since 0.3.0
+            continue_versions_and_deadline(group, json.loads(recorded.read_text()), tmp_path)
 
     with recorded_group(tmp_path) as group:
         run("verify", tmp_path / "tree", "--keyspace", "tree", server=group)
@@ -141,6 +155,30 @@ def test_released_snapshots_mirror_drain_and_migration_continue(release, tmp_pat
         run("verify", "--deep", server=group)
         repairs = [status(member)["counters"]["copies_taken"] for member in group.replicas]
         assert repairs == [0, 0, 0], "a repair hid an unreadable state"
+
+
+def versions_and_deadline(member):
+    """What one member has of them."""
+    local = ("--consistency", "local")
+    log = run_json("version", "log", "--keyspace=site", *local, server=member)["versions"]
+    entry = run_json("get", "session", "--keyspace=expiring", *local, server=member)
+    return {
+        "versions": [{name: each[name] for name in ("version", "root", "tags", "message")} for each in log],
+        "entry": {name: entry[name] for name in ("value", "deadline_ms")},
+    }
+
+
+def continue_versions_and_deadline(group, recorded, work):
+    for member in group.replicas:
+        assert versions_and_deadline(member) == recorded
+    tree(work / "stable")
+    run("pull", work / "site", "--keyspace=site", "--at=stable", server=group)
+    same_tree(work / "stable", work / "site")
+    assert run("get", "docs/text.txt", "--keyspace=site", server=group).stdout == "second\n"
+    assert run_json("version", "revert", "stable", "--keyspace=site", server=group)["version"] == 3
+    run("verify", work / "stable", "--keyspace=site", server=group)
+    run("expire", "session", "1ms", "--keyspace=expiring", server=group)
+    eventually("get", "session", "--keyspace=expiring", server=group, codes=(1,))
 
 
 def continue_snapshots(group, recorded, work):
@@ -236,6 +274,15 @@ def record_deployment(folder, work):
     subprocess.run(["tar", *sparse, "-cJf", folder / "deployment.tar.xz", "-C", work, *names], check=True)
 
 
+def write_versions_and_deadline(group, work):
+    tree(work / "site")
+    publish = ("push", work / "site", "--keyspace=site", "--atomic")
+    eventually(*publish, "--tag=stable", "--message=first", server=group)
+    (work / "site/docs/text.txt").write_text("second\n")
+    run(*publish, "--tag=next", "--message=second", server=group)
+    eventually("put", "session", "alice", "--ttl=36500d", "--keyspace=expiring", server=group)
+
+
 def record_group(folder, work):
     """Member 3 is repaired. All members are killed at the end, so the last writes are only in their logs."""
     tree(work / "tree")
@@ -243,12 +290,15 @@ def record_group(folder, work):
     with recorded_group(work) as group:
         run("push", work / "first.ndjson", server=group)
         run("push", work / "tree", "--keyspace", "tree", server=group)
+        write_versions_and_deadline(group, work)
         repair(group, group.replicas[2], lambda member: Alteration(work).alter_value(member, b"first/0100"))
         group.replicas[0].stop()  # flushes its state
         group.rejoin(group.replicas[0])
         run("put", "late", "written last", server=group)
         run("delete", "first/0007", server=group)
         (folder / "group-roots.json").write_text(json.dumps(roots(group), indent=2) + "\n")
+        recorded = versions_and_deadline(group.leader())
+        (folder / "group-versions.json").write_text(json.dumps(recorded, indent=2) + "\n")
     with tarfile.open(folder / "group.tar.xz", "w:xz") as archive:
         for member in group.replicas:
             archive.add(member.data_dir, member.data_dir.name)

@@ -1,0 +1,85 @@
+"""Like `output_scenarios`, for the commands and metrics of versions, files and repositories."""
+
+import re
+from pathlib import Path
+
+from local_files import write_tree
+from monitoring import HTTP_FLAGS
+from public_interface import Outputs
+from streamdiff_tools import Server, run
+
+
+def collect(outputs: Outputs, work: Path) -> None:
+    site = write_tree(work / "site", {"page": b"first" * 1000, "docs/old": b"old", "docs/kept": b"kept"})
+    (site / "link").symlink_to("page")
+    with Server(work / "data", *HTTP_FLAGS) as server:
+        _versions(outputs, server, site, work)
+        _files(outputs, server)
+        _backups(outputs, server, work)
+    _published_repository(outputs, site, work)
+
+
+def _versions(outputs: Outputs, server: Server, site: Path, work: Path) -> None:
+    outputs.run("push", site, "--atomic", "--tag=stable", "--message=first", server=server)
+    outputs.run("pull", work / "app", "--atomic", server=server)
+    (site / "docs/old").unlink()
+    write_tree(site, {"page": b"first" * 1000 + b"second", "new": b"new"})
+    outputs.run("push --dry-run", site, server=server)
+    outputs.run("push", site, "--atomic", server=server)
+    outputs.run("pull", work / "app", "--atomic", server=server)
+    for command, *arguments in (("get", "page"), ("scan",), ("pull", work / "copy")):
+        outputs.run(str(command), *arguments, "--at=stable", server=server)
+    outputs.run("version log", server=server)
+    outputs.run("version diff", "v1", "v2", server=server)
+    outputs.run("version tag", "v2", "next", server=server)
+    outputs.run("version revert", "stable", "--message=undo", server=server)
+    outputs.run("version untag", "next", server=server)
+    outputs.run("version keep", 5, server=server)
+    outputs.run("version discard", server=server)
+    with Server(work / "target") as target:
+        outputs.run("mirror", "--atomic", "--from", server.address, "--to", target.address)
+
+
+def _files(outputs: Outputs, server: Server) -> None:
+    outputs.run("ls", server=server)
+    outputs.run("ls --keyspaces", server=server)
+
+
+def _backups(outputs: Outputs, server: Server, work: Path) -> None:
+    repo = work / "backups"
+    run("put", "key", "value", "--ttl=1h", "--keyspace=expiring", server=server)
+    outputs.run("repo init", repo)
+    outputs.run("repo backup", repo, "--all", "--message=first", server=server)
+    outputs.run("repo log", repo)
+    outputs.run("repo restore", repo, "--data-dir", work / "restored")
+    outputs.poll("status", server, lambda printed: printed["repository_backups"] and not printed["sessions"])
+    _scrape(outputs, server)
+    outputs.run("snapshot export", work / "backup.sdx", server=server)
+    outputs.run("snapshot verify", work / "backup.sdx")
+    outputs.run("snapshot restore", work / "backup.sdx", "--data-dir", work / "from-export")
+
+
+def _scrape(outputs: Outputs, server: Server) -> None:
+    """Leaves out other metrics, whose labels depend on timing here, and the repository's temporary path."""
+    scraped = Outputs()
+    scraped.scrape(server, "version_head", "repository_backup_age_seconds")
+    for line in scraped.metrics:
+        if line.startswith(("streamdiff_version", "streamdiff_repository")):
+            outputs.metrics.add(re.sub(r"\{repository=.*\}", "{repository}", line))
+
+
+def _published_repository(outputs: Outputs, site: Path, work: Path) -> None:
+    repo, key = work / "published", work / "sign.key"
+    signed, trusted = ("--sign-key", key), ("--trust", work / "sign.key.pub")
+    outputs.run("repo keygen", key)
+    outputs.run("repo keygen --encryption", work / "data.key")
+    outputs.run("repo init", repo, *signed)
+    for edition in (b"third", b"fourth"):
+        write_tree(site, {"page": b"first" * 1000 + edition})
+        outputs.run("push --repo", repo, site, *signed)
+        outputs.run("pull --repo", repo, work / "deployed", *trusted)
+    outputs.run("repo log", repo, *trusted)
+    outputs.run("repo verify", repo, *trusted)
+    (repo / "head").unlink()
+    outputs.run("repo rebuild", repo, *signed)
+    outputs.run("repo prune", repo, "--keep-last=1", *signed)
