@@ -47,4 +47,4 @@ def writing(server: Server | Group) -> Load:
         number = next(numbers)
         run("put", f"load/{number}", number, server=server)
 
-    return Load(put, pause=0)
+    return Load(put, pause=0.05)

@@ -128,6 +128,7 @@ def test_random_changes_on_both_sides_converge(source, server, tmp_path):
         assert differences(source, dest) == differences(dest, source) == []
 
 
+@pytest.mark.quick
 def test_a_plain_pull_grants_nothing(source, server, tmp_path):
     dest = tmp_path / "dest"
     assert [each["path"] for each in run_json("pull", dest, server=server, codes=(2,))["skipped"]] == ["dev/null"]

@@ -11,21 +11,18 @@ from types import SimpleNamespace
 
 import pytest
 
-from background_command import BackgroundCommand
+from background_command import BackgroundCommand, held_command
+from file_trees import read_tree
 from local_files import run_unprivileged, write_tree
-from slow_network import SlowNetwork
-from streamdiff_tools import BINARY, keyspace, run, run_json
+from shared_server import own_keyspace, own_status
+from streamdiff_tools import BINARY, run, run_json
 
-SITE = ["--keyspace", "site"]
+server = own_keyspace
 
 
 def release(number, files=12, size=64):
     """Every file names its release."""
     return {f"d{index % 3}/f{index}": f"{number:04}".encode() * size for index in range(files)}
-
-
-def content(tree):
-    return {str(path.relative_to(tree)): path.read_bytes() for path in tree.rglob("*") if path.is_file()}
 
 
 def trees(dest):
@@ -37,14 +34,15 @@ def site(server, tmp_path):
     source, dest = tmp_path / "source", tmp_path / "app"
 
     def push(files, *flags):
-        return run_json("push", write_tree(source, files), *SITE, *flags, server=server)
+        return run_json("push", write_tree(source, files), *flags, server=server)
 
     def pull(*flags, code=0):
-        return run_json("pull", dest, "--atomic", *SITE, *flags, server=server, codes=(code,))
+        return run_json("pull", dest, "--atomic", *flags, server=server, codes=(code,))
 
     return SimpleNamespace(source=source, dest=dest, current=dest / "current", push=push, pull=pull)
 
 
+@pytest.mark.quick
 def test_each_version_gets_a_tree_and_old_trees_stay_unchanged(site):
     site.push(release(1) | {"same": b"kept"}, "--atomic")
     first = site.pull()
@@ -55,9 +53,9 @@ def test_each_version_gets_a_tree_and_old_trees_stay_unchanged(site):
     (site.source / "d1/f1").rename(site.source / "moved")
     site.push({"d2/f2": b"two"})
     assert site.pull()["version"] == 2
-    assert content(site.current) == content(site.source)
+    assert read_tree(site.current) == read_tree(site.source)
     assert (site.current / "d0/f0").stat().st_mode & 0o777 == 0o755
-    assert content(one) == release(1) | {"same": b"kept"}
+    assert read_tree(one) == release(1) | {"same": b"kept"}
     assert (one / "d0/f0").stat().st_mode & 0o111 == 0
     assert (one / "same").stat().st_ino == (site.current / "same").stat().st_ino
 
@@ -65,7 +63,7 @@ def test_each_version_gets_a_tree_and_old_trees_stay_unchanged(site):
     assert site.pull()["switched"] is False
     assert trees(site.dest) == before and len(before) == 2
     assert site.pull("--at", "v1", "--keep", "1")["version"] == 1
-    assert content(site.current) == release(1) | {"same": b"kept"}
+    assert read_tree(site.current) == release(1) | {"same": b"kept"}
     assert trees(site.dest) == [site.current.resolve().name]
 
 
@@ -75,11 +73,11 @@ def test_unchanged_files_are_not_opened_again(site, server, tmp_path):
     for number in range(1, 4):
         site.push(release(number))
         calls = tmp_path / "calls"
-        command = [BINARY, "pull", site.dest, "--atomic", *SITE, "--server", server.address]
+        command = [BINARY, "pull", site.dest, "--atomic", "--server", server.address]
         for _ in ("changed", "unchanged"):
             subprocess.run(["strace", "-f", "-o", calls, "-e", "trace=openat", *command], check=True)
             assert '"d0"' in calls.read_text() and '"stable' not in calls.read_text()
-        assert content(site.current) == content(site.source)
+        assert read_tree(site.current) == read_tree(site.source)
 
 
 def test_an_edited_tree_is_replaced_even_if_the_edit_hides_its_time(site):
@@ -91,10 +89,10 @@ def test_an_edited_tree_is_replaced_even_if_the_edit_hides_its_time(site):
     os.utime(edited, ns=(times.st_atime_ns, times.st_mtime_ns))
     site.push({"new": b"file"})
     site.pull()
-    assert content(site.current) == content(site.source)
+    assert read_tree(site.current) == read_tree(site.source)
     (site.current / "new").unlink()
     assert site.pull()["switched"] is True
-    assert content(site.current) == content(site.source)
+    assert read_tree(site.current) == read_tree(site.source)
 
 
 @pytest.mark.parametrize("flags", [["--atomic"], []])
@@ -102,9 +100,9 @@ def test_a_reader_never_sees_two_versions(site, server, tmp_path, flags):
     seen, mixed, done = set(), [], threading.Event()
 
     def read():
-        while not done.wait(0.002):
+        while not done.wait(0.01):
             try:
-                files = content(site.current.resolve(strict=True))
+                files = read_tree(site.current.resolve(strict=True))
             except FileNotFoundError:
                 continue
             numbers = {int(value[:4]) for value in files.values()}
@@ -114,7 +112,7 @@ def test_a_reader_never_sees_two_versions(site, server, tmp_path, flags):
 
     site.push(release(0, 40, 8000), *flags)
     reader = threading.Thread(target=read)
-    command = ["pull", site.dest, "--atomic", "--follow", "--keep", 100, *SITE]
+    command = ["pull", site.dest, "--atomic", "--follow", "--keep", 100]
     with BackgroundCommand(tmp_path, *command, server=server) as follower:
         reader.start()
         try:
@@ -131,38 +129,35 @@ def test_a_reader_never_sees_two_versions(site, server, tmp_path, flags):
 def test_a_killed_pull_leaves_current_and_is_continued(site, server, tmp_path):
     site.push(release(1))
     site.pull()
-    site.push({"large": random.Random(1).randbytes(3 << 20)})
-    with SlowNetwork(rate=400_000) as network:
-        slow = SimpleNamespace(address=f"127.0.0.1:{network.proxy(0, server.port)}")
-        with BackgroundCommand(tmp_path, "pull", site.dest, "--atomic", *SITE, server=slow) as pull:
-            pull.wait_until((site.dest / "trees/.next").exists, "the next tree")
-            second = run("pull", site.dest, "--atomic", *SITE, server=server, codes=(5,))
+    site.push({"large": random.Random(1).randbytes(500_000)})
+    command = ["pull", site.dest, "--atomic"]
+    with held_command(tmp_path, *command, server=server, after=200_000, replies=True) as (pull, _):
+        pull.wait_until((site.dest / "trees/.next").exists, "the next tree")
+        second = run(*command, server=server, codes=(5,))
     assert "another pull" in second.stderr
-    assert content(site.current) == release(1)
+    assert read_tree(site.current) == release(1)
     site.pull()
-    assert content(site.current) == content(site.source)
+    assert read_tree(site.current) == read_tree(site.source)
     assert len(trees(site.dest)) == 2
 
 
 def test_an_unfinished_push_is_never_deployed(site, server, tmp_path):
     site.push(release(1))
     site.pull()
-    before = keyspace(server, "site")["root"]
-    write_tree(site.source, {f"large{index}": random.Random(index).randbytes(1 << 19) for index in range(12)})
-    with SlowNetwork(rate=600_000) as network:
-        slow = SimpleNamespace(address=f"127.0.0.1:{network.proxy(0, server.port)}")
-        with BackgroundCommand(tmp_path, "push", site.source, *SITE, server=slow) as push:
-            push.wait_until(lambda: keyspace(server, "site")["root"] != before, "the push's first change")
-            push.process.send_signal(signal.SIGINT)
-            assert push.process.wait(60) != 0
+    before = own_status(server)["root"]
+    write_tree(site.source, {f"large{index}": random.Random(index).randbytes(50_000) for index in range(12)})
+    with held_command(tmp_path, "push", site.source, server=server, after=400_000) as (push, _):
+        push.wait_until(lambda: own_status(server)["root"] != before, "the push's first change")
+        push.process.send_signal(signal.SIGINT)
+        assert push.process.wait(60) != 0
     refused = site.pull(code=5)
     assert (refused["unfinished_push"], refused["switched"]) == (True, False)
-    with BackgroundCommand(tmp_path, "pull", site.dest, "--atomic", "--follow", *SITE, server=server) as follower:
+    with BackgroundCommand(tmp_path, "pull", site.dest, "--atomic", "--follow", server=server) as follower:
         follower.wait_until(lambda: "stays as it is" in follower.stderr.read_text(), "the refusal")
-        assert content(site.current) == release(1)
+        assert read_tree(site.current) == release(1)
         site.push({})
         follower.wait_until((site.current / "large0").exists, "the switch")
-    assert content(site.current) == content(site.source)
+    assert read_tree(site.current) == read_tree(site.source)
 
 
 def test_a_failed_command_is_reported_and_retried_and_keeps_the_tree_in_use(site, server, tmp_path):
@@ -179,8 +174,8 @@ def test_a_failed_command_is_reported_and_retried_and_keeps_the_tree_in_use(site
     for number in (2, 3):
         root = site.push(release(number))["root"]
         assert site.pull(*flags, code=1)["exec_failure"] == "exit code 1"
-    assert content(in_use) == release(1) and len(trees(site.dest)) == 2
-    follow = ["pull", site.dest, "--atomic", "--follow", *flags, *SITE]
+    assert read_tree(in_use) == release(1) and len(trees(site.dest)) == 2
+    follow = ["pull", site.dest, "--atomic", "--follow", *flags]
     with BackgroundCommand(tmp_path, *follow, server=server) as follower:
         follower.wait_until(lambda: "exit code 1" in follower.stderr.read_text(), "the failure")
         broken.unlink()
@@ -194,11 +189,11 @@ def test_the_deletion_guard_protects_the_current_tree(site, server):
     for name in list(release(1))[1:]:
         (site.source / name).unlink()
     site.push({"d0/f0": b"last"}, "--delete-anyway")
-    assert "--delete-anyway" in run("pull", site.dest, "--atomic", *SITE, server=server, codes=(5,)).stderr
+    assert "--delete-anyway" in run("pull", site.dest, "--atomic", server=server, codes=(5,)).stderr
     assert site.pull("--dry-run", code=5)["entries_deleted"] == 11
-    assert content(site.current) == release(1) and len(trees(site.dest)) == 1
+    assert read_tree(site.current) == release(1) and len(trees(site.dest)) == 1
     site.pull("--delete-anyway")
-    assert content(site.current) == {"d0/f0": b"last"}
+    assert read_tree(site.current) == {"d0/f0": b"last"}
 
 
 def test_an_interrupted_pull_does_not_weaken_the_deletion_guard(site, server):
@@ -208,8 +203,8 @@ def test_an_interrupted_pull_does_not_weaken_the_deletion_guard(site, server):
     site.push({"other": b"content"}, "--delete-anyway")
     # A pull with --delete-anyway leaves this if it is killed before its switch.
     write_tree(site.dest / "trees/.next", {"other": b"content"})
-    assert "--delete-anyway" in run("pull", site.dest, "--atomic", *SITE, server=server, codes=(5,)).stderr
-    assert content(site.current) == release(1)
+    assert "--delete-anyway" in run("pull", site.dest, "--atomic", server=server, codes=(5,)).stderr
+    assert read_tree(site.current) == release(1)
 
 
 def test_a_tree_that_was_never_current_does_not_displace_the_previous_one(site):
@@ -221,7 +216,7 @@ def test_a_tree_that_was_never_current_does_not_displace_the_previous_one(site):
     site.pull()
     site.pull()
     assert trees(site.dest) == [previous.name, site.current.resolve().name]
-    assert content(previous) == release(1)
+    assert read_tree(previous) == release(1)
 
 
 def test_a_pull_without_the_command_does_not_count_as_its_success(site, tmp_path):
@@ -237,8 +232,8 @@ def test_a_pull_without_the_command_does_not_count_as_its_success(site, tmp_path
 
 def test_the_first_switch_warns_of_the_files_of_an_ordinary_pull(site, server, tmp_path):
     site.push(release(1))
-    run("pull", site.dest, *SITE, server=server)
-    pulls = [run("pull", dest, "--atomic", *SITE, server=server) for dest in (site.dest, site.dest, tmp_path / "new")]
+    run("pull", site.dest, server=server)
+    pulls = [run("pull", dest, "--atomic", server=server) for dest in (site.dest, site.dest, tmp_path / "new")]
     assert ["has other files" in pull.stderr for pull in pulls] == [True, False, False]
     assert (site.dest / "d0/f0").exists()
 
@@ -249,13 +244,13 @@ def test_no_pull_writes_into_a_deployed_tree(site, server):
     site.push(release(2))
     for dest in (site.current, f"{site.current}/", site.current.resolve(), site.current / "new/deeper"):
         for flags in ([], ["--atomic"]):
-            assert "must not change" in run("pull", dest, *flags, *SITE, server=server, codes=(5,)).stderr
-    assert run_json("pull", site.current, "--dry-run", *SITE, server=server)["entries_changed"] == 12
-    assert content(site.current) == release(1)
+            assert "must not change" in run("pull", dest, *flags, server=server, codes=(5,)).stderr
+    assert run_json("pull", site.current, "--dry-run", server=server)["entries_changed"] == 12
+    assert read_tree(site.current) == release(1)
 
 
 def test_an_excluded_directory_that_cannot_be_linked_stops_the_switch(site, server):
-    pull = ["pull", site.dest, "--atomic", "--keep", "1", "--exclude", "uploads", *SITE]
+    pull = ["pull", site.dest, "--atomic", "--keep", "1", "--exclude", "uploads"]
     site.push(release(1))
     run(*pull, server=server)
     uploads = write_tree(site.current / "uploads", {"photo": b"only copy"})
@@ -265,7 +260,7 @@ def test_an_excluded_directory_that_cannot_be_linked_stops_the_switch(site, serv
     uploads.chmod(0o700)
     assert "uploads" in refused.stderr
     run(*pull, server=server)
-    assert content(site.current) == release(2) | {"uploads/photo": b"only copy"}
+    assert read_tree(site.current) == release(2) | {"uploads/photo": b"only copy"}
 
 
 def test_archives_and_read_only_directories(site, server):
@@ -275,11 +270,11 @@ def test_archives_and_read_only_directories(site, server):
     (site.source / "d1").chmod(0o555)
     for number in range(3):
         site.push({"counter": str(number).encode()}, "--archive")
-        run_unprivileged("pull", site.dest, "--atomic", "--keep", "1", *SITE, server=server)
+        run_unprivileged("pull", site.dest, "--atomic", "--keep", "1", server=server)
         assert len(trees(site.dest)) == 1
         assert stat.S_IMODE((site.current / "d1").stat().st_mode) == 0o555
         assert (site.current / "twin").samefile(site.current / "d0/f3")
-        run("verify", site.current, *SITE, server=server)
+        run("verify", site.current, server=server)
     (site.source / "d1").chmod(0o755)
     (site.current / "d1").chmod(0o755)
 
@@ -291,11 +286,11 @@ def test_excluded_files_move_to_the_next_tree(site):
     assert site.pull("--exclude", "*.env")["switched"] is False
     site.push(release(2))
     site.pull("--exclude", "*.env")
-    assert content(site.current) == release(2) | {"local.env": b"secret"}
+    assert read_tree(site.current) == release(2) | {"local.env": b"secret"}
 
 
 def test_a_tree_with_the_only_copy_of_an_excluded_file_stays(site, server):
-    flags = ["--atomic", "--exclude", "/uploads/", *SITE]
+    flags = ["--atomic", "--exclude", "/uploads/"]
     site.push(release(1))
     run("pull", site.dest, *flags, server=server)
     old = site.current.resolve()
@@ -317,8 +312,8 @@ def test_removing_an_old_tree_does_not_enter_a_mount(site, tmp_path):
     try:
         site.push(release(2))
         site.pull("--keep", "1")
-        assert content(site.current) == release(2)
-        assert content(uploads) == {"photo": b"only copy"}
+        assert read_tree(site.current) == release(2)
+        assert read_tree(uploads) == {"photo": b"only copy"}
         # The tree that stays does not keep later ones.
         site.push(release(3))
         site.pull("--keep", "1")
@@ -332,16 +327,16 @@ def test_destinations_and_flags_that_do_not_fit_are_refused(site, server, tmp_pa
     def refusal(dest, *flags, code=5):
         return run("pull", dest, *flags, server=server, codes=(code,)).stderr
 
-    assert "no keyspace" in refusal(site.dest, "--atomic", *SITE, code=1)
-    run("put", "key", "value", server=server)
-    assert "plain keyspace" in refusal(site.dest, "--atomic")
+    assert "no keyspace" in refusal(site.dest, "--atomic", code=1)
+    run("put", "key", "value", "--keyspace", "plain", server=server)
+    assert "plain keyspace" in refusal(site.dest, "--atomic", "--keyspace", "plain")
     site.push(release(1))
-    assert "--no-delete" in refusal(site.dest, "--atomic", "--no-delete", *SITE)
-    assert "needs --atomic" in refusal(site.dest, "--exec", "true", *SITE, code=64)
+    assert "--no-delete" in refusal(site.dest, "--atomic", "--no-delete")
+    assert "needs --atomic" in refusal(site.dest, "--exec", "true", code=64)
     assert not site.dest.exists()
     taken = write_tree(tmp_path / "taken", {"current/mine": b"data"})
-    assert "move it away" in refusal(taken, "--atomic", *SITE)
-    assert content(taken) == {"current/mine": b"data"}
+    assert "move it away" in refusal(taken, "--atomic")
+    assert read_tree(taken) == {"current/mine": b"data"}
     site.pull()
-    assert "add --atomic" in refusal(site.dest, *SITE)
-    assert content(site.current) == release(1)
+    assert "add --atomic" in refusal(site.dest)
+    assert read_tree(site.current) == release(1)

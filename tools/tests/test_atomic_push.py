@@ -22,9 +22,10 @@ from atomic_pushes import (
 from background_command import BackgroundCommand
 from load import Load
 from local_files import run_unprivileged
+from proxy_faults import Hold
 from snapshots import write_entries
 from streamdiff_tools import keyspace, run, run_json, status
-from tripping_proxy import TrippingProxy
+from tcp_proxy import Proxy
 
 
 def push(server, source, *flags):
@@ -39,6 +40,7 @@ def publication(result):
     return result["version"], result["new_version"]
 
 
+@pytest.mark.quick
 def test_the_keyspace_remembers_atomic_and_keeps_its_content_as_v1(server, tmp_path):
     source = write_entries(tmp_path / "lines", {"a": "1", "b": "1"})
     first = push(server, source)
@@ -84,9 +86,9 @@ def test_if_root_is_checked_before_anything_is_sent_and_with_equal_roots(server,
         assert root in refusal(server, "push", source, "--if-root", *flags)
     assert publication(push(server, source, "--if-root", root)) == (1, False)
     tree(source, release("b", 4))
-    with TrippingProxy(server.address, limit=FILE_BYTES) as proxy:
+    with Proxy(server.address) as proxy:
         assert root in refusal(proxy, "push", source, "--if-root", "none")
-        assert not proxy.tripped.is_set()
+        assert proxy.carried < FILE_BYTES
     run("push", source, "--if-root", "abc", server=server, codes=(64,))
     assert pulled(server, tmp_path) == release("a", 4)
 
@@ -147,9 +149,9 @@ def test_a_reconnect_after_another_version_does_not_get_a_push_past_the_guard(se
     push(server, write_entries(tmp_path / "first", {"mine": "old"}), "--atomic")
     source = write_entries(tmp_path / "mine", entries("mine"))
     theirs = write_entries(tmp_path / "theirs", {f"their-{number:05}": "1" for number in range(1000)})
-    with stalled_push(server, source, "--delta", "never", "--inflight-max", "262144") as (running, proxy):
+    with stalled_push(server, source, "--delta", "never", "--inflight-max", "262144") as (running, hold):
         running.process.send_signal(signal.SIGSTOP)
-        proxy.cut()
+        hold.cut()
         root = push(server, theirs, "--delete-anyway")["root"]
         before = status(server)["counters"]["operations_applied"]
         running.process.send_signal(signal.SIGCONT)
@@ -187,12 +189,12 @@ def test_an_unreadable_file_publishes_nothing(server, tmp_path):
 
 def test_a_source_that_changes_during_the_push_is_published_as_read_last(server, tmp_path):
     push(server, tree(tmp_path / "source", release("old", 4)), "--atomic")
-    files = release("new", 400)
+    files = release("new", 120)
     source = tree(tmp_path / "source", files)
-    with stalled_push(server, source, "--inflight-max", "262144", limit=500_000) as (running, proxy):
-        files["file-399"] = b"changed"
-        (source / "file-399").write_bytes(files["file-399"])
-        proxy.resume()
+    with stalled_push(server, source, "--inflight-max", "262144", limit=500_000) as (running, hold):
+        files["file-119"] = b"changed"
+        (source / "file-119").write_bytes(files["file-119"])
+        hold.resume()
         result = result_of(running)
     assert publication(result) == (2, True)
     assert pulled(server, tmp_path) == files
@@ -204,15 +206,16 @@ def test_a_lost_reply_neither_fails_nor_publishes_twice(group, tmp_path, kills_l
     first = push(group, sources[0], "--atomic")["root"]
     root = push(group, sources[1], "--keyspace", "other")["root"]
     leader = group.leader()
-    with TrippingProxy(leader.address, reply=bytes.fromhex(root)) as proxy:
-        servers = proxy.followed_by(each.address for each in group.replicas if each is not leader)
+    others = [each.address for each in group.replicas if each is not leader]
+    hold = Hold(at=bytes.fromhex(root), replies=True)
+    with Proxy(leader.address, hold) as proxy, hold.failover(proxy, others) as servers:
         flags = ["--if-root", first, "--tag", "once", "--json", "--server", servers]
         with BackgroundCommand(tmp_path, "push", sources[1], *flags) as running:
-            proxy.wait()
+            hold.wait()
             third = push(group, sources[2])["root"]
             if kills_leader:
                 leader.kill()
-            proxy.cut()
+            hold.cut()
             result = result_of(running)
     assert (publication(result), result["root"]) == ((2, True), root)
     assert [each["root"] for each in history(group)] == [first, root, third]
@@ -231,17 +234,17 @@ def test_readers_see_only_published_roots_while_clients_and_leaders_are_killed(g
     with BackgroundCommand(tmp_path, "watch", "--progress", server=group) as watch:
         watch.wait_until(watch.lines, "the start of the watch")
         published = [push(group, sources[0], "--atomic")["root"]]
-        with Load(pull, pause=0.1) as load:
+        with Load(pull, pause=0.3) as load:
             abandon_push(group.leader(), sources[1])
             assert observed_roots(group, tmp_path) == {published[-1]}
             for source in sources[2:]:
                 leader = group.leader()
                 others = [each.address for each in group.replicas if each is not leader]
-                with stalled_push(leader, source, others=others) as (running, proxy):
+                with stalled_push(leader, source, others=others) as (running, hold):
                     # A client that waits for long gives the proxy up and finishes through another member.
                     leader.kill()
                     assert running.process.poll() is None
-                    proxy.cut()
+                    hold.cut()
                     published.append(result_of(running)["root"])
                 group.rejoin(leader)
                 load.advance(1)

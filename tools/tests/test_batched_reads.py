@@ -5,21 +5,12 @@ import random
 import re
 import subprocess
 
+from file_trees import read_tree
+from local_files import write_tree
 from streamdiff_tools import BINARY, Server, run, run_json
 
 MIB = 1 << 20
 PLAIN = ("--policy", "fixed", "--codec", "none")
-
-
-def write(directory, files):
-    directory.mkdir()
-    for name, content in files.items():
-        (directory / name).write_bytes(content)
-    return directory
-
-
-def contents(directory):
-    return {path.name: path.read_bytes() for path in directory.iterdir()}
 
 
 def tracer(directory):
@@ -38,13 +29,13 @@ def results(directory, call, suffix):
 def stored(tmp_path, files):
     """A data directory that has the files in a blob file."""
     with Server(tmp_path / "data") as server:
-        run("push", write(tmp_path / "source", files), server=server)
+        run("push", write_tree(tmp_path / "source", files), server=server)
         run("compact", server=server)
     return tmp_path / "data"
 
 
 def test_a_push_reads_runs_of_pieces(server, tmp_path):
-    source = write(tmp_path / "source", {"large": random.Random(1).randbytes(8 * MIB)})
+    source = write_tree(tmp_path / "source", {"large": random.Random(1).randbytes(8 * MIB)})
     push = [BINARY, "push", source, *PLAIN, "--server", server.address]
     subprocess.run([*tracer(tmp_path / "trace"), *push], check=True, capture_output=True)
     reads = results(tmp_path / "trace", "pread64", "/large")
@@ -57,16 +48,16 @@ def test_repeated_pieces_and_equal_files_arrive(server, tmp_path):
     first, second = numbers.randbytes(100_000), numbers.randbytes(300_000)
     content = first + second + first + bytes(200_000) + second[::-1] + first
     files = {"a": content, "b": content, "ba": content[:50_000], "c": b"", "d": b"1"}
-    run("push", write(tmp_path / "source", files), *PLAIN, server=server)
+    run("push", write_tree(tmp_path / "source", files), *PLAIN, server=server)
     run("pull", tmp_path / "copy", *PLAIN, server=server)
-    assert contents(tmp_path / "copy") == files
+    assert read_tree(tmp_path / "copy") == files
 
 
 def test_a_pull_reads_each_piece_once_and_ahead(tmp_path):
     files = {"large": random.Random(3).randbytes(8 * MIB)}
     with Server(stored(tmp_path, files), prefix=tracer(tmp_path / "trace")) as server:
         run("pull", tmp_path / "copy", server=server)
-    assert contents(tmp_path / "copy") == files
+    assert read_tree(tmp_path / "copy") == files
     assert 8 * MIB <= sum(results(tmp_path / "trace", "pread64", ".blob")) < 9 * MIB
     assert 32 <= len(results(tmp_path / "trace", "readahead", ".blob"))
 
@@ -75,7 +66,7 @@ def test_a_pull_reads_neighbouring_small_files_together(tmp_path):
     files = {f"{number:03}": random.Random(number).randbytes(30_000) for number in range(200)}
     with Server(stored(tmp_path, files), prefix=tracer(tmp_path / "trace")) as server:
         run("pull", tmp_path / "copy", server=server)
-    assert contents(tmp_path / "copy") == files
+    assert read_tree(tmp_path / "copy") == files
     reads = results(tmp_path / "trace", "pread64", ".blob")
     assert sum(reads) > 5_000_000 and len(reads) < len(files)
 
@@ -88,7 +79,7 @@ def test_a_blob_file_that_is_cut_while_it_is_open_fails_the_pull(tmp_path):
         os.truncate(blob, blob.stat().st_size // 2)
         failure = run("pull", tmp_path / "second", server=server, codes=(3,))
         assert "blob" in failure.stderr
-    arrived = contents(tmp_path / "second") if (tmp_path / "second").exists() else {}
+    arrived = read_tree(tmp_path / "second") if (tmp_path / "second").exists() else {}
     assert all(arrived[name] == files[name] for name in arrived.keys() & files.keys())
 
 
@@ -96,7 +87,7 @@ def test_a_snapshot_is_read_from_its_own_blob_files(tmp_path):
     files = {name: random.Random(name).randbytes(500_000) for name in "ab"}
     with Server(stored(tmp_path, files)) as server:
         index = run_json("snapshot", "create", server=server)["index"]
-        run("push", write(tmp_path / "later", dict.fromkeys(files, b"later")), server=server)
+        run("push", write_tree(tmp_path / "later", dict.fromkeys(files, b"later")), server=server)
         run("compact", server=server)
         run("pull", tmp_path / "copy", "--at", index, server=server)
-    assert contents(tmp_path / "copy") == files
+    assert read_tree(tmp_path / "copy") == files

@@ -65,8 +65,7 @@ def test_an_incomplete_state_is_refused_until_the_file_is_back(fault, server, tm
 @pytest.mark.parametrize("fault", ["value", "header", "missing"])
 def test_a_group_repairs_a_blob_file(fault, group, tmp_path):
     run("push", tree(tmp_path / "source"), server=group)
-    leader = group.leader()
-    member = next(replica for replica in group.replicas if replica is not leader)
+    member = group.followers()[0]
     repair(group, member, lambda replica: FAULTS[fault](blob_of(replica)))
     if fault == "value":
         assert group.status(member)["counters"]["copy_bytes"] < 200_000

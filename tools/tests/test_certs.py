@@ -6,6 +6,7 @@ import subprocess
 import pytest
 
 from certificates import Authority
+from file_trees import read_tree
 from streamdiff_tools import free_port, run, run_json
 
 
@@ -14,10 +15,7 @@ def authority(tmp_path):
     return Authority(tmp_path / "new" / "certs")
 
 
-def contents(directory):
-    return {path: path.read_bytes() for path in directory.rglob("*") if path.is_file()}
-
-
+@pytest.mark.quick
 def test_openssl_accepts_the_certificates_for_their_purposes_only(authority):
     run("certs", "node", authority.directory, "db1.test", "127.0.0.1", "::1")
     authority.client("alice")
@@ -36,16 +34,16 @@ def test_openssl_accepts_the_certificates_for_their_purposes_only(authority):
 def test_no_file_is_overwritten_and_no_half_pair_is_left(authority, tmp_path):
     authority.client("alice")
     authority["bob"].certificate.symlink_to(tmp_path / "elsewhere")
-    before = contents(tmp_path)
+    before = read_tree(tmp_path)
     for command, *rest in (["init"], ["client", "alice", "--role=reader"], ["client", "bob", "--role=reader"]):
         assert "already exists" in run("certs", command, authority.directory, *rest, codes=(5,)).stderr
-    assert contents(tmp_path) == before
+    assert read_tree(tmp_path) == before
     renewed = run_json("certs", "client", authority.directory, "alice", "--role=reader", "--out", tmp_path / "out")
     assert renewed["certificate"] == str(tmp_path / "out/alice.crt")
 
 
 def test_bad_arguments_create_nothing(authority, tmp_path):
-    before = contents(tmp_path)
+    before = read_tree(tmp_path)
     for host in ("db1:7400", "a,URI:spiffe://x", "0.0.0.0", "10.0.0.256", "a..b", ""):
         run("certs", "node", authority.directory, host, codes=(64,))
     for name in ("../alice", "ca", "a\nb", "x" * 65):
@@ -53,7 +51,7 @@ def test_bad_arguments_create_nothing(authority, tmp_path):
     for flags in (["--role=node"], ["--role=reader", "--valid-for=0s"], []):
         run("certs", "client", authority.directory, "alice", *flags, codes=(64,))
     assert "certs init" in run("certs", "node", tmp_path, "db1", codes=(5,)).stderr
-    assert contents(tmp_path) == before
+    assert read_tree(tmp_path) == before
 
 
 def test_show_lists_roles_expiry_and_problems(authority):

@@ -3,11 +3,11 @@
 import json
 import random
 import subprocess
-import time
 
 import pytest
 
 from altered_state import Alteration
+from file_trees import read_tree
 from retries import eventually
 from streamdiff_tools import BINARY, run, run_json, wait_until
 
@@ -26,8 +26,7 @@ def pairs(entries):
 
 
 def damaged_member(group, work, key, leads=False):
-    leader = group.leader()
-    member = next(replica for replica in group.replicas if replica is not leader)
+    member = group.followers()[0]
     group.agreed()
     member.stop()
     Alteration(work).alter_value(member, key.encode())
@@ -43,9 +42,7 @@ def until_damage_is_met(group, member, read):
     def has_met_damage():
         results.append(read())
         # A member does not answer while it switches to its repaired state.
-        deadline = time.monotonic() + 60
-        while not (status := group.status(member)):
-            assert time.monotonic() < deadline, member.messages()
+        status = wait_until(lambda: group.status(member), 60, "the status of the member")
         return status["counters"]["reads_damaged"] > 0
 
     results = []
@@ -128,7 +125,7 @@ def test_a_directory_is_read_through_a_damaged_follower(group, tmp_path, command
 
     def pull():
         run("pull", copy := next(copies), server=member)
-        return {path.name: path.read_text() for path in copy.glob("file-*")}
+        return {name: content.decode() for name, content in read_tree(copy).items()}
 
     read, expected = {
         "scan": (lambda: run("scan", server=member).stdout.splitlines(), list(files)),

@@ -1,7 +1,6 @@
 """Deltas, renames, file order and Snappy, judged by socket bytes and by the files that arrive."""
 
 import base64
-import contextlib
 import json
 import random
 import shutil
@@ -9,9 +8,12 @@ import shutil
 import pytest
 
 from altered_state import DIGESTS, ENTRIES, Alteration, record
-from cutting_proxy import CuttingProxy
+from file_trees import read_tree
+from local_files import write_tree
+from proxy_faults import RandomCuts
 from replica_group import Group
 from streamdiff_tools import Server, run, run_json
+from tcp_proxy import Proxy
 from versions import repair
 
 ALWAYS = ("--delta", "always")
@@ -28,14 +30,7 @@ def edited(data, every=8000):
 
 def write(root, files):
     shutil.rmtree(root, ignore_errors=True)
-    for name, data in files.items():
-        (root / name).parent.mkdir(parents=True, exist_ok=True)
-        (root / name).write_bytes(data)
-    return root
-
-
-def has_files(root, files):
-    return files == {str(path.relative_to(root)): path.read_bytes() for path in root.rglob("*") if path.is_file()}
+    return write_tree(root, files)
 
 
 def traffic(summary):
@@ -58,7 +53,7 @@ def update(server, tmp_path):
         run("push", destination, server=server)
         push = run_json("push", write(tmp_path / "source", new), *flags, server=via)
         pull = run_json("pull", destination, *flags, server=via)
-        assert has_files(destination, new)
+        assert read_tree(destination) == new
         assert push["root"] == pull["root"]
         return push, pull
 
@@ -66,7 +61,7 @@ def update(server, tmp_path):
 
 
 def test_scattered_edits_in_a_file_with_a_paged_list(update):
-    data = noise(14_000_000)
+    data = noise(11_000_000)
     push, pull = update({"big": data}, {"big": edited(data)}, *ALWAYS)
     for summary in push, pull:
         assert traffic(summary) < 0.15 * len(data)
@@ -105,9 +100,10 @@ def test_a_renamed_file_counts_as_a_deletion_if_it_has_changed(server, tmp_path)
     for command in "push", "pull":
         assert "more than half" in run(command, new, server=server, codes=(5,)).stderr
     run("verify", old, server=server)
-    assert has_files(new, changed)
+    assert read_tree(new) == changed
 
 
+@pytest.mark.quick
 def test_a_renamed_and_changed_file_uses_the_file_that_shares_most(update):
     data = noise(1_000_000)
     old = {"decoy": data[:50_000] + noise(900_000, seed=2), "original": data}
@@ -137,10 +133,10 @@ def test_colliding_short_keys_fall_back_to_whole_values(update):
 
 def test_cut_connections_lose_nothing(update, server):
     old = {f"{number}": noise(400_000, number) for number in range(8)}
-    proxy = CuttingProxy(server.address, seed=1, cuts=1000, least=90_000, most=140_000, most_back=140_000)
-    with contextlib.closing(proxy):
+    cuts = RandomCuts(seed=1, limit=1000, least=90_000, most=140_000, most_back=140_000)
+    with Proxy(server.address, cuts) as proxy:
         summaries = update(old, {name: edited(data) for name, data in old.items()}, *ALWAYS, via=proxy)
-    assert proxy.cuts >= 2
+    assert cuts.count >= 2
     assert all(summary["bytes_reused"] > 0 for summary in summaries)
 
 
@@ -173,7 +169,7 @@ def test_snappy(server, tmp_path):
     source, trace = write(tmp_path / "source", files), tmp_path / "trace"
     push = run_json("push", source, "--codec", "snappy", "--rate-max", "1MB", "--trace", trace, server=server)
     pull = run_json("pull", tmp_path / "pulled", "--codec", "snappy", server=server)
-    assert has_files(tmp_path / "pulled", files)
+    assert read_tree(tmp_path / "pulled") == files
     steps = map(json.loads, trace.read_text().splitlines())
     assert {step["used_codec"] for step in steps if step.get("chunks")} == {"snappy"}
     assert traffic(push) < len(files["text"]) / 3

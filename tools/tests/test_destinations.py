@@ -6,10 +6,14 @@ import sys
 
 import pytest
 
+from file_trees import read_tree
 from local_files import run_unprivileged, write_tree
+from shared_server import own_keyspace
 from streamdiff_tools import run, run_json, wait_until
 
 FILES = {"app": b"version 1", "a/b/deep": b"deep", "other": b"x" * 5000}
+
+server = own_keyspace
 
 
 @pytest.fixture
@@ -103,4 +107,4 @@ def test_a_dry_run_reports_the_size_of_the_pull(trees, server, tmp_path, flags):
     for path in (dest, tmp_path / "missing"):
         planned = run_json("pull", path, "--dry-run", *flags, server=server)
         run("pull", path, *flags, server=server)
-        assert planned["bytes_logical"] == sum(each.stat().st_size for each in path.rglob("*") if each.is_file())
+        assert planned["bytes_logical"] == sum(map(len, read_tree(path).values()))

@@ -7,11 +7,14 @@ import subprocess
 import pytest
 
 from local_files import run_unprivileged, wait_until_cacheable, write_tree
+from shared_server import own_keyspace
 from streamdiff_tools import run, run_json
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="only root can set owners")
 
 ACCESS, DEFAULT = "system.posix_acl_access", "system.posix_acl_default"
+
+server = own_keyspace
 
 
 def acl(owner, user_7, group, mask, others):
@@ -28,7 +31,6 @@ def permissions(path):
     return mode(path), path.stat().st_uid, path.stat().st_gid, attributes
 
 
-@pytest.mark.idle
 @pytest.mark.parametrize("flags", [[], ["--archive"]])
 def test_a_dropped_acl_grants_nothing(server, tmp_path, flags, monkeypatch):
     monkeypatch.setenv("STREAMDIFF_CACHE_DIR", str(tmp_path / "cache"))
@@ -38,7 +40,7 @@ def test_a_dropped_acl_grants_nothing(server, tmp_path, flags, monkeypatch):
         os.setxattr(source / name, ACCESS, entries)
     wait_until_cacheable()
     # The second push takes the files from the scan cache.
-    for name in ("read", "cached"):
+    for name in (f"read-{len(flags)}", f"cached-{len(flags)}"):
         pushed = run("push", source, "--keyspace", name, *flags, server=server)
         pulled = run("pull", tmp_path / name, "--keyspace", name, server=server)
         assert "--archive" in pushed.stderr + pulled.stderr

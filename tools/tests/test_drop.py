@@ -16,8 +16,9 @@ from pathlib import Path
 import pytest
 
 from altered_state import Alteration
+from background_command import held_command
 from retries import eventually
-from streamdiff_tools import BINARY, ROOT, Server, keyspace, run, run_json, scratch, status, wait_until
+from streamdiff_tools import BINARY, ROOT, Server, keyspace, run, run_json, scratch, status
 from versions import repair
 
 FIXTURE = ROOT / "Tests/Fixtures/format-4/data.tar.xz"
@@ -59,6 +60,7 @@ def answering(server, answer, exit_code):
             assert process.wait(60) == exit_code
 
 
+@pytest.mark.quick
 def test_drop_needs_a_name_and_consent(server):
     run("put", "key", "value", server=server)
     run("drop", "", "--yes", server=server, codes=(64,))
@@ -87,19 +89,21 @@ def test_drop_ends_a_running_push(kind, reconnects, server, tmp_path):
     values = random.Random(1)
     (tmp_path / "source").mkdir()
     lines = tmp_path / "source/entries.ndjson"
-    entries = ({"key": f"{number}", "value": values.randbytes(8000).hex()} for number in range(500))
+    entries = ({"key": f"{number}", "value": values.randbytes(8000).hex()} for number in range(100))
     lines.write_text("".join(json.dumps(entry) + "\n" for entry in entries))
     source = lines if kind == "plain" else lines.parent
-    with started("push", source, "--rate-max", "200KiB", server=server) as push:
-        wait_until(lambda: keyspace(server)["entries"], 60, "the first entries", pause=0.05)
+    with held_command(tmp_path, "push", source, server=server, after=400_000) as (push, hold):
+        push.wait_until(lambda: keyspace(server)["entries"], "the first entries")
         if reconnects:
-            push.send_signal(signal.SIGSTOP)
+            push.process.send_signal(signal.SIGSTOP)
             server.kill()
+            hold.cut()
             server.start()
         run("drop", "default", "--yes", server=server)
-        push.send_signal(signal.SIGCONT)
-        assert push.wait(60) == 5
-        assert "was dropped" in push.stderr.read()
+        hold.resume()
+        push.process.send_signal(signal.SIGCONT)
+        assert push.process.wait(60) == 5
+        assert "was dropped" in push.stderr.read_text()
     assert names(server) == []
     run("push", source, server=server)
     run("verify", source, server=server)

@@ -12,8 +12,9 @@ import pytest
 
 from background_command import BackgroundCommand
 from broken_disk_shim import shim
+from proxy_faults import Hold
 from streamdiff_tools import run, run_json
-from tripping_proxy import TrippingProxy
+from tcp_proxy import Proxy
 from unfinished_pushes import described, is_marked, write_release
 
 LARGE_FILES = 6
@@ -146,10 +147,11 @@ def test_a_file_that_changes_before_it_is_sent_is_read_again(held, source, serve
 
 
 def test_a_cut_connection_is_continued_by_comparison(held, source, server):
-    with TrippingProxy(server.address, limit=4_000_000) as proxy, held(source, through=proxy) as push:
-        proxy.wait()
+    hold = Hold(4_000_000)
+    with Proxy(server.address, hold) as proxy, held(source, through=proxy) as push:
+        hold.wait()
         push.wait_for_entries()
-        proxy.cut()
+        hold.cut()
         assert push.finish() == 0, push.errors
     assert (push.summary["mode"], push.summary["entries_changed"]) == ("full", FILES)
     assert_complete(source, server)
@@ -165,9 +167,10 @@ def test_another_writer_waits(held, source, server):
 
 
 def test_the_guard_protects_what_another_push_writes_after_a_cut(held, source, server, tmp_path):
-    with TrippingProxy(server.address, limit=4_000_000) as proxy, held(source, through=proxy) as push:
-        proxy.wait()
-        proxy.cut()
+    hold = Hold(4_000_000)
+    with Proxy(server.address, hold) as proxy, held(source, through=proxy) as push:
+        hold.wait()
+        hold.cut()
         root = run_json("push", write_release(tmp_path / "other", 1), "--delete-anyway", server=server)["root"]
         assert push.finish() == 5, push.errors
     assert described(server)["root"] == root

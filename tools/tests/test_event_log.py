@@ -11,7 +11,7 @@ from test_rocksdb_source import await_equal, program, writer  # noqa: F401
 
 
 def await_line(server, pattern, after=0):
-    wait_until(lambda: re.search(pattern, server.log_text()[after:]), 60, f"the line {pattern}", pause=0.05)
+    wait_until(lambda: re.search(pattern, server.log_text()[after:]), 60, f"the line {pattern}")
 
 
 def test_the_log_follows_a_group_through_a_failover(tmp_path):

@@ -81,6 +81,7 @@ def files(site):
         yield client
 
 
+@pytest.mark.quick
 def test_stat_describes_each_kind_of_entry(files):
     kinds = files.messages
     file = files.stat(b"a").file

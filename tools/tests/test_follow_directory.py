@@ -7,16 +7,19 @@ import random
 import shutil
 import signal
 import subprocess
-import types
 
 import pytest
 
 from background_command import BackgroundCommand
+from file_trees import read_entries
 from local_files import write_tree
-from streamdiff_tools import keyspace, run, run_json, wait_until
+from shared_server import own_keyspace, own_status
+from streamdiff_tools import Server, run, run_json, wait_until
 
 FILES = {f"{folder}/{number}": f"{folder} {number}".encode() for folder in "abcd" for number in range(10)}
 UNPRIVILEGED = ["setpriv", "--bounding-set=-all", "--inh-caps=-all"] if os.geteuid() == 0 else []
+
+server = own_keyspace
 
 
 @pytest.fixture
@@ -27,10 +30,7 @@ def source(tmp_path):
 def content(root):
     """The modes and bytes below a directory; `None` if it changes meanwhile."""
     try:
-        return {
-            str(path.relative_to(root)): (path.lstat().st_mode, path.read_bytes() if path.is_file() else None)
-            for path in root.rglob("*")
-        }
+        return read_entries(root)
     except OSError:
         return None
 
@@ -43,7 +43,10 @@ def following(work, server, *arguments, prefix=()):
 
 
 def await_equal(command, server, source, *flags):
-    command.wait_until(lambda: run("verify", source, *flags, server=server, codes=None).returncode == 0, "equality")
+    def is_equal():
+        return run("verify", source, *flags, server=server, codes=None).returncode == 0
+
+    command.wait_until(is_equal, "equality", pause=0.2)
 
 
 def await_message(command, text):
@@ -51,7 +54,7 @@ def await_message(command, text):
 
 
 def await_file(command, server, path, text):
-    command.wait_until(lambda: run("get", path, server=server, codes=None).stdout == text, path)
+    command.wait_until(lambda: run("get", path, server=server, codes=None).stdout == text, path, pause=0.2)
 
 
 @contextlib.contextmanager
@@ -116,11 +119,12 @@ def test_seeded_edits_with_an_overflow(tmp_path, server, source, flags):
         await_equal(push, server, source)
         pull.wait_until(lambda: content(copy) == content(source), "an equal copy")
         if flags == ["--atomic"]:
-            push.wait_until(lambda: push.lines()[-1]["root"] == keyspace(server)["root"], "the last result")
+            push.wait_until(lambda: push.lines()[-1]["root"] == own_status(server)["root"], "the last result")
             versions = [line["version"] for line in push.lines() if line["new_version"]]
             assert versions == list(range(1, len(versions) + 1))
 
 
+@pytest.mark.quick
 def test_a_round_reads_only_what_changed(tmp_path, server, source):
     size = 4 << 20
     (source / "a/large").write_bytes(random.Random(1).randbytes(size))
@@ -174,7 +178,7 @@ def test_a_replaced_source_publishes_only_whole_trees(tmp_path, server, source, 
             source.rename(tmp_path / "away")
             (write_tree(source, FILES) / "a").rename(source / "renamed")
         await_message(push, "nothing was published: start the push again")
-        assert keyspace(server)["root"] == push.lines()[0]["root"]
+        assert own_status(server)["root"] == push.lines()[0]["root"]
         shutil.copytree(source / "renamed", source / "a")
         await_equal(push, server, source)
         (source / "a/0").unlink()
@@ -191,7 +195,7 @@ def test_changed_patterns_end_a_follower(tmp_path, server, source, verb):
         (source / ".env").write_text("secret")
         assert command.process.wait(90) == 5
     assert "start the command again" in command.stderr.read_text()
-    assert (source / ".env").exists() and keyspace(server)["root"] == command.lines()[0]["root"]
+    assert (source / ".env").exists() and own_status(server)["root"] == command.lines()[0]["root"]
 
 
 def test_a_pull_warns_of_edits_that_it_undoes_with_a_change(tmp_path, server, source):
@@ -248,7 +252,7 @@ def test_mass_deletions_stop_the_push(tmp_path, server, source):
             for folder in "abc":
                 shutil.rmtree(source / folder)
         assert push.process.wait(90) == 5
-    assert keyspace(server)["root"] == push.lines()[0]["root"]
+    assert own_status(server)["root"] == push.lines()[0]["root"]
     with following(tmp_path, server, "push", write_tree(source, FILES), "--stop-on-mass-deletion") as push:
         for folder in "ab":
             (source / folder).rename(tmp_path / folder)
@@ -307,13 +311,16 @@ def test_polls_at_the_watch_limit(tmp_path, server, source):
     assert push.stderr.read_text().count("fs.inotify.max_user_watches") == 1
 
 
-def test_an_atomic_push_waits_for_an_unreadable_file_and_a_lost_server(tmp_path, server, source):
-    with following(tmp_path, server, "push", source, "--atomic", prefix=UNPRIVILEGED) as push:
+def test_an_atomic_push_waits_for_an_unreadable_file_and_a_lost_server(tmp_path, source):
+    with (
+        Server(tmp_path / "data") as server,
+        following(tmp_path, server, "push", source, "--atomic", prefix=UNPRIVILEGED) as push,
+    ):
         with stopped(push):
             (source / "a/0").chmod(0)
             (source / "a/1").write_text("edited")
         await_message(push, "nothing was published")
-        assert keyspace(server)["root"] == push.lines()[0]["root"]
+        assert own_status(server)["root"] == push.lines()[0]["root"]
         server.kill()
         (source / "a/0").chmod(0o644)
         server.start()
@@ -321,11 +328,10 @@ def test_an_atomic_push_waits_for_an_unreadable_file_and_a_lost_server(tmp_path,
 
 
 def test_atomic_followers_outlast_a_leader(tmp_path, group, source):
-    members = types.SimpleNamespace(address=",".join(replica.address for replica in group.replicas))
     flags = ["--follow", "--json", "--atomic", "--wait-for-keyspace"]
-    with BackgroundCommand(tmp_path, "pull", tmp_path / "copy", *flags, server=members) as pull:
+    with BackgroundCommand(tmp_path, "pull", tmp_path / "copy", *flags, server=group) as pull:
         await_message(pull, "waiting for the first push")
-        with following(tmp_path, members, "push", source, "--atomic"):
+        with following(tmp_path, group, "push", source, "--atomic"):
             pull.wait_until(pull.lines, "the first round")
             group.leader().kill()
             (source / "a/0").write_text("edited")

@@ -3,7 +3,10 @@
 import pytest
 
 from local_files import write_tree
+from shared_server import own_keyspace
 from streamdiff_tools import run, run_json
+
+server = own_keyspace
 
 
 @pytest.fixture

@@ -89,6 +89,7 @@ def test_a_watch_refuses_a_rolled_back_directory_whose_index_has_passed(kind, re
     resume(tmp_path, target, early, "new")
 
 
+@pytest.mark.quick
 def test_a_copy_of_a_running_server_is_another_history_from_its_index_on(server, tmp_path):
     index = put(server, "kept")
     position(server)  # the server draws its id, which the copy then shares
@@ -187,8 +188,8 @@ def test_running_clients_stop_at_a_rollback_and_keep_their_data(server, tmp_path
 
 
 @pytest.mark.parametrize("flags", [("--history", "0" * 32), ("--after", 1, "--history", "1-2")])
-def test_a_history_needs_an_index_and_its_format(flags, server):
-    assert "--history" in run("watch", *flags, server=server, codes=(64,)).stderr
+def test_a_history_needs_an_index_and_its_format(flags):
+    assert "--history" in run("watch", *flags, "--server", f"127.0.0.1:{free_port()}", codes=(64,)).stderr
 
 
 def export(server, path, *flags):

@@ -12,8 +12,8 @@ import pytest
 from certificates import Authority, replace_file
 from monitoring import HTTP_FLAGS, fetch, http_address, metrics, page_status
 from replica_group import Group
-from streamdiff_tools import BINARY, Server, run, status
-from test_health import NOT_SERVING, SERVING, eventually, health, held
+from streamdiff_tools import BINARY, Server, run, status, wait_until
+from test_health import NOT_SERVING, SERVING, health, held
 from test_metrics import assert_lint_free
 
 
@@ -39,7 +39,7 @@ def test_readiness_needs_a_quorum_and_the_rest_does_not(tmp_path):
     first, second = Group(tmp_path, count=2, arguments=HTTP_FLAGS).replicas
 
     def assert_alone():
-        eventually(lambda: fetch(first, "/readyz").status == 503 and metrics(first)["has_leader"] == 0, "no leader")
+        wait_until(lambda: fetch(first, "/readyz").status == 503 and metrics(first)["has_leader"] == 0, 60, "no leader")
         assert health(first) == NOT_SERVING
         assert fetch(first, "/livez").status == 200
         assert page_status(first)["health"]["level"] == "critical"
@@ -47,7 +47,7 @@ def test_readiness_needs_a_quorum_and_the_rest_does_not(tmp_path):
     with first:
         assert_alone()
         with second:
-            eventually(lambda: fetch(first, "/readyz").status == 200 and health(first) == SERVING, "readiness")
+            wait_until(lambda: fetch(first, "/readyz").status == 200 and health(first) == SERVING, 60, "readiness")
         assert_alone()
 
 
@@ -68,15 +68,16 @@ def test_hung_disk_does_not_hang_the_port(tmp_path):
         (tmp_path / "hold").touch()
         with subprocess.Popen([BINARY, "put", "k", "w", "--server", group.address]) as put:
             try:
-                eventually(lambda: "does not respond" in page_status(leader)["health"]["summary"], "the alarm")
+                wait_until(lambda: "does not respond" in page_status(leader)["health"]["summary"], 60, "the alarm")
             finally:
                 put.kill()
         assert [fetch(leader, path).status for path in ("/livez", "/readyz", "/metrics")] == [200, 503, 200]
 
 
+@pytest.mark.quick
 def test_api_is_the_status_command(server):
     run("put", "k", "v", server=server)
-    eventually(lambda: page_status(server)["keyspaces"], "the keyspaces")
+    wait_until(lambda: page_status(server)["keyspaces"], 60, "the keyspaces")
     printed, served = status(server), page_status(server)
     for volatile in ("counters", "snapshots"):
         assert printed.pop(volatile).keys() - {"last_scrub_seconds_ago"} <= served.pop(volatile).keys()
@@ -142,14 +143,14 @@ def test_tls_admits_readers_and_probes(tmp_path):
         assert statuses(None) == [200, 200, 403, 403, 403]
         assert statuses(tenant) == [200, 200, 200, 200, 403]
         assert statuses(reader) == [200] * 5
-        eventually(lambda: "payroll" in get("/api/status", reader).text, "the keyspaces")
+        wait_until(lambda: "payroll" in get("/api/status", reader).text, 60, "the keyspaces")
         assert [each["name"] for each in json.loads(get("/api/status", tenant).text)["keyspaces"]] == ["photos"]
         assert_lint_free(get("/metrics", reader).text)
         assert metrics(server)["tls_certificate_seconds_left"] == pytest.approx(365 * 86400, rel=0.01)
         with pytest.raises(OSError):
             get("/metrics", stranger)
         replace_file(authority.roles, b"deny = prometheus\n")
-        eventually(lambda: get("/metrics", reader).status == 403, "the lockout")
+        wait_until(lambda: get("/metrics", reader).status == 403, 60, "the lockout")
 
 
 @pytest.mark.parametrize(("flags", "expected"), [((), "403"), (("--insecure",), "200")])

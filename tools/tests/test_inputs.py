@@ -4,10 +4,14 @@ import gzip
 import json
 import os
 import random
-import subprocess
 
+import pytest
+
+from background_command import held_command
+from file_trees import read_tree
 from local_files import write_tree
-from streamdiff_tools import BINARY, run, run_json, wait_until
+from shared_server import own_keyspace, own_status
+from streamdiff_tools import run, run_json
 
 RECORDS = {
     "-1.50e3": b'{"id":-1.50e3,"from python":[NaN,Infinity,-Infinity]}',
@@ -17,7 +21,10 @@ RECORDS = {
 }
 LINES = b"".join(line + b"\n" for line in RECORDS.values())
 
+server = own_keyspace
 
+
+@pytest.mark.quick
 def test_records_return_byte_for_byte(server, tmp_path):
     source, dest = tmp_path / "in", tmp_path / "out"
     source.write_bytes(b"\xef\xbb\xbf" + b"\r\n\r\n".join(reversed(RECORDS.values())))
@@ -76,7 +83,7 @@ def test_errors_name_the_input_and_the_remedy(server, tmp_path):
         (tmp_path / "in").write_bytes(content)
         message = run("push", tmp_path / "in", *flags, server=server, codes=(1,)).stderr
         assert all(word in message for word in words), message
-    assert run_json("status", server=server)["keyspaces"] == []
+    assert own_status(server)["root"] is None
 
 
 def test_one_file_travels_as_its_differences(server, tmp_path):
@@ -94,7 +101,7 @@ def test_one_file_travels_as_its_differences(server, tmp_path):
     run("verify", dest, "--file", server=server, codes=(3,))
     (tmp_path / "link").symlink_to(dest)
     assert run_json("pull", tmp_path / "link", "--file", server=server)["bytes_received"] < 100_000
-    assert {path.name: path.read_bytes() for path in dest.parent.iterdir()} == neighbours | {"copy": content}
+    assert read_tree(dest.parent) == neighbours | {"copy": content}
     run("verify", dest, "--file", server=server)
 
     for command in ("push", "pull"):
@@ -104,18 +111,14 @@ def test_one_file_travels_as_its_differences(server, tmp_path):
 
 
 def test_a_killed_pull_of_one_file_resumes(server, tmp_path):
-    content = random.Random(2).randbytes(2_000_000)
+    content = random.Random(2).randbytes(600_000)
     run("push", write_tree(tmp_path, {"db": content}) / "db", "--file", server=server)
     out = tmp_path / "out"
     out.mkdir()
-    slow = [BINARY, "pull", out / "a", "--file", "--rate-max", "32KiB", "--server", server.address]
-    with subprocess.Popen(slow) as pull:
-        try:
-            wait_until(lambda: any(p.stat().st_blocks * 512 > 80_000 for p in out.iterdir()), 60, "a partial file")
-            assert "another pull" in run("pull", out / "a", "--file", server=server, codes=(5,)).stderr
-            run("pull", out / "b", "--file", server=server)
-        finally:
-            pull.kill()
+    with held_command(tmp_path, "pull", out / "a", "--file", server=server, after=400_000, replies=True) as (pull, _):
+        pull.wait_until(lambda: any(p.stat().st_blocks * 512 > 200_000 for p in out.iterdir()), "a partial file")
+        assert "another pull" in run("pull", out / "a", "--file", server=server, codes=(5,)).stderr
+        run("pull", out / "b", "--file", server=server)
     assert run_json("pull", out / "a", "--file", server=server)["bytes_received"] < len(content)
     assert sorted(os.listdir(out)) == ["a", "b"]
     assert (out / "a").read_bytes() == content

@@ -4,12 +4,14 @@ import json
 from concurrent.futures import ThreadPoolExecutor
 
 import grpc
+import pytest
 
 from migration_workload import migrate
+from proxy_faults import Hold
 from stores import Redis
 from streamdiff_grpc import entry_digest
 from streamdiff_tools import run, run_json
-from tripping_proxy import TrippingProxy
+from tcp_proxy import Proxy
 
 
 def assert_conditions_hold(server):
@@ -22,6 +24,7 @@ def assert_conditions_hold(server):
     assert run("get", "k", server=server).stdout == "new"
 
 
+@pytest.mark.quick
 def test_a_put_writes_only_if_its_condition_holds(server):
     assert "no keyspace" in run("put", "k", "v", "--if-value=old", server=server, codes=(5,)).stderr
     assert run("ls", "--keyspaces", server=server).stdout == ""
@@ -43,11 +46,12 @@ def test_conditions_hold_in_the_store_of_a_migration(server, modules, tmp_path):
 
 def test_a_retry_after_a_lost_reply_is_no_conflict(server):
     start_of_response = b"\0\0\0\0\2\x08"
-    with TrippingProxy(server.address, reply=start_of_response) as proxy, ThreadPoolExecutor() as pool:
+    hold = Hold(at=start_of_response, replies=True)
+    with Proxy(server.address, hold) as proxy, ThreadPoolExecutor() as pool:
         put = pool.submit(run_json, "put", "lock", "mine", "--if-absent", server=proxy)
-        proxy.wait()
+        hold.wait()
         assert run("get", "lock", server=server).stdout == "mine"
-        proxy.cut()
+        hold.cut()
         assert put.result()["outcome"] == "applied"
 
 

@@ -6,6 +6,7 @@ import shutil
 import pytest
 
 from background_command import BackgroundCommand
+from file_trees import read_tree
 from mirrors import FollowingMirror, mirror_command
 from streamdiff_tools import Server, keyspace, run, run_json, wait_until
 
@@ -49,7 +50,7 @@ def target(tmp_path):
 
 def size(path):
     if path.is_dir():
-        return sum(each.is_file() for each in path.rglob("*"))
+        return len(read_tree(path))
     return len(path.read_text().splitlines())
 
 
@@ -61,7 +62,7 @@ def await_mirror(process, root):
     def has_arrived():
         return process.process.poll() is not None or process.rounds[-1]["root"] == root
 
-    wait_until(has_arrived, 90, "a round", pause=0.05)
+    wait_until(has_arrived, 90, "a round")
     assert process.process.poll() is None, process.errors.read_text()
 
 

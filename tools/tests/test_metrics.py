@@ -18,7 +18,7 @@ from monitoring import HTTP_FLAGS, fetch, http_address, metrics, page_status
 from replica_group import Group
 from stores import Redis
 from streamdiff_tools import ROOT, Server, free_port, ndjson, run, status, wait_until
-from test_health import connect, eventually, others
+from test_health import connect
 from test_repair import flip
 
 MONITORING = ROOT / "tools/monitoring"
@@ -50,6 +50,7 @@ def test_rule_tests_fire_every_alert():
     assert set(alerts) == set(fired)
 
 
+@pytest.mark.quick
 def test_metrics_count_what_clients_did(tmp_path):
     ndjson(tmp_path / "source.ndjson", 500)
     with Server(tmp_path / "data", *HTTP_FLAGS) as server, connect(server) as channel:
@@ -59,7 +60,7 @@ def test_metrics_count_what_clients_did(tmp_path):
         run("push", tmp_path / "source.ndjson", server=server)
         run("snapshot", "create", server=server)
         counters = status(server)["counters"]
-        eventually(lambda: metrics(server).get('keyspace_entries{keyspace="default"}') == 500, "the keyspaces")
+        wait_until(lambda: metrics(server).get('keyspace_entries{keyspace="default"}') == 500, 60, "the keyspaces")
         found = metrics(server)
         assert_lint_free(fetch(server, "/metrics").text)
     assert [name for name in counters if name not in found and f"{name}_total" not in found] == []
@@ -77,20 +78,20 @@ def test_metrics_count_what_clients_did(tmp_path):
 
 
 def test_dead_member_has_unknown_and_then_growing_lag(group):
-    dead = others(group, group.leader())[0]
+    leader, dead = group.leader(), group.followers()[0]
     dead.kill()
 
     def member():
-        return page_status(group.leader())["members"][dead.number - 1]
+        return page_status(leader)["members"][dead.number - 1]
 
-    eventually(lambda: member()["unreachable"], "the lost connection")
+    wait_until(lambda: member()["unreachable"], 60, "the lost connection")
     assert member()["lag"] != 0
     run("put", "k", "w", server=group)
     lag = f'member_lag_seconds{{member="{dead.number}"}}'
-    eventually(lambda: metrics(group.leader()).get(lag, 0) > 0.5, "the lag")
-    eventually(lambda: metrics(group.leader())["peer_connection_failures_total"], "a failed connection")
+    wait_until(lambda: metrics(leader).get(lag, 0) > 0.5, 60, "the lag")
+    wait_until(lambda: metrics(leader)["peer_connection_failures_total"], 60, "a failed connection")
     dead.start()
-    eventually(lambda: metrics(group.leader()).get(lag) == 0 and not member()["unreachable"], "the member")
+    wait_until(lambda: metrics(leader).get(lag) == 0 and not member()["unreachable"], 60, "the member")
 
 
 def test_counters_survive_a_repair(group, tmp_path):
@@ -98,7 +99,7 @@ def test_counters_survive_a_repair(group, tmp_path):
     (tmp_path / "tree/file").write_bytes(random.Random(1).randbytes(1 << 20))
     run("push", tmp_path / "tree", "--keyspace", "tree", server=group)
     group.agreed()
-    member = others(group, group.leader())[0]
+    member = group.followers()[0]
     member.stop()
     files = [*member.data_dir.glob("state/*.sst"), *member.data_dir.glob("state/*.blob")]
     flip(max(files, key=lambda path: path.stat().st_size), 500_000)
@@ -114,7 +115,7 @@ def test_counters_survive_a_repair(group, tmp_path):
         seen.update(now)
         return now["copies_taken_total"] and now["ready"]
 
-    wait_until(is_repaired, 90, "the repair", pause=0.05)
+    wait_until(is_repaired, 90, "the repair")
     # Only the replica that was replaced can have counted this.
     assert seen["reads_damaged_total"] > 0
 
@@ -159,7 +160,6 @@ def featured(group, tmp_path):
         yield server
 
 
-@pytest.mark.idle
 def test_every_dashboard_query_returns_data(group, featured, tmp_path):
     panels = json.loads((MONITORING / "dashboard.json").read_text())["panels"]
     assert len({panel["id"] for panel in panels}) == len(panels)

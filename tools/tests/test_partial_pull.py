@@ -7,16 +7,16 @@ import shutil
 import pytest
 
 from background_command import BackgroundCommand
+from file_trees import read_tree
 from local_files import run_unprivileged, write_tree
+from shared_server import own_keyspace
 from streamdiff_tools import run, run_json
 
 # The names around "a/b" sort just before, between and just after its keys.
 PART = {"a/b/one": b"1", "a/b/two": b"2", "a/b/deep/three": b"3"}
 OTHERS = {"a/b.txt": b"dot", "a/b0": b"zero", "a/bc/file": b"longer", "a/a": b"before", "top": b"top"}
 
-
-def files(root):
-    return {str(path.relative_to(root)): path.read_bytes() for path in root.rglob("*") if path.is_file()}
+server = own_keyspace
 
 
 @pytest.fixture
@@ -26,10 +26,11 @@ def source(tmp_path, server):
     return root
 
 
+@pytest.mark.quick
 def test_a_part_keeps_its_path_and_nothing_outside_it_changes(tmp_path, server, source):
     dest = tmp_path / "dest"
     result = run_json("pull", dest, "--path", "a/b", server=server)
-    assert (files(dest), result["entries_total"]) == (PART, 3)
+    assert (read_tree(dest), result["entries_total"]) == (PART, 3)
     for spelling in ("a/b/", "./a//b/.", "/a/b"):
         assert run_json("pull", dest, "--path", spelling, server=server)["mode"] == "equal"
 
@@ -41,7 +42,7 @@ def test_a_part_keeps_its_path_and_nothing_outside_it_changes(tmp_path, server, 
         "extra  a/b/extra\ndiffers  a/b/one\n"
     )
     run("pull", dest, "--path", "a/b", "--delete-anyway", server=server)
-    assert files(dest) == PART | local
+    assert read_tree(dest) == PART | local
     assert run("verify", dest, "--path", "a/b", server=server).stdout.startswith("equal: 3 files")
 
 
@@ -53,7 +54,7 @@ def test_files_links_and_any_bytes_can_be_selected(tmp_path, server, source):
     dest = tmp_path / "dest"
     paths = [flag for path in ("a/b.txt", "link", odd, "a/b", "a/b/deep") for flag in ("--path", path)]
     run("pull", dest, *paths, "--exclude", "/a/b/two", server=server)
-    assert sorted(files(dest)) == sorted(["a/b.txt", f"{odd}/file", "a/b/one", "a/b/deep/three"])
+    assert sorted(read_tree(dest)) == sorted(["a/b.txt", f"{odd}/file", "a/b/one", "a/b/deep/three"])
     assert os.readlink(dest / "link") == "a"
     assert "has no link/b" in run("pull", tmp_path / "new", "--path", "link/b", server=server, codes=(1,)).stderr
 
@@ -72,7 +73,7 @@ def test_a_wrong_path_changes_nothing(tmp_path, server, source):
         (["--path", "top", "--file"], 5, "omit --file"),
     ]:
         assert message in run("pull", dest, *flags, server=server, codes=(code,)).stderr
-        assert files(dest) == contents
+        assert read_tree(dest) == contents
     run("pull", tmp_path / "new", "--path", "a/typo", server=server, codes=(1,))
     run("put", "a/b", "value", "--keyspace", "plain", server=server)
     refused = run("pull", tmp_path / "new", "--path", "a", "--keyspace", "plain", server=server, codes=(5,))
@@ -87,14 +88,14 @@ def test_a_link_or_file_above_the_part_is_neither_followed_nor_replaced(tmp_path
     for dest in (with_file, with_link):
         refused = run("pull", dest, "--path", "a/b", "--delete-anyway", server=server, codes=(5,))
         assert "is a file or a link" in refused.stderr
-    assert (files(elsewhere), files(with_file)) == ({"b/mine": b"mine"}, {"a": b"mine"})
+    assert (read_tree(elsewhere), read_tree(with_file)) == ({"b/mine": b"mine"}, {"a": b"mine"})
 
 
 def test_the_guard_counts_within_the_part(tmp_path, server, source):
     contents = PART | {f"a/b/mine-{n}": b"%d." % n for n in range(4)} | {f"other/{n}": b"" for n in range(100)}
     dest = write_tree(tmp_path / "dest", contents)
     assert "4 of the 7 files" in run("pull", dest, "--path", "a/b", server=server, codes=(5,)).stderr
-    assert files(dest) == contents
+    assert read_tree(dest) == contents
 
 
 def test_the_cost_follows_the_part(tmp_path, server, source):
@@ -118,7 +119,7 @@ def test_an_archive_keeps_hard_links_whose_first_name_is_outside(tmp_path, serve
     run("push", source, "--archive", server=server)
     dest = write_tree(tmp_path / "dest", {"first": b"mine"})
     run("pull", dest, "--path", "part", server=server)
-    assert files(dest) == {"first": b"mine", "part/own": b"own", "part/x": b"shared", "part/y": b"shared"}
+    assert read_tree(dest) == {"first": b"mine", "part/own": b"own", "part/x": b"shared", "part/y": b"shared"}
     assert (dest / "part/x").samefile(dest / "part/y") and (dest / "part/own").stat().st_mtime == 1000
     assert run_json("pull", dest, "--path", "part", server=server)["entries_changed"] == 0
     run("verify", dest, "--path", "part", server=server)
@@ -149,11 +150,11 @@ def test_parts_of_versions_snapshots_and_deployments(tmp_path, server, source):
     assert (site / "current").resolve() == first
     run("push", write_tree(source, {"a/b/one": b"new"}), server=server)
     run("pull", site, "--atomic", "--path", "a/b", server=server)
-    assert (files(first), files(site / "current")) == (PART, PART | {"a/b/one": b"new"})
+    assert (read_tree(first), read_tree(site / "current")) == (PART, PART | {"a/b/one": b"new"})
     assert "old version" in run("pull", site, "--atomic", "--path", "top", server=server, codes=(5,)).stderr
     for at in ("v1", snapshot):
         run("pull", tmp_path / f"at-{at}", "--path", "a/b", "--at", at, server=server)
-        assert files(tmp_path / f"at-{at}") == PART
+        assert read_tree(tmp_path / f"at-{at}") == PART
 
 
 def test_a_follower_stops_when_its_part_is_gone(tmp_path, server, source):
@@ -166,7 +167,7 @@ def test_a_follower_stops_when_its_part_is_gone(tmp_path, server, source):
         (source / "a/b").rename(source / "a/moved")
         run("push", source, server=server)
         assert pull.process.wait(90) == 1
-    assert files(dest) == PART | {"a/b/new": b"new"}
+    assert read_tree(dest) == PART | {"a/b/new": b"new"}
 
 
 def test_a_follower_of_a_part_waits_for_the_first_push(tmp_path, server):
@@ -175,7 +176,7 @@ def test_a_follower_of_a_part_waits_for_the_first_push(tmp_path, server):
         pull.wait_until(lambda: "waiting for the first push" in pull.stderr.read_text(), "the warning")
         run("push", write_tree(tmp_path / "source", PART | OTHERS), server=server)
         pull.wait_until(pull.lines, "the first round")
-    assert files(tmp_path / "dest") == PART
+    assert read_tree(tmp_path / "dest") == PART
 
 
 def test_an_exclude_file_applies_to_push_pull_and_verify(tmp_path, server):
@@ -190,7 +191,7 @@ def test_an_exclude_file_applies_to_push_pull_and_verify(tmp_path, server):
     assert "extra  a.log" in run("verify", source, server=server, codes=(3,)).stdout
     dest = write_tree(tmp_path / "dest", {"b.log": b"mine"})
     run("pull", dest, "--exclude-from", "/dev/stdin", stdin="*.log\n", server=server)
-    assert files(dest) == kept | {"b.log": b"mine"}
+    assert read_tree(dest) == kept | {"b.log": b"mine"}
     run("push", write_tree(source, {"only-there.log": b""}), "--exclude-from", "/dev/null", server=server)
     run("verify", dest, *flags, server=server)
 
@@ -213,7 +214,7 @@ def test_an_exclude_file_that_cannot_be_followed_stops_the_command(tmp_path, ser
         if content:
             patterns.write_bytes(content)
         done = run("pull", dest, "--exclude-from", patterns, "--delete-anyway", server=server, codes=(64,))
-        assert message in done.stderr and files(dest) == {"mine.log": b"mine"}
+        assert message in done.stderr and read_tree(dest) == {"mine.log": b"mine"}
 
 
 def test_lost_and_found_stays_unless_the_keyspace_has_one(tmp_path, server, source):
@@ -223,12 +224,12 @@ def test_lost_and_found_stays_unless_the_keyspace_has_one(tmp_path, server, sour
     write_tree(dest, {"lost+found/#12": b"recovered", "a/lost+found/extra": b"extra"})
     assert run_json("pull", dest, server=server)["entries_deleted"] == 1
     assert run_json("pull", dest, server=server)["mode"] == "equal"
-    assert files(dest) == PART | OTHERS | {"lost+found/#12": b"recovered"}
+    assert read_tree(dest) == PART | OTHERS | {"lost+found/#12": b"recovered"}
     run("verify", dest, server=server)
 
     run("push", write_tree(source, {"lost+found/#13": b"pushed"}), server=server)
     run("pull", dest, server=server)
-    assert files(dest) == files(source)
+    assert read_tree(dest) == read_tree(source)
 
 
 def test_a_part_of_a_repository(tmp_path):
@@ -241,4 +242,4 @@ def test_a_part_of_a_repository(tmp_path):
     dest = write_tree(tmp_path / "dest", {"top": b"mine", "a/typo": b"mine"})
     assert run("pull", dest, *repository, "--path", "a/b", "--verbose").stdout.count("write  a/b/") == len(PART)
     assert "has no a/typo" in run("pull", dest, *repository, "--path", "a/typo", codes=(1,)).stderr
-    assert files(dest) == PART | {"top": b"mine", "a/typo": b"mine"}
+    assert read_tree(dest) == PART | {"top": b"mine", "a/typo": b"mine"}

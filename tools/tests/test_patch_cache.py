@@ -24,6 +24,10 @@ def counter(server, name):
     return status(server)["counters"][name]
 
 
+def wait_for_counter(server, name, least):
+    wait_until(lambda: counter(server, name) >= least, 60, f"{name} to reach {least}", pause=0.25)
+
+
 def push(server, tmp_path, files, *flags):
     return run_json("push", write_tree(tmp_path / "source", files), *flags, server=server)
 
@@ -57,6 +61,7 @@ def test_equal_roots_do_not_lead_to_another_keyspace(server, tmp_path):
     for files in (version(1), version(2), version(3)):
         push(server, tmp_path, files, "--keyspace", "secret")
     push(server, tmp_path, version(3), "--keyspace", "public")
+    wait_for_counter(server, "patches_encoded", 2)
     assert pull(server, write_tree(tmp_path / "a", version(1)), "--keyspace", "secret") == 2
     assert pull(server, write_tree(tmp_path / "b", version(1)), "--keyspace", "public") == 0
     run("drop", "secret", "--yes", server=server)
@@ -70,6 +75,7 @@ def test_a_patch_beyond_the_cache_is_not_kept(tmp_path, size):
     with Server(tmp_path / "data", "--patch-cache", size) as server:
         push(server, tmp_path, version(1))
         push(server, tmp_path, version(2) | {"new": noise(101)})
+        wait_for_counter(server, "patches_skipped", int(size != "0"))
         assert pull(server, write_tree(tmp_path / "dest", version(1))) == 0
         assert counter(server, "patches_skipped") == (size != "0")
 
@@ -86,12 +92,9 @@ def test_a_plain_push_is_compressed_against_the_old_values(server, tmp_path):
 def test_every_member_encodes_a_push(group, tmp_path):
     push(group, tmp_path, version(1))
     push(group, tmp_path, version(2))
-    wait_until(
-        lambda: all(group.status(each)["counters"]["patches_encoded"] == 1 for each in group.replicas),
-        60,
-        "a patch on every member",
-        pause=0.1,
-    )
+    for member in group.replicas:
+        wait_for_counter(member, "patches_encoded", 1)
+        assert counter(member, "patches_encoded") == 1
     former = group.leader()
     former.kill()
     assert group.leader() is not former
@@ -118,10 +121,12 @@ def test_a_mirror_takes_patches_in_its_first_and_later_rounds(server, target, tm
     run(*mirror_command(server, target, *flags))
     assert counter(target, "mirror_patches_decoded") == 1
     assert keyspace(target)["root"] == keyspace(server)["root"]
-    with FollowingMirror(tmp_path, server, target, *flags):
+    with FollowingMirror(tmp_path, server, target, *flags) as mirror:
         push(server, tmp_path, version(3), *flags)
         wanted = keyspace(server)["root"]
-        wait_until(lambda: keyspace(target)["root"] == wanted, 60, "equal roots", pause=0.1)
+        # The target has the root before the round ends and leaves its counters and its own patch.
+        wait_until(lambda: mirror.rounds[-1]["root"] == wanted, 60, "the round")
+    assert keyspace(target)["root"] == wanted
     assert counter(target, "mirror_patches_decoded") >= 2
     assert counter(target, "mirror_patches_declined") == 0
     assert pull(target, write_tree(tmp_path / "copy", version(1))) >= 1

@@ -12,6 +12,7 @@ import pytest
 
 import snapshots
 from background_command import BackgroundCommand
+from file_trees import read_tree
 from local_files import wait_until_cacheable, write_tree
 from lock_step import run_in_lock_step
 from streamdiff_tools import BINARY, ndjson, run, run_json, status, wait_until
@@ -28,15 +29,16 @@ def edit(path, seed=0):
     path.write_bytes(content[:offset] + b"inserted" + content[offset:])
 
 
-def files(root):
-    return {str(path.relative_to(root)): path.read_bytes() for path in root.rglob("*") if path.is_file()}
-
-
 def pull(dest, server, *flags, patches):
     """Pulls, and checks that it took this many patches without a fallback."""
     result = run_json("pull", dest, *flags, server=server)
     assert (result["patches"], result.get("patch_failure")) == (patches, None)
     return result
+
+
+def wait_for_patches(server, count):
+    """A pull that comes sooner waits at most 5 s for the encoder, which has a low priority."""
+    wait_until(lambda: status(server)["counters"]["patches_encoded"] == count, 60, "the patches", pause=0.25)
 
 
 @pytest.fixture
@@ -48,10 +50,11 @@ def trees(tmp_path, server):
     return source, tmp_path / "dest"
 
 
+@pytest.mark.quick
 def test_a_patch_carries_every_kind_of_change_and_writes_no_old_inode(server, trees, tmp_path):
     source, dest = trees
     subprocess.run(["cp", "-al", dest, tmp_path / "linked"], check=True)
-    before = files(dest)
+    before = read_tree(dest)
     edit(source / "d0/0")
     (source / "d0/3").unlink()
     (source / "d0/6").chmod(0o600)
@@ -63,8 +66,8 @@ def test_a_patch_carries_every_kind_of_change_and_writes_no_old_inode(server, tr
     result = pull(dest, server, patches=1)
     assert result["mode"] == "merkle" and result["bytes_received"] < 3000
     run("verify", dest, server=server)
-    assert files(dest) == files(source)
-    assert files(tmp_path / "linked") == before
+    assert read_tree(dest) == read_tree(source)
+    assert read_tree(tmp_path / "linked") == before
     assert (tmp_path / "linked/d0/6").stat().st_mode & 0o777 != 0o600
     assert (dest / "moved/1").samefile(tmp_path / "linked/d1/1")
     assert pull(dest, server, patches=0)["mode"] == "equal"
@@ -84,8 +87,9 @@ def test_a_chain_writes_only_its_net_effect(server, trees):
     edit(source / "renamed")
     write_tree(source, {"d0/3": original})
     run("push", source, server=server)
+    wait_for_patches(server, 3)
     assert pull(dest, server, patches=3)["entries_changed"] == 3
-    assert files(dest) == files(source) and (dest / "d0/3").stat().st_ino == inode
+    assert read_tree(dest) == read_tree(source) and (dest / "d0/3").stat().st_ino == inode
 
 
 @pytest.mark.parametrize("patches", [1, 0])
@@ -93,7 +97,7 @@ def test_the_guard_acts_before_the_first_write_and_discounts_renames(server, tre
     source, dest = trees
     if not patches:
         edit(dest / "d0/0")
-    before = files(dest)
+    before = read_tree(dest)
     for name in ("d1", "d2"):
         shutil.move(source / name, source.parent / name)
     write_tree(source, {"a-first": b"new"})
@@ -101,7 +105,7 @@ def test_the_guard_acts_before_the_first_write_and_discounts_renames(server, tre
     changed = dest.stat().st_mtime_ns
     assert "8 of the 12 files" in run("pull", dest, server=server, codes=(5,)).stderr
     assert status(server)["counters"]["patch_hits"] == patches
-    assert files(dest) == before and dest.stat().st_mtime_ns == changed
+    assert read_tree(dest) == before and dest.stat().st_mtime_ns == changed
     for name in ("d1", "d2"):
         shutil.move(source.parent / name, source / name)
     (source / "a-first").unlink()
@@ -110,31 +114,31 @@ def test_the_guard_acts_before_the_first_write_and_discounts_renames(server, tre
         (source / name).rename(source / f"new-{name}")
     run("push", source, server=server)
     pull(dest, server, patches=patches)
-    assert files(dest) == files(source)
+    assert read_tree(dest) == read_tree(source)
 
 
 def test_options_take_a_patch_or_compare(server, trees, tmp_path):
     source, dest = trees
     copies = [shutil.copytree(dest, tmp_path / f"copy-{number}") for number in range(4)]
-    before = files(dest)
+    before = read_tree(dest)
     edit(source / "d0/0")
     edit(source / "d1/1")
     (source / "d2/2").unlink()
     run("push", source, server=server)
-    snapshot, second = snapshots.create(server), files(source)
+    snapshot, second = snapshots.create(server), read_tree(source)
 
     planned = run_json("pull", dest, "--dry-run", server=server)
-    assert planned["entries_changed"] == 3 and files(dest) == before
+    assert planned["entries_changed"] == 3 and read_tree(dest) == before
     pull(dest, server, "--no-delete", "--rate-max", "1MiB/s", patches=1)
-    assert files(dest) == before | second
+    assert read_tree(dest) == before | second
     pull(copies[0], server, "--exclude", "/d1/1", patches=0)
-    assert files(copies[0]) == second | {"d1/1": before["d1/1"]}
+    assert read_tree(copies[0]) == second | {"d1/1": before["d1/1"]}
     pull(copies[3], server, "--delta", "never", patches=0)
 
     edit(source / "d0/3")
     run("push", source, server=server)
     pull(copies[1], server, "--at", snapshot, patches=1)
-    assert files(copies[1]) == second
+    assert read_tree(copies[1]) == second
     with BackgroundCommand(tmp_path, "pull", copies[2], "--follow", server=server) as follow:
         follow.wait_until(lambda: status(server)["counters"]["patch_hits"] == 3, "a patch for the first round")
         follow.wait_until(lambda: (copies[2] / "d0/3").read_bytes() == (source / "d0/3").read_bytes(), "its files")
@@ -153,6 +157,7 @@ def test_other_destinations_take_patches(server, tmp_path, kind):
     for number in range(2):
         changing.write_text(changing.read_text().split("\n", 1)[1].replace(" item ", f" changed {number} ", 30))
         run("push", source, *pushing, server=server)
+    wait_for_patches(server, 2)
     pull(dest, server, *pulling, patches=2)
     pulled = dest / "file" if kind == "archive" else dest
     assert sorted(pulled.read_text().splitlines()) == sorted(changing.read_text().splitlines())
@@ -170,6 +175,7 @@ def test_a_chain_of_many_changes_crosses_pages(server, tmp_path):
             del entries[key]
         entries |= {f"key/{number:05}": "x" * chance.randrange(400) for number in chance.sample(range(12_001), 700)}
         run("push", snapshots.write_entries(source, entries), server=server)
+    wait_for_patches(server, 2)
     pull(dest, server, patches=2)
     assert {line["key"]: line["value"] for line in map(json.loads, dest.read_text().splitlines())} == entries
 
@@ -187,11 +193,11 @@ def test_versions_are_pulled_by_patch(server, trees):
         run("push", source, "--atomic", server=server)
         result = run_json("pull", dest, server=server)
         assert result["patches"] == 1 and result["version"] == number + 2
-        assert files(dest) == files(source)
+        assert read_tree(dest) == read_tree(source)
 
 
 def test_a_follower_serves_patches(group, tmp_path):
-    follower = next(member for member in group.replicas if member is not group.leader())
+    follower = group.followers()[0]
     source = write_tree(tmp_path / "source", {"file": text(1, 50_000)})
     run("push", source, server=group)
     pull(tmp_path / "dest", follower, patches=0)
@@ -199,8 +205,9 @@ def test_a_follower_serves_patches(group, tmp_path):
     wait_until(lambda: run("get", "file", server=follower) and counters()["follower_reads"], 60, "a follower read")
     edit(source / "file")
     run("push", source, server=group)
+    wait_for_patches(follower, 1)
     pull(tmp_path / "dest", follower, patches=1)
-    assert counters()["patch_hits"] == 1 and files(tmp_path / "dest") == files(source)
+    assert counters()["patch_hits"] == 1 and read_tree(tmp_path / "dest") == read_tree(source)
 
 
 def damage_patch(flight, keeps_checksum_valid):
@@ -232,7 +239,7 @@ def test_a_damaged_patch_leads_to_a_comparison(server, trees, keeps_checksum_val
     write_tree(source, {"new": random.Random(1).randbytes(4000)})
     edit(source / "d0/0")
     run("push", source, server=server)
-    wait_until(lambda: status(server)["counters"]["patches_encoded"], 60, "the patch")
+    wait_for_patches(server, 1)
     damaged = []
 
     def alter(flight):
@@ -242,7 +249,7 @@ def test_a_damaged_patch_leads_to_a_comparison(server, trees, keeps_checksum_val
     result = json.loads(run_in_lock_step("pull", dest, "--json", server=server, alter=alter).stdout)
     assert damaged and result["patches"] == 0
     assert ("on the way" in result["patch_failure"]) != keeps_checksum_valid
-    assert files(dest) == files(source)
+    assert read_tree(dest) == read_tree(source)
 
 
 def test_a_pull_without_temporary_space_compares(server, trees, tmp_path, monkeypatch):
@@ -251,7 +258,7 @@ def test_a_pull_without_temporary_space_compares(server, trees, tmp_path, monkey
     run("push", source, server=server)
     monkeypatch.setenv("TMPDIR", str(tmp_path / "missing"))
     assert "TMPDIR" in run_json("pull", dest, server=server)["patch_failure"]
-    assert files(dest) == files(source)
+    assert read_tree(dest) == read_tree(source)
 
 
 def test_a_pull_that_fits_only_without_its_patch_compares(server, tmp_path, small_disk, monkeypatch):
@@ -261,10 +268,10 @@ def test_a_pull_that_fits_only_without_its_patch_compares(server, tmp_path, smal
     run("push", source, server=server)
     dest = shutil.copytree(source, disk / "dest")
     run("push", write_tree(source, {"file": old + added}), server=server)
-    wait_until(lambda: status(server)["counters"]["patches_encoded"], 60, "the patch")
+    wait_for_patches(server, 1)
     monkeypatch.setenv("TMPDIR", str(disk))
     assert "held the decoded patches" in run_json("pull", dest, server=server)["patch_failure"]
-    assert files(dest) == files(source)
+    assert read_tree(dest) == read_tree(source)
 
 
 @pytest.mark.parametrize(("pushes", "count", "size"), [(1, 400, 200), (2, 1, 300_000)])
@@ -275,13 +282,12 @@ def test_all_patches_and_their_keys_share_half_of_the_temporary_space(
     for number in range(pushes):
         write_tree(source, {f"{number}-{n:0200}": text(100 + number, size) for n in range(count)})
         run("push", source, server=server)
-    wait_until(lambda: status(server)["counters"]["patches_encoded"] == pushes, 60, "the patches")
+    wait_for_patches(server, pushes)
     monkeypatch.setenv("TMPDIR", str(small_disk(1)))
     assert "over half of the free space" in run_json("pull", dest, server=server)["patch_failure"]
-    assert files(dest) == files(source)
+    assert read_tree(dest) == read_tree(source)
 
 
-@pytest.mark.idle
 @pytest.mark.parametrize("name", ["file", "renamed"])
 def test_a_stale_scan_cache_leads_to_a_comparison(server, tmp_path, small_disk, name):
     dest = write_tree(small_disk(4) / "dest", {"file": text(1, 100_000), "other": b"other"})
@@ -297,10 +303,9 @@ def test_a_stale_scan_cache_leads_to_a_comparison(server, tmp_path, small_disk, 
             pytest.skip("this kernel notes every write to a mapped page")
     result = run_json("pull", dest, "--delete-anyway", server=server)
     assert result["patches"] == 0 and result["patch_failure"]
-    assert files(dest) == files(source)
+    assert read_tree(dest) == read_tree(source)
 
 
-@pytest.mark.idle
 def test_round_trips_and_wrong_guesses(server, tmp_path):
     source = write_tree(tmp_path / "source", {f"d{n % 20}/{n}": text(n, 3000) for n in range(1500)})
     run("push", source, server=server)
@@ -312,7 +317,7 @@ def test_round_trips_and_wrong_guesses(server, tmp_path):
         done = run_in_lock_step("pull", dest, "--json", server=server)
         result = json.loads(done.stdout)
         assert (result["mode"], result["patches"]) == (mode, patches)
-        assert files(dest) == files(source)
+        assert read_tree(dest) == read_tree(source)
         return done.round_trips
 
     # The first pull asks whether the keyspace is an archive. The second one knows from its scan cache.
@@ -321,15 +326,15 @@ def test_round_trips_and_wrong_guesses(server, tmp_path):
     for number in range(0, 1500, 7):
         edit(source / f"d{number % 20}/{number}")
     run("push", source, server=server)
-    wait_until(lambda: status(server)["counters"]["patches_encoded"], 60, "the patch")
+    wait_for_patches(server, 1)
     assert count(known, "merkle", 1) == 1
     assert 3 < count(edited, "merkle", 0) <= 11
 
-    before = files(known)
+    before = read_tree(known)
     run("put", "key", "value", "--keyspace", "plain", server=server)
     assert "DEST must be a file" in run("pull", known, "--keyspace", "plain", server=server, codes=(5,)).stderr
     missing = run("pull", known, "--keyspace", "missing", "--delete-anyway", server=server, codes=(1,))
-    assert "there is no keyspace missing" in missing.stderr and files(known) == before
+    assert "there is no keyspace missing" in missing.stderr and read_tree(known) == before
     os.utime(source / "d1/1", (1000, 1000))
     run("push", source, "--archive", "--keyspace", "archive", server=server)
     run("pull", known, "--keyspace", "archive", server=server)

@@ -7,11 +7,12 @@ import shutil
 
 import pytest
 
-from background_command import BackgroundCommand
+from background_command import BackgroundCommand, held_command
 from local_files import wait_until_cacheable, write_tree
+from shared_server import own_keyspace
 from streamdiff_tools import run, run_json
 
-pytestmark = pytest.mark.idle
+server = own_keyspace
 
 
 def test_a_failed_pull_does_not_leave_the_disk_full(server, tmp_path, small_disk):
@@ -28,7 +29,7 @@ def test_the_partial_file_of_a_killed_pull_yields_its_space(server, tmp_path, sm
     dest = disk / "dest"
     source = write_tree(tmp_path / "source", {name: random.Random(1).randbytes(3 << 20)})
     run("push", source, server=server)
-    with BackgroundCommand(tmp_path, "pull", dest, "--rate-max", "300KiB/s", server=server) as pull:
+    with held_command(tmp_path, "pull", dest, server=server, after=500_000, replies=True) as (pull, _):
         pull.wait_until(lambda: shutil.disk_usage(disk).used > 200_000, "a partial file")
     with pytest.raises(OSError, match="No space"):
         (disk / "filler").write_bytes(b"x" * (2 << 20))

@@ -11,21 +11,18 @@ from background_command import BackgroundCommand
 from broken_disk_shim import shim
 from local_files import wait_until_cacheable, write_tree
 from published_repository import PublishedRepository
-from streamdiff_tools import Server, run, run_json
+from shared_server import own_keyspace
+from streamdiff_tools import run, run_json
 
 OLD = random.Random(1).randbytes(1 << 20)
 NEW = OLD[:500_000] + b"edit" + OLD[500_004:]
+
+server = own_keyspace
 
 
 @pytest.fixture(scope="module")
 def library(tmp_path_factory):
     return shim(tmp_path_factory.mktemp("shim"), pathlib.Path(__file__).with_name("pull_races.c"))
-
-
-@pytest.fixture(scope="module")
-def server(tmp_path_factory):
-    with Server(tmp_path_factory.mktemp("server") / "data") as running:
-        yield running
 
 
 class Copy:
@@ -38,10 +35,9 @@ class Copy:
         self.dest = work / "dest"
         self.file = self.dest / "d/large"
         self.log = work / "races"
-        self.keyspace = ["--keyspace", f"k{random.Random(str(work)).getrandbits(64)}"]
 
     def run(self, *arguments, codes=(0,)):
-        return run_json(*arguments, *self.keyspace, server=self.server, codes=codes)
+        return run_json(*arguments, server=self.server, codes=codes)
 
     def push(self, content, *flags):
         self.run("push", write_tree(self.work / "source", {"d/large": content, "small": b"small"}), *flags)
@@ -148,7 +144,7 @@ def test_follow_confirms_what_it_wrote_without_a_cache_file(copy, monkeypatch):
     monkeypatch.setenv("STREAMDIFF_CACHE_DIR", "")
     copy.push(OLD)
     prefix = ["env", *(f"{name}={value}" for name, value in copy.environment("").items())]
-    arguments = ["pull", copy.dest, "--follow", "--json", *copy.keyspace]
+    arguments = ["pull", copy.dest, "--follow", "--json"]
     with BackgroundCommand(copy.work, *arguments, server=copy.server, prefix=prefix) as follower:
         follower.wait_until(follower.lines, "the first round")
         copy.push(NEW)
@@ -172,7 +168,7 @@ def test_an_edit_before_the_stamp_is_taken_is_found(copy, replaces):
     assert copy.pull("--dry-run", codes=None)["entries_changed"] == 1
     assert copy.count("fingerprint") == 1, "the stamp was the remembered one"
     copy.run("push", copy.dest)
-    assert run("get", "d/large", *copy.keyspace, server=copy.server, text=False).stdout == edited
+    assert run("get", "d/large", server=copy.server, text=False).stdout == edited
 
 
 def test_an_edit_with_a_restored_mtime_is_undone(copy):
@@ -204,7 +200,7 @@ def test_a_wrong_copy_never_gets_the_name(copy, race, flags):
     copy.pull(*flags)
     copy.push(NEW)
     with copy.racing(race):
-        done = run("pull", copy.dest, *flags, *copy.keyspace, server=copy.server, codes=None)
+        done = run("pull", copy.dest, *flags, server=copy.server, codes=None)
     assert copy.count("edit") == 1
     if done.returncode == 0:
         assert file.read_bytes() == NEW

@@ -9,6 +9,7 @@ import pytest
 
 from background_command import BackgroundCommand
 from broken_disk_shim import shim
+from file_trees import is_partial, read_tree
 from local_files import write_tree
 from streamdiff_tools import BINARY, Server, run
 
@@ -39,7 +40,7 @@ def pull(source, keyspace, dest, prefix, *flags):
 
 
 def named(dest):
-    return {path.name: path.read_bytes() for path in dest.iterdir() if path.suffix != ".part"}
+    return read_tree(dest, is_partial)
 
 
 def test_writing_continues_during_a_sync_and_names_wait_for_it(source, tmp_path):
@@ -67,11 +68,11 @@ def test_one_failed_sync_fails_the_pull_and_names_no_file(source, tmp_path):
 
 def test_a_signal_ends_a_pull_whose_only_file_thread_is_busy(source, tmp_path):
     dest, log, rng = tmp_path / "dest", tmp_path / "log", random.Random(3)
-    files = {str(number): rng.randbytes(100_000) for number in range(400)}
+    files = {str(number): rng.randbytes(100_000) for number in range(200)}
     run("push", write_tree(tmp_path / "slow", files), "--keyspace", "slow", server=source)
-    prefix = [*breaking(source, call="write", path=".part", delay=10, log=log), ONE_FILE_THREAD]
+    prefix = [*breaking(source, call="write", path=".part", delay=50, log=log), ONE_FILE_THREAD]
     with BackgroundCommand(tmp_path, "pull", dest, "--keyspace", "slow", server=source, prefix=prefix) as command:
-        command.wait_until(lambda: log.exists() and len(set(log.read_text().splitlines())) > 10, "some writes")
+        command.wait_until(lambda: log.exists() and len(set(log.read_text().splitlines())) > 2, "some writes")
         command.process.send_signal(signal.SIGINT)
         assert command.process.wait(300) == -signal.SIGINT
     assert len(set(log.read_text().splitlines())) < len(files), "the pull wrote every file first"

@@ -22,6 +22,7 @@ def keyspaces(server):
     return {each["name"] for each in status(server)["keyspaces"] if each["entries"]}
 
 
+@pytest.mark.quick
 def test_flags_win_over_the_remote_and_the_remote_over_the_environment(server, config, monkeypatch):
     config.write_text(
         f"[full]\nserver = {server.address}\nkeyspace = remote\n[bare]\nserver = {server.address}\n"

@@ -10,9 +10,13 @@ import subprocess
 import pytest
 
 from background_command import BackgroundCommand
+from file_trees import is_partial, read_tree
 from local_files import write_tree
 from mirrors import mirror_command
-from streamdiff_tools import BINARY, Server, keyspace, run, run_json
+from shared_server import own_keyspace, own_status
+from streamdiff_tools import BINARY, Server, run, run_json
+
+server = own_keyspace
 
 
 def noise(seed, size=30_000):
@@ -26,8 +30,7 @@ def rewrite(root, files):
 
 def read(root):
     """Files by path, without partial files."""
-    paths = (path for path in root.rglob("*") if path.is_file() and path.suffix != ".part")
-    return {str(path.relative_to(root)): path.read_bytes() for path in paths}
+    return read_tree(root, is_partial)
 
 
 def release(root):
@@ -56,7 +59,7 @@ def test_a_renamed_directory_passes_every_guard(server, tmp_path, name):
         for command, path in (("push", source), ("pull", dest)):
             run(command, path, "--dry-run", server=server)
             assert run_json(command, path, server=server)["entries_deleted"] == 24
-        root = keyspace(server)["root"]
+        root = own_status(server)["root"]
         assert run_json(*mirror_command(server, target))["root"] == root
         follower.wait_until(lambda: follower.lines()[-1]["root"] == root, "the rename")
     assert read(dest) == read(followed) == read(source)
@@ -90,6 +93,7 @@ def test_renames_need_no_space(server, tmp_path, small_disk, flags):
         assert read(dest) == files
 
 
+@pytest.mark.quick
 def test_a_copy_gets_its_own_inode_and_a_moved_file_its_new_mode(server, tmp_path):
     dest = write_tree(tmp_path / "dest", {"old": noise(1), "stays": noise(2), "shared": noise(3)})
     os.link(dest / "shared", tmp_path / "backup")
@@ -165,7 +169,8 @@ def test_a_large_rotation_overwrites_nothing_early(server, tmp_path):
     os.mkfifo(dest / "z/pipe")
     run("push", source, server=server)
     run("pull", dest, server=server, codes=(2,))
-    assert [read(dest)[name][:5] for name in "abc"] == [b"old a", b"new b", b"new c"]
+    pulled = read(dest)
+    assert [pulled[name][:5] for name in "abc"] == [b"old a", b"new b", b"new c"]
 
 
 @pytest.mark.parametrize("call", ["renameat", "linkat", "unlinkat"])

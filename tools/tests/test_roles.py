@@ -101,7 +101,7 @@ def authority(tmp_path_factory):
 
 @pytest.fixture(scope="module")
 def secured(tmp_path_factory, authority):
-    with Group(tmp_path_factory.mktemp("group"), arguments=[*authority["node"].flags, "--election=1500ms"]) as group:
+    with Group(tmp_path_factory.mktemp("group"), arguments=authority["node"].flags) as group:
         group.client_flags = authority["operator"].flags
         run("put", "k", "v", server=group)
         group.agreed()
@@ -130,17 +130,6 @@ def admitted(authority, *call, **options):
     return {name for name in CALLERS if outcome(authority[name], *call, **options) != DENIED}
 
 
-def test_every_served_method_has_its_roles(secured, authority):
-    leader = secured.leader()
-    found = {}
-    for path in declared_methods():
-        if outcome(authority["operator"], leader, path, b"") != grpc.StatusCode.UNIMPLEMENTED:
-            name = path.rsplit(".", 1)[1]
-            found[name] = admitted(authority, leader, path, b"")
-            assert found[name] == ALLOWED.get(name), f"{path} needs the same entry here and in MethodRoles"
-    assert found == ALLOWED
-
-
 def test_a_denied_call_is_logged(secured, authority):
     leader, path = secured.leader(), "/streamdiff.v1.Peer/Copy"
 
@@ -152,6 +141,18 @@ def test_a_denied_call_is_logged(secured, authority):
     wait_until(is_logged, 60, "the refusal in the log", pause=0.5)
 
 
+def test_every_served_method_has_its_roles(secured, authority):
+    leader = secured.leader()
+    found = {}
+    for path in declared_methods():
+        if outcome(authority["operator"], leader, path, b"") != grpc.StatusCode.UNIMPLEMENTED:
+            name = path.rsplit(".", 1)[1]
+            found[name] = admitted(authority, leader, path, b"")
+            assert found[name] == ALLOWED.get(name), f"{path} needs the same entry here and in MethodRoles"
+    assert found == ALLOWED
+
+
+@pytest.mark.quick
 def test_a_sync_is_authorized_by_its_hello(secured, authority):
     leader = secured.leader()
     sender, receiver, compares, repairs = field(1, 1), field(1, 2), field(13, 1), field(18, 1)

@@ -11,9 +11,10 @@ import time
 import pytest
 
 from local_files import wait_until_cacheable, write_tree
-from streamdiff_tools import BINARY, run, run_json
+from shared_server import own_keyspace
+from streamdiff_tools import BINARY, run, run_json, wait_until
 
-pytestmark = pytest.mark.idle
+server = own_keyspace
 
 
 @pytest.fixture(autouse=True)
@@ -69,11 +70,13 @@ def test_a_second_write_to_a_mapped_page_is_pushed(source, server):
 
 
 def test_a_file_that_had_just_changed_is_read_again(source, server):
-    start = time.monotonic()
-    (source / "one.dat").write_bytes(b"recent")
-    run("push", source, server=server)
-    if time.monotonic() - start > 1.9:
-        pytest.skip("the machine was too slow to scan the file within two seconds")
+    def pushes_a_recent_change():
+        start = time.monotonic()
+        (source / "one.dat").write_bytes(b"recent")
+        run("push", source, server=server)
+        return time.monotonic() - start < 1.9
+
+    wait_until(pushes_a_recent_change, 60, "a push within two seconds of a write")
     assert opened("push", source, server=server) == {"one.dat"}
 
 

@@ -8,6 +8,7 @@ import struct
 import pytest
 
 from local_files import run_unprivileged, write_tree
+from shared_server import own_keyspace, own_status
 from streamdiff_tools import Server, run, run_json
 
 # In the first 40 messages `thread` equals `id`, so either could be the key.
@@ -20,6 +21,8 @@ ACL = struct.pack("<I", 2) + b"".join(struct.pack("<HHi", *entry) for entry in A
 
 as_root = pytest.mark.skipif(os.geteuid() != 0, reason="needs files of another user")
 
+server = own_keyspace
+
 
 def lines(records):
     return "".join(json.dumps(record) + "\n" for record in records)
@@ -29,9 +32,9 @@ def push_records(server, records):
     run("push", "-", "--key", "id", "--delete-anyway", stdin=lines(records), server=server)
 
 
-def push_values(server, values, keyspace="default"):
+def push_values(server, values, *flags):
     entries = lines({"key": str(n), "value": value} for n, value in enumerate(values))
-    run("push", "-", "--keyspace", keyspace, stdin=entries, server=server)
+    run("push", "-", *flags, stdin=entries, server=server)
 
 
 def assert_refused(server, dest, *flags, words):
@@ -110,7 +113,7 @@ def test_an_unrelated_file_is_found_although_its_first_keys_are_not_shared(serve
 def test_values_without_keys_replace_only_their_own_file(server, tmp_path):
     dest = tmp_path / "out"
     push_values(server, ["a", "b", "c"])
-    push_values(server, ["x", "y", "z"], keyspace="other")
+    push_values(server, ["x", "y", "z"], "--keyspace", "other")
     dest.write_text("my\nown\nnotes\n")
     assert_refused(server, dest, words="delete 3 of the 3 lines")
     dest.write_text("a\r\nb\r\nolder\r\n")
@@ -135,7 +138,7 @@ def test_a_push_of_one_file_deletes_no_other_path(server, tmp_path, other):
     for mode in (["--dry-run"], []):
         message = run("push", tree / "disk.img", "--file", *mode, server=server, codes=(5,)).stderr
         assert f"also holds {other.split('/')[0]}" in message and "--no-delete" in message
-    assert run_json("status", server=server)["keyspaces"][0]["root"] == root
+    assert own_status(server)["root"] == root
     run("push", tree / "disk.img", "--file", "--no-delete", server=server)
     run("verify", tree, server=server)
     run("push", tree / "disk.img", "--file", "--delete-anyway", server=server)

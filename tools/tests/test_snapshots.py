@@ -12,9 +12,9 @@ from concurrent.futures import ThreadPoolExecutor
 import grpc
 import pytest
 
+from background_command import held_command
 from broken_disk_shim import shim
 from snapshots import create, kept, roots, write_entries, write_tree, writing
-from streamdiff_grpc import stubs
 from streamdiff_tools import BINARY, Server, run, run_json, status, wait_until
 from versions import repair
 
@@ -29,18 +29,21 @@ def folders(server):
 def wait_for_automatic(server):
     """Writes a key, and returns the automatic snapshot that includes it."""
     index = run_json("put", "k", "v", server=server)["index"]
-    wait_until(lambda: max(kept(server, "automatic"), default=0) > index, 90, "an automatic snapshot", pause=0.1)
-    return kept(server, "automatic")[-1]
+
+    def later():
+        return [each for each in kept(server, "automatic") if each > index]
+
+    return wait_until(later, 90, "an automatic snapshot", pause=0.25)[-1]
 
 
-def test_a_snapshot_holds_exactly_the_writes_up_to_its_index(server, tmp_path):
-    messages, service = stubs(tmp_path)
+def test_a_snapshot_holds_exactly_the_writes_up_to_its_index(server, modules):
+    messages, service = modules
     done, written, numbers = threading.Event(), {}, itertools.count()
     with grpc.insecure_channel(server.address) as channel, ThreadPoolExecutor(4) as pool:
         stub = service.KeyValueStub(channel)
 
         def write():
-            while not done.is_set():
+            while not done.wait(0.005):
                 key = b"%d" % next(numbers)
                 written[key] = stub.Put(messages.PutRequest(key=key, value=key)).index
 
@@ -92,11 +95,10 @@ def test_members_hold_the_same_snapshot_across_restarts_and_repairs(group):
     run("put", "k", "old", server=group)
     index = create(group)
     run("put", "k", "new", server=group)
-    leader = group.leader()
-    follower = next(member for member in group.replicas if member is not leader)
+    follower = group.followers()[0]
     repair(group, follower, lambda member: (member.data_dir / "state/CURRENT").write_text("damaged"))
     for member in group.replicas:
-        wait_until(lambda member=member: kept(member) == [index], 30, "the snapshot", pause=0.05)
+        wait_until(lambda member=member: kept(member) == [index], 30, "the snapshot")
         assert run("get", "k", "--at", index, server=member).stdout == "old"
     for member in group.replicas[:2]:
         run("snapshot", "delete", index, "--local", server=member)
@@ -113,25 +115,28 @@ def test_members_hold_the_same_snapshot_across_restarts_and_repairs(group):
 @pytest.mark.parametrize("loss", ["revoked", "deleted", "restarted"])
 def test_a_lost_lease_ends_a_pull_and_leaves_its_destination(loss, server, tmp_path):
     source = random.Random(1)
-    entries = {str(key): source.randbytes(4000).hex() for key in range(300)}
+    entries = {str(key): source.randbytes(4000).hex() for key in range(100)}
     run("push", write_entries(tmp_path / "source", entries), server=server)
     index = create(server)
-    command = [BINARY, "pull", tmp_path / "copy", "--at", str(index), "--rate-max", "20kB", "--server", server.address]
-    with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as pull:
-        wait_until(lambda: status(server)["sessions"], 30, "the pull", pause=0.05)
+    command = ["pull", tmp_path / "copy", "--at", index, "--inflight-max", "64KiB"]
+    with held_command(tmp_path, *command, server=server, after=100_000, replies=True) as (pull, hold):
         (lease,) = run_json("snapshot", "leases", server=server)["leases"]
+        assert status(server)["sessions"]
         if loss == "restarted":
             server.kill()
             server.start()
         else:
             run("snapshot", *(("revoke", lease["id"]) if loss == "revoked" else ("delete", index)), server=server)
-        message = pull.communicate(timeout=60)[1]
-    assert pull.returncode == 5
+        wait_until(lambda: not status(server)["sessions"], 60, "the server to end the pull")
+        hold.resume()
+        assert pull.process.wait(60) == 5
+    message = pull.stderr.read_text()
     assert f"the lease on snapshot {index} is lost" in message
     assert loss in message
     assert not (tmp_path / "copy").exists()
 
 
+@pytest.mark.quick
 def test_proofs_are_checked_against_the_given_root(server, tmp_path):
     run("push", write_entries(tmp_path / "source", {str(key): "old" for key in range(500)}), server=server)
     site = write_tree(tmp_path / "site", 2, 50_000)
@@ -222,11 +227,11 @@ def test_a_damaged_snapshot_is_reported_and_spares_the_live_state(pattern, serve
 
 def test_tune_changes_the_policy_and_manual_snapshots_stay(server):
     manual = create(server)
-    wait_until(lambda: "of 10000 entries" in status(server)["snapshots"]["waiting"], 30, "the reason", pause=0.05)
+    wait_until(lambda: "of 10000 entries" in status(server)["snapshots"]["waiting"], 30, "the reason")
     run("tune", "snapshot-entries=1", "snapshot-interval=1s", "snapshot-keep=1", server=server)
     wait_for_automatic(server)
     newest = wait_for_automatic(server)
-    wait_until(lambda: kept(server, "automatic") == [newest], 30, "the older one to go", pause=0.1)
+    wait_until(lambda: kept(server, "automatic") == [newest], 30, "the older one to go", pause=0.25)
     assert kept(server) == [manual]
     assert (server.data_dir / "format").read_text() == "streamdiff data 1\n"
 
@@ -240,8 +245,8 @@ def test_automatic_snapshots_do_not_keep_deleted_data(tmp_path):
         run("push", write_tree(tmp_path / "site", 24, MIB), "--keyspace", "site", server=server)
         index = wait_for_automatic(server)
         run("drop", "site", "--yes", server=server)
-        wait_until(lambda: index not in kept(server, "automatic"), 60, "the release", pause=0.2)
-        wait_until(lambda: table_bytes() < MIB, 60, "the disk space", pause=0.2)
+        wait_until(lambda: index not in kept(server, "automatic"), 60, "the release", pause=0.25)
+        wait_until(lambda: table_bytes() < MIB, 60, "the disk space", pause=0.25)
         assert f"deleted snapshot {index}: it pins mostly deleted data" in server.log_text()
 
 
@@ -255,11 +260,11 @@ def test_snapshot_keep_retains_deleted_data_within_the_budget(tmp_path):
         index = wait_for_automatic(server)
         run("drop", "site", "--yes", server=server)
         run("compact", server=server)
-        wait_until(lambda: pinned() >= 10 * MIB, 60, "the compaction", pause=0.1)
+        wait_until(lambda: pinned() >= 10 * MIB, 60, "the compaction", pause=0.25)
         wait_for_automatic(server)  # each new snapshot makes the server review all of them
         run("verify", tmp_path / "site", "--keyspace", "site", "--at", index, server=server)
         run("tune", "snapshot-budget=1MiB", server=server)
-        wait_until(lambda: index not in kept(server, "automatic"), 60, "the release", pause=0.1)
+        wait_until(lambda: index not in kept(server, "automatic"), 60, "the release", pause=0.25)
 
 
 def test_automatic_snapshots_go_before_the_disk_floor(small_disk):
@@ -268,8 +273,8 @@ def test_automatic_snapshots_go_before_the_disk_floor(small_disk):
         manual = create(server)
         wait_for_automatic(server)
         (disk / "ballast").write_bytes(bytes(shutil.disk_usage(disk).free - 72 * MIB))
-        wait_until(lambda: "floor" in status(server)["snapshots"]["waiting"], 30, "the reason", pause=0.1)
-        wait_until(lambda: folders(server) == [str(manual)], 30, "the release", pause=0.1)
+        wait_until(lambda: "floor" in status(server)["snapshots"]["waiting"], 30, "the reason", pause=0.25)
+        wait_until(lambda: folders(server) == [str(manual)], 30, "the release", pause=0.25)
         run("put", "still", "writable", server=server)
 
 

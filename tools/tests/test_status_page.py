@@ -14,7 +14,7 @@ from monitoring import HTTP_FLAGS, http_address, page_status
 from replica_group import Group
 from streamdiff_tools import BINARY, Server, keyspace, run
 from sync_client import generate_stubs
-from test_health import connect, others
+from test_health import connect
 
 MARKUP = "<img src=x onerror=alert(1)>"
 expect.set_options(timeout=60_000)
@@ -62,13 +62,12 @@ def assert_fits_a_phone(page):
 
 
 def test_group_with_a_member_down_and_a_transfer(browser, tmp_path):
-    # A starting browser must not cause an election.
-    with Group(tmp_path, arguments=[*HTTP_FLAGS, "--election", "2s"]) as group:
+    with Group(tmp_path, arguments=HTTP_FLAGS) as group:
         run("put", "k", "v", server=group)
         group.agreed()
         run("verify", "--group", server=group)
         leader = group.leader()
-        dead, follower = others(group, leader)
+        dead, follower = group.followers()
         with opened(browser, leader) as (page, problems):
             expect(page.locator("h1.ok")).to_have_text("All 3 members are healthy.")
             expect(page.locator("#keyspaces")).to_contain_text("equal on 3 of 3 members")

@@ -42,7 +42,7 @@ def first_bytes(server, context):
 
 
 def wait_for_log(server, words):
-    wait_until(lambda: words in server.log_text(), 30, f"{words!r} in the log", pause=0.05)
+    wait_until(lambda: words in server.log_text(), 30, f"{words!r} in the log")
 
 
 @contextlib.contextmanager
@@ -53,6 +53,7 @@ def open_stream(identity, server):
         yield stream
 
 
+@pytest.mark.quick
 def test_each_refusal_names_its_cause(secured, authority, tmp_path):
     alice = authority["alice"]
     stranger = Authority(tmp_path / "other").client("alice")

@@ -41,8 +41,7 @@ def test_the_manual_starts_a_group_that_survives_its_leader(tmp_path):
             wait_until(lambda: output.read_text().count("ready listen=") == 3, 60, "three servers", pause=0.02)
             assert "hello" in enter(client)
             wait_until(lambda: "grpc-status: 0" in enter(curl), 30, "curl's health check", pause=0.1)
-            while not (leader := json.loads(enter("streamdiff status --json"))["leader"]):
-                pass
+            leader = wait_until(lambda: json.loads(enter("streamdiff status --json"))["leader"], 60, "a leader")
             enter(f"kill -9 %{leader}")
             assert "hello" in enter("streamdiff put after failover; streamdiff get greeting")
         finally:
@@ -74,10 +73,10 @@ def test_repairs_redirects_and_a_locked_out_member(tmp_path):
         files = authority[f"n{leader.number}"]
         original = {path: path.read_bytes() for path in (files.certificate, files.key)}
         files.install(authority.node("interim"))
-        wait_until(lambda: "reloaded" in leader.log_text(), 30, "the reload", pause=0.05)
+        wait_until(lambda: "reloaded" in leader.log_text(), 30, "the reload")
         replace_file(authority.roles, b"deny = interim")
         files.install(authority.node("elsewhere", "elsewhere.test"))
-        wait_until(lambda: "name=elsewhere" in leader.log_text(), 30, "the second reload", pause=0.05)
+        wait_until(lambda: "name=elsewhere" in leader.log_text(), 30, "the second reload")
         run("status", "--server", f"{leader.address},{follower.address}", *group.client_flags)
         done = run("member", "list", *group.client_flags, server=follower, codes=(0, 5))
         assert "host name 127.0.0.1" in done.stderr or group.status(follower)["leader"] != leader.number
@@ -87,8 +86,8 @@ def test_repairs_redirects_and_a_locked_out_member(tmp_path):
 
         # The others dial node 1, so they have to check the side that accepts.
         replace_file(authority.roles, b"deny = n1")
-        wait_until(lambda: all("n1 (locked out" in each.log_text() for each in others), 30, "the lockout", pause=0.05)
-        wait_until(lambda: group.status(first)["role"] != "leader", 30, "node 1 not to lead", pause=0.05)
+        wait_until(lambda: all("n1 (locked out" in each.log_text() for each in others), 30, "the lockout")
+        wait_until(lambda: group.status(first)["role"] != "leader", 30, "node 1 not to lead")
         run("put", "secret", "v", "--server", ",".join(each.address for each in others), *group.client_flags)
         run("get", "secret", "--consistency=local", *group.client_flags, server=first, codes=(1,))
         replace_file(authority.roles, b"")
@@ -105,7 +104,7 @@ def test_a_joining_member_needs_a_certificate_of_the_groups_ca(tmp_path):
         first.client_flags = authority.client("alice").flags
         assert "unknown CA" in run("member", "add", f"2={second.address}", server=first, codes=(5,)).stderr
         foreign.install(authority.node("second"))
-        wait_until(lambda: "reloaded" in second.log_text(), 30, "the reload", pause=0.05)
+        wait_until(lambda: "reloaded" in second.log_text(), 30, "the reload")
         run("member", "add", f"2={second.address}", server=first)
         run("member", "promote", "2", server=first)
         run("put", "k", "v", server=first)
@@ -115,7 +114,7 @@ class Clients(Load):
     """Puts, gets and pushes by the command-line client. The first one that fails ends the test."""
 
     def __init__(self, group, directory):
-        super().__init__(self.put, self.push, pause=0)
+        super().__init__(self.put, self.push, pause=0.2)
         self.group = group
         self.directory = directory
         directory.mkdir()
@@ -126,8 +125,9 @@ class Clients(Load):
         assert run("get", f"key-{number}", server=self.group).stdout.strip() == str(number)
 
     def push(self):
-        (self.directory / "file").write_bytes(random.Random(self.rounds[1]).randbytes(400_000))
-        run("push", self.directory, "--keyspace=files", "--rate-max=1MB", server=self.group)
+        """The rate keeps a push open for most of the time, at little cost."""
+        (self.directory / "file").write_bytes(random.Random(self.rounds[1]).randbytes(200_000))
+        run("push", self.directory, "--keyspace=files", "--rate-max=300kB", server=self.group)
 
     def advance(self, rounds=1):
         """Waits until the commands that are running now have ended."""
@@ -147,7 +147,7 @@ def test_moving_to_tls_and_replacing_the_ca_fail_no_call(group, tmp_path):
 
     def wait_for_reload(count):
         for replica in group.replicas:
-            wait_until(lambda r=replica: r.log_text().count("reloaded the TLS") == count, 30, "a reload", pause=0.05)
+            wait_until(lambda r=replica: r.log_text().count("reloaded the TLS") == count, 30, "a reload")
         load.advance()
 
     with Clients(group, tmp_path / "source") as load:

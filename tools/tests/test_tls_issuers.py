@@ -57,7 +57,7 @@ def alarms(server):
 
 
 def wait_for_log(server, words, start=0):
-    wait_until(lambda: words in server.log_text()[start:], 30, f"{words!r} in the log", pause=0.05)
+    wait_until(lambda: words in server.log_text()[start:], 30, f"{words!r} in the log")
 
 
 def client_context(identity=None):
@@ -81,7 +81,7 @@ def presents(server, issued):
 
 
 def wait_until_presents(server, issued):
-    wait_until(lambda: presents(server, issued), 30, "the new certificate", pause=0.05)
+    wait_until(lambda: presents(server, issued), 30, "the new certificate")
 
 
 def metrics_status(server, identity):
@@ -187,10 +187,10 @@ def test_a_member_keeps_its_certificate_when_the_others_would_refuse_the_renewal
         assert metrics(first)["tls_certificate_unfit"] == 1
         assert REFUSAL in signal_upgrade(first, "upgrade refused").split("upgrade refused")[1]
         site.files("n1", site.issuing.leaf("node", usage="clientAuth"))
-        wait_until(lambda: "serverAuth" in alarms(first), 30, "the failed reload", pause=0.05)
+        wait_until(lambda: "serverAuth" in alarms(first), 30, "the failed reload")
         assert "reload failed" in alarms(first) and REFUSAL not in alarms(first)
         site.files("n1", renewal)
-        wait_until(lambda: cause in alarms(first), 30, "the refusal of the restored file", pause=0.05)
+        wait_until(lambda: cause in alarms(first), 30, "the refusal of the restored file")
         assert presents(first, working)
         second.kill()
         group.rejoin(second)

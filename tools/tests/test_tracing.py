@@ -10,11 +10,14 @@ from certificates import Authority
 from group_client import GroupClient
 from otlp_collector import Collector, Refusal
 from replica_group import Group
+from shared_server import own_keyspace
 from streamdiff_tools import Server, free_port, ndjson, run, run_json, status, wait_until
 
 PUT, SYNC = "streamdiff.v1.KeyValue/Put", "streamdiff.v1.StreamDiff/Sync"
 TRACE, PARENT = "5d1e7a90c3b24f68a1d04e9b7c26f385", "00c4e19a7b3d5f62"
 both_protocols = pytest.mark.parametrize("protocol", ["grpc", "http/protobuf"])
+
+server = own_keyspace
 
 
 @pytest.fixture
@@ -90,8 +93,8 @@ def test_one_trace_reaches_from_the_client_to_every_member(tmp_path, collector, 
 
 def test_a_forwarded_call_continues_the_trace_of_a_stock_client(tmp_path, collector, export, modules):
     export(collector.environment())
-    with Group(tmp_path, arguments=["--election", "1s"]) as group:
-        follower = group.replicas[group.leader().number % 3]
+    with Group(tmp_path) as group:
+        follower = group.followers()[0]
         run("put", "first", "v", server=group)
         group.agreed()
         client = GroupClient([follower], modules)
@@ -103,6 +106,7 @@ def test_a_forwarded_call_continues_the_trace_of_a_stock_client(tmp_path, collec
     assert {span.message.trace_state for span in collector.named(PUT, TRACE)} == {"vendor=1"}
 
 
+@pytest.mark.quick
 def test_the_caller_decides_on_sampling_and_a_stop_flushes(tmp_path, collector, modules):
     environment = collector.environment() | {"OTEL_BSP_SCHEDULE_DELAY": "600000"}
     with Server(tmp_path / "data", environment=environment) as server:
@@ -193,8 +197,8 @@ def test_a_command_retries_only_what_the_specification_allows(server, collector,
 def test_a_redirect_is_not_an_error(tmp_path, collector, export):
     export(collector.environment())
     ndjson(tmp_path / "lines.ndjson", 10)
-    with Group(tmp_path, arguments=["--election", "1s"]) as group:
-        follower = group.replicas[group.leader().number % 3]
+    with Group(tmp_path) as group:
+        follower = group.followers()[0]
         run("put", "first", "v", server=group)
         group.agreed()
         run("push", tmp_path / "lines.ndjson", "--keyspace", "pushed", server=follower)

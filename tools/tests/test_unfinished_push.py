@@ -17,10 +17,12 @@ from background_command import BackgroundCommand
 from file_trees import read_tree
 from mirrors import FollowingMirror, mirror_command
 from monitoring import HTTP_FLAGS, metrics, page_status
+from proxy_faults import Hold
 from stock_files import FilesClient, module
 from streamdiff_tools import BINARY, ROOT, Server, run, run_json, scratch, status, wait_until
+from tcp_proxy import Proxy
 from test_disk_space import leave_free
-from unfinished_pushes import HoldingProxy, described, interrupt_push, is_marked, started_push, write_release
+from unfinished_pushes import MOST_OF_A_RELEASE, described, held_push, interrupt_push, is_marked, write_release
 
 FIXTURE = ROOT / "Tests/Fixtures/unfinished-push/data.tar.xz"
 WARNING = "unfinished push"
@@ -45,15 +47,14 @@ def site(tmp_path, old):
 
 
 @contextlib.contextmanager
-def held_push(source, server):
+def running_push(source, server):
     """A running push. Calling the result lets it complete."""
-    with HoldingProxy(server) as proxy, started_push(source, server, through=proxy.address) as push:
+    with held_push(source, server) as (push, hold):
 
         def complete():
-            proxy.release()
+            hold.resume()
             assert push.wait(60) == 0, push.stderr.read()
 
-        assert proxy.is_holding.wait(60)
         yield complete
 
 
@@ -211,27 +212,30 @@ def test_a_mirror_target_has_the_mark_while_its_content_is_unfinished(tmp_path, 
     assert not is_marked(server)
     with FollowingMirror(tmp_path, site, server):
         interrupt_push(new, site)
-        wait_until(lambda: described(server)["root"] == described(site)["root"], 60, "a round", pause=0.05)
+        wait_until(lambda: described(server)["root"] == described(site)["root"], 60, "a round")
         assert is_marked(server)
         run("push", new, server=site)
-        wait_until(lambda: not is_marked(server), 60, "the end of the mark", pause=0.05)
+        wait_until(lambda: not is_marked(server), 60, "the end of the mark")
         assert described(server)["root"] == described(site)["root"]
 
 
 def test_a_half_applied_mirror_round_marks_the_target(tmp_path, site, server):
-    with HoldingProxy(server) as proxy, BackgroundCommand(tmp_path, *mirror_command(site, proxy)) as mirror:
+    hold = Hold(MOST_OF_A_RELEASE)
+    with Proxy(server.address, hold) as proxy, BackgroundCommand(tmp_path, *mirror_command(site, proxy)) as mirror:
+        hold.wait()
         mirror.wait_until(lambda: described(server).get("entries"), "a part of the round")
         assert is_marked(server)
-        proxy.release()
+        hold.resume()
         assert mirror.process.wait(60) == 0
     assert not is_marked(server)
 
 
+@pytest.mark.quick
 def test_a_follower_writes_only_completed_pushes(tmp_path, site, old, new):
     with BackgroundCommand(tmp_path, "pull", tmp_path / "copy", "--follow", "--json", server=site) as follower:
         follower.wait_until(follower.lines, "the first round")
         roots = {described(site)["root"]}
-        with held_push(new, site) as complete:
+        with running_push(new, site) as complete:
             follower.wait_until(lambda: "waiting" in follower.stderr.read_text(), "the wait")
             assert read_tree(tmp_path / "copy") == read_tree(old)
             complete()
@@ -243,7 +247,7 @@ def test_a_follower_writes_only_completed_pushes(tmp_path, site, old, new):
 
 def test_a_follower_stops_waiting_and_notices_a_completion_without_changes(tmp_path, site, new):
     command = ("pull", tmp_path / "copy", "--follow", "--wait", "200ms", "--json")
-    with held_push(new, site), BackgroundCommand(tmp_path, *command, server=site) as follower:
+    with running_push(new, site), BackgroundCommand(tmp_path, *command, server=site) as follower:
         follower.wait_until(follower.lines, "a round during the push")
         assert follower.lines()[0]["unfinished_push"]
         site.kill()
@@ -254,7 +258,7 @@ def test_a_follower_stops_waiting_and_notices_a_completion_without_changes(tmp_p
 
 
 def test_automatic_snapshots_wait_for_a_running_push(site, new):
-    with held_push(new, site) as complete:
+    with running_push(new, site) as complete:
         run("tune", "snapshot-entries=1", "snapshot-interval=1s", server=site)
         wait_until(lambda: "running push" in status(site)["snapshots"]["waiting"], 60, "the delay", pause=0.1)
         complete()
@@ -265,7 +269,7 @@ def test_automatic_snapshots_wait_for_a_running_push(site, new):
 def test_a_killed_push_does_not_hold_up_the_next_one_under_a_new_leader(group, old, new):
     run("push", old, server=group)
     leader = group.leader()
-    with started_push(new, leader, "--rate-max", "30KB", "--chunk-max", "8KiB") as push:
+    with held_push(new, leader, "--chunk-max", "8KiB") as (push, _):
         assert "is being written" in run("push", old, "--wait", "0s", server=group, codes=(1,)).stderr
         push.kill()
         leader.kill()
@@ -281,13 +285,13 @@ def test_a_push_that_comes_back_late_still_resumes(site, new):
         with grpc.insecure_channel(site.address) as channel:
             return FilesClient(channel).stat(b"").view.push_state == module("streamdiff_pb2").PUSH_STATE_UNFINISHED
 
-    with HoldingProxy(site) as proxy, started_push(new, site, through=proxy.address) as push:
+    with held_push(new, site) as (push, hold):
         push.send_signal(signal.SIGSTOP)
         site.kill()
         site.start()
         wait_until(has_lost_its_writer, 60, "the release of the writer", pause=0.1)
         assert is_marked(site)
-        proxy.release()
+        hold.resume()
         push.send_signal(signal.SIGCONT)
         assert push.wait(60) == 0, push.stderr.read()
     assert not reports("verify", new, server=site)

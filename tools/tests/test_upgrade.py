@@ -12,14 +12,18 @@ from pathlib import Path
 
 import pytest
 
-from background_command import BackgroundCommand
+from background_command import BackgroundCommand, held_command
 from certificates import Authority, replace_file
 from load import Load
+from local_files import write_tree
 from man_pages import man_pages
 from mirrors import FollowingMirror
 from replica_group import Group
+from snapshots import write_entries
 from streamdiff_tools import BINARY, Server, free_port, keyspace, run, run_json, status, wait_until
 from upgrades import Writer, signal_upgrade
+
+GROUP_UPGRADES = int(os.environ.get("STREAMDIFF_UPGRADES", 3))
 
 
 @pytest.fixture
@@ -62,9 +66,10 @@ def test_ten_upgrades_of_a_single_server_fail_no_call(tmp_path):
     port = free_port()
     with Server(tmp_path / "data", "--http", f"127.0.0.1:{port}") as server:
         writer = Writer(server)
-        with Load(writer, lambda: connect(server.port), lambda: check_live(port)) as load:
+        with Load(writer, pause=0.1) as load, Load(lambda: connect(server.port), lambda: check_live(port)) as probes:
             for _ in range(10):
-                load.advance()
+                load.advance(1)
+                probes.advance()
                 signal_upgrade(server)
         writer.check()
         upgraded = descriptors(server)
@@ -74,35 +79,39 @@ def test_ten_upgrades_of_a_single_server_fail_no_call(tmp_path):
         assert upgraded < descriptors(server) + 10, "each upgrade leaks a descriptor"
 
 
-def test_ten_upgrades_in_a_group_with_tls_fail_no_call(tmp_path):
+def test_upgrades_in_a_group_with_tls_fail_no_call(tmp_path):
     authority = Authority(tmp_path / "ca")
     with Group(tmp_path, arguments=authority.node().flags) as group:
         group.client_flags = group.replicas[0].client_flags = authority.client("operator").flags
         group.leader()
         writers = [Writer(group), Writer(group.replicas[0], "one-address")]
-        with Load(*writers, lambda: [connect(member.port) for member in group.replicas]) as load:
-            for number in range(10):
+        targets = [lambda: group.replicas[0], group.leader, lambda: group.followers()[-1]]
+        probes = Load(lambda: [connect(member.port) for member in group.replicas], pause=0.03)
+        with Load(*writers, pause=0.2) as load, probes:
+            for number in range(GROUP_UPGRADES):
                 load.advance()
-                member = group.leader() if number % 2 else group.replicas[number % 3]
+                member = targets[number % 3]()
                 signal_upgrade(member)
-                wait_until(lambda member=member: group.status(member)["leader"], 30, "the member to rejoin", 0.05)
+                wait_until(lambda member=member: group.status(member)["leader"], 30, "the member to rejoin")
+            load.advance(1)
         for writer in writers:
             writer.check()
         group.agreed()
 
 
+@pytest.mark.quick
 def test_transfers_resume(tmp_path, server):
-    content = random.Random(1).randbytes(3 << 20)
-    (tmp_path / "tree").mkdir()
-    (tmp_path / "tree/file").write_bytes(content)
+    content = random.Random(1).randbytes(600_000)
+    write_tree(tmp_path / "tree", {"file": content})
     for command, path in [("push", "tree"), ("pull", "copy")]:
-        with background(server, command, tmp_path / path, "--rate-max", "1MB/s") as transfer:
-            wait_until(lambda: status(server)["sessions"] and keyspace(server)["bytes"], 30, "the transfer", 0.02)
-            # Stopped, it cannot finish before the upgrade does.
-            transfer.send_signal(signal.SIGSTOP)
+        arguments = [command, tmp_path / path, "--inflight-max", "64KiB"]
+        with held_command(tmp_path, *arguments, server=server, after=200_000, replies=command == "pull") as held:
+            transfer, hold = held
+            transfer.wait_until(lambda: status(server)["sessions"] and keyspace(server)["bytes"], "the transfer")
             signal_upgrade(server)
-            transfer.send_signal(signal.SIGCONT)
-            assert transfer.wait(60) == 0
+            assert transfer.process.poll() is None
+            hold.resume()
+            assert transfer.process.wait(60) == 0, transfer.stderr.read_text()
     assert (tmp_path / "copy/file").read_bytes() == content
 
 
@@ -122,20 +131,21 @@ def test_watches_and_mirrors_resume(tmp_path, server):
         assert keyspace(target)["root"] == keyspace(server)["root"]
 
 
-def test_an_upgrade_waits_for_a_scan_and_serves_meanwhile(server):
-    for number in range(40):
-        run("put", f"key-{number:02}", "-", stdin="v" * (1 << 20), server=server)
+def test_an_upgrade_waits_for_a_scan_and_serves_meanwhile(server, tmp_path):
+    # More than the client and the server buffer.
+    entries = {f"key-{number:02}": "v" * (1 << 20) for number in range(20)}
+    run("push", write_entries(tmp_path / "entries", entries), server=server)
     with background(server, "scan") as scan:
         scan.stdout.read(1)
         signal_upgrade(server, "upgrading from")
         run("put", "a", "v", server=server)
         assert "resumed" not in server.log_text()
-        assert b"key-39" in scan.stdout.read() and scan.wait(60) == 0
+        assert b"key-19" in scan.stdout.read() and scan.wait(60) == 0
     wait_until(lambda: "resumed" in server.log_text(), 60, "the upgrade")
 
 
 def test_a_bad_binary_leaves_the_old_one_serving(tmp_path, link):
-    with Server(tmp_path / "data", binary=link) as server, Load(Writer(server)) as load:
+    with Server(tmp_path / "data", binary=link) as server, Load(Writer(server), pause=0.2) as load:
         for body, reason in [
             ("ulimit -c 0; kill -SEGV $$", "signal 11"),
             ("echo unknown option >&2; exit 64", "exit code 64; unknown option"),

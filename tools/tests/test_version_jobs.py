@@ -34,7 +34,7 @@ def test_a_tagged_version_survives_the_forgetting_of_large_layers(server, tmp_pa
         publish(server, tmp_path, entries)
     before = status(server)["applied"]
     run("version", "keep", "1", server=server)
-    wait_until(lambda: status(server)["applied"] >= before + 3, 60, "two steps that forget v2", pause=0.05)
+    wait_until(lambda: status(server)["applied"] >= before + 3, 60, "two steps that forget v2")
     assert scanned(server, "--at", "first") == versions[0]
     run("version", "revert", "first", server=server)
     assert scanned(server) == versions[0]

@@ -39,7 +39,7 @@ def test_a_mirror_that_has_exited_is_not_the_writer_of_its_draft(server, tmp_pat
             return run_json("version", "log", server=target)["draft"]["writer"] is None
 
         # Any writer times out after 30 s.
-        wait_until(has_no_writer, 15, "the mirror to leave", pause=0.05)
+        wait_until(has_no_writer, 15, "the mirror to leave")
 
 
 def test_a_dry_run_predicts_the_refusals_of_tags_and_messages(server, tmp_path):

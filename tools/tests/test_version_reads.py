@@ -234,7 +234,7 @@ def test_following_pulls_and_mirrors_move_only_at_a_publish(server, tmp_path):
             complete()
             roots.append(keyspace(server)["root"])
             # An idle round advances the mirror's index during the draft, so only the root shows the publish.
-            wait_until(lambda: mirror.rounds[-1]["root"] != roots[0], 90, "the mirror to move", pause=0.05)
+            wait_until(lambda: mirror.rounds[-1]["root"] != roots[0], 90, "the mirror to move")
             assert keyspace(target)["root"] == roots[1]
         pull.wait_until(lambda: pull.lines()[-1]["root"] == roots[1], "the second round")
         assert [line["root"] for line in pull.lines()] == roots and read_tree(tmp_path / "copy") == read_tree(new)

@@ -13,8 +13,9 @@ import pytest
 from google.protobuf import descriptor_pb2, message_factory
 from grpc_tools import protoc
 
-from background_command import BackgroundCommand
+from background_command import held_command
 from certificates import Authority
+from file_trees import read_tree
 from local_files import write_tree
 from monitoring import metrics, page_status
 from streamdiff_tools import ROOT, Server, keyspace, run, run_json, status, wait_until
@@ -26,10 +27,6 @@ RELEASES = [
     {"index": b"two", "new\nline": b"new", "large": LARGE[::-1], "same": b"same"},
     {"index": b"three", "new\nline": b"new", "large": LARGE[::-1], "same": b"same"},
 ]
-
-
-def files(root):
-    return {str(path.relative_to(root)): path.read_bytes() for path in root.rglob("*") if path.is_file()}
 
 
 def publish(server, source, *flags):
@@ -56,16 +53,15 @@ def lines(path, entries):
 
 
 @contextlib.contextmanager
-def slow_push(server, work):
+def held_push(server, work):
     """Runs an atomic push that does not finish, and interrupts it."""
-    source = write_tree(work / "slow", {f"{n}": random.Random(n).randbytes(100_000) for n in range(200)})
-    flags = ["--atomic", "--rate-max", "200KiB", "--delete-anyway"]
-    with BackgroundCommand(work, "push", source, *flags, server=server) as push:
+    source = write_tree(work / "held", {f"{n}": random.Random(n).randbytes(20_000) for n in range(20)})
+    with held_command(work, "push", source, "--atomic", "--delete-anyway", server=server, after=200_000) as (push, _):
         push.wait_until(lambda: status(server)["versions"] and log(server)["draft"], "a draft")
         yield
         push.process.terminate()
         push.process.wait()
-    wait_until(lambda: log(server)["draft"]["writer"] is None, 90, "the writer to leave", pause=0.05)
+    wait_until(lambda: log(server)["draft"]["writer"] is None, 90, "the writer to leave", pause=0.25)
 
 
 @contextlib.contextmanager
@@ -198,7 +194,7 @@ def test_every_read_shows_the_chosen_version(site, tmp_path, flags, number):
     for extra in (["--dry-run"], [], []):  # the last pull finds nothing to fetch
         pulled = run_json("pull", tmp_path / "copy", *flags, *extra, server=site)
         assert (pulled["version"], pulled["root"]) == (number, root)
-    assert files(tmp_path / "copy") == release
+    assert read_tree(tmp_path / "copy") == release
     assert run("get", "large", *flags, server=site, text=False).stdout == release["large"]
     proven = run_json("get", "index", "--root", root, *flags, server=site)
     assert (proven["value"].encode(), proven["version"]) == (release["index"], number)
@@ -212,7 +208,7 @@ def test_every_read_shows_the_chosen_version(site, tmp_path, flags, number):
 def test_an_atomic_pull_deploys_an_earlier_version(site, tmp_path):
     for flags, number in ([], 3), (["--at", "first"], 1):
         assert run_json("pull", tmp_path / "app", "--atomic", *flags, server=site)["version"] == number
-        assert files((tmp_path / "app/current").resolve()) == RELEASES[number - 1]
+        assert read_tree((tmp_path / "app/current").resolve()) == RELEASES[number - 1]
 
 
 def test_a_bare_number_still_names_a_snapshot(server, tmp_path):
@@ -254,6 +250,7 @@ def test_errors_name_the_cause(site, command, code, words):
     assert numbers(site) == [3, 2, 1]
 
 
+@pytest.mark.quick
 def test_revert_publishes_old_content_without_moving_it(server, tmp_path):
     roots = publish_releases(server, tmp_path)
     before = status(server)["counters"]
@@ -265,7 +262,7 @@ def test_revert_publishes_old_content_without_moving_it(server, tmp_path):
     again = run_json("version", "revert", "v1", server=server)
     assert (new["new_version"], again["new_version"], again["version"]) == (True, False, 4)
     run("pull", tmp_path / "copy", server=server)
-    assert files(tmp_path / "copy") == RELEASES[0]
+    assert read_tree(tmp_path / "copy") == RELEASES[0]
     run("verify", tmp_path / "v3", "--at", "v3", server=server)
     printed = run("version", "log", server=server).stdout
     assert "\x1b" not in printed and len(printed.splitlines()) == 6
@@ -314,7 +311,7 @@ def test_a_server_without_versions_never_serves_the_head_instead(site, tmp_path)
             for read in reads:
                 refused = run(*read, "--at", "v1", server=address, codes=(5,))
                 assert "upgrade" in refused.stderr and refused.stdout == ""
-    assert files(tmp_path) == {}
+    assert read_tree(tmp_path) == {}
 
 
 def test_tags_retain_versions_that_keep_would_forget(server, tmp_path):
@@ -334,7 +331,7 @@ def test_tags_retain_versions_that_keep_would_forget(server, tmp_path):
 def test_status_and_log_show_a_draft_until_it_is_discarded(tmp_path):
     with Server(tmp_path / "data", "--http", "127.0.0.1:0") as server:
         roots = publish_releases(server, tmp_path)
-        with slow_push(server, tmp_path):
+        with held_push(server, tmp_path):
             assert "is pushing" in run("version", "log", server=server).stdout
             assert "is being written" in run("version", "discard", server=server, codes=(1,)).stderr
             assert status(server)["versions"][0]["draft"]
@@ -354,7 +351,7 @@ def test_status_and_log_show_a_draft_until_it_is_discarded(tmp_path):
 
 @pytest.mark.parametrize("removal", ["version discard", "drop default --yes"])
 def test_the_draft_of_a_first_push_is_listed_and_can_be_removed(server, tmp_path, removal):
-    with slow_push(server, tmp_path):
+    with held_push(server, tmp_path):
         assert (log(server)["versions"], status(server)["versions"][0]["head"]) == ([], None)
     assert "unpublished draft" in run("drop", "default", stdin="", server=server, codes=(5,)).stderr
     run(*removal.split(), server=server)
@@ -364,7 +361,7 @@ def test_the_draft_of_a_first_push_is_listed_and_can_be_removed(server, tmp_path
 def test_the_keyspaces_gauge_counts_only_what_readers_see(tmp_path):
     with Server(tmp_path / "data", "--http", "127.0.0.1:0") as server:
         run("put", "a", "1", "--keyspace", "other", server=server)
-        with slow_push(server, tmp_path):
+        with held_push(server, tmp_path):
             wait_until(lambda: 'version_head{keyspace="default"}' in metrics(server), 60, "the metrics", pause=0.1)
             assert metrics(server)["keyspaces"] == 1
 
@@ -412,7 +409,7 @@ def test_followers_serve_history_and_redirect_changes(group, tmp_path, call):
     redirect = failure(lambda: call(follower, "Versions/Keep", keep=10))
     assert dict(redirect.trailing_metadata())["streamdiff-leader"] == leader.address
     run("pull", tmp_path / "copy", "--at", "first", server=follower)
-    assert files(tmp_path / "copy") == RELEASES[0]
+    assert read_tree(tmp_path / "copy") == RELEASES[0]
     group.agreed()
     for member in group.replicas:
         if member is not follower:

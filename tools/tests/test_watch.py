@@ -13,6 +13,7 @@ import pytest
 
 from altered_state import Alteration
 from background_command import BackgroundCommand
+from file_trees import read_tree
 from replica_group import Group
 from streamdiff_tools import Server, run, run_json, status, wait_until
 
@@ -72,17 +73,14 @@ def failure(call):
 
 
 def after_elections(call):
-    results = []
-
-    def succeeds():
+    def attempt():
         with contextlib.suppress(grpc.RpcError):
-            results.append(call())
-        return results
+            return call()
 
-    wait_until(succeeds, 60, "a call to succeed", pause=0.1)
-    return results[0]
+    return wait_until(attempt, 60, "a call to succeed")
 
 
+@pytest.mark.quick
 def test_only_applied_writes_are_reported_live_and_after_a_restart(server, connect):
     client = connect(server)
     start = client.put(b"k/old", b"0")
@@ -191,7 +189,7 @@ def test_watchers_equal_a_scan_across_a_leader_kill_and_a_repair(tmp_path, conne
 
     def await_writes():
         goal = len(written) + 40
-        wait_until(lambda: len(written) >= goal, 90, "writes", pause=0.05)
+        wait_until(lambda: len(written) >= goal, 90, "writes")
 
     with Group(tmp_path) as group, concurrent.futures.ThreadPoolExecutor(5) as pool, contextlib.ExitStack() as stack:
         stack.callback(stop_watching.set)
@@ -203,7 +201,7 @@ def test_watchers_equal_a_scan_across_a_leader_kill_and_a_repair(tmp_path, conne
         caches = [Cache([client]) for client in clients] + [Cache([connect(leader), *clients])]
         watchers = [pool.submit(cache.run, stop_watching) for cache in caches]
         writer = pool.submit(write, clients)
-        wait_until(lambda: all(cache.watches for cache in caches), 60, "the watches", pause=0.05)
+        wait_until(lambda: all(cache.watches for cache in caches), 60, "the watches")
         await_writes()
         leader.kill()
         await_writes()
@@ -225,7 +223,6 @@ def test_watchers_equal_a_scan_across_a_leader_kill_and_a_repair(tmp_path, conne
             lambda: any(each.done() for each in watchers) or all(b"last" in cache.content for cache in caches),
             90,
             "the last event",
-            pause=0.05,
         )
         stop_watching.set()
         for watcher in watchers:
@@ -278,12 +275,9 @@ def test_pull_follows_a_directory_across_failures_and_guards_each_round(group, t
             (source / name).write_bytes(numbers.randbytes(20_000))
         return run_json("push", source, "--delete-anyway", server=group)["root"]
 
-    def files(folder):
-        return {path.name: path.read_bytes() for path in folder.iterdir()}
-
     def await_root(pull, root):
         pull.wait_until(lambda: any(line["root"] == root for line in pull.lines()), "a round")
-        assert files(copy) == files(source)
+        assert read_tree(copy) == read_tree(source)
 
     root = change(*"abcdef")
     with BackgroundCommand(tmp_path, "pull", copy, "--follow", "--json", server=group) as pull:
@@ -298,12 +292,12 @@ def test_pull_follows_a_directory_across_failures_and_guards_each_round(group, t
     with BackgroundCommand(tmp_path, "pull", copy, "--follow", "--json", server=group) as pull:
         await_root(pull, root)
         assert pull.lines()[0]["entries_changed"] == 1
-        before = files(copy)
+        before = read_tree(copy)
         for name in "bcdef":
             (source / name).unlink()
         change()
         assert pull.process.wait(60) == 5
-        assert files(copy) == before
+        assert read_tree(copy) == before
 
 
 def test_pull_follows_a_file_past_the_history_until_the_keyspace_is_dropped(tmp_path):
