@@ -78,7 +78,8 @@ class _Relay:
         while command.poll() is None:
             require(time.monotonic() < deadline, "the command did not end")
             before = _activity(pids)
-            time.sleep(0.002)
+            # Sampling competes with the threads that it waits for.
+            time.sleep(0.002 if before else 0.02)
             if not self._collect() and before is not None and before == _activity(pids):
                 return
 

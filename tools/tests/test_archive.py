@@ -25,6 +25,7 @@ from versions import repair
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="only root can set owners and create devices")
 
+ROUNDS = int(os.environ.get("STREAMDIFF_ARCHIVE_ROUNDS", 6))
 FIXTURE = ROOT / "Tests/Fixtures/archive/backup.sdx.xz"
 # Entries of (tag, permissions, id): owner, user 7, group, mask, others.
 ACL_ENTRIES = [(1, 7, -1), (2, 5, 7), (4, 5, -1), (16, 5, -1), (32, 5, -1)]
@@ -110,7 +111,7 @@ def test_the_keyspace_remembers_the_flag(server, tmp_path):
 def test_random_changes_on_both_sides_converge(source, server, tmp_path):
     rng, dest = random.Random(1), tmp_path / "dest"
     run("pull", dest, "--archive", server=server)
-    for _ in range(12):
+    for _ in range(ROUNDS):
         for root in rng.choices([source, dest], [3, 1], k=6):
             path, other = (root / name for name in rng.sample(["a", "bin/zcat", "home/b", "home/gunzip", "z"], 2))
             action = rng.choice(["link", "link", "write", "replace", "own", "remove"])

@@ -75,7 +75,7 @@ def test_unchanged_files_are_not_opened_again(site, server, tmp_path):
         calls = tmp_path / "calls"
         command = [BINARY, "pull", site.dest, "--atomic", "--server", server.address]
         for _ in ("changed", "unchanged"):
-            subprocess.run(["strace", "-f", "-o", calls, "-e", "trace=openat", *command], check=True)
+            subprocess.run(["strace", "-f", "--seccomp-bpf", "-o", calls, "-e", "trace=openat", *command], check=True)
             assert '"d0"' in calls.read_text() and '"stable' not in calls.read_text()
         assert read_tree(site.current) == read_tree(site.source)
 

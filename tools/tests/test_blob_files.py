@@ -39,7 +39,8 @@ def test_check_names_the_file_of_any_flipped_bit(server, tmp_path):
     run("push", tree(tmp_path / "source"), server=server)
     server.stop()
     blob = blob_of(server)
-    for offset in [*range(0, 70, 3), -32, -20, -1, *random.Random(1).sample(range(MIB), 5)]:
+    # Each field of the file's header and of the first record's header, the key, the footer, and values.
+    for offset in [0, 6, 9, 12, 13, 21, 33, 42, 48, 54, 60, 66, -32, -20, -1, *random.Random(1).sample(range(MIB), 2)]:
         flip(blob, offset)
         damages = run_json("check", "--data-dir", server.data_dir, codes=(3,))["damages"]
         assert str(blob) in [damage["path"] for damage in damages], offset

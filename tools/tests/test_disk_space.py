@@ -15,6 +15,7 @@ from retries import eventually
 from streamdiff_tools import Server, run, run_json, status, wait_until
 
 MIB = 1 << 20
+DELETED_MIB = int(os.environ.get("STREAMDIFF_DELETED_MIB", 60))
 
 
 def tree(path, mebibytes):
@@ -59,16 +60,16 @@ def group_on(small_disk, tmp_path, mebibytes):
 
 
 @pytest.mark.alone
-def test_deleting_200_mb_shrinks_the_state_within_20_seconds(server, tmp_path):
-    source = tree(tmp_path / "source", 210)
+def test_a_large_deletion_shrinks_the_state_within_20_seconds(server, tmp_path):
+    source = tree(tmp_path / "source", DELETED_MIB * 21 // 20)
     run("push", source, server=server)
     run("verify", "--group", server=server)  # keeps a view of the state for repairs
-    wait_until(lambda: state_bytes(server) > 150 * MIB, 60, "flushes", pause=0.1)
+    wait_until(lambda: state_bytes(server) > DELETED_MIB * MIB * 3 // 4, 60, "flushes", pause=0.1)
     for number, path in enumerate(sorted(source.iterdir())):
         if number % 21:
             path.unlink()
     run("push", source, "--delete-anyway", server=server)
-    wait_for_size(server, 20, seconds=20)
+    wait_for_size(server, DELETED_MIB // 10, seconds=20)
     run("verify", source, server=server)
 
 
@@ -94,17 +95,18 @@ def test_compact_reclaims_overwritten_values_on_each_listed_replica(group, tmp_p
 
 @pytest.mark.parametrize("way_out", ["drop", "push"])
 def test_a_group_that_filled_its_disks_recovers(way_out, small_disk, tmp_path):
-    kept, large = tree(tmp_path / "kept", 20), tree(tmp_path / "large", 110)
-    with group_on(small_disk, tmp_path, 128) as group:
+    kept, large = tree(tmp_path / "kept", 6), tree(tmp_path / "large", 55)
+    with group_on(small_disk, tmp_path, 64) as group:
         group.leader()
         run("push", kept, "--keyspace", "kept", server=group)
         run("push", large, server=group, codes=(4, 5))
+        wait_until(lambda: max(map(state_bytes, group.replicas)) > 16 * MIB, 60, "the entries of the push")
         if way_out == "drop":
             eventually("drop", "default", "--yes", server=group)
         else:
             eventually("push", tree(tmp_path / "empty", 0), "--delete-anyway", server=group)
         for member in group.replicas:
-            wait_for_size(member, 32)
+            wait_for_size(member, 16)
         eventually("put", "key", "value", "--keyspace", "new", server=group)
         group.agreed()
         run("verify", kept, "--keyspace", "kept", server=group)

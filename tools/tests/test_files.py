@@ -25,7 +25,7 @@ pytestmark = pytest.mark.usefixtures("all_stubs")
 Code = grpc.StatusCode
 
 # It has more than 1024 pieces, so its record lists pages.
-LARGE = random.Random(1).randbytes(12 << 20)
+LARGE = random.Random(1).randbytes(11_000_000)
 CONTENTS = {
     b"a": b"first",
     b"a\x01": b"control",

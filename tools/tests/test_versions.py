@@ -453,7 +453,7 @@ def test_discard_keep_and_untag_free_a_full_disk(small_disk, tmp_path):
     with Server(small_disk(128) / "data") as server:
         for name in ("tagged", "old", "head"):
             publish(server, tree(tmp_path / name, 6), *(["--tag", name] if name == "tagged" else []))
-        run("push", tree(tmp_path / "large", 120), "--atomic", server=server, codes=(4, 5))
+        run("push", tree(tmp_path / "large", 90), "--atomic", server=server, codes=(4, 5))
         leave_free(server, 12)
         assert log(server)["draft"] and state_bytes(server) > 30 * MIB
         for command in ("discard", "keep 1", "untag tagged"):
