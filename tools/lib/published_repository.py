@@ -18,10 +18,6 @@ def release(number: int) -> dict[str, bytes]:
     return files | {"large": large[:300_000] + b"%d" % number + large[300_000:], f"only-{number}": b"%d" % number}
 
 
-def content(tree: Path) -> dict[str, bytes]:
-    return {str(path.relative_to(tree)): path.read_bytes() for path in tree.rglob("*") if path.is_file()}
-
-
 def each_fault(directory: Path) -> Iterator[str]:
     """Removes each object, then flips a bit in it, and then repairs it. The head is only flipped."""
     for path in [directory / "head", *sorted((directory / "objects").iterdir())]:

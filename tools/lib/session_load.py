@@ -10,16 +10,12 @@ from typing import Any
 
 import grpc
 
+from expiring_keys import HOUR_MS, now_ms
 from load import Load
 from migration_workload import TRANSIENT
-from streamdiff_tools import Failure, require, wait_until
+from streamdiff_tools import Failure, require_data, wait_until
 
-HOUR_MS = 3_600_000
 SHORT_MS = (1, 10, 30, 100, 300)
-
-
-def now_ms() -> int:
-    return time.time_ns() // 1_000_000
 
 
 @dataclasses.dataclass
@@ -43,7 +39,7 @@ class Sessions(Load):
         self.modules = modules
         self.sessions: dict[bytes, Session] = {}
         self.events = [collections.Counter[str]() for _ in range(count)]
-        super().__init__(*(self._work(prefix + b"%d/" % n, self.events[n]) for n in range(count)), pause=0.002)
+        super().__init__(*(self._work(prefix + b"%d/" % n, self.events[n]) for n in range(count)), pause=0.01)
 
     def see_every_event(self) -> None:
         """Waits until sessions have been created, refreshed, ended and found expired since the call."""
@@ -113,7 +109,7 @@ class _Client:
         request = self.messages.ExpireRequest(key=key, ttl_ms=ttl or 0, never=ttl is None)
         if not self._write(self.stub.Expire, request).found:
             return self._absent(key, session)
-        require(not session.is_gone, f"a refresh brought {key!r} back: {session}")
+        require_data(not session.is_gone, f"a refresh brought {key!r} back: {session}")
         session.earliest, session.latest = (start + ttl, now_ms() + ttl) if ttl else (math.inf, math.inf)
         return "refreshed"
 
@@ -121,17 +117,17 @@ class _Client:
         response = self._call(self.stub.Get, self.messages.GetRequest(key=key))
         if not response.found:
             return self._absent(key, session)
-        require(not session.is_gone, f"{key!r} came back: {session}")
+        require_data(not session.is_gone, f"{key!r} came back: {session}")
         deadline = response.deadline_ms or math.inf
         is_equal = response.value == session.value and session.earliest <= deadline <= session.latest
-        require(is_equal, f"{key!r} is {response.value!r} until {deadline}, instead of {session}")
+        require_data(is_equal, f"{key!r} is {response.value!r} until {deadline}, instead of {session}")
         session.earliest = session.latest = deadline
         return "read"
 
     def _absent(self, key: bytes, session: Session) -> str:
         if session.is_gone:
             return "stayed away"
-        require(session.earliest <= now_ms(), f"{key!r} was lost by {now_ms()}: {session}")
+        require_data(session.earliest <= now_ms(), f"{key!r} was lost by {now_ms()}: {session}")
         session.is_gone = True
         return "expired"
 

@@ -40,6 +40,7 @@ class StoreLink(Fault):
         self.trap: Trap | None = None
         # For each connection whose client a trap has disconnected: set when the store replies.
         self._answered: dict[Connection, threading.Event] = {}
+        self._trapped: set[Connection] = set()
         self.proxy = Proxy(target, self)
         self.port = self.proxy.port
 
@@ -71,12 +72,18 @@ class StoreLink(Fault):
             if answered := self._answered.get(stream.connection):
                 answered.set()
                 return b""
+            if stream.connection in self._trapped:
+                # A reply to a client that has died must not end the connection before the held request is delivered.
+                with suppress(OSError):
+                    stream.send(data)
+                return b""
             return data
         if self.delay:
             time.sleep(self.delay)
         trap = self.trap
         if not (trap and trap.catches(data)):
             return data
+        self._trapped.add(stream.connection)
         if trap.disconnects:
             self._answered[stream.connection] = threading.Event()
             with suppress(OSError):
@@ -89,5 +96,6 @@ class StoreLink(Fault):
             if answered:
                 answered.wait(2)
         finally:
+            self._trapped.discard(stream.connection)
             trap.delivered.set()
         return b""

@@ -1,27 +1,31 @@
 """`mirror --atomic` between real servers."""
 
+import contextlib
 import signal
 
 import pytest
 
 from atomic_pushes import (
-    abandon_push,
     data_format,
     entries,
     history,
     observed_roots,
     pulled,
     release,
+    stalled_push,
     tree,
     watched_states,
 )
 from background_command import BackgroundCommand
 from mirrors import FollowingMirror, mirror_command
+from proxy_faults import Hold
 from snapshots import write_entries
-from streamdiff_tools import Server, keyspace, run, run_json, status
-from tripping_proxy import TrippingProxy
+from streamdiff_tools import Server, keyspace, run, run_json, status, wait_until
+from tcp_proxy import Proxy
 
 SMALL_CHUNKS = ("--chunk-max", "65536")
+# Files or entries of 50 kB in a release, and the bytes after which a proxy holds its transfer.
+COUNT, HELD_AFTER = 10, 350_000
 
 
 @pytest.fixture
@@ -46,6 +50,26 @@ def detach(target):
     return run_json("mirror", "--detach", "--to", target.address)
 
 
+@contextlib.contextmanager
+def held_round(source, target, work, delta):
+    """A mirror that a proxy holds halfway through its round. The end of the block kills it.
+
+    The target applies nothing of a patch before its end. With `delta` "never", it has applied a part of the round.
+    """
+
+    def applied():
+        return status(target)["counters"]["operations_applied"]
+
+    before, hold = applied(), Hold(HELD_AFTER)
+    with Proxy(target.address, hold) as proxy:
+        with BackgroundCommand(work, *mirror_command(source, proxy, *SMALL_CHUNKS, "--delta", delta)) as running:
+            hold.wait()
+            if delta == "never":
+                wait_until(lambda: applied() > before, 60, "the first operations of the round")
+            yield running, hold
+
+
+@pytest.mark.quick
 def test_an_ordinary_target_stays_ordinary_until_atomic_is_given(server, target, tmp_path):
     first = push(server, tmp_path, {"a": "1"}, "--atomic")["root"]
     assert "--atomic" in run(*mirror_command(server, target), codes=(0,)).stderr
@@ -67,7 +91,7 @@ def test_a_refused_first_copy_leaves_the_target_ordinary(server, target, tmp_pat
 
 
 def test_rounds_are_published_whole_while_mirrors_and_leaders_are_killed(server, group, tmp_path):
-    contents = [entries(name) for name in "abc"]
+    contents = [entries(name, COUNT) for name in "abc"]
     with BackgroundCommand(tmp_path, "watch", "--progress", server=group) as watch:
         watch.wait_until(watch.lines, "the start of the watch")
         published = [push(server, tmp_path, contents[0])["root"]]
@@ -75,14 +99,12 @@ def test_rounds_are_published_whole_while_mirrors_and_leaders_are_killed(server,
         for content, kills_leader in zip(contents[1:], [False, True], strict=True):
             root = push(server, tmp_path, content)["root"]
             leader = group.leader()
-            with TrippingProxy(leader.address, limit=1_500_000) as proxy:
-                with BackgroundCommand(tmp_path, *mirror_command(server, proxy, *SMALL_CHUNKS)) as running:
-                    proxy.wait()
-                    if kills_leader:
-                        # A running mirror would reconnect and finish its round under the next leader.
-                        running.process.send_signal(signal.SIGSTOP)
-                        leader.kill()
-                        group.rejoin(leader)
+            with held_round(server, leader, tmp_path, "never" if kills_leader else "auto") as (running, _):
+                if kills_leader:
+                    # A running mirror would reconnect and finish its round under the next leader.
+                    running.process.send_signal(signal.SIGSTOP)
+                    leader.kill()
+                    group.rejoin(leader)
             assert observed_roots(group, tmp_path) == {published[-1]}
             assert [each["source_index"] for each in status(group)["mirrors"]] == [position]
             result = mirror(server, group)
@@ -95,17 +117,16 @@ def test_rounds_are_published_whole_while_mirrors_and_leaders_are_killed(server,
     run("verify", "--group", server=group)
 
 
-def test_a_detach_during_a_round_keeps_the_last_version_and_allows_a_failback(server, target, tmp_path):
+@pytest.mark.parametrize("delta", ["auto", "never"])
+def test_a_detach_during_a_round_keeps_the_last_version_and_allows_a_failback(server, target, tmp_path, delta):
     old = release("old", 4)
     run("push", tree(tmp_path / "source", old), "--atomic", server=server)
     position = mirror(server, target, "--atomic")["source_index"]
-    run("push", tree(tmp_path / "source", old | release("new", prefix="new")), server=server)
-    with TrippingProxy(target.address, limit=1_500_000) as proxy:
-        with BackgroundCommand(tmp_path, *mirror_command(server, proxy, *SMALL_CHUNKS)) as running:
-            proxy.wait()
-            assert detach(target)["source_index"] == position
-            proxy.resume()
-            assert running.process.wait(120) == 5
+    run("push", tree(tmp_path / "source", old | release("new", COUNT, prefix="new")), server=server)
+    with held_round(server, target, tmp_path, delta) as (running, hold):
+        assert detach(target)["source_index"] == position
+        hold.resume()
+        assert running.process.wait(120) == 5
     assert pulled(target, tmp_path) == old
     run("push", tree(tmp_path / "source", {"promoted": b"1"}), "--no-delete", server=target)
     assert pulled(target, tmp_path) == old | {"promoted": b"1"}
@@ -144,10 +165,11 @@ def test_a_restored_source_needs_accept_loss_and_the_lost_version_stays(server, 
 
 
 def test_an_unfinished_push_of_the_source_is_not_published(server, target, tmp_path):
-    old, new = release("old"), release("new")
+    old, new = release("old", COUNT), release("new", COUNT)
     run("push", tree(tmp_path / "source", old), server=server)
     mirror(server, target, "--atomic")
-    abandon_push(server, tree(tmp_path / "source", new))
+    with stalled_push(server, tree(tmp_path / "source", new), limit=HELD_AFTER):
+        pass
     assert "unfinished push" in run(*mirror_command(server, target), codes=(1,)).stderr
     assert pulled(target, tmp_path) == old
     run("push", tmp_path / "source", server=server)

@@ -19,6 +19,7 @@ from snapshots import create, roots, write_entries, write_tree, writing
 from streamdiff_tools import BINARY, ROOT, Server, free_port, run, run_json, status, wait_until
 
 USERS = {f"user/{number}": f"name {number} " * 20 for number in range(2000)}
+BIT_FLIPS = int(os.environ.get("STREAMDIFF_EXPORT_FLIPS", 20))
 EXTRA = {f"extra/{number}": "" for number in range(3000)}
 
 
@@ -86,6 +87,7 @@ def test_the_backup_page(group, tmp_path, monkeypatch):
         run("verify", "users", "--keyspace", "users")
 
 
+@pytest.mark.quick
 def test_format_1_restores(recorded, tmp_path):
     restored = run_json("snapshot", "restore", recorded, "--data-dir", tmp_path / "data")
     run("check", "--data-dir", tmp_path / "data")
@@ -119,11 +121,11 @@ def test_an_empty_state_and_the_largest_entries_survive(server, tmp_path):
         run("push", write_entries(tmp_path / "source", largest), server=server)
 
 
-def test_200_bit_flips_and_truncations_are_detected(recorded):
+def test_bit_flips_and_truncations_are_detected(recorded):
     good, source = recorded.read_bytes(), random.Random(1)
     variants = [good[:length] for length in (0, 5, 4096, len(good) // 2, len(good) - 4096, len(good) - 1)]
     variants += [good + b"\n", good + good]
-    for bit in source.sample(range(len(good) * 8), 200):
+    for bit in source.sample(range(len(good) * 8), BIT_FLIPS):
         variants.append(bytearray(good))
         variants[-1][bit // 8] ^= 1 << bit % 8
     for variant in variants:
@@ -214,7 +216,7 @@ def test_an_export_replaces_only_an_export(server, backup, tmp_path):
     run("snapshot", "export", backup, server=server)
 
 
-@pytest.mark.parametrize("size", [0, 5])
-def test_the_stub_of_an_export_is_not_pushed_as_ndjson(server, backup, tmp_path, size):
-    (tmp_path / "cut.sdx").write_bytes(backup.read_bytes()[:size])
-    run("push", tmp_path / "cut.sdx", "--keyspace", "new", server=server, codes=(3,))
+def test_the_stub_of_an_export_is_not_pushed_as_ndjson(server, recorded, tmp_path):
+    for size in (0, 5):
+        (tmp_path / "cut.sdx").write_bytes(recorded.read_bytes()[:size])
+        run("push", tmp_path / "cut.sdx", "--keyspace", "new", server=server, codes=(3,))

@@ -15,26 +15,17 @@ import pytest
 from background_command import BackgroundCommand
 from broken_disk_shim import shim
 from certificates import Authority
+from expiring_keys import HOUR_MS, deadlines, wait_for_deadlines
 from snapshots import create, write_entries
-from streamdiff_tools import ROOT, Server, run, run_json, scratch, wait_until
+from streamdiff_tools import ROOT, Server, run, run_json, scratch
 
 EXPORT = ROOT / "Tests/Fixtures/export-2/backup.sdx.xz"
 REPOSITORY = ROOT / "Tests/Fixtures/repository-deadlines/data.tar.xz"
 RECORDED_MS = 1_577_836_800_000
-HOUR_MS = 3_600_000
 CENTURY_MS = 36_500 * 24 * HOUR_MS
 DUE = {f"due/{number:02}": RECORDED_MS + HOUR_MS for number in range(20)}
 # The index by time holds a hash in place of a key of this length.
 LIVE = {"kept": None, "late": RECORDED_MS + CENTURY_MS, "l" * 8192: RECORDED_MS + CENTURY_MS}
-
-
-def deadlines(server, keyspace="default"):
-    entries = run_json("scan", "--keyspace", keyspace, server=server)["entries"]
-    return {entry["key"]: entry.get("deadline_ms") for entry in entries}
-
-
-def wait_for(server, expected):
-    wait_until(lambda: deadlines(server) == expected, 60, "the expiry of the keys that are due")
 
 
 def format_of(export):
@@ -71,7 +62,7 @@ def test_a_restore_keeps_deadlines_and_reports_the_keys_that_are_due(work, kind)
     assert data_format(work / "data") == 7
     run("check", "--data-dir", work / "data")
     with Server(work / "data") as server:
-        wait_for(server, LIVE)
+        wait_for_deadlines(server, LIVE)
 
 
 def test_a_restored_server_grows_into_a_group_that_expires_keys(work):
@@ -79,7 +70,7 @@ def test_a_restored_server_grows_into_a_group_that_expires_keys(work):
     with Server(work / "first") as first, Server(work / "second", "--node-id", "2", "--join") as second:
         run("member", "add", f"2={second.address}", "--promote", server=first)
         run("expire", "late", "1ms", server=first)
-        wait_for(second, {key: deadline for key, deadline in LIVE.items() if key != "late"})
+        wait_for_deadlines(second, {key: deadline for key, deadline in LIVE.items() if key != "late"})
         run("verify", "--group", server=first)
     assert data_format(work / "second") == 7
 
@@ -124,7 +115,7 @@ def test_a_pushed_export_brings_its_deadlines_and_leaves_out_due_keys(work, serv
     run("push", file, server=server)
     assert deadlines(server) == LIVE
     run("push", file, "--keyspace", "part", "--from-keyspace", "default", "--exclude", "late", server=server)
-    assert deadlines(server, "part") == {key: deadline for key, deadline in LIVE.items() if key != "late"}
+    assert deadlines(server, "--keyspace", "part") == {key: deadline for key, deadline in LIVE.items() if key != "late"}
 
 
 def test_an_export_of_keys_that_have_all_expired_is_replaced(server, tmp_path):
@@ -140,7 +131,7 @@ def test_an_export_of_keys_that_have_all_expired_is_replaced(server, tmp_path):
         if run_json("snapshot", "export", file, server=server)["keyspaces"][0]["entries"]:
             break
     assert format_of(file) == 2
-    wait_for(server, {})
+    wait_for_deadlines(server, {})
     assert "kept" not in run_json("snapshot", "export", file, server=server)
 
 
@@ -196,7 +187,7 @@ def test_a_backup_warns_only_of_keys_that_vanish_before_their_deadlines(work):
     run("repo", "restore", work / "repo", *keys(work), "--data-dir", work / "data")
     flags = ("--all", "--after-restore", *keys(work, writes=True))
     with Server(work / "data") as server:
-        wait_for(server, LIVE)
+        wait_for_deadlines(server, LIVE)
         assert "entries" not in run("repo", "backup", work / "repo", *flags, server=server).stderr
         for key in LIVE:
             run("delete", key, server=server)

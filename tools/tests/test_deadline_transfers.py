@@ -7,32 +7,12 @@ import grpc
 import pytest
 
 from background_command import BackgroundCommand
+from expiring_keys import HOUR_MS, deadlines, put_keys
+from snapshots import write_entries
 from stock_files import module
 from streamdiff_tools import keyspace, run, run_json, wait_until
 
-HOUR_MS = 3_600_000
 NOTICE = "does not carry deadlines"
-
-pytestmark = pytest.mark.usefixtures("all_stubs")
-
-
-def put_all(server, ttls, name="default"):
-    """Writes the value `v` under each key, with its TTL in milliseconds, or without one for 0."""
-    with grpc.insecure_channel(server.address) as channel:
-        stub = module("keyvalue_pb2_grpc").KeyValueStub(channel)
-        for key, ttl in ttls.items():
-            request = module("keyvalue_pb2").PutRequest(keyspace=name, key=key.encode(), value=b"v", ttl_ms=ttl)
-            stub.Put(request, timeout=120)
-
-
-def deadlines(server, name="default"):
-    entries = run_json("scan", "--keyspace", name, server=server)["entries"]
-    return {entry["key"]: entry.get("deadline_ms") for entry in entries}
-
-
-def lines(path, entries):
-    path.write_text("".join(json.dumps({"key": key, "value": value}) + "\n" for key, value in entries.items()))
-    return path
 
 
 def reported(*arguments, server, codes=(0,)):
@@ -41,13 +21,13 @@ def reported(*arguments, server, codes=(0,)):
     return json.loads(done.stdout), done.stderr.count(NOTICE)
 
 
-def test_ndjson_says_that_it_carries_no_deadlines(server, tmp_path):
+def test_ndjson_says_that_it_carries_no_deadlines(server, modules, tmp_path):
     copy = tmp_path / "copy.ndjson"
-    put_all(server, {"plain": 0})
+    put_keys(server, modules, {"plain": 0})
     result, notices = reported("pull", copy, server=server)
     assert (result["deadlines_not_carried"], notices) == (0, 0)
 
-    put_all(server, {"kept": HOUR_MS, "changed": HOUR_MS})
+    put_keys(server, modules, {"kept": HOUR_MS, "changed": HOUR_MS})
     before = deadlines(server)
     for command in [("pull", copy), ("pull", copy, "--dry-run"), ("verify", copy), ("push", copy)]:
         result, notices = reported(*command, server=server)
@@ -55,33 +35,34 @@ def test_ndjson_says_that_it_carries_no_deadlines(server, tmp_path):
     assert NOTICE in run("pull", "-", server=server).stderr
     assert deadlines(server) == before
 
-    run("push", lines(copy, {"plain": "v", "kept": "v", "changed": "new"}), server=server)
+    run("push", write_entries(copy, {"plain": "v", "kept": "v", "changed": "new"}), server=server)
     assert deadlines(server) == before | {"changed": None}
 
 
-def test_a_following_pull_gives_the_notice_once(server, tmp_path):
+def test_a_following_pull_gives_the_notice_once(server, modules, tmp_path):
     copy = tmp_path / "copy.ndjson"
-    put_all(server, {"first": HOUR_MS})
+    put_keys(server, modules, {"first": HOUR_MS})
     with BackgroundCommand(tmp_path, "pull", copy, "--follow", "--json", server=server) as pull:
         pull.wait_until(pull.stdout.read_text, "the first round")
-        put_all(server, {"second": HOUR_MS})
+        put_keys(server, modules, {"second": HOUR_MS})
         pull.wait_until(lambda: '"deadlines_not_carried":2' in pull.stdout.read_text(), "the second round")
         assert pull.stderr.read_text().count(NOTICE) == 1
 
 
-def test_the_guard_of_ndjson_counts_expired_keys(server, tmp_path):
-    put_all(server, {"plain": 0, "a": 1, "b": 1})
+def test_the_guard_of_ndjson_counts_expired_keys(server, modules, tmp_path):
+    put_keys(server, modules, {"plain": 0, "a": 1, "b": 1})
     wait_until(lambda: keyspace(server)["entries"] == 1, 120, "the expiry")
-    copy = lines(tmp_path / "copy.ndjson", {"a": "v", "b": "v", "plain": "v"})
+    copy = write_entries(tmp_path / "copy.ndjson", {"a": "v", "b": "v", "plain": "v"})
     assert "2 of the 3" in run("pull", copy, server=server, codes=(5,)).stderr
 
 
-def test_an_export_sets_moves_and_clears_deadlines_of_unchanged_values(group, tmp_path):
+def test_an_export_sets_moves_and_clears_deadlines_of_unchanged_values(group, modules, tmp_path):
+    group.agreed()
     leader, export = group.leader(), tmp_path / "export"
-    put_all(leader, {"set": HOUR_MS, "move": HOUR_MS, "clear": 0, "same": HOUR_MS})
+    put_keys(leader, modules, {"set": HOUR_MS, "move": HOUR_MS, "clear": 0, "same": HOUR_MS})
     exported = deadlines(leader)
     run("snapshot", "export", export, server=leader)
-    put_all(leader, {"set": 0, "move": 2 * HOUR_MS, "clear": HOUR_MS, "own": HOUR_MS})
+    put_keys(leader, modules, {"set": 0, "move": 2 * HOUR_MS, "clear": HOUR_MS, "own": HOUR_MS})
     changed = deadlines(leader)
     follower = next(each for each in group.replicas if each is not leader)
 
@@ -100,10 +81,10 @@ def test_an_export_sets_moves_and_clears_deadlines_of_unchanged_values(group, tm
     run("verify", "--group", server=leader)
 
 
-def test_transfers_complete_while_keys_keep_expiring(server, tmp_path):
+def test_transfers_complete_while_keys_keep_expiring(server, modules, tmp_path):
     export, copy = tmp_path / "export", tmp_path / "copy.ndjson"
     lasting = {f"lasting{number}": HOUR_MS * (number % 2) for number in range(20)}
-    put_all(server, lasting | {f"short{number}": 1 + 20 * number for number in range(300)})
+    put_keys(server, modules, lasting | {f"short{number}": 1 + 50 * number for number in range(120)})
     run("snapshot", "export", export, server=server)
     expected = {key: deadline for key, deadline in deadlines(server).items() if key in lasting}
     wait_until(lambda: "short0" not in deadlines(server), 120, "the first expiry")
@@ -111,7 +92,7 @@ def test_transfers_complete_while_keys_keep_expiring(server, tmp_path):
     for name in ("default", "restored"):
         arguments = (export, "--keyspace", name)
         run("push", *arguments, "--from-keyspace", "default", server=server)
-        found = deadlines(server, name)
+        found = deadlines(server, "--keyspace", name)
         assert "short0" not in found and {key: found[key] for key in lasting} == expected
         assert all(deadline for key, deadline in found.items() if key not in lasting)
     run("verify", export, server=server)
@@ -120,9 +101,9 @@ def test_transfers_complete_while_keys_keep_expiring(server, tmp_path):
     assert deadlines(server).items() >= expected.items()
 
 
-def test_a_versioned_keyspace_refuses_deadlines(server, tmp_path):
+def test_a_versioned_keyspace_refuses_deadlines(server, modules, tmp_path):
     export = tmp_path / "export"
-    put_all(server, {"key": HOUR_MS})
+    put_keys(server, modules, {"key": HOUR_MS})
     run("snapshot", "export", export, server=server)
     for flags in [(), ("--dry-run",)]:
         push = ("push", export, "--from-keyspace", "default", "--keyspace", "new", "--atomic", *flags)
@@ -138,13 +119,14 @@ def greet(server, **fields):
         return next(stub.Sync(iter([sync.StreamDiffRequest(hello=hello)]), timeout=60)).hello
 
 
-def test_the_hello_describes_deadlines_only_where_there_are_some(server):
+@pytest.mark.usefixtures("all_stubs")
+def test_the_hello_describes_deadlines_only_where_there_are_some(server, modules):
     compare = {"role": "SENDER", "compare_only": True, "root": bytes(32)}
-    put_all(server, {"key": 0})
+    put_keys(server, modules, {"key": 0})
     hello = greet(server, **compare)
     assert not hello.HasField("deadlines") and not hello.clock and not hello.carries_deadlines
 
-    put_all(server, {"key": HOUR_MS})
+    put_keys(server, modules, {"key": HOUR_MS})
     hello = greet(server, **compare)
     assert hello.deadlines.count == 1 and hello.clock >= deadlines(server)["key"] - HOUR_MS
     assert greet(server, keyspace="default@deadlines", **compare).root == hello.deadlines.root

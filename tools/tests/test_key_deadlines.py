@@ -1,7 +1,6 @@
 """`put --ttl`, `expire`, and the deadlines that reads return, through the commands and a stock gRPC client."""
 
 import json
-import time
 from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime
 
@@ -9,16 +8,13 @@ import grpc
 import pytest
 
 from broken_disk_shim import shim
+from expiring_keys import HOUR_MS, now_ms
 from mirrors import mirror_command
+from proxy_faults import Hold
 from streamdiff_tools import ROOT, Server, run, run_json, status, wait_until
-from tripping_proxy import TrippingProxy
+from tcp_proxy import Proxy
 
-HOUR = 3_600_000
 SESSION = b"0123456789abcdef"
-
-
-def now():
-    return time.time_ns() // 1_000_000
 
 
 def deadline(key, server, *flags):
@@ -36,10 +32,11 @@ def stub(server, modules):
         yield modules[1].KeyValueStub(channel)
 
 
+@pytest.mark.quick
 def test_writes_set_change_and_clear_a_deadline(server):
-    before = now()
+    before = now_ms()
     put = run_json("put", "k", "v", "--ttl=1h", server=server)
-    assert before + HOUR <= put["deadline_ms"] <= now() + HOUR
+    assert before + HOUR_MS <= put["deadline_ms"] <= now_ms() + HOUR_MS
     assert round(datetime.fromisoformat(put["deadline"]).timestamp() * 1000) == put["deadline_ms"]
     assert run_json("get", "k", server=server) | {"index": 0} == {
         "found": True,
@@ -54,7 +51,7 @@ def test_writes_set_change_and_clear_a_deadline(server):
 
     snapshot = run_json("snapshot", "create", server=server)["index"]
     later = run_json("expire", "k", "7d", server=server)["deadline_ms"]
-    assert deadline("k", server) == later >= before + 7 * 24 * HOUR
+    assert deadline("k", server) == later >= before + 7 * 24 * HOUR_MS
     assert deadline("k", server, "--at", snapshot) == put["deadline_ms"]
     assert run_json("scan", "--at", snapshot, server=server)["entries"][0]["deadline_ms"] == put["deadline_ms"]
 
@@ -69,14 +66,14 @@ def test_writes_set_change_and_clear_a_deadline(server):
     assert run_json("expire", "absent", "1h", server=server, codes=(1,)) == {"outcome": "absent"}
     assert "no keyspace typo" in run("expire", "k", "never", "--keyspace=typo", server=server, codes=(1,)).stderr
     run("expire", "k", "1ms", server=server)
-    wait_until(lambda: run("get", "k", server=server, codes=(0, 1)).returncode, 60, "the expiry", pause=0.05)
+    wait_until(lambda: run("get", "k", server=server, codes=(0, 1)).returncode, 60, "the expiry")
 
 
 def test_a_scan_has_the_deadlines_of_every_page(server, stub, modules):
     messages = modules[0]
     puts = {
         b"%03d" % number: stub.PutExpiring.future(
-            messages.PutRequest(key=b"%03d" % number, value=b"v" * 30_000, ttl_ms=number % 3 * (HOUR + number))
+            messages.PutRequest(key=b"%03d" % number, value=b"v" * 30_000, ttl_ms=number % 3 * (HOUR_MS + number))
         )
         for number in range(40)
     }
@@ -134,11 +131,11 @@ def test_calls_that_set_no_deadline_leave_a_downgrade_possible(server, stub, mod
         run("put", "k", "w", "--ttl=1h", "--if-absent", server=server, codes=(5,))
         for call, request in (
             (stub.PutExpiring, messages.PutRequest(key=b"k", ttl_ms=2**64 - 1)),
-            (stub.PutExpiring, messages.PutRequest(key=b"", ttl_ms=HOUR)),
-            (stub.PutExpiring, messages.PutRequest(key=b"k", ttl_ms=HOUR, ordinal=1)),
+            (stub.PutExpiring, messages.PutRequest(key=b"", ttl_ms=HOUR_MS)),
+            (stub.PutExpiring, messages.PutRequest(key=b"k", ttl_ms=HOUR_MS, ordinal=1)),
             (stub.Expire, messages.ExpireRequest(key=b"k")),
-            (stub.Expire, messages.ExpireRequest(key=b"k", ttl_ms=HOUR, never=True)),
-            (stub.Expire, messages.ExpireRequest(key=b"k", ttl_ms=36_500 * 24 * HOUR + 1)),
+            (stub.Expire, messages.ExpireRequest(key=b"k", ttl_ms=HOUR_MS, never=True)),
+            (stub.Expire, messages.ExpireRequest(key=b"k", ttl_ms=36_500 * 24 * HOUR_MS + 1)),
         ):
             assert call.future(request).code() == grpc.StatusCode.INVALID_ARGUMENT, request
         found = stub.Get(messages.GetRequest(key=b"k"))
@@ -148,7 +145,7 @@ def test_calls_that_set_no_deadline_leave_a_downgrade_possible(server, stub, mod
     # Such a call still uses up its ordinal.
     assert stub.Expire(messages.ExpireRequest(key=b"k", never=True, session=SESSION, ordinal=1)).found
     assert can_downgrade(tmp_path)
-    assert stub.Put(messages.PutRequest(key=b"other", ttl_ms=HOUR, session=SESSION, ordinal=2)).deadline_ms
+    assert stub.Put(messages.PutRequest(key=b"other", ttl_ms=HOUR_MS, session=SESSION, ordinal=2)).deadline_ms
     assert not can_downgrade(tmp_path)
     assert_nothing_is_written()
 
@@ -159,18 +156,18 @@ def test_calls_that_set_no_deadline_leave_a_downgrade_possible(server, stub, mod
 
 def test_a_repeated_call_is_applied_once(stub, modules):
     messages = modules[0]
-    put = messages.PutRequest(key=b"k", ttl_ms=HOUR, session=SESSION, ordinal=1)
+    put = messages.PutRequest(key=b"k", ttl_ms=HOUR_MS, session=SESSION, ordinal=1)
     first = stub.PutExpiring(put)
-    wait_until(lambda: now() + HOUR > first.deadline_ms, 10, "the next millisecond")
+    wait_until(lambda: now_ms() + HOUR_MS > first.deadline_ms, 10, "the next millisecond")
     assert stub.PutExpiring(put) == first
 
-    expire = messages.ExpireRequest(key=b"k", ttl_ms=2 * HOUR, session=SESSION, ordinal=2)
+    expire = messages.ExpireRequest(key=b"k", ttl_ms=2 * HOUR_MS, session=SESSION, ordinal=2)
     changed = stub.Expire(expire)
-    assert changed.found and changed.deadline_ms > first.deadline_ms + HOUR
+    assert changed.found and changed.deadline_ms > first.deadline_ms + HOUR_MS
     stub.Put(messages.PutRequest(key=b"k"))
     assert stub.Expire(expire) == messages.ExpireResponse(index=changed.index, found=True)
 
-    missing = messages.ExpireRequest(key=b"later", ttl_ms=HOUR, session=SESSION, ordinal=3)
+    missing = messages.ExpireRequest(key=b"later", ttl_ms=HOUR_MS, session=SESSION, ordinal=3)
     answer = stub.Expire(missing)
     stub.Put(messages.PutRequest(key=b"later"))
     assert stub.Expire(missing) == answer == messages.ExpireResponse(index=answer.index)
@@ -200,7 +197,7 @@ def test_a_full_disk_expires_keys_and_takes_no_new_deadline(server, tmp_path):
         server.arguments = flags
         server.environment |= environment
         server.start()
-        wait_until(lambda: bool(status(server)["read_only"]) == bool(flags), 60, "a sample of the disk", pause=0.05)
+        wait_until(lambda: bool(status(server)["read_only"]) == bool(flags), 60, "a sample of the disk")
 
     def assert_refusals():
         for command in (["put", "kept", "w", "--ttl=1h"], ["expire", "kept", "1h"]):
@@ -216,8 +213,8 @@ def test_a_full_disk_expires_keys_and_takes_no_new_deadline(server, tmp_path):
     run("put", "due", "v", "--ttl=1h", server=server)
     run("expire", "kept", "7d", server=server)
     clock = shim(tmp_path, ROOT / "tools/tests/stopped_clock.c")
-    restart(*full, LD_PRELOAD=str(clock), STOPPED_CLOCK=str((now() + 2 * HOUR) // 1000))
-    wait_until(lambda: run("get", "due", server=server, codes=(0, 1)).returncode, 60, "the expiry", pause=0.05)
+    restart(*full, LD_PRELOAD=str(clock), STOPPED_CLOCK=str((now_ms() + 2 * HOUR_MS) // 1000))
+    wait_until(lambda: run("get", "due", server=server, codes=(0, 1)).returncode, 60, "the expiry")
     assert_refusals()
     run("expire", "kept", "never", server=server)
     assert run("scan", "--deadlines", server=server).stdout == '{"key":"kept","value":"v"}\n'
@@ -225,45 +222,35 @@ def test_a_full_disk_expires_keys_and_takes_no_new_deadline(server, tmp_path):
 
 def test_a_lost_reply_does_not_extend_a_deadline(server):
     start_of_response = b"\0\0\0\0\x09\x08"
-    with TrippingProxy(server.address, reply=start_of_response) as proxy, ThreadPoolExecutor() as pool:
+    hold = Hold(at=start_of_response, replies=True)
+    with ThreadPoolExecutor() as pool, Proxy(server.address, hold) as proxy:
         put = pool.submit(run_json, "put", "lock", "mine", "--if-absent", "--ttl=1h", server=proxy)
-        proxy.wait()
+        hold.wait()
         applied = deadline("lock", server)
-        proxy.cut()
+        hold.cut()
         assert put.result()["deadline_ms"] == applied == deadline("lock", server)
 
 
 def test_followers_forward_deadlines_and_return_them(group, modules):
     messages, service = modules
-    for replica in group.replicas:
-        wait_until(lambda replica=replica: (group.status(replica) or {}).get("leader"), 30, "a leader")
+    # Once each member has applied a write, it knows its leader, and the leader knows its release.
+    run("put", "k", "v", server=group)
+    group.agreed()
     for replica in group.replicas:
         with grpc.insecure_channel(replica.address) as channel:
             stub = service.KeyValueStub(channel)
             calls = [
-                (stub.Put, messages.PutRequest(key=b"k", ttl_ms=HOUR)),
-                (stub.PutExpiring, messages.PutRequest(key=b"k", ttl_ms=2 * HOUR)),
-                (stub.Expire, messages.ExpireRequest(key=b"k", ttl_ms=3 * HOUR)),
+                (stub.Put, messages.PutRequest(key=b"k", ttl_ms=HOUR_MS)),
+                (stub.PutExpiring, messages.PutRequest(key=b"k", ttl_ms=2 * HOUR_MS)),
+                (stub.Expire, messages.ExpireRequest(key=b"k", ttl_ms=3 * HOUR_MS)),
             ]
             for call, request in calls:
-                before = now()
-                written = answered(call, request).deadline_ms
-                assert before <= written - request.ttl_ms <= now()
-                assert answered(stub.Get, messages.GetRequest(key=b"k")).deadline_ms == written
+                before = now_ms()
+                written = call(request, timeout=60).deadline_ms
+                assert before <= written - request.ttl_ms <= now_ms()
+                assert stub.Get(messages.GetRequest(key=b"k"), timeout=60).deadline_ms == written
     group.agreed()
     assert {deadline("k", replica, "--consistency=local") for replica in group.replicas} == {written}
-
-
-def answered(method, request):
-    """Calls a method until no election interferes."""
-    calls = []
-
-    def has_answer():
-        calls.append(method.future(request, timeout=60))
-        return calls[-1].code() != grpc.StatusCode.UNAVAILABLE
-
-    wait_until(has_answer, 60, "an answer", pause=0.05)
-    return calls[-1].result()
 
 
 def test_a_release_without_deadlines_gets_no_write(modules):

@@ -6,7 +6,16 @@ import shutil
 import grpc
 import pytest
 
-from migration_workload import CUTOVER, ROLLBACK, Counters, closed_gates, is_verified, migrate, status_when
+from migration_workload import (
+    CUTOVER,
+    ROLLBACK,
+    Counters,
+    await_first_copy,
+    closed_gates,
+    is_verified,
+    migrate,
+    status_when,
+)
 from monitoring import HTTP_FLAGS, metrics, page_status
 from otlp_collector import Collector
 from stores import KINDS
@@ -30,7 +39,7 @@ def start(store, direction="--from"):
 def move_in(server, store):
     store.load(ENTRIES)
     migrate(server, *start(store))
-    return status_when(server, is_verified)
+    return await_first_copy(server)
 
 
 def push(server, entries, code=0):
@@ -47,7 +56,7 @@ def refusal(server, *arguments, code=5):
     return run(*arguments, server=server, codes=(code,)).stderr
 
 
-@each_store
+@pytest.mark.parametrize("store", [pytest.param("etcd", marks=pytest.mark.quick), "redis", "cluster"], indirect=True)
 def test_moving_in_with_a_rollback_fails_no_call(store, server, modules):
     unusual = {b"app/empty": b"", b"app/large": b"x" * (1 << 20), b"app/\0\r\n": b"\0"}
     unusual |= {b"app/many/%d" % number: b"" for number in range(2500)}
@@ -92,6 +101,7 @@ def test_moving_out_tells_clients_the_new_address(store, server, modules):
 @each_product
 def test_calls_reach_the_owning_store(store, server, modules):
     move_in(server, store)
+    assert len(run("scan", server=server).stdout.splitlines()) == len(ENTRIES)
     messages, service = modules
     with grpc.insecure_channel(server.address) as channel:
         stub = service.KeyValueStub(channel)
@@ -116,12 +126,12 @@ def test_calls_reach_the_owning_store(store, server, modules):
     assert "outside the prefix" in refusal(server, "put", "other", "value")
     assert "another store" in push(server, ENTRIES, code=5).stderr
     assert "migrate finish" in refusal(server, "drop", "default", "--yes")
-    wait_until(lambda: pull(server) == store.dump(), 60, "the copy", pause=0.05)
+    wait_until(lambda: pull(server) == store.dump(), 60, "the copy")
 
 
 def test_reads_of_hot_keys_do_not_starve_the_matches_gate(store, server, modules):
     push(server, ENTRIES)
-    with Counters([server], modules, b"app/") as counters:
+    with Counters([server], modules, b"app/", pause=0.005) as counters:
         counters.advance()
         migrate(server, *start(store, "--to"))
         records = migrate(server, *CUTOVER, "--matches=1000")["records"]
@@ -148,7 +158,7 @@ def test_start_refuses_what_would_lose_data(store, server):
 def test_a_planted_value_prevents_the_switch_until_it_is_repaired(store, server):
     push(server, ENTRIES)
     migrate(server, *start(store, "--to"))
-    status_when(server, is_verified)
+    await_first_copy(server)
     # The copier must not overwrite a key that expires, so this one stays wrong.
     store.put_expiring(b"app/0007", b"wrong")
     status_when(server, lambda status: status["skipped"])
@@ -257,24 +267,21 @@ def test_the_page_metrics_and_spans_show_the_migration(store, tmp_path):
         Collector() as collector,
         Server(tmp_path / "data", *HTTP_FLAGS, environment=collector.environment("grpc")) as server,
     ):
-        status = move_in(server, store)
+        store.load(ENTRIES)
+        migrate(server, *start(store))
+        status = status_when(server, is_verified)
         assert status["group_root"] == status["store_root"] == keyspace(server)["root"]
         assert "at least 1000" in run("migrate", "status", server=server).stdout
         page = page_status(server)
         assert page["migrations"][0]["phase"] == "shadow"
         assert [row["gate"] for row in page["migration_gates"]] == [gate["name"] for gate in status["gates"]]
         migrate(server, *CUTOVER)
-        samples = metrics(server)
-        assert samples['migration_records_total{status="copied"}'] == len(ENTRIES)
+        assert metrics(server)['migration_records_total{status="copied"}'] == len(ENTRIES)
         for task in ("copy", "verification", "cutover"):
-            assert samples[f'migration_task_duration_seconds_count{{task="{task}"}}'] >= 1
+            series = f'migration_task_duration_seconds_count{{task="{task}"}}'
+            wait_until(lambda series=series: metrics(server).get(series, 0) >= 1, 60, f"a duration of {task}")
             wait_until(lambda task=task: collector.named(f"migration.{task}"), 60, f"a span for {task}")
             assert collector.named(f"migration.{task}")[0].attributes["streamdiff.migration.id"] == status["id"]
-
-
-def test_a_scan_needs_no_prefix(server, store):
-    move_in(server, store)
-    assert len(run("scan", server=server).stdout.splitlines()) == len(ENTRIES)
 
 
 def test_a_prefix_without_keys_is_pointed_out(server, store):

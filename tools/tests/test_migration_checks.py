@@ -7,18 +7,19 @@ import pytest
 import redis
 
 from migration_load import entries, keyspace_entries
-from migration_workload import CUTOVER, ROLLBACK, is_verified, migrate, status_when
+from migration_workload import CUTOVER, ROLLBACK, await_first_copy, is_verified, migrate, status_when
+from proxy_faults import Hold, OnConnect
 from stores import KINDS, Etcd, Redis
 from streamdiff_tools import Failure, Server, run, wait_until
+from tcp_proxy import Proxy
 
-pytestmark = pytest.mark.idle
 ENTRIES = entries(range(100))
 QUOTA = ("--quota-backend-bytes", str(2 << 20))
 
 
 def start(server, store, *flags):
     status = migrate(server, "start", "--from", store.url, "--prefix=app/", *flags)
-    status_when(server, is_verified)
+    await_first_copy(server)
     return status
 
 
@@ -102,11 +103,14 @@ def test_leaving_a_full_etcd_waits_for_the_first_pass_of_a_new_leader(tmp_path):
             start(server, store)
         store.put(b"app/last", b"not yet copied")
         exhaust(store)
-        # The copier needs about ten requests before it reads the key.
+        # The copier starts only when the rollback connects. It then needs about ten slow requests to read the key.
+        hold = Hold(0)
+        store.links[0].proxy.faults.append(hold)
         store.links[0].delay = 0.1
-        with Server(tmp_path / "data") as server:
+        with Server(tmp_path / "data") as server, Proxy(server.address, OnConnect(hold.resume)) as releasing:
+            hold.wait()
             assert not is_verified(migrate(server, "status"))
-            assert migrate(server, *ROLLBACK, "--accept-loss")["owner"] == "group"
+            assert migrate(releasing, *ROLLBACK, "--accept-loss")["owner"] == "group"
             assert keyspace_entries(server) == ENTRIES | {b"app/last": b"not yet copied"}
 
 
@@ -125,7 +129,7 @@ def test_a_full_redis_with_a_replica_is_left_with_warnings(server, tmp_path):
     ):
         store.load(ENTRIES)
         redis.Redis("127.0.0.1", store.ports[0], db=3, protocol=2).set("elsewhere", "value")
-        wait_until(lambda: replica.dump() == ENTRIES, 60, "replication", pause=0.05)
+        wait_until(lambda: replica.dump() == ENTRIES, 60, "replication")
         store.everywhere("CONFIG", "SET", "maxmemory", 1)
         writes = store.writes()
         notes = str(migrate(server, "start", "--from", store.url, "--prefix=app/", "--dry-run")["notes"])

@@ -7,12 +7,20 @@ import grpc
 import pytest
 
 from migration_load import entries, keyspace_entries
-from migration_workload import CUTOVER, ROLLBACK, TRANSIENT, Counters, is_verified, migrate, status_when
+from migration_workload import (
+    CUTOVER,
+    ROLLBACK,
+    TRANSIENT,
+    Counters,
+    await_first_copy,
+    is_verified,
+    migrate,
+    status_when,
+)
 from stores import KINDS, Etcd, Redis
 from streamdiff_tools import Failure, Server, run, wait_until
 from test_migration_checks import QUOTA, exhaust, free
 
-pytestmark = pytest.mark.idle
 ENTRIES = entries(range(100))
 LATE = {b"app/late": b"acknowledged"}
 
@@ -50,12 +58,12 @@ def redirect(store, to):
 
 def start(server, store):
     migrate(server, "start", "--from", store.url, "--prefix=app/")
-    status_when(server, is_verified)
+    await_first_copy(server)
 
 
 def put_late(server):
     run("put", "app/late", "acknowledged", server=server)
-    wait_until(lambda: keyspace_entries(server) == ENTRIES | LATE, 60, "the copy", pause=0.05)
+    wait_until(lambda: keyspace_entries(server) == ENTRIES | LATE, 60, "the copy")
 
 
 def await_problem(server, text):
@@ -124,7 +132,7 @@ def test_only_accept_loss_brings_back_a_key_whose_deletion_was_lost(store, repli
     assert store.everywhere("WAIT", 1, 60_000) == [1]
     promote(replica)
     run("delete", "app/late", server=server)
-    wait_until(lambda: keyspace_entries(server) == ENTRIES, 60, "the copy", pause=0.05)
+    wait_until(lambda: keyspace_entries(server) == ENTRIES, 60, "the copy")
     redirect(store, to=replica)
     assert_suspended(server, "has lost writes", ENTRIES)
     resume = ("start", "--from", store.url, "--prefix=app/")
@@ -144,7 +152,7 @@ def test_a_shard_that_lost_imported_keys_is_not_copied(store, server):
     before = marks()
     store.begin_move(key)
     store.end_move(key)
-    wait_until(lambda: marks() != before, 60, "a mark that follows the move", pause=0.05)
+    wait_until(lambda: marks() != before, 60, "a mark that follows the move")
     status_when(server, is_verified)
     # The importing shard returns to its state before the move, as it does if a lagging replica takes over.
     store.cut()
@@ -226,7 +234,7 @@ def test_a_deletion_from_a_full_etcd_is_not_undone(event, tmp_path):
             exhaust(store)
             backup = shutil.copytree(store.directory, tmp_path / "backup", ignore=shutil.ignore_patterns("*.tmp"))
             store.delete(deleted)
-            wait_until(lambda: keyspace_entries(server) == kept, 60, "the copy", pause=0.05)
+            wait_until(lambda: keyspace_entries(server) == kept, 60, "the copy")
         if event != "freed":
             store.kill()
             shutil.rmtree(store.directory)
@@ -323,7 +331,7 @@ def test_direct_deletions_are_copied_again_after_a_failover_that_lost_nothing(st
     put_late(server)
     status_when(server, is_verified)
     replica.clients[0].delete(*LATE)
-    wait_until(lambda: keyspace_entries(server) == ENTRIES, 60, "the deletion to be copied", pause=0.05)
+    wait_until(lambda: keyspace_entries(server) == ENTRIES, 60, "the deletion to be copied")
 
 
 def test_the_eviction_of_keys_with_a_ttl_does_not_suspend(store, server):

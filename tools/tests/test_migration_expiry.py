@@ -8,8 +8,9 @@ import grpc
 import pytest
 
 from broken_disk_shim import shim
-from migration_workload import CUTOVER, ROLLBACK, closed_gates, is_verified, migrate, status_when
-from session_load import HOUR_MS, Sessions, now_ms
+from expiring_keys import HOUR_MS, now_ms, wait_until_past
+from migration_workload import CUTOVER, ROLLBACK, await_first_copy, closed_gates, is_verified, migrate, status_when
+from session_load import Sessions
 from snapshots import kept
 from stores import Redis
 from streamdiff_tools import run, wait_until
@@ -44,7 +45,7 @@ def put_directly(store, entries, deadline):
 def move_in(server, store):
     put_directly(store, ENTRIES, now_ms() + HOUR_MS)
     start(server, store)
-    status_when(server, is_verified)
+    await_first_copy(server)
 
 
 def put(server, modules, entries, ttl):
@@ -77,13 +78,9 @@ def store_entries(store):
     return dict(zip(values, zip(values.values(), deadlines, strict=True), strict=True))
 
 
-def wait_until_past(deadline):
-    wait_until(lambda: now_ms() > deadline, 120, "the deadline to pass", pause=0.01)
-
-
 def before_deadline(attempt):
     """Repeats `attempt` with ever longer TTLs, until it ends before the first of the deadlines that it returns."""
-    for ttl in (300 << doublings for doublings in range(8)):
+    for ttl in (1000 << doublings for doublings in range(7)):
         deadlines = attempt(ttl)
         is_in_time = now_ms() < min(deadlines)
         wait_until_past(max(deadlines))
@@ -132,9 +129,9 @@ def test_sessions_go_through_a_cutover_and_a_rollback(store, server, modules, di
     assert not migration["records"].get("mismatched")
     lasting = load.lasting()
     expected = initial.keys() | lasting.keys()
-    wait_until(lambda: group_entries(server).keys() == expected, 60, "the short sessions to expire", pause=0.05)
+    wait_until(lambda: group_entries(server).keys() == expected, 60, "the short sessions to expire")
     entries = group_entries(server)
-    wait_until(lambda: store_entries(store) == entries, 60, "equal values and deadlines", pause=0.05)
+    wait_until(lambda: store_entries(store) == entries, 60, "equal values and deadlines")
     assert lasting
     assert entries.items() >= initial.items()
     for key, session in lasting.items():
@@ -144,6 +141,7 @@ def test_sessions_go_through_a_cutover_and_a_rollback(store, server, modules, di
     assert migrate(server, "finish", "--window=0s")["strays"] == []
 
 
+@pytest.mark.quick
 def test_direct_changes_of_deadlines_are_followed_and_later_undone(store, client, server):
     move_in(server, store)
     client.persist(KEYS[0])
@@ -157,7 +155,7 @@ def test_direct_changes_of_deadlines_are_followed_and_later_undone(store, client
     client.persist(KEYS[1])
     client.delete(KEYS[2])
     client.set(KEYS[3], "direct", px=HOUR_MS)
-    wait_until(lambda: store_entries(store) == entries, 60, "the group's deadlines", pause=0.05)
+    wait_until(lambda: store_entries(store) == entries, 60, "the group's deadlines")
     assert pull(server, "--keyspace=default.strays") == {
         b"expire/app/00": b"2100-01-01T00:00:00.000Z",
         b"expire/app/01": b"never",
@@ -173,7 +171,7 @@ def test_mass_expiry_neither_trips_nor_dilutes_the_guard(store, client, server):
     # Redis now reports an expiry only when the key is read.
     client.execute_command("DEBUG", "SET-ACTIVE-EXPIRE", 0)
     before_deadline(lambda ttl: copy_brief_keys(server, store, ttl))
-    wait_until(lambda: pull(server) == ENTRIES, 60, "the expiry to be copied", pause=0.05)
+    wait_until(lambda: pull(server) == ENTRIES, 60, "the expiry to be copied")
     assert is_verified(migrate(server, "status"))
     assert kept(server, "automatic") == []
 
@@ -239,7 +237,7 @@ def test_expiry_between_two_leaders_makes_no_strays(store, client, server, modul
     store.heal()
     server.start()
     assert status_when(server, is_verified)["strays"] == [{"key": "app/00", "reason": "uncertain"}]
-    wait_until(lambda: group_entries(server) == store_entries(store), 60, "equal sides", pause=0.05)
+    wait_until(lambda: group_entries(server) == store_entries(store), 60, "equal sides")
     entries = store_entries(store)
     assert [key for key in KEYS if entries[key] == behind[key]] == KEYS[:1]
 
@@ -283,7 +281,7 @@ def test_keys_that_stay_with_the_group_expire_without_closing_a_gate(store, serv
         return deadlines
 
     before_deadline(compare_with_a_brief_key)
-    wait_until(lambda: len(pull(server)) == len(ENTRIES) + 1, 60, "the skipped key to expire", pause=0.05)
+    wait_until(lambda: len(pull(server)) == len(ENTRIES) + 1, 60, "the skipped key to expire")
     migration = migrate(server, *CUTOVER)
     assert migration["group_root"] == migration["store_root"]
     assert not closed_gates(migration) & {"roots", "clock_skew"}
@@ -309,7 +307,7 @@ def test_the_clock_of_redis_judges_its_expiry_and_skew_closes_a_gate(server, mod
         assert len(group_entries(server)) == len(ENTRIES) + len(BRIEF_KEYS)
         store.ahead.write_bytes(bytes(1800))
         assert store.dump() == ENTRIES
-        wait_until(lambda: pull(server) == ENTRIES, 60, "the expiry to be copied", pause=0.05)
+        wait_until(lambda: pull(server) == ENTRIES, 60, "the expiry to be copied")
         migration = migrate(server, "status")
         assert is_verified(migration) and "clock_skew" in closed_gates(migration)
         assert "clock is ahead of the leader's" in "".join(migration["notes"])

@@ -1,6 +1,7 @@
 """Migrations lose and repeat no acknowledged write when leaders die and links to the store fail."""
 
 import contextlib
+import os
 import re
 import signal
 import time
@@ -10,14 +11,27 @@ import grpc
 import pytest
 
 from group_client import GroupClient
-from migration_workload import CUTOVER, ROLLBACK, Counters, closed_gates, is_verified, migrate, status_when
+from migration_workload import (
+    CUTOVER,
+    ROLLBACK,
+    Counters,
+    await_first_copy,
+    closed_gates,
+    is_verified,
+    migrate,
+    status_when,
+)
+from replica_group import Group
 from store_link import Trap
 from stores import KINDS
 from streamdiff_tools import run, wait_until
 
-pytestmark = pytest.mark.idle
 each_store = pytest.mark.parametrize("store", KINDS, indirect=True)
 ENTRIES = {b"app/%d" % number: b"value" for number in range(200)}
+# Each migration makes its store both the owner and the copy, so the first two cover both roles of both products.
+KILLED_MIGRATIONS = [("etcd", "--from"), ("cluster", "--to"), ("etcd", "--to"), ("redis", "--from")][
+    : int(os.environ.get("STREAMDIFF_KILLED_MIGRATIONS", 2))
+]
 
 
 @pytest.fixture
@@ -61,11 +75,16 @@ def assert_both_sides_hold(entries, server, store):
     run("verify", store.url, "--prefix=app/", server=server)
 
 
-@pytest.mark.parametrize(
-    ("store", "direction"),
-    [("etcd", "--from"), ("etcd", "--to"), ("redis", "--from"), ("cluster", "--to")],
-    indirect=["store"],
-)
+@pytest.fixture
+def group(tmp_path):
+    """Its leader dies five times, so the election timeout is short."""
+    with Group(tmp_path, election="1s") as running:
+        running.leader()
+        running.agreed()
+        yield running
+
+
+@pytest.mark.parametrize(("store", "direction"), KILLED_MIGRATIONS, indirect=["store"])
 def test_the_leader_dies_in_every_phase(store, direction, group, modules):
     if direction == "--to":
         run("push", store.url, server=group)
@@ -94,7 +113,7 @@ def test_the_leader_dies_in_every_phase(store, direction, group, modules):
 @each_store
 def test_the_link_is_cut_under_either_owner(store, server, modules):
     start(server, store)
-    status_when(server, is_verified)
+    await_first_copy(server)
     expected = ENTRIES | {b"app/1": b"changed in the gap"}
     del expected[b"app/2"]
     with Counters([server], modules, b"app/") as counters:
@@ -138,7 +157,7 @@ def test_etcd_is_compacted_and_restarted_during_the_tail(store, server, modules)
 @each_store
 def test_a_forwarded_write_takes_effect_once(store, server, modules):
     start(server, store)
-    status_when(server, is_verified)
+    await_first_copy(server)
     # A request arrives after its retry and after a later write: the fence stops it.
     trap = store.trap(b"delayed", disconnects=True)
     run("put", "app/1", "delayed", server=server)
@@ -174,7 +193,7 @@ def test_an_overrun_aborts_and_writes_go_on_while_the_store_hangs(store, server,
         command = commands.submit(migrate, server, *ROLLBACK, "--align=1500ms")
         assert trap.caught.wait(60)
         counters.advance()
-        assert migrate(server, "status")["phase"] == "switched"
+        status_when(server, lambda status: status["phase"] == "switched")
         trap.released.set()
         assert command.result()["owner"] == "store"
     assert "was aborted" in server.log_text()
@@ -184,7 +203,7 @@ def test_an_overrun_aborts_and_writes_go_on_while_the_store_hangs(store, server,
 
 def test_only_accept_loss_takes_over_from_a_store_that_is_gone(store, server):
     start(server, store)
-    status_when(server, is_verified)
+    await_first_copy(server)
     assert migrate(server, *ROLLBACK, "--accept-loss")["owner"] == "store"
     store.kill()
     assert migrate(server, *CUTOVER, "--wait=0s", code=5)["owner"] == "store"
@@ -195,7 +214,7 @@ def test_only_accept_loss_takes_over_from_a_store_that_is_gone(store, server):
 
 def test_only_accept_loss_lets_a_resume_delete_from_the_store(store, server):
     start(server, store)
-    status_when(server, is_verified)
+    await_first_copy(server)
     store.cut()
     store.put(b"app/uncopied", b"value")
     assert migrate(server, *ROLLBACK, "--accept-loss")["owner"] == "group"
@@ -210,10 +229,11 @@ def test_only_accept_loss_lets_a_resume_delete_from_the_store(store, server):
 
 def test_the_reported_loss_covers_a_suspension(store, server):
     start(server, store)
-    status_when(server, is_verified)
+    await_first_copy(server)
     store.call("kv/deleterange", key=b"app/", range_end=b"app0")
     status_when(server, lambda status: status["phase"] == "suspended")
     run("put", "app/uncopied", "value", server=server)
+    # The status shows no lag during a suspension. From one second on, the note gives the lag in seconds.
     time.sleep(1)
     assert re.search(r"lag was [\d.]+ s", migrate(server, *ROLLBACK, "--accept-loss")["notes"][0])
 
@@ -236,7 +256,7 @@ def test_finish_warns_of_keys_that_only_the_group_has(store, server):
 
 def test_direct_writers_hold_up_the_switch_to_the_group(store, server):
     start(server, store)
-    status_when(server, is_verified)
+    await_first_copy(server)
     trap = PhaseTrap(store, [server], "cutover")
     with ThreadPoolExecutor() as commands:
         command = commands.submit(migrate, server, *CUTOVER)

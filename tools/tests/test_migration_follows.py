@@ -6,12 +6,12 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from migration_load import entries, fill, keyspace_entries
-from migration_workload import CUTOVER, Counters, is_verified, migrate, status_when
+from migration_workload import CUTOVER, Counters, await_first_copy, migrate, status_when
+from retries import eventually
 from sentinels import Sentinel, SentinelService, await_replication, follow
 from stores import Etcd, Redis, RedisCluster
 from streamdiff_tools import free_port, run, wait_until
 
-pytestmark = pytest.mark.idle
 ENTRIES = entries(range(50))
 
 
@@ -21,7 +21,7 @@ def start(url, *flags):
 
 def begin(server, url):
     migrate(server, *start(url))
-    return status_when(server, is_verified)
+    return await_first_copy(server)
 
 
 def refusal(server, *words):
@@ -30,7 +30,7 @@ def refusal(server, *words):
 
 def put(server, key):
     """Writes a key as soon as the group accepts it, and returns the entry."""
-    wait_until(lambda: run("put", key, "v", server=server, codes=None).returncode == 0, 60, f"the put of {key}")
+    eventually("put", key, "v", server=server)
     return {key.encode(): b"v"}
 
 
@@ -80,7 +80,7 @@ def test_a_new_address_that_lacks_writes_needs_accept_loss(pair, server):
     await_replication(new, old)
     new.everywhere("REPLICAOF", "NO", "ONE")
     lost = put(server, "app/lost")
-    wait_until(lambda: keyspace_entries(server) == ENTRIES | lost, 60, "the copy", pause=0.05)
+    wait_until(lambda: keyspace_entries(server) == ENTRIES | lost, 60, "the copy")
     assert "would lose data" in refusal(server, *start(new.url))
     assert migrate(server, "status")["store"] == old.url
     assert keyspace_entries(server) == ENTRIES | lost
@@ -99,7 +99,7 @@ def test_a_new_address_must_lead_to_the_same_store(kind, server, tmp_path):
         store.cut()
         written = put(server, "app/meanwhile")
         migrate(server, *start(f"{store.scheme}://127.0.0.1:{store.ports[0]}"))
-        wait_until(lambda: store.dump() == ENTRIES | written, 60, "the copy", pause=0.05)
+        wait_until(lambda: store.dump() == ENTRIES | written, 60, "the copy")
         assert other.dump() == {b"app/foreign": b"kept"}
         assert other.migration_keys() == []
 
@@ -129,7 +129,7 @@ def test_a_sentinel_failover_that_loses_a_write_suspends(service, server):
     service.primary.everywhere("ACL", "SETUSER", "default", "-psync", "-sync")
     service.primary.everywhere("CLIENT", "KILL", "TYPE", "replica")
     lost = put(server, "app/lost")
-    wait_until(lambda: keyspace_entries(server) == ENTRIES | lost, 60, "the copy", pause=0.05)
+    wait_until(lambda: keyspace_entries(server) == ENTRIES | lost, 60, "the copy")
     service.fail_over()
     status_when(server, is_suspended)
     assert service.primary.dump() == ENTRIES
@@ -254,9 +254,9 @@ def test_a_leader_hands_over_only_to_a_member_that_reaches_the_store(group, tmp_
         # Members probe twice a second, so this lasts longer than a leader waits before it hands over.
         followers = [member for member in group.replicas if member is not leader]
         wait_until(lambda: all(link.refusals[each.pid] >= 10 for each in followers), 90, "the probes", pause=0.1)
-        assert not any("transferring leadership" in member.messages() for member in group.replicas)
+        assert not any("transferring leadership" in member.log_text() for member in group.replicas)
         link.bar({leader.pid, followers[0].pid})
         written = put(group, "app/after")
         assert group.leader() is followers[1]
-        assert "cannot reach the store of a migration" in leader.messages()
+        assert "cannot reach the store of a migration" in leader.log_text()
         finish(group, store, written)

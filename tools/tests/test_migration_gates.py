@@ -9,15 +9,18 @@ import pytest
 
 from background_command import BackgroundCommand
 from load import Load
-from migration_workload import CUTOVER, closed_gates, is_verified, migrate, status_when
+from migration_workload import CUTOVER, await_first_copy, closed_gates, migrate, status_when
+from proxy_faults import Hold
 from stores import Redis
 from streamdiff_tools import run
+from tcp_proxy import Proxy
 
 # The only key, so every probe of the shadow phase reads it.
 KEY = b"app/probed"
-# Keeps the `matches` gate closed, so that a cutover only sets the limits that `status` shows.
-UNREACHABLE_MATCHES = "--matches=1000000000"
-MEMORY_LIMITS = ["--memory-growth=2%", "--window=10m"]
+# Each keeps a gate closed, so that a cutover only sets the limits that `status` shows. The server probes at full speed
+# while it lacks matches, so the window costs less.
+LONG_WINDOW, UNREACHABLE_MATCHES = "--window=10m", "--matches=1000000000"
+MEMORY_LIMITS = ["--memory-growth=2%", LONG_WINDOW]
 
 
 @pytest.fixture
@@ -26,7 +29,7 @@ def store(tmp_path, server):
     with Redis(tmp_path, proxied=True) as running:
         run("put", KEY.decode(), "value", server=server)
         migrate(server, "start", "--to", running.url, "--prefix=app/")
-        status_when(server, is_verified)
+        await_first_copy(server)
         yield running
 
 
@@ -36,6 +39,11 @@ def refused_cutover(server, *limits):
     status = json.loads(done.stdout)
     assert status["owner"] == "group"
     return closed_gates(status)
+
+
+def shadow_seconds(status):
+    (value,) = (gate["value"] for gate in status["gates"] if gate["name"] == "shadow_time")
+    return float(value.removesuffix(" s")) if value.endswith(" s") else 0
 
 
 def assert_cutover_succeeds(server, store):
@@ -65,10 +73,11 @@ def expiring_key(server, store, work):
 
 
 @contextlib.contextmanager
-def slow_push(server, store, work):
-    # At this rate the value would take 15 minutes, so the push is killed before it writes anything.
-    source = random_entries(work / "slow.ndjson", 1, 900_000)
-    with BackgroundCommand(work, "push", source, "--no-delete", "--rate-max=1KiB", server=server):
+def held_push(server, store, work):
+    # The proxy holds the only value halfway, so the push is killed before it writes anything.
+    source, hold = random_entries(work / "held.ndjson", 1, 100_000), Hold(50_000)
+    with Proxy(server.address, hold) as proxy, BackgroundCommand(work, "push", source, "--no-delete", server=proxy):
+        hold.wait()
         yield
 
 
@@ -90,9 +99,7 @@ def slow_store(server, store, work):
 @contextlib.contextmanager
 def growing_memory(server, store, work):
     # Growth counts from the last sample of the shadow phase's first second.
-    refused_cutover(server, "--window=2s", UNREACHABLE_MATCHES)
-    status_when(server, lambda status: "shadow_time" not in closed_gates(status))
-    refused_cutover(server, *MEMORY_LIMITS)
+    status_when(server, lambda status: shadow_seconds(status) >= 2)
     # The server buffers up to 16 MiB of changes while a keyspace has a watcher.
     put = ("put", "first", "value", "--keyspace=other")
     run(*put, server=server)
@@ -107,7 +114,7 @@ def growing_memory(server, store, work):
 FAULTS = [
     (unreachable_store, {"copy", "lag"}, ["--align=200ms"]),
     (expiring_key, {"roots", "skipped_keys"}, []),
-    (slow_push, {"pushes"}, []),
+    (held_push, {"pushes"}, []),
     (failed_read, {"error_rate"}, ["--error-rate=0%", "--window=10m"]),
     (slow_store, {"p99_difference"}, ["--p99-difference=100ms"]),
     (growing_memory, {"memory_growth"}, MEMORY_LIMITS),
@@ -119,7 +126,8 @@ def test_a_fault_closes_its_gates(server, store, tmp_path, fault, gates, limits)
     def are_closed_by_measurement(status):
         return gates <= {gate["name"] for gate in status["gates"] if not gate["open"] and gate["value"] != "unknown"}
 
-    refused_cutover(server, *limits, UNREACHABLE_MATCHES)
+    # In a long window, the fast reads before the fault would outweigh the slow ones.
+    refused_cutover(server, *limits, UNREACHABLE_MATCHES if fault is slow_store else LONG_WINDOW)
     status_when(server, lambda status: not gates & closed_gates(status))
     with fault(server, store, tmp_path):
         status_when(server, are_closed_by_measurement)

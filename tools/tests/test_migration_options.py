@@ -1,20 +1,19 @@
 """`migrate start` with --ttl, --exclude and a database number, and the calls that reach an owning Redis."""
 
 import subprocess
-import time
 
 import grpc
 import pytest
 import redis
 
 from atomic_pushes import data_format
+from expiring_keys import HOUR_MS, wait_until_past
 from load import Load
-from migration_workload import CUTOVER, ROLLBACK, closed_gates, is_verified, migrate, status_when
+from migration_workload import CUTOVER, ROLLBACK, await_first_copy, closed_gates, is_verified, migrate, status_when
 from stores import Etcd, Redis
 from streamdiff_grpc import entry_digest
 from streamdiff_tools import run, run_json, wait_until
 
-HOUR = 3_600_000
 # The formats of a data directory at feature levels 2 and 4.
 CONTROL_FORMAT, DEADLINES_FORMAT = 5, 7
 
@@ -54,13 +53,13 @@ def load_applications(client):
     """The kinds of keys that Django's cache and sessions, Celery, RQ and a rate limiter keep."""
     pipeline = client.pipeline(transaction=False)
     for number in range(20):
-        pipeline.set(f":1:views.decorators.cache.cache_page.{number}", b"\x80\x05page", px=HOUR)
-        pipeline.set(f":1:django.contrib.sessions.cache{number}", b"\x80\x05session", px=HOUR)
-        pipeline.set(f"celery-task-meta-{number}", '{"status": "SUCCESS"}', px=HOUR)
+        pipeline.set(f":1:views.decorators.cache.cache_page.{number}", b"\x80\x05page", px=HOUR_MS)
+        pipeline.set(f":1:django.contrib.sessions.cache{number}", b"\x80\x05session", px=HOUR_MS)
+        pipeline.set(f"celery-task-meta-{number}", '{"status": "SUCCESS"}', px=HOUR_MS)
     for number in range(5):
-        pipeline.hset(f"rq:job:{number}", "status", "finished").pexpire(f"rq:job:{number}", HOUR)
+        pipeline.hset(f"rq:job:{number}", "status", "finished").pexpire(f"rq:job:{number}", HOUR_MS)
         pipeline.incr(f"LIMITS:LIMITER/user-{number}/100/1/hour").pexpire(
-            f"LIMITS:LIMITER/user-{number}/100/1/hour", HOUR
+            f"LIMITS:LIMITER/user-{number}/100/1/hour", HOUR_MS
         )
     pipeline.set(":1:settings", "kept").set("rq:suspended", 1).set(":1:report", b"x" * ((1 << 20) + 1))
     pipeline.rpush("celery", "task").rpush("rq:queue:default", "0").zadd("rq:finished:default", {"0": 1})
@@ -95,7 +94,7 @@ def test_a_dry_run_counts_keys_by_kind_and_names_the_remedies(server, store, cli
 
 def test_a_repeated_start_adds_options_and_removes_none(server, store, client):
     client.set("plain", "value")
-    client.set("session", "value", px=HOUR)
+    client.set("session", "value", px=HOUR_MS)
     client.hset("user:1:token", "field", "value")
     client.set("user:2:token", "copied first")
     start = ("start", "--from", store.url)
@@ -195,29 +194,29 @@ def test_calls_with_deadlines_act_alike_under_either_owner(owner, server, store,
 
     messages = modules[0]
     migrate(server, "start", "--from", store.url, "--ttl")
-    status_when(server, is_verified)
+    await_first_copy(server)
     if owner == "group":
         migrate(server, *CUTOVER)
-    first = stub.PutExpiring(messages.PutRequest(key=b"key", value=b"1", ttl_ms=HOUR, expected=b"")).deadline_ms
+    first = stub.PutExpiring(messages.PutRequest(key=b"key", value=b"1", ttl_ms=HOUR_MS, expected=b"")).deadline_ms
     assert first and has_everywhere(first)
-    assert conflicts(stub.PutExpiring, messages.PutRequest(key=b"key", value=b"2", ttl_ms=2 * HOUR, expected=b""))
+    assert conflicts(stub.PutExpiring, messages.PutRequest(key=b"key", value=b"2", ttl_ms=2 * HOUR_MS, expected=b""))
     assert has_everywhere(first)
-    later = stub.Expire(messages.ExpireRequest(key=b"key", ttl_ms=2 * HOUR))
+    later = stub.Expire(messages.ExpireRequest(key=b"key", ttl_ms=2 * HOUR_MS))
     assert later.found and later.deadline_ms > first and has_everywhere(later.deadline_ms)
     assert stub.Expire(messages.ExpireRequest(key=b"key", never=True)).found and has_everywhere(0)
-    assert not stub.Expire(messages.ExpireRequest(key=b"absent", ttl_ms=HOUR)).found
-    replace = messages.PutRequest(key=b"key", value=b"2", ttl_ms=HOUR, expected=entry_digest(b"key", b"1"))
+    assert not stub.Expire(messages.ExpireRequest(key=b"absent", ttl_ms=HOUR_MS)).found
+    replace = messages.PutRequest(key=b"key", value=b"2", ttl_ms=HOUR_MS, expected=entry_digest(b"key", b"1"))
     assert has_everywhere(stub.PutExpiring(replace).deadline_ms)
     stub.Put(messages.PutRequest(key=b"key", value=b"3"))
     assert has_everywhere(0)
     # From its deadline on, no call finds a key or brings it back.
     for is_absent in (
         lambda: not stub.Get(messages.GetRequest(key=b"key")).found,
-        lambda: not stub.Expire(messages.ExpireRequest(key=b"key", ttl_ms=HOUR)).found,
+        lambda: not stub.Expire(messages.ExpireRequest(key=b"key", ttl_ms=HOUR_MS)).found,
         lambda: conflicts(stub.PutExpiring, replace),
     ):
         deadline = stub.PutExpiring(messages.PutRequest(key=b"key", value=b"1", ttl_ms=1)).deadline_ms
-        wait_until(lambda deadline=deadline: time.time() * 1000 > deadline + 1, 60, "the deadline", pause=0.001)
+        wait_until_past(deadline + 1)
         assert is_absent()
     assert migrate(server, "status")["strays"] == []
 
@@ -225,13 +224,13 @@ def test_calls_with_deadlines_act_alike_under_either_owner(owner, server, store,
 def test_a_repeated_call_keeps_its_first_deadline_across_switches(server, store, client, stub, modules):
     messages = modules[0]
     migrate(server, "start", "--from", store.url, "--ttl")
-    status_when(server, is_verified)
+    await_first_copy(server)
     for turn, switch in enumerate((CUTOVER, ROLLBACK)):
         keys = [b"put-%d" % turn, b"expire-%d" % turn, b"absent-%d" % turn]
         stub.Put(messages.PutRequest(key=keys[1], value=b"value"))
         calls = [
-            (stub.PutExpiring, messages.PutRequest(key=keys[0], value=b"value", ttl_ms=HOUR)),
-            *((stub.Expire, messages.ExpireRequest(key=key, ttl_ms=HOUR)) for key in keys[1:]),
+            (stub.PutExpiring, messages.PutRequest(key=keys[0], value=b"value", ttl_ms=HOUR_MS)),
+            *((stub.Expire, messages.ExpireRequest(key=key, ttl_ms=HOUR_MS)) for key in keys[1:]),
         ]
         for number, (_, request) in enumerate(calls):
             request.session, request.ordinal = bytes([turn + 1, number] * 8), 1
@@ -240,7 +239,7 @@ def test_a_repeated_call_keeps_its_first_deadline_across_switches(server, store,
         stub.Put(messages.PutRequest(key=keys[2], value=b"created later"))
         # A call that was applied again would show this TTL.
         for _, request in calls:
-            request.ttl_ms = 2 * HOUR
+            request.ttl_ms = 2 * HOUR_MS
         assert [method(request).deadline_ms for method, request in calls] == deadlines
         migrate(server, *switch)
         assert [method(request).deadline_ms for method, request in calls] == deadlines
@@ -250,17 +249,17 @@ def test_a_repeated_call_keeps_its_first_deadline_across_switches(server, store,
 def test_refreshes_through_the_group_are_no_direct_writes_and_survive_switches(server, store, stub, modules):
     def refresh(key):
         while True:
-            stub.PutExpiring(messages.PutRequest(key=key, value=b"value", ttl_ms=HOUR))
+            stub.PutExpiring(messages.PutRequest(key=key, value=b"value", ttl_ms=HOUR_MS))
             stub.Expire(messages.ExpireRequest(key=key, never=True))
-            deadline = stub.Expire(messages.ExpireRequest(key=key, ttl_ms=2 * HOUR)).deadline_ms
+            deadline = stub.Expire(messages.ExpireRequest(key=key, ttl_ms=2 * HOUR_MS)).deadline_ms
             assert stub.Get(messages.GetRequest(key=key)).deadline_ms == deadline > 0
             yield
 
     messages = modules[0]
     store.put(b"unchanged", b"value")
     migrate(server, "start", "--from", store.url, "--ttl")
-    status_when(server, is_verified)
-    with Load(refresh(b"first"), refresh(b"second"), pause=0.005) as load:
+    await_first_copy(server)
+    with Load(refresh(b"first"), refresh(b"second"), pause=0.02) as load:
         # The gate needs a whole window in which the leader recognizes each change as its own.
         for switch in ((*CUTOVER, "--window=500ms"), ROLLBACK):
             load.advance(3)
@@ -275,19 +274,19 @@ def test_keys_that_stay_with_the_group_expire_while_redis_owns(server, store):
     run("put", "stays:2", "value", "--ttl=3s", server=server)
     migrate(server, "start", "--to", store.url, "--ttl", "--exclude=stays:*")
     migrate(server, *CUTOVER)
-    wait_until(lambda: copy_of(server) == {"moves", "stays:1"}, 60, "the excluded key to expire", pause=0.1)
+    wait_until(lambda: copy_of(server) == {"moves", "stays:1"}, 60, "the excluded key to expire", pause=0.3)
     migrate(server, *ROLLBACK)
     assert store.dump() == {b"moves": b"value"}
 
 
 def test_the_copy_of_an_abandoned_migration_expires_by_itself(server, store, client):
-    client.set("kept", "value", px=HOUR)
+    client.set("kept", "value", px=HOUR_MS)
     migrate(server, "start", "--from", store.url, "--ttl")
-    status_when(server, is_verified)
+    await_first_copy(server)
     client.set("short", "value", px=2000)
     run("scan", server=server)  # waits for the copier
     notes = migrate(server, "finish", "--window=0s")["notes"]
     assert any("the keys of that copy expire" in note for note in notes)
     client.persist("short")
-    wait_until(lambda: copy_of(server) == {"kept"}, 60, "the copy of the key to expire", pause=0.1)
+    wait_until(lambda: copy_of(server) == {"kept"}, 60, "the copy of the key to expire", pause=0.3)
     assert "has moved" in refusal(server, "expire", "kept", "1h")

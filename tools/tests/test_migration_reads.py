@@ -7,7 +7,7 @@ import signal
 import grpc
 import pytest
 
-from migration_workload import CUTOVER, ROLLBACK, is_verified, migrate, status_when
+from migration_workload import CUTOVER, ROLLBACK, await_first_copy, migrate, status_when
 from mirrors import FollowingMirror, mirror_command
 from stores import KINDS
 from streamdiff_tools import Server, run, status, wait_until
@@ -62,7 +62,7 @@ def client(server, modules):
 
 def start(server, store, *flags):
     migrate(server, "start", "--from", store.url, "--prefix=app/", *flags)
-    status_when(server, is_verified)
+    await_first_copy(server)
 
 
 def content(pages):
@@ -96,7 +96,7 @@ def test_a_watch_reports_the_writes_that_a_scan_has_missed(server, store, client
     for key in ("app/0000", "app/0599"):
         run("put", key, "during the scan", server=server)
     run("delete", "app/0598", server=server)
-    wait_until(lambda: pull(server) == store.dump(), 60, "the copy", pause=0.05)
+    wait_until(lambda: pull(server) == store.dump(), 60, "the copy")
     assert status(server)["counters"]["requests_ok_scan"] == 0, "the scan has already ended"
     cache, index = content([first, *scan])
     assert cache == LARGE
@@ -185,12 +185,12 @@ def test_a_mirror_makes_no_rounds_while_copying_is_suspended(server, store, tmp_
     start(server, store)
     with Server(tmp_path / "target") as target, FollowingMirror(tmp_path, server, target) as mirror:
         suspend_copying(server, store)
-        wait_until(lambda: "is suspended" in mirror.errors.read_text(), 60, "the mirror's warning", pause=0.05)
+        wait_until(lambda: "is suspended" in mirror.errors.read_text(), 60, "the mirror's warning")
         rounds = len(mirror.rounds)
         store.load(SMALL | {b"app/0001": b"new"})
         assert (pull(target), len(mirror.rounds)) == (SMALL, rounds)
         start(server, store, "--accept-loss")
-        wait_until(lambda: pull(target) == store.dump(), 60, "the mirror to catch up", pause=0.05)
+        wait_until(lambda: pull(target) == store.dump(), 60, "the mirror to catch up")
 
 
 @pytest.mark.parametrize("store", ["redis"], indirect=True)

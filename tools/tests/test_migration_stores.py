@@ -8,11 +8,10 @@ import grpc
 import pytest
 
 from migration_load import entries, keyspace_entries
-from migration_workload import CUTOVER, ROLLBACK, Counters, is_verified, migrate, status_when
+from migration_workload import CUTOVER, ROLLBACK, Counters, await_first_copy, migrate, status_when
 from stores import KINDS, Redis
 from streamdiff_tools import ROOT, Server, run, wait_until
 
-pytestmark = pytest.mark.idle
 ENTRIES = entries(range(100))
 
 
@@ -29,7 +28,7 @@ def store(request, tmp_path):
 
 def start(server, store):
     migrate(server, "start", "--from", store.url, "--prefix=app/")
-    status_when(server, is_verified)
+    await_first_copy(server)
 
 
 def finish(server, store, written):
@@ -83,7 +82,7 @@ def test_a_store_restored_with_its_guard_key_is_not_copied(store, server, tmp_pa
     start(server, store)
     backup = shutil.copytree(store.directory, tmp_path / "backup", ignore=shutil.ignore_patterns("*.tmp"))
     run("put", "app/late", "after the backup", server=server)
-    wait_until(lambda: b"app/late" in keyspace_entries(server), 60, "the copy", pause=0.05)
+    wait_until(lambda: b"app/late" in keyspace_entries(server), 60, "the copy")
     store.kill()
     shutil.rmtree(store.directory)
     backup.rename(store.directory)
@@ -105,7 +104,7 @@ def test_a_swapped_database_is_not_copied(store, server):
 def test_a_switch_to_redis_waits_for_its_replicas(store, server, tmp_path):
     store.everywhere("CONFIG", "SET", "repl-diskless-sync", "no")
     with Redis(tmp_path, "--replicaof", "127.0.0.1", str(store.ports[0])) as replica:
-        wait_until(lambda: replica.clients[0].info()["master_link_status"] == "up", 60, "replication", pause=0.05)
+        wait_until(lambda: replica.clients[0].info()["master_link_status"] == "up", 60, "replication")
         assert "is a replica" in run("migrate", "start", "--from", replica.url, server=server, codes=(5,)).stderr
         start(server, store)
         migrate(server, *CUTOVER)

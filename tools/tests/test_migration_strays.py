@@ -6,7 +6,7 @@ import re
 import grpc
 import pytest
 
-from migration_workload import CUTOVER, ROLLBACK, is_verified, migrate, status_when
+from migration_workload import CUTOVER, ROLLBACK, await_first_copy, is_verified, migrate, status_when
 from snapshots import kept
 from stores import KINDS
 from streamdiff_tools import Server, run, run_json, status, wait_until
@@ -29,7 +29,7 @@ def start(server, store, *arguments, direction="--from"):
 def move_in(server, store):
     store.load(ENTRIES)
     start(server, store)
-    status_when(server, is_verified)
+    await_first_copy(server)
 
 
 def push(server, entries):
@@ -74,7 +74,7 @@ def test_a_slow_wipe_can_be_undone_from_the_named_snapshot(store, tmp_path):
                 newer.update(present)
                 return newer - present
 
-            wait_until(has_rotated, 90, "snapshots to rotate", pause=0.1)
+            wait_until(has_rotated, 90, "snapshots to rotate", pause=0.4)
 
         server.kill()
         server.start()
@@ -83,7 +83,7 @@ def test_a_slow_wipe_can_be_undone_from_the_named_snapshot(store, tmp_path):
         run("snapshot", "rollback", str(index), "--no-delete", server=server)
         assert pull(server) == ENTRIES
         migrate(server, "finish")
-        wait_until(lambda: index not in kept(server, "automatic"), 60, "the snapshot's release", pause=0.1)
+        wait_until(lambda: index not in kept(server, "automatic"), 60, "the snapshot's release", pause=0.3)
         assert {each["name"] for each in status(server)["keyspaces"]} == {"default", "other"}
 
 
@@ -152,7 +152,7 @@ def test_a_direct_write_that_expires_is_saved(store, server):
         store.put_expiring(b"app/00", value)
         status_when(server, lambda migration: migration["strays"])
         saved = {b"put/app/00": value}
-        wait_until(lambda saved=saved: pull(server, "--keyspace=default.strays") == saved, 60, "the stray", pause=0.05)
+        wait_until(lambda saved=saved: pull(server, "--keyspace=default.strays") == saved, 60, "the stray")
     assert store.get(b"app/00") == b"second"
     # The feed reports an expiry as a deletion.
     store.delete(b"app/00")

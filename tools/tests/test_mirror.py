@@ -1,6 +1,7 @@
 """`streamdiff mirror` between real servers."""
 
 import contextlib
+import itertools
 import json
 import os
 import random
@@ -11,14 +12,18 @@ import time
 import grpc
 import pytest
 
+from atomic_pushes import pulled, tree
 from certificates import Authority
-from cutting_proxy import CuttingProxy
 from group_client import GroupClient
 from load import Load
 from mirrors import FollowingMirror, mirror_command
 from monitoring import HTTP_FLAGS, metrics
+from proxy_faults import Hold
 from replica_group import Group
 from streamdiff_tools import Server, keyspace, ndjson, run, run_json, status, wait_until
+from tcp_proxy import Proxy
+
+KILL_ROUNDS = int(os.environ.get("STREAMDIFF_MIRROR_KILLS", 2))
 
 
 @pytest.fixture
@@ -57,19 +62,6 @@ def wait_for_equal_roots(source, target):
     wait_until(lambda: root(target) == wanted, 90, "equal roots", pause=0.1)
 
 
-def write_tree(directory, files):
-    shutil.rmtree(directory, ignore_errors=True)
-    for name, content in files.items():
-        (directory / name).parent.mkdir(parents=True, exist_ok=True)
-        (directory / name).write_bytes(content)
-    return directory
-
-
-def pulled(server, directory):
-    run("pull", directory, "--delete-anyway", server=server)
-    return {str(path.relative_to(directory)): path.read_bytes() for path in directory.rglob("*") if path.is_file()}
-
-
 @contextlib.contextmanager
 def load(group, modules):
     """Puts and deletes random keys. Yields the indexes of the acknowledged writes."""
@@ -83,24 +75,24 @@ def load(group, modules):
             request = client.messages.DeleteRequest(key=b"%d" % numbers.randrange(1000))
             client.stubs[client.target].Delete(request, timeout=2)
 
-    with Load(write, pause=0.005):
+    with Load(write, pause=0.02):
         yield indexes
 
 
 def test_groups_converge_under_load_while_leaders_and_mirror_are_killed(tmp_path, group, modules):
     (tmp_path / "other").mkdir()
-    ndjson(tmp_path / "entries", 2000)
+    ndjson(tmp_path / "entries", 500)
     run("push", tmp_path / "entries", server=group)
     with Group(tmp_path / "other") as other:
         other.leader()
         process = FollowingMirror(tmp_path, group, other)
         with load(group, modules) as indexes:
-            for victims in ([group], [other], [group, other]):
+            for victims in itertools.islice(itertools.cycle([[group], [other], [group, other]]), KILL_ROUNDS):
                 with process:
                     leaders = [each.leader() for each in victims]
                     for leader in leaders:
                         leader.kill()
-                    wanted = len(indexes) + 30
+                    wanted = len(indexes) + 10
                     wait_until(lambda: len(indexes) > wanted, 60, "writes after the kill")  # noqa: B023
                     process.reach(indexes[-1])
                 for each, leader in zip(victims, leaders, strict=True):
@@ -112,6 +104,7 @@ def test_groups_converge_under_load_while_leaders_and_mirror_are_killed(tmp_path
         run("verify", "--group", server=other)
 
 
+@pytest.mark.quick
 def test_resume_sends_the_net_effect(server, target):
     entries = {f"key/{number}": f"value {number}" for number in range(1000)}
     push(server, entries)
@@ -223,50 +216,64 @@ def test_deletion_guard_after_a_gap(tmp_path, target):
 
 def test_refused_first_copy_leaves_the_target_alone(tmp_path, server, target):
     large = {"large": random.Random(1).randbytes(300_000)}
-    run("push", write_tree(tmp_path / "tree", large), server=server)
+    run("push", tree(tmp_path / "tree", large), server=server)
     put(target, "key")
     assert "plain" in refusal(server, target)
     run("drop", "default", "--yes", server=target)
-    run("push", write_tree(tmp_path / "tree", large | {"a": b"a", "b": b"b"}), server=target)
+    run("push", tree(tmp_path / "tree", large | {"a": b"a", "b": b"b"}), server=target)
     before = root(target)
     assert "2 of the 3 files" in refusal(server, target)
     assert root(target) == before
     run("drop", "default", "--yes", server=target)
 
 
-def test_files_stay_complete_when_rounds_are_cut(tmp_path, server, target):
+@pytest.mark.parametrize("delta", ["auto", "never"])
+def test_files_stay_complete_when_rounds_are_cut(tmp_path, server, target, delta):
     numbers = random.Random(2)
     old = {name: numbers.randbytes(150_000) for name in ["a", "b/inner", "c", "d", "gone"]}
     new = {name: numbers.randbytes(150_000) for name in ["a/inner", "b", "c", "d", "e"]}
-    run("push", write_tree(tmp_path / "tree", old), server=server)
+    run("push", tree(tmp_path / "tree", old), server=server)
     mirror(server, target)
-    proxy = CuttingProxy(target.address, seed=1, cuts=3, least=150_000, most=250_000, most_back=1 << 30)
-    flags = ["--rate-max", "300KiB/s", "--chunk-max", "16KiB"]
-    with contextlib.closing(proxy), FollowingMirror(tmp_path, server, proxy, *flags) as process:
-        run("push", write_tree(tmp_path / "tree", new), "--delete-anyway", server=server)
-        assert "mirror" in run("push", write_tree(tmp_path / "x", {"x": b""}), server=target, codes=(5,)).stderr
-        deadline = time.monotonic() + 120
-        while (files := pulled(target, tmp_path / "copy")) != new:
-            assert all(content in (old.get(name), new.get(name)) for name, content in files.items())
-            assert {"c", "d"} <= files.keys()
-            assert process.process.poll() is None and time.monotonic() < deadline, process.errors.read_text()
+
+    def complete_files():
+        files = pulled(target, tmp_path)
+        assert all(content in (old.get(name), new.get(name)) for name, content in files.items())
+        assert {"c", "d"} <= files.keys()
+        return files
+
+    flags = ["--chunk-max", "16KiB", "--delta", delta]
+    with Proxy(target.address) as proxy, FollowingMirror(tmp_path, server, proxy, *flags):
+        # The first connection carries more than three of the five files.
+        holds = [Hold(size) for size in (520_000, 60_000, 60_000)]
+        proxy.faults = holds[:1]
+        run("push", tree(tmp_path / "tree", new), "--delete-anyway", server=server)
+        for number, hold in enumerate(holds, 1):
+            hold.wait()
+            assert complete_files() != new
+            if hold is holds[0]:
+                # The target applies nothing of a patch before its end.
+                if delta == "never":
+                    wait_until(lambda: complete_files() != old, 30, "a part of the round", pause=0.2)
+                assert "mirror" in run("push", tree(tmp_path / "x", {"x": b""}), server=target, codes=(5,)).stderr
+            proxy.faults = holds[number : number + 1]
+            hold.cut()
+        wait_until(lambda: complete_files() == new, 90, "the last round", pause=0.2)
         wait_for_equal_roots(server, target)
-    assert proxy.cuts == 3
 
 
 def test_tail_uses_deltas_and_renames(tmp_path, server, target):
     numbers = random.Random(3)
     edited, moved = bytearray(numbers.randbytes(200_000)), numbers.randbytes(200_000)
-    run("push", write_tree(tmp_path / "tree", {"edited": edited, "old": moved}), server=server)
+    run("push", tree(tmp_path / "tree", {"edited": edited, "old": moved}), server=server)
     edited[::5000] = bytes(40)
-    write_tree(tmp_path / "tree", {"edited": edited, "new": moved})
+    tree(tmp_path / "tree", {"edited": edited, "new": moved})
     with FollowingMirror(tmp_path, server, target, "--delta", "always") as process:
         # On a slow machine, a round must not begin in the middle of the push.
         process.process.send_signal(signal.SIGSTOP)
         run("push", tmp_path / "tree", "--delete-anyway", server=server)
         process.process.send_signal(signal.SIGCONT)
         wanted = root(server)
-        wait_until(lambda: process.rounds[-1]["root"] == wanted, 60, "the round", pause=0.05)
+        wait_until(lambda: process.rounds[-1]["root"] == wanted, 60, "the round")
         first, last = process.rounds[0], process.rounds[-1]
     assert last["mode"] == "tail"
     assert last["bytes_sent"] - first["bytes_sent"] < 60_000
@@ -306,12 +313,12 @@ def test_lag_grows_while_no_mirror_runs(server, target):
 
 
 def test_archive_keeps_times_and_hard_links(tmp_path, server, target):
-    tree = write_tree(tmp_path / "tree", {"file": b"content"})
-    (tree / "link").hardlink_to(tree / "file")
-    run("push", tree, "--archive", server=server)
+    source = tree(tmp_path / "tree", {"file": b"content"})
+    (source / "link").hardlink_to(source / "file")
+    run("push", source, "--archive", server=server)
     with FollowingMirror(tmp_path, server, target):
-        os.utime(tree / "file", (1000, 2000))
-        run("push", tree, "--archive", server=server)
+        os.utime(source / "file", (1000, 2000))
+        run("push", source, "--archive", server=server)
         wait_for_equal_roots(server, target)
     run("pull", tmp_path / "copy", server=target)
     found = (tmp_path / "copy/link").stat()

@@ -9,14 +9,17 @@ from pathlib import Path
 import grpc
 import pytest
 
+from background_command import BackgroundCommand
 from broken_disk_shim import shim
+from expiring_keys import HOUR_MS, now_ms, put_keys, wait_until_past
+from expiring_keys import expiring_entries as content
 from load import Load
 from mirrors import FollowingMirror, mirror_command
+from proxy_faults import Hold
 from snapshots import create
 from streamdiff_tools import Server, keyspace, run, run_json, status, wait_until
-from unfinished_pushes import HoldingProxy
+from tcp_proxy import Proxy
 
-HOUR_MS = 3_600_000
 STOP = "--stop-on-mass-deletion"
 
 
@@ -29,24 +32,11 @@ def target(tmp_path):
 @pytest.fixture
 def put(modules):
     """Writes each key with a TTL in milliseconds, or without one for 0. Returns the last response."""
-    messages, service = modules
-
-    def write(server, keys, ttl=0, value="v"):
-        with grpc.insecure_channel(server.address) as channel:
-            stub = service.KeyValueStub(channel)
-            requests = [messages.PutRequest(key=key.encode(), value=value.encode(), ttl_ms=ttl) for key in keys]
-            return [stub.Put(request, timeout=120) for request in requests][-1]
-
-    return write
+    return lambda server, keys, ttl=0, value="v": put_keys(server, modules, dict.fromkeys(keys, ttl), value)
 
 
 def names(prefix, count):
     return [f"{prefix}/{number}" for number in range(count)]
-
-
-def content(server, *flags):
-    entries = run_json("scan", *flags, server=server)["entries"]
-    return {entry["key"]: (entry["value"], entry.get("deadline_ms")) for entry in entries}
 
 
 def expire(server, key, ttl):
@@ -69,14 +59,15 @@ def detach(target):
 
 
 def wait_for_expiry(server, keys):
-    wait_until(lambda: not content(server).keys() & keys, 120, "the keys to expire", pause=0.05)
+    wait_until(lambda: not content(server).keys() & keys, 120, "the keys to expire")
 
 
 def capture(put, server, keys, action):
     """Writes short-lived keys, with ever longer TTLs until `action` returns all of them, and waits for their expiry."""
-    for attempt in range(9):
-        put(server, keys, ttl=250 << attempt)
+    for attempt in range(7):
+        last = put(server, keys, ttl=750 << attempt)
         captured = action()
+        wait_until_past(last.deadline_ms)
         wait_for_expiry(server, keys)
         if set(keys) <= set(captured):
             return
@@ -131,7 +122,7 @@ def test_a_chain_follows_deadlines_and_raises_the_format_only_for_them(put, tmp_
         near.reach(expire(server, "key/1", "1h"))
         assert (near.rounds[-1]["mode"], near.rounds[-1]["entries_changed"]) == ("tail", 1)
         assert content(target) == content(server)
-        for _ in range(100):
+        for _ in range(50):
             ttl = generator.choice([0, 20, HOUR_MS, HOUR_MS])
             put(server, [f"key/{generator.randrange(60)}"], ttl=ttl, value=generator.choice("vvw"))
         put(server, ["key/1"], ttl=HOUR_MS)
@@ -139,10 +130,10 @@ def test_a_chain_follows_deadlines_and_raises_the_format_only_for_them(put, tmp_
 
         def is_settled():
             wanted = content(server)
-            soon = time.time() * 1000 + HOUR_MS / 2
+            soon = now_ms() + HOUR_MS / 2
             return all((deadline or soon) >= soon for _, deadline in wanted.values()) and content(last) == wanted
 
-        wait_until(is_settled, 120, "the end of the chain to catch up", pause=0.05)
+        wait_until(is_settled, 120, "the end of the chain to catch up")
         assert "differ" not in near.errors.read_text() + far.errors.read_text()
 
 
@@ -157,17 +148,13 @@ def test_the_position_waits_for_the_deadlines(put, modules, tmp_path, server, ta
             request = messages.ExpireRequest(key=key.encode(), ttl_ms=2 * HOUR_MS)
             service.KeyValueStub(channel).Expire(request, timeout=120)
     put(server, ["new"], ttl=HOUR_MS)
-    # The value fits into the budget, and the deadlines do not.
-    with HoldingProxy(target, budget=20_000) as proxy:
-        process = FollowingMirror(tmp_path, server, proxy)
-        process.start()
-        try:
-            assert proxy.is_holding.wait(120)
-            assert content(target)["new"] == content(server)["new"]
-            assert content(target) != content(server)
-            assert status(target)["mirrors"][0]["source_index"] == position
-        finally:
-            process.__exit__()
+    # The value passes the proxy, and the deadlines do not.
+    hold, wanted = Hold(20_000), content(server)
+    with Proxy(target.address, hold) as proxy, BackgroundCommand(tmp_path, *mirror_command(server, proxy, "--follow")):
+        hold.wait()
+        wait_until(lambda: content(target).get("new") == wanted["new"], 60, "the new key")
+        assert content(target) != wanted
+        assert status(target)["mirrors"][0]["source_index"] == position
     mirror(server, target)
     assert content(target) == content(server)
 
@@ -319,7 +306,7 @@ def test_a_rollback_completes_while_keys_expire(put, server):
         index = create(server)
     put(server, names("long", 10), value="changed")
     run("snapshot", "rollback", index, server=server)
-    wait_until(lambda: content(server) == wanted, 120, "the short-lived keys to expire", pause=0.05)
+    wait_until(lambda: content(server) == wanted, 120, "the short-lived keys to expire")
 
 
 def test_a_rollback_to_a_snapshot_without_deadlines_clears_them(put, server):

@@ -11,8 +11,10 @@ import pytest
 import snapshots
 from altered_state import Alteration
 from mirrors import FollowingMirror, mirror_command
+from proxy_faults import Hold
 from retries import eventually
 from streamdiff_tools import Server, keyspace, run, run_json, status, wait_until
+from tcp_proxy import Proxy
 from versions import repair
 
 OLD = {"a": "old", "b": "old", "c": "old"}
@@ -179,8 +181,7 @@ def test_source_restored_from_an_export(tmp_path, server, target):
 def test_source_forced_from_a_lagging_survivor(group, target):
     write(group, OLD)
     group.agreed()
-    leader = group.leader()
-    survivor = next(replica for replica in group.replicas if replica is not leader)
+    survivor = group.followers()[0]
     lost_group = run_json("scan", server=group)["group_id"]
     survivor.kill()
     write(group, {"lost": "value"})
@@ -226,13 +227,17 @@ def test_other_sources_and_dropped_keyspaces_have_no_history(tmp_path, server, t
 
 def test_unfinished_first_copy_is_reported_and_cannot_fail_back(tmp_path, server, target):
     numbers = random.Random(1)
-    write(server, {str(number): numbers.randbytes(2000).hex() for number in range(1000)})
-    process = FollowingMirror(tmp_path, server, target, "--rate-max", "64KiB/s", "--chunk-max", "16KiB")
+    write(server, {str(number): numbers.randbytes(2000).hex() for number in range(150)})
+    hold = Hold(100_000)
     with contextlib.ExitStack() as cleanup:
+        proxy = cleanup.enter_context(Proxy(target.address, hold))
+        process = FollowingMirror(tmp_path, server, proxy, "--chunk-max", "16KiB")
         process.start()
         cleanup.push(process)
-        wait_until(lambda: keyspace(target)["entries"], 60, "a part of the first copy", pause=0.05)
+        hold.wait()
+        wait_until(lambda: keyspace(target)["entries"], 60, "a part of the first copy")
         assert "first copy of default was not complete" in detach(target).stderr
+        hold.resume()
         assert process.ending()[0] == 5
     assert "before its first copy was complete" in target.log_text()
     assert 0 < keyspace(target)["entries"] < keyspace(server)["entries"]
@@ -243,8 +248,7 @@ def test_unfinished_first_copy_is_reported_and_cannot_fail_back(tmp_path, server
 def test_history_travels_in_a_repair(tmp_path, server, group):
     fail_over(server, group)
     write(group, {"a": "new"})
-    leader = group.leader()
-    member = next(replica for replica in group.replicas if replica is not leader)
+    member = group.followers()[0]
     repair(group, member, lambda stopped: Alteration(tmp_path).alter_value(stopped, b"a"))
     eventually("transfer-leader", member.number, server=group)
     assert_refused(server, group, "was written after it was detached")

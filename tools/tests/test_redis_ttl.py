@@ -1,22 +1,20 @@
 """`push`, `pull` and `verify` with `--ttl`, and Redis databases other than 0, against real servers."""
 
-import contextlib
 import random
 import re
-import socket
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 import redis
 
 from background_command import BackgroundCommand
+from expiring_keys import HOUR_MS, expiring_entries
 from migration_workload import CUTOVER, ROLLBACK, is_verified, migrate, status_when
 from sentinels import SERVICE, Sentinel
 from store_link import StoreLink, Trap
 from stores import Etcd, Redis, RedisCluster
 from streamdiff_tools import Server, run, run_json, wait_until
 
-HOUR_MS = 3_600_000
 each_topology = pytest.mark.parametrize("running", [Redis, RedisCluster], indirect=True, ids=["redis", "cluster"])
 
 
@@ -30,18 +28,15 @@ class RewritingLink(StoreLink):
     def url(self):
         return f"redis://127.0.0.1:{self.port}"
 
-    def _forward_replies(self, store, client):
+    def filter(self, stream, data):
         def shift(time):
             return b"%d" % (int(time[0]) + 3600 * self.hours_ahead)
 
-        with contextlib.suppress(OSError):
-            while data := store.recv(1 << 20):
-                data = re.sub(rb"(?<=^\*2\r\n\$10\r\n)\d{10}", shift, data)
-                if self.major_version:
-                    data = re.sub(rb"(\r\nversion\r\n\$\d+\r\n)\d", rb"\g<1>%d" % self.major_version, data)
-                client.sendall(data)
-        with contextlib.suppress(OSError):
-            client.shutdown(socket.SHUT_RDWR)
+        if stream.is_reply:
+            data = re.sub(rb"(?<=^\*2\r\n\$10\r\n)\d{10}", shift, data)
+            if self.major_version:
+                data = re.sub(rb"(\r\nversion\r\n\$\d+\r\n)\d", rb"\g<1>%d" % self.major_version, data)
+        return super().filter(stream, data)
 
 
 @pytest.fixture(scope="module")
@@ -58,7 +53,8 @@ def store(running):
 
 @pytest.fixture
 def link(store):
-    with contextlib.closing(RewritingLink(store.ports[0])) as running:
+    running = RewritingLink(store.ports[0])
+    with running.proxy:
         yield running
 
 
@@ -79,8 +75,7 @@ def in_store(store):
 
 
 def in_group(server):
-    entries = run_json("scan", server=server)["entries"]
-    return {entry["key"]: (entry["value"].encode(), entry.get("deadline_ms")) for entry in entries}
+    return {key: (value.encode(), deadline) for key, (value, deadline) in expiring_entries(server).items()}
 
 
 def skipped(result):
@@ -120,6 +115,7 @@ def test_deadlines_make_a_round_trip_and_travel_alone(store, server):
     assert in_group(server) == changed
 
 
+@pytest.mark.quick
 def test_a_prefix_and_exclusions_protect_deadlines_on_both_sides(store, server):
     for key in ["other", "app:private"]:
         run("put", key, "ours", "--ttl", "1h", server=server)
@@ -183,10 +179,10 @@ def test_transfers_complete_while_keys_expire(store, server):
         pipeline.execute()
     for command in ["push", "verify", "pull", "push", "verify"]:
         run(command, store.url, "--ttl", server=server)
-    wait_until(lambda: len(store.dump()) == 2 and in_group(server) == kept, 120, "the expiry", pause=0.05)
+    wait_until(lambda: len(store.dump()) == 2 and in_group(server) == kept, 120, "the expiry", pause=0.2)
     assert in_store(store) == kept
     # Redis counts a key when it reclaims it, which can be later. A key that a pull had deleted would not count.
-    wait_until(lambda: store.clients[0].info("stats")["expired_keys"] >= expired + 1500, 120, "the count", pause=0.05)
+    wait_until(lambda: store.clients[0].info("stats")["expired_keys"] >= expired + 1500, 120, "the count")
 
 
 def test_only_keys_whose_deadline_has_passed_are_exempt_from_the_guard(store, link, server):
@@ -257,9 +253,10 @@ def test_a_following_pull_does_not_add_expired_keys_to_its_losses(store, link, s
 def test_a_pull_of_deadlines_survives_a_cut_and_counts_its_traffic(store, server):
     value = random.Random(1).randbytes(20_000).hex()
     run("put", "session", value, "--ttl", "1h", server=server)
-    with contextlib.closing(StoreLink(int(server.address.rpartition(":")[2]))) as cut:
+    cut = StoreLink(server.port)
+    with cut.proxy:
         trap = cut.trap = Trap(b"default@deadlines", disconnects=True)
-        result = run_json("pull", store.url, "--ttl", "--server", f"127.0.0.1:{cut.port}")
+        result = run_json("pull", store.url, "--ttl", server=cut.proxy)
         assert trap.caught.is_set()
     assert in_store(store) == in_group(server) and result["bytes_received"] > 20_000
 
@@ -320,7 +317,7 @@ def test_a_migration_follows_and_writes_deadlines_with_the_rights_in_the_manual(
         wait_until(lambda: store.get(b"app:d") is None, 60, "the expiry")
         wanted = in_store(store)
         assert wanted["app:b"][1] > wanted["app:e"][1] > wanted["app:c"][1]
-        wait_until(lambda: in_group(server) == wanted, 90, "the copy", pause=0.05)
+        wait_until(lambda: in_group(server) == wanted, 90, "the copy")
 
 
 def test_ttl_is_refused_where_it_cannot_work(store, link, server, tmp_path):

@@ -5,9 +5,11 @@ import json
 import shutil
 import signal
 import threading
+import time
 
 import pytest
 
+from atomic_pushes import stalled_push
 from background_command import BackgroundCommand
 from certificates import Authority
 from faulty_proxy import Reply, s3_error
@@ -16,7 +18,7 @@ from migration_workload import is_verified, migrate, status_when
 from snapshots import roots, write_entries, write_tree
 from stores import KINDS
 from streamdiff_tools import Server, run, run_json, status
-from unfinished_pushes import interrupt_push, write_release
+from unfinished_pushes import MOST_OF_A_RELEASE, interrupt_push, write_release
 
 
 @pytest.fixture
@@ -31,9 +33,9 @@ def backup(repo, server, *flags):
 
 def refusal(repo, server, *flags, code=5):
     """The message of a backup that must leave the repository as it is."""
-    before = {path: path.read_bytes() for path in repo.rglob("*") if path.is_file()}
+    before = read_tree(repo)
     message = run("repo", "backup", repo, *(flags or ["--all"]), server=server, codes=(code,)).stderr
-    assert {path: path.read_bytes() for path in repo.rglob("*") if path.is_file()} == before
+    assert read_tree(repo) == before
     return message
 
 
@@ -53,6 +55,7 @@ def wait_for_put(follower, server, value):
     follower.wait_until(lambda: any(line.get("index", 0) >= index for line in follower.lines()), f"a backup of {value}")
 
 
+@pytest.mark.quick
 def test_every_kind_of_keyspace_is_restored_with_its_root(server, repo, tmp_path):
     site = write_tree(tmp_path / "site", 8, 50_000)
     run("push", site, "--keyspace", "site", server=server)
@@ -88,7 +91,7 @@ def test_a_draft_is_left_out_and_an_unfinished_push_is_marked(server, repo, tmp_
     assert "unfinished push" in done.stderr and json.loads(done.stdout)["keyspaces"][0]["unfinished_push"]
 
     run("push", old, "--atomic", server=server)
-    with BackgroundCommand(tmp_path, "push", new, "--rate-max", "100KB", "--chunk-max", "16KiB", server=server) as push:
+    with stalled_push(server, new, limit=MOST_OF_A_RELEASE) as (push, _):
         push.wait_until(lambda: run_json("version", "log", server=server)["draft"], "a draft")
         assert not backup(repo, server)["keyspaces"][0]["unfinished_push"]
     run("pull", tmp_path / "copy", "--repo", repo)
@@ -117,8 +120,9 @@ def test_a_version_shows_all_keyspaces_at_its_index(server, s3, s3_proxy, tmp_pa
     assert pulled(s3.url) == {"k": "in the view"}
 
 
-@pytest.mark.parametrize("fault", ["kill before", "kill after", "lose reply"])
+@pytest.mark.parametrize("fault", ["kill", "lose reply"])
 def test_a_fault_at_each_request_leaves_every_version_restorable(fault, server, s3, s3_proxy):
+    """A kill before a request equals one after the request before it. The Swift tests have both."""
     run("repo", "init", s3.url)
     run("put", "k", "old", server=server)
     backup(s3.url, server)
@@ -132,7 +136,7 @@ def test_a_fault_at_each_request_leaves_every_version_restorable(fault, server, 
             s3_proxy.arm()
         else:
             command = ["repo", "backup", url, "--all", "--server", server.address]
-            happened = s3_proxy.run_killed(number, *command, after=fault == "kill after")
+            happened = s3_proxy.run_killed(number, *command, after=True)
         listed = range(1, len(run_json("repo", "log", url)["versions"]) + 1)
         assert [pulled(url, "default", "--at", f"v{each}")["k"] for each in listed] in (["old"], ["old", "new"])
         if not happened:
@@ -277,6 +281,41 @@ def test_follow_outlasts_a_leader_and_the_storage_and_ends_on_a_signal(group, re
     assert pulled(repo) == {"k": "last"}
 
 
+def test_a_signal_during_a_round_releases_the_lease(server, s3, s3_proxy, tmp_path):
+    def leases():
+        return {each["id"] for each in run_json("snapshot", "leases", server=server)["leases"]}
+
+    def interrupt_round():
+        """Returns the leases of the round, and the seconds that the command took to end."""
+        earlier, held, ended = leases(), [], threading.Event()
+
+        def hold_during_a_lease(_):
+            if own := leases() - earlier:
+                held.append(own)
+                ended.wait()
+                return "lose request"
+
+        s3_proxy.arm(hold_during_a_lease)
+        try:
+            with following(tmp_path, s3.url, server) as follower:
+                follower.wait_until(lambda: held, "a request under a lease")
+                start = time.monotonic()
+                follower.process.send_signal(signal.SIGTERM)
+                assert follower.process.wait(60) == -signal.SIGTERM
+                return held[0], time.monotonic() - start
+        finally:
+            ended.set()
+
+    run("repo", "init", s3.url)
+    run("put", "k", "v", server=server)
+    # After two seconds the command ends without the release. Only a stalled machine needs another attempt.
+    for _ in range(5):
+        held, seconds = interrupt_round()
+        if seconds < 2:
+            break
+    assert seconds < 2 and not held & leases()
+
+
 def test_follow_outlasts_a_head_that_is_missing_for_one_round_but_not_lasting_damage(server, s3, s3_proxy, tmp_path):
     def is_whole_head(request):
         return request.method == "GET" and request.path.endswith("/head") and "Range" not in request.headers
@@ -311,6 +350,7 @@ def test_log_beside_a_prune_reports_no_damage(server, s3, s3_proxy, monkeypatch)
 
     s3_proxy.arm(prune_after_the_head)
     assert [each["version"] for each in run_json("repo", "log", s3.url)["versions"]] == [2]
+    assert pruned
 
 
 def test_follow_prunes_and_stops_at_a_replaced_server(server, repo, tmp_path):

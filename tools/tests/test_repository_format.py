@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from file_trees import read_tree
 from held_drafts import scanned
 from local_files import write_tree
 from snapshots import roots, write_entries
@@ -33,10 +34,6 @@ def entries(version):
     """The index of the base has several pages."""
     kept = {f"user/{number:04}": str(number % 7) for number in range(version, 1000)}
     return kept | {"empty": "", "version": str(version)}
-
-
-def content(tree):
-    return {str(path.relative_to(tree)): path.read_bytes() for path in tree.rglob("*") if path.is_file()}
 
 
 def keys(work, name, writes=False):
@@ -63,11 +60,11 @@ def test_each_version_is_pulled_from_layers_and_by_patches(work, name):
     assert {keyspace["layers"] for keyspace in newest["keyspaces"]} == {4}
     flags = ("--repo", work / name, "--keyspace", "tree", *keys(work, name))
     patches = [run_json("pull", work / "copy", *flags, "--at", f"v{each}")["patches"] for each in VERSIONS]
-    assert patches == [0, 1, 1] and content(work / "copy") == files(4)
+    assert patches == [0, 1, 1] and read_tree(work / "copy") == files(4)
     for version in VERSIONS:
         result = run_json("pull", work / f"v{version}", *flags, "--at", f"v{version}")
         assert result["root"] == json.loads((work / "roots.json").read_text())[str(version)]["tree"]
-        assert content(work / f"v{version}") == files(version)
+        assert read_tree(work / f"v{version}") == files(version)
     assert "has been pruned" in run("pull", work / "v1", *flags, "--at", "v1", codes=(1,)).stderr
 
 
@@ -82,7 +79,7 @@ def test_a_backup_is_restored_and_continued(work, name):
     assert (
         run_json("pull", work / "copy", "--repo", work / name, "--keyspace", "tree", *keys(work, name))["version"] == 5
     )
-    assert content(work / "copy") == files(5)
+    assert read_tree(work / "copy") == files(5)
 
 
 def record(work):

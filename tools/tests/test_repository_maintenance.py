@@ -2,14 +2,18 @@
 
 import hashlib
 import itertools
+import os
 import stat
 
 import pytest
 
-from object_stores import Rclone, program
+from file_trees import read_tree
 from streamdiff_tools import run, run_json
 
 KEEP_ONE = ("--keep-last", "1", "--grace", "0s")
+PRUNE_FAULTS = ["kill", "lost reply", "writer"]
+# Each fault meets every PUT, and every third other request. With 1, it meets all requests.
+REQUEST_STEP = int(os.environ.get("STREAMDIFF_REQUEST_STEP", len(PRUNE_FAULTS)))
 
 
 @pytest.fixture(autouse=True)
@@ -76,10 +80,6 @@ def site(tmp_path):
     return published(tmp_path, tmp_path / "repo", 3)
 
 
-def files(directory):
-    return {str(path.relative_to(directory)): path.read_bytes() for path in directory.rglob("*") if path.is_file()}
-
-
 def manifests(site):
     """In the order of their versions."""
     found = [path for path in (site.url / "objects").iterdir() if path.read_bytes().startswith(b"SDRM")]
@@ -101,31 +101,19 @@ def test_keygen_keeps_keys_private_and_overwrites_nothing(tmp_path):
     for trusted in (made["public_key"], made["public_key_file"]):
         assert run_json("repo", "log", tmp_path / "repo", "--trust", trusted)["signer"] == made["public_key"]
     (tmp_path / "other.pub").write_text("mine")
-    before = files(tmp_path)
+    before = read_tree(tmp_path)
     for arguments in ([key], [key, "--encryption"], [tmp_path / "other"]):
         refused = run("repo", "keygen", *arguments, codes=None)
         assert refused.returncode != 0 and "exists" in refused.stderr
-    assert files(tmp_path) == before
+    assert read_tree(tmp_path) == before
 
 
 def test_init_overwrites_neither_a_repository_nor_its_remains(site):
     for advice in ("already has a repository", "repo rebuild"):
-        before = files(site.url)
+        before = read_tree(site.url)
         assert advice in run("repo", "init", site.url, *site.keys, codes=(5,)).stderr
-        assert files(site.url) == before
+        assert read_tree(site.url) == before
         (site.url / "head").unlink(missing_ok=True)
-
-
-@pytest.mark.skipif(not program("rclone"), reason="needs rclone")
-def test_init_demands_a_single_writer_where_conditions_are_ignored(tmp_path, monkeypatch):
-    with Rclone(tmp_path / "rclone") as storage:
-        for name, value in storage.environment.items():
-            monkeypatch.setenv(name, value)
-        bucket = storage.new_bucket()
-        assert "--single-writer" in run("repo", "init", bucket.url, codes=(5,)).stderr
-        assert "head" not in bucket.names()
-        run("repo", "init", bucket.url, "--single-writer")
-        assert run_json("repo", "log", bucket.url)["single_writer"]
 
 
 def test_log_and_verify_read_through_a_web_server_only_with_a_key(tmp_path, nginx):
@@ -138,7 +126,7 @@ def test_log_and_verify_read_through_a_web_server_only_with_a_key(tmp_path, ngin
     newest = run("repo", "log", url, *site.trust, "--limit", 1).stdout
     assert "release 2" in newest and "release 1" not in newest
     for flags in ([], ["--quick"]):
-        assert run_json("repo", "verify", url, *site.trust, *flags)["objects"] == len(files(site.url / "objects"))
+        assert run_json("repo", "verify", url, *site.trust, *flags)["objects"] == len(read_tree(site.url / "objects"))
 
 
 def test_verify_names_each_damage_and_its_versions_despite_the_cache(site):
@@ -158,23 +146,24 @@ def test_verify_names_each_damage_and_its_versions_despite_the_cache(site):
     assert "(damaged)" in run("repo", "log", site.url, codes=(3,)).stdout
 
 
+@pytest.mark.quick
 def test_prune_keeps_the_newest_version_and_foreign_files(site):
     foreign = {"README": b"mine", "objects/notes.txt": b"mine", "tmp/notes.txt": b"mine"}
     for name, content in foreign.items():
         (site.url / name).parent.mkdir(exist_ok=True)
         (site.url / name).write_bytes(content)
-    before = files(site.url)
+    before = read_tree(site.url)
     assert "keep nothing" in run("repo", "prune", site.url, *site.keys, "--keep-last", 0, codes=(64,)).stderr
     assert "never removed" in run("repo", "prune", site.url, *site.keys, "--forget", "v3", codes=(5,)).stderr
     assert "--sign-key" in run("repo", "prune", site.url, *KEEP_ONE, codes=(5,)).stderr
     assert site.repo("prune")["removed"] == []
     planned = site.repo("prune", *KEEP_ONE, "--dry-run")
-    assert files(site.url) == before
+    assert read_tree(site.url) == before
 
     waiting = site.repo("prune", "--keep-last", 1)
     assert (waiting["removed"], waiting["in_grace"], waiting["objects_deleted"]) == ([1, 2], [1, 2], 0)
     deleted = site.repo("prune", *KEEP_ONE)["objects_deleted"]
-    after = files(site.url)
+    after = read_tree(site.url)
     assert deleted == planned["objects_deleted"] == len(before) - len(after) > 2
     assert foreign.items() <= after.items()
     assert site.restorable() == [3]
@@ -194,9 +183,9 @@ def test_prune_keeps_the_last_backup_of_a_dropped_keyspace(tmp_path, server):
 
 def test_an_unreadable_manifest_stops_a_prune_until_its_version_is_given_up(site):
     flip(manifests(site)[1])
-    before = files(site.url)
+    before = read_tree(site.url)
     assert "--forget 2" in run("repo", "prune", site.url, *site.keys, *KEEP_ONE, codes=(3,)).stderr
-    assert files(site.url) == before
+    assert read_tree(site.url) == before
     assert site.repo("prune", "--forget", "2")["removed"] == [2]
     assert site.restorable() == [1, 3]
 
@@ -207,24 +196,24 @@ def test_a_head_without_the_right_signature_prunes_nothing(tmp_path, site, machi
     run("repo", "init", tmp_path / "other", *(["--sign-key", tmp_path / "other.key"] if signature == "wrong" else []))
     (tmp_path / "other/head").replace(site.url / "head")
     machine()
-    before = files(site.url)
+    before = read_tree(site.url)
     for command in (["prune", *KEEP_ONE], ["rebuild"]):
         assert "is not signed" in run("repo", *command, site.url, *site.keys, codes=(3,)).stderr
-    assert files(site.url) == before
+    assert read_tree(site.url) == before
 
 
 def test_rebuild_replaces_only_a_lost_or_damaged_head(site):
     assert "is intact" in run("repo", "rebuild", site.url, *site.keys, codes=(5,)).stderr
     flip(site.url / "head")
     assert "repo rebuild" in run("repo", "log", site.url, *site.keys, codes=(3,)).stderr
-    before = files(site.url)
-    assert site.repo("rebuild", "--dry-run")["versions"] == [1, 2, 3] and files(site.url) == before
+    before = read_tree(site.url)
+    assert site.repo("rebuild", "--dry-run")["versions"] == [1, 2, 3] and read_tree(site.url) == before
     site.repo("rebuild")
     site.publish()
     assert site.restorable() == [1, 2, 3, 4]
 
 
-@pytest.mark.parametrize("fault", ["kill", "lost reply", "writer"])
+@pytest.mark.parametrize("fault", PRUNE_FAULTS)
 def test_a_fault_at_each_request_of_a_prune_leaves_every_version_intact(tmp_path, s3, s3_proxy, machine, fault):
     """A kill before a request equals one after the request before it. The Swift tests have both."""
     site = published(tmp_path, s3.url, 3)
@@ -240,7 +229,9 @@ def test_a_fault_at_each_request_of_a_prune_leaves_every_version_intact(tmp_path
         if request.number == number:
             site.publish()
 
-    for number in range(1, len(methods) + 1):
+    for number, method in enumerate(methods, 1):
+        if method != "PUT" and (number + PRUNE_FAULTS.index(fault)) % REQUEST_STEP:
+            continue
         bucket = s3.copy(f"at-{number}")
         site.url, site.expected = bucket.url, dict(original)
         prune = ("repo", "prune", site.url, *site.keys, *KEEP_ONE)

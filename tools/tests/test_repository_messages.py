@@ -11,10 +11,12 @@ import subprocess
 import pytest
 
 from background_command import BackgroundCommand
+from file_trees import read_tree
 from local_files import write_tree
-from object_stores import Nginx
-from published_repository import PublishedRepository, content
+from proxy_faults import Hold
+from published_repository import PublishedRepository
 from streamdiff_tools import BINARY, run, status, wait_until
+from tcp_proxy import Proxy
 
 FILES = {"large": random.Random(1).randbytes(200_000)}
 
@@ -80,10 +82,12 @@ def test_writers_refuse_a_web_server_before_any_request(repo, nginx, server):
     assert nginx.take_requests() == []
 
 
-def test_progress_counts_the_bytes_of_an_unfinished_response(repo, tmp_path):
-    with Nginx(tmp_path / "slow", repo.directory, directives="limit_rate 4k;") as slow:
+def test_progress_counts_the_bytes_of_an_unfinished_response(repo, nginx):
+    (nginx.root / "site").symlink_to(repo.directory)
+    hold = Hold(50_000, replies=True)
+    with Proxy(nginx.port, hold) as proxy:
         screen, terminal = pty.openpty()
-        command = [BINARY, "pull", "dest", "--repo", slow.url, "--trust", repo.public_key]
+        command = [BINARY, "pull", "dest", "--repo", f"http://{proxy.address}/site", "--trust", repo.public_key]
         with subprocess.Popen(command, stdout=terminal, stderr=terminal) as pull:
             os.close(terminal)
             try:
@@ -91,6 +95,7 @@ def test_progress_counts_the_bytes_of_an_unfinished_response(repo, tmp_path):
                 # The only block has 200 kB. Reading fails if the pull ends first.
                 while not re.search(rb"receiving  ([4-9]|\d\d)(\.\d+)? [kK]", shown):
                     shown += os.read(screen, 4096)
+                hold.wait()
             finally:
                 pull.kill()
                 os.close(screen)
@@ -132,7 +137,7 @@ def test_the_advice_of_verify_repairs_a_pushed_version(repo, tmp_path):
     run("repo", "prune", repo.url, *repo.writing, "--forget", "v1")
     run("repo", "verify", repo.url, *repo.writing)
     repo.pull(tmp_path / "dest")
-    assert content(tmp_path / "dest") == FILES
+    assert read_tree(tmp_path / "dest") == FILES
 
 
 def test_a_long_alarm_keeps_its_remedy(server, tmp_path):
@@ -144,6 +149,10 @@ def test_a_long_alarm_keeps_its_remedy(server, tmp_path):
         follower.wait_until(follower.lines, "the first backup")
         (directory / "head").unlink()
         run("put", "k", "w", server=server)
-        wait_until(lambda: any("failed" in each["problem"] for each in status(server)["alarms"]), 60, "an alarm")
-        (alarm,) = status(server)["alarms"]
+
+        def alarms_after_a_failure():
+            alarms = status(server)["alarms"]
+            return alarms if any("failed" in each["problem"] for each in alarms) else None
+
+        (alarm,) = wait_until(alarms_after_a_failure, 60, "an alarm")
     assert "…" in alarm["problem"] and "`streamdiff repo rebuild`" in alarm["problem"]

@@ -10,7 +10,7 @@ import pytest
 from background_command import BackgroundCommand
 from file_trees import read_tree
 from local_files import write_tree
-from published_repository import PublishedRepository, content, each_fault, release
+from published_repository import PublishedRepository, each_fault, release
 from streamdiff_tools import run, run_json
 from unfinished_pushes import interrupt_push, write_release
 
@@ -29,11 +29,12 @@ def dest(tmp_path):
     return tmp_path / "dest"
 
 
+@pytest.mark.quick
 def test_an_update_takes_a_patch_and_an_unchanged_copy_no_index(repo, dest):
     first = repo.push(release(1))
     result = repo.pull(dest)
     assert (result["version"], result["root"], result["mode"]) == (1, first["root"], "full")
-    assert content(dest) == release(1)
+    assert read_tree(dest) == release(1)
 
     repo.forget_indexes()
     result = repo.pull(dest)
@@ -43,12 +44,12 @@ def test_an_update_takes_a_patch_and_an_unchanged_copy_no_index(repo, dest):
     update = repo.pull(dest)
     assert (update["version"], update["patches"], update["requests"]) == (2, 1, 3)
     assert 0 < update["bytes_received"] < len(release(2)["large"]) / 10
-    assert content(dest) == release(2)
+    assert read_tree(dest) == release(2)
 
     repo.push(release(3))
     repo.push(release(4))
     assert repo.pull(dest)["patches"] == 2
-    assert content(dest) == release(4)
+    assert read_tree(dest) == release(4)
 
 
 def test_an_edited_copy_fetches_only_the_blocks_that_it_lacks(repo, dest):
@@ -60,14 +61,15 @@ def test_an_edited_copy_fetches_only_the_blocks_that_it_lacks(repo, dest):
     result = repo.pull(dest)
     assert (result["patches"], result["entries_deleted"]) == (0, 1)
     assert result["bytes_received"] < 2_000_000 and result["requests"] <= 6
-    assert content(dest) == files
+    assert read_tree(dest) == files
 
 
 def test_a_large_file_is_fetched_once_and_in_long_ranges(repo, dest):
-    files = {"large": random.Random(0).randbytes(96 << 20)}
+    # The client caches 40 MiB of blocks, each of 256 KiB.
+    files = {"large": random.Random(0).randbytes(48 << 20)}
     repo.push(files)
     result = repo.pull(dest)
-    assert result["bytes_received"] < 1.1 * len(files["large"]) and result["requests"] < 64
+    assert result["bytes_received"] < 1.1 * len(files["large"]) and result["requests"] < 48
     assert (dest / "large").read_bytes() == files["large"]
 
 
@@ -75,11 +77,11 @@ def test_at_takes_a_version_or_a_time(repo, dest):
     repo.push(release(1))
     repo.push(release(2))
     assert repo.pull(dest, "--at", "v1")["version"] == 1
-    assert content(dest) == release(1)
+    assert read_tree(dest) == release(1)
     assert repo.pull(dest, "--at", "2999-01-01T00:00")["version"] == 2
     assert "no version from" in repo.refusal(dest, "--at", "2001-01-01", code=1)
     assert "does not exist" in repo.refusal(dest, "--at", "v9", code=1)
-    assert content(dest) == release(2)
+    assert read_tree(dest) == release(2)
 
 
 @pytest.mark.parametrize("is_patched", [False, True])
@@ -94,24 +96,24 @@ def test_the_guards_and_filters_of_a_pull_apply(repo, dest, is_patched):
     assert "--delete-anyway" in repo.refusal(dest, code=5)
     preview = repo.pull(dest, "--dry-run", code=5)
     assert {"key": "new", "how": "write"} in preview["keys"] and "refused" in preview
-    assert content(dest) == release(1) | local
+    assert read_tree(dest) == release(1) | local
 
     if is_patched:
         assert repo.pull(dest, "--delete-anyway")["patches"] == 1
-        assert content(dest) == kept
+        assert read_tree(dest) == kept
     else:
         repo.pull(dest, "--no-delete")
-        assert content(dest) == release(1) | local | kept
+        assert read_tree(dest) == release(1) | local | kept
         write_tree(dest, {"new": b"mine"})
         repo.pull(dest, "--delete-anyway", "--exclude", "*.log", "--exclude", "/new")
-        assert content(dest) == kept | local | {"new": b"mine"}
+        assert read_tree(dest) == kept | local | {"new": b"mine"}
 
 
 def test_a_part_of_the_tree_with_its_changes_listed(repo, dest):
     repo.push(release(1))
     listed = run("pull", dest, *repo.reading, "--path", "d1", "--verbose").stdout
     part = {name: data for name, data in release(1).items() if name.startswith("d1/")}
-    assert content(dest) == part
+    assert read_tree(dest) == part
     assert all(name in listed for name in part)
     assert "nowhere" in repo.refusal(dest, "--path", "nowhere", code=1)
 
@@ -136,7 +138,7 @@ def test_every_kind_of_destination(repo, server, tmp_path):
     repo.pull(tmp_path / "image", "--keyspace", "image", "--file")
     assert (tmp_path / "image").read_bytes() == release(1)["large"]
     repo.pull(tmp_path / "home", "--keyspace", "home", "--archive")
-    assert content(tmp_path / "home") == release(1)
+    assert read_tree(tmp_path / "home") == release(1)
     assert (tmp_path / "home/large").stat().st_mtime == 1_000_000_000
     assert "is a plain keyspace" in repo.refusal(tmp_path / "home", "--keyspace", "users", code=5)
 
@@ -154,7 +156,7 @@ def test_a_damaged_or_missing_object_never_makes_a_wrong_file(repo, dest, tmp_pa
                 shutil.copytree(tmp_path / "old", dest)
             done = run("pull", dest, *repo.reading, codes=(0, 3))
             outcomes.append("fallback" if "patch did not apply" in done.stderr else done.returncode)
-            found = content(dest)
+            found = read_tree(dest)
             assert all(data in (start.get(name), release(2).get(name)) for name, data in found.items()), fault
             assert done.returncode == 3 or found == release(2), fault
     # A fresh copy needs all objects but the patch and the first manifest, and an update only three.
@@ -173,7 +175,7 @@ def test_an_older_head_and_another_signer_are_refused(repo, dest, tmp_path):
     other = PublishedRepository(tmp_path / "other")
     other.push(release(3))
     run("pull", dest, "--repo", other.url, "--trust", repo.public_key, codes=(3,))
-    assert content(dest) == release(2)
+    assert read_tree(dest) == release(2)
 
 
 def test_a_web_server_needs_a_key_or_a_root(repo, dest, nginx):
@@ -186,13 +188,13 @@ def test_a_web_server_needs_a_key_or_a_root(repo, dest, nginx):
 
     pinned = run_json("pull", dest, "--repo", url, "--root", roots[0])
     assert (pinned["root"], pinned["version"]) == (roots[0], None)
-    assert content(dest) == release(1)
+    assert read_tree(dest) == release(1)
     nginx.take_requests()
     update = run_json("pull", dest, "--repo", url, "--trust", repo.public_key)
     served = nginx.take_requests()
     assert (len(served), sum(request.body_bytes for request in served)) == (3, update["bytes_received"])
     assert (update["root"], update["patches"], update["requests"]) == (roots[1], 1, 3)
-    assert content(dest) == release(2)
+    assert read_tree(dest) == release(2)
 
 
 def test_an_encrypted_bucket(s3, dest, tmp_path):
@@ -200,7 +202,7 @@ def test_an_encrypted_bucket(s3, dest, tmp_path):
     for number in (1, 2):
         repo.push(release(number))
         assert repo.pull(dest)["patches"] == number - 1
-        assert content(dest) == release(number)
+        assert read_tree(dest) == release(number)
     refused = run("pull", tmp_path / "other", "--repo", repo.url, "--trust", repo.public_key, codes=(5,))
     assert "--encrypt-key" in refused.stderr
 
@@ -213,7 +215,7 @@ def test_follow_outlasts_outages_older_heads_and_prunes(repo, dest):
 
         def reaches(number):
             follower.wait_until(lambda: any(line["version"] == number for line in follower.lines()), f"v{number}")
-            assert content(dest) == release(number)
+            assert read_tree(dest) == release(number)
 
         def recovers(times):
             follower.wait_until(lambda: follower.stderr.read_text().count("works again") == times, "the recovery")
@@ -253,7 +255,7 @@ def test_follow_waits_for_the_first_version_and_undoes_local_edits(repo, dest):
         (dest / "build").rename(dest.parent / "build")
         repo.push(release(2))
         follower.wait_until(lambda: [line["version"] for line in follower.lines()] == [1, 2], "v2")
-    assert content(dest) == release(2)
+    assert read_tree(dest) == release(2)
 
 
 def test_follow_adds_up_the_deletions_of_its_rounds(repo, dest):
@@ -265,7 +267,7 @@ def test_follow_adds_up_the_deletions_of_its_rounds(repo, dest):
         follower.wait_until(lambda: len(follower.lines()) == 2, "the second round")
         repo.push(dict(files[:10]))
         assert follower.process.wait(90) == 5
-    assert content(dest) == dict(files[:16])
+    assert read_tree(dest) == dict(files[:16])
 
 
 def test_atomic_switches_trees_and_runs_its_command(repo, dest, tmp_path):
@@ -274,7 +276,7 @@ def test_atomic_switches_trees_and_runs_its_command(repo, dest, tmp_path):
         repo.push(release(number))
         result = repo.pull(dest, *flags)
         assert (result["switched"], result["patches"]) == (True, number - 1)
-        assert content(dest / "current") == release(number)
+        assert read_tree(dest / "current") == release(number)
     repo.forget_indexes()
     result = repo.pull(dest, *flags)
     assert (result["switched"], result["requests"]) == (False, 2)

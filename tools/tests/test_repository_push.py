@@ -35,10 +35,7 @@ def published(repo, *flags):
     return read_tree(repo.parent / "copy")
 
 
-def stored(repo):
-    return {path: path.read_bytes() for path in repo.rglob("*") if path.is_file()}
-
-
+@pytest.mark.quick
 def test_each_kind_of_source_is_published_beside_the_others(repo, site, server, tmp_path):
     lines = write_entries(tmp_path / "lines", {"k": "v"})
     for name, *source in [("lines", lines), ("archive", site, "--archive"), ("file", site / "a", "--file")]:
@@ -55,7 +52,7 @@ def test_each_kind_of_source_is_published_beside_the_others(repo, site, server, 
 
 
 def test_refusals_and_dry_runs_write_nothing(repo, site):
-    before, root = stored(repo), run_json("push", site, "--repo", repo)["root"]
+    before, root = read_tree(repo), run_json("push", site, "--repo", repo)["root"]
     (site / "a").write_text("new")
     assert run_json("push", site, "--repo", repo, "--dry-run", "--if-root", root)["entries_changed"] == 1
     for flags in (["--if-root", "none"], ["--if-root", "0" * 64], ["--if-root", "none", "--dry-run"]):
@@ -64,19 +61,19 @@ def test_refusals_and_dry_runs_write_nothing(repo, site):
         (site / name).unlink()
     for flags in ([], ["--dry-run"]):
         assert "--delete-anyway" in run("push", site, "--repo", repo, *flags, codes=(5,)).stderr
-    assert stored(repo) == before
+    assert read_tree(repo) == before
     assert run_json("push", site, "--repo", repo, "--delete-anyway", "--if-root", root)["entries_deleted"] == 3
     assert published(repo) == {"a": b"new"}
 
 
 def test_an_unreadable_file_publishes_nothing(repo, site):
-    before = stored(repo)
+    before = read_tree(repo)
     (site / "a").write_text("new")
     (site / "b").chmod(0)
     prefix = ["setpriv", "--bounding-set=-all", "--inh-caps=-all"] if os.geteuid() == 0 else []
     push = subprocess.run([*prefix, BINARY, "push", site, "--repo", repo], capture_output=True, text=True)
     assert (push.returncode, "nothing was published" in push.stderr) == (1, True)
-    assert stored(repo) == before
+    assert read_tree(repo) == before
 
 
 def test_merges_keep_what_the_source_leaves_out(repo, site):
@@ -107,11 +104,11 @@ def test_a_push_does_not_build_on_lost_objects(repo, site):
     run("push", site, "--repo", repo)
     for path in first:
         path.unlink()
-    before = stored(repo)
+    before = read_tree(repo)
     for flags in ([], ["--delete-anyway", "--exclude", "b"]):
         assert "--delete-anyway" in run("push", site, "--repo", repo, *flags, codes=(3,)).stderr
     run("repo", "prune", repo, "--keep-last", "1", codes=(3,))
-    assert stored(repo) == before
+    assert read_tree(repo) == before
     assert run_json("push", site, "--repo", repo, "--delete-anyway")["version"] == 3
     assert published(repo) == read_tree(site)
     for text in ("2-1", "1-", "1-2-3", "1-99999999999"):

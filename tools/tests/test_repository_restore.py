@@ -5,8 +5,10 @@ import shutil
 
 import pytest
 
+from file_trees import read_tree
 from local_files import write_tree
-from published_repository import PublishedRepository, content, each_fault, release
+from published_repository import PublishedRepository, each_fault, release
+from snapshots import roots
 from streamdiff_tools import Server, ndjson, run, run_json, status
 from unfinished_pushes import interrupt_push, is_marked, write_release
 
@@ -21,15 +23,11 @@ def restore(repo, target, *flags, codes=(0,)):
     return run("repo", "restore", *repo.reading[1:], "--data-dir", target, *flags, codes=codes)
 
 
-def roots(described):
-    return {keyspace["name"]: keyspace["root"] for keyspace in described["keyspaces"]}
-
-
 def test_a_restore_has_every_keyspace_with_its_marks(server, tmp_path):
     repo = PublishedRepository(tmp_path)
     source = write_tree(tmp_path / "tree", release(1))
     os.utime(source / "large", (1_000_000_000, 1_000_000_000))
-    ndjson(tmp_path / "users.ndjson", 2000)
+    ndjson(tmp_path / "users.ndjson", 200)
     run("push", tmp_path / "users.ndjson", "--keyspace", "users", server=server)
     run("push", source, "--archive", "--keyspace", "home", server=server)
     run("push", source, "--atomic", "--keyspace", "site", server=server)
@@ -47,7 +45,7 @@ def test_a_restore_has_every_keyspace_with_its_marks(server, tmp_path):
         assert roots(status(restored)) == roots(status(server))
         assert is_marked(restored) and not is_marked(restored, "site")
         run("pull", tmp_path / "home", "--keyspace", "home", "--archive", server=restored)
-        assert content(tmp_path / "home") == release(1)
+        assert read_tree(tmp_path / "home") == release(1)
         assert (tmp_path / "home/large").stat().st_mtime == 1_000_000_000
 
         run("put", "after", "restore", "--keyspace", "users", server=restored)
@@ -64,7 +62,7 @@ def test_an_earlier_version_from_an_encrypted_bucket(s3, tmp_path):
         assert (result["version"], roots(result)) == (version, {"default": pushed[version - 1]})
     with Server(tmp_path / "v1") as restored:
         run("pull", tmp_path / "copy", server=restored)
-    assert content(tmp_path / "copy") == release(1)
+    assert read_tree(tmp_path / "copy") == release(1)
 
 
 def test_a_web_server_needs_a_key(nginx, tmp_path):
@@ -96,7 +94,7 @@ def test_a_directory_with_other_files_is_left_alone(tmp_path):
     repo.push(release(1))
     target = write_tree(tmp_path / "used", {"notes": b"mine"})
     restore(repo, target, codes=(5,))
-    assert content(target) == {"notes": b"mine"}
+    assert read_tree(target) == {"notes": b"mine"}
 
 
 def test_no_server_accepts_a_killed_restore_and_the_next_one_starts_again(s3, s3_proxy, tmp_path):

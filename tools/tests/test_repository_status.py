@@ -5,13 +5,13 @@ import subprocess
 import grpc
 import pytest
 
+from expiring_keys import HOUR_MS
 from monitoring import HTTP_FLAGS, metrics
 from stock_files import report_backup
 from streamdiff_tools import BINARY, Server, run, status, wait_until
 
 pytestmark = pytest.mark.usefixtures("all_stubs")
 NAME = "s3://bucket/prefix"
-HOUR_MS = 3_600_000
 
 
 def backups(server):
@@ -43,7 +43,8 @@ def test_reports_show_in_the_status_and_outlast_a_crash(tmp_path):
         report_backup(server.address, NAME, failure="access denied")
         assert problems(server) == [f"the last backup to {NAME} failed: access denied"]
         assert backups(server)[NAME]["age_seconds"] >= age
-        assert metrics(server)[f'repository_backup_failing{{repository="{NAME}"}}'] == 1
+        failing_metric = f'repository_backup_failing{{repository="{NAME}"}}'
+        wait_until(lambda: metrics(server)[failing_metric] == 1, 60, "the failure in the metrics")
 
         assert NAME not in run("status", "--forget-repository", NAME, server=server).stdout
         assert "no backup to" in run("status", "--forget-repository", NAME, server=server, codes=(1,)).stderr
@@ -51,7 +52,7 @@ def test_reports_show_in_the_status_and_outlast_a_crash(tmp_path):
 
 def test_a_following_backup_reports_idle_rounds_and_its_age_grows_when_it_dies(server, tmp_path):
     def wait_for(condition, what):
-        wait_until(lambda: any(map(condition, backups(server).values())), 60, what, pause=0.05)
+        wait_until(lambda: any(map(condition, backups(server).values())), 60, what)
 
     run("put", "k", "v", server=server)
     repository = tmp_path / "repository"
@@ -77,7 +78,7 @@ def test_members_learn_what_they_missed(group):
     absent, other = (member for member in group.replicas if member is not leader)
 
     def wait_for(member, names):
-        wait_until(lambda: set(backups(member)) == names, 60, f"{names} on member {member.number}", pause=0.05)
+        wait_until(lambda: set(backups(member)) == names, 60, f"{names} on member {member.number}")
 
     report_backup(leader.address, "retired", index=1)
     wait_for(absent, {"retired"})

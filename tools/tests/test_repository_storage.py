@@ -13,6 +13,7 @@ import pytest
 from background_command import BackgroundCommand
 from certificates import Authority
 from faulty_proxy import THROTTLE, FaultyProxy, Reply, s3_error
+from file_trees import read_tree
 from local_files import write_tree
 from object_stores import ACCESS_KEY, SECRET_KEY, MinIO, Nginx, Rclone, program
 from streamdiff_tools import run, run_json
@@ -32,10 +33,6 @@ def minio(s3):
     return s3.server
 
 
-def content(root):
-    return {str(path.relative_to(root)): path.read_bytes() for path in root.rglob("*") if path.is_file()}
-
-
 def publish(source, url, *init_flags):
     """Creates a repository with one version, and returns the flags with which a reader trusts it."""
     run("repo", "init", url, *init_flags)
@@ -45,7 +42,7 @@ def publish(source, url, *init_flags):
 def check_pull(source, url, *flags):
     copy = source.with_name(f"copy-{len(list(source.parent.iterdir()))}")
     run("pull", copy, "--repo", url, *flags)
-    assert content(copy) == content(source)
+    assert read_tree(copy) == read_tree(source)
 
 
 def check_ranges(source, url, proxy, *flags):
@@ -56,7 +53,7 @@ def check_ranges(source, url, proxy, *flags):
         file.write(b"edited")
     proxy.arm()
     run("pull", copy, "--repo", url, *flags)
-    assert content(copy) == content(source)
+    assert read_tree(copy) == read_tree(source)
     assert any(not each.headers.get("Range", "bytes=0-").startswith("bytes=0-") for each in proxy.requests)
 
 
@@ -115,6 +112,7 @@ def test_push_outlasts_one_fault_at_every_request(s3, s3_proxy, source, fault):
     check_pull(source, s3.url)
 
 
+@pytest.mark.quick
 def test_pull_reuses_connections_and_repeats_a_cut_response(s3, s3_proxy, source):
     publish(source, s3.url)
     s3_proxy.fail(2, "cut reply")
@@ -262,6 +260,7 @@ def test_server_that_ignores_conditions_needs_single_writer(source, tmp_path, mo
         assert "--single-writer" in run("repo", "init", bucket.url, codes=(5,)).stderr
         assert "head" not in bucket.names()
         publish(source, bucket.url, "--single-writer")
+        assert run_json("repo", "log", bucket.url)["single_writer"]
         with FaultyProxy(rclone.port) as proxy:
             monkeypatch.setenv("AWS_ENDPOINT_URL", proxy.url)
             check_ranges(source, bucket.url, proxy)

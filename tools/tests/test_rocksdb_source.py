@@ -123,6 +123,7 @@ def test_follows_batches_range_deletes_flushes_and_restarts(writer, server, tmp_
     run("verify", writer.source, server=server)
 
 
+@pytest.mark.quick
 def test_an_atomic_follow_publishes_a_version_for_each_round(writer, server, tmp_path):
     writer.start()
     writer.fill(10)

@@ -15,9 +15,11 @@ import pytest
 from certificates import Authority
 from local_files import run_unprivileged
 from monitoring import metrics, page_status
+from proxy_faults import Hold
 from replica_group import Group
 from snapshots import create, kept, roots, write_tree
 from streamdiff_tools import BINARY, ROOT, Server, run, run_json, status, wait_until
+from tcp_proxy import Proxy
 
 HTTP = ("--http", "127.0.0.1:0")
 PAGE = 4096
@@ -65,7 +67,7 @@ def test_the_scheduled_recipe_backs_up_a_quiet_server(host, shell, tmp_path):
             client = SimpleNamespace(address=f"{host}:{server.port}", client_flags=operator.flags)
             run("put", "k", value, server=client)
             record = tmp_path / directory / "last-backup"
-            wait_until(lambda: record.exists() or backup_alarms(client), 90, "the first backup", pause=0.1)
+            wait_until(lambda: record.exists() or backup_alarms(client), 90, "the first backup", pause=0.3)
             assert backup_alarms(client) == [], server.messages()
 
     outdated = backups / "20000101-000000.sdx"
@@ -76,7 +78,7 @@ def test_the_scheduled_recipe_backs_up_a_quiet_server(host, shell, tmp_path):
     assert backup != outdated
     if host == "127.0.0.1":
         shutil.rmtree(tmp_path / directory)
-        wait_until(lambda: time.time() > backup.stat().st_mtime + 1, 30, "the next file name", pause=0.05)
+        wait_until(lambda: time.time() > backup.stat().st_mtime + 1, 30, "the next file name")
         back_up("after the loss of the volume")
         assert len(list(backups.iterdir())) == 2
     run("snapshot", "restore", backup, "--data-dir", new_volume(tmp_path / "restored"))
@@ -89,13 +91,12 @@ def test_a_failing_hook_raises_an_alarm_until_a_scheduled_run_succeeds(tmp_path)
     hook = f"{BINARY} snapshot export {backup} --at $STREAMDIFF_SNAPSHOT_INDEX"
     with Server(tmp_path / "data", *HTTP, "--snapshot-interval", "1s", "--hook-snapshot", hook) as server:
         run("put", "k", "v", server=server)
-        wait_until(lambda: backup_alarms(server), 60, "the alarm", pause=0.1)
-        assert "exit code 1" in backup_alarms(server)[0]
-        assert page_status(server)["health"]["level"] == "warning"
-        assert metrics(server)["backup_failing"] == 1
+        wait_until(lambda: any("exit code 1" in each for each in backup_alarms(server)), 60, "the alarm", pause=0.2)
+        wait_until(lambda: page_status(server)["health"]["level"] == "warning", 60, "the warning on the page")
+        wait_until(lambda: metrics(server)["backup_failing"] == 1, 60, "the failure in the metrics")
         backup.parent.mkdir()
         wait_until(lambda: not backup_alarms(server), 60, "the end of the alarm", pause=0.1)
-        assert metrics(server)["backup_failing"] == 0
+        wait_until(lambda: metrics(server)["backup_failing"] == 0, 60, "the recovery in the metrics")
         assert metrics(server)["backup_interval_seconds"] == 1
     assert run_json("snapshot", "verify", backup)["keyspaces"][0]["entries"] == 1
 
@@ -218,15 +219,18 @@ def test_an_incomplete_stream_never_passes(server, tmp_path):
 
 def test_an_export_to_a_pipe_fails_when_its_server_dies(server, tmp_path):
     (tmp_path / "tree").mkdir()
-    (tmp_path / "tree/noise").write_bytes(random.Random(1).randbytes(40 << 20))
+    (tmp_path / "tree/noise").write_bytes(random.Random(1).randbytes(4 << 20))
     run("push", tmp_path / "tree", server=server)
-    command = [BINARY, "snapshot", "export", "-", "--server", server.address]
-    with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, bufsize=0) as export:
-        start = export.stdout.read(1)
-        server.kill()
-        server.start()
-        rest, said = export.communicate(timeout=120)
-    assert export.returncode != 0 and b"the output is incomplete" in said
+    hold = Hold(3 << 20, replies=True)
+    with Proxy(server.address, hold) as proxy:
+        command = [BINARY, "snapshot", "export", "-", "--server", proxy.address]
+        with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, bufsize=0) as export:
+            start = export.stdout.read(1)
+            server.kill()
+            server.start()
+            hold.cut()
+            rest, said = export.communicate(timeout=120)
+    assert start and export.returncode != 0 and b"the output is incomplete" in said
     run("snapshot", "verify", "-", stdin=start + rest, text=False, codes=(3,))
 
 

@@ -162,15 +162,17 @@ def test_an_interrupted_transfer_deletes_nothing_and_can_be_repeated(store, serv
     assert store.dump() == entries
 
 
-@pytest.mark.parametrize("kind", [Etcd, Redis])
-def test_values_that_overflow_a_page(kind, server, tmp_path):
-    entries = numbered(b"large", 26, bytes(MIB)) | numbered(b"small", 20)
+@pytest.mark.parametrize(("kind", "mebibytes"), [(Etcd, 26), (Redis, 10)])
+def test_values_that_overflow_a_page(kind, mebibytes, server, tmp_path):
+    """A message from etcd has at most 24 MiB, and a page about 4 MiB."""
+    entries = numbered(b"large", mebibytes, bytes(MIB)) | numbered(b"small", 20)
     with kind(tmp_path) as store:
         store.load(entries)
         pushed = run_json("push", store.url, server=server)
     assert pushed["bytes_logical"] == sum(len(key) + len(value) for key, value in entries.items())
 
 
+@pytest.mark.quick
 def test_etcd_is_read_at_one_revision_from_any_member(server, tmp_path):
     entries = {b"key%03d" % number: b"old" for number in range(100)}
     with Etcd(tmp_path, proxied=True) as store, ThreadPoolExecutor() as pool:
