@@ -3,7 +3,19 @@
 import pathlib
 import subprocess
 
+from streamdiff_tools import Server
+
 SOURCE = pathlib.Path(__file__).resolve().parents[1] / "tests/broken_disk.c"
+SMALL_DISK = """
+#define _GNU_SOURCE
+#include <dlfcn.h>
+#include <sys/statvfs.h>
+int statvfs(const char *path, struct statvfs *disk) {
+  int result = ((__typeof__(&statvfs))dlsym(RTLD_NEXT, "statvfs"))(path, disk);
+  if (result == 0) disk->f_blocks = disk->f_bfree = disk->f_bavail = (127 << 20) / disk->f_frsize;
+  return result;
+}
+"""
 
 
 def shim(work, source=SOURCE):
@@ -11,3 +23,15 @@ def shim(work, source=SOURCE):
     library = work / source.with_suffix(".so").name
     subprocess.run(["cc", "-O1", "-shared", "-fPIC", "-Wall", "-Werror", "-o", library, source, "-ldl"], check=True)
     return library
+
+
+def use_small_disks(work: pathlib.Path, *servers: Server) -> None:
+    """From their next start, these servers see an empty disk of 127 MiB, and fit their limits to it.
+
+    Log segments then have 4 MiB, and the state is flushed after at most 8 MiB instead of 128.
+    """
+    source = work / "small_disk.c"
+    source.write_text(SMALL_DISK)
+    library = shim(work, source)
+    for server in servers:
+        server.environment["LD_PRELOAD"] = f"{server.environment.get('LD_PRELOAD', '')} {library}".strip()

@@ -10,11 +10,12 @@ import tempfile
 import threading
 import time
 
+from file_trees import read_tree
 from group_client import GroupClient
 from member_patches import FORCED, ChangingTree, DamagingNetwork, counters
 from replica_group import Group
 from streamdiff_grpc import stubs
-from streamdiff_tools import BINARY, Failure, Server, require, run, scratch, wait_until
+from streamdiff_tools import BINARY, Failure, Server, require, require_data, run, scratch, wait_until
 
 import grpc
 
@@ -57,22 +58,23 @@ class History:
         """Fails unless some order of the calls explains what clients saw."""
         command = [BINARY.parent / "simulate", "linearizable"]
         done = subprocess.run(command, input="\n".join(self.lines) + "\n", capture_output=True, text=True)
-        require(done.returncode == 0, f"{done.stdout}{done.stderr}")
+        require_data(done.returncode == 0, f"{done.stdout}{done.stderr}")
         return done.stdout.strip()
 
 
 class Client(threading.Thread):
     """Puts and gets until it is told to end."""
 
-    def __init__(self, client, history, spreads_reads=False):
+    def __init__(self, client, history, spreads_reads=False, pause=0):
         super().__init__(daemon=True)
-        self.spreads_reads = spreads_reads
+        self.spreads_reads, self.pause = spreads_reads, pause
         self.client, self.history, self.ends = client, history, False
 
     def run(self):
         while not self.ends:
             key, value, reads = self.history.begin()
             self.call(key, value, reads)
+            time.sleep(self.pause)
 
     def call(self, key, value, reads):
         begin = time.monotonic_ns() // 1000
@@ -100,8 +102,9 @@ class Pusher(threading.Thread):
 
     KEYSPACE = ("--keyspace", "damaged")
 
-    def __init__(self, group: Group, work: pathlib.Path, seed: int) -> None:
+    def __init__(self, group: Group, work: pathlib.Path, seed: int, pause: float = 0) -> None:
         super().__init__(daemon=True)
+        self.pause = pause
         self.group, self.tree = group, ChangingTree(work / "tree", seed)
         self.ends, self.pushes = False, 0
         self.failure: Exception | None = None
@@ -117,7 +120,8 @@ class Pusher(threading.Thread):
                     self.pushes += 1
                     # A fault may prevent the comparison, but must not change its result.
                     compared = run("verify", self.tree.path, *self.KEYSPACE, server=self.group, codes=None)
-                    require(compared.returncode != 3, f"an acknowledged push differs: {compared.stdout}{compared.stderr}")
+                    require_data(compared.returncode != 3, f"an acknowledged push differs: {compared.stdout}{compared.stderr}")
+                time.sleep(self.pause)
         except Exception as error:
             self.failure = error
 
@@ -129,11 +133,15 @@ class Pusher(threading.Thread):
 
     def finish(self, network: DamagingNetwork) -> str:
         """Checks the pushed content on every member, and that followers have both rebuilt and missed patches."""
+
+        def has_patched() -> bool:
+            return self.pushes > 1 and any([self.patches, *(counters(each, "received").patches for each in self.group.replicas)])
+
+        wait_until(lambda: self.failure or has_patched(), 120, "two pushes, and a patch that a follower rebuilds")
         self.ends = True
         self.join()
         if self.failure:
             raise self.failure
-        require(self.pushes > 1, f"only {self.pushes} pushes succeeded")
         run("push", self.tree.path, *self.KEYSPACE, "--delete-anyway", server=self.group)
 
         def missed() -> int:
@@ -155,7 +163,7 @@ class Pusher(threading.Thread):
             run("verify", "--deep", server=member)
         copy = self.tree.path.with_name("copy")
         run("pull", copy, *self.KEYSPACE, server=self.group)
-        require(subprocess.run(["diff", "-r", self.tree.path, copy]).returncode == 0, "the pulled directory differs")
+        require_data(read_tree(copy) == read_tree(self.tree.path), "the pulled directory differs")
         require(self.patches and self.fallbacks, f"{self.patches} patches were rebuilt, {self.fallbacks} missed")
         return f"{self.pushes} pushes, {self.patches} patches rebuilt, {self.fallbacks} missed ({during} beside the faults)"
 
@@ -173,7 +181,7 @@ def check_isolated_leader(group, leader, modules, history):
 
     wait_until(is_acknowledged, 60, f"a successor of the isolated node {leader.number} to acknowledge a write")
     reader = Client(GroupClient([leader], modules), history)
-    require(not reader.call(key, None, True), f"the isolated node {leader.number} answered a linearizable read of {key}")
+    require_data(not reader.call(key, None, True), f"the isolated node {leader.number} answered a linearizable read of {key}")
 
 
 def befall(group, network, chance, kind, modules, history, pusher):
@@ -214,16 +222,16 @@ def disturb(work, options, history):
     Returns the faults, and a summary of the pushes.
     """
     chance, network, modules = random.Random(options.seed), DamagingNetwork(), stubs(work)
-    with Group(work, count=options.replicas, arguments=FORCED, network=network) as group:
+    with Group(work, count=options.replicas, arguments=FORCED, network=network, election=None) as group:
         network.pids = {replica.number: replica.pid for replica in group.replicas}
         group.leader()
         clients = [
-            Client(GroupClient(group.replicas, modules, number, redirects=number > 0), history, spreads_reads=number % 2 == 0)
+            Client(GroupClient(group.replicas, modules, number, redirects=number > 0), history, number % 2 == 0, options.pause)
             for number in range(options.clients)
         ]
         for client in clients:
             client.start()
-        pusher = Pusher(group, pathlib.Path(work), options.seed)
+        pusher = Pusher(group, pathlib.Path(work), options.seed, 10 * options.pause)
         pusher.start()
         # Every kind comes once before any repeats, so that a short run has them all.
         kinds = (chance.sample(FAULTS, len(FAULTS)) + chance.choices(FAULTS, k=options.rounds))[: options.rounds]
@@ -253,6 +261,7 @@ def law(description, rounds, clients, share):
     parser.add_argument("--rounds", type=int, default=rounds)
     parser.add_argument("--clients", type=int, default=clients)
     parser.add_argument("--replicas", type=int, default=3)
+    parser.add_argument("--pause", type=float, default=0, help="seconds between a client's calls; pushes wait ten times as long")
     parser.add_argument("--seed", type=int, default=random.randrange(1 << 30))
     options = parser.parse_args()
     print(f"seed {options.seed}", flush=True)
@@ -265,6 +274,6 @@ def law(description, rounds, clients, share):
     except Failure as failure:
         kept = pathlib.Path(tempfile.gettempdir()) / f"streamdiff-history-{options.seed}.txt"
         kept.write_text("\n".join(history.lines) + "\n")
-        raise Failure(f"{failure}; the history is in {kept}") from None
+        raise type(failure)(f"{failure}; the history is in {kept}") from None
     faults = ", ".join(f"{kinds.count(kind)} × {kind}" for kind in sorted(set(kinds)))
     return f"{faults}; {history.known} calls, {history.share:.1%} with a known result; {pushed}; {checked}"

@@ -1,11 +1,15 @@
 """A group with a member that was down for so long that the logs no longer have what it lacks."""
 
 import base64
+import contextlib
 import json
 import random
 import time
+from collections.abc import Iterator
+from pathlib import Path
 
-from streamdiff_tools import require, run, wait_until
+from replica_group import Group
+from streamdiff_tools import require, require_data, run, wait_until
 
 VALUE_BYTES = 750  # 1 000 as base64
 ENTRY_BYTES = 1012  # with its key
@@ -34,16 +38,36 @@ class Churn:
         run("push", self.empty, "--keyspace", "churn", "--delete-anyway", server=group)
 
 
+class SmallChurn(Churn):
+    """The same for members that `use_small_disks`."""
+
+    def __init__(self, work: Path, source: random.Random) -> None:
+        super().__init__(work, source, mebibytes=16)
+
+    def __call__(self, group: Group) -> None:
+        with trimming_logs(group):
+            super().__call__(group)
+
+
+@contextlib.contextmanager
+def trimming_logs(group: Group) -> Iterator[None]:
+    """After the block, waits until the running members have dropped the log segments that they had before it."""
+    running = [replica for replica in group.replicas if replica.process.poll() is None]
+    segments = [path for replica in running for path in replica.data_dir.glob("wal/log-*")]
+    yield
+    wait_until(lambda: not any(path.exists() for path in segments), 120, "the logs to be trimmed")
+
+
 class LaggingMember:
     """Entries of 1 KB in the default keyspace of a group whose logs are kept for nobody (`--log-keep 1MiB`)."""
 
-    def __init__(self, group, work, entries, seed=1, replica=None):
+    def __init__(self, group, work, entries, seed=1, replica=None, churn=Churn):
         self.group, self.source, self.path = group, random.Random(seed), work / "values.ndjson"
-        self.churn = Churn(work, self.source)
+        self.churn = churn(work, self.source)
         self.values = {f"user/{number:07d}": self.value() for number in range(entries)}
         self.push()
         group.agreed(600)
-        self.replica = replica or next(replica for replica in group.replicas if replica is not group.leader())
+        self.replica = replica or group.followers()[0]
 
     def value(self):
         return base64.b64encode(self.source.randbytes(VALUE_BYTES)).decode()
@@ -78,7 +102,7 @@ class LaggingMember:
         before = self.copies()
         self.replica.start()
         wait_until(lambda: self.copies() > before, seconds, "a copy of the state", pause=0.02)
-        wait_until(lambda: self.counter("copies_taken") == 1, seconds, "a replica that serves its copy", pause=0.02)
+        wait_until(lambda: self.counter("copies_taken") == 1, seconds, "a replica that serves its copy")
 
     def catches_up(self, seconds=120):
         """The same. - Returns: socket bytes both ways, and the seconds that it took."""
@@ -90,4 +114,5 @@ class LaggingMember:
 
     def verify(self):
         done = run("verify", self.path, server=self.group, codes=None)
+        require_data(done.returncode != 3, f"verify: {done.stdout}{done.stderr}")
         require(done.returncode == 0, f"verify: {done.stderr}")

@@ -78,7 +78,7 @@ def restarted(server):
     starting = threading.Thread(target=server.start)
     server.process = None
     starting.start()
-    wait_until(lambda: server.process is not None or not starting.is_alive(), 60, "the server's process")
+    wait_until(lambda: server.process is not None or not starting.is_alive(), 60, "the server's process", pause=0.002)
     with Sampler(server.process.pid) as sampler:
         starting.join()
     require(server.process.poll() is None, f"the server did not start again: {server.messages()}")

@@ -205,7 +205,7 @@ class Peer:
             if isinstance(event, (h2.events.ResponseReceived, h2.events.TrailersReceived)):
                 self.heads.setdefault(stream, {}).update(event.headers)
             elif isinstance(event, h2.events.DataReceived):
-                self.bodies[stream] = self.bodies.get(stream, b"") + event.data
+                self.bodies.setdefault(stream, bytearray()).extend(event.data)
                 if (credit is True or credit == stream) and event.flow_controlled_length:
                     self.h2.acknowledge_received_data(event.flow_controlled_length, stream)
             elif isinstance(event, h2.events.StreamReset):

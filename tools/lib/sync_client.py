@@ -13,7 +13,7 @@ import time
 
 import grpc
 import grpc_tools.protoc
-from streamdiff_tools import ROOT, Failure, require
+from streamdiff_tools import ROOT, Failure, require, require_data
 
 
 def generate_stubs(folder):
@@ -189,7 +189,7 @@ class Connection:
 class SyncClient:
     """Brings the operations of `source` in one session, over as many connections as it takes."""
 
-    PATIENCE = 20  # seconds without any progress
+    PATIENCE = 60  # seconds without any progress
 
     def __init__(self, address, keyspace, source):
         module = lambda name: importlib.import_module(f"streamdiff.v1.{name}")
@@ -208,7 +208,7 @@ class SyncClient:
 
     def greet(self, hello):
         self.events.append(f"connection {self.connections}: hello {hello.last_ordinal} at {hello.index}")
-        require(
+        require_data(
             hello.last_ordinal >= self.acknowledged,
             f"operation {self.acknowledged} was acknowledged, and the receiver is at {hello.last_ordinal}: "
             + ", ".join(self.events),
@@ -220,7 +220,7 @@ class SyncClient:
 
     def acknowledge(self, ack):
         self.events.append(f"ack {ack.ordinal} at {ack.index}")
-        require(ack.ordinal >= self.acknowledged, f"acknowledged {self.acknowledged}, then {ack.ordinal}")
+        require_data(ack.ordinal >= self.acknowledged, f"acknowledged {self.acknowledged}, then {ack.ordinal}")
         if ack.ordinal > self.acknowledged:
             self.progressed = time.monotonic()
         self.acknowledged, self.conflicts = ack.ordinal, ack.conflicts

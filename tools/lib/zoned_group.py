@@ -13,14 +13,16 @@ from group_client import GroupClient
 from lab import Lab
 from load import Load
 from replica_group import Group
-from streamdiff_tools import Server, require, run, run_json, wait_until
+from streamdiff_tools import Server, require_data, run, run_json, wait_until
 
 
 class ZonedGroup(Group):
     client_flags = ("--insecure",)
 
-    def __init__(self, directory: Path, arguments: Sequence[str] = (), zones: str = "abc") -> None:
-        super().__init__(directory, arguments=arguments)
+    def __init__(
+        self, directory: Path, arguments: Sequence[str] = (), zones: str = "abc", election: str | None = "2s"
+    ) -> None:
+        super().__init__(directory, arguments=arguments, election=election)
         for replica, zone in zip(self.replicas, zones, strict=False):
             replica.arguments += ("--zone", zone)
 
@@ -49,10 +51,12 @@ class ZonedGroup(Group):
 
 
 @contextlib.contextmanager
-def behind_link(directory: Path, arguments: Sequence[str] = (), zones: str = "abc") -> Iterator[tuple[ZonedGroup, Lab]]:
+def behind_link(
+    directory: Path, arguments: Sequence[str] = (), zones: str = "abc", election: str | None = None
+) -> Iterator[tuple[ZonedGroup, Lab]]:
     """Node 1 leads from the right host. The other members and the calling thread are in the left one."""
     with Lab("--rtt", "2ms") as lab, lab.left.entered(), contextlib.ExitStack() as running:
-        group = ZonedGroup(directory, arguments, zones)
+        group = ZonedGroup(directory, arguments, zones, election)
         hosts = (lab.right, lab.left, lab.left)
         addresses = [f"{host.address}:{7401 + position}" for position, host in enumerate(hosts)]
         peers = ",".join(f"{number}={address}" for number, address in enumerate(addresses, 1))
@@ -83,4 +87,4 @@ def checked_writes(group: ZonedGroup, modules: Any, writers: int = 4) -> Iterato
         yield acknowledged
     stored = run("scan", "written/", server=group).stdout
     lost = [key for key in acknowledged if f'"{key}"' not in stored]
-    require(not lost, f"{len(lost)} acknowledged writes are lost, such as {lost[:3]}")
+    require_data(not lost, f"{len(lost)} acknowledged writes are lost, such as {lost[:3]}")
