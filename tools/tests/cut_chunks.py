@@ -13,15 +13,9 @@ import random
 import sys
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
-from cutting_proxy import CuttingProxy
-from streamdiff_tools import Server, keyspace, main, require, run_json, scratch
-
-
-class Through:
-    """The proxy's address where a server is asked for."""
-
-    def __init__(self, proxy):
-        self.address = proxy.address
+from proxy_faults import RandomCuts
+from streamdiff_tools import Server, keyspace, main, require, require_data, run_json, scratch
+from tcp_proxy import Proxy
 
 
 def chunk_limits(trace):
@@ -48,18 +42,19 @@ def law():
                 value = base64.b64encode(values.randbytes(600)).decode()
                 out.write(json.dumps({"key": f"user/{number:06d}", "value": value}) + "\n")
         with Server(work / "data", "--trace", str(work / "traces")) as server:
-            proxy = CuttingProxy(server.address, options.seed, sys.maxsize, options.bytes, options.bytes, options.bytes)
-            pushed = run_json("push", source, "--trace", trace, server=Through(proxy))
-            cuts = proxy.cuts
-            require(keyspace(server)["root"] == pushed["root"], "the server has another root")
+            fault = RandomCuts(options.seed, sys.maxsize, options.bytes, options.bytes, options.bytes)
+            proxy = Proxy(server.address, fault)
+            pushed = run_json("push", source, "--trace", trace, server=proxy)
+            cuts = fault.count
+            require_data(keyspace(server)["root"] == pushed["root"], "the server has another root")
             limits = chunk_limits(trace)
             require(limits[0] == "1MiB" and "8KiB" in limits, f"chunks of a push were at most {limits}")
-            pulled = run_json("pull", copy, server=Through(proxy))
-            require(pulled["root"] == pushed["root"], "what was pulled has another root")
-            require(copy.read_text().count("\n") == options.entries, "what was pulled is not whole")
+            pulled = run_json("pull", copy, server=proxy)
+            require_data(pulled["root"] == pushed["root"], "what was pulled has another root")
+            require_data(copy.read_text().count("\n") == options.entries, "what was pulled is not whole")
             # Two chunks of 4 KiB get through a connection, and count although it ends at once.
             needed = 2 * copy.stat().st_size // options.bytes
-            require(proxy.cuts - cuts <= needed, f"a pull needed {proxy.cuts - cuts} connections, not {needed}")
+            require(fault.count - cuts <= needed, f"a pull needed {fault.count - cuts} connections, not {needed}")
             proxy.close()
             require(server.stop() == 0, "the server did not stop cleanly")
         wishes = {limit for path in (work / "traces").iterdir() for limit in chunk_limits(path)}
@@ -68,7 +63,7 @@ def law():
         for path in (work / "traces").iterdir():
             if '"decision"' in path.read_text():
                 run_json("check", "--trace", path)
-    return f"{cuts} cuts of a push and {proxy.cuts - cuts} of a pull after {options.bytes} bytes each; chunks {list(dict.fromkeys(limits))}"
+    return f"{cuts} cuts of a push and {fault.count - cuts} of a pull after {options.bytes} bytes each; chunks {list(dict.fromkeys(limits))}"
 
 
 if __name__ == "__main__":

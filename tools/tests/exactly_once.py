@@ -10,27 +10,20 @@ import pathlib
 import random
 import sys
 import threading
-import time
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
-from cutting_proxy import CuttingProxy
-from streamdiff_tools import Server, keyspace, main, require, run, run_json, scratch, status
+from proxy_faults import RandomCuts
+from streamdiff_tools import Server, keyspace, main, require, require_data, run, run_json, scratch, status
 from sync_client import Counters, SyncClient, generate_stubs, root_of
-
-
-class Through:
-    """The proxy's address where a server is asked for."""
-
-    def __init__(self, proxy):
-        self.address = proxy.address
+from tcp_proxy import Proxy
 
 
 def check_counters(server, name, source, client, sealed, where):
-    require(sealed.conflicts == 0 and client.conflicts == 0, f"{where}: {sealed.conflicts} conflicts")
-    require(client.acknowledged == source.operations, f"{where}: acknowledged only {client.acknowledged}")
+    require_data(sealed.conflicts == 0 and client.conflicts == 0, f"{where}: {sealed.conflicts} conflicts")
+    require_data(client.acknowledged == source.operations, f"{where}: acknowledged only {client.acknowledged}")
     expected = root_of(source.content()).hex()
-    require(sealed.root.hex() == expected, f"{where}: sealed {sealed.root.hex()}, not {expected}")
-    require(keyspace(server, name)["root"] == expected, f"{where}: the server has another root")
+    require_data(sealed.root.hex() == expected, f"{where}: sealed {sealed.root.hex()}, not {expected}")
+    require_data(keyspace(server, name)["root"] == expected, f"{where}: the server has another root")
 
 
 def cut_counters(server, options):
@@ -38,15 +31,16 @@ def cut_counters(server, options):
     source = Counters(options.cuts * 400, 64)
     before = status(server)["counters"]["operations_applied"]
     # Few bytes a connection, so that there are more connections than cuts are wanted.
-    proxy = CuttingProxy(server.address, options.seed, options.cuts, 150, 10_000, 1200)
+    cuts = RandomCuts(options.seed, options.cuts, 150, 10_000, 1200)
+    proxy = Proxy(server.address, cuts)
     client = SyncClient(proxy.address, "cut", source)
     sealed = client.run()
     proxy.close()
-    require(proxy.cuts == options.cuts, f"{where}: only {proxy.cuts} were made")
+    require(cuts.count == options.cuts, f"{where}: only {cuts.count} were made")
     check_counters(server, "cut", source, client, sealed, where)
     applied = status(server)["counters"]["operations_applied"] - before
-    require(applied == source.operations, f"{where}: {applied} applied of {source.operations}")
-    return f"{proxy.cuts} cuts over {client.connections} connections of {source.operations} increments"
+    require_data(applied == source.operations, f"{where}: {applied} applied of {source.operations}")
+    return f"{cuts.count} cuts over {client.connections} connections of {source.operations} increments"
 
 
 def killed_counters(server, options):
@@ -54,25 +48,28 @@ def killed_counters(server, options):
     moments = random.Random(options.seed)
     source = Counters(options.kills * 6000, 64)
     client = SyncClient(server.address, "killed", source)
-    kills = 0
+    kills, is_over = 0, threading.Event()
 
     def kill():
+        """By progress, not by time: the last kill comes while a part of the operations is still to be sent."""
         nonlocal kills
-        while kills < options.kills and client.sealed is None:
-            time.sleep(moments.uniform(0.02, 0.3))
-            if client.sealed is None:
-                server.kill()
-                kills += 1
-                server.start()
+        while kills < options.kills:
+            mark = source.operations * (kills + moments.random()) / (options.kills + 1)
+            while client.acknowledged <= mark:
+                if is_over.wait(0.005):
+                    return
+            server.kill()
+            kills += 1
+            server.start()
 
     killer = threading.Thread(target=kill)
     killer.start()
     try:
         sealed = client.run()
     finally:
-        options.kills, wanted = kills, options.kills
+        is_over.set()
         killer.join()
-    require(kills >= min(wanted, 2), f"{where}: only {kills} came in time")
+    require(kills == options.kills and client.connections > kills, f"{where}: {kills} cut {client.connections} connections")
     check_counters(server, "killed", source, client, sealed, where)
     return f"{kills} kills over {client.connections} connections of {source.operations} increments"
 
@@ -87,32 +84,35 @@ def cut_push(server, options, work):
             out.write(json.dumps({"key": f"user/{number:06d}", "value": values.randbytes(1000).hex()}) + "\n")
     whole = run_json("push", source, "--keyspace", "whole", server=server)
     before = status(server)["counters"]
-    proxy = CuttingProxy(server.address, options.seed, options.cuts, 500, 300_000, 20_000)
-    report = run_json("push", source, "--keyspace", "pushed", server=Through(proxy))
+    cuts = RandomCuts(options.seed, options.cuts, 500, 300_000, 20_000)
+    proxy = Proxy(server.address, cuts)
+    report = run_json("push", source, "--keyspace", "pushed", server=proxy)
     proxy.close()
-    require(proxy.cuts >= options.cuts // 2, f"{where}: only {proxy.cuts} were made")
-    require(report["root"] == whole["root"], f"{where}: root {report['root']}, undisturbed {whole['root']}")
-    require(report["conflicts"] == 0, f"{where}: {report['conflicts']} conflicts")
-    require(keyspace(server, "pushed")["root"] == whole["root"], f"{where}: the server has another root")
+    require(cuts.count >= options.cuts // 2, f"{where}: only {cuts.count} were made")
+    require_data(report["root"] == whole["root"], f"{where}: root {report['root']}, undisturbed {whole['root']}")
+    require_data(report["conflicts"] == 0, f"{where}: {report['conflicts']} conflicts")
+    require_data(keyspace(server, "pushed")["root"] == whole["root"], f"{where}: the server has another root")
     after = status(server)["counters"]
     applied = after["operations_applied"] - before["operations_applied"]
-    require(applied == whole["entries_total"], f"{where}: {applied} applied of {whole['entries_total']}")
-    return f"{proxy.cuts} cuts of a push of {applied} entries"
+    require_data(applied == whole["entries_total"], f"{where}: {applied} applied of {whole['entries_total']}")
+    return f"{cuts.count} cuts of a push of {applied} entries"
 
 
 def cut_puts(server, options):
     """A put whose answer is lost is sent again, and applied once."""
     where = f"seed {options.seed}, puts"
     before = status(server)["counters"]
-    proxy = CuttingProxy(server.address, options.seed, options.cuts, 60, 1500, 1500)
+    cuts = RandomCuts(options.seed, options.cuts, 60, 1500, 1500)
+    proxy = Proxy(server.address, cuts)
     for number in range(options.cuts):
-        done = run("put", f"key {number}", f"value {number}", "--keyspace", "puts", "--json", server=Through(proxy))
+        done = run("put", f"key {number}", f"value {number}", "--keyspace", "puts", "--json", server=proxy)
         require(json.loads(done.stdout)["outcome"] == "applied", f"{where}: {done.stdout}")
     proxy.close()
+    require(cuts.count > 0, f"{where}: nothing was cut")
     after = status(server)["counters"]
     applied, skipped = (after[name] - before[name] for name in ("operations_applied", "operations_skipped"))
-    require(applied == options.cuts, f"{where}: {applied} applied of {options.cuts}")
-    return f"{proxy.cuts} cuts of {options.cuts} puts ({skipped} sent twice)"
+    require_data(applied == options.cuts, f"{where}: {applied} applied of {options.cuts}")
+    return f"{cuts.count} cuts of {options.cuts} puts ({skipped} sent twice)"
 
 
 def law():

@@ -5,15 +5,15 @@ usage: flipped_log.py [--flips N] [--seed S]
 """
 
 import argparse
+import contextlib
 import pathlib
 import random
 import re
 import shutil
-import subprocess
 import sys
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
-from streamdiff_tools import BINARY, Server, main, require, run, scratch, status
+from streamdiff_tools import Failure, Server, main, require, require_data, run, scratch, status
 
 
 def law():
@@ -31,7 +31,7 @@ def law():
             run("put", f"key-{number:02d}", f"value {number:02d} " * moments.randint(1, 200), server=server)
         require(status(server)["applied"] >= 20, "the puts were not applied")
         server.kill()  # not flushed: the log is all there is
-        logs = sorted(path for path in (data / "wal").iterdir() if path.is_file())
+        logs = sorted(data.glob("wal/log-*"))
         used = []
         for path in logs:
             content = path.read_bytes()
@@ -49,36 +49,30 @@ def law():
             flipped[offset] ^= 1 << moments.randrange(8)
             path.write_bytes(flipped)
             copy = work / "copy"
-            shutil.copytree(data, copy, symlinks=True)
-            port = subprocess.run(
-                [str(BINARY), "serve", "--data-dir", str(copy), "--listen", "127.0.0.1:0"],
-                capture_output=True, text=True, timeout=20, stdin=subprocess.DEVNULL,
-            ) if not started(copy) else None
-            require(port is not None, f"bit flipped at {path.name}:{offset}: the server started")
-            said = port.stdout + port.stderr
-            require(port.returncode not in (0, 64, -11, -4, -5, -6), f"{path.name}:{offset}: exit {port.returncode}: {said}")
+            shutil.copytree(data, copy, symlinks=True, ignore=shutil.ignore_patterns("spare-*", "filling-*"))
+            code, said = refusal(copy)
+            require_data(code is not None, f"bit flipped at {path.name}:{offset}: the server started")
+            require_data(code > 0 and code != 64, f"{path.name}:{offset}: exit {code}: {said}")
             require(path.name in said, f"{path.name}:{offset}: the file is not named: {said}")
             require(re.search(r"offset\D{0,3}\d+", said), f"{path.name}:{offset}: no offset is named: {said}")
             shutil.rmtree(copy)
         path.write_bytes(original)
         with Server(data) as mended:
             got = run("get", "key-19", server=mended)
-            require(got.stdout.startswith("value 19"), "the log unharmed does not give the values back")
+            require_data(got.stdout.startswith("value 19"), "the log unharmed does not give the values back")
             mended.stop()
     return f"{len(offsets)} flips found and named"
 
 
-def started(directory):
-    """Whether a server comes up on `directory`; it is stopped again."""
-    from streamdiff_tools import Failure
-
+def refusal(directory):
+    """The exit code and the words of a server on `directory`. The code is None if it comes up; it is then stopped again."""
     server = Server(directory)
-    try:
-        server.start(timeout=20)
-    except Failure:
-        return False
+    before = len(server.log_text())
+    with contextlib.suppress(Failure):
+        server.start()
+    code = server.process.poll()
     server.kill()
-    return True
+    return code, server.log_text()[before:]
 
 
 if __name__ == "__main__":

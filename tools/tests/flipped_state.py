@@ -10,6 +10,7 @@ usage: flipped_state.py [--places N] [--seed S]   (the full size: --places 200)
 import argparse
 import collections
 import contextlib
+import json
 import os
 import pathlib
 import random
@@ -22,7 +23,7 @@ import grpc
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
 from streamdiff_grpc import entry_digest, stubs
-from streamdiff_tools import Failure, Server, main, require, run, run_json, scratch, status
+from streamdiff_tools import Failure, Server, main, require, require_data, run, run_json, scratch, status
 
 KEYS = 3000
 WRITERS = 4
@@ -115,30 +116,34 @@ class Client:
                 self.damaged(error, "gets")
                 continue
             value = answer.value if answer.found else None
-            require(self.model.may_hold(key, value), f"{self.where}: {key} reads {value!r}, not {self.model.values.get(key)}")
+            require_data(self.model.may_hold(key, value), f"{self.where}: {key} reads {value!r}, not {self.model.values.get(key)}")
 
     def scan(self):
         found = set()
         try:
             for page in self.stub.Scan(self.messages.ScanRequest(), timeout=60):
                 for entry in page.entries:
-                    require(self.model.may_hold(entry.key, entry.value), f"{self.where}: a scan has {entry.key}: {entry.value!r}")
+                    require_data(self.model.may_hold(entry.key, entry.value), f"{self.where}: a scan has {entry.key}: {entry.value!r}")
                     found.add(entry.key)
         except grpc.RpcError as error:
             return self.damaged(error, "scans")
         missing = [key for key, values in self.model.values.items() if None not in values and key not in found]
-        require(not missing, f"{self.where}: a scan ends well without {missing[:3]}")
+        require_data(not missing, f"{self.where}: a scan ends well without {missing[:3]}")
 
 
-def fill(data, modules, numbers):
+def fill(data, numbers):
     """Tables on several levels; the next that is added has them compacted."""
-    model = Model({b"key/%05d" % number: {None} for number in range(KEYS)})
+    model, source = Model(), data.with_suffix(".ndjson")
     for turn in range(6):
+        with open(source, "w") as out:
+            for number in numbers.sample(range(KEYS), KEYS // 4) if turn else range(KEYS):
+                key, value = f"key/{number:05d}", f"{numbers.getrandbits(800):0200x}"
+                model.values[key.encode()] = {value.encode()}
+                out.write(json.dumps({"key": key, "value": value}) + "\n")
         with Server(data) as server:
-            client = Client(server, model, modules, "filling")
-            for key in sorted(model.values) if turn == 0 else numbers.sample(sorted(model.values), KEYS // 4):
-                require(client.write(key, b"%0200x" % numbers.getrandbits(800)), f"a put was refused: {client.reasons}")
-            client.close()
+            run("push", source, "--no-delete", server=server)
+            if turn == 2:
+                run("compact", server=server)
             require(server.stop() == 0, "the server did not stop cleanly")
     return model
 
@@ -153,7 +158,8 @@ def positions(data, count, numbers):
         region = ("data", "data", "end", "footer")[number // 2 % 4]
         offset = {
             "data": numbers.randrange(size), "end": size - 1 - numbers.randrange(min(size, END)),
-            "footer": size - 1 - numbers.randrange(53),
+            # The first two hit the magic number, without which a table cannot be opened.
+            "footer": size - 1 - numbers.randrange(8 if number < 8 else 53),
         }[region]
         if size - offset <= END and region == "data":
             region = "end"
@@ -176,7 +182,7 @@ def use(server, model, modules, numbers, where, table, count):
     client.read(numbers.sample(keys, 300))
     client.scan()
     told = status(server)
-    require(server.process.poll() is None, f"{where}: the server ended: {server.messages()}")
+    require_data(server.process.poll() is None, f"{where}: the server ended: {server.messages()}")
     if client.refused["writes"]:
         require(told["read_only"] and table in told["read_only"], f"{where}: status says {told['read_only']}")
     client.close()
@@ -194,12 +200,12 @@ def pull(server, where, table):
     pulled.unlink(missing_ok=True)
 
 
-def case(work, base, model, modules, position, numbers):
+def case(work, base, model, modules, position, numbers, pulls):
     """- Returns: what was refused, and whether the state was made anew."""
     table, region, offset, bit, is_running = position
     where = f"{table} at {offset} ({region}), bit {bit}, {'running' if is_running else 'stopped'}"
     data = work / "data"
-    shutil.copytree(base, data)
+    shutil.copytree(base, data, ignore=shutil.ignore_patterns("spare-*", "filling-*"))
     model = model.copy()
     refused = collections.Counter()
     try:
@@ -217,19 +223,19 @@ def case(work, base, model, modules, position, numbers):
                     flip(data / "state" / table, offset, bit)
             lost = use(server, model, modules, numbers, f"{where}, start {turn}", table, 100)
             refused += lost
-            if position[2] % 16 == 0:
+            if pulls and turn == 0:
                 pull(server, where, table)
             code = server.stop()
             require(code in (0, 3), f"{where}: exit {code}: {server.messages()}")
             found = run("check", "--data-dir", data, codes=(0, 3))
             require(found.returncode == 0 or table in found.stdout, f"{where}: check says {found.stdout}")
-            require(found.returncode == 3 or not lost, f"{where}: check says sound, and refused were {dict(lost)}")
+            require_data(found.returncode == 3 or not lost, f"{where}: check says sound, and refused were {dict(lost)}")
     except Failure as failure:
         try:
             code = server.process.wait(30 if "UNAVAILABLE" in str(failure) else 0)
         except subprocess.TimeoutExpired:
             raise failure from None
-        raise Failure(f"{failure}\nthe server ended with {code}: {server.messages()}") from None
+        raise type(failure)(f"{failure}\nthe server ended with {code}: {server.messages()}") from None
     finally:
         server.kill()
         is_remade = (data / "state-damaged-1").exists()
@@ -248,9 +254,9 @@ def law():
         work = pathlib.Path(work)
         modules = stubs(work)
         base = work / "base"
-        model = fill(base, modules, numbers)
-        for position in positions(base, options.places, numbers):
-            refused, is_remade = case(work, base, model, modules, position, numbers)
+        model = fill(base, numbers)
+        for number, position in enumerate(positions(base, options.places, numbers)):
+            refused, is_remade = case(work, base, model, modules, position, numbers, pulls=number % 9 == 1)
             total += refused
             remade += is_remade
             harmless += not refused and not is_remade

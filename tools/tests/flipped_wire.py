@@ -7,58 +7,26 @@ usage: flipped_wire.py [--flips N] [--seed S]
 import argparse
 import pathlib
 import random
-import socket
 import sys
-import threading
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
-from streamdiff_tools import Server, keyspace, main, ndjson, require, run_json, scratch, status
+from streamdiff_tools import Server, keyspace, main, ndjson, require, require_data, run_json, scratch, status
+from tcp_proxy import Fault, Proxy
 
 
-class Proxy:
-    """Forwards to `target`; of the first connection, flips the bit at byte `offset` on the way to the server."""
+class Flip(Fault):
+    """Flips one bit, at byte `offset` of the first connection that carries so many to the server."""
 
-    def __init__(self, target, offset, bit):
-        host, port = target.rsplit(":", 1)
-        self.target = (host, int(port))
+    def __init__(self, offset, bit):
         self.offset, self.bit = offset, bit
         self.flipped = False
-        self.connections = 0
-        self.listener = socket.create_server(("127.0.0.1", 0))
-        self.address = "127.0.0.1:%d" % self.listener.getsockname()[1]
-        threading.Thread(target=self.accept, daemon=True).start()
 
-    def accept(self):
-        while True:
-            try:
-                client, _ = self.listener.accept()
-            except OSError:
-                return
-            self.connections += 1
-            server = socket.create_connection(self.target)
-            threading.Thread(target=self.forward, args=(client, server, not self.flipped), daemon=True).start()
-            threading.Thread(target=self.forward, args=(server, client, False), daemon=True).start()
-
-    def forward(self, source, destination, harm):
-        seen = 0
-        try:
-            while data := source.recv(65536):
-                if harm and not self.flipped and seen <= self.offset < seen + len(data):
-                    data = bytearray(data)
-                    data[self.offset - seen] ^= 1 << self.bit
-                    self.flipped = True
-                seen += len(data)
-                destination.sendall(data)
-            destination.shutdown(socket.SHUT_WR)
-        except OSError:
-            for each in (source, destination):
-                try:
-                    each.shutdown(socket.SHUT_RDWR)
-                except OSError:
-                    pass
-
-    def close(self):
-        self.listener.close()
+    def filter(self, stream, data):
+        position = self.offset - stream.offset
+        if stream.is_reply or self.flipped or not 0 <= position < len(data):
+            return data
+        self.flipped = True
+        return data[:position] + bytes([data[position] ^ 1 << self.bit]) + data[position + 1 :]
 
 
 def failed_calls(server):
@@ -85,20 +53,17 @@ def law():
             whole = run_json(*push, "whole", server=server)
             for flip in range(options.flips):
                 offset = moments.randrange(400, int(whole["bytes_sent"] * 0.95))
-                proxy = Proxy(server.address, offset, moments.randrange(8))
-
-                class Through:
-                    address = proxy.address
-
+                fault = Flip(offset, moments.randrange(8))
+                proxy = Proxy(server.address, fault)
                 name = f"flip-{flip}"
                 failed = failed_calls(server)
-                report = run_json(*push, name, server=Through)
-                require(proxy.flipped, "the proxy flipped nothing")
-                require(report["root"] == whole["root"], f"flip at {offset}: pushed root {report['root']}")
-                require(keyspace(server, name)["root"] == whole["root"], f"flip at {offset}: the server's root differs")
+                report = run_json(*push, name, server=proxy)
+                require(fault.flipped, "the proxy flipped nothing")
+                require_data(report["root"] == whole["root"], f"flip at {offset}: pushed root {report['root']}")
+                require_data(keyspace(server, name)["root"] == whole["root"], f"flip at {offset}: the server's root differs")
                 retried += proxy.connections > 1 or failed_calls(server) > failed
                 proxy.close()
-            require(server.process.poll() is None and server.pid == pid, "the server did not live through it")
+            require_data(server.process.poll() is None and server.pid == pid, "the server did not live through it")
             server.stop()
     require(retried > 0, "no flip made the client try again")
     return f"{options.flips} flips, {retried} of them made the client try again"

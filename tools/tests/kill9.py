@@ -1,7 +1,7 @@
 """kill -9 of the server at random moments of a push and of puts: every acknowledged put is there afterwards,
 a torn tail is cut, a push again sends only what is missing, and the final root is right.
 
-usage: kill9.py [--kills N] [--seed S]   (tools/test: 6; tools/bench kill9: 30)
+usage: kill9.py [--kills N] [--entries N] [--seed S]   (tools/bench kill9: 30)
 """
 
 import argparse
@@ -13,7 +13,9 @@ import threading
 import time
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
-from streamdiff_tools import BINARY, Server, keyspace, main, ndjson, require, run, run_json, scratch
+from proxy_faults import Hold
+from streamdiff_tools import BINARY, Server, keyspace, main, ndjson, require, require_data, run, run_json, scratch, wait_until
+from tcp_proxy import Proxy
 
 
 class Writer(threading.Thread):
@@ -27,7 +29,7 @@ class Writer(threading.Thread):
 
     def run(self):
         number = 0
-        while not self.ended.is_set():
+        while not self.ended.wait(0.01):
             key = f"{self.prefix}/{number:06d}"
             done = subprocess.run(
                 [str(BINARY), "put", key, f"value of {key}", "--keyspace", "acks", "--server", self.server.address],
@@ -51,9 +53,7 @@ def law():
         ndjson(source, options.entries, options.seed)
         # What an undisturbed push gives.
         with Server(work / "reference") as server:
-            started = time.monotonic()
-            whole = run_json("push", source, server=server)
-            seconds = time.monotonic() - started
+            whole = run_json("push", source, "--codec", "none", server=server)
             server.stop()
         server = Server(work / "data")
         server.start()
@@ -61,39 +61,41 @@ def law():
         kept = []
         for kill in range(options.kills):
             name = f"push-{kill:03d}"
-            push = subprocess.Popen(
-                [str(BINARY), "push", str(source), "--keyspace", name, "--server", server.address],
-                stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL,
-            )
             writer = Writer(server, f"round-{kill:03d}")
             writer.start()
-            try:
-                push.wait(moments.uniform(0, seconds))
-            except subprocess.TimeoutExpired:
-                pass
-            server.kill()
-            push.kill()
-            push.wait()
+            wait_until(lambda: writer.acknowledged, 60, "a put")
+            # The push cannot end, and the server is killed while it works on the bytes that have passed.
+            hold = Hold(moments.randrange(int(0.95 * whole["bytes_sent"])))
+            with Proxy(server.address, hold) as proxy:
+                push = subprocess.Popen(
+                    [str(BINARY), "push", str(source), "--keyspace", name, "--codec", "none", "--server", proxy.address],
+                    stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL,
+                )
+                hold.wait()
+                time.sleep(moments.uniform(0, 0.02))
+                server.kill()
+                push.kill()
+                push.wait()
             writer.ended.set()
+            server.start()
             writer.join()
             acknowledged += writer.acknowledged
-            server.start()
             where = f"seed {options.seed}, kill {kill}"
             for key in acknowledged:
                 if key in writer.acknowledged or moments.random() < 0.05:
                     got = run("get", key, "--keyspace", "acks", server=server, codes=(0, 1))
-                    require(got.returncode == 0, f"{where}: {key} was acknowledged and is gone")
-                    require(got.stdout == f"value of {key}", f"{where}: {key} reads {got.stdout!r}")
+                    require_data(got.returncode == 0, f"{where}: {key} was acknowledged and is gone")
+                    require_data(got.stdout == f"value of {key}", f"{where}: {key} reads {got.stdout!r}")
             kept.append(keyspace(server, name)["entries"])
             again = run_json("push", source, "--keyspace", name, server=server)
-            require(again["root"] == whole["root"], f"{where}: root {again['root']}, undisturbed {whole['root']}")
+            require_data(again["root"] == whole["root"], f"{where}: root {again['root']}, undisturbed {whole['root']}")
             missing = whole["entries_total"] - kept[-1]
             require(again["entries_changed"] == missing, f"{where}: {missing} missing, {again['entries_changed']} sent")
-            require(keyspace(server, name)["root"] == whole["root"], f"{where}: the server's root differs")
+            require_data(keyspace(server, name)["root"] == whole["root"], f"{where}: the server's root differs")
         require(server.stop() == 0, "the server did not stop cleanly")
         # And once more: what was shut down in order opens and reads the same.
         with Server(work / "data") as again:
-            require(keyspace(again, name)["root"] == whole["root"], "the root changed over a restart")
+            require_data(keyspace(again, name)["root"] == whole["root"], "the root changed over a restart")
             again.stop()
     return f"{options.kills} kills, {len(acknowledged)} acknowledged puts kept, entries found after kills: {kept}"
 

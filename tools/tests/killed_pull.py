@@ -19,7 +19,10 @@ import sys
 import time
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
-from streamdiff_tools import BINARY, Server, main, require, run, run_json, scratch
+from file_trees import is_partial, read_entries
+from proxy_faults import Hold
+from streamdiff_tools import BINARY, Server, main, require, require_data, run, run_json, scratch
+from tcp_proxy import Proxy
 
 PART = re.compile(r"\.streamdiff-[0-9a-f]{16}\.part")
 # What may come beside missing pieces and what an undisturbed pull needs beside them: comparing in other places.
@@ -28,18 +31,12 @@ SLACK = 128 << 10
 
 def read(root):
     """path: what it is. Unfinished files apart."""
-    tree = {}
-    for path in root.rglob("*"):
-        name, status = str(path.relative_to(root)), path.lstat()
-        if PART.fullmatch(path.name):
-            continue
-        if stat.S_ISLNK(status.st_mode):
-            tree[name] = ("link", os.readlink(path))
-        elif stat.S_ISDIR(status.st_mode):
-            tree[name] = ("directory",)
-        else:
-            tree[name] = ("file", status.st_mode & 0o7777, path.read_bytes())
-    return tree
+    entries = read_entries(root, skip=is_partial) if root.exists() else {}
+    # A directory has its final mode only when the pull has filled it.
+    return {
+        name: ("directory",) if stat.S_ISDIR(entry.mode) else ("file" if entry.is_file else "link", *entry)
+        for name, entry in entries.items()
+    }
 
 
 def leftovers(root):
@@ -139,7 +136,7 @@ def trees(server, work, options, choice):
         pulled = run_json("pull", dest, "--keyspace", "tree", server=server)
         whole[start] = time.monotonic() - begun
         beside[start] = pulled["bytes_received"] - sum(missing(new, old if start == "old" else {}).values())
-        require(read(dest) == new, f"an undisturbed pull over {start} content gives another tree")
+        require_data(read(dest) == new, f"an undisturbed pull over {start} content gives another tree")
     beside["empty"] = max(beside["empty"], beside["begun"])
     killed, resumed, pulls = 0, 0, 0
     while killed < options.kills:
@@ -158,13 +155,13 @@ def trees(server, work, options, choice):
         there, parts = read(dest), held(dest)
         before = old if start == "old" else {}
         for name, node in there.items():
-            require(node in (before.get(name), new.get(name)), f"{where}: {name} is neither old nor new: {node[:2]}")
+            require_data(node in (before.get(name), new.get(name)), f"{where}: {name} is neither old nor new: {node[:2]}")
         for name in before:
-            require(name in there or name not in new, f"{where}: {name} is gone")
+            require_data(name in there or name not in new, f"{where}: {name} is gone")
         lacks = missing(new, there)
         rest = sum(max(0, size - parts.get(name, 0)) for name, size in lacks.items())
         again = run_json("pull", dest, "--keyspace", "tree", server=server)
-        require(read(dest) == new, f"{where}: the next pull leaves another tree")
+        require_data(read(dest) == new, f"{where}: the next pull leaves another tree")
         require(not leftovers(dest), f"{where}: left over: {leftovers(dest)}")
         require(again["bytes_received"] <= rest + beside[start] + SLACK,
                 f"{where}: {sum(lacks.values())} bytes were missing, {rest} without what is half there; "
@@ -197,7 +194,9 @@ def large(server, work, options, choice):
     for step in range(steps):
         # By what is on disk, not by time: each gets somewhat further than the one before.
         goal = size * (step + choice.uniform(0.2, 0.8)) / (steps + 1)
-        was_killed, used = pull_and_kill(server, "large", dest, 300, until=lambda: written() >= goal)
+        # The proxy keeps the end back. It lets 2 MiB more pass, which the pull may hold in memory.
+        with Proxy(server.address, Hold(int(max(0, goal - kept)) + (2 << 20), replies=True)) as proxy:
+            was_killed, used = pull_and_kill(proxy, "large", dest, 50, until=lambda: written() >= goal)
         peak = max(peak, used)
         kills += was_killed
         if (dest / "file").exists():
@@ -207,7 +206,7 @@ def large(server, work, options, choice):
         kept = now
     kept = size if (dest / "file").exists() else kept
     again = run_json("pull", dest, "--keyspace", "large", server=server)
-    require((dest / "file").read_bytes() == (work / "large/file").read_bytes(), "the large file differs")
+    require_data((dest / "file").read_bytes() == (work / "large/file").read_bytes(), "the large file differs")
     require(os.listdir(dest) == ["file"], f"left over: {os.listdir(dest)}")
     require(kept > 0, f"{kills} kills left nothing of the large file")
     require(again["bytes_received"] <= whole - kept + SLACK, f"{kept} of {size} bytes were there, {again['bytes_received']} came again")
@@ -232,7 +231,7 @@ def ndjson(server, work, options, choice):
     for kill in range(options.kills):
         (folder / "dest").write_bytes(old)
         pull_and_kill(server, "lines", folder / "dest", choice.uniform(0.3, 1.1) * seconds)
-        require((folder / "dest").read_bytes() in (old, new), f"--seed {options.seed}, kill {kill}: half a file of NDJSON")
+        require_data((folder / "dest").read_bytes() in (old, new), f"--seed {options.seed}, kill {kill}: half a file of NDJSON")
         run("pull", folder / "dest", "--keyspace", "lines", server=server)
         require((folder / "dest").read_bytes() == new and os.listdir(folder) == ["dest"], f"left over: {os.listdir(folder)}")
 

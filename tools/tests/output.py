@@ -9,9 +9,12 @@ import pathlib
 import signal
 import subprocess
 import sys
+from concurrent.futures import ThreadPoolExecutor
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
+from proxy_faults import Hold
 from streamdiff_tools import BINARY, Server, free_port, main, ndjson, require, run, scratch, wait_until
+from tcp_proxy import Proxy
 
 
 def unread(server, *arguments, after=0):
@@ -55,13 +58,16 @@ def failures_print_no_answer(server, work):
     source = work / "one.ndjson"
     source.write_text('{"key":"a","value":"b"}\n')
     nobody = f"127.0.0.1:{free_port()}"
-    for command, to, wanted in [
+    cases = [
         (("push", source), nobody, 4), (("pull", work / "none"), nobody, 4), (("verify", source), nobody, 4),
         (("get", "a"), nobody, 4), (("status",), nobody, 4), (("tune",), nobody, 4), (("scan",), nobody, 4),
         (("tune", "chunk-max=256"), server.address, 5),
         (("push", work / "absent"), server.address, 1), (("put", "k" * 9000, "v"), server.address, 5),
-    ]:  # fmt: skip
-        done = run(*command, "--json", "--server", to, codes=None)
+    ]  # fmt: skip
+    # Those that reach nobody try for some seconds.
+    with ThreadPoolExecutor(len(cases)) as pool:
+        results = pool.map(lambda case: run(*case[0], "--json", "--server", case[1], codes=None), cases)
+    for (command, _, wanted), done in zip(cases, results):
         if wanted is not None:
             require(done.returncode == wanted, f"{command}: exit {done.returncode}, {done.stderr}")
         if done.returncode != 0:
@@ -86,9 +92,10 @@ def sizes_have_the_unit_of_the_tunable(server, work):
     source = work / "noise"
     source.mkdir()
     (source / "noise").write_bytes(os.urandom(3_000_000))
-    command = [BINARY, "push", source, "--keyspace", "noise", "--inflight-max", "64MiB", "--rate-max", "500kB"]
+    command = [BINARY, "push", source, "--keyspace", "noise", "--inflight-max", "64MiB"]
+    proxy = Proxy(server.address, Hold(2_000_000))
     push = subprocess.Popen(
-        [*map(str, command), "--policy", "fixed", "--server", server.address], stdout=subprocess.PIPE, stderr=subprocess.PIPE
+        [*map(str, command), "--policy", "fixed", "--server", proxy.address], stdout=subprocess.PIPE, stderr=subprocess.PIPE
     )  # fmt: skip
     try:
         rows = []
@@ -103,6 +110,7 @@ def sizes_have_the_unit_of_the_tunable(server, work):
     finally:
         push.kill()
         push.communicate()
+        proxy.close()
 
 
 def law():

@@ -18,24 +18,15 @@ import sys
 import time
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
-from streamdiff_tools import BINARY, Server, main, require, run, run_json, scratch, wait_until
-
-# Of a push: slow enough that others meet it, and pulls find it half done.
-RATE = "2MB"
+from file_trees import read_entries
+from proxy_faults import Hold
+from streamdiff_tools import BINARY, Server, main, require, require_data, run, run_json, scratch, wait_until
+from tcp_proxy import Proxy
 
 
 def read(root):
     """path: what it is, as bytes of it are compared."""
-    tree = {}
-    for path in sorted(root.rglob("*")):
-        status = path.lstat()
-        if stat.S_ISLNK(status.st_mode):
-            tree[str(path.relative_to(root))] = ("link", os.readlink(path))
-        elif stat.S_ISDIR(status.st_mode):
-            tree[str(path.relative_to(root))] = ("directory",)
-        else:
-            tree[str(path.relative_to(root))] = ("file", path.read_bytes())
-    return tree
+    return {name: (stat.S_IFMT(entry.mode), entry.content) for name, entry in read_entries(root).items()}
 
 
 def fill(path, choice, depth=0):
@@ -70,6 +61,11 @@ def edit(tree, choice):
             fill(path, choice, len(path.relative_to(tree).parts))
 
 
+def start_push(tree, keyspace, server, *flags):
+    command = [BINARY, "push", tree, "--keyspace", keyspace, "--server", server.address, *flags]
+    return subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True)
+
+
 class Rounds:
     def __init__(self, server, work, choice, pulls):
         self.server, self.work, self.choice, self.pulls = server, work, choice, pulls
@@ -87,35 +83,38 @@ class Rounds:
         done = run("pull", dest, "--keyspace", "site", server=self.server, codes=None)
         require(done.returncode == 0, f"a pull ended with {done.returncode}: {done.stderr}")
         for path, node in read(dest).items():
-            require(node in self.versions.get(path, ()), f"{path} was pulled as nobody pushed it: {str(node)[:80]}")
+            require_data(node in self.versions.get(path, ()), f"{path} was pulled as nobody pushed it: {str(node)[:80]}")
         shutil.rmtree(dest)
 
     def round(self, number, trees):
-        pushes = []
         for tree in trees:
+            (tree / "fresh").unlink(missing_ok=True)
             edit(tree, self.choice)
+            (tree / "fresh").write_bytes(self.choice.randbytes(400_000))
             self.know(tree)
-        for tree in trees:
-            pushes.append(
-                subprocess.Popen(
-                    [BINARY, "push", tree, "--keyspace", "site", "--delete-anyway", "--rate-max", RATE, "--server",
-                     self.server.address],
-                    stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True))
-            time.sleep(self.choice.random() * 0.05)
-        pulls = []
-        while len(pulls) < self.pulls and any(push.poll() is None for push in pushes):
-            pulls.append(self.readers.submit(self.pull, f"beside-{number}-{len(pulls)}"))
-            time.sleep(self.choice.random() * 0.1)
-        victim = self.choice.choice(pushes) if self.choice.random() < 0.3 else None
-        if victim:
-            time.sleep(self.choice.random() * 0.3)
+        # The first push stands half done while the others meet it. Its `fresh` file alone has more bytes than pass.
+        hold = Hold(self.choice.randrange(100_000, 400_000))
+        with Proxy(self.server.address, hold) as proxy:
+            pushes = [start_push(trees[0], "site", proxy, "--delete-anyway")]
+            hold.wait()
+            pushes += [start_push(tree, "site", self.server, "--delete-anyway") for tree in trees[1:]]
+            pulls = [self.readers.submit(self.pull, f"beside-{number}-0")]
+            for push in pushes[1:]:
+                said = push.stderr.readline()
+                require("is being written by" in said, f"a push beside another said {said!r}")
+                self.waited += 1
             # SIGTERM lets a push end its turn; what a kill leaves is taken over after a few seconds.
-            victim.send_signal(signal.SIGTERM)
-        for push in pushes:
-            said = push.communicate(timeout=120)[1]
-            self.waited += "is being written by" in said
-            self.killed += push.returncode == -signal.SIGTERM
-            require(push.returncode == 0 or push is victim, f"a push ended with {push.returncode}: {said}")
+            victim = pushes[number // 2 % len(pushes)] if number % 2 == 0 else None
+            if victim:
+                victim.send_signal(signal.SIGTERM)
+            hold.resume()
+            while len(pulls) < self.pulls and any(push.poll() is None for push in pushes):
+                pulls.append(self.readers.submit(self.pull, f"beside-{number}-{len(pulls)}"))
+                time.sleep(self.choice.random() * 0.1)
+            for push in pushes:
+                said = push.communicate(timeout=120)[1]
+                self.killed += push.returncode == -signal.SIGTERM
+                require(push.returncode == 0 or push is victim, f"a push ended with {push.returncode}: {said}")
         for pull in pulls:
             pull.result()
         self.beside += len(pulls)
@@ -128,22 +127,19 @@ def killed(server, work, choice):
     tree.mkdir()
     for number in range(12):
         (tree / str(number)).write_bytes(choice.randbytes(300_000))
-    push = subprocess.Popen(
-        [BINARY, "push", tree, "--keyspace", "slow", "--rate-max", "500KB", "--server", server.address],
-        stdout=subprocess.DEVNULL, stderr=subprocess.PIPE)
+    proxy = Proxy(server.address, Hold(2_000_000))
+    push = start_push(tree, "slow", proxy)
     wait_until(lambda: any(k["name"] == "slow" for k in run_json("status", server=server)["keyspaces"]), 30, "a push")
     refused = run("push", tree, "--keyspace", "slow", "--wait", "0s", server=server, codes=(1,))
     require(f"process {push.pid}" in refused.stderr, f"the writer is not named: {refused.stderr}")
-    push.send_signal(signal.SIGSTOP)
     run("pull", work / "slow-back", "--keyspace", "slow", server=server)
-    waiting = subprocess.Popen(
-        [BINARY, "push", tree, "--keyspace", "slow", "--wait", "20s", "--server", server.address],
-        stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True)
+    waiting = start_push(tree, "slow", server, "--wait", "60s")
     wait_until(lambda: "waiting" in waiting.stderr.readline(), 30, "a push that says that it waits")
     # What is written while it waits is pushed too.
     (tree / "late").write_text("written while the push waited")
     push.kill()
     push.communicate()
+    proxy.close()
     said = waiting.communicate(timeout=120)[1]
     require(waiting.returncode == 0, f"the next push ended with {waiting.returncode}: {said}")
     run("verify", tree, "--keyspace", "slow", server=server)
@@ -178,6 +174,7 @@ def law():
             require(server.stop() == 0, "the server did not stop well")
         run("check", "--data-dir", work / "data")
     require(rounds.waited > 0, "no two pushes met")
+    require(rounds.killed > 0, "no push was ended by a signal")
     return (
         f"{options.rounds} rounds, {rounds.waited} pushes waited for another, {rounds.killed} ended by a signal, "
         f"{rounds.beside} pulls beside them, each path a whole version"

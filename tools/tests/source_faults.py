@@ -3,18 +3,21 @@ is deleted at the receiver, --delete-anyway or not; what a file holds there stay
 only is read again. And what a pull does with a DEST it cannot read or write, a link, or a signal.
 """
 
+import contextlib
+import functools
 import json
 import os
 import pathlib
 import shutil
 import signal
-import socket
 import subprocess
 import sys
-import threading
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
-from streamdiff_tools import BINARY, Server, keyspace, main, require, run, run_json, scratch, wait_until
+from file_trees import read_tree
+from proxy_faults import Hold, OnConnect
+from streamdiff_tools import BINARY, Server, keyspace, main, require, require_data, run, run_json, scratch, wait_until
+from tcp_proxy import Proxy
 
 # Reads of files whose name ends in FAULT_FILE fail from the second MiB on. With FAULT_APPENDS, so many of these reads
 # append to the file instead.
@@ -67,34 +70,9 @@ def drop_rights():
                 os._exit(99)
 
 
-class Late:
-    """Forwards to the server, but acts before it accepts: the push has scanned its source then and sent nothing."""
-
-    def __init__(self, server, act):
-        self.listener = socket.create_server(("127.0.0.1", 0))
-        self.address = "127.0.0.1:%d" % self.listener.getsockname()[1]
-        host, port = server.address.rsplit(":", 1)
-        threading.Thread(target=self.serve, args=((host, int(port)), act), daemon=True).start()
-
-    def serve(self, target, act):
-        while True:
-            try:
-                client, _ = self.listener.accept()
-            except OSError:
-                return
-            act()
-            upstream = socket.create_connection(target)
-            for a, b in ((client, upstream), (upstream, client)):
-                threading.Thread(target=self.forward, args=(a, b), daemon=True).start()
-
-    @staticmethod
-    def forward(source, sink):
-        try:
-            while data := source.recv(1 << 16):
-                sink.sendall(data)
-            sink.shutdown(socket.SHUT_WR)
-        except OSError:
-            pass
+def late_proxy(server, act):
+    """Acts once, before the first connection reaches the server: the push has scanned its source then and sent nothing."""
+    return Proxy(server.address, OnConnect(functools.cache(act)))
 
 
 def push(source, name, server, *flags, **keywords):
@@ -136,14 +114,14 @@ def directories(server, work):
             (source / "d").mkdir(parents=True)
             for n in range(8):
                 (source / f"d/f{n}").write_text(f"{n}")
-            (source / "d/large").write_bytes(os.urandom(3 << 20))
+            (source / "d/large").write_bytes(os.urandom(3 << 19))
             (source / "d/changed").write_bytes(os.urandom(90_000))
             (source / "gone").write_text("deleted at the source")
             (source / "other").write_text("arrives, whatever else happens")
             (source / "was").mkdir()
             (source / "was/inside").write_text("a directory")
             run("push", source, "--keyspace", name, server=server)
-            old = {str(p.relative_to(source)): p.read_bytes() for p in source.rglob("*") if p.is_file()}
+            old = read_tree(source)
             # The next push has a deletion and two changed files to do, and meets the fault.
             (source / "gone").unlink()
             shutil.rmtree(source / "was")
@@ -153,8 +131,8 @@ def directories(server, work):
             new = {"other": (source / "other").read_bytes(), "d/changed": (source / "d/changed").read_bytes()}
             if before:
                 before(source)
-            target = Late(server, lambda: late(source)) if late else server
-            done = push(source, name, target, *flags, **keywords)
+            with late_proxy(server, lambda: late(source)) if late else contextlib.nullcontext(server) as target:
+                done = push(source, name, target, *flags, **keywords)
             (source / "d").exists() and (source / "d").chmod(0o755)
             where = f"{what} {flags}"
             if named is None:
@@ -164,12 +142,11 @@ def directories(server, work):
             require(done.returncode == 1 and named in done.stderr, f"{where}: {done}")
             require(run("get", "was", "--keyspace", name, server=server).stdout == "a file now", f"{where}: a directory stayed")
             del old["was/inside"]
+            run("pull", work / f"{name}-held", "--keyspace", name, server=server)
+            held = read_tree(work / f"{name}-held")
             for key, content in old.items():
-                held = subprocess.run(
-                    [str(BINARY), "get", key, "--keyspace", name, "--server", server.address], capture_output=True, timeout=60)
                 fitting = [new[key]] if key == "other" else [content, new.get(key, content)]
-                require(held.returncode == 0 and held.stdout in fitting,
-                        f"{where}: {key} is not whole at the receiver: exit {held.returncode}, {len(held.stdout)} bytes")
+                require_data(held.get(key) in fitting, f"{where}: {key} is not whole at the receiver")
     return len(rows)
 
 
@@ -185,7 +162,7 @@ def guarded(server, work):
     (source / "secret").chmod(0)
     done = push(source, "guarded", server, preexec_fn=drop_rights)
     require(done.returncode == 5 and "--delete-anyway" in done.stderr, f"most files would go: {done}")
-    require(run("get", "data/8", "--keyspace", "guarded", server=server).stdout == "data/8", "data/8 is gone")
+    require_data(run("get", "data/8", "--keyspace", "guarded", server=server).stdout == "data/8", "data/8 is gone")
     done = push(source, "guarded", server, "--delete-anyway", preexec_fn=drop_rights)
     require(done.returncode == 1 and "secret" in done.stderr, f"with --delete-anyway: {done}")
     require(run("get", "data", "--keyspace", "guarded", server=server).stdout == "elsewhere", "the link did not arrive")
@@ -200,7 +177,7 @@ def lines(server, work):
         source.write_text(text)
         done = push(source, "lines", server, "--delete-anyway")
         require(done.returncode == 1 and "source.ndjson" in done.stderr and "line" in done.stderr, f"{what}: {done}")
-        require(keyspace(server, "lines")["entries"] == 50, f"{what}: something was deleted")
+        require_data(keyspace(server, "lines")["entries"] == 50, f"{what}: something was deleted")
     source.write_text(good[:-1])
     require(push(source, "lines", server).returncode == 0, "a last line without a line feed is complete")
     for form in (good, "\ufeff" + good):
@@ -278,25 +255,26 @@ def unreadable(server, work):
         for name in ("a", "b", "c"):
             require((dest / name).read_text() == f"readable {name}", f"{name} was not pulled")
     require((dest / "d/e").read_text() == "deep", "d/e was not pulled")
-    require((dest / "extra").read_text() == "only here", "an unreadable file that only DEST has is gone")
+    require_data((dest / "extra").read_text() == "only here", "an unreadable file that only DEST has is gone")
 
 
 def signals(server, work):
     """SIGINT and SIGTERM end a pull with nothing unfinished left."""
     source = work / "big"
     source.mkdir()
-    (source / "file").write_bytes(os.urandom(48 << 20))
+    (source / "file").write_bytes(os.urandom(4 << 20))
     run("push", source, "--keyspace", "big", server=server)
     for number in (signal.SIGINT, signal.SIGTERM):
         dest = work / f"interrupted-{number}"
-        pull = subprocess.Popen(
-            [str(BINARY), "pull", str(dest), "--keyspace", "big", "--server", server.address],
-            stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True)
-        wait_until(lambda: pull.poll() is not None or dest.exists() and os.listdir(dest), 60, "an unfinished file")
-        pull.send_signal(number)
-        _, said = pull.communicate(timeout=60)
-        require(pull.returncode == -number and "interrupted" in said or pull.returncode == 0, f"{number}: {pull.returncode} {said}")
-        require(os.listdir(dest) in ([], ["file"]), f"left over: {os.listdir(dest)}")
+        with Proxy(server.address, Hold(3 << 20, replies=True)) as proxy:
+            pull = subprocess.Popen(
+                [str(BINARY), "pull", str(dest), "--keyspace", "big", "--server", proxy.address],
+                stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True)
+            wait_until(lambda: dest.exists() and os.listdir(dest), 60, "an unfinished file")
+            pull.send_signal(number)
+            _, said = pull.communicate(timeout=60)
+        require(pull.returncode == -number and "interrupted" in said, f"{number}: {pull.returncode} {said}")
+        require(os.listdir(dest) == [], f"left over: {os.listdir(dest)}")
 
 
 def read_only(server, work):
@@ -343,7 +321,7 @@ def law():
             unreadable(server, work)
             signals(server, work)
             mounts = read_only(server, work)
-            require(server.process.poll() is None and server.pid == pid, "the server is not the same process")
+            require_data(server.process.poll() is None and server.pid == pid, "the server is not the same process")
             server.stop()
     return f"{rows} faults of a directory, each with and without --delete-anyway; {mounts}"
 
