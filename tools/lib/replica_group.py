@@ -27,6 +27,8 @@ class Group:
         self.address = ",".join(f"127.0.0.1:{port}" for port in ports)
         self.network = network
         self.replicas = []
+        # Each poll for a leader starts a process for each replica, and a long election takes seconds.
+        self.election_pause = 0.5 if election else 0.05
         arguments = [*(["--election", election] if election else []), *arguments]
         for number, port in enumerate(ports, 1):
             flags = ["--node-id", str(number), "--peers", self.peers, *arguments]
@@ -61,7 +63,7 @@ class Group:
                     status = self.status(replica)
                     if status and status["role"] == "leader":
                         return replica
-            time.sleep(0.05)
+            time.sleep(self.election_pause)
         raise Failure(f"no leader within {seconds} s: " + "".join(replica.messages() for replica in self.replicas))
 
     def followers(self) -> list[Server]:
