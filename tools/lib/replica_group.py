@@ -19,6 +19,7 @@ class Group:
 
     client_flags: tuple[str, ...] = ()
     network = None
+    election_pause = 0.05
 
     def __init__(self, directory, count=3, arguments=(), network=None, ports=None, election="2s"):
         ports = ports or [free_port() for _ in range(count)]
