@@ -42,6 +42,8 @@ class TimedOut(Failure):
 class DataVerdict(Failure):
     """Data is lost or wrong, or a process has crashed. tools/test never repeats a test that fails in this way."""
 
+    EXIT_CODE = 3  # of a program that ends with one
+
 
 def require(condition, message):
     if not condition:
@@ -299,5 +301,5 @@ def main(law):
         result = law()
     except Failure as failure:
         print(f"FAILED {name}: {failure}", file=sys.stderr)
-        sys.exit(1)
+        sys.exit(DataVerdict.EXIT_CODE if isinstance(failure, DataVerdict) else 1)
     print(f"ok {name}" + (f": {result}" if result else ""))
