@@ -68,8 +68,8 @@ def stalled_push(
             yield push, hold
 
 
-def abandon_push(server: Server, source: Path, *flags: str) -> None:
-    with stalled_push(server, source, *flags):
+def abandon_push(server: Server, source: Path, *flags: str, limit: int = 1_500_000) -> None:
+    with stalled_push(server, source, *flags, limit=limit):
         pass
 
 

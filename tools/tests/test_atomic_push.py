@@ -222,7 +222,7 @@ def test_a_lost_reply_neither_fails_nor_publishes_twice(group, tmp_path, kills_l
 
 
 def test_readers_see_only_published_roots_while_clients_and_leaders_are_killed(group, tmp_path):
-    contents = [entries(name) for name in "abcd"]
+    contents = [entries(name, 12) for name in "abcd"]
     sources = [write_entries(tmp_path / f"lines-{number}", each) for number, each in enumerate(contents)]
     seen = set()
 
@@ -234,13 +234,13 @@ def test_readers_see_only_published_roots_while_clients_and_leaders_are_killed(g
     with BackgroundCommand(tmp_path, "watch", "--progress", server=group) as watch:
         watch.wait_until(watch.lines, "the start of the watch")
         published = [push(group, sources[0], "--atomic")["root"]]
-        with Load(pull, pause=0.3) as load:
-            abandon_push(group.leader(), sources[1])
+        with Load(pull, pause=0.5) as load:
+            abandon_push(group.leader(), sources[1], limit=400_000)
             assert observed_roots(group, tmp_path) == {published[-1]}
             for source in sources[2:]:
                 leader = group.leader()
                 others = [each.address for each in group.replicas if each is not leader]
-                with stalled_push(leader, source, others=others) as (running, hold):
+                with stalled_push(leader, source, limit=400_000, others=others) as (running, hold):
                     # A client that waits for long gives the proxy up and finishes through another member.
                     leader.kill()
                     assert running.process.poll() is None

@@ -53,14 +53,15 @@ def test_a_renamed_directory_passes_every_guard(server, tmp_path, name):
         Server(tmp_path / "target") as target,
         BackgroundCommand(tmp_path, "pull", followed, "--follow", "--json", server=server) as follower,
     ):
-        run(*mirror_command(server, target))
+        mirror = mirror_command(server, target, "--keyspace", own_status(server)["name"])
+        run(*mirror)
         follower.wait_until(follower.lines, "the first round")
         os.renames(source / "m", source / name)
         for command, path in (("push", source), ("pull", dest)):
             run(command, path, "--dry-run", server=server)
             assert run_json(command, path, server=server)["entries_deleted"] == 24
         root = own_status(server)["root"]
-        assert run_json(*mirror_command(server, target))["root"] == root
+        assert run_json(*mirror)["root"] == root
         follower.wait_until(lambda: follower.lines()[-1]["root"] == root, "the rename")
     assert read(dest) == read(followed) == read(source)
     assert (dest / name / "3/data").stat().st_ino == inode
