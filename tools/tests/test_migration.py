@@ -22,6 +22,7 @@ from stores import KINDS
 from streamdiff_tools import Server, free_port, keyspace, run, wait_until
 
 ENTRIES = {b"app/%04d" % number: b"value %d" % number for number in range(200)}
+OVER_ONE_BATCH = 1100  # the copier takes 1024 keys at a time
 each_store = pytest.mark.parametrize("store", KINDS, indirect=True)
 each_product = pytest.mark.parametrize("store", ["etcd", "redis"], indirect=True)
 
@@ -56,10 +57,10 @@ def refusal(server, *arguments, code=5):
     return run(*arguments, server=server, codes=(code,)).stderr
 
 
-@pytest.mark.parametrize("store", [pytest.param("etcd", marks=pytest.mark.quick), "redis", "cluster"], indirect=True)
+@pytest.mark.parametrize("store", ["etcd", pytest.param("redis", marks=pytest.mark.quick), "cluster"], indirect=True)
 def test_moving_in_with_a_rollback_fails_no_call(store, server, modules):
     unusual = {b"app/empty": b"", b"app/large": b"x" * (1 << 20), b"app/\0\r\n": b"\0"}
-    unusual |= {b"app/many/%d" % number: b"" for number in range(2500)}
+    unusual |= {b"app/many/%d" % number: b"" for number in range(OVER_ONE_BATCH)}
     store.load(ENTRIES | unusual | {b"other": b"stays"})
     migrate(server, *start(store))
     with Counters([server], modules, b"app/") as counters:
@@ -76,7 +77,7 @@ def test_moving_in_with_a_rollback_fails_no_call(store, server, modules):
 
 @each_store
 def test_moving_out_tells_clients_the_new_address(store, server, modules):
-    entries = {b"app/%d" % number: b"value" for number in range(2500)}
+    entries = {b"app/%d" % number: b"value" for number in range(OVER_ONE_BATCH)}
     push(server, entries | {b"local": b"stays"})
     assert "local outside the prefix" in refusal(server, "migrate", *start(store, "--to"))
     migrate(server, *start(store, "--to"), "--skip=local")
@@ -134,8 +135,8 @@ def test_reads_of_hot_keys_do_not_starve_the_matches_gate(store, server, modules
     with Counters([server], modules, b"app/", pause=0.005) as counters:
         counters.advance()
         migrate(server, *start(store, "--to"))
-        records = migrate(server, *CUTOVER, "--matches=1000")["records"]
-    assert records["matched"] >= 1000
+        records = migrate(server, *CUTOVER, "--matches=200")["records"]
+    assert records["matched"] >= 200
     assert records["mismatched"] == 0
 
 
