@@ -47,7 +47,7 @@ LAWS = {
     "stalled_peers": program("stalled_peers", "--looks", "7", "--latency", "2000", "--give-up"),
     "idle_connections": program("idle_connections", "--connections", "1000"),
     "hostile_peers": program("hostile_peers", "--scale", "16"),
-    "proxies": program("proxies", "--rounds", "20"),
+    "proxies": program("proxies", "--rounds", "20") + program("proxies", "--timed"),
     "broken_disk": program("broken_disk", "--rounds", "16"),
     "full_disk": program("full_disk"),
     "check_damage": program("check_damage", "--flips", "64"),
@@ -55,9 +55,12 @@ LAWS = {
     "damaged_state": program("damaged_state", "--flips", "64"),
     "flipped_state": program("flipped_state", "--places", "200"),
     "flipped_log": program("flipped_log", "--flips", "64"),
+    "flipped_wire": program("flipped_wire"),
+    "damaged_member": program("damaged_member"),
     "catch_up": program("catch_up"),
     "chaos": program("chaos"),
     "simulated_groups": program("simulated_groups"),
+    "replayed_seeds": program("replayed_seeds"),
     "fuzz": fuzz(10_800_000),
 }
 

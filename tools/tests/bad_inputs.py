@@ -9,7 +9,7 @@ import subprocess
 import sys
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
-from streamdiff_tools import BINARY, Server, main, require, run, scratch, status
+from streamdiff_tools import BINARY, Server, main, require, require_data, run, scratch, status
 
 import h2.config
 import h2.connection
@@ -226,8 +226,8 @@ def law():
             require(
                 all(each["name"] != "never-made" for each in status(server)["keyspaces"]),
                 "a deletion made a keyspace")
-            require(server.process.poll() is None and server.pid == pid, "the server is not the same process")
-            require(run("get", "k", server=server).stdout == "v", "the value is gone")
+            require_data(server.process.poll() is None and server.pid == pid, "the server is not the same process")
+            require_data(run("get", "k", server=server).stdout == "v", "the value is gone")
             second = subprocess.run(
                 [str(BINARY), "serve", "--data-dir", str(work / "data"), "--listen", "127.0.0.1:0"],
                 capture_output=True, text=True, timeout=30)

@@ -18,7 +18,7 @@ import sys
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
 from broken_disk_shim import shim
-from streamdiff_tools import Failure, Server, main, ndjson, require, run, scratch
+from streamdiff_tools import Failure, Server, main, ndjson, require, require_data, run, scratch
 
 # Which call, on which files, and how many of them may succeed before at most.
 TABLE = [
@@ -37,7 +37,7 @@ def syncs_are_final(log, where):
     for line in log.read_text().splitlines() if log.exists() else []:
         outcome, call, path = line.split(" ", 2)
         if call in ("fdatasync", "fsync"):
-            require(path not in failed or os.path.isdir(path), f"{where}: a failed sync was tried again: {path}")
+            require_data(path not in failed or os.path.isdir(path), f"{where}: a failed sync was tried again: {path}")
             if outcome == "failed":
                 failed.add(path)
 
@@ -82,7 +82,7 @@ class Case:
         require(any(word in reason for word in WORDS[self.code]), f"{self.where}: status says {reason}")
         for key, value in self.acknowledged.items():
             got = run("get", key, "--keyspace", "single", server=server, codes=None)
-            require(got.stdout == value, f"{self.where}: read-only, {key} reads {got.stdout!r} {got.stderr}")
+            require_data(got.stdout == value, f"{self.where}: read-only, {key} reads {got.stdout!r} {got.stderr}")
         return True
 
     def law(self):
@@ -117,7 +117,7 @@ class Case:
         with Server(self.data) as healed:
             for key, value in self.acknowledged.items():
                 got = run("get", key, "--keyspace", "single", server=healed, codes=None)
-                require(got.stdout == value, f"{self.where}: {key} was acknowledged and reads {got.stdout!r} {got.stderr}")
+                require_data(got.stdout == value, f"{self.where}: {key} was acknowledged and reads {got.stdout!r} {got.stderr}")
             if self.pushed:
                 run("verify", self.source, server=healed)
             run("put", "after", "it", server=healed)

@@ -3,8 +3,8 @@ with 1 % changed, pulled, pulled over the old copy and verified; then all of it 
 at once, and the server is killed and replays its log. Neither side's anonymous memory grows with what passes, and the
 server's levels off.
 
-usage: bulk_memory.py [--files N] [--lines N] [--rounds N] [--only files|lines] [--limit MIB] [--directory DIR]
-       (tools/test: 256 files, 250 000 lines, two rounds, limits that a leak of half the bytes would pass;
+usage: bulk_memory.py [--files N] [--lines N] [--rounds N] [--share X] [--only files|lines] [--limit MIB] [--directory DIR]
+       (the default: 256 files, 250 000 lines, two rounds, limits that a leak of half the bytes would pass;
        tools/bench fire: --files 4096 --lines 4000000 --rounds 4 --limit 300)
 """
 
@@ -39,11 +39,11 @@ class Law:
         self.limits = LIMITS[kind] if small else {"client": options.limit, "server": options.limit}
         self.peaks = {"client": 0, "server": 0}
 
-    def write(self, seed=1):
+    def write(self, seed=1, share=1):
         if self.kind == "files":
-            write_files(self.source, self.options.files, MIB, seed)
+            write_files(self.source, int(share * self.options.files), MIB, seed)
         else:
-            write_lines(self.source, self.options.lines, seed)
+            write_lines(self.source, int(share * self.options.lines), seed)
 
     def change(self):
         if self.kind == "files":
@@ -89,6 +89,9 @@ class Law:
             rounds.append(self.step(f"round {number + 1}", server, (*self.push(), "--delete-anyway")))
         rise = (max(rounds[-2:]) - rounds[0]) / MIB
         require(rise <= LEVEL + ENCODER, f"{self.kind}: the server's peak rose by {rise:.1f} MiB over {len(rounds)} pushes that changed everything")
+        if self.options.share < 1:
+            remove(self.source)
+            self.write(share=self.options.share)
         self.step("four at once", server, *(self.push(f"{self.kind}-{number}") for number in range(self.options.at_once)))
         server.kill()
         started = time.monotonic()
@@ -110,6 +113,7 @@ def law():
     parser.add_argument("--lines", type=int, default=250_000)
     parser.add_argument("--rounds", type=int, default=2)
     parser.add_argument("--at-once", type=int, default=4)
+    parser.add_argument("--share", type=float, default=1, help="of the size, for each of the pushes at once")
     parser.add_argument("--only", choices=("files", "lines"))
     parser.add_argument("--limit", type=float, help="MiB, of either side; the small size has limits of its own")
     parser.add_argument("--directory", help="where everything goes (default: a temporary one)")

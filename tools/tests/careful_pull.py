@@ -19,14 +19,15 @@ import grpc
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
 from careful_push import EXCLUDE, NEW, OLD, excluded, write
-from streamdiff_tools import BINARY, Server, keyspace, main, require, run, scratch
+from file_trees import read_tree
+from streamdiff_tools import BINARY, Server, keyspace, main, require, require_data, run, scratch
 from sync_client import chunk, generate_stubs, varint
 
 
 def read(folder, kind="directory"):
     if kind == "plain":
         return {line["key"]: line["value"] for line in map(json.loads, folder.read_text().splitlines())}
-    return {str(p.relative_to(folder)): p.read_text() for p in folder.rglob("*") if p.is_file()}
+    return {name: content.decode() for name, content in read_tree(folder).items()}
 
 
 def state(folder):
@@ -61,10 +62,10 @@ def guards(server, work):
                 require(f"{there - kept} of the {there} " in done.stderr and "--delete-anyway" in done.stderr,
                         f"{where}: {done.stderr}")
             if dry or code == 5:
-                require(state(dest) == before, f"{where} {dry}: DEST was written to")
+                require_data(state(dest) == before, f"{where} {dry}: DEST was written to")
         if code == 0:
             goal = {**old, **new} if flags == ["--no-delete"] else new
-            require(read(dest, kind) == goal, f"{where}: {set(read(dest, kind)) ^ set(goal)}")
+            require_data(read(dest, kind) == goal, f"{where}: {set(read(dest, kind)) ^ set(goal)}")
     absent = work / "absent"
     done = run("pull", absent, "--keyspace", "g0", "--dry-run", server=server)
     require(not absent.exists() and done.stdout.count("would write  ") == 35, f"a dry run into nothing: {done.stdout}")
@@ -86,7 +87,7 @@ def combinations(server, work):
             told = json.loads(run("pull", dest, "--keyspace", f"all-{kind}", "--dry-run", "--json", *flags, server=server).stdout)
             made = json.loads(run("pull", dest, "--keyspace", f"all-{kind}", "--json", *flags, server=server).stdout)
             there = read(dest, kind)
-            require(there == goal, f"{where}: unexpected {set(there) ^ set(goal)}, of one content "
+            require_data(there == goal, f"{where}: unexpected {set(there) ^ set(goal)}, of one content "
                     f"{[p for p in goal if there.get(p) != goal[p]]}")
             written = {path for path in goal if OLD.get(path) != goal[path]}
             gone = set(OLD) - set(goal)

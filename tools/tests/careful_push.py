@@ -10,8 +10,10 @@ import pathlib
 import sys
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
-from cutting_proxy import CuttingProxy
-from streamdiff_tools import Server, keyspace, main, require, run, run_json, scratch, status
+from file_trees import read_tree
+from proxy_faults import RandomCuts
+from streamdiff_tools import Server, keyspace, main, require, require_data, run, scratch, status
+from tcp_proxy import Proxy
 
 EXCLUDE = ["--exclude", "*.log", "--exclude", "/cache/", "--exclude", "deep/**/x[0-9]"]
 
@@ -59,7 +61,7 @@ def read(server, name, kind, work):
     run("pull", place, "--keyspace", name, server=server)
     if kind == "plain":
         return {line["key"]: line["value"] for line in map(json.loads, place.read_text().splitlines())}
-    return {str(p.relative_to(place)): p.read_text() for p in place.rglob("*") if p.is_file()}
+    return {path: content.decode() for path, content in read_tree(place).items()}
 
 
 def expected(old, new, flags):
@@ -94,8 +96,8 @@ def combinations(server, work):
             # Not `applied`: the entry with which the push gave up its place as the writer may still be on its way.
             proposals = [each["counters"]["proposals"] for each in (before, after)]
             require(proposals[0] == proposals[1], f"{flags}: a dry run changed the log: {before} {after}")
-            require(keyspace(server, name) == next(k for k in before["keyspaces"] if k["name"] == name),
-                    f"{flags}: a dry run changed the keyspace")
+            found = [next(k for k in each["keyspaces"] if k["name"] == name) for each in (before, after)]
+            require_data(found[0] == found[1], f"{flags}: a dry run changed the keyspace")
             made = run("push", second, "--keyspace", name, "--json", *flags, server=server, codes=(0, 5))
             where = f"{kind} {size} {' '.join(flags)}"
             require(told.returncode == made.returncode, f"{where}: dry run {told}, push {made}")
@@ -108,11 +110,11 @@ def combinations(server, work):
                 for text in (told.stderr, made.stderr):
                     require(f"{len(going)} of the {len(old)} " in text and "--delete-anyway" in text,
                             f"{where}: the numbers are not named: {text}")
-                require(all(path in there for path in old), f"{where}: something was deleted")
+                require_data(all(path in there for path in old), f"{where}: something was deleted")
             else:
                 require(counts(json.loads(told.stdout)) == counts(json.loads(made.stdout)),
                         f"{where}: said {told.stdout}, did {made.stdout}")
-                require(there == goal, f"{where}: unexpected {set(there) ^ set(goal)}, of one content "
+                require_data(there == goal, f"{where}: unexpected {set(there) ^ set(goal)}, of one content "
                         f"{[p for p in goal if there.get(p) != goal[p]]}")
                 require(json.loads(made.stdout)["entries_deleted"] == len(going), f"{where}: {made.stdout}")
             done += 1
@@ -137,7 +139,7 @@ def guards(server, work):
             if code == 5:
                 require(f"{there - kept} of the {there} " in done.stderr and "--delete-anyway" in done.stderr,
                         f"{where}: {done.stderr}")
-                require(len(read(server, name, kind, work)) == there, f"{where}: something was deleted")
+                require_data(len(read(server, name, kind, work)) == there, f"{where}: something was deleted")
     # A large file in pieces weighs what it holds; new content of a file is no deletion, however much it is.
     big = {"big": os.urandom(150_000).hex(), **{f"s{n}": "x" for n in range(5)}}
     run("push", write(big, work / "big", "directory"), "--keyspace", "big", server=server)
@@ -152,30 +154,39 @@ def guards(server, work):
 def cut_guards(server, work):
     """A push that would delete too much changes nothing at all, cut or not, however much it would add: what it added
     would count as being there, for itself after a cut and for the next one. One that may goes on over cuts."""
-    old = {f"f{n:04d}": os.urandom(150).hex() for n in range(3000)}
-    more = {f"g{n:05d}": os.urandom(150).hex() for n in range(12_000)}
+    # A file costs far more than a line, so the directory has a fifth of the entries, and its cuts come as much sooner.
+    cuts = cut_guards_of(server, work, "plain", 1000) + cut_guards_of(server, work, "directory", 200)
+    require(cuts >= 8, f"only {cuts} cuts")
+
+
+def cut_guards_of(server, work, kind, unit):
+    """Returns the number of cuts. The keyspace has three times `unit` entries."""
+    old = {f"f{n:04d}": os.urandom(150).hex() for n in range(3 * unit)}
+    more = {f"g{n:05d}": os.urandom(150).hex() for n in range(12 * unit)}
+    kept = unit * 7 // 5
     sources = [
-        (5, 1600, {key: os.urandom(150).hex() for key in list(old)[:1400]}), (5, 3000, more),
-        (0, 1000, {**dict(list(old.items())[1000:]), **more}),
+        (5, len(old) - kept, {key: os.urandom(150).hex() for key in list(old)[:kept]}), (5, len(old), more),
+        (0, unit, {**dict(list(old.items())[unit:]), **more}),
     ]
+    first = write(old, work / f"cut-{kind}-old", kind)
     cuts = 0
-    for kind, (place, (code, gone, new)) in itertools.product(("plain", "directory"), enumerate(sources)):
+    for place, (code, gone, new) in enumerate(sources):
         name = f"cut-{kind}-{place}"
-        run("push", write(old, work / f"{name}-old", kind), "--keyspace", name, server=server)
+        run("push", first, "--keyspace", name, server=server)
         root = keyspace(server, name)["root"]
         source = write(new, work / f"{name}-new", kind)
         for attempt in range(2 if code else 1):
-            proxy = CuttingProxy(server.address, place, 4, 20_000, 300_000, 200_000)
-            done = run("push", source, "--keyspace", name, server=proxy, codes=None)
-            proxy.close()
-            cuts += proxy.cuts
+            fault = RandomCuts(place, 4, 20 * unit, 300 * unit, 200 * unit)
+            with Proxy(server.address, fault) as proxy:
+                done = run("push", source, "--keyspace", name, server=proxy, codes=None)
+            cuts += fault.count
             require(done.returncode == code, f"{name}: exit {done.returncode}: {done.stderr}")
             if code:
-                require(f"{gone} of the 3000 " in done.stderr, f"{name}: {done.stderr}")
-                require(keyspace(server, name)["root"] == root, f"{name}: something was changed")
+                require(f"{gone} of the {len(old)} " in done.stderr, f"{name}: {done.stderr}")
+                require_data(keyspace(server, name)["root"] == root, f"{name}: something was changed")
         if not code:
             run("verify", source, "--keyspace", name, server=server)
-    require(cuts >= 8, f"only {cuts} cuts")
+    return cuts
 
 
 def empty_sources(server, work):
@@ -199,7 +210,7 @@ def in_the_way(server, work):
             done = run("push", source, "--keyspace", "way", "--delete-anyway" if "--no-delete" not in flags else "--force",
                        *flags, *dry, server=server, codes=(1,))
             require("d/" in done.stderr and "file d" in done.stderr, f"{flags}: {done.stderr}")
-            require(read(server, "way", "directory", work) == {"d/a.log": "1", "e": "1"}, f"{flags}: something was lost")
+            require_data(read(server, "way", "directory", work) == {"d/a.log": "1", "e": "1"}, f"{flags}: something was lost")
     # The other way round a directory takes a file's name, deletions or not.
     source = write({"d/a.log": "1", "e/f": "2"}, work / "way-third", "directory")
     run("push", source, "--keyspace", "way", "--no-delete", server=server)

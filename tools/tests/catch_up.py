@@ -2,7 +2,7 @@
 """A member that the logs have left behind receives what differs, from whoever is up to date, and is whole again; also when it and
 others are killed in the middle.
 
-usage: catch_up.py [--entries N] [--changed PERCENT] [--kills N] [--seed S]
+usage: catch_up.py [--entries N] [--changed PERCENT] [--kills N] [--small-disks] [--seed S]
 """
 
 import argparse
@@ -13,7 +13,8 @@ import sys
 import time
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
-from lagging_member import ENTRY_BYTES, LaggingMember
+from broken_disk_shim import use_small_disks
+from lagging_member import ENTRY_BYTES, Churn, LaggingMember, SmallChurn
 from replica_group import Group
 from streamdiff_tools import main, require, run, scratch, wait_until
 
@@ -23,13 +24,17 @@ def law():
     parser.add_argument("--entries", type=int, default=60_000)
     parser.add_argument("--changed", type=float, default=1, help="percent of the entries")
     parser.add_argument("--kills", type=int, default=4)
+    parser.add_argument("--small-disks", action="store_true", help="logs are trimmed after a tenth of the data")
     parser.add_argument("--seed", type=int, default=1)
     options = parser.parse_args()
     times = random.Random(options.seed)
     with scratch() as work:
         work = pathlib.Path(work)
-        with Group(work, arguments=["--log-keep", "1MiB"]) as group:
-            member = LaggingMember(group, work, options.entries, options.seed)
+        group = Group(work, arguments=["--log-keep", "1MiB"])
+        if options.small_disks:
+            use_small_disks(work, *group.replicas)
+        with group:
+            member = LaggingMember(group, work, options.entries, options.seed, churn=SmallChurn if options.small_disks else Churn)
             changed = member.falls_behind(options.changed)
             taken, seconds = member.catches_up()
             # Each changed entry lies in a leaf of its own; of each, digests travel too.
@@ -67,8 +72,7 @@ def law():
             member.catches_up()
             member.verify()
             for replica in group.replicas:
-                states = sorted(each.name for each in replica.data_dir.glob("state*"))
-                require(len(states) == 1, f"node {replica.number} keeps {states}")
+                wait_until(lambda: len(list(replica.data_dir.glob("state*"))) == 1, 30, f"node {replica.number} to keep one state")
         return f"{changed} of {options.entries} entries changed: {taken / 1000:.0f} kB, {seconds:.1f} s after the start"
 
 

@@ -2,7 +2,7 @@
 """Ten rounds of tools/bench chaos: three replicas beside kill -9, pauses and partitions are one store, and lose nothing that
 was acknowledged.
 
-usage: chaos.py [--rounds N] [--clients N] [--replicas N] [--seed S]
+usage: chaos.py [--rounds N] [--clients N] [--replicas N] [--pause SECONDS] [--seed S]
 """
 
 import pathlib

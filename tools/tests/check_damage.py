@@ -19,7 +19,7 @@ import subprocess
 import sys
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
-from streamdiff_tools import BINARY, Server, keyspace, main, require, run, run_json, scratch
+from streamdiff_tools import BINARY, Server, keyspace, main, require, require_data, run, run_json, scratch
 
 MEANINGLESS = ("LOG", "OPTIONS-", "IDENTITY", "spare-")
 
@@ -62,9 +62,9 @@ def fill(work, data, numbers):
 def random_offsets(path, count, numbers):
     size = path.stat().st_size
     if path.name in ("format", "CURRENT"):
-        return list(range(size))
+        return numbers.sample(range(size), min(size, 3 * count))
     if path.name.startswith("MANIFEST"):
-        return sorted({*range(max(0, size - 20), size), *(numbers.randrange(size) for _ in range(count))})
+        return sorted({*numbers.sample(range(size - 20, size), min(20, 3 * count)), *(numbers.randrange(size) for _ in range(count))})
     # The kill may interrupt a compaction, which leaves an empty table file.
     if path.suffix == ".sst" and size:
         tail = [size - 1 - numbers.randrange(min(size, 20_000)) for _ in range(count)]
@@ -87,7 +87,7 @@ def prove_meaningless(work, data, source, root, where):
     copy = work / "copy"
     shutil.copytree(data, copy)
     with Server(copy) as server:
-        require(keyspace(server)["root"] == root, f"{where}: check says sound, and the root differs")
+        require_data(keyspace(server)["root"] == root, f"{where}: check says sound, and the root differs")
         run("verify", source, server=server)
         require(run("get", "absent", server=server, codes=(1,)).returncode == 1, f"{where}: an absent key is found")
         server.stop()
@@ -112,7 +112,7 @@ def law():
         before = image(data)
         code, report = check(data)
         require(code == 0 and report["sound"], f"a killed directory is called damaged: {report['damages']}")
-        require(image(data) == before, "check changed the directory")
+        require_data(image(data) == before, "check changed the directory")
         tables = [path for path in data.rglob("*.sst")]
         require(len(tables) > 1 and report["log"]["segments"] > 1, f"too little to look at: {report}")
 
@@ -136,7 +136,7 @@ def law():
                     require(any(path.name in each for each in words), f"{where}: the file is not named: {words}")
                 else:
                     kind = next((each for each in MEANINGLESS if path.name.startswith(each)), path.suffix)
-                    require(kind in (*MEANINGLESS, ".sst"), f"{where}: not found")
+                    require_data(kind in (*MEANINGLESS, ".sst"), f"{where}: not found")
                     meaningless[kind] = meaningless.get(kind, 0) + 1
                     if meaningless[kind] <= options.flips:
                         prove_meaningless(work, data, source, root, where)

@@ -1,7 +1,11 @@
 #!/usr/bin/env python3
 """A member whose state was altered while it did not run is found when the group compares its roots: it answers nobody, and becomes
-equal again by a copy, be it a follower or the leader, and killed right after. Where two of three differ, nothing is repaired."""
+equal again by a copy, be it a follower or the leader, and killed right after. Where two of three differ, nothing is repaired.
 
+usage: damaged_member.py [--members N]
+"""
+
+import argparse
 import hashlib
 import pathlib
 import struct
@@ -10,7 +14,8 @@ import sys
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
 from altered_state import Alteration, record
 from replica_group import Group
-from streamdiff_tools import main, require, run, run_json, scratch, wait_until
+from retries import eventually
+from streamdiff_tools import main, require, require_data, run, run_json, scratch, wait_until
 
 KEYS = 20
 
@@ -39,16 +44,16 @@ def whole(group):
     return done.returncode == 0
 
 
-def repaired(group, alter):
+def repaired(group, alter, members):
     """Each replica in turn is the damaged one, as a follower and as the leader. All but the first are killed right after it was found."""
-    for number, (damaged, role) in enumerate((replica, role) for replica in group.replicas for role in ("follower", "leader")):
+    for number, (damaged, role) in enumerate((replica, role) for replica in group.replicas[:members] for role in ("follower", "leader")):
         if damaged is group.leader():
-            run("transfer-leader", next(replica for replica in group.replicas if replica is not damaged).number, server=group)
+            eventually("transfer-leader", next(replica for replica in group.replicas if replica is not damaged).number, server=group)
         damaged.stop()
         alter(damaged, b"key7", b"wrong")
         group.rejoin(damaged)
         if role == "leader":
-            run("transfer-leader", damaged.number, server=group)
+            eventually("transfer-leader", damaged.number, server=group)
         found = compared(group, 3)
         line = next(line for line in found.splitlines() if line.startswith(f"member {damaged.number} "))
         require("differs" in line and found.count("differs") == 1, found)
@@ -58,13 +63,13 @@ def repaired(group, alter):
         run("put", f"after{number}", "1", server=group)
         wait_until(lambda: whole(group), 60, f"a whole group after a damaged {role}")
         group.agreed()
-        local = run("get", "key7", "--consistency", "local", server=damaged)
-        require(local.stdout == "7", f"the {role} that was damaged says {local.stdout!r}")
+        local = eventually("get", "key7", "--consistency", "local", server=damaged)
+        require_data(local.stdout == "7", f"the {role} that was damaged says {local.stdout!r}")
 
 
 def disputed(group, alter):
     """Three different states: nobody is overwritten."""
-    first, second = [replica for replica in group.replicas if replica is not group.leader()]
+    first, second = group.followers()
     for replica, wrong in ((first, b"one"), (second, b"two")):
         replica.stop()
         alter(replica, b"key3", wrong)
@@ -77,11 +82,14 @@ def disputed(group, alter):
         alter(replica, b"key3", b"3")
         group.rejoin(replica)
     wait_until(lambda: whole(group), 60, "a whole group")
-    require(group.status(group.leader())["alarm"] is None, "the alarm goes on")
+    wait_until(lambda: group.status(group.leader())["alarm"] is None, 30, "the end of the alarm")
     return copies
 
 
 def law():
+    parser = argparse.ArgumentParser()
+    parser.add_argument("--members", type=int, default=3, help="how many are damaged in turn")
+    options = parser.parse_args()
     with scratch() as work:
         work = pathlib.Path(work)
         alter = Disk(work)
@@ -90,7 +98,7 @@ def law():
                 run("put", f"key{number}", str(number), server=group)
             group.agreed()
             compared(group, 0)
-            repaired(group, alter)
+            repaired(group, alter, options.members)
             disputed(group, alter)
             require(run_json("status", server=group)["alarm"] is None, "an alarm without a reason")
 

@@ -7,7 +7,7 @@ Files of the state that are missing at a start, of which the log no longer has a
 the file and changes nothing; `check` says the same; with the file put back all content is back. And first
 starts that are killed while they make a state, wherever that is: the next start makes it.
 
-usage: damaged_state.py [--flips N] [--seed S]
+usage: damaged_state.py [--flips N] [--reads N] [--births N] [--small-disk] [--seed S]
 """
 
 import argparse
@@ -19,7 +19,8 @@ import sys
 import time
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
-from streamdiff_tools import BINARY, Failure, Server, main, require, run, run_json, scratch, status, wait_until
+from broken_disk_shim import use_small_disks
+from streamdiff_tools import BINARY, Failure, Server, main, require, require_data, run, run_json, scratch, status, wait_until
 
 ENTRIES = 4000
 
@@ -43,16 +44,16 @@ def refused(done, table, where):
     require(table.name in done.stderr, f"{where}: the file is not named: {done.stderr}")
 
 
-def serving(work, server, content, table, numbers, flips):
+def serving(work, server, content, table, numbers, flips, reads):
     """- Returns: how many reads were refused, of how many."""
     offsets = [numbers.randrange(table.stat().st_size // 2) for _ in range(flips)]
     flip(table, offsets)
-    keys = numbers.sample(sorted(content), 200)
+    keys = numbers.sample(sorted(content), reads)
     lost = 0
     for key in keys:
         done = run("get", key, server=server, codes=None)
         if done.returncode == 0:
-            require(done.stdout == content[key], f"{key} reads {done.stdout[:80]!r}")
+            require_data(done.stdout == content[key], f"{key} reads {done.stdout[:80]!r}")
         else:
             refused(done, table, f"get {key}")
             lost += 1
@@ -63,7 +64,7 @@ def serving(work, server, content, table, numbers, flips):
         refused(done, table, "pull")
     put = run("put", "another", "value", "--keyspace", "other", server=server, codes=None)
     if put.returncode == 0:
-        require(run("get", "another", "--keyspace", "other", server=server).stdout == "value", "other content is lost")
+        require_data(run("get", "another", "--keyspace", "other", server=server).stdout == "value", "other content is lost")
     flip(table, offsets)
     if put.returncode:
         read_only(server, content, table, put)
@@ -99,23 +100,26 @@ def starting(data, name):
     path.write_bytes(before)
 
 
-def long_values(path, numbers):
+def long_values(path, numbers, count):
     """More than the log keeps: what a state without it would lack."""
     with open(path, "w") as out:
-        for number in range(900):
-            out.write(json.dumps({"key": f"long/{number:04d}", "value": f"{numbers.getrandbits(800_000):0200000x}"}) + "\n")
+        for number in range(count):
+            out.write(json.dumps({"key": f"long/{number:04d}", "value": numbers.randbytes(100_000).hex()}) + "\n")
 
 
 def files(directory):
     return {path.name: path.stat().st_size for path in directory.iterdir()}
 
 
-def missing(work, numbers):
+def missing(work, numbers, has_small_disk):
     """- Returns: how many kinds of files were taken away."""
     source = work / "long.ndjson"
-    long_values(source, numbers)
+    long_values(source, numbers, 80 if has_small_disk else 900)
     data, aside = work / "whole", work / "aside"
-    with Server(data, "--watch-history", "0") as server:
+    server = Server(data, "--watch-history", "0")
+    if has_small_disk:
+        use_small_disks(work, server)
+    with server:
         first_segment = min(data.glob("wal/log-*"))
         root = run_json("push", source, server=server)["root"]
         # The log is trimmed after a flush in the background, and a stop does not wait for that.
@@ -145,12 +149,12 @@ def missing(work, numbers):
         run("check", "--data-dir", data)
     with Server(data) as server:
         run("verify", source, server=server)
-        require(run_json("pull", work / "long.out", server=server)["root"] == root, "another root")
+        require_data(run_json("pull", work / "long.out", server=server)["root"] == root, "another root")
         require(server.stop() == 0, "it did not stop well")
     return len(kinds)
 
 
-def cut_births(work, numbers, count=30):
+def cut_births(work, numbers, count):
     """- Returns: how many different sets of files of a state were left behind."""
     left = set()
     for number in range(count):
@@ -158,7 +162,11 @@ def cut_births(work, numbers, count=30):
         process = subprocess.Popen(
             [str(BINARY), "serve", "--data-dir", str(data), "--listen", "127.0.0.1:0"],
             stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
-        time.sleep(numbers.uniform(0.005, 0.09))
+        # The moment counts from the first file, because the time until then depends on the machine.
+        wait_until(data.exists, 60, "the data directory", pause=0.001)
+        if number % 2:
+            wait_until((data / "state").exists, 60, "the state's directory", pause=0.001)
+        time.sleep(numbers.uniform(0, 0.03))
         process.kill()
         process.wait()
         state = data / "state"
@@ -173,6 +181,9 @@ def cut_births(work, numbers, count=30):
 def law():
     parser = argparse.ArgumentParser()
     parser.add_argument("--flips", type=int, default=16)
+    parser.add_argument("--reads", type=int, default=200)
+    parser.add_argument("--births", type=int, default=30)
+    parser.add_argument("--small-disk", action="store_true", help="the log is trimmed after a tenth of the data")
     parser.add_argument("--seed", type=int, default=1)
     options = parser.parse_args()
     numbers = random.Random(options.seed)
@@ -187,17 +198,17 @@ def law():
             require(server.stop() == 0, "the server did not stop cleanly")
         with Server(data) as server:
             table = max(data.glob("state/*.sst"), key=lambda path: path.stat().st_size)
-            lost, read = serving(work, server, content, table, numbers, options.flips)
+            lost, read = serving(work, server, content, table, numbers, options.flips, options.reads)
             require(lost > 0, "no read met the damage: the test looked past it")
             require(server.stop() == 0, "it did not stop well")
         for name in ("wal/log-*", "state/MANIFEST-*", "format"):
             starting(data, name)
         with Server(data) as server:
             run("verify", source, server=server)
-            require(run_json("pull", work / "out.ndjson", server=server)["root"] == root, "another root")
+            require_data(run_json("pull", work / "out.ndjson", server=server)["root"] == root, "another root")
             server.stop()
-        gone = missing(work, numbers)
-        left = cut_births(work, numbers)
+        gone = missing(work, numbers, options.small_disk)
+        left = cut_births(work, numbers, options.births)
     return (
         f"{lost} of {read} reads refused by the file's name, none wrong; 3 damaged and {gone} incomplete starts named; "
         f"first starts cut in {left} places")

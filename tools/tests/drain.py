@@ -2,8 +2,11 @@
 """SIGTERM: what only waits for its client ends, and what gets on runs to its end. Who watches the server's health is told
 first, an open reflection stream ends at once; an idle session, a scan that nobody reads and a request that never comes
 whole end after 5 s, and not with the drain's 30. A push that goes on meanwhile ends well.
+
+usage: drain.py [--timed]   (the part that has to end at once; otherwise the rest)
 """
 
+import argparse
 import json
 import pathlib
 import signal
@@ -13,8 +16,10 @@ import threading
 import time
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
+from proxy_faults import Hold
 from raw_http2 import GET, SCAN, SYNC, Peer, field, hello, message
-from streamdiff_tools import BINARY, Server, main, ndjson, require, run, scratch, status, wait_until
+from streamdiff_tools import BINARY, Server, main, ndjson, require, run, scratch
+from tcp_proxy import Proxy
 
 import grpc
 
@@ -83,15 +88,17 @@ def stuck(server, source):
 
 
 def busy(server, source):
-    """A push of some seconds."""
-    push = subprocess.Popen(
-        [BINARY, "push", source, "--keyspace", "busy", "--server", server.address, "--rate-max", "300KB", "--codec", "none", "--json"],
-        stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True,
-    )  # fmt: skip
-    wait_until(lambda: any(each["bytes_received"] > 100_000 for each in status(server)["sessions"]), 30, "the push")
-    require(push.poll() is None, "the push was over before the drain")
-    server.process.send_signal(signal.SIGTERM)
-    output, errors = push.communicate(timeout=60)
+    """A push that takes longer, at its rate, than the 5 s that idle clients get."""
+    hold = Hold(100_000)
+    with Proxy(server.address, hold) as proxy:
+        push = subprocess.Popen(
+            [BINARY, "push", source, "--keyspace", "busy", "--server", proxy.address, "--rate-max", "300KB", "--codec", "none", "--json"],
+            stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True,
+        )  # fmt: skip
+        hold.wait()
+        server.process.send_signal(signal.SIGTERM)
+        hold.resume()
+        output, errors = push.communicate(timeout=60)
     require(push.returncode == 0, f"the push ended with {push.returncode}: {errors}")
     require(server.process.wait(60) == 0, "the server did not stop cleanly")
     server.start()
@@ -101,17 +108,21 @@ def busy(server, source):
 
 
 def law():
+    parser = argparse.ArgumentParser()
+    parser.add_argument("--timed", action="store_true")
+    options = parser.parse_args()
     with scratch() as work:
         work = pathlib.Path(work)
-        source = work / "source.ndjson"
-        ndjson(source, 20_000)
         with Server(work / "data") as server:
-            waiting(server)
-            server.start()
+            if options.timed:
+                waiting(server)
+                return "watchers are told"
+            source = work / "source.ndjson"
+            ndjson(source, 20_000)
             stuck(server, source)
             server.start()
             busy(server, source)
-    return "watchers are told, who waits ends, who works goes on"
+    return "who waits ends, who works goes on"
 
 
 if __name__ == "__main__":

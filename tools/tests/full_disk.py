@@ -14,8 +14,11 @@ import sys
 import time
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
+from broken_disk_shim import use_small_disks
+from lagging_member import trimming_logs
 from replica_group import Group
-from streamdiff_tools import BINARY, Failure, Server, main, require, run, scratch, status, wait_until
+from retries import eventually
+from streamdiff_tools import BINARY, Failure, Server, main, require, require_data, run, scratch, status, wait_until
 
 MIB = 1 << 20
 
@@ -112,7 +115,7 @@ def really_full(work, disk):
     with Server(disk / "data") as healed:
         for number in range(kept):
             got = run("get", f"full/{number:04d}", server=healed).stdout
-            require(got == value + str(number), f"full/{number:04d} was acknowledged and is not there")
+            require_data(got == value + str(number), f"full/{number:04d} was acknowledged and is not there")
         require(healed.stop() == 0, "it did not stop cleanly")
     return kept
 
@@ -123,12 +126,13 @@ def copies(work, disk):
     group = Group(work, arguments=["--log-keep", "1MiB"])
     member = group.replicas[2]
     member.data_dir = disk / "data"
+    use_small_disks(work, *group.replicas[:2])
     with group:
         if group.leader() is member:
-            run("transfer-leader", "1", server=group)
+            eventually("transfer-leader", "1", server=group)
         # The others go on without it, until their logs no longer have what it lacks.
         member.kill()
-        for _ in range(3):
+        with trimming_logs(group):
             values(source, 1000, 64 << 10)
             run("push", source, server=group)
         member.start()
@@ -188,7 +192,7 @@ def directories(work, can_mount):
         refused(done, 5, str(data / "format"), "8 is newer")
     (data / "format").write_text(form)
     with Server(data) as server:
-        require(run("get", "k", server=server).stdout == "v", "the value is gone")
+        require_data(run("get", "k", server=server).stdout == "v", "the value is gone")
         server.stop()
 
 

@@ -8,17 +8,21 @@ import shutil
 import sys
 import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
+from proxy_faults import Hold
 from replica_group import Group, refused
-from streamdiff_tools import Server, main, ndjson, require, run, run_json, scratch
+from retries import eventually
+from streamdiff_tools import Server, main, ndjson, require, require_data, run, run_json, scratch, wait_until
+from tcp_proxy import Proxy
 
 
 class Writer(threading.Thread):
     """Puts one value after another until it is told to stop, and remembers those that were acknowledged."""
 
     def __init__(self, group):
-        super().__init__()
+        super().__init__(daemon=True)
         self.group, self.acknowledged, self.ends, self.longest = group, [], False, 0
 
     def run(self):
@@ -29,6 +33,7 @@ class Writer(threading.Thread):
                 self.acknowledged.append(number)
                 now = time.monotonic()
                 self.longest, last = max(self.longest, now - last), now
+            time.sleep(0.1)
 
 
 def survives(group, work):
@@ -38,19 +43,23 @@ def survives(group, work):
     writer.start()
     source = work / "entries.ndjson"
     ndjson(source, 20_000)
-    push = threading.Thread(target=lambda: pushed.append(run("push", source, "--keyspace", "set", server=group, codes=None)))
-    pushed = []
-    push.start()
-    for _ in range(3):
-        leader = group.leader()
-        time.sleep(0.5)
-        leader.kill()
-        group.leader()
-        leader.start()
-    push.join()
+    hold, leader = Hold(200_000), group.leader()
+    others = [replica.address for replica in group.replicas if replica is not leader]
+    with Proxy(leader.address, hold) as proxy, hold.failover(proxy, others) as servers, ThreadPoolExecutor(1) as pool:
+        wait_until(lambda: writer.acknowledged, 60, "a put")
+        push = pool.submit(run, "push", source, "--keyspace", "set", "--server", servers)
+        hold.wait()
+        for _ in range(3):
+            leader = group.leader()
+            leader.kill()
+            hold.cut()
+            group.leader()
+            leader.start()
+            count = len(writer.acknowledged)
+            wait_until(lambda: len(writer.acknowledged) > count, 60, "a put after the loss of the leader")
+        push.result()
     writer.ends = True
     writer.join()
-    require(pushed[0].returncode == 0, f"the push ended with {pushed[0].returncode}: {pushed[0].stderr}")
     require(len(writer.acknowledged) > 3, f"only {len(writer.acknowledged)} puts were acknowledged")
     for replica in group.replicas:
         lines = run("scan", "w", server=replica, codes=None)
@@ -58,9 +67,9 @@ def survives(group, work):
         require(lines.returncode == 0, f"node {replica.number}: {lines.stderr}")
         found = {json.loads(line)["key"] for line in lines.stdout.splitlines()}
         lost = [number for number in writer.acknowledged if f"w{number:05}" not in found]
-        require(not lost, f"node {replica.number} lacks acknowledged writes {lost[:5]}")
+        require_data(not lost, f"node {replica.number} lacks acknowledged writes {lost[:5]}")
     spaces = group.agreed()
-    require(any(space["name"] == "set" and space["entries"] == 20_000 for space in spaces), f"after the push: {spaces}")
+    require_data(any(space["name"] == "set" and space["entries"] == 20_000 for space in spaces), f"after the push: {spaces}")
     done = run("verify", source, "--keyspace", "set", server=group, codes=None)
     require(done.returncode == 0, f"verify: {done.stderr}")
     return writer
@@ -82,12 +91,12 @@ def strangers(group, work):
     with alone:
         run("put", "own", "3", server=alone)
         alone.stop()
-    refused(Server(work / "alone", "--node-id", "1", "--peers", group.peers), "always been a group of one")
-    listed = Server(work / "unlisted", "--node-id", "9", "--peers", group.peers)
+    refused(Server(work / "alone", "--node-id", "1", "--peers", group.peers, "--election", "2s"), "always been a group of one")
+    listed = Server(work / "unlisted", "--node-id", "9", "--peers", group.peers, "--election", "2s")
     refused(listed, "does not name this replica, node 9", code=64)
     wrong = group.replicas[0]
     wrong.kill()
-    refused(Server(wrong.data_dir, "--node-id", "2", "--peers", group.peers), "--node-id 1")
+    refused(Server(wrong.data_dir, "--node-id", "2", "--peers", group.peers, "--election", "2s"), "--node-id 1")
     wrong.start()
     group.agreed()
 
@@ -129,9 +138,7 @@ def full(group):
                 run("put", f"room{number}", "1", server=group)
             done = run("transfer-leader", "1", server=group, codes=None)
             require(done.returncode == 5 and "full" in done.stderr, f"a full leader: {done.returncode}, {done.stderr}")
-    started = time.monotonic()
-    while (done := run("put", "none", "1", server=group, codes=None)).returncode != 5:
-        require(time.monotonic() - started < 30, f"a majority has no room: {done.returncode}, {done.stderr}")
+    done = eventually("put", "none", "1", server=group, codes=(5,))
     require("no majority" in done.stderr, done.stderr)
     for replica in (first, second):
         replica.kill()

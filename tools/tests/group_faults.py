@@ -13,8 +13,9 @@ sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
 from broken_disk_shim import shim
 from group_client import GroupClient
 from replica_group import Group, refused
+from retries import eventually
 from streamdiff_grpc import stubs
-from streamdiff_tools import Server, free_port, main, require, run, scratch, wait_until
+from streamdiff_tools import Server, free_port, main, require, require_data, run, scratch, wait_until
 
 import grpc
 
@@ -62,21 +63,20 @@ def failing_syncs(work, library):
             group.rejoin(broken)
             for number in range(5):
                 found = run("get", f"{role}{number}", server=group).stdout
-                require(found == str(number), f"{role}{number} was acknowledged, and reads {found!r}")
+                require_data(found == str(number), f"{role}{number} was acknowledged, and reads {found!r}")
             group.agreed()
 
 
 def held_syncs(work, library):
     """While the syncs of two replicas wait nothing is acknowledged, and one of them is enough."""
-    group = Group(work, arguments=["--election", "1s"])
+    group = Group(work)
     disks = {replica: Disk(replica, library, work, holds=True) for replica in group.replicas}
 
     def alone(replica):
         return (group.status(replica) or {"leader": None})["leader"] == 0
 
     def put(value):
-        while run("put", "held", value, server=group, codes=None).returncode != 0:
-            pass
+        eventually("put", "held", value, server=group, seconds=300)
 
     with group:
         for leads in (True, False):
@@ -93,13 +93,13 @@ def held_syncs(work, library):
                 wait_until(disk.awaits_sync, 60, f"a sync in {disk.calls.name}")
             # A disk that hangs costs leadership. Until then there is time for a wrong answer.
             wait_until(lambda: alone(whole), 60, "the end of leadership")
-            require(writer.is_alive(), f"a write that only node {whole.number} has synced was acknowledged")
+            require_data(writer.is_alive(), f"a write that only node {whole.number} has synced was acknowledged")
             held[0].heal()
             writer.join(120)
             require(not writer.is_alive(), "two of three replicas can sync, and do not acknowledge")
             require(held[1].awaits_sync(), "the third replica's sync did not wait")
             held[1].heal()
-            require(run("get", "held", server=group).stdout == value, "an acknowledged write is gone")
+            require_data(run("get", "held", server=group).stdout == value, "an acknowledged write is gone")
 
 
 def missing(group, modules, role):
@@ -130,7 +130,7 @@ def never_met(work):
     """A new replica names those that it waits for, and where it looks for them."""
     second, third = (f"127.0.0.1:{free_port()}" for _ in range(2))
     port = free_port()
-    server = Server(work / "first", "--node-id", "1", "--peers", f"1=127.0.0.1:{port},2={second},3={third}")
+    server = Server(work / "first", "--node-id", "1", "--peers", f"1=127.0.0.1:{port},2={second},3={third}", "--election", "2s")
     server.port = port
     with server:
         done = run("status", server=server, codes=None)
@@ -142,12 +142,12 @@ def copied(group, work):
     """A copy of a directory ends when it meets the others, and so does a new directory with the same --node-id. The original goes
     on: a follower, then a leader."""
     for role in ("follower", "leader"):
-        original = next(replica for replica in group.replicas if replica is not group.leader())
+        original = group.followers()[0]
         original.stop()
         shutil.copytree(original.data_dir, work / role)
         group.rejoin(original)
         if role == "leader":
-            run("transfer-leader", original.number, server=group)
+            eventually("transfer-leader", original.number, server=group)
         pid = original.pid
         refused(Server(work / role, *original.arguments), "copy")
         refused(Server(work / f"second {role}", *original.arguments), f"node {original.number}", "directory")
@@ -171,7 +171,7 @@ def foreign(group, work):
         present = group.replicas[:2]
         wait_until(lambda: any("belongs to group" in replica.messages() for replica in present), 60, "a refusal of the other group")
         for first, value in ((group.replicas[0], "ours"), (other.replicas[0], "theirs")):
-            require(run("get", "whose", server=first).stdout == value, f"a value is not {value}")
+            require_data(run("get", "whose", server=first).stdout == value, f"a value is not {value}")
         stranger.kill()
         stranger.port = own
         for replica in (absent, stranger):

@@ -2,6 +2,7 @@
 process stays the same, an honest put and get work at once, memory stays bounded, and nothing is lost.
 
   --scale 16    the full size (tools/bench fire); 1 otherwise
+  --only NAME   one attack; --skip NAME: all others
 """
 
 import argparse
@@ -11,7 +12,7 @@ import threading
 import time
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
-from streamdiff_tools import Server, main, require, rss_anon, run, scratch, status, wait_until
+from streamdiff_tools import Server, main, require, require_data, rss_anon, run, scratch, status, wait_until
 from raw_http2 import (
     CONTINUATION, DATA, EMPTY_ROOT, END_HEADERS, END_STREAM, ENHANCE_YOUR_CALM, GET, HEADERS, PING, PREFACE, PRIORITY,
     PUT, RST_STREAM, SCAN, SETTINGS, SYNC, WINDOW_UPDATE, Peer, chunk, dial, field, frame, hello, last_goaway, message,
@@ -162,7 +163,7 @@ def crowd_of_scans(server, whole):
         require(grown < 300, f"scans on 160 connections took {grown} MiB")
         require(run("get", "kept", server=server, timeout=10).stdout == "safe", "a get beside scans on 160 connections")
         scan = lambda: run("scan", "--keyspace", "long", server=server, codes=(0, 5), timeout=20)
-        wait_until(lambda: scan().stdout == whole, 30, "a scan beside those on 160 connections")
+        wait_until(lambda: scan().stdout == whole, 30, "a scan beside those on 160 connections", pause=0.5)
     finally:
         for peer in attackers:
             peer.close()
@@ -283,7 +284,9 @@ def law():
     parser = argparse.ArgumentParser()
     parser.add_argument("--scale", type=int, default=1)
     parser.add_argument("--only", help="one attack by its name")
+    parser.add_argument("--skip", help="all attacks but this one")
     options = parser.parse_args()
+    attacks = [each for each in ATTACKS if options.only in (None, each.__name__) and each.__name__ != options.skip]
     with scratch() as work:
         work = pathlib.Path(work)
         with open(work / "many.ndjson", "w") as out:
@@ -298,23 +301,21 @@ def law():
             run("scan", "--keyspace", "long", server=server)
             run("put", "kept", "safe", server=server)
             pid, base = server.pid, rss_anon(server.pid)
-            for attack in ATTACKS:
-                if options.only not in (None, attack.__name__):
-                    continue
+            for attack in attacks:
                 for _ in range(options.scale):
                     attack(server, options.scale)
                     name = attack.__name__.replace("_", " ")
-                    require(server.process.poll() is None and server.pid == pid, f"{name}: not the same process")
+                    require_data(server.process.poll() is None and server.pid == pid, f"{name}: not the same process")
                     run("put", "after", name, server=server, timeout=10)
                     require(run("get", "after", server=server, timeout=10).stdout == name, f"{name}: no get after it")
                     grown = (rss_anon(pid) - base) >> 20
                     require(grown < MOST_MIB, f"{name}: memory grew by {grown} MiB")
-            require(run("get", "kept", server=server).stdout == "safe", "a value is gone")
+            require_data(run("get", "kept", server=server).stdout == "safe", "a value is gone")
             entries = status(server)["keyspaces"]
-            require(next(each["entries"] for each in entries if each["name"] == "default") >= 20_002, f"entries are gone: {entries}")
+            require_data(next(each["entries"] for each in entries if each["name"] == "default") >= 20_002, f"entries are gone: {entries}")
             wait_until(lambda: status(server)["counters"]["connections_open"] < 3, 30, "the attackers' connections to close")
             require(server.stop() == 0, "it did not stop well")
-    return f"{len(ATTACKS)} attacks, same process, at most {MOST_MIB} MiB more"
+    return f"{len(attacks)} attacks, same process, at most {MOST_MIB} MiB more"
 
 
 if __name__ == "__main__":

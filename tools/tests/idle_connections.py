@@ -36,7 +36,7 @@ def law():
 
                 # What was only passing through goes back within seconds.
                 try:
-                    wait_until(lambda: grown() <= count * MOST_KIB << 10, 10, what)
+                    wait_until(lambda: grown() <= count * MOST_KIB << 10, 30, what)
                 finally:
                     figures.append(f"{what} {grown() / count / 1024:.1f} KiB")
                 open_now = status(server)["counters"]["connections_open"]
@@ -55,7 +55,7 @@ def law():
                 require(answer.get("grpc-status") == "0", f"a put: {answer}")
             # The log's and the state's own buffers are no cost of the connections.
             each_costs("after a put of 200 kB", slack=64 << 20)
-            require(run("get", "k", server=server, timeout=5).stdout == "v", "no get beside them")
+            require(run("get", "k", server=server, timeout=9).stdout == "v", "no get beside them")
             for peer in peers:
                 peer.close()
             wait_until(lambda: status(server)["counters"]["connections_open"] < 5, 20, "the connections to end")

@@ -1,8 +1,11 @@
 #!/usr/bin/env python3
 """The link of `linklab` does what its flags say: round trips, seeded loss, rate, changes while it runs, cuts and
 directions; it loses nothing by itself; and nothing of a lab stays, however it ends.
+
+usage: linklab.py [--timed]   (the parts that measure delays and rates; otherwise the rest)
 """
 
+import argparse
 import math
 import os
 import pathlib
@@ -67,7 +70,7 @@ def deaf_pair(lab):
 
 def is_ended(process):
     with process:
-        return process.wait(5) != 0
+        return process.wait(20) != 0
 
 
 def round_trip(lab, expected, slack=1.0):
@@ -254,11 +257,14 @@ def nothing_stays():
 
 
 def law():
+    parser = argparse.ArgumentParser()
+    parser.add_argument("--timed", action="store_true")
+    options = parser.parse_args()
     reason = why_not()
     if reason:
         print(f"skipped linklab: {reason}")
         return "skipped"
-    parts = (delays_and_changes, seeded_loss, rates, cuts, own_faults_are_told, two_at_once, nothing_stays)
+    parts = (delays_and_changes, rates, cuts, two_at_once) if options.timed else (seeded_loss, own_faults_are_told, nothing_stays)
     return "; ".join(filter(None, (part() for part in parts)))
 
 

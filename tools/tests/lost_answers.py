@@ -6,6 +6,7 @@ which none can be reached is exit 4 with every address named, and so is a server
 says nothing.
 """
 
+import contextlib
 import pathlib
 import socket
 import subprocess
@@ -13,7 +14,9 @@ import sys
 import threading
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
-from streamdiff_tools import Server, main, require, run, run_json, scratch, status, wait_until
+from proxy_faults import OnConnect, Rewrite
+from streamdiff_tools import Server, free_port, main, require, require_data, run, run_json, scratch, status, wait_until
+from tcp_proxy import Fault, Proxy
 
 import h2.config
 import h2.connection
@@ -40,30 +43,37 @@ class Listener:
         self.listener.close()
 
 
-class Closing(Listener):
+class Closing(Fault):
     """Accepts connections and closes them."""
 
-    def _serve(self, client):
-        client.close()
+    def admits(self, connection):
+        return False
 
 
-class Deaf(Listener):
+class Deaf(Fault):
     """Hands everything on to a server, and nothing that it answers."""
 
-    def __init__(self, server):
-        host, port = server.address.rsplit(":", 1)
-        self.target = (host, int(port))
-        super().__init__()
+    def admits(self, connection):
+        # An empty SETTINGS frame: a client with other servers sends no request before it has one.
+        connection.client.sendall(b"\0\0\0\4\0\0\0\0\0")
+        return True
 
-    def _serve(self, client):
-        with client, socket.create_connection(self.target) as server:
-            try:
-                # An empty SETTINGS frame: a client with other servers sends no request before it has one.
-                client.sendall(b"\0\0\0\4\0\0\0\0\0")
-                while data := client.recv(65536):
-                    server.sendall(data)
-            except OSError:
-                pass
+    def filter(self, stream, data):
+        return b"" if stream.is_reply else data
+
+
+@contextlib.contextmanager
+def deaf_before(server, other, value):
+    """A list of a deaf `server` and `other`, which answers only once a request with `value` has gone to the first."""
+    sent = threading.Event()
+
+    def note(data):
+        if value.encode() in data:
+            sent.set()
+        return data
+
+    with Proxy(server.address, Deaf(), Rewrite(note)) as deaf, Proxy(other.address, OnConnect(sent.wait)) as second:
+        yield At(deaf.address, second.address)
 
 
 class Answering(Listener):
@@ -98,17 +108,8 @@ class At:
         self.address = ",".join(addresses)
 
 
-def closed_ports(count):
-    """Addresses where nobody listens."""
-    listeners = [socket.create_server(("127.0.0.1", 0)) for _ in range(count)]
-    addresses = ["127.0.0.1:%d" % each.getsockname()[1] for each in listeners]
-    for each in listeners:
-        each.close()
-    return addresses
-
-
 def unreachable(server, work):
-    dead = closed_ports(2)
+    dead = [f"127.0.0.1:{free_port()}" for _ in range(2)]
     source = work / "source.ndjson"
     commands = (["put", "k", "v"], ["get", "k"], ["scan"], ["status"], ["delete", "k"], ["push", source], ["pull", work / "p"], ["verify", source])
     for command in commands[:4]:
@@ -151,27 +152,28 @@ def unanswered(server, deaf):
         require(done.returncode == 4, f"{name}: exit {done.returncode}: {done.stderr}")
         require("unknown" in done.stderr + done.stdout, f"{name}: not said to be unknown: {done}")
     applied = status(server)["counters"]["operations_applied"] - before
-    require(applied == 3, f"{applied} operations of 3 were applied: each was sent several times")
+    require_data(applied == 3, f"{applied} operations of 3 were applied: each was sent several times")
     require(run("get", "unanswered", server=server).stdout == "once", "the put was not made")
     require(run("get", "to delete", server=server, codes=(1,)).returncode == 1, "the delete was not made")
 
 
-def answered_elsewhere(server, deaf):
+def answered_elsewhere(server):
     """The next server of the list knows the session: the write is made once, and its first answer given."""
     before = status(server)["counters"]
-    done = run_json("put", "elsewhere", "once", server=At(deaf.address, server.address))
+    with deaf_before(server, server, "once") as both:
+        done = run_json("put", "elsewhere", "once", server=both)
     require(done["outcome"] == "applied", f"{done}")
     after = status(server)["counters"]
     applied, skipped = (after[name] - before[name] for name in ("operations_applied", "operations_skipped"))
     require((applied, skipped) == (1, 1), f"{applied} applied, {skipped} skipped")
 
 
-def refused_elsewhere(server, deaf, work):
+def refused_elsewhere(server, work):
     """The first server may have made the write; that another one refuses it says nothing of that."""
     (work / "tree").mkdir()
-    with Server(work / "other") as other:
+    with Server(work / "other") as other, deaf_before(server, other, "made") as both:
         run("push", work / "tree", server=other)  # its keyspace is a directory's
-        done = run("put", "refused", "made", server=At(deaf.address, other.address), codes=(4,))
+        done = run("put", "refused", "made", server=both, codes=(4,))
         require("unknown" in done.stderr and "directory" in done.stderr, f"{done.stderr}")
         require(run("get", "refused", server=server).stdout == "made", "the first server did not make it")
         other.stop()
@@ -179,17 +181,15 @@ def refused_elsewhere(server, deaf, work):
 
 def expired_meanwhile(work):
     """The session is over and forgotten about before the write is sent again; another client wrote in between."""
-    with Server(work / "short", "--session-lifetime", "300ms") as server:
-        deaf = Deaf(server)
+    with Server(work / "short", "--session-lifetime", "300ms") as server, deaf_before(server, server, "mine") as both:
         found = []
         writer = threading.Thread(
-            target=lambda: found.append(run("put", "k", "mine", server=At(deaf.address, server.address), codes=None)))
+            target=lambda: found.append(run("put", "k", "mine", server=both, codes=None)))
         writer.start()
-        wait_until(lambda: run("get", "k", server=server, codes=(0, 1)).stdout == "mine", 10, "the first attempt")
+        wait_until(lambda: run("get", "k", server=server, codes=(0, 1)).stdout == "mine", 60, "the first attempt")
         run("put", "k", "another's", server=server)
         writer.join()
-        deaf.close()
-        require(run("get", "k", server=server).stdout == "another's", "an acknowledged put was overwritten by a retry")
+        require_data(run("get", "k", server=server).stdout == "another's", "an acknowledged put was overwritten by a retry")
         require(found[0].returncode == 4 and "unknown" in found[0].stderr, f"{found}")
         server.stop()
 
@@ -206,7 +206,7 @@ def meaningless(found):
 
 def goes_on(server, work):
     """Every command goes on with the next server when the first accepts connections and closes them."""
-    closing = Closing()
+    closing = Proxy(server.address, Closing())
     both = At(closing.address, server.address)
     source = work / "source.ndjson"
     for command in (["push", source, "--keyspace", "on"], ["pull", work / "on", "--keyspace", "on"], ["get", "a", "--keyspace", "on"],
@@ -242,16 +242,16 @@ def law():
         work = pathlib.Path(work)
         (work / "source.ndjson").write_text('{"key":"a","value":"b"}\n')
         with Server(work / "data") as server:
-            deaf = Deaf(server)
-            unreachable(server, work)
-            goes_on(server, work)
+            deaf = Proxy(server.address, Deaf())
             # What takes half a minute or more by its nature goes side by side.
             found = []
             slow = [threading.Thread(target=mute, args=(work, found)), threading.Thread(target=meaningless, args=(found,))]
             for each in slow:
                 each.start()
-            answered_elsewhere(server, deaf)
-            refused_elsewhere(server, deaf, work)
+            unreachable(server, work)
+            goes_on(server, work)
+            answered_elsewhere(server)
+            refused_elsewhere(server, work)
             expired_meanwhile(work)
             unanswered(server, deaf)
             for each in slow:

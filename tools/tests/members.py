@@ -12,17 +12,21 @@ from group_chaos import Client, History
 from group_client import GroupClient
 from replica_group import Group, refused
 from streamdiff_grpc import stubs
-from streamdiff_tools import Server, free_port, main, ndjson, require, run, run_json, scratch, wait_until
+from streamdiff_tools import Server, free_port, main, ndjson, require, require_data, run, run_json, scratch, wait_until
+
+ELECTION = ("--election", "2s")
 
 
 class Pool(Group):
     """Replicas with known addresses. The first is a group of one; others may join it."""
 
+    election_pause = 0.5
+
     def __init__(self, directory, count):
         self.everybody = []
         for number in range(1, count + 1):
             joins = ["--join"] if number > 1 else []
-            replica = Server(pathlib.Path(directory) / f"node-{number}", "--node-id", str(number), *joins)
+            replica = Server(pathlib.Path(directory) / f"node-{number}", "--node-id", str(number), *joins, *ELECTION)
             replica.port, replica.number = free_port(), number
             replica.address = f"127.0.0.1:{replica.port}"
             self.everybody.append(replica)
@@ -85,13 +89,13 @@ def shrinks(pool):
     refused(leader, "removed")
     # The machine is welcome again, with an empty directory.
     shutil.rmtree(leader.data_dir)
-    leader.arguments = ("--node-id", str(leader.number), "--join")
+    leader.arguments = ("--node-id", str(leader.number), "--join", *ELECTION)
     pool.grow(leader.number)
 
 
 def missing(pool, work):
     """A member whose directory is missing, and that starts without its flags, does not take writes as a new store."""
-    replica = next(replica for replica in pool.replicas if replica is not pool.leader())
+    replica = pool.followers()[0]
     replica.kill()
     replica.data_dir.rename(work / "away")
     flags, replica.arguments = replica.arguments, ()
@@ -117,6 +121,7 @@ def unsafe(pool):
 def lost(pool, source):
     """All but one replica are lost for good: the last one goes on alone, as another group, and grows again."""
     run("put", "last", "1", server=pool)
+    pool.agreed()  # a majority has acknowledged the put, and the survivor need not be part of it
     survivor, others = pool.replicas[0], pool.replicas[1:]
     for replica in pool.replicas:
         replica.stop()
@@ -125,7 +130,7 @@ def lost(pool, source):
     for _ in range(2):  # the flag may stay in a unit file
         survivor.arguments = (*flags, "--force-new-group", found["group"])
         survivor.start()
-        require(run("get", "last", server=survivor).stdout == "1", "an acknowledged value is lost")
+        require_data(run("get", "last", server=survivor).stdout == "1", "an acknowledged value is lost")
         survivor.stop()
     require(run_json("check", "--data-dir", survivor.data_dir)["group"] != found["group"], "the group has its old id")
     survivor.start()
@@ -134,7 +139,7 @@ def lost(pool, source):
     run("verify", source, "--keyspace", "set", server=survivor)
     others[0].kill()
     shutil.rmtree(others[0].data_dir)
-    others[0].arguments = ("--node-id", str(others[0].number), "--join")
+    others[0].arguments = ("--node-id", str(others[0].number), "--join", *ELECTION)
     pool.replicas = [survivor]
     pool.grow(others[0].number)
     require(len(pool.voters()) == 2, f"{pool.voters()}")
@@ -149,7 +154,7 @@ def law():
             run("push", source, "--keyspace", "set", server=pool)
             modules = stubs(work)
             # A client knows all replicas that will ever be there.
-            clients = [Client(GroupClient(pool.everybody, modules), history) for _ in range(4)]
+            clients = [Client(GroupClient(pool.everybody, modules), history, pause=0.05) for _ in range(4)]
             for client in clients:
                 client.start()
             try:
@@ -163,7 +168,7 @@ def law():
                 for client in clients:
                     client.join()
             for space in pool.agreed(60):
-                require(space["name"] != "set" or space["entries"] == 5000, f"{space}")
+                require_data(space["name"] != "set" or space["entries"] == 5000, f"{space}")
             run("verify", "--group", server=pool)
             run("verify", source, "--keyspace", "set", server=pool)
             lost(pool, source)

@@ -5,6 +5,7 @@ still for 4 s, the session goes on and both sides are equal at the end. Where a 
 long, and yet the call is not cut. What a proxy refuses is refused at once.
 
 usage: proxies.py [--rounds N]   (full size: --rounds 20)
+       proxies.py --timed        (the slow disks: a busy machine may delay a sign of life until the call is cut)
 """
 
 import argparse
@@ -21,8 +22,11 @@ import threading
 import time
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
+import tcp_proxy
 from broken_disk_shim import shim
-from streamdiff_tools import BINARY, Failure, Server, main, require, run, run_json, scratch, wait_until
+from file_trees import read_tree
+from proxy_faults import Hold
+from streamdiff_tools import BINARY, DataVerdict, Failure, Server, main, require, require_data, run, scratch, wait_until
 
 NGINX = """
 daemon off;
@@ -118,32 +122,24 @@ class Haproxy(Proxy):
         return [line for line in (self.work / "output").read_text().splitlines() if "/streamdiff" in line]
 
 
-def make(root, choice):
-    """A tree of 12 MB that does not compress."""
-    for number in range(12):
+def make(root, choice, megabytes):
+    """A tree that does not compress."""
+    for number in range(megabytes):
         path = root / f"{number % 3}" / f"{number}"
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_bytes(choice.randbytes(1_000_000))
 
 
-def content(root):
-    return {str(path.relative_to(root)): path.read_bytes() for path in root.rglob("*") if path.is_file()}
-
-
-def passed(server):
-    """Bytes of sessions that are open now."""
-    sessions = run_json("status", "--sessions", server=server)["sessions"]
-    return sum(each["bytes_sent"] + each["bytes_received"] for each in sessions)
-
-
-def killed(server):
+def killed(server, hold):
     server.kill()
+    hold.resume()
     time.sleep(0.3)  # a supervisor's
     server.start()
 
 
-def still(server):
+def still(server, hold):
     os.kill(server.pid, signal.SIGSTOP)
+    hold.resume()
     time.sleep(4)
     os.kill(server.pid, signal.SIGCONT)
 
@@ -151,18 +147,18 @@ def still(server):
 def transfer(kind, fault, direction, seed, work):
     """One push or pull that meets `fault` in its middle."""
     source, dest = work / "source", work / "dest"
-    make(source, random.Random(seed))
-    with Server(work / "data") as server, kind(work / "proxy", server) as proxy:
-        command = [direction, str(source), "--rate-max", "3MB"]
+    make(source, random.Random(seed), 6)
+    hold = Hold(1_000_000, replies=direction == "pull")
+    with Server(work / "data") as server, kind(work / "proxy", server) as proxy, tcp_proxy.Proxy(proxy.address, hold) as front:
+        command = [direction, str(source)]
         if direction == "pull":
             run("push", source, server=server)
             command[1] = str(dest)
         client = subprocess.Popen(
-            [str(BINARY), *command, "--server", proxy.address], stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True
+            [str(BINARY), *command, "--server", front.address], stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True
         )
-        wait_until(lambda: client.poll() is not None or passed(server) > 2_000_000, 60, f"the middle of the {direction}")
-        require(client.poll() is None, f"the {direction} was over before its middle: exit {client.returncode}")
-        fault(server)
+        hold.wait()
+        fault(server, hold)
         try:
             errors = client.communicate(timeout=120)[1]
         except subprocess.TimeoutExpired:
@@ -175,7 +171,7 @@ def transfer(kind, fault, direction, seed, work):
             wait_until(lambda: calls() >= 2, 10, "a second call: none was cut, or this tests nothing")
         run("verify", source, server=server)
         if direction == "pull":
-            require(content(dest) == content(source), "what was pulled differs")
+            require_data(read_tree(dest) == read_tree(source), "what was pulled differs")
         require(server.stop() == 0, "the server did not stop cleanly")
 
 
@@ -204,7 +200,7 @@ def silence(kind, direction, seed, work):
         require(took > 5, f"no disk was slow: {took:.1f} s")
         (work / "slow").unlink()
         run("verify", target, server=server)
-        sessions = [call for call in proxy.calls() if "Sync" in call]
+        sessions = wait_until(lambda: [call for call in proxy.calls() if "Sync" in call], 10, "the proxy's log of the call")
         require(len(sessions) == 1, f"the silent call was cut: {sessions}")
         require(server.stop() == 0, "the server did not stop cleanly")
 
@@ -212,7 +208,7 @@ def silence(kind, direction, seed, work):
 def limited(work):
     """nginx takes 1 MiB of a request where nobody says otherwise: it refuses a put that is longer, and cuts a push, whose
     answer has begun, each time: that gets on, and says what to set."""
-    make(work / "source", random.Random(0))
+    make(work / "source", random.Random(0), 12)
     with Server(work / "data") as server, Nginx(work / "proxy", server, limit="") as proxy:
         done = run("put", "key", "-", "--keyspace", "plain", stdin="v" * (1 << 20), server=proxy, codes=(5,))
         require("client_max_body_size" in done.stderr, f"{done.stderr}")
@@ -232,23 +228,31 @@ def side_by_side(cases):
             with scratch() as work:
                 law(*arguments, pathlib.Path(work))
         except (Failure, OSError, subprocess.SubprocessError) as fault:
-            faults.append(f"{name}: {fault}")
+            faults.append((name, fault))
 
     threads = [threading.Thread(target=alone, args=case) for case in cases]
     for thread in threads:
         thread.start()
     for thread in threads:
         thread.join()
-    require(not faults, "\n".join(faults))
+    said = "\n".join(f"{name}: {fault}" for name, fault in faults)
+    require_data(not any(isinstance(fault, DataVerdict) for _, fault in faults), said)
+    require(not faults, said)
 
 
 def law():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--rounds", type=int, default=1)
-    rounds = parser.parse_args().rounds
+    parser.add_argument("--timed", action="store_true")
+    options = parser.parse_args()
+    rounds = options.rounds
     for program in ("nginx", "haproxy"):
         require(shutil.which(program, path=os.environ["PATH"] + ":/usr/sbin"), f"no {program}: tools/setup installs it")
     os.environ["PATH"] += ":/usr/sbin"
+    if options.timed:
+        kinds = [(kind, direction) for kind in (Nginx, Haproxy) for direction in ("push", "pull")]
+        side_by_side([(f"{kind.__name__}, {way}, slow disk", silence, kind, way, 1) for kind, way in kinds])
+        return "4 silent transfers were not cut"
     for number in range(rounds):
         for kind in (Nginx, Haproxy):
             name = kind.__name__
@@ -258,9 +262,8 @@ def law():
                 for fault in (killed, still)
             )
         print(f"round {number + 1} of {rounds}: 8 transfers ended well", flush=True)
-    kinds = [(kind, direction) for kind in (Nginx, Haproxy) for direction in ("push", "pull")]
-    side_by_side([(f"{kind.__name__}, {way}, slow disk", silence, kind, way, 1) for kind, way in kinds] + [("limit", limited)])
-    return f"{8 * rounds} transfers through 2 proxies went on after their call was cut; 4 silent ones were not cut"
+    side_by_side([("limit", limited)])
+    return f"{8 * rounds} transfers through 2 proxies went on after their call was cut"
 
 
 if __name__ == "__main__":

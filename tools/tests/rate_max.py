@@ -12,7 +12,7 @@ import threading
 import time
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
-from streamdiff_tools import BINARY, Server, main, require, run, run_json, scratch, status, wait_until
+from streamdiff_tools import BINARY, Server, main, require, require_data, run, run_json, scratch, status, wait_until
 
 arguments = argparse.ArgumentParser()
 arguments.add_argument("--bytes", type=int, default=6_000_000, help="pushed and pulled (default: %(default)s)")
@@ -59,7 +59,7 @@ def law():
                 require(any("at rate-max" in reason for reason in reasons), f"{what}: status said {reasons}")
                 figures.append(f"{what} {seconds:.2f} s")
             pulled = (work / "pulled/noise").read_bytes()
-            require(pulled == (work / "source/noise").read_bytes(), "other bytes came back")
+            require_data(pulled == (work / "source/noise").read_bytes(), "other bytes came back")
             lifted(server, work)
             server.stop()
     return f"{options.bytes} bytes at {options.rate}/s, which takes {least:.2f} s: {', '.join(figures)}"

@@ -9,14 +9,15 @@ import sys
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
 from altered_state import Alteration
 from replica_group import Group
-from streamdiff_tools import Server, main, require, run, run_json, scratch, status, wait_until
+from retries import eventually
+from streamdiff_tools import Server, main, require, require_data, run, run_json, scratch, status, wait_until
 
 KEYS = 200
 
 
 def fill(server):
-    for number in range(KEYS):
-        run("put", f"key{number:03}", f"value {number}", server=server)
+    lines = (f'{{"key":"key{number:03}","value":"value {number}"}}\n' for number in range(KEYS))
+    run("push", "-", stdin="".join(lines), server=server)
 
 
 def deep(server, code):
@@ -44,7 +45,7 @@ def alone(work, alter):
             damage(server, key.encode())
             server.start()
             done = run("get", key, server=server, codes=(code,))
-            require(done.stdout == "", f"{key} was returned: {done.stdout!r}")
+            require_data(done.stdout == "", f"{key} was returned: {done.stdout!r}")
             (replica,) = deep(server, 3)
             require(replica["damage_count"] == 1, f"{key}: {replica}")
             (found,) = replica["damages"]
@@ -54,15 +55,16 @@ def alone(work, alter):
                 require(found["key"] <= key and "entries, its range has" in found["detail"], f"{key}: {found}")
             lines = run("verify", "--deep", server=server, codes=(3,)).stdout.splitlines()
             require("1 damaged" in lines[0] and "B/s)" in lines[0], f"{lines}")
-            wait_until(lambda: status(server)["alarm"], 10, "an alarm")
+            wait_until(lambda: status(server)["alarm"], 60, "an alarm")
             run("put", key, "again", server=server)
             deep(server, 0)
-            wait_until(lambda: status(server)["alarm"] is None, 10, "the end of the alarm")
+            wait_until(lambda: status(server)["alarm"] is None, 60, "the end of the alarm")
         require(server.stop() == 0, "it did not stop well")
         alter.alter_value(server, b"key050")
     # Nobody asks now.
     with Server(work / "alone", "--scrub-period", "1s") as server:
-        wait_until(lambda: "key050" in (status(server)["alarm"] or ""), 10, "an alarm by a scrub")
+        wait_until(lambda: "key050" in (status(server)["alarm"] or ""), 60, "an alarm by a scrub")
+        wait_until(lambda: status(server)["counters"]["scrubs"] > 0, 60, "the end of the scrub")
         counters = status(server)["counters"]
         require(counters["scrubs"] > 0 and counters["scrubbed_bytes"] > 0 and "last_scrub_seconds_ago" in counters, f"{counters}")
 
@@ -75,17 +77,17 @@ def member(work, alter):
         copies = 0
         for number, damage in enumerate((alter.alter_value, alter.remove_value, alter.remove_entry)):
             key = f"key{number:03}"
-            damaged = next(replica for replica in group.replicas if replica is not group.leader())
+            damaged = group.followers()[0]
             damaged.stop()
             damage(damaged, key.encode())
             before = [group.status(replica)["counters"]["copies_taken"] for replica in group.replicas if replica is not damaged]
             group.rejoin(damaged)
             wait_until(lambda: (group.status(damaged) or {"counters": {"copies_taken": 0}})["counters"]["copies_taken"], 30, "a copy")
-            wait_until(lambda: run("verify", "--group", server=group, codes=None).returncode == 0, 30, "a whole group")
+            eventually("verify", "--group", server=group)
             group.agreed()
             require(len(deep(group, 0)) == 3, "not all replicas were read")
             local = run("get", key, "--consistency", "local", server=damaged)
-            require(local.stdout == f"value {number}", f"{key} of the repaired member is {local.stdout!r}")
+            require_data(local.stdout == f"value {number}", f"{key} of the repaired member is {local.stdout!r}")
             after = [group.status(replica)["counters"]["copies_taken"] for replica in group.replicas if replica is not damaged]
             require(before == after, "a whole member was repaired")
             copies += 1

@@ -15,7 +15,7 @@ import subprocess
 import sys
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
-from streamdiff_tools import BINARY, main, require
+from streamdiff_tools import BINARY, main, require_data
 
 SEEDS = 200
 # Each has shown a fault, of the replica or of the simulation itself.
@@ -25,7 +25,7 @@ FOUND = [108, 152, 5002, 5092, 10051, 10054, 10605, 20138, 3000023, 3000936, 400
 def groups(first, seeds):
     command = [str(BINARY.parent / "simulate"), "groups", "--first", str(first), "--seeds", str(seeds)]
     done = subprocess.run(command, capture_output=True, text=True, timeout=800)
-    require(done.returncode == 0, f"{' '.join(command)}: {done.stdout}{done.stderr}")
+    require_data(done.returncode == 0, f"{' '.join(command)}: {done.stdout}{done.stderr}")
     return done.stdout.splitlines()[-1]
 
 

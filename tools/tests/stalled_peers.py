@@ -26,8 +26,10 @@ import threading
 import time
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
+from proxy_faults import Hold
 from streamdiff_tools import BINARY, Server, main, require, rss_anon, run, scratch, status, wait_until
 from raw_http2 import EMPTY_ROOT, GET, PUT, SYNC, Peer, StillServer, field, hello, message
+from tcp_proxy import Proxy
 
 MOST = 4 << 20
 # A first session costs once more than each further one, whatever their number.
@@ -199,9 +201,12 @@ def unread_push(source):
 
 def stopped_server(server, source, gives_up):
     """SIGSTOP in the middle of a push, SIGCONT: it ends well. Without SIGCONT: exit 4 in bounded time."""
-    client = push(source, server.address, "stopped")
-    wait_until(lambda: any(each["bytes_received"] > 1 << 20 for each in status(server)["sessions"]), 20, "the push")
+    hold = Hold(4 << 20)
+    proxy = Proxy(server.address, hold)
+    client = push(source, proxy.address, "stopped")
+    hold.wait()
     os.kill(server.pid, signal.SIGSTOP)
+    hold.resume()
     try:
         before = rss_anon(client.pid)
         # Levels that are being tried have contexts of their own, which go when they are idle: the highest moment
@@ -211,6 +216,7 @@ def stopped_server(server, source, gives_up):
     finally:
         os.kill(server.pid, signal.SIGCONT)
     out, err = client.communicate(timeout=60)
+    proxy.close()
     require(client.returncode == 0, f"the push after SIGCONT: exit {client.returncode} {err}")
     require(grown <= MOST, f"a stopped server costs its client {grown / (1 << 20):.2f} MiB")
     require(highest <= 2 * MOST, f"a stopped server costs its client {highest / (1 << 20):.2f} MiB for a moment")

@@ -2,20 +2,21 @@
 
 import contextlib
 import errno
+import functools
 import os
 import random
 import signal
-import threading
 
 import grpc
 import pytest
 
-from broken_disk_shim import shim
+from broken_disk_shim import shim, use_small_disks
 from group_client import GroupClient
+from load import Load
+from peer_network import PeerNetwork
 from replica_group import Group
-from slow_network import SlowNetwork
-from streamdiff_grpc import stubs
 from streamdiff_tools import run, wait_until
+from tcp_proxy import Proxy
 
 
 def run_leader_commands(servers, work):
@@ -30,14 +31,15 @@ def run_leader_commands(servers, work):
     assert (work / "copy/file").read_text() == "content"
 
 
-@pytest.mark.parametrize("role", ["leader", "follower"])
-def test_a_frozen_member_is_bypassed(group, tmp_path, role):
-    run("put", "k", "v", server=group)
-    group.agreed()
-    leader = group.leader()
-    frozen = leader if role == "leader" else group.replicas[leader.number % 3]
-    os.kill(frozen.pid, signal.SIGSTOP)
-    run_leader_commands(f"{frozen.address},{group.address}", tmp_path)
+@pytest.mark.parametrize("role", [pytest.param("leader", marks=pytest.mark.quick), "follower"])
+def test_a_frozen_member_is_bypassed(tmp_path, role):
+    # The election that replaces a frozen leader counts against the time limit of the first command.
+    with Group(tmp_path, election=None if role == "leader" else "2s") as group:
+        run("put", "k", "v", server=group.leader())
+        group.agreed()
+        frozen = group.leader() if role == "leader" else group.followers()[0]
+        os.kill(frozen.pid, signal.SIGSTOP)
+        run_leader_commands(f"{frozen.address},{group.address}", tmp_path)
 
 
 def test_a_halted_member_is_bypassed(tmp_path):
@@ -51,48 +53,39 @@ def test_a_halted_member_is_bypassed(tmp_path):
         "BREAK_TIMES": "0",
         "BREAK_WHILE": str(tmp_path / "broken"),
     }
+    use_small_disks(tmp_path, halted)
     with group:
+        group.leader()
         run("put", "k", "v", server=group)
         group.agreed()
         (tmp_path / "broken").touch()
         # More than a memtable holds, so that the member has to flush.
         (tmp_path / "bulk").mkdir()
-        (tmp_path / "bulk/file").write_bytes(random.Random(1).randbytes(80 << 20))
+        (tmp_path / "bulk/file").write_bytes(random.Random(1).randbytes(4 << 20))
         run("push", tmp_path / "bulk", "--keyspace", "bulk", server=group)
-        wait_until(lambda: "read-only" in halted.log_text(), 60, "the member to halt", pause=0.05)
+        wait_until(lambda: "read-only" in halted.log_text(), 60, "the member to halt")
         run_leader_commands(group.address, tmp_path)
 
 
 def test_the_largest_value_is_put_at_one_megabit(server):
     value = random.Random(2).randbytes(1 << 20)
-    with SlowNetwork(rate=125_000) as network:
+    with Proxy(server.port, rate=125_000) as first, Proxy(server.port, rate=125_000) as second:
         # With a second address, the client uses its shorter keepalive.
-        servers = ",".join(f"127.0.0.1:{network.proxy(number, server.port)}" for number in (1, 2))
+        servers = f"{first.address},{second.address}"
         run("put", "k", "-", "--server", servers, stdin=value, text=False)
     assert run("get", "k", server=server, text=False).stdout == value
 
 
-def test_leadership_moves_between_distant_members_under_load(tmp_path):
-    modules = stubs(tmp_path)
-    done = threading.Event()
-
+def test_leadership_moves_between_distant_members_under_load(tmp_path, modules):
     def write(client):
-        while not done.wait(0.01):
-            with contextlib.suppress(grpc.RpcError):
-                client.put(b"k", b"v")
+        with contextlib.suppress(grpc.RpcError):
+            client.put(b"k", b"v")
 
-    with SlowNetwork() as network, Group(tmp_path, arguments=["--election", "2s"], network=network) as group:
-        target = group.replicas[group.leader().number % 3]
-        network.delay = 0.2
-        writers = [threading.Thread(target=write, args=[GroupClient(group.replicas, modules)]) for _ in range(8)]
-        for writer in writers:
-            writer.start()
-        try:
+    with Group(tmp_path, network=PeerNetwork()) as group:
+        target = group.followers()[0]
+        group.network.set_delay(0.2)
+        with Load(*(functools.partial(write, GroupClient(group.replicas, modules)) for _ in range(8))):
             # The follower is near and the leader is far: the leader's connection always loses the first race.
             run("put", "k", "v", server=target)
             run("transfer-leader", target.number, server=group)
-        finally:
-            done.set()
-            for writer in writers:
-                writer.join()
         assert group.leader() is target

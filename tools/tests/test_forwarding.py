@@ -7,21 +7,21 @@ from concurrent.futures import ThreadPoolExecutor
 import grpc
 import pytest
 
+from peer_network import PeerNetwork
 from replica_group import Group
-from slow_network import SlowNetwork
+from retries import eventually
 from streamdiff_tools import run, wait_until
 
 
 @pytest.fixture
 def network():
-    with SlowNetwork() as running:
-        yield running
+    return PeerNetwork()
 
 
 @pytest.fixture
 def members(tmp_path, network, modules):
     """A leader, a follower that knows it, and a stub on that follower."""
-    with Group(tmp_path, arguments=["--election", "2s"], network=network) as group:
+    with Group(tmp_path, network=network) as group:
         run("put", "first", "1", server=group.leader())
         leader = group.leader()
         follower = group.replicas[leader.number % 3]
@@ -36,6 +36,7 @@ def failure(method, request, **options):
     return caught.value.code(), dict(caught.value.trailing_metadata())
 
 
+@pytest.mark.quick
 def test_a_follower_serves_every_method_or_redirects_on_request(members, modules):
     messages = modules[0]
     _, _, stub = members
@@ -68,14 +69,14 @@ def test_an_unanswered_write_is_not_sent_to_the_next_leader(members, modules):
     code, trailers = failure(stub.Put, messages.PutRequest(key=b"k", value=b"new"))
     assert code == grpc.StatusCode.UNAVAILABLE
     assert "streamdiff-applied" not in trailers
-    assert run("get", "k", server=follower).stdout == "old"
+    assert eventually("get", "k", server=follower).stdout == "old"
 
 
 def test_a_stranger_at_the_leaders_address_takes_no_write(members, modules, network, server):
     leader, follower, stub = members
     run("put", "k", "own", server=server)
     # The members keep their open connections; only new ones reach the stranger.
-    network.routes = {port: server.port if to == leader.port else to for port, to in network.routes.items()}
+    network.proxies[leader.number].target = server.port
     code, trailers = failure(stub.Put, modules[0].PutRequest(key=b"k", value=b"forwarded"))
     assert (code, trailers["streamdiff-applied"]) == (grpc.StatusCode.UNAVAILABLE, "no")
     assert "this address belongs to" in run("put", "k", "redirected", server=follower, codes=(4,)).stderr

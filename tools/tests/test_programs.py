@@ -9,29 +9,43 @@ import sys
 import pytest
 
 from selection import programs
+from verdicts import REPEATABLE_STATUS, DataVerdict, Unsettled
 
 # Fewer rounds and fixed seeds, with every kind of fault. `tools/bench fire` runs the full sizes.
 ARGUMENTS = {
-    "catch_up": "--entries 20000 --kills 2",
-    "chaos": "--rounds 6 --seed 1",
-    "flipped_log": "--flips 12",
-    "flipped_state": "--places 16",
-    "kill9": "--kills 3",
-    "overlapping_pushes": "--rounds 5",
-    "simulated_groups": "--first 1000 --seeds 48",
-    "two_writers": "--rounds 3",
+    "bulk_memory": "--files 128 --lines 125000 --share 0.25",
+    "catch_up": "--entries 5000 --kills 2 --small-disks",
+    "chaos": "--rounds 6 --pause 0.03 --seed 1",
+    "check_damage": "--flips 2",
+    "damaged_member": "--members 2",
+    "damaged_state": "--reads 60 --births 8 --small-disk",
+    "exactly_once": "--cuts 10 --kills 2",
+    "flipped_log": "--flips 6",
+    "flipped_state": "--places 8",
+    "flipped_wire": "--flips 4",
+    "hostile_peers": "--skip silent_crowd",
+    "idle_connections": "--connections 400",
+    "kill9": "--kills 3 --entries 20000",
+    "killed_pull": "--kills 3",
+    "overlapping_pushes": "--rounds 3",
+    "replayed_seeds": "--histories 15 --groups 3",
+    "simulated_groups": "--first 1000 --seeds 16",
+    "stalled_peers": "--entries 20000 --clients 8",
+    "two_writers": "--rounds 3 --entries 15000",
 }
-ALONE = {"bulk_memory", "drain", "hostile_peers", "linklab", "proxies", "yields"}
-IDLE = {"lost_answers", "overlapping_pushes", "rate_max", "stalled_peers"}
-IDLE |= {"careful_push", "damaged_state", "group_faults", "scrub", "source_faults"}
-# These start first, so that one worker does not end up waiting for the other.
-LONGEST = ["flipped_state", "catch_up", "check_damage", "members"]
+# These measure time or peak memory from start to end.
+ALONE = {"bulk_memory", "yields"}
+# The arguments that select the part of a program that measures time. `test_program` runs the other parts.
+TIMED = {"drain": "--timed", "hostile_peers": "--only silent_crowd", "linklab": "--timed", "proxies": "--timed"}
+QUICK = {"exactly_once", "kill9", "python_client"}
+# These start first, so that the other workers do not end up waiting for one.
+LONGEST = ["lost_answers", "group_faults", "stalled_peers", "hostile_peers", "members", "group", "catch_up", "chaos"]
 TIMEOUT = 540
 
 
 def cases():
     for name in dict.fromkeys([*LONGEST, *programs()]):
-        marks = [mark for mark, names in ((pytest.mark.alone, ALONE), (pytest.mark.idle, IDLE)) if name in names]
+        marks = [mark for mark, names in ((pytest.mark.alone, ALONE), (pytest.mark.quick, QUICK)) if name in names]
         yield pytest.param(name, marks=marks)
 
 
@@ -45,17 +59,28 @@ def stop(process):
     process.wait()
 
 
-@pytest.mark.parametrize("name", list(cases()))
-def test_program(name, capfd):
-    command = [sys.executable, "-B", str(programs()[name]), *ARGUMENTS.get(name, "").split()]
+def run_program(name, arguments, capfd):
+    command = [sys.executable, "-B", str(programs()[name]), *arguments.split()]
     # A shell's background job ignores SIGINT, and the programs that test signals must not inherit that.
     process = subprocess.Popen(["env", "--default-signal", *command], stdin=subprocess.DEVNULL, process_group=0)
     try:
-        if code := process.wait(TIMEOUT):
-            pytest.fail(f"{' '.join(command)}: exit {code}", pytrace=False)
+        code = process.wait(TIMEOUT)
+        if code:
+            raise (Unsettled if code == REPEATABLE_STATUS else DataVerdict)(f"{' '.join(command)}: exit {code}")
     finally:
         stop(process)
     output = capfd.readouterr().out
     print(output, end="")
     if f"ok {name}: skipped\n" in output:
         pytest.skip(output)
+
+
+@pytest.mark.parametrize("name", list(cases()))
+def test_program(name, capfd):
+    run_program(name, ARGUMENTS.get(name, ""), capfd)
+
+
+@pytest.mark.alone
+@pytest.mark.parametrize("name", TIMED)
+def test_timed_part(name, capfd):
+    run_program(name, TIMED[name], capfd)

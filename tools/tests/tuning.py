@@ -93,11 +93,11 @@ def sessions(server):
 
 
 def reaches(server, command, setting, shown):
-    """`tune` while `command` runs: status shows what became of it. The command goes on at level 1 to its end."""
+    """`tune` while `command` runs: status shows what became of it. The command goes on without a cap to its end."""
     client = subprocess.Popen(
         [BINARY, *command, "--server", server.address], stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
     try:
-        wait_until(lambda: any("chunk" in one for one in sessions(server)), 20, f"a session of {command[0]}")
+        wait_until(lambda: any("at rate-max" in one.get("reason", "") for one in sessions(server)), 60, f"a capped {command[0]}")
         answer = run_json("tune", setting, server=server)
         require(answer["sessions"] == 1, f"{setting} reached {answer['sessions']} sessions of one")
 
@@ -108,7 +108,7 @@ def reaches(server, command, setting, shown):
             return found[0].get("reason") and shown(found[0])
 
         wait_until(is_shown, 20, f"{setting} in the status of a {command[0]}")
-        run("tune", "level=1", server=server)
+        run("tune", "rate-max=none", server=server)
         out, err = client.communicate(timeout=60)
         require(client.returncode == 0, f"{command[0]}: exit {client.returncode}: {out} {err}")
     finally:
@@ -124,12 +124,12 @@ def write_source(path, entries):
 
 
 def running(server, work, entries):
-    """A push, then a pull, tuned while they run: at level 19 they last."""
+    """A push, then a pull, tuned while they run: their cap would make them last for minutes."""
     source, trace, copy = work / "source.ndjson", work / "push.ndjson", work / "copy.ndjson"
     write_source(source, entries)
-    slow = ("--policy", "fixed", "--level", "19", "--level-max", "19")
-    reaches(server, ("push", source, "--trace", trace, *slow), "chunk=2KiB", lambda one: one["chunk"] == 2048)
-    tuned(server, "policy=fixed", "level=19")
+    tuned(server, "rate-max=40kB")
+    reaches(server, ("push", source, "--trace", trace, "--policy", "fixed"), "chunk=2KiB", lambda one: one["chunk"] == 2048)
+    tuned(server, "policy=fixed", "rate-max=40kB")
     reaches(server, ("pull", copy), "chunk=1KiB", lambda one: one["sending"] and one["chunk"] == 1024)
     require(copy.stat().st_size > source.stat().st_size * 0.9, "what was pulled is shorter")
     return trace
@@ -337,7 +337,7 @@ def prepared(work):
 def hinted(server, work):
     """What the receiver of a push tells: how fast it decodes, while it does."""
     trace = work / "hinted.ndjson"
-    how = ("--policy", "fixed", "--codec", "zstd", "--level", "1", "--rate-max", "25MB")
+    how = ("--policy", "fixed", "--codec", "zstd", "--level", "1", "--rate-max", "5MB")
     run("push", work / "source.ndjson", "--keyspace", "hinted", "--trace", trace, *how, server=server)
     hints = [line for line in map(json.loads, trace.read_text().splitlines()) if line["kind"] == "hint"]
     rates = [hint["decode_bytes_per_second"] for hint in hints if hint["decode_bytes_per_second"] > 0]
@@ -368,7 +368,7 @@ def law():
         idle_flags(work)
         server = Server(work / "data", "--trace", str(work / "traces"), "--level-max", "19")
         with server:
-            trace = running(server, work, 6000)
+            trace = running(server, work, 1500)
             hinted(server, work)
             contradictory(server, work)
             decisions = replays(work, trace)

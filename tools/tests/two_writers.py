@@ -28,7 +28,7 @@ import threading
 import time
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
-from streamdiff_tools import BINARY, Failure, Server, main, require, run, scratch
+from streamdiff_tools import BINARY, DataVerdict, Failure, Server, main, require, require_data, run, scratch
 
 import grpc
 from streamdiff_grpc import entry_digest, stubs
@@ -55,7 +55,7 @@ class Writer(threading.Thread):
             with grpc.insecure_channel(self.server.address) as channel:
                 stub = self.services.KeyValueStub(channel)
                 number = 0
-                while not self.ended.is_set():
+                while not self.ended.wait(0.002):
                     self.step(stub, number)
                     self.started.set()
                     number += 1
@@ -102,10 +102,10 @@ def law():
             for round in range(options.rounds):
                 seed = options.seed * 1000 + round
                 try:
-                    for column, count in enumerate(one_push(server, work, modules, f"r{round}", options, seed)):
+                    for column, count in enumerate(one_push(server, work, modules, round, options, seed)):
                         totals[column] += count
                 except Failure as failure:
-                    raise Failure(f"--seed {options.seed}, round {round}: {failure}") from None
+                    raise type(failure)(f"--seed {options.seed}, round {round}: {failure}") from None
             server.stop()
     written, stayed, replaced, listed, told = totals
     require(replaced > 0 and stayed > 0, f"the writers and the pushes never met: {totals}")
@@ -119,8 +119,8 @@ def absent_at(look, events, was_absent):
     return before[-1] if before else was_absent
 
 
-def one_push(server, work, modules, name, options, seed):
-    choice = random.Random(seed)
+def one_push(server, work, modules, round, options, seed):
+    choice, name = random.Random(seed), f"r{round}"
     # What is there: two thirds of SOURCE in older values, and a third that SOURCE does not have.
     source = {f"k{n:07d}": f"source {seed} {n} {choice.getrandbits(200):x}" for n in range(options.entries)}
     old = {key: f"old of {key}" for key in source if choice.random() < 0.66}
@@ -139,13 +139,13 @@ def one_push(server, work, modules, name, options, seed):
         writer.start()
     for writer in writers:
         writer.started.wait(60)
-    force = choice.random() < 0.3
+    force = round % 3 == 2
     push = subprocess.Popen(
         [str(BINARY), "push", str(work / "source"), "--keyspace", name, "--json", "--server", server.address]
         + (["--force"] if force else []),
         stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
     # Some pushes are disturbed to their end, some have quiet last rounds.
-    if choice.random() < 0.5:
+    if round % 2:
         time.sleep(choice.uniform(0, 0.5))
         for writer in writers:
             writer.ended.set()
@@ -168,17 +168,17 @@ def one_push(server, work, modules, name, options, seed):
         where = f"{key} (written at {index}, looks at {result['compared_at']}, exit {push.returncode}, end {result['index']}, force {force})"
         if holds == written and holds != said:
             counts[1] += 1
-            require(index > result["index"] or key in listed, f"{where} stands and is not listed: the push claims it is as SOURCE has it")
+            require_data(index > result["index"] or key in listed, f"{where} stands and is not listed: the push claims it is as SOURCE has it")
         elif holds == said:
             counts[2] += holds != written
             seen = index <= last_look or value is None and any(
                 absent_at(look, history[key], key not in old) for look in result["compared_at"])
-            require(force or holds == written or seen, f"{where} was replaced unseen: {written!r} by {said!r}")
+            require_data(force or holds == written or seen, f"{where} was replaced unseen: {written!r} by {said!r}")
         else:
-            raise Failure(f"{where} holds {holds!r}, which is neither {written!r} nor {said!r}")
+            raise DataVerdict(f"{where} holds {holds!r}, which is neither {written!r} nor {said!r}")
     for key in set(there) | set(source) | set(old):
         if key not in others and push.returncode == 0:
-            require(there.get(key) == source.get(key), f"{key}, which nobody else wrote, holds {there.get(key)!r}")
+            require_data(there.get(key) == source.get(key), f"{key}, which nobody else wrote, holds {there.get(key)!r}")
     return counts
 
 
