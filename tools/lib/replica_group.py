@@ -5,7 +5,7 @@ import pathlib
 import subprocess
 import time
 
-from streamdiff_tools import BINARY, Failure, Server, free_port, require, wait_until
+from streamdiff_tools import BINARY, DataVerdict, Failure, Server, TimedOut, free_port, require, wait_until
 
 
 class Group:
@@ -81,13 +81,14 @@ class Group:
         """Waits until all replicas have the same roots at the same index, and returns the keyspaces."""
         end = time.monotonic() + seconds
         while True:
-            statuses = [self.status(replica) for replica in self.replicas]
+            statuses, is_level = [self.status(replica) for replica in self.replicas], False
             if all(statuses):
                 states = [(status["applied"], [(k["name"], k["root"]) for k in status["keyspaces"]]) for status in statuses]
                 if all(state == states[0] for state in states):
                     return statuses[0]["keyspaces"]
+                is_level = len({applied for applied, _ in states}) == 1
             if time.monotonic() > end:
-                raise Failure(f"the replicas do not agree: {statuses}")
+                raise (DataVerdict if is_level else TimedOut)(f"the replicas do not agree: {statuses}")
             time.sleep(0.1)
 
 

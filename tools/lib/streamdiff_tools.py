@@ -15,7 +15,10 @@ import sys
 import tempfile
 import threading
 import time
+import traceback
 import zipfile
+
+from verdicts import REPEATABLE_STATUS, DataVerdict, Failure, TimedOut, failed_command, is_repeatable
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 BINARY = pathlib.Path(os.environ.get("STREAMDIFF_BIN", ROOT / ".build/release/streamdiff"))
@@ -29,20 +32,6 @@ if "STREAMDIFF_CACHE_DIR" not in os.environ:
 # The same holds for the heads of repositories that clients remember. A user may have set this variable, so it is replaced.
 _state = tempfile.TemporaryDirectory(prefix="streamdiff-state-", ignore_cleanup_errors=True)
 os.environ["XDG_STATE_HOME"] = _state.name
-
-
-class Failure(Exception):
-    """A law did not hold; the message says which."""
-
-
-class TimedOut(Failure):
-    """An event did not happen in time."""
-
-
-class DataVerdict(Failure):
-    """Data is lost or wrong, or a process has crashed. tools/test never repeats a test that fails in this way."""
-
-    EXIT_CODE = 3  # of a program that ends with one
 
 
 def require(condition, message):
@@ -153,7 +142,8 @@ def run(*arguments, server=None, codes=(0,), stdin=None, text=True, timeout=600,
     if codes is not None and done.returncode not in codes:
         process = getattr(server, "process", None)
         ended = f"\nthe server has ended: {server.messages()}" if process and process.poll() is not None else ""
-        raise Failure(f"{' '.join(command)}: exit {done.returncode}\n{done.stdout}\n{done.stderr}{ended}")
+        message = f"{' '.join(command)}: exit {done.returncode}\n{done.stdout}\n{done.stderr}{ended}"
+        raise failed_command(command[1], done.returncode, message)
     return done
 
 
@@ -301,5 +291,8 @@ def main(law):
         result = law()
     except Failure as failure:
         print(f"FAILED {name}: {failure}", file=sys.stderr)
-        sys.exit(DataVerdict.EXIT_CODE if isinstance(failure, DataVerdict) else 1)
+        sys.exit(REPEATABLE_STATUS if is_repeatable(failure) else 1)
+    except Exception as error:
+        traceback.print_exc()
+        sys.exit(REPEATABLE_STATUS if is_repeatable(error) else 1)
     print(f"ok {name}" + (f": {result}" if result else ""))

@@ -37,6 +37,8 @@ ARGUMENTS = {
 ALONE = {"bulk_memory", "yields"}
 # The arguments that select the part of a program that measures time. `test_program` runs the other parts.
 TIMED = {"drain": "--timed", "hostile_peers": "--only silent_crowd", "linklab": "--timed", "proxies": "--timed"}
+# These kill servers or damage logs, so their logs have spare segments as by default.
+PREFILLED = {"broken_disk", "chaos", "check_damage", "exactly_once", "flipped_log", "full_disk", "kill9"}
 QUICK = {"exactly_once", "kill9", "python_client"}
 # These start first, so that the other workers do not end up waiting for one.
 LONGEST = ["lost_answers", "group_faults", "stalled_peers", "hostile_peers", "members", "group", "catch_up", "chaos"]
@@ -62,7 +64,8 @@ def stop(process):
 def run_program(name, arguments, capfd):
     command = [sys.executable, "-B", str(programs()[name]), *arguments.split()]
     # A shell's background job ignores SIGINT, and the programs that test signals must not inherit that.
-    process = subprocess.Popen(["env", "--default-signal", *command], stdin=subprocess.DEVNULL, process_group=0)
+    launcher = ["env", "--default-signal", *(["--unset=STREAMDIFF_LOG_PREFILL"] if name in PREFILLED else [])]
+    process = subprocess.Popen([*launcher, *command], stdin=subprocess.DEVNULL, process_group=0)
     try:
         code = process.wait(TIMEOUT)
         if code:

@@ -1,0 +1,111 @@
+"""Repeats a few failed integration tests once, and lists those that then pass as flaky.
+
+As a pytest plugin, it fails a test during which a Swift process has crashed. With `--failures FILE` it also appends
+each failure to FILE. As a program it reads that file, and exits with 0 if every failure was flaky.
+
+usage: reruns.py [--strict] FILE
+"""
+
+import argparse
+import dataclasses
+import json
+import os
+import subprocess
+import sys
+import tempfile
+from collections.abc import Generator
+from pathlib import Path
+
+import pytest
+
+from verdicts import is_repeatable
+
+# More failures than this are not chance.
+LIMIT = 3
+
+
+@dataclasses.dataclass(frozen=True)
+class FailedTest:
+    name: str  # as an argument of pytest
+    is_repeatable: bool
+    report: str
+
+
+class Recorder:
+    def __init__(self, config: pytest.Config) -> None:
+        self._root = config.rootpath
+        self._file: Path | None = None if hasattr(config, "workerinput") else config.getoption("failures")
+        # Swift's runtime writes a report here when a process crashes, whichever test code has started it.
+        self._crashes = tempfile.TemporaryDirectory(prefix="streamdiff-crashes-")
+        os.chmod(self._crashes.name, 0o1777)
+        os.environ["SWIFT_BACKTRACE"] = f"symbolicate=fast,threads=crashed,output-to={self._crashes.name}"
+        config.add_cleanup(self._crashes.cleanup)
+
+    @pytest.hookimpl(wrapper=True)
+    def pytest_runtest_makereport(
+        self, call: pytest.CallInfo[None]
+    ) -> Generator[None, pytest.TestReport, pytest.TestReport]:
+        report = yield
+        crashes = self._take_crashes()
+        if crashes:
+            report.outcome = "failed"
+            report.longrepr = f"{report.longreprtext}\na process has crashed:\n{crashes}"
+        elif report.failed and call.excinfo and is_repeatable(call.excinfo.value):
+            report.user_properties.append(("repeatable", True))
+        return report
+
+    def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
+        if report.failed and self._file:
+            text = f"{report.longreprtext}\n{report.capstderr[-4000:]}".strip()
+            failure = FailedTest(f"{self._root}/{report.nodeid}", "repeatable" in dict(report.user_properties), text)
+            with self._file.open("a") as file:
+                print(json.dumps(dataclasses.asdict(failure)), file=file)
+
+    def _take_crashes(self) -> str:
+        text = ""
+        for path in sorted(Path(self._crashes.name).iterdir()):
+            text += f"{path.name}\n{path.read_text(errors='replace')}"
+            path.unlink()
+        return text
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--failures", type=Path, metavar="FILE", help="append each failure to FILE, for reruns.py")
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    config.pluginmanager.register(Recorder(config))
+
+
+def refusal(failures: list[FailedTest], is_strict: bool) -> str | None:
+    """Why no test is repeated."""
+    if not failures:
+        return "pytest failed outside a test"
+    if is_strict:
+        return "--strict"
+    if verdicts := [each.name for each in failures if not each.is_repeatable]:
+        return f"a crash, or a possible verdict about data, in {', '.join(dict.fromkeys(verdicts))}"
+    if len({each.name for each in failures}) > LIMIT:
+        return f"more than {LIMIT} tests failed"
+    return None
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser()
+    parser.add_argument("--strict", action="store_true")
+    parser.add_argument("file", type=Path)
+    options = parser.parse_args()
+    failures = [FailedTest(**json.loads(line)) for line in options.file.read_text().splitlines()]
+    if reason := refusal(failures, options.strict):
+        print(f"nothing is repeated: {reason}")
+        return 1
+    names = list(dict.fromkeys(each.name for each in failures))
+    # The first failure goes last, where the end of a CI log shows it.
+    status = subprocess.run([sys.executable, "-B", "-m", "pytest", "-q", *names]).returncode
+    for failure in failures if status == 0 else []:
+        print(f"\nFLAKY {failure.name}\npassed when it ran again, alone. Its first failure:\n{failure.report}")
+    return status
+
+
+if __name__ == "__main__":
+    sys.exit(main())
