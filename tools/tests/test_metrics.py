@@ -33,7 +33,9 @@ def group(tmp_path):
 
 
 def promtool(*arguments, stdin=None):
-    done = subprocess.run(["promtool", *arguments], input=stdin, capture_output=True, text=True, cwd=MONITORING)
+    # With the default setting, the rule tests spend a third of their time on garbage collection.
+    command = ["env", "GOGC=800", "GOMAXPROCS=1", "promtool", *arguments]
+    done = subprocess.run(command, input=stdin, capture_output=True, text=True, cwd=MONITORING)
     assert done.returncode == 0, done.stdout + done.stderr
 
 
