@@ -156,7 +156,7 @@ def test_a_damaged_or_missing_object_never_makes_a_wrong_file(repo, dest, tmp_pa
                 shutil.copytree(tmp_path / "old", dest)
             done = run("pull", dest, *repo.reading, codes=(0, 3))
             outcomes.append("fallback" if "patch did not apply" in done.stderr else done.returncode)
-            found = read_tree(dest)
+            found = read_tree(dest) if dest.exists() else {}
             assert all(data in (start.get(name), release(2).get(name)) for name, data in found.items()), fault
             assert done.returncode == 3 or found == release(2), fault
     # A fresh copy needs all objects but the patch and the first manifest, and an update only three.
