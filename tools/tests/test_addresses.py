@@ -8,7 +8,10 @@ import socket
 import pytest
 
 from replica_group import Group, refused
+from retries import eventually
 from streamdiff_tools import Server, free_port, run, run_json, wait_until
+
+ELECTION = ("--election", "2s")
 
 
 def addresses(server):
@@ -16,7 +19,7 @@ def addresses(server):
 
 
 def wait_for_log(replica, text):
-    wait_until(lambda: text in replica.log_text(), 30, f"{text!r} in the log of {replica.data_dir.name}", pause=0.05)
+    wait_until(lambda: text in replica.log_text(), 30, f"{text!r} in the log of {replica.data_dir.name}")
 
 
 @pytest.fixture
@@ -53,7 +56,7 @@ def occupied(group):
 def restored(original, directory):
     """A copy of a stopped member that will start as a new group."""
     shutil.copytree(original.data_dir, directory)
-    return Server(directory, "--force-new-group", run_json("check", "--data-dir", directory)["group"])
+    return Server(directory, "--force-new-group", run_json("check", "--data-dir", directory)["group"], *ELECTION)
 
 
 @pytest.mark.parametrize("advertises", [True, False])
@@ -63,7 +66,7 @@ def test_forced_group_redirects_to_its_own_address(stopped, tmp_path, advertises
         if advertises:
             copy.port = free_port()
             copy.arguments += ("--advertise", f"localhost:{copy.port}")
-        with copy, Server(tmp_path / "new", "--node-id", "4", "--join") as new:
+        with copy, Server(tmp_path / "new", "--node-id", "4", "--join", *ELECTION) as new:
             run("member", "add", f"4={new.address}", "--promote", server=copy)
             run("put", "k", "drill", server=new)
             assert run("get", "k", server=copy).stdout == "drill"
@@ -74,7 +77,7 @@ def test_member_survives_calls_from_a_group_restored_from_its_backup(stopped, tm
     original = stopped.replicas[2]
     copy = restored(original, tmp_path / "restored")
     # The new member listens where the original expects node 1, and is connected to the original's twin.
-    new = Server(tmp_path / "new", "--node-id", "1", "--join")
+    new = Server(tmp_path / "new", "--node-id", "1", "--join", *ELECTION)
     new.port = stopped.replicas[0].port
     with copy, new:
         run("member", "add", f"1={new.address}", "--promote", server=copy)
@@ -82,7 +85,7 @@ def test_member_survives_calls_from_a_group_restored_from_its_backup(stopped, tm
         stopped.replicas[1].start()
         wait_for_log(original, "belongs to group")
         run("put", "k", "drill", server=copy)
-        assert run("get", "k", server=original).stdout == "original"
+        assert eventually("get", "k", server=original).stdout == "original"
         assert [each.process.poll() for each in (original, copy, new)] == [None] * 3
 
 
@@ -93,8 +96,9 @@ def test_new_group_forms_at_an_address_that_another_group_still_calls(group, tmp
     other = Group(tmp_path / "other", count=2)
     first, second = other.replicas
     first.port = dead.port
+    peers = f"1={dead.address},2=127.0.0.1:{second.port}"
     for replica in other.replicas:
-        replica.arguments = ("--node-id", str(replica.number), "--peers", f"1={dead.address},2=127.0.0.1:{second.port}")
+        replica.arguments = ("--node-id", str(replica.number), "--peers", peers, *ELECTION)
     dead.kill()
     with first:
         wait_for_log(first, "refuses this replica")
@@ -111,9 +115,10 @@ def test_readdressed_clone_never_calls_the_stored_addresses(stopped, clone):
             replica.arguments += ("--readdress",)
         # Without a quorum nothing is committed, and yet a restart without any flag keeps the new addresses.
         early[1].start().kill()
-        early[1].arguments = ()
+        early[1].arguments = ELECTION
         assert addresses(early[1].start()) == expected
         early[0].start()
+        clone.leader()
         assert run("get", "k", server=clone).stdout == "original"
         late.start()
         for replica in clone.replicas:
@@ -122,13 +127,15 @@ def test_readdressed_clone_never_calls_the_stored_addresses(stopped, clone):
         run("verify", "--group", server=clone)
         for replica in clone.replicas:
             replica.stop()
-            replica.arguments = ()
+            replica.arguments = ELECTION
             (replica.data_dir / "addresses").unlink()
         with clone:
+            clone.leader()
             assert run("get", "k", server=clone).stdout == "through 3"
             assert [addresses(replica) for replica in clone.replicas] == [expected] * 3
 
 
+@pytest.mark.quick
 def test_leftover_flag_does_not_undo_a_later_move(clone):
     for replica in clone.replicas:
         replica.arguments += ("--readdress",)

@@ -71,7 +71,7 @@ def pushbacks(server, connections, calls):
 def test_a_member_delays_a_crowd_but_not_one_busy_client(tmp_path):
     if not connection_storm.allows(800):
         pytest.skip("needs a higher limit of open files")
-    with Group(tmp_path) as group:
+    with Group(tmp_path, election=None) as group:
         leader = group.leader()
         member, other = (replica for replica in group.replicas if replica is not leader)
         group.agreed()

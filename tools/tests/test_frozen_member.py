@@ -3,17 +3,13 @@
 import signal
 from concurrent.futures import ThreadPoolExecutor
 
-import pytest
-
 from streamdiff_tools import run, run_json
-from test_health import others
 
 
-@pytest.mark.idle
 def test_frozen_member_is_reported_and_the_others_are_visited(group):
     run("put", "k", "v", server=group)
     group.agreed()
-    frozen = others(group, group.leader())[0]
+    frozen = group.followers()[0]
     frozen.process.send_signal(signal.SIGSTOP)
     with ThreadPoolExecutor() as pool:
         for result in pool.map(

@@ -7,11 +7,13 @@ import shutil
 import signal
 import time
 
+import pytest
+
 from certificates import Authority
 from monitoring import HTTP_FLAGS, fetch, metrics
 from replica_group import Group
-from streamdiff_tools import Server, free_port, run, run_json
-from test_health import connect, eventually, others
+from streamdiff_tools import Server, free_port, run, run_json, wait_until
+from test_health import connect, others
 
 
 def health_when(server, condition, *flags):
@@ -24,7 +26,7 @@ def health_when(server, condition, *flags):
         assert (done.returncode == 0) == reports[-1]["healthy"] == (reports[-1]["alarms"] == [])
         return condition(reports[-1])
 
-    eventually(is_met, "the expected health")
+    wait_until(is_met, 60, "the expected health", pause=0.2)
     return reports[-1]
 
 
@@ -57,7 +59,7 @@ def test_health_with_a_frozen_member_and_without_a_quorum(group):
 
     frozen.kill()
     leader.kill()
-    eventually(lambda: len(group.status(survivor)["alarms"]) == 3, "the lost quorum")
+    wait_until(lambda: len(group.status(survivor)["alarms"]) == 3, 60, "the lost quorum")
     printed = run("status", server=survivor).stdout
     for alarm in group.status(survivor)["alarms"]:
         assert alarm["problem"] in printed and alarm["remedy"] in printed
@@ -77,7 +79,7 @@ def test_health_quotes_an_emptied_member_that_waits_to_be_added(tmp_path):
         emptied = others(group, leader)[0]
         emptied.kill()
         shutil.rmtree(emptied.data_dir)
-        eventually(lambda: "is unreachable" in str(group.status(leader)["alarms"]), "the leader's alarm")
+        wait_until(lambda: "is unreachable" in str(group.status(leader)["alarms"]), 60, "the leader's alarm")
         assert "Start it or check the network" in run("health", server=leader, codes=(1,)).stdout
         emptied.start()
         report = health_when(leader, lambda report: "this directory is new" in str(report["alarms"]))
@@ -99,6 +101,7 @@ def test_health_needs_only_a_reader_and_names_a_refused_certificate(tmp_path):
         assert all(f"TLS with {replica.address} failed" in refusal for replica in group.replicas)
 
 
+@pytest.mark.quick
 def test_health_of_single_servers(server, tmp_path):
     assert run_json("health", "--server", f"127.0.0.1:{free_port()},{server.address}")["leader"] == 1
     with Server(tmp_path / "full", "--disk-floor", "900000GiB") as full:

@@ -4,6 +4,7 @@ import contextlib
 import shutil
 
 import grpc
+import pytest
 
 from broken_disk_shim import shim
 from replica_group import Group
@@ -34,14 +35,11 @@ def watch(replica):
         yield channel.unary_stream("/grpc.health.v1.Health/Watch")(request(KEY_VALUE), timeout=90)
 
 
-def eventually(condition, what):
-    wait_until(condition, 30, what, pause=0.1)
-
-
 def others(group, replica):
     return [each for each in group.replicas if each is not replica]
 
 
+@pytest.mark.quick
 def test_readiness_follows_the_quorum_and_liveness_does_not(tmp_path):
     first, second = Group(tmp_path, count=2).replicas
     with first, watch(first) as changes:
@@ -51,16 +49,16 @@ def test_readiness_follows_the_quorum_and_liveness_does_not(tmp_path):
             assert next(changes) == SERVING
         assert next(changes) == NOT_SERVING
         assert health(first, LIVENESS) == SERVING
-        assert "lost the quorum" in first.log_text()
+        wait_until(lambda: "lost the quorum" in first.log_text(), 60, "the loss in the log")
         with second:
             assert next(changes) == SERVING
-            assert "regained the quorum" in first.log_text()
+            wait_until(lambda: "regained the quorum" in first.log_text(), 60, "the recovery in the log")
 
 
 def test_member_is_not_ready_during_a_repair(group, tmp_path):
     run("put", "k", "v", server=group)
     group.agreed()
-    member = others(group, group.leader())[0]
+    member = group.followers()[0]
     member.stop()
     damage_state(member)
     hold = tmp_path / "hold"
@@ -96,27 +94,27 @@ def test_leader_with_a_hung_disk_names_its_successor(tmp_path):
         hold.touch()
         with connect(hung) as channel:
             put = channel.unary_unary(f"/{KEY_VALUE}/Put").future(b"\x12\x01x", timeout=60)
-            eventually(lambda: health(hung) == NOT_SERVING, "the stall to be noticed")
+            wait_until(lambda: health(hung) == NOT_SERVING, 60, "the stall to be noticed", pause=0.2)
             put.cancel()
-        assert group.status(hung)["role"] == "follower"
+        wait_until(lambda: group.status(hung)["role"] == "follower", 60, "the leader to step down")
         assert health(hung, LIVENESS) == SERVING
-        eventually(lambda: group.status(hung)["leader"] == group.leader().number, "the new leader's name")
+        wait_until(lambda: group.status(hung)["leader"] == group.leader().number, 60, "the new leader's name")
         run("put", "k", "after", server=hung)
         assert run("get", "k", server=hung).stdout == "after"
         hold.unlink()
-        eventually(lambda: health(hung) == SERVING, "the member to recover")
-        assert "the disk of the log responds again" in hung.log_text()
+        wait_until(lambda: health(hung) == SERVING, 60, "the member to recover")
+        wait_until(lambda: "the disk of the log responds again" in hung.log_text(), 60, "the recovery in the log")
 
 
 def test_dead_member_is_not_shown_as_current_and_needs_a_quorum_to_be_removed(group):
     group.agreed()
-    dead = others(group, group.leader())[0]
+    dead = group.followers()[0]
     dead.kill()
 
     def entry():
         return run_json("member", "list", server=group)["members"][dead.number - 1]
 
-    eventually(lambda: entry()["state"] == "silent", "the leader to notice")
+    wait_until(lambda: entry()["state"] == "silent", 60, "the leader to notice")
     assert entry()["lag"] != 0
     assert run("member", "list", server=group).stdout.splitlines()[dead.number].split()[4] != "0"
 

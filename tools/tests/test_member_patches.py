@@ -2,15 +2,15 @@
 
 import json
 import random
-import subprocess
 
 import pytest
 
+from file_trees import read_tree
 from member_patches import FORCED, ChangingTree, DamagingNetwork, counters, lag_until_fallback
 from mirrors import mirror_command
 from monitoring import HTTP_FLAGS
+from peer_network import PeerNetwork
 from replica_group import Group
-from slow_network import SlowNetwork
 from streamdiff_tools import run, wait_until
 
 TREE_BYTES = 8 * 60_000
@@ -19,11 +19,8 @@ TREE_BYTES = 8 * 60_000
 @pytest.fixture(scope="module")
 def forced(tmp_path_factory):
     network = DamagingNetwork()
-    # A new leader sends entries without their patches, so a stall of the machine must not cause an election.
-    flags = (*FORCED, "--election", "2s")
-    with Group(tmp_path_factory.mktemp("forced"), arguments=flags, network=network) as group:
+    with Group(tmp_path_factory.mktemp("forced"), arguments=FORCED, network=network) as group:
         network.pids = {member.number: member.pid for member in group.replicas}
-        group.network = network
         group.leader(90)
         yield group
 
@@ -49,7 +46,7 @@ def assert_stored(group, source, keyspace):
     group.agreed()
     copy = source.with_name("copy")
     run("pull", copy, "--keyspace", keyspace, server=group)
-    assert subprocess.run(["diff", "-r", source, copy]).returncode == 0
+    assert read_tree(copy) == read_tree(source)
 
 
 @pytest.mark.parametrize("flags", [(), ("--delta", "never"), ("--atomic",)], ids=["default", "no-deltas", "atomic"])
@@ -75,6 +72,7 @@ def test_a_renamed_directory_travels_as_patches(forced, tmp_path):
     assert_stored(forced, tree.path, "renamed")
 
 
+@pytest.mark.quick
 def test_changed_values_travel_as_patches(forced, tmp_path):
     chance, file = random.Random(1), tmp_path / "values.ndjson"
     values = [chance.randbytes(400).hex() for _ in range(1000)]
@@ -170,7 +168,7 @@ def test_followers_that_keep_missing_get_no_patches_for_a_while(tmp_path):
 
 def test_distant_followers_get_patches_unless_deltas_are_off(tmp_path):
     tree = ChangingTree(tmp_path / "tree", files=2)
-    with SlowNetwork(delay=0.02, rate=5e6) as network, Group(tmp_path, arguments=HTTP_FLAGS, network=network) as group:
+    with Group(tmp_path, arguments=HTTP_FLAGS, network=PeerNetwork(delay=0.02, rate=5e6)) as group:
         group.leader(90)
 
         def update():

@@ -35,7 +35,7 @@ def named(tmp_path, publish):
     group.client_flags = ("--insecure",)
     peers = ",".join(f"{each.number}={each.number}.test:{each.port}" for each in group.replicas)
     for replica in group.replicas:
-        replica.arguments = ("--node-id", str(replica.number), "--peers", peers, "--insecure")
+        replica.arguments = ("--node-id", str(replica.number), "--peers", peers, "--insecure", "--election", "2s")
         publish(replica.number)
     return group
 
@@ -49,8 +49,10 @@ def test_group_forms_when_lookups_take_longer_than_the_connect_timeout(named, pu
         assert run("get", "k", server=named).stdout == "v"
 
 
+@pytest.mark.quick
 def test_hanging_name_does_not_block_other_members(named, publish):
     with named:
+        named.leader()
         run("put", "k", "v", server=named)
         named.agreed()
         publish(1, seconds=FOREVER)

@@ -31,9 +31,10 @@ def wait_for_codec(group, codec):
     wait_until(lambda: [each["codec"] for each in raft_sessions(group.leader())] == [codec] * 2, 30, codec, pause=0.1)
 
 
+@pytest.mark.quick
 def test_tuning_changes_the_bytes_between_members(tmp_path, source):
     network = PeerNetwork()
-    with Group(tmp_path, network=network, arguments=("--codec", "zstd", "--election", "2s")) as group:
+    with Group(tmp_path, network=network, arguments=("--codec", "zstd")) as group:
         shares = {}
         group.agreed()
         for codec in ("zstd", "none"):

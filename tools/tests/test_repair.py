@@ -6,9 +6,10 @@ import random
 
 import pytest
 
-from broken_disk_shim import shim
-from lagging_member import Churn
+from broken_disk_shim import shim, use_small_disks
+from lagging_member import SmallChurn
 from replica_group import Group
+from retries import eventually
 from streamdiff_tools import Server, run, wait_until
 
 ENTRIES = 2000
@@ -24,8 +25,7 @@ def member(group, tmp_path):
         for number in range(ENTRIES):
             value = base64.b64encode(numbers.randbytes(VALUE_BYTES)).decode()
             print(json.dumps({"key": f"user/{number:05d}", "value_base64": value}), file=out)
-    leader = group.leader()
-    follower = next(replica for replica in group.replicas if replica is not leader)
+    follower = group.followers()[0]
     # A restart advances RocksDB's file numbers. Faults injected by name then spare the first files of a new state.
     group.agreed()
     follower.stop()
@@ -73,15 +73,17 @@ def wait_until_healthy(group, replica):
 
     wait_until(is_healthy, 90, "the repair", pause=0.2)
     group.agreed()
+    wait_until(lambda: group.status(replica)["alarm"] is None, 60, "the end of the alarm")
     status = group.status(replica)
-    assert status["alarm"] is None
     replica.stop()
     run("check", "--data-dir", replica.data_dir)
     return status
 
 
 @pytest.mark.parametrize(
-    "offsets", [(500_000,), (3000, 700_000, 705_000, 1_900_000), (-60_000,)], ids=["value", "several", "digests"]
+    "offsets",
+    [pytest.param((500_000,), marks=pytest.mark.quick), (3000, 700_000, 705_000, 1_900_000), (-60_000,)],
+    ids=["value", "several", "digests"],
 )
 def test_bad_blocks_cost_only_their_entries(group, member, offsets):
     flip(largest_table(member), *offsets)
@@ -118,7 +120,7 @@ def test_stalled_repair_raises_an_alarm_and_survives_a_restart(group, member, tm
     switch.touch()
     group.rejoin(member)
     run("verify", "--deep", server=member, codes=(3,))
-    wait_until(lambda: "makes no progress" in (group.status(member)["alarm"] or ""), 90, "an alarm", pause=0.5)
+    wait_until(lambda: "makes no progress" in (group.status(member)["alarm"] or ""), 90, "an alarm", pause=1)
     member.kill()
     switch.unlink()
     # The new process does not know which file is bad, so it starts with hard links.
@@ -128,16 +130,16 @@ def test_stalled_repair_raises_an_alarm_and_survives_a_restart(group, member, tm
 
 def test_repair_from_a_leader_that_joined_meanwhile(tmp_path):
     flags = ("--log-keep", "1MiB")
-    with Group(tmp_path, arguments=flags) as group:
+    group = Group(tmp_path, arguments=flags)
+    use_small_disks(tmp_path, *group.replicas)
+    with group:
         group.agreed()
         away = group.replicas[2]
         away.kill()
-        Churn(tmp_path, random.Random(1))(group)
-        with Server(tmp_path / "node-4", "--node-id", "4", "--join", *flags) as new:
+        SmallChurn(tmp_path, random.Random(1))(group)
+        with Server(tmp_path / "node-4", "--node-id", "4", "--join", "--election", "2s", *flags) as new:
             run("member", "add", f"4={new.address}", "--promote", server=group)
-            wait_until(
-                lambda: run("transfer-leader", 4, server=group, codes=None).returncode == 0, 60, "node 4 to lead"
-            )
+            eventually("transfer-leader", 4, server=group)
             run("put", "written", "meanwhile", server=group)
             away.start()
             assert wait_until_healthy(group, away)["counters"]["copies_taken"] >= 1

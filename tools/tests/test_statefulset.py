@@ -60,7 +60,7 @@ class Cluster:
         for pod in pods:
             (self.work / f"volume-{pod}/lost+found").mkdir(parents=True, exist_ok=True)
             with open(self.work / f"pod-{pod}.log", "ab") as log:
-                command = ["/bin/sh", "-c", self.local(COMMAND, pod)]
+                command = ["/bin/sh", "-c", self.local(f"{COMMAND} --election 2s", pod)]
                 self.pods[pod] = subprocess.Popen(command, cwd=self.work, env=self.inside(pod), stdout=log, stderr=log)
         self.wait_for("/livez", *pods)
 
@@ -93,7 +93,7 @@ class Cluster:
         return False
 
     def wait_for(self, path, *pods):
-        wait_until(lambda: all(self.probe(pod, path) for pod in pods), 60, f"{path} of pods {pods}", pause=0.05)
+        wait_until(lambda: all(self.probe(pod, path) for pod in pods), 60, f"{path} of pods {pods}", pause=0.2)
 
     def shell(self, line, environment):
         done = subprocess.run(["bash", "-c", line], cwd=self.work, env=environment, capture_output=True, text=True)
@@ -149,7 +149,7 @@ def test_one_command_line_survives_a_lost_volume_and_growth(cluster):
     wait_until(lambda: "`streamdiff member remove 2`" in cluster.log(1), 60, "the advice to replace node 2")
     # With the emptied pod's vote, node 1 would have a quorum.
     cluster.kill(2)
-    wait_until(lambda: not cluster.probe(0, "/readyz"), 60, "node 1 to lose its leader", pause=0.05)
+    wait_until(lambda: not cluster.probe(0, "/readyz"), 60, "node 1 to lose its leader", pause=0.2)
     assert cluster.probe(1, "/livez") and not cluster.probe(1, "/readyz")
     cluster.start(2)
     cluster.wait_for("/readyz", 0, 2)

@@ -9,14 +9,11 @@ import pytest
 
 from group_client import GroupClient
 from lab import why_not
-from streamdiff_grpc import stubs
 from streamdiff_tools import run, run_json, wait_until
 from zoned_group import ZonedGroup, behind_link
 
-# A loaded machine must cause neither an election nor a weight of 0.
-STEADY = ["--election", "2s", "--degraded-latency", "60s", "--degraded-loss", "100%"]
-
-pytestmark = pytest.mark.idle
+# A loaded machine must not cause a weight of 0.
+STEADY = ["--degraded-latency", "60s", "--degraded-loss", "100%"]
 
 
 @pytest.fixture
@@ -28,12 +25,7 @@ def zoned(tmp_path):
         yield group
 
 
-def eventually(condition, what):
-    wait_until(condition, 60, what, pause=0.1)
-
-
-def test_a_follower_reads_the_latest_write_or_nothing(zoned, tmp_path):
-    modules = stubs(tmp_path)
+def test_a_follower_reads_the_latest_write_or_nothing(zoned, modules):
     leader, follower, other = zoned.replicas
     writer = GroupClient([leader], modules)
     reader = GroupClient([follower], modules, redirects=False)
@@ -51,11 +43,12 @@ def test_a_follower_reads_the_latest_write_or_nothing(zoned, tmp_path):
     assert caught.value.code() == grpc.StatusCode.UNAVAILABLE
 
 
+@pytest.mark.quick
 def test_clients_prefer_their_zone_and_pulls_spread(zoned, tmp_path, monkeypatch):
     leader = zoned.replicas[0]
     copies = (tmp_path / f"copy-{number}.ndjson" for number in itertools.count())
-    eventually(lambda: zoned.readers("get", "k", "--zone", "c", via=leader) == {3}, "a get in zone c")
-    eventually(lambda: zoned.readers("pull", next(copies), "--zone", "b", via=leader) == {2}, "a pull in zone b")
+    wait_until(lambda: zoned.readers("get", "k", "--zone", "c", via=leader) == {3}, 60, "a get in zone c")
+    wait_until(lambda: zoned.readers("pull", next(copies), "--zone", "b", via=leader) == {2}, 60, "a pull in zone b")
     run("verify", tmp_path / "copy-0.ndjson", "--zone", "c", server=leader)
     assert zoned.readers("get", "k", "--zone", "elsewhere", via=leader) == {1}
 
@@ -63,12 +56,12 @@ def test_clients_prefer_their_zone_and_pulls_spread(zoned, tmp_path, monkeypatch
         run("pull", next(copies), server=zoned)
         return all(zoned.counters("requests_ok_pull"))
 
-    eventually(all_have_served, "a pull from every member")
+    wait_until(all_have_served, 60, "a pull from every member")
     monkeypatch.setenv("STREAMDIFF_ZONE", "c")
-    eventually(lambda: zoned.readers("scan", via=leader) == {3}, "a scan in zone c")
+    wait_until(lambda: zoned.readers("scan", via=leader) == {3}, 60, "a scan in zone c")
     zoned.replicas[2].kill()
     assert run("get", "k", server=leader).stdout == "v"
-    eventually(lambda: zoned.members()[2]["weight"] == 0, "weight 0 for a dead member")
+    wait_until(lambda: zoned.members()[2]["weight"] == 0, 60, "weight 0 for a dead member")
 
 
 def test_a_drained_zone_neither_leads_nor_serves_reads(zoned):
@@ -83,12 +76,12 @@ def test_a_drained_zone_neither_leads_nor_serves_reads(zoned):
 
     first.stop()
     zoned.rejoin(first)
-    eventually(lambda: 1 not in zoned.readers("get", "k", via=first), "reads to leave the zone")
+    wait_until(lambda: 1 not in zoned.readers("get", "k", via=first), 60, "reads to leave the zone")
     assert "would lose the quorum" in run("member", "drain", "--zone", "b", server=zoned).stderr
     assert "left to lead" in run("member", "drain", "--zone", "c", server=zoned, codes=(5,)).stderr
 
     run("member", "undrain", "--zone", "a", server=zoned)
-    eventually(lambda: zoned.readers("get", "k", via=first) == {1}, "reads to return")
+    wait_until(lambda: zoned.readers("get", "k", via=first) == {1}, 60, "reads to return")
     # A transfer that outlasts its time limit on a loaded machine reports no times.
     times = next(filter(None, (run_json("transfer-leader", node, server=zoned)["times"] for node in (1, 3, 1))))
     assert [times[f"{phase}_budget_ms"] for phase in ("freeze", "align", "switch")] == [200, 800, 100]
@@ -98,15 +91,15 @@ def test_a_drained_zone_neither_leads_nor_serves_reads(zoned):
 def test_leadership_and_reads_leave_a_slow_zone(tmp_path):
     if reason := why_not():
         pytest.skip(reason)
-    with behind_link(tmp_path, STEADY) as (group, lab):
+    with behind_link(tmp_path, STEADY, election="2s") as (group, lab):
         slow = group.replicas[0]
         run("put", "k", "v", server=group)
         lab.set("--rtt", "200ms")
-        eventually(lambda: 0.1 <= (group.members()[0]["weight"] or 0) <= 0.8, "a lower weight")
+        wait_until(lambda: 0.1 <= (group.members()[0]["weight"] or 0) <= 0.8, 60, "a lower weight")
         run("tune", "degraded-latency=150ms", "--insecure", server=slow)
-        eventually(lambda: group.status(group.replicas[1])["leader"] > 1, "another leader")
-        assert "this member is degraded" in slow.log_text()
-        eventually(lambda: 1 not in group.readers("get", "k", via=slow), "reads to leave the zone")
+        wait_until(lambda: group.status(group.replicas[1])["leader"] > 1, 60, "another leader")
+        wait_until(lambda: "this member is degraded" in slow.log_text(), 60, "the reason in the log")
+        wait_until(lambda: 1 not in group.readers("get", "k", via=slow), 60, "reads to leave the zone")
 
 
 @pytest.mark.parametrize(
