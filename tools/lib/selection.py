@@ -14,6 +14,8 @@ TOOLS = Path(__file__).resolve().parents[1]
 IMPORT = re.compile(r"^(?:from|import) (\w+)", re.MULTILINE)
 # Scripts find other products next to the streamdiff binary.
 PRODUCT = re.compile(r'BINARY\.(?:parent / |with_name\()"([\w-]+)"')
+# The arguments that select the part of a program that measures time. `test_program` runs the other parts.
+TIMED = {"drain": "--timed", "hostile_peers": "--only silent_crowd", "linklab": "--timed", "proxies": "--timed"}
 
 
 def programs() -> dict[str, Path]:
@@ -37,8 +39,11 @@ def sources(name: str) -> list[Path]:
     return found
 
 
-def pytest_argument(source: Path) -> str:
-    return str(source) if source.match("test_*") else f"{TOOLS}/tests/test_programs.py::test_program[{source.stem}]"
+def pytest_arguments(source: Path) -> list[str]:
+    if source.match("test_*"):
+        return [str(source)]
+    tests = ["test_program", *(["test_timed_part"] if source.stem in TIMED else [])]
+    return [f"{TOOLS}/tests/test_programs.py::{test}[{source.stem}]" for test in tests]
 
 
 def products(paths: list[Path]) -> list[str]:
@@ -74,7 +79,8 @@ def answer(query: str, *names: str) -> str:
     if query == "targets":
         return ",".join(sorted({target for name in names for target in targets(name)}))
     paths = [path for name in names for path in sources(name)]
-    return "\n".join(products(paths) if query == "products" else map(pytest_argument, paths))
+    arguments = [argument for path in paths for argument in pytest_arguments(path)]
+    return "\n".join(products(paths) if query == "products" else arguments)
 
 
 if __name__ == "__main__":

@@ -8,7 +8,7 @@ import sys
 
 import pytest
 
-from selection import programs
+from selection import TIMED, programs
 from verdicts import REPEATABLE_STATUS, DataVerdict, Unsettled
 
 # Fewer rounds and fixed seeds, with every kind of fault. `tools/bench fire` runs the full sizes.
@@ -35,8 +35,6 @@ ARGUMENTS = {
 }
 # These measure time or peak memory from start to end.
 ALONE = {"bulk_memory", "yields"}
-# The arguments that select the part of a program that measures time. `test_program` runs the other parts.
-TIMED = {"drain": "--timed", "hostile_peers": "--only silent_crowd", "linklab": "--timed", "proxies": "--timed"}
 # These kill servers or damage logs, so their logs have spare segments as by default.
 PREFILLED = {"broken_disk", "chaos", "check_damage", "exactly_once", "flipped_log", "full_disk", "kill9"}
 QUICK = {"exactly_once", "kill9", "python_client"}
