@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import snapshots
-from background_command import BackgroundCommand
+from background_command import SMALL_MESSAGES, BackgroundCommand
 from file_trees import read_tree
 from local_files import write_tree
 from proxy_faults import Hold
@@ -61,7 +61,7 @@ def stalled_push(
     before = applied()
     hold = Hold(limit)
     with Proxy(server.address, hold) as proxy, hold.failover(proxy, others) as servers:
-        arguments = ["push", source, "--json", "--chunk-max", "65536", "--server", servers, *flags]
+        arguments = ["push", source, "--json", *SMALL_MESSAGES, "--server", servers, *flags]
         with BackgroundCommand(source.parent, *arguments) as push:
             hold.wait()
             wait_until(lambda: applied() > before, 60, "the first operations of the push", pause=0.05)

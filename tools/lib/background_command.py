@@ -12,6 +12,10 @@ from proxy_faults import Hold
 from streamdiff_tools import BINARY, require, wait_until
 from tcp_proxy import Proxy
 
+# With these flags, the receiver can use nearly all bytes that a proxy has let pass. A slow machine would switch deltas
+# on, and a group of deltas takes up to 512 KiB whatever the size of chunks.
+SMALL_MESSAGES = ("--chunk-max", "16KiB", "--delta", "never")
+
 
 class BackgroundCommand:
     """Collects the command's output in files below `work`, and kills it at the end of the `with` block."""
@@ -45,12 +49,9 @@ class BackgroundCommand:
 def held_command(
     work: pathlib.Path, *arguments: object, server: Any, after: int, replies: bool = False
 ) -> Iterator[tuple[BackgroundCommand, Hold]]:
-    """A push, or with `replies` a pull, that a proxy holds after so many bytes. The end of the block kills it.
-
-    Its chunks are small, so that the receiver can use nearly all that has passed.
-    """
+    """A push, or with `replies` a pull, that a proxy holds after so many bytes. The end of the block kills it."""
     hold = Hold(after, replies=replies)
     with Proxy(server.address, hold) as proxy:
-        with BackgroundCommand(work, *arguments, "--chunk-max", "16KiB", server=proxy) as command:
+        with BackgroundCommand(work, *arguments, *SMALL_MESSAGES, server=proxy) as command:
             command.wait_until(lambda: hold.is_holding, "the proxy to hold the transfer")
             yield command, hold

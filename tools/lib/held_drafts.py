@@ -5,7 +5,7 @@ import random
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
-from background_command import BackgroundCommand
+from background_command import SMALL_MESSAGES, BackgroundCommand
 from proxy_faults import Hold
 from streamdiff_tools import Server, require, run_json, status, wait_until
 from tcp_proxy import Proxy
@@ -35,7 +35,7 @@ def held_draft(server: Server, source: Path, *flags: str, budget: int = 50_000) 
     before = applied()
     hold = Hold(budget)
     with Proxy(server.port, hold) as proxy:
-        arguments = ["push", source, "--atomic", "--chunk-max", "16384", *flags, "--server", proxy.address]
+        arguments = ["push", source, "--atomic", *SMALL_MESSAGES, *flags, "--server", proxy.address]
         with BackgroundCommand(source.parent, *arguments) as push:
 
             def complete() -> None:

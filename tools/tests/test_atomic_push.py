@@ -116,7 +116,7 @@ def test_a_rerun_sends_the_rest_and_counts_deletions_against_the_head(server, tm
     # Against a draft that has the new names already, the renames would look like the deletion of most files.
     new = {f"a-{name}": old[name] for name in sorted(old)[:40]}
     tree(source, new)
-    with stalled_push(server, source, "--delta", "never", limit=1_900_000):
+    with stalled_push(server, source, limit=1_900_000):
         assert pulled(server, tmp_path) == old
         assert push(server, source, "--dry-run")["entries_changed"] == 100
     result = push(server, source, "--delta", "never")
@@ -149,7 +149,7 @@ def test_a_reconnect_after_another_version_does_not_get_a_push_past_the_guard(se
     push(server, write_entries(tmp_path / "first", {"mine": "old"}), "--atomic")
     source = write_entries(tmp_path / "mine", entries("mine"))
     theirs = write_entries(tmp_path / "theirs", {f"their-{number:05}": "1" for number in range(1000)})
-    with stalled_push(server, source, "--delta", "never", "--inflight-max", "262144") as (running, hold):
+    with stalled_push(server, source, "--inflight-max", "262144") as (running, hold):
         running.process.send_signal(signal.SIGSTOP)
         hold.cut()
         root = push(server, theirs, "--delete-anyway")["root"]
