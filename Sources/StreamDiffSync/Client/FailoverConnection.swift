@@ -157,6 +157,19 @@ final class FailoverConnection: Sendable {
     classify: (any Error) -> ServerFailure? = { ServerFailure($0) },
     _ body: (RPCClient) async throws -> Value
   ) async throws -> Value {
+    var value: Value?
+    try await repeatAttempts(isPatient: isPatient, until: end, progress: progress, classify: classify) {
+      value = try await body($0)
+    }
+    guard let value else { preconditionFailure("an attempt succeeded without a result") }
+    return value
+  }
+
+  /// The loop of `run`. It is not generic, so that the compiler optimizes it once and not for each type of result.
+  private func repeatAttempts(
+    isPatient: Bool, until end: ContinuousClock.Instant?, progress: () -> UInt64,
+    classify: (any Error) -> ServerFailure?, _ body: (RPCClient) async throws -> Void
+  ) async throws {
     let start = ContinuousClock.now
     var random = SystemRandomNumberGenerator()
     var failover = Failover(servers, isPatient: isPatient && self.isPatient)

@@ -18,7 +18,7 @@ enum SendBatch: Sendable {
 
 /// Turns planned operations into encoded ones: sorts them, and reads their values batch by batch on the pool, always one
 /// batch ahead of the task that sends them.
-struct SendPlanner<Source: SyncSource>: Sendable {
+struct SendPlanner: Sendable {
   /// Decisions on operations, since the last ones.
   struct Progress: Sendable {
     /// Operations that leave the machine's queue without a batch, or before theirs.
@@ -31,7 +31,7 @@ struct SendPlanner<Source: SyncSource>: Sendable {
     var added = 0
   }
 
-  let source: Source
+  let source: any SyncSource
   let options: SyncOptions
   let pool: ReadPool
   let batches: BoundedChannel<SendBatch>
@@ -121,7 +121,7 @@ struct SendPlanner<Source: SyncSource>: Sendable {
     /// Keys that the receiver lacks and does not get, because they are due. They are no part of the guard's total.
     var notCreated = 0
     var sorter: any OperationSorter
-    var pipeline: BatchPipeline<Source>
+    var pipeline: BatchPipeline
     var finder: RenameFinder?
     /// The next message of the outline. All operations wait until it is complete.
     var outline: ChangeOutline?
@@ -301,7 +301,7 @@ extension EncodedOperations {
   /// Encodes a batch with the values that `source` reads. Blocks.
   /// - Parameter deadlines: those that the puts carry.
   package init(
-    reading batch: [PlannedOperation], from source: some SyncSource, deadlines: (any SyncSource)? = nil,
+    reading batch: [PlannedOperation], from source: any SyncSource, deadlines: (any SyncSource)? = nil,
     overwrites: Bool
   ) throws {
     var bytes: [UInt8] = []

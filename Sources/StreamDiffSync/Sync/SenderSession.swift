@@ -8,7 +8,10 @@ import StreamDiffCore
 ///
 /// Reading the next values, compressing these and sending the last thus overlap. What waits between is bounded by the
 /// machine (planned operations, one request of each kind) and by `BoundedChannel`.
-final class SenderSession<Source: SyncSource, Transport: SyncTransport>: Sendable {
+///
+/// The source and the transport are existentials. They are called once for a batch, and generic parameters would make
+/// the compiler optimize the whole sender again for each of them.
+final class SenderSession: Sendable {
   private enum Control: Sendable {
     case send(SyncMessage)
     case read(RecordRequest)
@@ -30,8 +33,8 @@ final class SenderSession<Source: SyncSource, Transport: SyncTransport>: Sendabl
     var isOver = false
   }
 
-  private let source: Source
-  private let transport: Transport
+  private let source: any SyncSource
+  private let transport: any SyncTransport
   private let options: SyncOptions
   private let pool: ReadPool
   private let batches = BoundedChannel<SendBatch>(capacity: SessionLimits.waitingBatches)
@@ -45,7 +48,7 @@ final class SenderSession<Source: SyncSource, Transport: SyncTransport>: Sendabl
   private let work: AsyncStream<SendWork>
   private let workInput: AsyncStream<SendWork>.Continuation
 
-  init(source: Source, transport: Transport, options: SyncOptions, pool: ReadPool) {
+  init(source: any SyncSource, transport: any SyncTransport, options: SyncOptions, pool: ReadPool) {
     (self.source, self.transport, self.options, self.pool) = (source, transport, options, pool)
     var configuration = SyncSender.Configuration(
       keyspace: options.keyspace, kind: options.kind, session: options.session, tree: source.tree)

@@ -9,13 +9,13 @@ import Synchronization
 ///
 /// Values are held one batch at a time, except while a push waits for fine signatures. Without deltas, batches go straight to
 /// the last step.
-struct BatchPipeline<Source: SyncSource> {
+struct BatchPipeline {
   private enum Ready {
     case whole([PlannedOperation])
     case matched(DeltaEncoder.Matched, groupBytes: Int)
   }
 
-  private let context: SendPlanner<Source>
+  private let context: SendPlanner
   private let order = PoolState(FileOrder())
   private let encoder = PoolState(DeltaEncoder())
   /// `nil` if the receiver takes no deltas.
@@ -25,7 +25,7 @@ struct BatchPipeline<Source: SyncSource> {
 
   private var options: SyncOptions { context.options }
 
-  init(_ context: SendPlanner<Source>, usesDeltas: Bool) {
+  init(_ context: SendPlanner, usesDeltas: Bool) {
     self.context = context
     guard usesDeltas else { return }
     var files =
