@@ -39,6 +39,8 @@ public struct ReplicaConfiguration: Sendable {
   }
   /// Free bytes below which no write is accepted; see `DiskSpacePolicy`.
   public var diskFloor: UInt64?
+  /// Whether an idle replica writes zeros to its next log segments, which makes their syncs quicker.
+  package var prefillsLog = true
   /// Whether this replica begins each of its terms with an `Epoch`, whose id it draws from `seed`. A server sets it.
   package var recordsEpochs = false
   /// Memory for patches between roots, in bytes; 0 turns them off. A server sets it.

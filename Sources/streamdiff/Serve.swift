@@ -1,4 +1,5 @@
 import ArgumentParser
+import Glibc
 import Logging
 import ServiceLifecycle
 import StreamDiffCore
@@ -218,8 +219,18 @@ struct Serve: AsyncParsableCommand {
       throw ValidationError("--readdress needs the new addresses: --peers, or --advertise in a group of one")
     }
     guard !flags.dataDir.isEmpty else { throw ValidationError("--data-dir is empty") }
+    _ = try Self.prefillsLog()
     _ = try tunables.settings()
     _ = try security.serverFiles(roles: flags.roles)
+  }
+
+  /// Reads `STREAMDIFF_LOG_PREFILL`.
+  private static func prefillsLog() throws(ValidationError) -> Bool {
+    switch getenv("STREAMDIFF_LOG_PREFILL").map({ String(cString: $0) }) ?? "" {
+    case "", "on": return true
+    case "off": return false
+    case let other: throw ValidationError("STREAMDIFF_LOG_PREFILL=\(printable(other.utf8)): choose on or off")
+    }
   }
 
   /// Reads `1=HOST:PORT,2=HOST:PORT`.
@@ -249,6 +260,7 @@ struct Serve: AsyncParsableCommand {
       replica.scrubPeriod = flags.scrubPeriod.duration
       replica.sessions = SessionExpiryPolicy(lifetime: flags.sessionLifetime.duration)
       replica.diskFloor = flags.diskFloor?.bytes
+      replica.prefillsLog = try Self.prefillsLog()
       let logKeep = flags.logKeep.map { [Setting(name: Tunable.logKeep.rawValue, value: "\($0)")] } ?? []
       var server = ServerConfiguration(
         directory: replica.directory, host: address.host, port: address.port, version: StreamDiff.version)

@@ -1,5 +1,6 @@
 """Fixtures shared by the integration tests."""
 
+import os
 import subprocess
 
 import pytest
@@ -10,6 +11,9 @@ from replica_group import Group
 from stock_files import generate
 from streamdiff_grpc import stubs
 from streamdiff_tools import Server
+
+# Otherwise each server writes 128 MiB of zeros in its first idle second. `test_programs.PREFILLED` keeps that.
+os.environ["STREAMDIFF_LOG_PREFILL"] = "off"
 
 
 @pytest.fixture

@@ -25,7 +25,7 @@ struct ReplicaRecovery {
     // The log before the state: where there is a state there has been a log.
     let log = try WriteAheadLog(
       opening: directory.logPath, fileSystem: configuration.fileSystem, segmentBytes: limits.segmentBytes,
-      preparesSpares: preparesSpares)
+      preparesSpares: preparesSpares, fillsSpares: configuration.prefillsLog)
     if let copy, copy.base.index + 1 >= log.firstIndex {
       let isCommitted = copy.base.index <= log.hardState.commit
       if isCommitted, let term = log.term(at: copy.base.index), term != copy.base.term {

@@ -26,6 +26,8 @@ final class SpareSegments: Sendable {
   private let fileSystem: any FileSystem
   private let segmentBytes: Int
   private let hasThread: Bool
+  /// Whether new spares are made. Recycled and adopted ones are used in any case.
+  private let fills: Bool
   /// Sectors in an adopted spare must be of a lower generation.
   private let generation: UInt64
   private let state: Mutex<State>
@@ -36,7 +38,7 @@ final class SpareSegments: Sendable {
   ///   would not be above theirs.
   init(
     adopting names: [String], lastGeneration: UInt64?, in directory: String, fileSystem: any FileSystem,
-    segmentBytes: Int, hasThread: Bool
+    segmentBytes: Int, hasThread: Bool, fills: Bool
   ) throws(StorageError) {
     // The directory may contain any name.
     generation = min(lastGeneration ?? 0, SegmentFile.maximumGeneration) + 1
@@ -44,6 +46,7 @@ final class SpareSegments: Sendable {
     self.fileSystem = fileSystem
     self.segmentBytes = segmentBytes
     self.hasThread = hasThread
+    self.fills = fills
     var state = State()
     for name in names {
       let path = directory + "/" + name
@@ -103,7 +106,7 @@ final class SpareSegments: Sendable {
   func prepare() {
     let hasRoom = hasRoom
     let fillsHere = state.withLock { state in
-      let isNeeded = !state.adopted.isEmpty || (hasRoom && state.count < Self.target)
+      let isNeeded = !state.adopted.isEmpty || (fills && hasRoom && state.count < Self.target)
       guard isNeeded, !state.isFilling, !state.isClosing, state.failure == nil else { return false }
       state.isFilling = true
       guard hasThread else { return true }
@@ -135,7 +138,7 @@ final class SpareSegments: Sendable {
     readAdopted()
     while true {
       let number: UInt64? = state.withLock { state in
-        guard !state.isClosing, hasRoom, state.count < Self.target else {
+        guard fills, !state.isClosing, hasRoom, state.count < Self.target else {
           state.isFilling = false
           return nil
         }

@@ -67,9 +67,10 @@ public final class WriteAheadLog: RaftLog, @unchecked Sendable {
   ///     does not wait for zeros to be written.
   ///   - preparesSpares: whether `prepareSpares` has a separate thread. If not, it fills spare segments on the caller's. Without a
   ///     spare, a new segment is allocated when it is needed, which is slower to sync.
+  ///   - fillsSpares: whether `prepareSpares` makes new spares. If not, only recycled segments become spares.
   public init(
     opening directory: String, fileSystem: any FileSystem = PosixFileSystem(),
-    segmentBytes: Int = defaultSegmentBytes, preparesSpares: Bool = true
+    segmentBytes: Int = defaultSegmentBytes, preparesSpares: Bool = true, fillsSpares: Bool = true
   ) throws(StorageError) {
     precondition(segmentBytes % 4096 == 0 && segmentBytes >= 8192, "segments of \(segmentBytes) bytes")
     self.directory = directory
@@ -86,7 +87,7 @@ public final class WriteAheadLog: RaftLog, @unchecked Sendable {
     let found = names.compactMap { SegmentFile.generation(ofName: $0) }.sorted()
     spares = try SpareSegments(
       adopting: names, lastGeneration: found.last, in: directory, fileSystem: fileSystem,
-      segmentBytes: segmentBytes, hasThread: preparesSpares)
+      segmentBytes: segmentBytes, hasThread: preparesSpares, fills: fillsSpares)
     if found.isEmpty {
       let header = SegmentHeader(
         sectors: UInt32(firstSegmentBytes / Sector.bytes), firstIndex: LogIndex(1), previousTerm: .zero)
