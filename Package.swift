@@ -114,8 +114,7 @@ let package = Package(
         .product(name: "DequeModule", package: "swift-collections"),
         .product(name: "HeapModule", package: "swift-collections"),
       ],
-      // Its tests use internal declarations, also in release. No library product contains this target.
-      swiftSettings: strict + [.unsafeFlags(["-enable-testing"])]),
+      swiftSettings: strict),
     .target(
       name: "StreamDiffService",
       dependencies: [
@@ -221,11 +220,14 @@ let package = Package(
       name: "ReleasedAPI",
       dependencies: ["StreamDiffSync", "StreamDiffService", .product(name: "Logging", package: "swift-log")],
       path: "Tests/Fixtures/c67f3fa/API", packageAccess: false),
+    .target(
+      name: "ReleasedAPI_0_3", dependencies: ["StreamDiffSync", "StreamDiffService"],
+      path: "Tests/Fixtures/374da6fe/API", packageAccess: false),
     .target(name: "CTestWidth", path: "Tests/CTestWidth"),
     .testTarget(
       name: "ServiceTests",
       dependencies: [
-        "CTestWidth", "ReleasedAPI",
+        "CTestWidth", "ReleasedAPI", "ReleasedAPI_0_3",
         "Simulator", "StreamDiffService", "StreamDiffTransport", "StreamDiffReplica", "StreamDiffWire",
         "StreamDiffStorage", "StreamDiffCore",
         .product(name: "NIOCore", package: "swift-nio"),
@@ -236,8 +238,8 @@ let package = Package(
   ]
 )
 
-// Optimizing these tests takes longer than running them unoptimized. CoreTests and StorageTests contain simulations.
-for target in package.targets where target.isTest && !["CoreTests", "StorageTests"].contains(target.name) {
+// Optimizing these tests takes longer than running them unoptimized. CoreTests contains simulations.
+for target in package.targets where target.isTest && target.name != "CoreTests" {
   target.swiftSettings?.append(.unsafeFlags(["-Onone"], .when(configuration: .release)))
 }
 

@@ -1,9 +1,8 @@
 import StreamDiffCore
+import StreamDiffRepository
 import StreamDiffSync
 import Synchronization
 import Testing
-
-@testable import StreamDiffRepository
 
 @Suite struct BackupTests {
   private static let first: ModelState = [

@@ -1,7 +1,6 @@
 import StreamDiffCore
+import StreamDiffRepository
 import Testing
-
-@testable import StreamDiffRepository
 
 @Suite struct DeadlineManifestTests {
   private static func keyspace(_ name: String, _ kind: KeyspaceKind = .plain, entries: Int = 1)

@@ -1,8 +1,7 @@
 import StreamDiffCore
+import StreamDiffRepository
 import StreamDiffSync
 import Testing
-
-@testable import StreamDiffRepository
 
 enum Protection: CaseIterable {
   case none, signed, encrypted, both

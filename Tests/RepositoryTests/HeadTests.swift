@@ -1,8 +1,7 @@
 import Foundation
 import StreamDiffCore
+import StreamDiffRepository
 import Testing
-
-@testable import StreamDiffRepository
 
 @Suite("The head of a repository")
 struct HeadTests {

@@ -1,9 +1,8 @@
 import Foundation
 import StreamDiffCore
+import StreamDiffRepository
 import StreamDiffSync
 import Testing
-
-@testable import StreamDiffRepository
 
 @Suite("Layers of a repository")
 struct LayerTests {

@@ -1,7 +1,6 @@
 import StreamDiffCore
+import StreamDiffRepository
 import Synchronization
-
-@testable import StreamDiffRepository
 
 /// An object store in memory, with faults. `client` returns another connection to the same objects.
 final class MemoryStore: ObjectStore {

@@ -1,7 +1,6 @@
 import StreamDiffCore
+import StreamDiffRepository
 import Testing
-
-@testable import StreamDiffRepository
 
 @Suite struct MergePolicyTests {
   /// Rounds of changes to different keys, so that a merged layer is as large as its parts.

@@ -1,9 +1,8 @@
 import StreamDiffCore
+import StreamDiffRepository
 import StreamDiffSync
 import Synchronization
 import Testing
-
-@testable import StreamDiffRepository
 
 /// Plain keyspaces by name, as text.
 typealias ModelState = [String: [String: String]]

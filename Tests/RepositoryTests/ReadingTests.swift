@@ -1,9 +1,8 @@
 import Foundation
 import StreamDiffCore
+import StreamDiffRepository
 import StreamDiffSync
 import Testing
-
-@testable import StreamDiffRepository
 
 struct ReadingTests {
   /// The record of a directory with mode 0755.

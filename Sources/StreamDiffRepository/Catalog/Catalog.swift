@@ -19,7 +19,7 @@ package struct Catalog: Sendable {
 
   package var isEncrypted: Bool { repository.keys.encryption != nil }
 
-  var codec: ObjectCodec { ObjectCodec(repository: head.id, encryption: repository.keys.encryption) }
+  package var codec: ObjectCodec { ObjectCodec(repository: head.id, encryption: repository.keys.encryption) }
 
   // MARK: Reading
 

@@ -1,4 +1,4 @@
-import StreamDiffCore
+package import StreamDiffCore
 import StreamDiffSync
 
 /// The stored bytes of one pack of an index. A large one waits in a temporary file, so that an index of any size takes
@@ -40,11 +40,11 @@ extension SpillFile {
 }
 
 /// One layer whose table and index are on this machine. Its values stay in the storage.
-final class LayerReader: Sendable {
+package final class LayerReader: Sendable {
   let layer: RepositoryManifest.Layer
-  let table: LayerTable
+  package let table: LayerTable
   /// Tells the layer's blocks and pages from those of others in the caches.
-  let id: Digest
+  package let id: Digest
   private let index: [IndexPack]
   private let source: ObjectSource
   private let codec: ObjectCodec
@@ -57,7 +57,9 @@ final class LayerReader: Sendable {
     id = SHA256.digest(layer.table.flatMap(\.digest.bytes))
   }
 
-  convenience init(opening layer: RepositoryManifest.Layer, _ source: ObjectSource, _ codec: ObjectCodec)
+  package convenience init(
+    opening layer: RepositoryManifest.Layer, _ source: ObjectSource, _ codec: ObjectCodec
+  )
     async throws
   {
     let table = try await Self.table(of: layer, source, codec)

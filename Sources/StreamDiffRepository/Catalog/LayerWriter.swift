@@ -5,7 +5,7 @@ import Synchronization
 
 /// A layer that this process has written. Its index is still here, so reading its records takes no request.
 package struct WrittenLayer: Sendable {
-  let reader: LayerReader
+  package let reader: LayerReader
 
   package var layer: RepositoryManifest.Layer { reader.layer }
 }

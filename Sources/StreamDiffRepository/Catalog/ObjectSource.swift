@@ -1,18 +1,20 @@
-import StreamDiffCore
+package import StreamDiffCore
 import StreamDiffSync
 
 /// Fetches immutable objects, and checks them before anything decodes or caches them.
-final class ObjectSource: Sendable {
+package final class ObjectSource: Sendable {
   /// A block or a page of a layer.
-  struct Key: Hashable {
+  package struct Key: Hashable {
     /// See `LayerReader.id`.
     let layer: Digest
     let number: Int
+
+    package init(layer: Digest, number: Int) { (self.layer, self.number) = (layer, number) }
   }
 
   let store: any ObjectStore
   /// Decoded pages and blocks of all layers, so that memory does not grow with the number of keyspaces.
-  let pages = RecentCache<Key, IndexPage>(bytes: 24 << 20)
+  package let pages = RecentCache<Key, IndexPage>(bytes: 24 << 20)
   let blocks = RecentCache<Key, [UInt8]>(bytes: 40 << 20)
   private let cache: IndexCache?
 
@@ -21,7 +23,7 @@ final class ObjectSource: Sendable {
     cache = cacheDirectory.map(IndexCache.init)
   }
 
-  func object(_ object: ObjectReference) async throws -> [UInt8] {
+  package func object(_ object: ObjectReference) async throws -> [UInt8] {
     let stored = try await request(object) { try await store.get(object.name, limit: object.bytes).bytes }
     try await CodecThreads.pool.run { try object.check(stored) }
     return stored

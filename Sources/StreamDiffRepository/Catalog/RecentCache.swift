@@ -1,7 +1,7 @@
 import Synchronization
 
 /// Keeps the most recently used values, up to a total size.
-final class RecentCache<Key: Hashable & Sendable, Value: Sendable>: Sendable {
+package final class RecentCache<Key: Hashable & Sendable, Value: Sendable>: Sendable {
   private struct State {
     var entries: [Key: (value: Value, bytes: Int, lastUse: UInt64)] = [:]
     var bytes = 0
@@ -13,7 +13,7 @@ final class RecentCache<Key: Hashable & Sendable, Value: Sendable>: Sendable {
 
   init(bytes: Int) { capacity = bytes }
 
-  func value(for key: Key) -> Value? {
+  package func value(for key: Key) -> Value? {
     state.withLock { state in
       guard let position = state.entries.index(forKey: key) else { return nil }
       state.clock += 1

@@ -9,7 +9,7 @@ package final class Repository: Sendable {
 
   package let store: any ObjectStore
   package let keys: RepositoryKeys
-  let source: ObjectSource
+  package let source: ObjectSource
   /// The manifest that was read or written last. A writer needs it again for the next version.
   let lastManifest = Mutex<(object: ObjectReference, manifest: RepositoryManifest)?>(nil)
   let memory: HeadMemory

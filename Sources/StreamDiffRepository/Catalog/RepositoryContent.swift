@@ -32,7 +32,7 @@ package struct RepositoryContent: SyncSource, DeltaBase {
   }
   /// The base first.
   package var layers: [RepositoryManifest.Layer] { merged.readers.map(\.layer) }
-  var readers: [LayerReader] { merged.readers }
+  package var readers: [LayerReader] { merged.readers }
 
   // MARK: Other layers
 
@@ -52,7 +52,7 @@ package struct RepositoryContent: SyncSource, DeltaBase {
     return content
   }
 
-  func changed(to readers: [LayerReader], kind: KeyspaceKind) async throws -> RepositoryContent {
+  package func changed(to readers: [LayerReader], kind: KeyspaceKind) async throws -> RepositoryContent {
     let next = MergedIndex(readers: readers)
     return RepositoryContent(
       kind, next, tree: try await CodecThreads.pool.run { try next.tree(from: tree, of: merged) })

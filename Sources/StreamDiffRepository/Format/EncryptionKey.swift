@@ -48,19 +48,19 @@ package enum ObjectKind: String, Sendable {
 
 /// AES-256-GCM under the key of one object. The nonce is the block's number and whether it is the last one, so blocks can
 /// be neither reordered nor cut off (the STREAM construction of Hoang, Reyhanitabar, Rogaway and Vizár, 2015).
-struct ObjectCipher {
+package struct ObjectCipher {
   static let saltBytes = 32
   static let tagBytes = 16
 
   private let key: [UInt8]
 
   /// - Parameter salt: random, and drawn for this object alone.
-  init(_ master: EncryptionKey, salt: [UInt8], kind: ObjectKind, repository: RepositoryID) {
+  package init(_ master: EncryptionKey, salt: [UInt8], kind: ObjectKind, repository: RepositoryID) {
     key = master.derived(salt: salt, info: kind.context + repository.bytes)
   }
 
   /// - Returns: the ciphertext, then the tag.
-  func seal(_ plain: ArraySlice<UInt8>, block: Int = 0, isLast: Bool = true, associated: [UInt8] = [])
+  package func seal(_ plain: ArraySlice<UInt8>, block: Int = 0, isLast: Bool = true, associated: [UInt8] = [])
     -> [UInt8]
   {
     let context = begin(block: block, isLast: isLast, associated: associated, encrypts: true)
@@ -74,7 +74,9 @@ struct ObjectCipher {
   }
 
   /// - Returns: `nil` unless `seal` returned these bytes under the same key and arguments.
-  func open(_ sealed: ArraySlice<UInt8>, block: Int = 0, isLast: Bool = true, associated: [UInt8] = [])
+  package func open(
+    _ sealed: ArraySlice<UInt8>, block: Int = 0, isLast: Bool = true, associated: [UInt8] = []
+  )
     -> [UInt8]?
   {
     guard sealed.count >= Self.tagBytes else { return nil }

@@ -7,10 +7,12 @@ enum RepositoryFeature: String {
 }
 
 /// Writes the fields of which all objects consist. Numbers are LEB128 varints.
-struct FieldWriter {
-  private(set) var bytes: [UInt8] = []
+package struct FieldWriter {
+  package private(set) var bytes: [UInt8] = []
 
-  mutating func number(_ number: UInt64) {
+  package init() {}
+
+  package mutating func number(_ number: UInt64) {
     var rest = number
     while rest >= 0x80 {
       bytes.append(UInt8(truncatingIfNeeded: rest) | 0x80)
@@ -19,7 +21,7 @@ struct FieldWriter {
     bytes.append(UInt8(rest))
   }
 
-  mutating func number(_ number: Int) { self.number(UInt64(number)) }
+  package mutating func number(_ number: Int) { self.number(UInt64(number)) }
   mutating func flag(_ flag: Bool) { number(flag ? 1 : 0) }
   mutating func digest(_ digest: Digest) { digest.append(to: &bytes) }
   mutating func raw(_ raw: some Collection<UInt8>) { bytes += raw }

@@ -5,8 +5,8 @@ import StreamDiffCore
 ///     packs of values | packs of the index | the first key of each page
 package struct LayerTable: Hashable, Sendable {
   /// The blocks of several packs, numbered from 0 across all of them.
-  struct Packs: Hashable, Sendable {
-    let all: [Pack]
+  package struct Packs: Hashable, Sendable {
+    package let all: [Pack]
     /// The number of each pack's first block.
     private let starts: [Int]
     let blockCount: Int
@@ -32,12 +32,12 @@ package struct LayerTable: Hashable, Sendable {
     }
   }
 
-  let values: Packs
-  let index: Packs
+  package let values: Packs
+  package let index: Packs
   /// In ascending order, one for each block of `index`.
-  let firstKeys: [[UInt8]]
+  package let firstKeys: [[UInt8]]
 
-  init(values: [Pack], index: [Pack], firstKeys: [[UInt8]]) {
+  package init(values: [Pack], index: [Pack], firstKeys: [[UInt8]]) {
     (self.values, self.index, self.firstKeys) = (Packs(values), Packs(index), firstKeys)
   }
 

@@ -40,7 +40,7 @@ package struct ObjectReference: Hashable, Sendable {
 
 /// `generation | SHA-256 | size`
 extension ObjectReference {
-  func write(to writer: inout FieldWriter) {
+  package func write(to writer: inout FieldWriter) {
     writer.number(generation)
     writer.digest(digest)
     writer.number(bytes)

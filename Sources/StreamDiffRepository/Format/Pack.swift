@@ -1,9 +1,9 @@
-import StreamDiffCore
+package import StreamDiffCore
 
 /// An object that consists of blocks, each of which can be fetched, checked and decoded alone.
 ///
 ///     [salt 32] | block | block | …
-struct Pack: Hashable, Sendable {
+package struct Pack: Hashable, Sendable {
   struct Block: Hashable, Sendable {
     /// Where the block is in the object.
     let range: Range<Int>
@@ -12,9 +12,9 @@ struct Pack: Hashable, Sendable {
     let digest: Digest
   }
 
-  let object: ObjectReference
+  package let object: ObjectReference
   /// Empty unless the repository is encrypted. The table repeats it, so that a ranged read needs no second request.
-  let salt: [UInt8]
+  package let salt: [UInt8]
   let blocks: [Block]
 }
 
@@ -52,7 +52,7 @@ extension Pack {
 }
 
 /// Compresses, encrypts and hashes the objects that a manifest refers to, and reverses that. Calls take CPU time.
-struct ObjectCodec: Sendable {
+package struct ObjectCodec: Sendable {
   /// Higher than the level of exports, because a layer is written once and may be fetched by many clients.
   static let level: Int32 = 3
   /// For the rest of a large layer, whose time matters more than its size.
@@ -61,13 +61,17 @@ struct ObjectCodec: Sendable {
   let repository: RepositoryID
   let encryption: EncryptionKey?
 
+  package init(repository: RepositoryID, encryption: EncryptionKey?) {
+    (self.repository, self.encryption) = (repository, encryption)
+  }
+
   private func cipher(salt: [UInt8], _ kind: ObjectKind) -> ObjectCipher? {
     encryption.map { ObjectCipher($0, salt: salt, kind: kind, repository: repository) }
   }
 
   private func freshSalt() -> [UInt8] { encryption == nil ? [] : randomBytes(ObjectCipher.saltBytes) }
 
-  func pack(_ plain: [[UInt8]], as kind: ObjectKind, generation: UInt64, level: Int32 = level)
+  package func pack(_ plain: [[UInt8]], as kind: ObjectKind, generation: UInt64, level: Int32 = level)
     throws(CodecError)
     -> (pack: Pack, stored: [UInt8])
   {

@@ -20,7 +20,7 @@ package enum RepositoryLimits {
   /// A table takes 38 bytes for each block of values, so these parts describe over a terabyte.
   static let tableParts = 32
   /// A block ends with the value that takes it to this size.
-  static let blockBytes = 256 << 10
+  package static let blockBytes = 256 << 10
   static let largestBlockBytes = blockBytes + Limits.valueBytes
   /// A page of an index ends with the entry that takes it to this size.
   static let pageBytes = 32 << 10
@@ -28,5 +28,5 @@ package enum RepositoryLimits {
   /// A pack ends with the block that takes it to this size before compression.
   static let packBytes = 8 << 20
   /// Counts, sizes, times and generations. Sums of a few thousand cannot overflow.
-  static let number = 1 << 50
+  package static let number = 1 << 50
 }

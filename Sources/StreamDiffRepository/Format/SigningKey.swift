@@ -139,7 +139,7 @@ func require(_ result: Int32, _ action: StaticString) {
   precondition(result == 1, "libcrypto cannot \(action)")
 }
 
-func randomBytes(_ count: Int) -> [UInt8] {
+package func randomBytes(_ count: Int) -> [UInt8] {
   var bytes = [UInt8](repeating: 0, count: count)
   require(RAND_bytes(&bytes, Int32(count)), "draw random bytes")
   return bytes

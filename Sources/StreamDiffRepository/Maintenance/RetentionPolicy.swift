@@ -42,7 +42,14 @@ package struct RetentionPolicy: Hashable, Sendable {
     package let time: UInt64
     package let keyspaces: [KeyspaceName]
     /// Those of `keyspaces` that have no entries.
-    package var emptyKeyspaces: [KeyspaceName] = []
+    package var emptyKeyspaces: [KeyspaceName]
+
+    package init(number: UInt64, time: UInt64, keyspaces: [KeyspaceName], emptyKeyspaces: [KeyspaceName] = [])
+    {
+      (self.number, self.time, self.keyspaces, self.emptyKeyspaces) = (
+        number, time, keyspaces, emptyKeyspaces
+      )
+    }
   }
 
   /// How many of the newest versions stay.

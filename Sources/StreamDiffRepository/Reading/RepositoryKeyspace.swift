@@ -1,4 +1,4 @@
-import StreamDiffCore
+package import StreamDiffCore
 import StreamDiffSync
 import Synchronization
 
@@ -113,7 +113,7 @@ final class RepositoryKeyspace: StoredKeyspace {
 extension RepositoryManifest.Keyspace {
   /// The patches with the fewest bytes that lead from `root` to this keyspace's root. None if there are no such patches,
   /// or if they are larger than all layers together.
-  func patchChain(from root: Digest) -> [RepositoryManifest.Patch] {
+  package func patchChain(from root: Digest) -> [RepositoryManifest.Patch] {
     var routes: [Digest: (bytes: Int, chain: [RepositoryManifest.Patch])] = [position.root: (0, [])]
     for patch in patches.reversed() {
       guard let rest = routes[patch.to] else { continue }

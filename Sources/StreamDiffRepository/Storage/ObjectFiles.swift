@@ -1,13 +1,13 @@
 import Glibc
 import StreamDiffCore
-import StreamDiffSync
+package import StreamDiffSync
 
 /// The blocking file operations of a `DirectoryStore`.
-struct ObjectFiles: Sendable {
+package struct ObjectFiles: Sendable {
   /// A synced file that does not have its final name yet. Its lock shows that the writer is alive.
-  struct Upload: Sendable {
-    let name: String
-    let file: OpenFile
+  package struct Upload: Sendable {
+    package let name: String
+    package let file: OpenFile
   }
 
   private static let lockName = "tmp/lock"
@@ -16,6 +16,8 @@ struct ObjectFiles: Sendable {
 
   let address: RepositoryAddress
   let root: String
+
+  package init(address: RepositoryAddress, root: String) { (self.address, self.root) = (address, root) }
 
   // MARK: Reading
 
@@ -64,7 +66,7 @@ struct ObjectFiles: Sendable {
 
   // MARK: Writing
 
-  func stage(_ bytes: [UInt8], for name: String) throws -> Upload {
+  package func stage(_ bytes: [UInt8], for name: String) throws -> Upload {
     try createDirectory(Self.parent(of: "\(root)/\(name)"))
     try createDirectory("\(root)/tmp")
     let upload = try createUpload()

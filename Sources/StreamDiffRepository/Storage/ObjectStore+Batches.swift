@@ -42,7 +42,7 @@ extension ObjectStore {
 }
 
 extension RepositoryAddress {
-  var tooManyObjects: ObjectStoreError {
+  package var tooManyObjects: ObjectStoreError {
     ObjectStoreError(
       .failed,
       "\(self) lists more than \(StorageLimits.listedObjects) objects; give the repository a prefix of its own"

@@ -64,7 +64,7 @@ extension RepositoryAddress {
     ObjectStoreError(.preconditionFailed, "\(describe(name)) was changed by another writer")
   }
 
-  func validate(_ name: String) throws(ObjectStoreError) {
+  package func validate(_ name: String) throws(ObjectStoreError) {
     guard ObjectName.isValid(name) else {
       throw ObjectStoreError(.failed, "\(self): '\(printable(name.utf8))' is not a valid object name")
     }

@@ -3,7 +3,7 @@ extension RepositoryAddress {
   /// - Throws: `ClientFailure` if the settings for S3 are invalid.
   package func open() throws -> any ObjectStore { try open(in: .process) }
 
-  func open(
+  package func open(
     in environment: StorageEnvironment, sender: (CertificateAuthorities) -> any HTTPSender = CurlSender.init
   ) throws -> any ObjectStore {
     switch location {

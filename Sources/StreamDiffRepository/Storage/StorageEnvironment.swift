@@ -3,7 +3,7 @@ import StreamDiffCore
 import StreamDiffSync
 
 /// The variables and files that configure a store.
-struct StorageEnvironment: Sendable {
+package struct StorageEnvironment: Sendable {
   static let process = StorageEnvironment(
     variable: { name in getenv(name).map { PathText.string(cString: $0) } }, file: readFile,
     accountHome: { Self.accountHome })
@@ -12,7 +12,14 @@ struct StorageEnvironment: Sendable {
   /// Returns the content of a file, or `nil` if it does not exist.
   let file: @Sendable (String) throws -> [UInt8]?
   /// Returns the home directory that the user database names.
-  var accountHome: @Sendable () -> String? = { nil }
+  let accountHome: @Sendable () -> String?
+
+  package init(
+    variable: @escaping @Sendable (String) -> String?, file: @escaping @Sendable (String) throws -> [UInt8]?,
+    accountHome: @escaping @Sendable () -> String? = { nil }
+  ) {
+    (self.variable, self.file, self.accountHome) = (variable, file, accountHome)
+  }
 
   /// Services often run without `HOME`.
   var home: String? { variable("HOME").flatMap { $0.hasPrefix("/") ? $0 : nil } ?? accountHome() }

@@ -2,9 +2,9 @@
 ///
 /// Few layers keep reads cheap, and few merges keep uploads small. A merge therefore waits until it moves every change into a
 /// layer several times as large, as size-tiered compaction does.
-enum MergePolicy {
+package enum MergePolicy {
   /// The most layers that a round builds on.
-  static let layerLimit = 32
+  package static let layerLimit = 32
   /// The factor by which a merged layer outweighs its largest part.
   private static let growth = 6
   /// The factor by which all layers may outweigh the live content.
@@ -14,7 +14,7 @@ enum MergePolicy {
   /// - Parameters:
   ///   - sizes: the bytes of keys and values in each layer, the base first.
   ///   - liveBytes: the bytes of keys and values that the keyspace is about to have.
-  static func keptLayers(of sizes: [Int], liveBytes: Int) -> Int {
+  package static func keptLayers(of sizes: [Int], liveBytes: Int) -> Int {
     guard sizes.reduce(0, +) / waste <= liveBytes else { return 0 }
     var kept = sizes.count
     var cheapest = (kept: 0, bytesPerLayer: Int.max)

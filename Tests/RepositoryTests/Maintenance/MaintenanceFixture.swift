@@ -1,8 +1,7 @@
 import StreamDiffCore
+import StreamDiffRepository
 import StreamDiffSync
 import Testing
-
-@testable import StreamDiffRepository
 
 /// A signed repository in memory, and what each of its versions must contain.
 struct MaintainedRepository {

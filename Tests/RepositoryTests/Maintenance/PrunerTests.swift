@@ -1,8 +1,7 @@
 import StreamDiffCore
+import StreamDiffRepository
 import Synchronization
 import Testing
-
-@testable import StreamDiffRepository
 
 @Suite struct PrunerTests {
   @Test(

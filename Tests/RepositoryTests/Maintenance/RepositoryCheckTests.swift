@@ -1,7 +1,6 @@
 import StreamDiffCore
+import StreamDiffRepository
 import Testing
-
-@testable import StreamDiffRepository
 
 @Suite struct RepositoryCheckTests {
   @Test("A check reads each object once", arguments: [false, true])

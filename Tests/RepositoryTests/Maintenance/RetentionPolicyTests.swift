@@ -1,7 +1,6 @@
 import StreamDiffCore
+import StreamDiffRepository
 import Testing
-
-@testable import StreamDiffRepository
 
 @Suite struct RetentionPolicyTests {
   private static func time(_ text: String) throws -> UInt64 {

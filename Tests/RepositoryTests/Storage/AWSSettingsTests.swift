@@ -1,8 +1,7 @@
 import Foundation
+import StreamDiffRepository
 import StreamDiffSync
 import Testing
-
-@testable import StreamDiffRepository
 
 struct AWSSettingsTests {
   private func settings(

@@ -1,10 +1,9 @@
 import Foundation
 import StreamDiffCore
+import StreamDiffRepository
 import StreamDiffSync
 import Synchronization
 import Testing
-
-@testable import StreamDiffRepository
 
 /// The stores for S3 and the web, with scripted responses in place of a network.
 struct HTTPStoreTests {

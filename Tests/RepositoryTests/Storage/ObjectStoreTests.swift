@@ -1,9 +1,8 @@
 import Foundation
 import StreamDiffCore
+import StreamDiffRepository
 import StreamDiffSync
 import Testing
-
-@testable import StreamDiffRepository
 
 /// The code of the `ObjectStoreError` that `body` throws, or `nil` if it succeeds.
 func storeErrorCode<Value>(_ body: () async throws -> Value) async throws -> ObjectStoreError.Code? {

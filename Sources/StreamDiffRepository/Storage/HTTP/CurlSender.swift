@@ -55,7 +55,7 @@ final class CurlSender: HTTPSender {
 }
 
 /// The certificates that an HTTPS server must chain to. Without a file or a directory, libcurl's defaults apply.
-struct CertificateAuthorities: Equatable {
+package struct CertificateAuthorities: Equatable {
   /// Where Debian, Fedora and SUSE keep theirs. A bundled libcurl knows only the place of the system that built it.
   private static let systemFiles = [
     "/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/ca-bundle.pem",

@@ -1,31 +1,31 @@
-struct HTTPRequest: Sendable {
-  enum Method: String {
+package struct HTTPRequest: Sendable {
+  package enum Method: String {
     case get = "GET"
     case put = "PUT"
     case delete = "DELETE"
   }
 
-  var method = Method.get
+  package var method = Method.get
   /// Percent-encoded, with its query in the order that a signature needs.
-  var url: String
-  var headers: [String: String] = [:]
-  var body: [UInt8] = []
+  package var url: String
+  package var headers: [String: String] = [:]
+  package var body: [UInt8] = []
   /// The SHA-256 of `body` in hexadecimal, if the caller knows it.
   var bodyDigest: String?
   /// The transfer stops when the body of a successful response exceeds this many bytes.
-  var responseLimit = StorageLimits.errorBodyBytes
+  package var responseLimit = StorageLimits.errorBodyBytes
   /// Whether a second delivery is harmless. A conditional put would fail its own condition.
   var isRepeatable = true
-  var followsRedirects = false
+  package var followsRedirects = false
   /// Signs the request with AWS Signature Version 4.
-  var signer: (credentials: AWSCredentials, region: String)?
+  package var signer: (credentials: AWSCredentials, region: String)?
   /// Counts the bytes of the response as they arrive.
   var meter: StorageMeter?
 }
 
-struct HTTPResponse: Sendable {
+package struct HTTPResponse: Sendable {
   /// The only headers that are kept.
-  enum Header: String, CaseIterable {
+  package enum Header: String, CaseIterable {
     case etag
     case contentRange = "content-range"
     case retryAfter = "retry-after"
@@ -34,9 +34,13 @@ struct HTTPResponse: Sendable {
 
   var status: Int
   var headers: [Header: String] = [:]
-  var body: [UInt8] = []
+  package var body: [UInt8] = []
   /// Whether the body went on beyond the request's limit.
-  var exceedsLimit = false
+  package var exceedsLimit = false
+
+  package init(status: Int, headers: [Header: String] = [:], body: [UInt8] = [], exceedsLimit: Bool = false) {
+    (self.status, self.headers, self.body, self.exceedsLimit) = (status, headers, body, exceedsLimit)
+  }
 
   var isSuccess: Bool { (200..<300).contains(status) }
 
@@ -47,8 +51,8 @@ struct HTTPResponse: Sendable {
 }
 
 /// A request that ended without a complete response.
-struct HTTPFailure: Error, Equatable {
-  enum Cause {
+package struct HTTPFailure: Error, Equatable {
+  package enum Cause {
     /// The name did not resolve, or the connection failed or broke.
     case network
     case timeout
@@ -63,10 +67,14 @@ struct HTTPFailure: Error, Equatable {
   var wasSent: Bool
   var detail: String
   var isInHandshake = false
+
+  package init(cause: Cause, wasSent: Bool, detail: String, isInHandshake: Bool = false) {
+    (self.cause, self.wasSent, self.detail, self.isInHandshake) = (cause, wasSent, detail, isInHandshake)
+  }
 }
 
 /// Delivers one request once.
-protocol HTTPSender: Sendable {
+package protocol HTTPSender: Sendable {
   /// - Throws: `HTTPFailure` or `CancellationError`.
   func send(_ request: HTTPRequest) async throws -> HTTPResponse
 }

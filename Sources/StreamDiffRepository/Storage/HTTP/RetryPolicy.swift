@@ -1,7 +1,7 @@
-import StreamDiffCore
+package import StreamDiffCore
 
 /// Decides whether and when one request is sent again.
-struct RetryPolicy {
+package struct RetryPolicy {
   /// What one attempt tells about the next.
   enum Setback: Equatable {
     /// The request had no effect: it was not sent, or the server declined it.
@@ -13,7 +13,7 @@ struct RetryPolicy {
   }
 
   /// About 20 seconds in all.
-  static let patient = Backoff(from: .milliseconds(100), to: .seconds(8))
+  package static let patient = Backoff(from: .milliseconds(100), to: .seconds(8))
   /// For a server that has never responded, since its address is probably wrong. Less than a second in all.
   static let brief = Backoff(from: .milliseconds(100), to: .milliseconds(400))
   private static let timeouts = 3
@@ -26,11 +26,11 @@ struct RetryPolicy {
   /// Whether an attempt of a request that is not repeatable may have had its effect.
   private(set) var mayHaveApplied = false
 
-  init(isRepeatable: Bool) { self.isRepeatable = isRepeatable }
+  package init(isRepeatable: Bool) { self.isRepeatable = isRepeatable }
 
   /// - Parameter code: the error code of S3 in the body.
   /// - Returns: the delay before the next attempt, or `nil` if the response is final.
-  mutating func delay(
+  package mutating func delay(
     after response: HTTPResponse, code: String?, using random: inout some RandomNumberGenerator
   ) -> Duration? {
     guard let setback = Self.setback(status: response.status, code: code), allowsRetry(after: setback) else {
@@ -42,7 +42,7 @@ struct RetryPolicy {
 
   /// - Parameter hasResponded: whether the server has answered any request of this process.
   /// - Returns: the delay before the next attempt, or `nil` if the failure is final.
-  mutating func delay(
+  package mutating func delay(
     after failure: HTTPFailure, hasResponded: Bool, using random: inout some RandomNumberGenerator
   ) -> Duration? {
     guard allowsRetry(after: failure.wasSent ? .interrupted : .declined) else { return nil }

@@ -1,31 +1,35 @@
 import StreamDiffCore
 import StreamDiffSync
 
-struct AWSCredentials: Equatable, CustomStringConvertible {
-  let accessKey: String
+package struct AWSCredentials: Equatable, CustomStringConvertible {
+  package let accessKey: String
   let secretKey: String
   let sessionToken: String?
 
+  package init(accessKey: String, secretKey: String, sessionToken: String?) {
+    (self.accessKey, self.secretKey, self.sessionToken) = (accessKey, secretKey, sessionToken)
+  }
+
   /// Keeps the secrets out of messages.
-  var description: String { "AWS credentials" }
+  package var description: String { "AWS credentials" }
 }
 
 /// The settings that the AWS tools read: variables first, then the profile in the shared files. No other source of
 /// credentials is asked, in particular not the instance metadata service.
-struct AWSSettings: Equatable {
+package struct AWSSettings: Equatable {
   /// Settings of a profile whose credentials come from another service or program.
   private static let indirectSources = [
     "role_arn", "credential_process", "sso_session", "sso_start_url", "login_session",
   ]
 
   /// `nil` for anonymous requests.
-  let credentials: AWSCredentials?
-  let region: String
+  package let credentials: AWSCredentials?
+  package let region: String
   /// `nil` for AWS itself.
-  let endpoint: String?
-  let certificateFile: String?
+  package let endpoint: String?
+  package let certificateFile: String?
 
-  init(_ environment: StorageEnvironment) throws {
+  package init(_ environment: StorageEnvironment) throws {
     let fromVariables = try Self.credentials(in: "the environment") { environment[$0.uppercased()] }
     let named = environment["AWS_PROFILE"] ?? environment["AWS_DEFAULT_PROFILE"]
     let name = named ?? "default"
