@@ -31,6 +31,12 @@ def suite(name, **environment):
     return [["env", *(f"{key}={value}" for key, value in environment.items()), *swift]]
 
 
+def module(name: str, **environment: int) -> list[list[str]]:
+    """A pytest file of tools/tests, with the size that the environment sets."""
+    pytest = [*PYTHON, "-m", "pytest", "-q", str(ROOT / f"tools/tests/test_{name}.py")]
+    return [["env", *(f"{key}={value}" for key, value in environment.items()), *pytest]]
+
+
 def fuzz(executions):
     return [[*PYTHON, str(ROOT / "tools/fuzz"), "--engine", "mutator", "--executions", str(executions)]]
 
@@ -61,6 +67,11 @@ LAWS = {
     "chaos": program("chaos"),
     "simulated_groups": program("simulated_groups"),
     "replayed_seeds": program("replayed_seeds"),
+    "export_flips": module("backup", STREAMDIFF_EXPORT_FLIPS=200),
+    "interrupted_prunes": module("repository_maintenance", STREAMDIFF_REQUEST_STEP=1),
+    "large_deletion": module("disk_space", STREAMDIFF_DELETED_MIB=200),
+    "upgrades": module("upgrade", STREAMDIFF_UPGRADES=10),
+    "archives": module("archive", STREAMDIFF_ARCHIVE_ROUNDS=12),
     "fuzz": fuzz(10_800_000),
 }
 

@@ -11,7 +11,7 @@ def check_health(work: Path, old: Path, new: Path) -> None:
     """Shows each member's version, and replaces an old survivor's advice to remove members without a quorum."""
     binaries = [old, old, new]
     with mixed_group(work, binaries) as group:
-        wait_until(lambda: run("health", server=group, codes=None).returncode == 0, 60, "a healthy group", pause=0.1)
+        eventually("health", server=group)
         shown = [member["version"] for member in run_json("health", server=group, codes=(0, 1))["members"]]
         require(shown == [run("--version", binary=each).stdout.strip() for each in binaries], f"versions {shown}")
         survivor, *others = group.replicas

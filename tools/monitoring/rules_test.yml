@@ -2,6 +2,7 @@
 # Each alert's input is healthy for an hour, when the alert must be silent, and then turns bad.
 rule_files: [rules.yml]
 group_eval_order: [streamdiff-recording, streamdiff-alerts]
+evaluation_interval: 5m
 tests:
   - interval: 1m
     input_series:

@@ -1,7 +1,6 @@
 """Migrations lose and repeat no acknowledged write when leaders die and links to the store fail."""
 
 import contextlib
-import os
 import re
 import signal
 import time
@@ -28,10 +27,7 @@ from streamdiff_tools import run, wait_until
 
 each_store = pytest.mark.parametrize("store", KINDS, indirect=True)
 ENTRIES = {b"app/%d" % number: b"value" for number in range(200)}
-# Each migration makes its store both the owner and the copy, so the first two cover both roles of both products.
-KILLED_MIGRATIONS = [("etcd", "--from"), ("cluster", "--to"), ("etcd", "--to"), ("redis", "--from")][
-    : int(os.environ.get("STREAMDIFF_KILLED_MIGRATIONS", 2))
-]
+KILLED_MIGRATIONS = [("etcd", "--from"), ("cluster", "--to"), ("etcd", "--to"), ("redis", "--from")]
 
 
 @pytest.fixture

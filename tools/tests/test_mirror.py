@@ -1,7 +1,6 @@
 """`streamdiff mirror` between real servers."""
 
 import contextlib
-import itertools
 import json
 import os
 import random
@@ -22,8 +21,6 @@ from proxy_faults import Hold
 from replica_group import Group
 from streamdiff_tools import Server, keyspace, ndjson, run, run_json, status, wait_until
 from tcp_proxy import Proxy
-
-KILL_ROUNDS = int(os.environ.get("STREAMDIFF_MIRROR_KILLS", 2))
 
 
 @pytest.fixture
@@ -87,7 +84,7 @@ def test_groups_converge_under_load_while_leaders_and_mirror_are_killed(tmp_path
         other.leader()
         process = FollowingMirror(tmp_path, group, other)
         with load(group, modules) as indexes:
-            for victims in itertools.islice(itertools.cycle([[group], [other], [group, other]]), KILL_ROUNDS):
+            for victims in ([group], [other], [group, other]):
                 with process:
                     leaders = [each.leader() for each in victims]
                     for leader in leaders:
