@@ -7,7 +7,7 @@ failure counts as a verdict about data.
 import ast
 import re
 import subprocess
-import sys
+import sysconfig
 import traceback
 from collections.abc import Iterator
 from pathlib import Path
@@ -20,6 +20,8 @@ DATA_WORDS = frozenset(
     "root roots digest tree file files content value values entries get scan scanned pulled dump exists verify sound "
     "read lost missing acknowledged linearizable".split()
 )
+READS = frozenset({"get", "scan", "ls", "pull", "check", "verify"})
+LIBRARIES = tuple(sysconfig.get_path(name) for name in ("stdlib", "purelib", "platlib"))
 # Reading a command's messages is not reading data.
 MESSAGES = re.compile(r"\b(stderr|stdout|log)\.read_text\b")
 
@@ -43,10 +45,10 @@ class Unsettled(Failure):
 def failed_command(name: str, status: int, message: str) -> Failure:
     """The error for a client command that exited with an unexpected status.
 
-    0 means that a refusal did not happen, 2 that entries were left out, 3 that content differs, and a negative one a
-    signal. `get` exits with 1 for an absent key.
+    4 means that no server answered. 0 means that a refusal did not happen, 2 that entries were left out, 3 that content
+    differs, and a negative one a signal. A read that fails (1) or is refused (5) may have found data missing.
     """
-    is_unsettled = status in (4, 5) or (status == 1 and name not in ("get", "check", "verify"))
+    is_unsettled = status == 4 or (status in (1, 5) and name not in READS)
     return Unsettled(message) if is_unsettled else DataVerdict(message)
 
 
@@ -58,13 +60,16 @@ def is_repeatable(error: BaseException) -> bool:
         return True
     if isinstance(error, DataVerdict) or not isinstance(error, Failure | AssertionError | TimeoutError):
         return False
-    return not any(_looks_at_data(statement) for statement in _failed_statements(error))
+    try:
+        return not any(_looks_at_data(statement) for statement in _failed_statements(error))
+    except (OSError, SyntaxError, IndexError):  # the source has changed since it was loaded
+        return False
 
 
 def _failed_statements(error: BaseException) -> Iterator[ast.AST]:
     """The statement that each frame of our own code was running; of a compound statement, only its header."""
     for frame in traceback.extract_tb(error.__traceback__):
-        if frame.filename.startswith((sys.prefix, sys.base_prefix, "<")):
+        if frame.filename.startswith((*LIBRARIES, "<")):
             continue
         statements = [
             node
