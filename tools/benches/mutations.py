@@ -109,29 +109,29 @@ GROUP_MUTATIONS = [
     ),
     (
         "a write is acknowledged before a majority has synced it",
-        f"{REPLICA}/NodeLog.swift", "try disk.append(ready.entries) }\n    try disk.sync()", "try disk.append(ready.entries) }",
+        f"{REPLICA}/Node/NodeLog.swift", "try disk.append(ready.entries) }\n    try disk.sync()", "try disk.append(ready.entries) }",
     ),
     (
         "a lost proposal is answered as applied",
-        f"{REPLICA}/StateFeed.swift",
+        f"{REPLICA}/Node/StateFeed.swift",
         "proposal.completion(.failure(reason))",
         "proposal.completion(.success(Applied(index: firstPending.index, outcome: .none, view: nil)))",
     ),
     (
         "proposals outlive the leadership in which they were made",
-        f"{REPLICA}/StateFeed.swift", "for proposal in pending { proposal.completion(.failure(reason)) }\n    pending = []", "",
+        f"{REPLICA}/Node/StateFeed.swift", "for proposal in pending { proposal.completion(.failure(reason)) }\n    pending = []", "",
     ),
     (
         "the log is dropped before the state is flushed",
-        f"{REPLICA}/FlushWorker.swift", "let covered = try store.flush()", "let covered = store.appliedIndex",
+        f"{REPLICA}/Maintenance/FlushWorker.swift", "let covered = try store.flush()", "let covered = store.appliedIndex",
     ),
     (
         "a confirmed read does not wait for the state",
-        f"{REPLICA}/WaitingReads.swift", "if applied >= index {", "if applied >= .zero {",
+        f"{REPLICA}/Node/WaitingReads.swift", "if applied >= index {", "if applied >= .zero {",
     ),
     (
         "a follower's read does not wait for the state",
-        f"{REPLICA}/FollowerReads.swift", "entry.index <= applied {", "entry.index > .zero {",
+        f"{REPLICA}/Node/FollowerReads.swift", "entry.index <= applied {", "entry.index > .zero {",
     ),
     (
         "copies: what the log has behind a copy goes, although it is the same log",
@@ -157,7 +157,7 @@ GROUP_MUTATIONS = [
     ),
     (
         "copies: a damaged replica serves after a restart",
-        f"{REPLICA}/SteppedReplica.swift", "if log.state.needsCopy {", "if log.state.needsCopy, !hasPeers {",
+        f"{REPLICA}/Startup/SteppedReplica.swift", "if log.state.needsCopy {", "if log.state.needsCopy, !hasPeers {",
     ),
     (
         "copies: one on which nobody has agreed is a witness",
