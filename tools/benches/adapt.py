@@ -14,7 +14,7 @@ import statistics
 import sys
 from concurrent.futures import ThreadPoolExecutor
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
+sys.path += map(str, pathlib.Path(__file__).resolve().parents[1].glob("lib/*/"))
 import adaptation
 from adapt_picture import save
 from adaptation import KINDS, LINKS, Run

@@ -11,7 +11,7 @@ import argparse
 import pathlib
 import sys
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
+sys.path += map(str, pathlib.Path(__file__).resolve().parents[1].glob("lib/*/"))
 from etcd_catch_up import EtcdLaggingMember
 from lagging_member import ENTRY_BYTES, VALUE_BYTES, LaggingMember, allowed_bytes
 from replica_group import Group

@@ -15,7 +15,7 @@ import pathlib
 import subprocess
 import sys
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
+sys.path += map(str, pathlib.Path(__file__).resolve().parents[1].glob("lib/*/"))
 from memory import noise
 from streamdiff_tools import BINARY, Failure, main, require, scratch, trees
 

@@ -18,7 +18,7 @@ from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "lib"))
+sys.path += map(str, Path(__file__).resolve().parents[1].glob("lib/*/"))
 from follower_bytes import follower_cost
 from lab import Lab, command, served
 from rsync import Rsync

@@ -12,7 +12,7 @@ import pathlib
 import sys
 import time
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
+sys.path += map(str, pathlib.Path(__file__).resolve().parents[1].glob("lib/*/"))
 from lab import Lab, why_not
 from lagging_member import ENTRY_BYTES, LaggingMember, allowed_bytes
 from replica_group import Group

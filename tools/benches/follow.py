@@ -14,7 +14,7 @@ import sys
 import time
 from typing import NamedTuple
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
+sys.path += map(str, pathlib.Path(__file__).resolve().parents[1].glob("lib/*/"))
 from background_command import BackgroundCommand
 from streamdiff_tools import Server, main, processor_seconds, require, rss_anon, scratch, wait_until
 

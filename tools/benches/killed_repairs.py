@@ -13,7 +13,7 @@ import random
 import sys
 import time
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
+sys.path += map(str, pathlib.Path(__file__).resolve().parents[1].glob("lib/*/"))
 from lagging_member import ENTRY_BYTES, LaggingMember
 from peer_network import PeerNetwork
 from replica_group import Group

@@ -12,7 +12,7 @@ import sys
 import time
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "lib"))
+sys.path += map(str, Path(__file__).resolve().parents[1].glob("lib/*/"))
 
 import streamdiff_grpc
 from memory import MIB, Sampler

@@ -27,7 +27,7 @@ from pathlib import Path
 
 import grpc
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "lib"))
+sys.path += map(str, Path(__file__).resolve().parents[1].glob("lib/*/"))
 import raw_http2 as h2
 from mirrors import FollowingMirror, mirror_command
 from replica_group import Group

@@ -19,7 +19,7 @@ from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "lib"))
+sys.path += map(str, Path(__file__).resolve().parents[1].glob("lib/*/"))
 from member_patches import FORCED, counters
 from memory import MIB, Sampler, noise
 from replica_group import Group

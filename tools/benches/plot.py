@@ -8,7 +8,7 @@ import argparse
 import pathlib
 import sys
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
+sys.path += map(str, pathlib.Path(__file__).resolve().parents[1].glob("lib/*/"))
 from trace_plot import BadTrace, save
 
 

@@ -14,7 +14,7 @@ import statistics
 import sys
 import time
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
+sys.path += map(str, pathlib.Path(__file__).resolve().parents[1].glob("lib/*/"))
 from lagging_member import ENTRY_BYTES, LaggingMember
 from replica_group import Group
 from steady_writer import SteadyWriter, percentile, report

@@ -15,7 +15,7 @@ import statistics
 import sys
 import time
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
+sys.path += map(str, pathlib.Path(__file__).resolve().parents[1].glob("lib/*/"))
 from lab import Lab, served, why_not
 from streamdiff_tools import BINARY, main, require, scratch
 

@@ -12,7 +12,7 @@ import pathlib
 import random
 import sys
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
+sys.path += map(str, pathlib.Path(__file__).resolve().parents[1].glob("lib/*/"))
 from altered_state import Alteration
 from streamdiff_tools import Server, cache_directory, main, require, run, run_json, scratch, status
 

@@ -13,7 +13,7 @@ import statistics
 import sys
 import time
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
+sys.path += map(str, pathlib.Path(__file__).resolve().parents[1].glob("lib/*/"))
 from rsync import Rsync
 from streamdiff_tools import Server, main, processor_seconds, require, run_json, scratch, trees
 

@@ -15,7 +15,7 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "lib"))
+sys.path += map(str, Path(__file__).resolve().parents[1].glob("lib/*/"))
 from certificates import Authority
 from peers import c_peer
 from replica_group import Group

@@ -13,7 +13,7 @@ import statistics
 import subprocess
 import sys
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
+sys.path += map(str, pathlib.Path(__file__).resolve().parents[1].glob("lib/*/"))
 import monitoring_cost
 from peers import cpp_peer
 from streamdiff_tools import Server, free_port, main, require, scratch, status, wait_until

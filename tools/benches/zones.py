@@ -17,7 +17,7 @@ import time
 from concurrent.futures import ProcessPoolExecutor
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "lib"))
+sys.path += map(str, Path(__file__).resolve().parents[1].glob("lib/*/"))
 from lab import Lab, why_not
 from streamdiff_grpc import stubs
 from streamdiff_tools import main, require, run, scratch, wait_until

@@ -8,7 +8,7 @@ import socket
 import subprocess
 import sys
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
+sys.path += map(str, pathlib.Path(__file__).resolve().parents[1].glob("lib/*/"))
 from streamdiff_tools import BINARY, Server, main, require, require_data, run, scratch, status
 
 import h2.config

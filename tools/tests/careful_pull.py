@@ -17,7 +17,7 @@ import sys
 
 import grpc
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
+sys.path += map(str, pathlib.Path(__file__).resolve().parents[1].glob("lib/*/"))
 from careful_push import EXCLUDE, NEW, OLD, excluded, write
 from file_trees import read_tree
 from streamdiff_tools import BINARY, Server, keyspace, main, require, require_data, run, scratch

@@ -9,7 +9,7 @@ import os
 import pathlib
 import sys
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
+sys.path += map(str, pathlib.Path(__file__).resolve().parents[1].glob("lib/*/"))
 from file_trees import read_tree
 from proxy_faults import RandomCuts
 from streamdiff_tools import Server, keyspace, main, require, require_data, run, scratch, status

@@ -18,7 +18,7 @@ import shutil
 import subprocess
 import sys
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
+sys.path += map(str, pathlib.Path(__file__).resolve().parents[1].glob("lib/*/"))
 from streamdiff_tools import BINARY, Server, keyspace, main, require, require_data, run, run_json, scratch
 
 MEANINGLESS = ("LOG", "OPTIONS-", "IDENTITY", "spare-")

@@ -21,7 +21,7 @@ import threading
 
 import grpc
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
+sys.path += map(str, pathlib.Path(__file__).resolve().parents[1].glob("lib/*/"))
 from streamdiff_grpc import entry_digest, stubs
 from streamdiff_tools import Failure, Server, main, require, require_data, run, run_json, scratch, status
 

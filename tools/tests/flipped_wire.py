@@ -9,7 +9,7 @@ import pathlib
 import random
 import sys
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
+sys.path += map(str, pathlib.Path(__file__).resolve().parents[1].glob("lib/*/"))
 from streamdiff_tools import Server, keyspace, main, ndjson, require, require_data, run_json, scratch, status
 from tcp_proxy import Fault, Proxy
 

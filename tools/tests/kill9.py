@@ -12,7 +12,7 @@ import sys
 import threading
 import time
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
+sys.path += map(str, pathlib.Path(__file__).resolve().parents[1].glob("lib/*/"))
 from proxy_faults import Hold
 from streamdiff_tools import BINARY, Server, keyspace, main, ndjson, require, require_data, run, run_json, scratch, wait_until
 from tcp_proxy import Proxy

@@ -14,7 +14,7 @@ import random
 import subprocess
 import sys
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
+sys.path += map(str, pathlib.Path(__file__).resolve().parents[1].glob("lib/*/"))
 from streamdiff_tools import BINARY, main, require_data
 
 SEEDS = 200

@@ -9,6 +9,7 @@ import pytest
 
 from streamdiff_tools import ROOT
 
+LIBRARY = os.pathsep.join(map(str, ROOT.glob("tools/lib/*/")))
 HEADER = """
 import pathlib, signal, subprocess, sys, pytest
 from file_trees import read_tree
@@ -28,7 +29,7 @@ def run_suite(work, source, *flags, workers=0):
     (work / "test_planted.py").write_text(HEADER + textwrap.dedent(source))
     (work / "pytest.ini").write_text("[pytest]\naddopts = -p reruns -p no:cacheprovider\n")
     (work / "failures").touch()
-    environment = os.environ | {"PYTHONPATH": str(ROOT / "tools/lib"), "PYTEST_ADDOPTS": ""}
+    environment = os.environ | {"PYTHONPATH": LIBRARY, "PYTEST_ADDOPTS": ""}
 
     def python(*arguments):
         return subprocess.run(
@@ -113,5 +114,5 @@ def test_a_verdict_or_a_crash_fails_the_run_without_a_rerun(tmp_path):
 )
 def test_a_program_tells_by_its_status_whether_it_may_be_repeated(tmp_path, statement, status):
     (tmp_path / "program.py").write_text(f"from streamdiff_tools import *\ndef law():\n    {statement}\nmain(law)\n")
-    environment = os.environ | {"PYTHONPATH": str(ROOT / "tools/lib")}
+    environment = os.environ | {"PYTHONPATH": LIBRARY}
     assert subprocess.run([sys.executable, "-B", tmp_path / "program.py"], env=environment).returncode == status

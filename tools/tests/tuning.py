@@ -13,7 +13,7 @@ import signal
 import subprocess
 import sys
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
+sys.path += map(str, pathlib.Path(__file__).resolve().parents[1].glob("lib/*/"))
 from broken_disk_shim import shim
 from streamdiff_tools import BINARY, Failure, Server, main, require, run, run_json, scratch, wait_until
 

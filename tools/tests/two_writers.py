@@ -27,7 +27,7 @@ import sys
 import threading
 import time
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
+sys.path += map(str, pathlib.Path(__file__).resolve().parents[1].glob("lib/*/"))
 from streamdiff_tools import BINARY, DataVerdict, Failure, Server, main, require, require_data, run, scratch
 
 import grpc

@@ -4,7 +4,7 @@ import subprocess
 import tomllib
 from pathlib import Path
 
-TOOLS = Path(__file__).resolve().parents[1]
+TOOLS = Path(__file__).resolve().parents[2]
 SETTINGS = TOOLS / "pyproject.toml"
 PYTHON = TOOLS.parent / ".venv-tools/bin/python"
 
@@ -37,9 +37,9 @@ def ruff() -> list[str]:
 
 
 def mypy() -> list[str]:
-    """Tests need no annotations. Each folder is checked separately, because file names repeat between folders."""
-    folders: dict[Path, list[Path]] = {}
+    """Tests need no annotations. Each top folder is checked separately, because file names repeat between them."""
+    folders: dict[tuple[str, ...], list[Path]] = {}
     for path in checked_files():
         if path.parts[0] != "tests":
-            folders.setdefault(path.parent, []).append(path)
+            folders.setdefault(path.parent.parts[:1], []).append(path)
     return [fault for paths in folders.values() for fault in faults("mypy", "--no-error-summary", *paths)]

@@ -10,7 +10,8 @@ import re
 import sys
 from pathlib import Path
 
-TOOLS = Path(__file__).resolve().parents[1]
+TOOLS = Path(__file__).resolve().parents[2]
+IMPORT_PATH = [TOOLS / "tests", *TOOLS.glob("lib/*/")]
 IMPORT = re.compile(r"^(?:from|import) (\w+)", re.MULTILINE)
 # Scripts find other products next to the streamdiff binary.
 PRODUCT = re.compile(r'BINARY\.(?:parent / |with_name\()"([\w-]+)"')
@@ -58,7 +59,7 @@ def products(paths: list[Path]) -> list[str]:
         seen.add(path)
         text = path.read_text()
         found.update(PRODUCT.findall(text))
-        pending += [TOOLS / folder / f"{module}.py" for module in IMPORT.findall(text) for folder in ("lib", "tests")]
+        pending += [folder / f"{module}.py" for module in IMPORT.findall(text) for folder in IMPORT_PATH]
     return sorted(found)
 
 

@@ -5,7 +5,7 @@ import subprocess
 
 from streamdiff_tools import Server
 
-SOURCE = pathlib.Path(__file__).resolve().parents[1] / "tests/broken_disk.c"
+SOURCE = pathlib.Path(__file__).resolve().parents[2] / "tests/broken_disk.c"
 SMALL_DISK = """
 #define _GNU_SOURCE
 #include <dlfcn.h>

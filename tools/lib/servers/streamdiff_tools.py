@@ -20,7 +20,7 @@ import zipfile
 
 from verdicts import REPEATABLE_STATUS, DataVerdict, Failure, TimedOut, failed_command, is_repeatable
 
-ROOT = pathlib.Path(__file__).resolve().parents[2]
+ROOT = pathlib.Path(__file__).resolve().parents[3]
 BINARY = pathlib.Path(os.environ.get("STREAMDIFF_BIN", ROOT / ".build/release/streamdiff"))
 OLD, NEW = "1.43.100", "1.44.5"
 
