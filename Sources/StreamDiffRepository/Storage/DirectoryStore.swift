@@ -98,7 +98,7 @@ struct DirectoryStore: ObjectStore {
     do {
       return try await Self.threads.run(body)
     } catch let error as FileError {
-      throw ObjectStoreError(.failed, error.description)
+      throw error.code == .noSpace ? .full(error.description) : ObjectStoreError(.failed, error.description)
     }
   }
 }

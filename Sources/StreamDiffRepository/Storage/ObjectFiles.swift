@@ -241,8 +241,8 @@ package struct ObjectFiles: Sendable {
   /// Describes the system call that has just failed.
   private func failure(_ action: String, path: @autoclosure () -> String) -> ObjectStoreError {
     let number = errno
-    return ObjectStoreError(
-      [EACCES, EPERM, EROFS].contains(number) ? .denied : .failed,
-      "cannot \(action) \(printable(PathText.bytes(path()))): \(String(cString: strerror(number)))")
+    let detail = "cannot \(action) \(printable(PathText.bytes(path()))): \(String(cString: strerror(number)))"
+    if number == ENOSPC || number == EDQUOT { return .full(detail) }
+    return ObjectStoreError([EACCES, EPERM, EROFS].contains(number) ? .denied : .failed, detail)
   }
 }

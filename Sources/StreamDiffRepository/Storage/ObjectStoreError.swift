@@ -13,6 +13,8 @@ package struct ObjectStoreError: ClientFailureConvertible, Equatable, CustomStri
     case preconditionFailed
     /// Credentials, rights or certificates were not accepted.
     case denied
+    /// A quota or a disk is full, and nothing was written.
+    case full
     /// This store cannot do it, such as a web server that is asked to list.
     case unsupported
     /// The store is unreachable or overloaded. A conditional put had no effect.
@@ -33,7 +35,15 @@ package struct ObjectStoreError: ClientFailureConvertible, Equatable, CustomStri
     (self.code, self.detail, self.mayBeMissing) = (code, detail, mayBeMissing || code == .missing)
   }
 
+  /// - Parameter cause: names the object, and quotes the storage.
+  package static func full(_ cause: String) -> Self {
+    Self(.full, "\(cause); the storage has no space left: free some, or raise its quota")
+  }
+
   package var description: String { detail }
+
+  /// Whether a write failed for lack of space. The store does not repeat such a request.
+  package var isFull: Bool { code == .full }
 
   package var clientFailure: ClientFailure {
     switch code {
@@ -42,7 +52,7 @@ package struct ObjectStoreError: ClientFailureConvertible, Equatable, CustomStri
     case .denied, .unsupported: ClientFailure(.refused, detail)
     case .transient: ClientFailure(.unreachable, detail, isTransient: true)
     case .outcomeUnknown: ClientFailure(.unknown, detail, isTransient: true)
-    case .failed: ClientFailure(.failed, detail)
+    case .full, .failed: ClientFailure(.failed, detail)
     }
   }
 }

@@ -154,6 +154,23 @@ struct HTTPStoreTests {
     }
   }
 
+  @Test("a full quota or disk is an error of its own, and is not tried again")
+  func fullStorage() async throws {
+    let cap = "<Message>Cannot upload files, storage cap exceeded.</Message>"
+    for full in [
+      fault(400, "XMinioAdminBucketQuotaExceeded"), fault(507, "XMinioStorageFull"), reply(507),
+      fault(403, "QuotaExceeded"), fault(503, "QuotaExceeded"), fault(403, "AccessDenied", cap),
+    ] {
+      for condition in [PutCondition.none, .absent] {
+        let error = try #require(
+          await #expect(throws: ObjectStoreError.self) {
+            try await Script(full).store().put("a", [1], if: condition)
+          })
+        #expect(error.isFull && error.detail.contains("no space") && !error.detail.contains("s3:PutObject"))
+      }
+    }
+  }
+
   private static func page(_ keys: [String], next: String? = nil) -> String {
     let contents = keys.map { "<Contents><Key>\($0)</Key><Owner><ID/></Owner><Size>7</Size></Contents>\n" }
       .joined()

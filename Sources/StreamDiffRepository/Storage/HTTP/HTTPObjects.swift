@@ -90,8 +90,9 @@ final class HTTPObjects: Sendable {
           mayRenew = false
           continue
         }
-        delay = policy.delay(after: response, code: dialect.errorCode(in: response), using: &random)
         error = dialect.error(for: response, to: attempt, subject: subject)
+        let code = dialect.errorCode(in: response)
+        delay = error.isFull ? nil : policy.delay(after: response, code: code, using: &random)
       case .failure(let failure):
         delay = policy.delay(
           after: failure, hasResponded: hasResponded.load(ordering: .relaxed), using: &random)

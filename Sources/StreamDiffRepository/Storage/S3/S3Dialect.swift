@@ -65,6 +65,7 @@ final class S3Dialect: HTTPDialect {
   func error(for response: HTTPResponse, to request: HTTPRequest, subject: String) -> ObjectStoreError {
     let fault = S3Fault(xml: response.body)
     let detail = "\(subject): \(describe(fault, status: response.status, to: request))"
+    if response.status == 507 || fault?.isFull == true { return .full(detail) }
     let bucketRegion = fault?.region ?? response.headers[.bucketRegion]
     if (300..<404).contains(response.status), let bucketRegion, bucketRegion != region,
       AWSSettings.isRegion(bucketRegion), request.signer != nil || response.status < 400

@@ -48,4 +48,10 @@ package struct S3Fault: Equatable {
     }
     guard isValid, !code.isEmpty else { return nil }
   }
+
+  /// Whether a quota or a disk is full. Backblaze B2 says so only in the message.
+  var isFull: Bool {
+    ["QuotaExceeded", "XMinioAdminBucketQuotaExceeded", "XMinioStorageFull"].contains(code)
+      || message.lowercased().firstRange(of: "storage cap exceeded") != nil
+  }
 }
