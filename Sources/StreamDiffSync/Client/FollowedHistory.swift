@@ -6,9 +6,6 @@ import Synchronization
 /// The latest index and history that a continuous pull has seen. The pull stops at a server that does not have them in its past,
 /// because the destination may then be the only copy of what that server has lost.
 final class FollowedHistory: Sendable {
-  /// Sync sessions of this task check each connection first. The watch alone may notice too late, since it reconnects separately.
-  @TaskLocal static var current: FollowedHistory?
-
   private let seen: Mutex<WatchRequest>
 
   init(of keyspace: KeyspaceName) {
@@ -24,7 +21,8 @@ final class FollowedHistory: Sendable {
 
   func note(_ update: WatchUpdate) { seen.withLock { $0.advance(past: update) } }
 
-  func check(on rpc: RPCClient) async throws {
+  /// Every session of a round calls this first. The watch alone may notice too late, since it reconnects separately.
+  @Sendable func check(on rpc: RPCClient) async throws {
     do {
       let (stream, update) = try await StreamDiffClient.openWatch(request, on: rpc)
       stream.cancel()

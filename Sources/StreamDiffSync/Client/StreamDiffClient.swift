@@ -221,13 +221,6 @@ public final class StreamDiffClient: Sendable {
     try await session(options, isRead: true) { client in try await client.pull(into: sink, options: options) }
   }
 
-  /// - Parameter wrap: makes the session's transport from that of each call.
-  func pull(
-    into sink: some SyncSink, options: SyncOptions, over wrap: (any SyncTransport) -> any SyncTransport
-  ) async throws(ClientFailure) -> SyncReport {
-    try await session(options, isRead: true) { try await $0.pull(into: sink, options: options, over: wrap) }
-  }
-
   /// Connects for a read. If several members could serve it, also chooses one, as `kind(of:)` does.
   func prepareRead(of keyspace: KeyspaceName) async throws(ClientFailure) {
     try await open()
@@ -246,7 +239,7 @@ public final class StreamDiffClient: Sendable {
         progress: { options.resumeState.progress },
         classify: { ServerFailure($0) ?? (ClientFailure($0).isTransient ? .broken : nil) }
       ) { rpc in
-        try await FollowedHistory.current?.check(on: rpc)
+        try await options.handshake.checkConnection?(rpc)
         var client = SyncClient(rpc, pool: pool)
         client.pinnedVersion = connection.version?.version.number
         return try await run(client)

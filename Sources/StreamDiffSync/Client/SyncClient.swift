@@ -29,15 +29,8 @@ public struct SyncClient: Sendable {
   /// Makes `sink` equal to the server's keyspace.
   /// - Throws: `RPCError`, `SyncProtocolError`, `SyncLocalError`, or what the sink throws.
   public func pull(into sink: some SyncSink, options: SyncOptions) async throws -> SyncReport {
-    try await pull(into: sink, options: options) { $0 }
-  }
-
-  /// - Parameter wrap: makes the session's transport from that of each call.
-  func pull(
-    into sink: some SyncSink, options: SyncOptions, over wrap: (any SyncTransport) -> any SyncTransport
-  ) async throws -> SyncReport {
     try await retrying(options, .either) { transport in
-      try await SyncSession.runReceiver(sink: sink, over: wrap(transport), options: options, pool: pool)
+      try await SyncSession.runReceiver(sink: sink, over: transport, options: options, pool: pool)
     }
   }
 
@@ -93,9 +86,11 @@ public struct SyncClient: Sendable {
     let heartbeat = StreamHeartbeat.begin(on: stream)
     defer { heartbeat.cancel() }
     do {
-      return try await IdleTimeout.run(
+      let report = try await IdleTimeout.run(
         on: stream, progress: { meter.progress }, isBusy: { [pool] in pool.isBusy || FileThreads.isBusy }
       ) { [transport] in try await run(transport) }
+      if report.hasLeft { stream.cancel() }
+      return report
     } catch {
       stream.cancel()
       throw error

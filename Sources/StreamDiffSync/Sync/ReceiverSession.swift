@@ -22,6 +22,8 @@ final class ReceiverSession<Sink: SyncSink, Transport: SyncTransport>: Sendable 
     var hint = AdaptationHint()
     var isHintDue = false
     var outgoing: Deque<SyncMessage> = []
+    /// `nil` before the sender's hello.
+    var verdict: Handshake.Verdict?
     var isOver = false
 
     var hasOutgoing: Bool { isHintDue || acknowledgement != nil || !outgoing.isEmpty }
@@ -54,7 +56,7 @@ final class ReceiverSession<Sink: SyncSink, Transport: SyncTransport>: Sendable 
   private let transport: Transport
   private let meter: SyncMeter
   private let resumeState: ResumeState
-  private let tuning: SessionTuning
+  private let options: SyncOptions
   private let pool: ReadPool
   private let deadlines: ReceiverDeadlines
   /// The last operation that was decided over earlier connections.
@@ -70,7 +72,7 @@ final class ReceiverSession<Sink: SyncSink, Transport: SyncTransport>: Sendable 
     self.pool = pool
     meter = options.meter
     resumeState = options.resumeState
-    tuning = options.tuning
+    self.options = options
     deadlines = ReceiverDeadlines(options)
     lastOrdinal = opening.lastOrdinal
     let content = opening.content
@@ -92,6 +94,9 @@ final class ReceiverSession<Sink: SyncSink, Transport: SyncTransport>: Sendable 
         machine: SyncReceiver(configuration), content: content, deltas: deltas, conflicts: opening.conflicts))
   }
 
+  /// Whether the handshake has ended the call.
+  var hasLeft: Bool { if case .leave? = state.withLock({ $0.verdict }) { true } else { false } }
+
   /// - Parameter opening: the sender's hello, where it has been read already.
   func run(opening: SyncMessage?) async throws -> SyncOutcome {
     try await withThrowingTaskGroup(of: SyncOutcome?.self) { group in
@@ -102,7 +107,11 @@ final class ReceiverSession<Sink: SyncSink, Transport: SyncTransport>: Sendable 
         return nil
       }
       var outcome: SyncOutcome?
-      while let ended = try await group.next() { outcome = ended ?? outcome }
+      while let ended = try await group.next() {
+        outcome = ended ?? outcome
+        // The sender may no longer read.
+        if hasLeft { group.cancelAll() }
+      }
       guard let outcome else { throw SyncLocalError(.endedEarly, "the session ended before it was over") }
       return outcome
     }
@@ -113,12 +122,16 @@ final class ReceiverSession<Sink: SyncSink, Transport: SyncTransport>: Sendable 
   private func receiveAll(_ opening: SyncMessage?) async throws -> SyncOutcome {
     resumeState.connectionBegan()
     try await perform(state.withLock { $0.machine.start() })
-    tuning.whenChanged { [weak self] in self?.requestSettings() }
+    options.tuning.whenChanged { [weak self] in self?.requestSettings() }
     requestSettings()
     let decoder = ChunkDecoder(firstOrdinal: lastOrdinal + 1)
     if let opening { try await receive(opening, decoder) }
-    while !isSettled, let message = try await nextMessage() { try await receive(message, decoder) }
-    let outcome = try state.withLock { try $0.machine.ended() }
+    while !isSettled, !hasLeft, let message = try await nextMessage() { try await receive(message, decoder) }
+    let outcome: SyncOutcome = try state.withLock { state in
+      guard case .leave? = state.verdict else { return try state.machine.ended() }
+      return .compared(
+        SyncPosition(index: state.content.index, content: state.content.tree.position), differences: 0)
+    }
     try await wait { $0.runsInFlight == 0 }
     end()
     return outcome
@@ -137,11 +150,32 @@ final class ReceiverSession<Sink: SyncSink, Transport: SyncTransport>: Sendable 
   /// Whether nothing more can come of the session, and its sender learns that and the end at once.
   private var isSettled: Bool { transport.endsByReturning && state.withLock { $0.machine.isFinished } }
 
+  /// Passes the sender's hello and outline to the handshake.
+  /// - Returns: whether the machine gets the message.
+  private func admit(_ message: SyncMessage) async throws -> Bool {
+    switch (message, state.withLock { $0.verdict }) {
+    case (.hello(let hello), nil):
+      meter.update(peer: hello)
+      let verdict = try await options.handshake.onHello(hello, transport)
+      state.withLock { $0.verdict = verdict }
+    case (.outline(let bytes), .acceptAfterOutline(let add)?):
+      try await FileThreads.run { [state] () throws in
+        let part = try ChangeOutline(decoding: bytes)
+        try add(part)
+        if part.isLast { state.withLock { $0.verdict = .accept } }
+      }
+      return false
+    case (.chunk, .acceptAfterOutline?): state.withLock { $0.verdict = .leave }
+    default: break
+    }
+    return !hasLeft
+  }
+
   private func receive(_ message: SyncMessage, _ decoder: ChunkDecoder) async throws {
+    guard try await admit(message) else { return }
     let actions = try state.withLock { try $0.machine.receive(message) }
     switch message {
-    case .hello(let hello):
-      meter.update(peerDeadlines: hello.deadlines, clock: nil)
+    case .hello:
       resumeState.sending(chunk: meter.report.map { Int($0.chunk) } ?? TransferController.firstChunkBytes)
     case .chunk(let chunk): try await receive(chunk, decoder)
     case .signatureRequest(let request):
@@ -196,10 +230,16 @@ final class ReceiverSession<Sink: SyncSink, Transport: SyncTransport>: Sendable 
     var waiting = Deque(actions)
     while let action = waiting.popFirst() {
       switch action {
-      case .send(let message):
+      case .send(var message):
+        if case .sealResult(var result) = message, let (version, index) = options.published() {
+          result.published = version
+          result.index = max(result.index, index)
+          message = .sealResult(result)
+        }
         let (content, compared) = state.withLock { ($0.content, $0.compared.take()) }
-        try await enqueue(
-          try await deadlines.complete(message, about: content, compared: compared ?? content, on: pool))
+        message = try await deadlines.complete(
+          message, about: content, compared: compared ?? content, on: pool)
+        try await enqueue(options.handshake.complete(message))
       case .readRecords(let request):
         let content = state.withLock { $0.content }
         let (records, isEnd) = try await pool.run { try content.read(request) }
@@ -258,7 +298,7 @@ final class ReceiverSession<Sink: SyncSink, Transport: SyncTransport>: Sendable 
   private func requestSettings() {
     state.update { state in
       // Read under the lock: of two calls at once the one with newer settings comes last.
-      let settings = tuning.requestedSettings.limited(toChunks: resumeState.chunkLimit)
+      let settings = options.tuning.requestedSettings.limited(toChunks: resumeState.chunkLimit)
       guard state.hint.settings != settings else { return }
       state.hint.settings = settings
       state.isHintDue = true

@@ -83,7 +83,7 @@ final class SenderSession: Sendable {
         try await transport.send(deadlines.announce(in: hello))
       }
     }
-    if let opening { try receive(opening) }
+    if let opening { try await receive(opening) }
     return try await withThrowingTaskGroup(of: Bool.self) { group in
       defer { end() }
       group.addTask {
@@ -141,13 +141,19 @@ final class SenderSession: Sendable {
   // MARK: Messages in
 
   private func receiveAll() async throws {
-    while let message = try await transport.receive() { try receive(message) }
+    while let message = try await transport.receive() { try await receive(message) }
     guard state.withLock({ $0.outcome != nil }) else {
       throw SyncLocalError(.endedEarly, "the receiver ended the session before it was over")
     }
   }
 
-  private func receive(_ message: SyncMessage) throws {
+  private func receive(_ message: SyncMessage) async throws {
+    if case .hello(let hello) = message {
+      options.meter.update(peer: hello)
+      guard case .accept = try await options.handshake.onHello(hello, transport) else {
+        preconditionFailure("only a receiver takes outlines or patches")
+      }
+    }
     try deadlines.receive(message)
     options.resumeState.noteVersion(in: message)
     if case .hello(let hello) = message { options.deletionGuard.connect(to: hello) }

@@ -36,6 +36,7 @@ public struct SyncOptions: Sendable {
   /// Sender: each put has its key's deadline, and a receiver that does not agree is refused. Receiver: it agrees.
   /// `DeadlineTransfer` also copies the deadlines of unchanged values.
   package var carriesDeadlines = false
+  package var handshake = Handshake()
 
   // MARK: Receiver
 
@@ -44,6 +45,8 @@ public struct SyncOptions: Sendable {
   /// For a mirror's target, which expires nothing: the sender deletes the keys that are due here, but its guard does not count them.
   package var marksDueKeys = false
   package var clock: @Sendable () -> KeyDeadline = { .now }
+  /// The version that the sink has published, and its log index, for the result of each seal.
+  package var published: @Sendable () -> (version: PublishedVersion, index: LogIndex)? = { nil }
 
   // MARK: Sender
 
@@ -113,6 +116,18 @@ public struct SyncOptions: Sendable {
     resumeState = ResumeState(session)
   }
 
+  /// A new session that lists the differences in key order, and has no limit for deletions.
+  static func comparison(with keyspace: KeyspaceName, kind: KeyspaceKind?, ignoresExtraEntries: Bool)
+    -> SyncOptions
+  {
+    var options = SyncOptions(keyspace: keyspace, kind: kind, session: .random())
+    options.isCompareOnly = true
+    options.ignoresExtraEntries = ignoresExtraEntries
+    options.deletions = .allowed
+    options.order = .byKey
+    return options
+  }
+
   /// Makes these options those of another connection of an earlier session.
   mutating func continueSession(of earlier: SyncOptions) { resumeState = earlier.resumeState }
 }
@@ -138,8 +153,7 @@ public final class SyncMeter: Sendable {
   private let currentRound = Atomic<Int>(1)
   private let flight = Atomic<Int>(0)
   private let currentReport = Mutex<AdaptationReport?>(nil)
-  private let version = Mutex<UInt64?>(nil)
-  private let peer = Mutex<(deadlines: DeadlineSummary?, clock: KeyDeadline?)>((nil, nil))
+  private let latest = Mutex<(hello: Hello?, deadlines: DeadlineSummary?)>((nil, nil))
 
   public init() {}
 
@@ -158,17 +172,13 @@ public final class SyncMeter: Sendable {
   public var bytesInFlight: Int { flight.load(ordering: .relaxed) }
   func update(bytesInFlight: Int) { flight.store(bytesInFlight, ordering: .relaxed) }
 
-  /// The version in the server's latest hello; `nil` if the keyspace is not versioned.
-  package var servedVersion: UInt64? { version.withLock { $0 } }
-  func update(servedVersion: UInt64?) { version.withLock { $0 = servedVersion } }
+  /// The peer's hello in the latest call. It describes the content that the session reads or replaces.
+  var peer: Hello? { latest.withLock { $0.hello } }
+  func update(peer: Hello?) { latest.withLock { $0 = (peer, peer?.deadlines) } }
 
   /// From the peer's latest hello or seal; `nil` if it has no deadlines.
-  package var peerDeadlines: DeadlineSummary? { peer.withLock { $0.deadlines } }
-  /// See `Hello.clock`.
-  var peerClock: KeyDeadline? { peer.withLock { $0.clock } }
-  func update(peerDeadlines: DeadlineSummary?, clock: KeyDeadline?) {
-    peer.withLock { $0 = (peerDeadlines, clock) }
-  }
+  var peerDeadlines: DeadlineSummary? { latest.withLock { $0.deadlines } }
+  func update(peerDeadlines: DeadlineSummary?) { latest.withLock { $0.deadlines = peerDeadlines } }
 
   /// How the sender sends; `nil` before it has said so.
   public var report: AdaptationReport? { currentReport.withLock { $0 } }
@@ -188,6 +198,8 @@ public struct SyncReport: Sendable {
   /// Operation bytes before and after compression.
   public var plainBytes: Int
   public var payloadBytes: Int
+  /// Whether the receiver's `Handshake` has ended the call before any write.
+  var hasLeft = false
 }
 
 /// One StreamDiff session from hello to the end, over any transport: the server's handler and the client run the same
@@ -216,7 +228,9 @@ public enum SyncSession {
     let session = ReceiverSession(
       sink: sink, opening: try await sink.open(for: sender), transport: transport, options: options,
       pool: pool)
-    return try await report(of: options.meter) { try await session.run(opening: opening) }
+    var report = try await report(of: options.meter) { try await session.run(opening: opening) }
+    report.hasLeft = session.hasLeft
+    return report
   }
 
   /// - Parameter meter: may have counted earlier connections too.

@@ -105,9 +105,6 @@ public struct ClientSyncTransport: SyncTransport {
       if selectsPaths, !hello.takesPaths {
         throw SyncProtocolError(.refused, "the server is older and does not support --path: upgrade it")
       }
-      meter.update(servedVersion: hello.servedVersion)
-      try PushStateCheck.receive(hello)
-      try DeadlineCheck.receive(hello)
     }
     return message
   }

@@ -59,33 +59,28 @@ struct Verification {
       isComplete: true, observer: observer)
     local.warnOfOmissions(observer)
     let found = Differences(local, defersFiles: format == .archive && !exclusions.isEmpty, onFound: onFound)
-    var options = SyncOptions(keyspace: keyspace, kind: local.kind, session: .random())
-    options.isCompareOnly = true
-    options.deletions = .allowed
-    options.order = .byKey
+    var options = SyncOptions.comparison(with: keyspace, kind: local.kind, ignoresExtraEntries: false)
     options.exclusionsThere = exclusions
     // A comparison that breaks off begins again.
     options.onCompare = { _ in found.begin() }
     options.onPlan = { _, operations in found.add(operations) }
-    let check = PushStateCheck()
-    let deadlines = DeadlineCheck()
-    let report = try await deadlines.run {
-      try await check.run { try await local.push(to: client, options: options) }
-    }
+    let report = try await local.push(to: client, options: options)
+    let isUnfinished = options.meter.peer?.pushState.isUnfinished == true
+    let deadlines = options.meter.peer?.deadlines?.count ?? 0
     try await judgeDeferredFiles(in: found, local, client)
     let root = report.outcome.position.content.root
-    if check.state.isUnfinished { observer.warn(PushState.warning(about: keyspace)) }
+    if isUnfinished { observer.warn(PushState.warning(about: keyspace)) }
     observer.warn(ofStrays: found.strays.count)
-    let notCarried = local.carriesDeadlines ? 0 : deadlines.count
+    let notCarried = local.carriesDeadlines ? 0 : deadlines
     if notCarried > 0 { observer.warn(DeadlineNotice.comparison(with: location, of: keyspace)) }
     // Only equal roots prove equal content. The list decides only if the keyspace has keys that are not compared, or if
     // keys expire: roots cover the due ones, and no deadlines.
     let isEqual =
-      found.hasUncoveredKeys || deadlines.count > 0 || local.content.deadlines != nil
+      found.hasUncoveredKeys || deadlines > 0 || local.content.deadlines != nil
       ? found.count == 0 : root == local.root(withRights: found.rights, strays: found.strays)
     return VerifyResult(
       isEqual: isEqual, differences: found.listed, differenceCount: found.count, entries: local.entries,
-      root: root, localRoot: local.tree.root, hasUnfinishedPush: check.state.isUnfinished,
+      root: root, localRoot: local.tree.root, hasUnfinishedPush: isUnfinished,
       unsupported: local.unsupported, countsFiles: local.kind == .directory, deadlinesNotCarried: notCarried)
   }
 

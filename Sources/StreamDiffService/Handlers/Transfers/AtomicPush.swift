@@ -56,10 +56,17 @@ final class AtomicPush: Sendable {
   }
 
   func run(_ options: SyncOptions) async throws {
+    var options = options
+    options.handshake.completeHello = { $0.draft = self.state.withLock { $0.start } }
+    options.published = {
+      self.state.withLock { $0.published }.map {
+        (PublishedVersion(number: $0.version.number.rawValue, isNew: $0.isNew), $0.version.index)
+      }
+    }
     do {
       if let sinkOpening = try await prepare() {
         _ = try await SyncSession.runReceiver(
-          sink: Sink(push: self, opening: sinkOpening), over: self, options: options, pool: pool,
+          sink: Sink(push: self, opening: sinkOpening), over: transport, options: options, pool: pool,
           opening: .hello(hello))
       } else {
         try await greet()
@@ -123,7 +130,7 @@ final class AtomicPush: Sendable {
     }
     guard request.isIncomplete else { return }
     // The hello tells the client why its unread files are fatal here.
-    try await send(.hello(receiverHello(at: head.tree.position, index: head.index)))
+    try await transport.send(.hello(receiverHello(at: head.tree.position, index: head.index)))
     throw PublishRequest.incompleteSource
   }
 
@@ -219,7 +226,7 @@ final class AtomicPush: Sendable {
     }
     var reply = receiverHello(at: version.position, index: version.index)
     reply.published = PublishedVersion(number: version.number.rawValue, isNew: isNew)
-    try await send(.hello(reply))
+    try await transport.send(.hello(reply))
   }
 
   private func receiverHello(at position: KeyspacePosition, index: LogIndex) -> Hello {
@@ -229,6 +236,7 @@ final class AtomicPush: Sendable {
     reply.entries = UInt64(position.entries)
     reply.bytes = UInt64(position.bytes)
     reply.index = index
+    reply.draft = state.withLock { $0.start }
     return reply
   }
 
@@ -247,28 +255,5 @@ final class AtomicPush: Sendable {
       try await push.apply(run, done: done)
     }
     func seal() async throws -> any SyncContent { try await push.seal() }
-  }
-}
-
-extension AtomicPush: SyncTransport {
-  var link: ConnectionLink? { transport.link }
-  var endsByReturning: Bool { true }
-
-  func receive() async throws -> SyncMessage? { try await transport.receive() }
-  func finish() async throws -> Bool { false }
-
-  func send(_ message: SyncMessage) async throws {
-    switch message {
-    case .hello(var reply):
-      reply.draft = state.withLock { $0.start }
-      try await transport.send(.hello(reply))
-    case .sealResult(var result):
-      if let (version, isNew) = state.withLock({ $0.published }) {
-        result.published = PublishedVersion(number: version.number.rawValue, isNew: isNew)
-        result.index = max(result.index, version.index)
-      }
-      try await transport.send(.sealResult(result))
-    default: try await transport.send(message)
-    }
   }
 }

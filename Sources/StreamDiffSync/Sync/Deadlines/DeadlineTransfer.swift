@@ -32,13 +32,10 @@ package struct DeadlineTransfer {
 
   private func unexpiredSource(_ session: Session) async throws -> any SyncSource {
     guard source.deadlineSummary != nil else { return source }
-    var probe = SyncOptions(keyspace: options.keyspace, kind: options.kind, session: .random())
+    var probe = SyncOptions.comparison(with: options.keyspace, kind: options.kind, ignoresExtraEntries: true)
     probe.carriesDeadlines = true
-    probe.isCompareOnly = true
-    probe.ignoresExtraEntries = true
-    probe.deletions = .allowed
     _ = try await session(OnlyDeadlines(deadlines: source.deadlines), probe)
-    guard let now = probe.meter.peerClock else { return source }
+    guard let now = probe.meter.peer?.clock else { return source }
     let filter: @Sendable () throws -> any SyncSource = { [source] in try UnexpiredSource.of(source, at: now)
     }
     return if let pool { try await pool.run(filter) } else { try await FileThreads.run(filter) }

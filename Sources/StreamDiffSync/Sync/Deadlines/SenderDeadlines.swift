@@ -33,7 +33,7 @@ final class SenderDeadlines: Sendable {
     guard case .hello(var hello) = message else { return message }
     hello.deadlines = source.deadlineSummary
     hello.carriesDeadlines = carried != nil
-    return .hello(hello)
+    return options.handshake.complete(.hello(hello))
   }
 
   /// Call it before the machine gets the message.
@@ -46,7 +46,6 @@ final class SenderDeadlines: Sendable {
           .refused,
           "the source has keys that expire, and the server is too old to store deadlines: upgrade it")
       }
-      options.meter.update(peerDeadlines: hello.deadlines, clock: hello.clock)
       state.withLock { $0.clock = hello.clock }
     case .frontier(let frontier) where !frontier.due.isEmpty:
       let keys = frontier.packedKeys.isEmpty ? frontier.keys : try frontier.unpackedKeys()
@@ -55,7 +54,7 @@ final class SenderDeadlines: Sendable {
       }
       state.withLock { $0.expiring.formUnion(frontier.due.map { keys[Int($0)].key }) }
     case .sealResult(let result):
-      options.meter.update(peerDeadlines: result.deadlines, clock: result.clock)
+      options.meter.update(peerDeadlines: result.deadlines)
       state.withLock { state in
         state.clock = result.clock
         state.expiring = []

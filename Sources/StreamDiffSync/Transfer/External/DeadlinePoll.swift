@@ -26,10 +26,7 @@ final class DeadlinePoll: Sendable {
   /// - Returns: whether the deadlines differ from those of the last call. The watch and the rounds report outages.
   @discardableResult
   func refresh() async -> Bool {
-    var probe = SyncOptions(keyspace: keyspace, kind: .plain, session: .random())
-    probe.isCompareOnly = true
-    probe.ignoresExtraEntries = true
-    probe.deletions = .allowed
+    let probe = SyncOptions.comparison(with: keyspace, kind: .plain, ignoresExtraEntries: true)
     guard (try? await client.compare(.nothing, options: probe)) != nil else { return false }
     let current = probe.meter.peerDeadlines
     return known.withLock { exchange(&$0, with: current) } != current

@@ -16,8 +16,9 @@ struct ExternalPull {
       throw ClientFailure(.refused, "--exclude: \(error)")
     }
     let before = try await ExternalContent(reading: destination, excluding: exclusions, observer: observer)
-    let (after, deadlines) = try await client.withContentAndDeadlines(of: keyspace) { client, deadlines in
-      (try await fetch(over: before.entries, excluding: exclusions, from: client), deadlines)
+    let meter = SyncMeter()
+    let (after, deadlines) = try await client.withContentAndDeadlines(of: keyspace, options.handshake) {
+      (try await fetch(over: before.entries, excluding: exclusions, from: $0, $1, meter), $2)
     }
     let budget = try await destination.beginWriting()
     let expiry: EntryChanges.Expiry =
@@ -32,6 +33,7 @@ struct ExternalPull {
       mode: mode, entriesTotal: plan.tree.count, entriesChanged: plan.changed, conflicts: 0,
       bytesLogical: UInt64(plan.tree.bytes), root: plan.tree.root)
     var result = PullResult(summary: summary, deleted: plan.deleted)
+    result.pushState = meter.peer?.pushState ?? .unknown
     var skipped = plan.skipped
     let refusal = refusal(deleting: plan.deleted, of: plan.held) ?? plan.budget?.refusal
     if options.isDryRun {
@@ -65,15 +67,18 @@ struct ExternalPull {
   }
 
   private func fetch(
-    over entries: SortedEntries, excluding exclusions: Exclusions, from client: any PullClient
+    over entries: SortedEntries, excluding exclusions: Exclusions, from client: any PullClient,
+    _ handshake: Handshake, _ meter: SyncMeter
   ) async throws -> SortedEntries {
     let sink = CollectingSink(collector: EntryCollector(startingWith: entries))
     var session = SyncOptions(keyspace: keyspace, kind: .plain, session: .random())
+    session.handshake = handshake
+    session.meter = meter
     session.tuning = SessionTuning(requested: options.requestedSettings)
     let patterns = exclusions.texts + Exclusions.patterns(outside: destination.prefix)
     session.exclusionsThere = (try? Exclusions(sent: patterns)) ?? exclusions
     let report = try await observer.show(.receiving(session.meter)) {
-      try await client.pull(into: sink, options: session) { $0 }
+      try await client.pull(into: sink, options: session)
     }
     if case .differs = report.outcome {
       throw ClientFailure(.verification, "the fetched entries differ from \(keyspace) after three rounds")

@@ -28,7 +28,7 @@ public struct DeployedTree: Sendable {
 struct AtomicPull {
   let keyspace: KeyspaceName
   let path: String
-  let options: PullOptions
+  var options: PullOptions
   let deploying: DeploymentOptions
   let observer: any TransferObserver
 
@@ -82,12 +82,17 @@ struct AtomicPull {
       )
     }
     // A server that cannot tell whether a push is unfinished is refused too.
-    let check = PushStateCheck { $0 != .finished }
-    var result: PullResult
-    do {
-      result = try await check.run { try await deploy(client) }
-    } catch  where check.hasRefused {
-      guard check.state != .unknown else {
+    let outcome = try await options.handshake.refusing(where: { $0.pushState != .finished }) {
+      var pull = self
+      pull.options.handshake = $0
+      return try await pull.deploy(client)
+    }
+    switch outcome {
+    case .success(var result):
+      start.finish(&result.summary)
+      return result
+    case .failure(let refusal):
+      guard refusal.hello.pushState != .unknown else {
         var failure = ClientFailure(
           .refused,
           "the server, or the leader that wrote this content, is too old to report unfinished pushes, "
@@ -100,8 +105,6 @@ struct AtomicPull {
       failure.hasUnfinishedPush = true
       throw failure
     }
-    start.finish(&result.summary)
-    return result
   }
 
   private func deploy(_ client: any PullClient) async throws -> PullResult {
@@ -144,7 +147,7 @@ struct AtomicPull {
 
   /// The keyspace's root, without excluded paths.
   private func root(_ client: any PullClient) async throws -> Digest {
-    try await client.root(of: keyspace, without: try options.exclusions())
+    try await client.root(of: keyspace, without: try options.exclusions(), options.handshake)
   }
 
   /// Some entry of a tree that --path leaves out, and that would therefore stay at its old version.

@@ -14,7 +14,8 @@ protocol PullClient: Sendable {
   func kind(of keyspace: KeyspaceName) async throws -> KeyspaceKind
   func isArchive(_ keyspace: KeyspaceName) async throws -> Bool
   /// The root of a directory keyspace without its excluded paths.
-  func root(of keyspace: KeyspaceName, without exclusions: Exclusions) async throws -> Digest
+  func root(of keyspace: KeyspaceName, without exclusions: Exclusions, _ handshake: Handshake) async throws
+    -> Digest
 
   /// The first entries whose keys follow `key`.
   func entries(after key: [UInt8], limit: Int, in keyspace: KeyspaceName) async throws
@@ -24,18 +25,17 @@ protocol PullClient: Sendable {
     of paths: [[UInt8]], in keyspace: KeyspaceName, _ visit: ([UInt8], DirectoryRecord) -> Void
   ) async throws
 
-  /// Runs `body`, perhaps several times, with a client and the deadlines of the very content that its sessions find.
+  /// Runs `body`, perhaps several times, with a client and a handshake for its sessions, and the deadlines of the very
+  /// content that those find.
   func withContentAndDeadlines<Value>(
-    of keyspace: KeyspaceName, _ body: (any PullClient, DeadlineTable) async throws -> Value
+    of keyspace: KeyspaceName, _ handshake: Handshake,
+    _ body: (any PullClient, Handshake, DeadlineTable) async throws -> Value
   ) async throws -> Value
 
   /// Runs a session that only compares (`SyncOptions.isCompareOnly`).
   func compare(_ content: ComparedContent, options: SyncOptions) async throws -> SyncReport
   /// Makes `sink` equal to the keyspace.
-  /// - Parameter wrap: makes the session's transport from that of each call.
-  func pull(
-    into sink: some SyncSink, options: SyncOptions, over wrap: (any SyncTransport) -> any SyncTransport
-  ) async throws -> SyncReport
+  func pull(into sink: some SyncSink, options: SyncOptions) async throws -> SyncReport
 }
 
 extension PullClient {
@@ -62,12 +62,11 @@ extension PullClient {
   }
 
   /// Finds a root by comparing the keyspace with nothing.
-  func comparedRoot(of keyspace: KeyspaceName, without exclusions: Exclusions) async throws -> Digest {
-    var session = SyncOptions(keyspace: keyspace, kind: .directory, session: .random())
-    session.isCompareOnly = true
-    session.deletions = .allowed
-    session.order = .byKey
-    session.ignoresExtraEntries = true
+  func comparedRoot(of keyspace: KeyspaceName, without exclusions: Exclusions, _ handshake: Handshake)
+    async throws -> Digest
+  {
+    var session = SyncOptions.comparison(with: keyspace, kind: .directory, ignoresExtraEntries: true)
+    session.handshake = handshake
     session.exclusionsThere = exclusions
     return try await compare(.nothing, options: session).outcome.position.content.root
   }
@@ -88,13 +87,16 @@ extension PullClient {
 
 extension StreamDiffClient: PullClient {
   func withContentAndDeadlines<Value>(
-    of keyspace: KeyspaceName, _ body: (any PullClient, DeadlineTable) async throws -> Value
+    of keyspace: KeyspaceName, _ handshake: Handshake,
+    _ body: (any PullClient, Handshake, DeadlineTable) async throws -> Value
   ) async throws -> Value {
-    try await withDeadlines(of: keyspace) { try await body($0, $1) }
+    try await withDeadlines(of: keyspace, handshake) { try await body($0, $1, $2) }
   }
 
-  func root(of keyspace: KeyspaceName, without exclusions: Exclusions) async throws -> Digest {
-    try await comparedRoot(of: keyspace, without: exclusions)
+  func root(of keyspace: KeyspaceName, without exclusions: Exclusions, _ handshake: Handshake) async throws
+    -> Digest
+  {
+    try await comparedRoot(of: keyspace, without: exclusions, handshake)
   }
 
   func compare(_ content: ComparedContent, options: SyncOptions) async throws -> SyncReport {

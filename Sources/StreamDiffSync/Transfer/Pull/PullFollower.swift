@@ -90,6 +90,7 @@ package struct PullFollower: Sendable {
   ) async throws(ClientFailure) {
     var options = options
     options.cache.watched = destination.tree
+    options.handshake.checkConnection = history.check
     let selection = try options.exclusions().selection
     do {
       try await client.open()
@@ -99,13 +100,11 @@ package struct PullFollower: Sendable {
         let deadlines = followsDeadlines ? DeadlinePoll(client, keyspace) : nil
         if let deadlines { group.addTask { try await deadlines.run { changes.update { $0 += 1 } } } }
         group.addTask { [options] in
-          try await FollowedHistory.$current.withValue(history) {
-            try await pull(options, onRound) {
-              try await beforeRound()
-              await deadlines?.refresh()
-              await destination.roundBegins()
-              return try await round(options)
-            }
+          try await pull(options, onRound) {
+            try await beforeRound()
+            await deadlines?.refresh()
+            await destination.roundBegins()
+            return try await round($0)
           }
         }
         try await group.next()
@@ -146,7 +145,7 @@ package struct PullFollower: Sendable {
   }
 
   private func pull(
-    _ options: PullOptions, _ onRound: (PullResult) -> Void, _ round: () async throws -> PullResult
+    _ options: PullOptions, _ onRound: (PullResult) -> Void, _ round: (PullOptions) async throws -> PullResult
   ) async throws {
     var outage = FollowOutage(warn: warn)
     var pulled = 0
@@ -170,7 +169,7 @@ package struct PullFollower: Sendable {
       }
       let isOnlyEdited = exchange(&isEdited, with: false) && seen == pulled
       do {
-        let result = try await pushes.run(round)
+        let result = try await pushes.run(options, round)
         destination.roundEnded(result)
         let isSame = exchange(&lastRoot, with: result.summary.root) == result.summary.root
         // A round that has pulled a change before its event is followed by another, which has a result.

@@ -28,8 +28,8 @@ struct PullPlan {
   /// The keyspace's index and content.
   private(set) var position = SyncPosition(index: .zero, content: .empty)
   private(set) var isEqual = false
-  /// The version that the comparison read.
-  private(set) var version: UInt64?
+  /// The server's hello to the comparison.
+  private(set) var server: Hello?
   private var finder: RenameFinder?
   /// `nil` if the comparison did not look for renames.
   private var renames: Renames?
@@ -48,24 +48,23 @@ struct PullPlan {
   ///   for the guard, or because the files that the pull replaces are too large to keep until its end.
   static func find(
     for before: ComparedContent, of kind: KeyspaceKind, in keyspace: KeyspaceName,
-    without exclusions: Exclusions, isComplete: Bool, isGuarded: Bool, from client: any PullClient
+    without exclusions: Exclusions, isComplete: Bool, isGuarded: Bool, from client: any PullClient,
+    _ handshake: Handshake
   ) async throws -> PullPlan {
-    let plan = try await compare(before, kind, keyspace, exclusions, isComplete ? .digests : .local, client)
+    let plan = try await compare(
+      before, kind, keyspace, exclusions, isComplete ? .digests : .local, client, handshake)
     guard !isComplete, plan.needsRenames(isGuarded: isGuarded) else { return plan }
-    return try await compare(before, kind, keyspace, exclusions, .renames, client)
+    return try await compare(before, kind, keyspace, exclusions, .renames, client, handshake)
   }
 
   private static func compare(
     _ before: ComparedContent, _ kind: KeyspaceKind, _ keyspace: KeyspaceName, _ exclusions: Exclusions,
-    _ detail: Detail, _ client: any PullClient
+    _ detail: Detail, _ client: any PullClient, _ handshake: Handshake
   ) async throws -> PullPlan {
     let empty = PullPlan(before, kind, exclusions, detail)
     let plan = Mutex(empty)
-    var options = SyncOptions(keyspace: keyspace, kind: kind, session: .random())
-    options.isCompareOnly = true
-    options.deletions = .allowed
-    options.order = .byKey
-    options.ignoresExtraEntries = detail == .local
+    var options = SyncOptions.comparison(with: keyspace, kind: kind, ignoresExtraEntries: detail == .local)
+    options.handshake = handshake
     options.exclusionsThere = exclusions
     // A comparison that breaks off begins again.
     options.onCompare = { _ in plan.withLock { $0 = empty } }
@@ -79,7 +78,7 @@ struct PullPlan {
           "the server is older and does not support --exclude of a pull: it compares \(printable(path))")
       }
       plan.position = report.outcome.position
-      plan.version = options.meter.servedVersion
+      plan.server = options.meter.peer
       if case .equal = report.outcome { plan.isEqual = true }
       try plan.findRenames()
       return plan

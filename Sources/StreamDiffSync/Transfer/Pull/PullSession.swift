@@ -1,5 +1,4 @@
 import StreamDiffCore
-import StreamDiffTransport
 import Synchronization
 
 /// Brings a keyspace into an open destination, in one call if the server follows a `PullRequest`.
@@ -24,22 +23,12 @@ final class PullSession: Sendable {
     let cause: FileError
   }
 
-  /// Why this side has ended a call before the session was over.
-  private enum Interruption {
-    case noOutline
-    case patched(LayeredSource, patches: Int)
-    case patchFailed(any Error)
-  }
-
-  private struct Interrupted: Error {}
-
   private struct State {
     var outcome = Outcome()
     var takesPatches: Bool
     var isSingleRound: Bool
-    /// Grows with the outline of the current call.
-    var plan: PullPlan?
-    var interruption: Interruption?
+    /// The result of the patches that the current call has read, and their number.
+    var decoded: Result<(content: LayeredSource, patches: Int), any Error>?
   }
 
   private let sink: LocalSink
@@ -88,15 +77,15 @@ final class PullSession: Sendable {
 
   /// - Returns: whether the destination is complete.
   private func call() async throws -> Bool {
-    let report: SyncReport
-    do {
-      report = try await client.pull(into: gate, options: options) { Transport(base: $0, session: self) }
-    } catch {
-      switch state.withLock({ $0.interruption.take() }) {
-      case nil: throw error
-      case .noOutline: return try await guardSeparately()
-      case .patched(let content, let patches): return try await write(content, patches: patches)
-      case .patchFailed(let cause): return fallBack(after: cause)
+    var options = options
+    options.handshake = options.handshake.followed(by: greet)
+    options.handshake.completeHello = { $0.pullRequest = self.request }
+    let report = try await client.pull(into: gate, options: options)
+    if report.hasLeft {
+      switch state.withLock({ $0.decoded.take() }) {
+      case nil: return try await guardSeparately()
+      case .success(let decoded): return try await write(decoded.content, patches: decoded.patches)
+      case .failure(let cause): return fallBack(after: cause)
       }
     }
     switch report.outcome {
@@ -124,8 +113,8 @@ final class PullSession: Sendable {
     }
     let plan = try await PullPlan.find(
       for: sink.before, of: sink.kind, in: options.keyspace, without: rules.exclusions, isComplete: false,
-      isGuarded: rules.isGuarded, from: client)
-    options.meter.update(servedVersion: plan.version)
+      isGuarded: rules.isGuarded, from: client, options.handshake)
+    options.meter.update(peer: plan.server)
     try admit(plan)
     state.withLock { $0.outcome.isEqual = plan.isEqual }
     return plan.isEqual
@@ -141,22 +130,12 @@ final class PullSession: Sendable {
     PullPlan(outlining: sink.before, of: sink.kind, towards: content)
   }
 
-  private func receive(_ outline: ChangeOutline) throws {
-    guard var plan = state.withLock({ $0.plan.take() }) else {
-      throw SyncProtocolError(.protocolViolation, "the server sent an outline out of turn")
-    }
-    try plan.add(outline.changes)
-    guard outline.isLast else { return state.withLock { [plan] in $0.plan = plan } }
-    try plan.finishOutline(isGuarded: rules.isGuarded)
-    try admit(plan)
-  }
-
   // MARK: Patches
 
   /// Reads the rest of the call. A broken connection is thrown as it is, so that the client connects again.
   private func decodePatches(
     of sizes: [UInt64], leadingTo root: Digest, from transport: any SyncTransport
-  ) async throws -> Interruption {
+  ) async throws -> Result<LayeredSource, any Error> {
     guard state.withLock({ exchange(&$0.takesPatches, with: false) }), !gate.isOpen,
       sizes.count <= PatchStream.maximumPatches
     else { throw SyncProtocolError(.protocolViolation, "the server sent patches that were not requested") }
@@ -168,20 +147,17 @@ final class PullSession: Sendable {
           _ = fallBack(after: error)
           throw error
         }
-        return .patchFailed(error)
+        return .failure(error)
       }
       do {
-        guard let part else {
-          let content = try decoder.finish(expecting: root)
-          return .patched(content, patches: sizes.count)
-        }
+        guard let part else { return .success(try decoder.finish(expecting: root)) }
         try await withTaskCancellationHandler {
           try await FileThreads.run { () throws in try decoder.decode(part) }
         } onCancel: {
           decoder.cancel()
         }
       } catch {
-        return .patchFailed(error)
+        return .failure(error)
       }
     }
   }
@@ -221,7 +197,7 @@ final class PullSession: Sendable {
     return false
   }
 
-  // MARK: Messages
+  // MARK: The handshake
 
   private var request: PullRequest {
     state.withLock { state in
@@ -234,56 +210,34 @@ final class PullSession: Sendable {
     }
   }
 
-  private func greet(_ hello: Hello, from transport: any SyncTransport) async throws {
+  @Sendable private func greet(_ hello: Hello, from transport: any SyncTransport) async throws
+    -> Handshake.Verdict
+  {
     try hello.check(is: .sender, of: options.keyspace, kind: sink.kind)
     guard let root = hello.root else {
       throw SyncProtocolError(.protocolViolation, "the server's hello has no root")
     }
     try await assumption.check(hello, sharesRoot: root == sink.before.tree.root)
     if let sizes = hello.pullResponse?.patchSizes, !sizes.isEmpty {
-      throw interrupt(try await decodePatches(of: sizes, leadingTo: root, from: transport))
+      let content = try await decodePatches(of: sizes, leadingTo: root, from: transport)
+      state.withLock { $0.decoded = content.map { ($0, sizes.count) } }
+      return .leave
     }
-    guard !gate.isOpen, root != sink.before.tree.root else { return }
-    guard needsPlan else { return gate.open() }
-    guard hello.pullResponse != nil else { throw interrupt(.noOutline) }
-    let plan = emptyPlan(
-      towards: KeyspacePosition(
-        root: root, entries: Int(clamping: hello.entries), bytes: Int(clamping: hello.bytes)))
-    state.withLock { $0.plan = plan }
-  }
-
-  private func interrupt(_ reason: Interruption) -> Interrupted {
-    state.withLock { ($0.interruption, $0.plan) = (reason, nil) }
-    return Interrupted()
-  }
-
-  /// Handles the messages of a `PullRequest`, and passes all others to the receiver.
-  private struct Transport: SyncTransport {
-    let base: any SyncTransport
-    let session: PullSession
-
-    var link: ConnectionLink? { base.link }
-
-    func finish() async throws -> Bool { try await base.finish() }
-
-    func send(_ message: SyncMessage) async throws {
-      guard case .hello(var hello) = message else { return try await base.send(message) }
-      hello.pullRequest = session.request
-      try await base.send(.hello(hello))
+    guard !gate.isOpen, root != sink.before.tree.root else { return .accept }
+    guard needsPlan else {
+      gate.open()
+      return .accept
     }
-
-    func receive() async throws -> SyncMessage? {
-      while true {
-        let message = try await base.receive()
-        switch message {
-        case .hello(let hello): try await session.greet(hello, from: base)
-        case .outline(let bytes):
-          try await FileThreads.run { () throws in try session.receive(ChangeOutline(decoding: bytes)) }
-          continue
-        case .chunk where !session.gate.isOpen: throw session.interrupt(.noOutline)
-        default: break
-        }
-        return message
+    guard hello.pullResponse != nil else { return .leave }
+    let content = KeyspacePosition(
+      root: root, entries: Int(clamping: hello.entries), bytes: Int(clamping: hello.bytes))
+    let plan = Mutex(emptyPlan(towards: content))
+    return .acceptAfterOutline { [self] part in
+      try plan.withLock { plan in
+        try plan.add(part.changes)
+        guard part.isLast else { return }
+        try plan.finishOutline(isGuarded: rules.isGuarded)
+        try admit(plan)
       }
     }
   }

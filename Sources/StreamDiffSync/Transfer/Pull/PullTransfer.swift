@@ -28,6 +28,8 @@ public struct PullOptions: Sendable {
   package var deletionTally: DeletionTally?
   /// Shared by the rounds of a continuous pull.
   let deadlineWarning = FirstWarning()
+  /// Opens every session of the pull.
+  var handshake = Handshake()
 
   public init(deletions: SyncOptions.Deletions = .guarded, exclude: [String] = [], isDryRun: Bool = false) {
     self.deletions = deletions
@@ -76,6 +78,15 @@ public struct PullResult: Sendable {
 
   /// Whether every entry arrived. If not, `skipped` or `refusal` gives the reason.
   public var isComplete: Bool { skippedCount == 0 && refusal == nil }
+
+  /// Adds what the server's hello says about the content that a pull into files has read.
+  fileprivate func described(by server: Hello?) -> PullResult {
+    var result = self
+    result.version = server?.servedVersion
+    result.pushState = server?.pushState ?? .unknown
+    result.summary.deadlinesNotCarried = server?.deadlines?.count ?? 0
+    return result
+  }
 }
 
 /// Compares a destination with a keyspace, applies the deletion guard, and fetches what differs.
@@ -87,9 +98,7 @@ struct PullTransfer {
 
   func run(_ client: any PullClient) async throws -> PullResult {
     let start = TransferStart(client)
-    let check = PushStateCheck()
-    var result = try await check.run { try await pull(from: client) }
-    result.pushState = check.state
+    var result = try await pull(from: client)
     if result.hasUnfinishedPush { observer.warn(PushState.warning(about: keyspace)) }
     start.finish(&result.summary)
     return result
@@ -98,10 +107,10 @@ struct PullTransfer {
   private func pull(from client: any PullClient) async throws -> PullResult {
     switch dest {
     case .path, .stream:
-      let deadlines = DeadlineCheck()
-      var result = try await deadlines.run { try await pullFiles(from: client) }
-      result.summary.deadlinesNotCarried = deadlines.count
-      if deadlines.count > 0, options.cache.watched == nil || options.deadlineWarning.claim() {
+      let result = try await pullFiles(from: client)
+      if result.summary.deadlinesNotCarried > 0,
+        options.cache.watched == nil || options.deadlineWarning.claim()
+      {
         observer.warn(DeadlineNotice.pull(of: keyspace))
       }
       return result
@@ -171,7 +180,9 @@ struct PullTransfer {
     if exclusions.selection != nil {
       try await FileThreads.run { () throws in try exclusions.checkAncestors(in: dest.name) }
       // A mistyped path must not leave an empty destination behind.
-      if !dest.exists, !options.isDryRun { _ = try await client.root(of: keyspace, without: exclusions) }
+      if !dest.exists, !options.isDryRun {
+        _ = try await client.root(of: keyspace, without: exclusions, options.handshake)
+      }
     } else if options.deployment == nil {
       rules.sparesLostAndFound = try await LostAndFound.isLocal(to: dest.name, keyspace, client)
     }
@@ -246,8 +257,7 @@ struct PullTransfer {
   ) async throws -> PullResult {
     var plan = try await PullPlan.find(
       for: before, of: kind, in: keyspace, without: rules.exclusions, isComplete: true,
-      isGuarded: rules.isGuarded,
-      from: client)
+      isGuarded: rules.isGuarded, from: client, options.handshake)
     var refusal: ClientFailure?
     if rules.isGuarded {
       do { try plan.check() } catch { refusal = ClientFailure(error) }
@@ -260,7 +270,8 @@ struct PullTransfer {
       root: plan.position.content.root, countsFiles: kind == .directory)
     return PullResult(
       summary: summary, deleted: plan.deleted, renamed: plan.renamed, isDryRun: true, changes: plan.changes,
-      refusal: refusal, version: plan.version)
+      refusal: refusal
+    ).described(by: plan.server)
   }
 
   private func fetch(
@@ -270,6 +281,7 @@ struct PullTransfer {
     let meter = SyncMeter()
     var sync = SyncOptions(keyspace: keyspace, kind: sink.kind, session: .random())
     sync.meter = meter
+    sync.handshake = options.handshake
     sync.tuning = SessionTuning(requested: options.requestedSettings)
     sync.exclusionsThere = rules.exclusions
     let session = PullSession(
@@ -312,7 +324,8 @@ struct PullTransfer {
       return PullResult(
         summary: summary, deleted: there.deleted, renamed: there.renamed, skipped: there.skipped,
         skippedCount: there.skippedCount, hasSkippedFiles: there.skippedCount > 0, patches: outcome.patches,
-        patchFailure: outcome.patchFailure, version: meter.servedVersion)
+        patchFailure: outcome.patchFailure
+      ).described(by: meter.peer)
     } catch {
       // The next pull continues partial files, for example when the server is reachable again.
       let kind = ClientFailure(error).kind

@@ -28,16 +28,20 @@ final class PushWaiter: Sendable {
   }
 
   /// Runs a round, and starts it again later if the view that it would copy has an unfinished push.
-  func run(_ round: () async throws -> PullResult) async throws -> PullResult {
+  func run(_ options: PullOptions, _ round: (PullOptions) async throws -> PullResult) async throws
+    -> PullResult
+  {
     while true {
-      let check = PushStateCheck(refusing: postpones)
-      do {
-        let result = try await check.run(round)
+      let outcome = try await options.handshake.refusing(where: { self.postpones($0.pushState) }) {
+        var options = options
+        options.handshake = $0
+        return try await round(options)
+      }
+      if case .success(let result) = outcome {
         wait.withLock { $0.roundEnded() }
         return result
-      } catch  where check.hasRefused {
-        try await waitForPush()
       }
+      try await waitForPush()
     }
   }
 
@@ -61,19 +65,14 @@ final class PushWaiter: Sendable {
     } while postpones(try await state())
   }
 
-  @Sendable private func postpones(_ state: PushState) -> Bool {
+  private func postpones(_ state: PushState) -> Bool {
     wait.withLock { $0.postpones(state, now: start.duration(to: .now)) }
   }
 
   /// Compares nothing with the keyspace, which takes one round trip and only the right to pull.
   private func state() async throws -> PushState {
-    var options = SyncOptions(keyspace: keyspace, kind: nil, session: .random())
-    options.isCompareOnly = true
-    options.ignoresExtraEntries = true
-    options.deletions = .allowed
-    options.order = .byKey
-    let check = PushStateCheck()
-    _ = try await check.run { try await client.push(ComparedContent.nothing, options: options) }
-    return check.state
+    let probe = SyncOptions.comparison(with: keyspace, kind: nil, ignoresExtraEntries: true)
+    _ = try await client.compare(.nothing, options: probe)
+    return probe.meter.peer?.pushState ?? .unknown
   }
 }

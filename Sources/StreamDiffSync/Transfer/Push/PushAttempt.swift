@@ -36,7 +36,7 @@ struct PushAttempt {
       outcome = try await compare(log, client).outcome
     }
     if isDryRun {
-      hasFoundVersion = meter.servedVersion != nil
+      hasFoundVersion = meter.peer?.servedVersion != nil
       let run = DryRun(
         content: outcome.position.content, hasVersion: hasFoundVersion, sourceRoot: local.tree.root
       )
@@ -61,7 +61,9 @@ struct PushAttempt {
       mode: outcome.mode(changed: log.changed, isFull: log.isFull), entriesTotal: local.entries,
       entriesChanged: log.changed, conflicts: conflicts, bytesLogical: local.bytes,
       bytesReused: meter.reusedBytes.value,
-      root: outcome.position.content.root, countsFiles: local.kind == .directory)
+      root: outcome.position.content.root,
+      deadlinesNotCarried: local.carriesDeadlines ? 0 : meter.peer?.deadlines?.count ?? 0,
+      countsFiles: local.kind == .directory)
     return PushResult(
       summary: summary, deleted: log.deleted, comparedAt: log.comparedAt, index: outcome.position.index,
       differing: differing, stillDiffers: stillDiffers, unread: local.unread, refusal: refusal,

@@ -136,10 +136,8 @@ struct PushTransfer {
         var attempt = PushAttempt(
           local: local, observer: observer, options: session, isDryRun: session.isCompareOnly,
           onChange: options.onChange, early: early)
-        let deadlines = DeadlineCheck()
-        var result = try await deadlines.run { try await attempt.run(client) }
-        if deadlines.count > 0, !local.carriesDeadlines {
-          result.summary.deadlinesNotCarried = deadlines.count
+        var result = try await attempt.run(client)
+        if result.summary.deadlinesNotCarried > 0 {
           observer.warn(DeadlineNotice.push(of: source, to: keyspace))
         } else if let omitted = local.content.deadlineSummary, !(client is StreamDiffClient) {
           result.summary.deadlinesNotCarried = omitted.count

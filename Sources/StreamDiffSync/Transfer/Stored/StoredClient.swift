@@ -1,5 +1,4 @@
 import StreamDiffCore
-import StreamDiffTransport
 
 extension StoredKeyspace {
   /// Pulls this state as `StreamDiffClient.pull` pulls a server's.
@@ -39,8 +38,11 @@ struct StoredClient: PullClient {
   func kind(of keyspace: KeyspaceName) -> KeyspaceKind { stored.kind }
   func isArchive(_ keyspace: KeyspaceName) async throws -> Bool { try await stored.isArchive() }
 
-  func root(of keyspace: KeyspaceName, without exclusions: Exclusions) async throws -> Digest {
-    exclusions.isEmpty ? stored.position.root : try await comparedRoot(of: keyspace, without: exclusions)
+  func root(of keyspace: KeyspaceName, without exclusions: Exclusions, _ handshake: Handshake) async throws
+    -> Digest
+  {
+    exclusions.isEmpty
+      ? stored.position.root : try await comparedRoot(of: keyspace, without: exclusions, handshake)
   }
 
   // MARK: Entries
@@ -84,51 +86,25 @@ struct StoredClient: PullClient {
   // MARK: Sessions
 
   func withContentAndDeadlines<Value>(
-    of keyspace: KeyspaceName, _ body: (any PullClient, DeadlineTable) async throws -> Value
+    of keyspace: KeyspaceName, _ handshake: Handshake,
+    _ body: (any PullClient, Handshake, DeadlineTable) async throws -> Value
   ) async throws -> Value {
-    try await body(self, try await stored.deadlines())
+    try await body(self, handshake, try await stored.deadlines())
   }
 
   func compare(_ content: ComparedContent, options: SyncOptions) async throws -> SyncReport {
-    try await InProcessTransport.call(serving: serve) { transport in
-      let observed = ObservedTransport(base: transport, meter: options.meter, stored: stored)
-      return try await SyncSession.runSender(source: content, over: observed, options: options, pool: pool)
+    try await InProcessTransport.call(serving: serve) {
+      try await SyncSession.runSender(source: content, over: $0, options: options, pool: pool)
     }
   }
 
-  func pull(
-    into sink: some SyncSink, options: SyncOptions, over wrap: (any SyncTransport) -> any SyncTransport
-  ) async throws -> SyncReport {
-    try await InProcessTransport.call(serving: serve) { transport in
-      let observed = ObservedTransport(base: transport, meter: options.meter, stored: stored)
-      return try await SyncSession.runReceiver(sink: sink, over: wrap(observed), options: options, pool: pool)
+  func pull(into sink: some SyncSink, options: SyncOptions) async throws -> SyncReport {
+    try await InProcessTransport.call(serving: serve) {
+      try await SyncSession.runReceiver(sink: sink, over: $0, options: options, pool: pool)
     }
   }
 
   @Sendable private func serve(_ transport: InProcessTransport) async throws {
     try await StoredSession(stored: stored, transport: transport, pool: pool).run()
-  }
-}
-
-/// Takes note of the server's hello, as `ClientSyncTransport` does.
-private struct ObservedTransport: SyncTransport {
-  let base: InProcessTransport
-  let meter: SyncMeter
-  let stored: any StoredKeyspace
-
-  var link: ConnectionLink? { nil }
-
-  func send(_ message: SyncMessage) async throws { try await base.send(message) }
-  func finish() async throws -> Bool { try await base.finish() }
-
-  func receive() async throws -> SyncMessage? {
-    let message = try await base.receive()
-    guard case .hello(var hello) = message else { return message }
-    // The manifest describes the deadlines, so a session need not fetch them.
-    hello.deadlines = stored.deadlineSummary
-    meter.update(servedVersion: stored.version)
-    try PushStateCheck.receive(hello)
-    try DeadlineCheck.receive(hello)
-    return .hello(hello)
   }
 }

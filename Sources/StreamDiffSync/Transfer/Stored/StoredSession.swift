@@ -1,5 +1,4 @@
 import StreamDiffCore
-import StreamDiffTransport
 import Synchronization
 
 /// The server's end of one pull or comparison with a stored keyspace. It fetches the content only if neither equal roots
@@ -31,6 +30,7 @@ struct StoredSession {
     let planned = PlannedReads(content, kind: stored.kind, pushState: stored.pushState)
     let source = try await part(of: planned, selectedBy: hello)
     var options = SyncOptions(keyspace: stored.name, kind: stored.kind, session: .random())
+    options.handshake.completeHello = { [response] in complete(&$0, for: hello, with: response) }
     guard hello.role == .receiver else {
       return try await compare(with: source, options, opening: hello)
     }
@@ -40,8 +40,7 @@ struct StoredSession {
     options.pullRequest = hello.pullRequest
     options.onPlan = { planned.add($1) }
     _ = try await SyncSession.runSender(
-      source: source, over: AnsweringTransport(base: transport, response: response), options: options,
-      pool: pool, opening: .hello(hello))
+      source: source, over: transport, options: options, pool: pool, opening: .hello(hello))
   }
 
   /// Whether the client reads the entire keyspace.
@@ -68,8 +67,15 @@ struct StoredSession {
     hello.entries = UInt64(stored.position.entries)
     hello.bytes = UInt64(stored.position.bytes)
     hello.pushState = stored.pushState
-    if peer.pullRequest != nil { hello.pullResponse = response }
+    complete(&hello, for: peer, with: response)
     return hello
+  }
+
+  /// Adds what the manifest says, so that a session need not fetch the deadlines.
+  private func complete(_ hello: inout Hello, for peer: Hello, with response: PullResponse) {
+    hello.deadlines = stored.deadlineSummary
+    hello.servedVersion = stored.version
+    if peer.pullRequest != nil { hello.pullResponse = response }
   }
 
   /// - Throws: `SyncProtocolError` for a damaged or missing patch, which makes the client compare instead.
@@ -149,23 +155,5 @@ private final class PlannedReads: SyncSource {
 
   private static func isPiece(_ key: [UInt8]) -> Bool {
     key.dropFirst(DirectoryKey.path(of: key).count + 1).first == DirectoryKey.pieceTag
-  }
-}
-
-/// Adds the response to a `PullRequest` to the sender's hello.
-private struct AnsweringTransport: SyncTransport {
-  let base: InProcessTransport
-  let response: PullResponse
-
-  var link: ConnectionLink? { nil }
-  var endsByReturning: Bool { true }
-
-  func receive() async throws -> SyncMessage? { try await base.receive() }
-  func finish() async throws -> Bool { try await base.finish() }
-
-  func send(_ message: SyncMessage) async throws {
-    guard case .hello(var hello) = message else { return try await base.send(message) }
-    hello.pullResponse = response
-    try await base.send(.hello(hello))
   }
 }
