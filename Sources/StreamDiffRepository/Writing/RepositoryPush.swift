@@ -28,6 +28,10 @@ package final class RepositoryPush: PushClient {
     return try outcome.get()
   }
 
+  package var storesDeadlines: Bool { false }
+  package var hasVersionsPerKeyspace: Bool { false }
+  package var acceptsEarlyPush: (@Sendable (KeyspaceName) async throws -> Bool)? { nil }
+
   package var bytesSent: UInt64 { UInt64(writer.repository.store.meter.counts.bytesWritten) }
   package var bytesReceived: UInt64 { UInt64(writer.repository.store.meter.counts.bytesRead) }
 

@@ -46,26 +46,27 @@ extension SyncOutcome {
   }
 }
 
+/// What a push and a pull both ask of a server or a repository.
+package protocol TransferClient: Sendable {
+  var bytesSent: UInt64 { get }
+  var bytesReceived: UInt64 { get }
+  func isArchive(_ keyspace: KeyspaceName) async throws -> Bool
+}
+
 /// The time and a client's byte counters at the start of a transfer.
 struct TransferStart {
   private let time = ContinuousClock.now
-  private let counters: @Sendable () -> (sent: UInt64, received: UInt64)
+  private let client: any TransferClient
   private let before: (sent: UInt64, received: UInt64)
 
-  init(_ client: any PullClient) {
-    counters = { (client.bytesSent, client.bytesReceived) }
-    before = counters()
-  }
-
-  init(pushingTo client: any PushClient) {
-    counters = { (client.bytesSent, client.bytesReceived) }
-    before = counters()
+  init(_ client: any TransferClient) {
+    self.client = client
+    before = (client.bytesSent, client.bytesReceived)
   }
 
   func finish(_ summary: inout TransferSummary) {
-    let now = counters()
-    summary.bytesSent = now.sent - before.sent
-    summary.bytesReceived = now.received - before.received
+    summary.bytesSent = client.bytesSent - before.sent
+    summary.bytesReceived = client.bytesReceived - before.received
     summary.seconds = time.duration(to: .now).seconds
   }
 }

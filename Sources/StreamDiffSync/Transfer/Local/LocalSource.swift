@@ -179,8 +179,7 @@ enum LocalSource {
 
   func push(to client: any PushClient, options: SyncOptions) async throws(ClientFailure) -> SyncReport {
     var options = options
-    // A push into a repository has no second session.
-    options.carriesDeadlines = carriesDeadlines && client is StreamDiffClient
+    options.carriesDeadlines = carriesDeadlines && client.storesDeadlines
     do {
       return try await DeadlineTransfer(content, options: options).run {
         try await client.push($0, options: $1)

@@ -1,10 +1,7 @@
 import StreamDiffCore
 
 /// What a pull reads a keyspace through: `StreamDiffClient` calls a server, and `StoredClient` needs none.
-protocol PullClient: Sendable {
-  var bytesSent: UInt64 { get }
-  var bytesReceived: UInt64 { get }
-
+protocol PullClient: TransferClient {
   /// Connects, unless it is connected.
   func open() async throws
   /// Connects, and chooses the member that serves the reads of a keyspace.
@@ -12,7 +9,6 @@ protocol PullClient: Sendable {
 
   /// - Throws: `ClientFailure` if there is no such keyspace.
   func kind(of keyspace: KeyspaceName) async throws -> KeyspaceKind
-  func isArchive(_ keyspace: KeyspaceName) async throws -> Bool
   /// The root of a directory keyspace without its excluded paths.
   func root(of keyspace: KeyspaceName, without exclusions: Exclusions, _ handshake: Handshake) async throws
     -> Digest

@@ -29,18 +29,20 @@ final class EarlyPush: Sendable {
 
   let log = PlanSummary(.directory)
   let options: SyncOptions
-  private let client: StreamDiffClient
+  private let client: any PushClient
+  private let accepts: @Sendable (KeyspaceName) async throws -> Bool
   private let state = AsyncCondition(State())
 
   /// - Returns: `nil` for a push that must know its whole source before it writes.
   init?(_ push: PushOptions, format: SourceFormat, session: SyncOptions, client: any PushClient) {
     // A draft is identified by its source's root. An archive's records depend on hard links anywhere in the tree.
     // Without deletions, the files of a release that is switched out during the scan would stay.
-    guard let client = client as? StreamDiffClient, format == .automatic, !push.isDryRun,
+    guard let accepts = client.acceptsEarlyPush, format == .automatic, !push.isDryRun,
       !push.isAtomic, push.ifRoot == .any, push.tag == nil, push.message == nil,
       push.deletions != .none, push.cache.watched == nil, push.afterScan == nil
     else { return nil }
     self.client = client
+    self.accepts = accepts
     options = session.reporting(to: log, SyncMeter(), onChange: push.onChange)
   }
 
@@ -112,7 +114,10 @@ final class EarlyPush: Sendable {
       return nil
     }
     state.update { $0.connection = .success(()) }
-    guard (try? await run(until: { $0.verdict != nil }, isKeyspaceEmpty)) == true else { return nil }
+    let isAccepted = try? await run(until: { $0.verdict != nil }) {
+      try await self.accepts(self.options.keyspace)
+    }
+    guard isAccepted == true else { return nil }
     var session = options
     session.feed = OperationFeed(
       willConnect: { [self] in try checkIsFirstConnection() },
@@ -120,16 +125,6 @@ final class EarlyPush: Sendable {
     return try await run(until: { $0.verdict == .abandoned }) { [client, session] in
       try await client.push(source, options: session)
     }
-  }
-
-  /// Asks with a read, because a session would make this client the keyspace's writer.
-  @Sendable private func isKeyspaceEmpty() async throws -> Bool {
-    var isEmpty = true
-    try await client.scan(prefix: [], keysOnly: true, limit: 1, in: options.keyspace) { page in
-      isEmpty = page.entries.isEmpty && page.version == nil && page.kind != .plain
-      return false
-    }
-    return isEmpty
   }
 
   /// Only a comparison can tell what has arrived over a connection that broke.

@@ -42,7 +42,7 @@ struct PushAttempt {
       )
       refusal = try await client.refusal(ofDryRun: options, run) ?? refusal
       if hasFoundVersion || options.publish?.needsVersions == true, local.content.deadlines != nil,
-        client is StreamDiffClient
+        client.storesDeadlines
       {
         refusal = ClientFailure(.refused, VersionRefusal.deadlines.description(for: options.keyspace))
       }

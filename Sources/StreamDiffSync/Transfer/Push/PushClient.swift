@@ -1,13 +1,16 @@
 package import StreamDiffCore
 
 /// Where a push sends its source: `StreamDiffClient` calls a server, and a repository needs none.
-package protocol PushClient: Sendable {
-  var bytesSent: UInt64 { get }
-  var bytesReceived: UInt64 { get }
+package protocol PushClient: TransferClient {
+  /// Whether a push can give keys their deadlines, which takes more than one session.
+  var storesDeadlines: Bool { get }
+  /// Whether each keyspace numbers its own versions, so that a gap shows another writer.
+  var hasVersionsPerKeyspace: Bool { get }
+  /// Tells whether a keyspace can take a directory that is still being scanned; `nil` if none ever can.
+  var acceptsEarlyPush: (@Sendable (KeyspaceName) async throws -> Bool)? { get }
 
   /// Fails early if the destination cannot be reached. A push calls it after each scan.
   func open() async throws(ClientFailure)
-  func isArchive(_ keyspace: KeyspaceName) async throws -> Bool
   /// Makes the keyspace equal to `source`, or only compares.
   func push(_ source: some SyncSource, options: SyncOptions) async throws(ClientFailure) -> SyncReport
   /// Whether a push that found another writer may begin now.
@@ -24,6 +27,20 @@ package struct DryRun: Sendable {
 }
 
 extension StreamDiffClient: PushClient {
+  package var storesDeadlines: Bool { true }
+  package var hasVersionsPerKeyspace: Bool { true }
+  package var acceptsEarlyPush: (@Sendable (KeyspaceName) async throws -> Bool)? { isEmptyDirectory }
+
+  /// Asks with a read, because a session would make this client the keyspace's writer.
+  @Sendable private func isEmptyDirectory(_ keyspace: KeyspaceName) async throws -> Bool {
+    var isEmpty = true
+    try await scan(prefix: [], keysOnly: true, limit: 1, in: keyspace) { page in
+      isEmpty = page.entries.isEmpty && page.version == nil && page.kind != .plain
+      return false
+    }
+    return isEmpty
+  }
+
   package func refusal(ofDryRun options: SyncOptions, _ run: DryRun) async throws -> ClientFailure? {
     try await options.publish?.refusal(
       ofDryRunAgainst: run.content, hasVersion: run.hasVersion, sourceRoot: run.sourceRoot,

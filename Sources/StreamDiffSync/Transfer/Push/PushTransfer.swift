@@ -89,7 +89,7 @@ struct PushTransfer {
   let observer: any TransferObserver
 
   func run(_ client: any PushClient) async throws -> PushResult {
-    let start = TransferStart(pushingTo: client)
+    let start = TransferStart(client)
     let exclusions = try options.exclusions(for: source)
     // An unreachable server is reported before another database is read.
     if case .external = source { try await client.open() }
@@ -139,7 +139,7 @@ struct PushTransfer {
         var result = try await attempt.run(client)
         if result.summary.deadlinesNotCarried > 0 {
           observer.warn(DeadlineNotice.push(of: source, to: keyspace))
-        } else if let omitted = local.content.deadlineSummary, !(client is StreamDiffClient) {
+        } else if let omitted = local.content.deadlineSummary, !client.storesDeadlines {
           result.summary.deadlinesNotCarried = omitted.count
           observer.warn(DeadlineNotice.publication(of: source))
         }
@@ -154,7 +154,7 @@ struct PushTransfer {
         if !onlyCompares, result.isComplete {
           watched?.pushed = PushedRound(
             sourceRoot: attempt.local.tree.root,
-            version: client is StreamDiffClient ? result.version?.number : nil)
+            version: client.hasVersionsPerKeyspace ? result.version?.number : nil)
         }
         start.finish(&result.summary)
         return result
