@@ -53,9 +53,13 @@ enum ProgressBar {
     guard isOn, Output.isTerminal else { return try await body() }
     let painter = Task {
       let clock = ContinuousClock()
-      let start = clock.now
+      // A push that continues with changed files has sent some bytes before this start.
+      let (start, before) = (clock.now, work.reading.done)
       while !Task.isCancelled {
-        paint(work.label, work.reading, after: start.duration(to: clock.now).seconds)
+        let (reading, seconds) = (work.reading, start.duration(to: clock.now).seconds)
+        paint(
+          work.label, reading, rate: seconds > 0 ? max(0, Double(reading.done) - Double(before)) / seconds : 0
+        )
         try? await Task.sleep(for: .milliseconds(100))
       }
     }
@@ -66,13 +70,12 @@ enum ProgressBar {
     return try await body()
   }
 
-  private static func paint(_ label: String, _ reading: Reading, after seconds: Double) {
+  private static func paint(_ label: String, _ reading: Reading, rate: Double) {
     guard !Task.isCancelled else { return }
-    Output.note("\r\u{1b}[K\(String(line(label, reading, after: seconds).prefix(columns() - 1)))")
+    Output.note("\r\u{1b}[K\(String(line(label, reading, rate: rate).prefix(columns() - 1)))")
   }
 
-  static func line(_ label: String, _ reading: Reading, after seconds: Double) -> String {
-    let rate = seconds > 0 ? Double(reading.done) / seconds : 0
+  static func line(_ label: String, _ reading: Reading, rate: Double) -> String {
     let speed = "\(readable(bytes: UInt64(rate)))/s"
     guard reading.total > 0 else { return "\(label)  \(readable(bytes: reading.done))  \(speed)" }
     let done = min(1, Double(reading.done) / Double(reading.total))

@@ -1,52 +1,66 @@
 import StreamDiffCore
 
-/// One push, or the comparison that says what a push would do.
+/// One session of a push, or the comparison that says what a push would do.
 struct PushAttempt {
-  var local: LocalSource
-  let observer: any TransferObserver
-  let options: SyncOptions
-  let isDryRun: Bool
-  var onChange: (@Sendable (PullResult.Change) -> Void)?
+  private(set) var local: LocalSource
+  /// The choices from which each session starts. They may change until the first `run`.
+  var options: SyncOptions
+  private let observer: any TransferObserver
+  private let onChange: (@Sendable (PullResult.Change) -> Void)?
   /// The session that began during the scan. This attempt continues it.
-  var early: EarlyPush?
-  /// Whether a dry run has compared with a version.
-  var hasFoundVersion = false
+  private var early: EarlyPush?
+  private let log: PlanSummary
+  private let meter: SyncMeter
+  /// `nil` before the first `run`.
+  private var session: SyncOptions?
 
+  init(
+    _ local: LocalSource, options: SyncOptions, observer: any TransferObserver,
+    onChange: (@Sendable (PullResult.Change) -> Void)? = nil, early: EarlyPush? = nil
+  ) {
+    self.local = local
+    self.options = options
+    self.observer = observer
+    self.onChange = onChange
+    self.early = early
+    log = early?.log ?? PlanSummary(local.kind, listsChanges: options.isCompareOnly)
+    meter = early?.options.meter ?? SyncMeter()
+  }
+
+  var hasBegun: Bool { session != nil }
+  /// Whether a dry run has compared with a version.
+  var hasFoundVersion: Bool { meter.peer?.servedVersion != nil }
+
+  /// Sends the source. After `renew`, it continues the same session.
   mutating func run(_ client: any PushClient) async throws -> PushResult {
-    let log = early?.log ?? PlanSummary(local.kind, listsChanges: isDryRun)
-    let meter = early?.options.meter ?? SyncMeter()
+    var session = session ?? options.reporting(to: log, meter, onChange: onChange)
+    let early = early.take()
+    if let early { session.continueSession(of: early.options) }
+    self.session = session
     var refusal: ClientFailure?
     var outcome: SyncOutcome
     var conflicts = 0
-    var options = session(log, meter)
-    if let early { options.continueSession(of: early.options) }
     do {
-      let scanned = local
-      let report: SyncReport
-      (report, local) = try await observer.show(
-        .sending(meter, of: UInt64(local.tree.bytes), log)
-      ) {
-        if let report = try await early?.report(sealing: scanned.tree.root) { return (report, scanned) }
-        if early?.hasFoundEmptyKeyspace == true { options.deletionGuard.beganEmpty() }
-        return try await Self.push(scanned, to: client, options, log)
+      let report = try await observer.show(.sending(meter, of: UInt64(local.tree.bytes), log)) {
+        if let report = try await early?.report(sealing: local.tree.root) { return report }
+        if early?.hasFoundEmptyKeyspace == true { session.deletionGuard.beganEmpty() }
+        return try await send(in: session, to: client)
       }
       (outcome, conflicts) = (report.outcome, report.conflicts)
-    } catch let failure as ClientFailure where isDryRun && failure.reason == .tooManyDeletions {
+    } catch let failure as ClientFailure where options.isCompareOnly && failure.reason == .tooManyDeletions {
       refusal = failure
       outcome = try await compare(log, client).outcome
     }
-    if isDryRun {
-      hasFoundVersion = meter.peer?.servedVersion != nil
+    if options.isCompareOnly {
       let run = DryRun(
-        content: outcome.position.content, hasVersion: hasFoundVersion, sourceRoot: local.tree.root
-      )
+        content: outcome.position.content, hasVersion: hasFoundVersion, sourceRoot: local.tree.root)
       refusal = try await client.refusal(ofDryRun: options, run) ?? refusal
       if hasFoundVersion || options.publish?.needsVersions == true, local.content.deadlines != nil,
         client.storesDeadlines
       {
         refusal = ClientFailure(.refused, VersionRefusal.deadlines.description(for: options.keyspace))
       }
-    } else if options.resumeState.writesDraft, options.resumeState.published == nil {
+    } else if session.resumeState.writesDraft, session.resumeState.published == nil {
       throw ClientFailure(.verification, "the draft still differs from SOURCE, so nothing was published")
     }
     var differing: [[UInt8]] = []
@@ -67,58 +81,41 @@ struct PushAttempt {
     return PushResult(
       summary: summary, deleted: log.deleted, comparedAt: log.comparedAt, index: outcome.position.index,
       differing: differing, stillDiffers: stillDiffers, unread: local.unread, refusal: refusal,
-      version: options.resumeState.published, changes: log.changes)
+      version: session.resumeState.published, changes: log.changes)
   }
 
-  /// A session for one push or comparison, over as many connections as it takes.
-  private func session(_ log: PlanSummary, _ meter: SyncMeter) -> SyncOptions {
-    options.reporting(to: log, meter, onChange: onChange)
-  }
-
-  /// Sends the source, and in the same session what has changed since it was scanned.
-  /// - Returns: also the source as it was sent.
-  private static func push(
-    _ scanned: LocalSource, to client: any PushClient, _ options: SyncOptions, _ log: PlanSummary
-  ) async throws -> (SyncReport, LocalSource) {
-    var (local, options) = (scanned, options)
-    while true {
-      options.sparesOthers = !local.unread.isEmpty
-      options.publish?.isIncomplete = !local.unread.isEmpty
-      if options.publish?.needsVersions == true, !local.unread.isEmpty {
-        throw ClientFailure(unpublished: local.unread)
-      }
-      do {
-        let report = try await local.push(to: client, options: options)
-        return (report, local)
-      } catch {
-        let writesDraft = options.resumeState.writesDraft
-        if writesDraft, !local.unread.isEmpty { throw ClientFailure(unpublished: local.unread) }
-        guard error.reason == .sourceChanged,
-          let renewed = try await ClientFailure.readingSource(local.renewed)
-        else { throw error }
-        local = renewed
-        log.beginAgain(without: local.unread.map(\.path))
-        guard writesDraft, local.unread.isEmpty else { continue }
-        try await checkDeletions(of: local, client, options)
-        options.deletionGuard = DeletionGuard()
-      }
+  private func send(in session: SyncOptions, to client: any PushClient) async throws -> SyncReport {
+    let isIncomplete = !local.unread.isEmpty
+    var session = session
+    session.sparesOthers = isIncomplete
+    session.publish?.isIncomplete = isIncomplete
+    if session.publish?.needsVersions == true, isIncomplete { throw ClientFailure(unpublished: local.unread) }
+    do { return try await local.push(to: client, options: session) } catch {
+      throw session.resumeState.writesDraft && isIncomplete ? ClientFailure(unpublished: local.unread) : error
     }
   }
 
-  /// Runs the deletion guard against the newest version, before a draft continues with a source that has changed.
-  private static func checkDeletions(of local: LocalSource, _ client: any PushClient, _ push: SyncOptions)
-    async throws
-  {
-    guard push.deletions == .guarded else { return }
-    var options = SyncOptions(keyspace: push.keyspace, kind: push.kind, session: .random())
-    options.isCompareOnly = true
-    options.exclusions = push.exclusions
-    _ = try await local.push(to: client, options: options)
+  /// Reads the files again that have changed since they were scanned.
+  /// - Returns: `false` if the session cannot continue with them.
+  mutating func renew(_ client: any PushClient) async throws -> Bool {
+    guard let renewed = try await ClientFailure.readingSource(local.renewed) else { return false }
+    local = renewed
+    log.beginAgain(without: local.unread.map(\.path))
+    guard session?.resumeState.writesDraft == true, local.unread.isEmpty else { return true }
+    // The session compares with its draft, so the guard runs against the newest version first.
+    if options.deletions == .guarded {
+      var check = SyncOptions(keyspace: options.keyspace, kind: options.kind, session: .random())
+      check.isCompareOnly = true
+      check.exclusions = options.exclusions
+      _ = try await local.push(to: client, options: check)
+    }
+    session?.deletionGuard = DeletionGuard()
+    return true
   }
 
   /// Compares without sending, and without limits for deletions.
   private func compare(_ log: PlanSummary, _ client: any PushClient) async throws -> SyncReport {
-    var options = session(log, SyncMeter())
+    var options = options.reporting(to: log, SyncMeter(), onChange: onChange)
     options.isCompareOnly = true
     if options.deletions == .guarded { options.deletions = .allowed }
     options.sparesOthers = !local.unread.isEmpty

@@ -77,8 +77,7 @@ public struct PushResult: Sendable {
   public var isComplete: Bool { !stillDiffers && unread.isEmpty && refusal == nil }
 }
 
-/// Scans a source and pushes it. After waiting for another writer, it opens and scans the source again, so that it does
-/// not replace that writer's release by an older one.
+/// Scans a source and pushes it. Its loop handles the failures that reading the source again can cure.
 struct PushTransfer {
   /// How often a directory is scanned whose path keeps being switched to another.
   private static let maximumScans = 3
@@ -94,78 +93,113 @@ struct PushTransfer {
     // An unreachable server is reported before another database is read.
     if case .external = source { try await client.open() }
     var queue = WriterQueue(patience: options.wait, client: client, observer: observer)
-    let watched = options.cache.watched
-    let previous = watched?.pushed
-    var format = watched?.isArchive == true ? .archive : options.format
+    let previous = options.cache.watched?.pushed
+    var format = options.cache.watched?.isArchive == true ? .archive : options.format
+    var renewed: PushAttempt?
     while true {
-      let candidate = EarlyPush(
-        options, format: format, session: session(.directory, exclusions), client: client)
+      let early =
+        renewed == nil
+        ? EarlyPush(options, format: format, session: session(.directory, exclusions), client: client) : nil
       // Leaving this scope cancels it.
-      async let _ = candidate?.run()
-      let local = try await ClientFailure.readingSource {
-        try await scan(as: format, excluding: exclusions, beside: candidate)
+      async let _ = early?.run()
+      if renewed == nil {
+        renewed = try await prepare(as: format, exclusions, beside: early, after: previous, client)
       }
-      let early = candidate?.scanEnded(with: local) == true ? candidate : nil
-      try await options.afterScan?()
-      var session = session(local.kind, exclusions)
-      let onlyCompares = previous?.isCurrent(local) == true && watched?.pushed != nil
-      if onlyCompares {
-        (session.isCompareOnly, session.deletionTally) = (true, nil)
-      } else {
-        watched?.pushed = nil
-      }
-      if case .export(let export) = local, export.isPartial {
-        observer.warn("\(source.name) is a partial export, so nothing is deleted")
-        session.deletions = .none
-      }
-      try await early?.waitForConnection()
-      try await client.open()
-      if format == .automatic, local.omitsAttributes, try await client.isArchive(keyspace) {
+      guard var attempt = renewed.take() else {
         format = .archive
         continue
       }
-      local.warnOfOmissions(observer)
+      let onlyCompares = attempt.options.isCompareOnly && !options.isDryRun
       do {
-        if let watched, watched.isReplaced, session.deletions == .guarded, format != .file {
-          if !onlyCompares, local.unread.isEmpty {
-            try await reviewReplacement(local, in: watched, exclusions, client)
-          }
-          if watched.isReplaced { session.deletions = .none }
-        }
-        session.publish = options.publishRequest(for: local, deletions: session.deletions)
-        var attempt = PushAttempt(
-          local: local, observer: observer, options: session, isDryRun: session.isCompareOnly,
-          onChange: options.onChange, early: early)
+        if !attempt.hasBegun { try await limitDeletions(of: &attempt, onlyCompares: onlyCompares, client) }
         var result = try await attempt.run(client)
-        if result.summary.deadlinesNotCarried > 0 {
-          observer.warn(DeadlineNotice.push(of: source, to: keyspace))
-        } else if let omitted = local.content.deadlineSummary, !client.storesDeadlines {
-          result.summary.deadlinesNotCarried = omitted.count
-          observer.warn(DeadlineNotice.publication(of: source))
-        }
-        result.unsupported = local.unsupported
-        if result.summary.root == local.tree.root { watched?.history.isReplaced = false }
-        if onlyCompares { watched?.pushed?.isRepeated = true }
-        let warning =
-          onlyCompares
-          ? PushedRound.warning(ofComparison: result, of: source.name, in: keyspace)
-          : previous?.warning(ofNext: result)
-        if let warning { observer.warn(warning) }
-        if !onlyCompares, result.isComplete {
-          watched?.pushed = PushedRound(
-            sourceRoot: attempt.local.tree.root,
-            version: client.hasVersionsPerKeyspace ? result.version?.number : nil)
-        }
+        complete(&result, from: attempt.local, onlyCompares: onlyCompares, after: previous, client)
         start.finish(&result.summary)
         return result
+      } catch let failure as ClientFailure where failure.reason == .sourceChanged {
+        guard try await attempt.renew(client) else { throw failure }
+        renewed = attempt
       } catch let failure as ClientFailure where failure.reason == .busy {
-        try await queue.wait(after: failure, for: session)
+        // The new scan keeps this push from replacing the other writer's release by an older one.
+        try await queue.wait(after: failure, for: attempt.options)
       } catch let failure as ClientFailure where failure.kind == .refused && failure.reason == nil {
         // The keyspace remembers --archive. Asking only after a refusal saves all other pushes a round trip.
-        guard format == .automatic, case .directory = local, (try? await client.isArchive(keyspace)) == true
+        guard format == .automatic, case .directory = attempt.local,
+          (try? await client.isArchive(keyspace)) == true
         else { throw failure }
         format = .archive
       }
+    }
+  }
+
+  /// Scans the source and connects.
+  /// - Returns: `nil` if the keyspace is an archive, and the scan has left out attributes that it keeps.
+  private func prepare(
+    as format: SourceFormat, _ exclusions: Exclusions, beside candidate: EarlyPush?,
+    after previous: PushedRound?,
+    _ client: any PushClient
+  ) async throws -> PushAttempt? {
+    let local = try await ClientFailure.readingSource {
+      try await scan(as: format, excluding: exclusions, beside: candidate)
+    }
+    let early = candidate?.scanEnded(with: local) == true ? candidate : nil
+    try await options.afterScan?()
+    var session = session(local.kind, exclusions)
+    if previous?.isCurrent(local) == true, options.cache.watched?.pushed != nil {
+      (session.isCompareOnly, session.deletionTally) = (true, nil)
+    } else {
+      options.cache.watched?.pushed = nil
+    }
+    if case .export(let export) = local, export.isPartial {
+      observer.warn("\(source.name) is a partial export, so nothing is deleted")
+      session.deletions = .none
+    }
+    try await early?.waitForConnection()
+    try await client.open()
+    if format == .automatic, local.omitsAttributes, try await client.isArchive(keyspace) { return nil }
+    local.warnOfOmissions(observer)
+    return PushAttempt(local, options: session, observer: observer, onChange: options.onChange, early: early)
+  }
+
+  /// Deletes nothing while a followed directory counts as replaced. The request for a version depends on that choice.
+  private func limitDeletions(of attempt: inout PushAttempt, onlyCompares: Bool, _ client: any PushClient)
+    async throws
+  {
+    if let watched = options.cache.watched, watched.isReplaced, attempt.options.deletions == .guarded,
+      options.format != .file
+    {
+      if !onlyCompares, attempt.local.unread.isEmpty {
+        try await reviewReplacement(attempt.local, in: watched, attempt.options.exclusions, client)
+      }
+      if watched.isReplaced { attempt.options.deletions = .none }
+    }
+    attempt.options.publish = options.publishRequest(for: attempt.local, deletions: attempt.options.deletions)
+  }
+
+  /// Gives the warnings of a finished push, and records it for the next round of a follower.
+  private func complete(
+    _ result: inout PushResult, from local: LocalSource, onlyCompares: Bool, after previous: PushedRound?,
+    _ client: any PushClient
+  ) {
+    if result.summary.deadlinesNotCarried > 0 {
+      observer.warn(DeadlineNotice.push(of: source, to: keyspace))
+    } else if let omitted = local.content.deadlineSummary, !client.storesDeadlines {
+      result.summary.deadlinesNotCarried = omitted.count
+      observer.warn(DeadlineNotice.publication(of: source))
+    }
+    result.unsupported = local.unsupported
+    guard let watched = options.cache.watched else { return }
+    if result.summary.root == local.tree.root { watched.history.isReplaced = false }
+    let warning =
+      onlyCompares
+      ? PushedRound.warning(ofComparison: result, of: source.name, in: keyspace)
+      : previous?.warning(ofNext: result)
+    if let warning { observer.warn(warning) }
+    if onlyCompares {
+      watched.pushed?.isRepeated = true
+    } else if result.isComplete {
+      watched.pushed = PushedRound(
+        sourceRoot: local.tree.root, version: client.hasVersionsPerKeyspace ? result.version?.number : nil)
     }
   }
 
@@ -177,7 +211,7 @@ struct PushTransfer {
     var session = session(local.kind, exclusions)
     (session.isCompareOnly, session.deletions, session.deletionTally) = (true, .allowed, nil)
     session.publish = options.publishRequest(for: local, deletions: .guarded)
-    var comparison = PushAttempt(local: local, observer: observer, options: session, isDryRun: true)
+    var comparison = PushAttempt(local, options: session, observer: observer)
     let plan = try await comparison.run(client)
     guard plan.deleted > 0 else {
       if plan.unread.isEmpty { watched.history.isReplaced = false }
