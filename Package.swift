@@ -111,6 +111,7 @@ let package = Package(
       name: "StreamDiffRepository",
       dependencies: [
         "StreamDiffCore", "StreamDiffWire", "StreamDiffTransport", "StreamDiffSync", "CCurl", "CEVP",
+        "CLinux",
         .product(name: "DequeModule", package: "swift-collections"),
         .product(name: "HeapModule", package: "swift-collections"),
       ],

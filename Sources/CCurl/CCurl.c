@@ -63,3 +63,9 @@ long streamdiff_curl_get_long(CURL *easy, CURLINFO info) {
   easy_getinfo(easy, info, &value);
   return value;
 }
+
+const char *streamdiff_curl_get_text(CURL *easy, CURLINFO info) {
+  char *value = NULL;
+  easy_getinfo(easy, info, &value);
+  return value;
+}

@@ -184,12 +184,13 @@ struct Pull: AsyncParsableCommand {
   }
 
   /// - Parameter requests: those to a repository; `nil` for a pull from a server.
-  func report(_ result: PullResult, of keyspace: KeyspaceName, requests: Int? = nil) {
+  func report(_ result: PullResult, of keyspace: KeyspaceName, requests: Int? = nil, time: UInt64? = nil) {
     let deploys = deployment.atomic && !flags.dryRun
     defer { DeploymentOutput.complain(about: result.deployed) }
     if server.json {
       var members = deploys ? DeploymentOutput.members(result.deployed) : []
       if let requests { members += [("keyspace", .string("\(keyspace)")), ("requests", .number(requests))] }
+      if let time { members.append(("version_time", .string(readable(timestamp: time)))) }
       return print(result.json(adding: members).text)
     }
     for change in result.changes { print(change.plannedText) }
@@ -199,7 +200,8 @@ struct Pull: AsyncParsableCommand {
       + (flags.paths.isEmpty ? "" : " of ")
     print(result.summary.text("\(what) \(part)\(keyspace) to \(PathText.display(dest.text))"))
     if let requests {
-      print("read \(result.version.map { "v\($0) of " } ?? "")the repository in \(requests) requests")
+      let date = time.map { "; that version is from \(readable(timestamp: $0))" } ?? ""
+      print("read \(result.version.map { "v\($0) of " } ?? "")the repository in \(requests) requests\(date)")
     }
     if result.patches > 0 {
       print("applied \(result.patches == 1 ? "a patch" : "\(result.patches) patches")")

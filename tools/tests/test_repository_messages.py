@@ -115,7 +115,7 @@ def test_a_forged_format_is_not_authentic_under_an_encryption_key(tmp_path):
 
 def test_a_wrong_server_or_key_is_named(repo, nginx, monkeypatch):
     write_tree(nginx.root / "page", {"head": b"\n<!DOCTYPE html><p>Welcome"})
-    message = said("repo", "log", f"{nginx.url}/page", "--trust", repo.public_key, code=3)
+    message = said("repo", "log", f"{nginx.url}/page", "--trust", repo.public_key, code=1)
     assert f"check the address: {nginx.url}/page/head is a web page" in message
     run("repo", "keygen", "other")
     assert "not signed by the key that you gave" in said("repo", "log", repo.url, "--trust", "other.pub", code=3)

@@ -30,3 +30,5 @@ CURLcode streamdiff_curl_set_long(CURL *easy, CURLoption option, long value);
 CURLcode streamdiff_curl_set_pointer(CURL *easy, CURLoption option, const void *value);
 CURLcode streamdiff_curl_set_writer(CURL *easy, curl_write_callback writer, void *context);
 long streamdiff_curl_get_long(CURL *easy, CURLINFO info);
+// Returns NULL, or text that lasts until the handle is reset.
+const char *streamdiff_curl_get_text(CURL *easy, CURLINFO info);

@@ -50,7 +50,22 @@ package struct SeenHead: Hashable, Sendable {
 
 /// Remembers the newest head that was seen at one address under one key, since an old head has a valid signature too.
 /// Calls block.
+///
+/// Disks may take turns in a directory. The key's file holds the head of the present repository, and the head of each other
+/// one is set aside in a file of its own. A repository joins them only if the user creates or accepts it at that path.
 final class HeadMemory: Sendable {
+  struct Record: Sendable {
+    let seen: SeenHead
+    /// `nil` if this process has seen the head.
+    fileprivate let file: Digest?
+  }
+
+  private struct State {
+    var newest: [RepositoryID: SeenHead] = [:]
+    var present: RepositoryID?
+    var hasWarned = false
+  }
+
   private static let suffix = ".head"
 
   private let address: RepositoryAddress
@@ -60,15 +75,16 @@ final class HeadMemory: Sendable {
   /// The file of a command that has only the encryption key, if this one also checks a signature.
   private let weakerName: Digest?
   private let warn: @Sendable (String) -> Void
-  private let state = Mutex<(newest: SeenHead?, hasWarned: Bool)>((nil, false))
+  private let local: LocalState
+  private let state = Mutex(State())
 
   init(
-    of store: any ObjectStore, keys: RepositoryKeys, in root: String?,
+    of store: any ObjectStore, keys: RepositoryKeys, in local: LocalState,
     warn: @escaping @Sendable (String) -> Void
   ) {
     address = store.address
-    self.warn = warn
-    directory = root.map {
+    (self.local, self.warn) = (local, warn)
+    directory = local.stateDirectory.map {
       PrivateDirectory("\($0)/\(SHA256.digest(Self.identity(of: store)))", suffix: Self.suffix)
     }
     // Each key has its own file, so that a head which nobody authenticated cannot displace one that was.
@@ -104,8 +120,12 @@ final class HeadMemory: Sendable {
 
   /// What this process and the disk remember. Call it before fetching the head, because another process may see a newer one
   /// meanwhile.
-  func recall() throws(RepositoryError) -> [SeenHead] {
-    [state.withLock { $0.newest }, try stored(name)].compactMap(\.self)
+  func recall() throws(RepositoryError) -> [Record] {
+    state.withLock { $0.newest.values.map { Record(seen: $0, file: nil) } } + (try records(in: name))
+  }
+
+  private func records(in file: Digest) throws(RepositoryError) -> [Record] {
+    try stored(file).map { [Record(seen: $0, file: file)] } ?? []
   }
 
   private func stored(_ name: Digest) throws(RepositoryError) -> SeenHead? {
@@ -117,25 +137,80 @@ final class HeadMemory: Sendable {
     return seen
   }
 
-  func check(_ head: RepositoryHead, _ seen: SeenHead, against recalled: [SeenHead]) throws(RepositoryError) {
-    guard var error = recalled.lazy.compactMap({ $0.objection(to: head, seen) }).first else { return }
+  /// The file that holds the head of a repository while another disk is mounted.
+  private static func aside(_ id: RepositoryID, from name: Digest) -> Digest {
+    SHA256.digest(name.bytes + id.bytes)
+  }
+
+  /// The file whose presence shows, for all keys, that the user has created or accepted a repository here.
+  private static func admission(of id: RepositoryID) -> Digest { SHA256.digest(id.bytes) }
+
+  private func takesTurns(_ id: RepositoryID) throws(RepositoryError) -> Bool {
+    guard address.isDirectory else { return false }
+    if id == local.acceptedDisk { return true }
+    return try stored(Self.aside(id, from: name)) != nil ? true : try stored(Self.admission(of: id)) != nil
+  }
+
+  /// The heads that a head of repository `id` must descend from. Those of other repositories make that impossible.
+  func heads(binding id: RepositoryID, among recalled: [Record]) throws(RepositoryError) -> [Record] {
+    guard try takesTurns(id) else { return recalled }
+    return recalled.filter { $0.seen.id == id || $0.file == nil && local.keepsToOneRepository }
+      + (try records(in: Self.aside(id, from: name)))
+  }
+
+  func check(_ head: RepositoryHead, _ seen: SeenHead, against recalled: [Record]) throws(RepositoryError) {
+    let objecting = try heads(binding: head.id, among: recalled).filter {
+      $0.seen.objection(to: head, seen) != nil
+    }
+    guard let first = objecting.first, var error = first.seen.objection(to: head, seen) else { return }
     let cause = error.code == .stale ? "is out of date or was rolled back" : "was replaced"
-    let remedy = shownPath(name).map { "delete \($0) and run the command again" } ?? "run the command again"
+    let files = objecting.compactMap { $0.file.flatMap(shownPath) }
+    let remedy =
+      (files.isEmpty ? "" : "delete \(files.joined(separator: " and ")) and ") + "run the command again"
     error.detail = "\(address) \(cause): \(error.detail). If that is intended, \(remedy)"
+    if address.isDirectory, first.seen.id != head.id, !files.isEmpty {
+      error.detail += "; if disks take turns at this path, add --accept-disk \(head.id) instead"
+    }
     throw error
   }
 
   func remember(_ seen: SeenHead) {
     let isNew = state.withLock { state in
-      guard state.newest.map({ $0.generation < seen.generation }) ?? true else { return false }
-      state.newest = seen
-      return true
+      let isNewer = state.newest[seen.id].map { $0.generation < seen.generation } ?? true
+      if isNewer { state.newest[seen.id] = seen }
+      return exchange(&state.present, with: seen.id) != seen.id || isNewer
     }
-    guard isNew, let directory else { return }
-    do {
-      try directory.withLock {
-        for name in [name, weakerName].compactMap(\.self) { try record(seen, as: name, in: directory) }
+    guard isNew else { return }
+    update { directory in
+      if seen.id == local.acceptedDisk { try admit(seen, in: directory) }
+      for name in [name, weakerName].compactMap(\.self) {
+        if let other = try stored(name), other.id != seen.id, try takesTurns(seen.id) {
+          try record(other, as: Self.aside(other.id, from: name), in: directory)
+          try directory.write(seen.line, as: name, isDurable: true)
+        } else {
+          try record(seen, as: name, in: directory)
+        }
       }
+    }
+  }
+
+  /// Accepts the repository that the user has just created, under all keys. A bucket holds no other from now on, but a
+  /// directory may be one of several disks.
+  func noteCreation(of seen: SeenHead) {
+    guard !address.isDirectory else { return update { try admit(seen, in: $0) } }
+    state.withLock { $0.newest = [:] }
+    directory?.prune(keepingFiles: 0, bytes: 0)
+  }
+
+  private func admit(_ seen: SeenHead, in directory: PrivateDirectory) throws {
+    guard try stored(Self.admission(of: seen.id)) == nil else { return }
+    try directory.write(seen.line, as: Self.admission(of: seen.id), isDurable: true)
+  }
+
+  private func update(_ body: (PrivateDirectory) throws -> Void) {
+    guard let directory else { return }
+    do {
+      try directory.withLock { try body(directory) }
     } catch {
       guard !state.withLock({ exchange(&$0.hasWarned, with: true) }) else { return }
       warn(
@@ -152,11 +227,5 @@ final class HeadMemory: Sendable {
       throw RepositoryError(.refused, "\(shownPath(name) ?? "") is unreadable or belongs to another user")
     }
     try directory.write(seen.line, as: name, isDurable: true)
-  }
-
-  /// Forgets the address under all keys, because the user has created a new repository there.
-  func forget() {
-    state.withLock { $0.newest = nil }
-    directory?.prune(keepingFiles: 0, bytes: 0)
   }
 }

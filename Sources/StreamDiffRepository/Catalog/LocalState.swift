@@ -6,6 +6,10 @@ package struct LocalState: Hashable, Sendable {
   package var stateDirectory: String?
   /// Holds copies of indexes. `nil` turns the cache off.
   package var cacheDirectory: String?
+  /// A repository that the user allows to take turns with others in a directory.
+  package var acceptedDisk: RepositoryID?
+  /// Whether the process refuses every repository but the first that it reads. A follower would go back to old content.
+  package var keepsToOneRepository = false
 
   package init(stateDirectory: String?, cacheDirectory: String?) {
     (self.stateDirectory, self.cacheDirectory) = (stateDirectory, cacheDirectory)

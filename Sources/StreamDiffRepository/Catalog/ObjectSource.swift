@@ -52,10 +52,27 @@ package final class ObjectSource: Sendable {
       case .missing:
         throw object.damage("is missing, because it was lost or its version has just been pruned")
       case .tooLarge, .truncated: throw object.damage("does not have its \(object.bytes) bytes")
-      // The head was readable, so a denial most likely stands for a missing object.
-      case _ where error.mayBeMissing: throw object.damage("is missing or may not be read (\(error))")
+      case .denied: throw try await explain(denial: error, of: object)
       default: throw error
       }
+    }
+  }
+
+  /// S3 may deny a missing object as it does one that it withholds. Only a listing proves a loss.
+  private func explain(denial: ObjectStoreError, of object: ObjectReference) async throws -> any Error {
+    // A directory denies single files. Elsewhere, any other denial concerns the credentials.
+    guard denial.mayBeMissing || store.address.isDirectory else { return denial }
+    do {
+      let isListed = try await store.listAll(prefix: object.name).contains { $0.name == object.name }
+      guard isListed else { return object.damage("is missing") }
+      return ObjectStoreError(
+        .unavailable,
+        "\(object.name) exists, but the storage denies it: check the rights to it, and to a key that encrypts it (\(denial))"
+      )
+    } catch let error as ObjectStoreError where [.denied, .unsupported].contains(error.code) {
+      guard denial.mayBeMissing else { return denial }
+      return ObjectStoreError(
+        .unavailable, "\(object.name) is missing or may not be read (\(denial))", mayBeMissing: true)
     }
   }
 }

@@ -22,7 +22,7 @@ package final class Repository: Sendable {
     self.store = store
     self.keys = keys
     source = ObjectSource(store, cacheDirectory: local.cacheDirectory)
-    memory = HeadMemory(of: store, keys: keys, in: local.stateDirectory, warn: warn)
+    memory = HeadMemory(of: store, keys: keys, in: local, warn: warn)
   }
 
   // MARK: Reading the head
@@ -53,7 +53,7 @@ package final class Repository: Sendable {
         )
         : lostHead
     }
-    try memory.check(catalog.head, catalog.seen, against: recalled)
+    try await CodecThreads.pool.run { try self.memory.check(catalog.head, catalog.seen, against: recalled) }
     await remember(catalog)
     return catalog
   }
@@ -105,7 +105,7 @@ package final class Repository: Sendable {
     let head = RepositoryHead(
       id: RepositoryID(using: &random), isSingleWriter: isSingleWriter, token: random.next())
     let catalog = try await put(head, over: nil)
-    _ = await CodecThreads.start { self.memory.forget() }.result
+    _ = await CodecThreads.start { self.memory.noteCreation(of: catalog.seen) }.result
     await remember(catalog)
     return catalog
   }

@@ -15,13 +15,32 @@ extension RepositoryError {
   }
 }
 
+extension ObjectStoreError {
+  /// - Returns: `nil` unless `error` says that the storage withholds an object.
+  init?(unavailabilityIn error: any Error) {
+    guard let error = error as? ObjectStoreError, error.code == .unavailable else { return nil }
+    self = error
+  }
+}
+
+/// The outcome of reading the manifest of one version.
+package enum ManifestState: Sendable {
+  case intact(RepositoryManifest)
+  case damaged
+  case unavailable(ObjectStoreError)
+
+  package var manifest: RepositoryManifest? {
+    if case .intact(let manifest) = self { manifest } else { nil }
+  }
+}
+
 extension Catalog {
-  /// - Returns: the manifest of each version, or `nil` where it is damaged.
-  package func manifests(of versions: [RepositoryHead.Version]) async throws -> [RepositoryManifest?] {
-    try await CodecThreads.map(versions) { version -> RepositoryManifest? in
-      do { return try await manifest(of: version) } catch {
+  package func manifestStates(of versions: [RepositoryHead.Version]) async throws -> [ManifestState] {
+    try await CodecThreads.map(versions) { version -> ManifestState in
+      do { return .intact(try await manifest(of: version)) } catch {
+        if let error = ObjectStoreError(unavailabilityIn: error) { return .unavailable(error) }
         guard RepositoryError(damageIn: error) != nil else { throw error }
-        return nil
+        return .damaged
       }
     }
   }

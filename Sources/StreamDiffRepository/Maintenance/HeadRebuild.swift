@@ -32,11 +32,14 @@ package struct HeadRebuild: Sendable {
     var (found, omissions) = try await Self.manifests(in: repository)
     let id = try Self.identity(of: found, in: repository, omissions: omissions)
     let recalled = try await CodecThreads.pool.run { try repository.memory.recall() }
-    let generations = found.map(\.object.generation) + recalled.map(\.generation)
+    let earlier = try await CodecThreads.pool.run {
+      try repository.memory.heads(binding: id, among: recalled)
+    }
+    let generations = found.map(\.object.generation) + earlier.map(\.seen.generation)
     let generation = max(now, (generations.max() ?? 0) + Self.generationMargin)
     var nextVersion = (found.map(\.manifest.version).max() ?? 0) + 1
     // Readers will accept the new head, so storage that withholds the newest manifests must not get it signed silently.
-    if let seen = recalled.map(\.nextVersion).max(), seen > nextVersion {
+    if let seen = earlier.map(\.seen.nextVersion).max(), seen > nextVersion {
       omissions.append(
         "v\(seen - 1): this machine has seen it, but no manifest after v\(nextVersion - 1) is left")
       nextVersion = seen
@@ -52,9 +55,12 @@ package struct HeadRebuild: Sendable {
     // Never sign what this machine, or any reader, would refuse.
     _ = try RepositoryHead(decoding: draft.encoded, id: id)
     let seen = SeenHead(draft, stored: [])
-    try repository.memory.check(draft, seen, against: recalled)
+    try await CodecThreads.pool.run { try repository.memory.check(draft, seen, against: recalled) }
     let catalog = Catalog(repository, draft, signer: repository.keys.signer, seen: seen, tag: nil)
-    let damages = try await RepositoryCheck.run(on: catalog, isQuick: true).damages.filter { !$0.isInPatch }
+    let check = try await RepositoryCheck.run(on: catalog, isQuick: true)
+    // The next prune would delete a version that is left out.
+    if let denial = check.unavailable.first(where: { !$0.isInPatch })?.denial { throw denial }
+    let damages = check.damages.filter { !$0.isInPatch }
     var complete: [RepositoryHead.Version] = []
     for version in draft.versions {
       if let damage = damages.first(where: { $0.versions.contains(version.number) }) {

@@ -12,17 +12,26 @@ package struct RepositoryCheck {
     package var isInPatch = false
     /// In ascending order.
     package var versions: [UInt64] = []
+    /// Set if the storage withholds the object, which may well be intact.
+    package var denial: ObjectStoreError?
   }
 
   package struct Result: Sendable {
     package let catalog: Catalog
     package var damages: [Damage] = []
+    /// The objects that the storage withholds. Each has a `denial`.
+    package var unavailable: [Damage] = []
     package var objects = 0
     package var bytes = 0
 
     /// The versions that cannot be restored completely.
-    package var damagedVersions: [UInt64] {
-      Set(damages.filter { !$0.isInPatch }.flatMap(\.versions)).sorted()
+    package var damagedVersions: [UInt64] { Self.versions(needing: damages) }
+
+    /// The versions that cannot be restored until the storage delivers their objects again.
+    package var unavailableVersions: [UInt64] { Self.versions(needing: unavailable) }
+
+    private static func versions(needing objects: [Damage]) -> [UInt64] {
+      Set(objects.filter { !$0.isInPatch }.flatMap(\.versions)).sorted()
     }
   }
 
@@ -48,12 +57,17 @@ package struct RepositoryCheck {
     async throws -> Result
   {
     var result = try await run(on: repository.read(), isQuick: isQuick, meter: meter)
-    guard !result.damages.isEmpty else { return result }
+    guard !result.damages.isEmpty || !result.unavailable.isEmpty else { return result }
     // A prune may have removed versions meanwhile.
     let current = try await repository.read()
     let listed = Set(current.head.versions.map(\.number))
-    for index in result.damages.indices { result.damages[index].versions.removeAll { !listed.contains($0) } }
-    result.damages.removeAll { $0.versions.isEmpty }
+    func stillNeeded(_ damage: Damage) -> Damage? {
+      var damage = damage
+      damage.versions.removeAll { !listed.contains($0) }
+      return damage.versions.isEmpty ? nil : damage
+    }
+    result.damages = result.damages.compactMap(stillNeeded)
+    result.unavailable = result.unavailable.compactMap(stillNeeded)
     return result
   }
 
@@ -74,6 +88,8 @@ package struct RepositoryCheck {
         }
       }
     }
+    result.unavailable = result.damages.filter { $0.denial != nil }
+    result.damages.removeAll { $0.denial != nil }
     (result.objects, result.bytes) = (check.counted.count, check.counted.reduce(0) { $0 + $1.bytes })
     return result
   }
@@ -197,7 +213,7 @@ package struct RepositoryCheck {
           header.to.root == patch.to
         else { throw part.damage("is not the patch that the manifest describes") }
       }
-    return damages.map { Damage(object: $0.object, detail: $0.detail, isInPatch: true) }
+    return damages.map { Damage(object: $0.object, detail: $0.detail, isInPatch: true, denial: $0.denial) }
   }
 
   /// Without a listing, the last byte shows that an object exists and has not been cut short.
@@ -226,10 +242,12 @@ package struct RepositoryCheck {
 }
 
 extension RepositoryCheck.Damage {
-  /// - Throws: `error` unless it reports damage. An outage or a full local disk says nothing about the repository.
+  /// - Throws: `error` unless it concerns one object. An outage or a full local disk says nothing about the repository.
   fileprivate init(_ error: any Error, in object: ObjectReference?) throws {
-    guard let symptom = RepositoryError(damageIn: error)?.symptom else { throw error }
+    let denial = ObjectStoreError(unavailabilityIn: error)
+    guard let symptom = denial?.detail ?? RepositoryError(damageIn: error)?.symptom else { throw error }
     let isNamed = object.map { symptom.contains($0.name) } ?? true
-    self.init(object: object?.name, detail: isNamed ? symptom : "\(object?.name ?? ""): \(symptom)")
+    self.init(
+      object: object?.name, detail: isNamed ? symptom : "\(object?.name ?? ""): \(symptom)", denial: denial)
   }
 }

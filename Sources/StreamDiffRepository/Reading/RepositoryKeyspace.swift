@@ -33,6 +33,7 @@ final class RepositoryKeyspace: StoredKeyspace {
   }
 
   var name: KeyspaceName { listed.name }
+  var time: UInt64? { catalog.head.versions.last { $0.number == version }?.time }
   var kind: KeyspaceKind { listed.kind }
   var position: KeyspacePosition { listed.position }
   var pushState: PushState { listed.hasUnfinishedPush ? .unfinished : .finished }
@@ -53,7 +54,12 @@ final class RepositoryKeyspace: StoredKeyspace {
   func patches(from root: Digest) -> [StoredPatch] {
     listed.patchChain(from: root).map { patch in
       StoredPatch(size: catalog.plainBytes(of: patch)) { [catalog] emit in
-        for part in patch.parts { try await emit(try await catalog.patchPart(part)) }
+        do {
+          for part in patch.parts { try await emit(try await catalog.patchPart(part)) }
+        } catch let error as ObjectStoreError where error.code == .unavailable {
+          // This kind of failure makes the pull read the layers instead.
+          throw ClientFailure(.verification, error.detail)
+        }
       }
     }
   }

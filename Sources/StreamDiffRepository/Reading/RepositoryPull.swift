@@ -8,6 +8,8 @@ package struct RepositoryPull: Sendable {
     package let pulled: PullResult
     /// Requests to the storage, including those for the head and the manifest.
     package let requests: Int
+    /// When the version was made, in Unix seconds; `nil` if nothing authenticates the manifest.
+    package let time: UInt64?
   }
 
   /// A keyspace as one manifest lists it.
@@ -58,7 +60,8 @@ package struct RepositoryPull: Sendable {
       observer.warn("read the layers, because the repository's patch did not apply: \(reason)")
     }
     return Result(
-      keyspace: stored.name, pulled: pulled, requests: (repository.store.meter.counts - start).requests)
+      keyspace: stored.name, pulled: pulled, requests: (repository.store.meter.counts - start).requests,
+      time: stored.time)
   }
 
   func choose(in catalog: Catalog) async throws -> Choice {
@@ -80,15 +83,18 @@ package struct RepositoryPull: Sendable {
       deadlines: manifest[listed.name.deadlines])
   }
 
-  /// Searches the manifests, from the latest one back. A damaged one matters only if no other has the root.
+  /// Searches the manifests, from the latest one back. An unreadable one matters only if no other has the root.
   private func find(_ root: Digest, in catalog: Catalog) async throws -> Choice {
     let searched = try version.map { [try catalog.head.version($0)] } ?? catalog.head.versions
-    var damages: [RepositoryError] = []
+    var damages: [any Error] = []
     for version in searched.reversed() {
       let manifest: RepositoryManifest
       do { manifest = try await catalog.manifest(of: version) } catch {
-        guard let damage = RepositoryError(damageIn: error) else { throw error }
-        damages.append(damage)
+        guard RepositoryError(damageIn: error) != nil || ObjectStoreError(unavailabilityIn: error) != nil
+        else {
+          throw error
+        }
+        damages.append(error)
         if damages.count < Self.skippedManifests { continue } else { break }
       }
       let listed = manifest.keyspaces.first { $0.position.root == root && $0.name == keyspace ?? $0.name }

@@ -13,6 +13,10 @@ package struct ObjectStoreError: ClientFailureConvertible, Equatable, CustomStri
     case preconditionFailed
     /// Credentials, rights or certificates were not accepted.
     case denied
+    /// The storage withholds an object, for example in an archive or beyond a download cap. That is not damage.
+    case unavailable
+    /// Something other than the storage has answered, such as a firewall. That says nothing about the object.
+    case intercepted
     /// A quota or a disk is full, and nothing was written.
     case full
     /// This store cannot do it, such as a web server that is asked to list.
@@ -50,6 +54,8 @@ package struct ObjectStoreError: ClientFailureConvertible, Equatable, CustomStri
     case .missing, .tooLarge, .truncated: ClientFailure(.verification, detail)
     case .preconditionFailed: ClientFailure(.refused, detail, reason: .conflict)
     case .denied, .unsupported: ClientFailure(.refused, detail)
+    case .unavailable: ClientFailure(mayBeMissing ? .verification : .refused, detail, isTransient: true)
+    case .intercepted: ClientFailure(.failed, detail, isTransient: true)
     case .transient: ClientFailure(.unreachable, detail, isTransient: true)
     case .outcomeUnknown: ClientFailure(.unknown, detail, isTransient: true)
     case .full, .failed: ClientFailure(.failed, detail)

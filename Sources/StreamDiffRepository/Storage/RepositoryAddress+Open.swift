@@ -1,21 +1,46 @@
+import StreamDiffSync
+
 extension RepositoryAddress {
   /// Returns the store at this address, without making a request.
-  /// - Throws: `ClientFailure` if the settings for S3 are invalid.
-  package func open() throws -> any ObjectStore { try open(in: .process) }
+  /// - Parameter headerFile: holds the headers that a private web server demands.
+  /// - Throws: `ClientFailure` if the settings for S3 or the headers are invalid.
+  package func open(headerFile: String? = nil) throws -> any ObjectStore {
+    try open(in: .process, headerFile: headerFile)
+  }
 
   package func open(
-    in environment: StorageEnvironment, sender: (CertificateAuthorities) -> any HTTPSender = CurlSender.init
+    in environment: StorageEnvironment, headerFile: String? = nil,
+    sender makeSender: (CertificateAuthorities) -> any HTTPSender = CurlSender.init
   ) throws -> any ObjectStore {
+    guard headerFile == nil || isWeb else {
+      throw ClientFailure(.refused, "--header-file needs an http:// or https:// address: omit it for \(self)")
+    }
     switch location {
     case .directory(let path): return DirectoryStore(address: self, path: path)
     case .web(let url):
-      return WebStore(address: self, url: url, sender: sender(CertificateAuthorities(environment)))
+      var sender = makeSender(CertificateAuthorities(environment))
+      if let headerFile {
+        sender = try PrivateHeaderSender(headersAt: headerFile, for: url, in: environment, sender: sender)
+      }
+      return WebStore(address: self, url: url, sender: sender)
     case .s3(let bucket, let prefix):
       let settings = try AWSSettings(environment)
-      return S3Store(
-        address: self,
-        dialect: S3Dialect(bucket: bucket, prefix: prefix, settings: settings, environment: environment),
-        sender: sender(CertificateAuthorities(environment, preferred: settings.certificateFile)))
+      let sender = makeSender(CertificateAuthorities(environment, preferred: settings.certificateFile))
+      let issued: (cache: CredentialCache, source: String)? =
+        switch settings.issuer {
+        case nil: nil
+        case .process(let process): (CredentialCache(issue: { try await process.run() }), process.source)
+        case .webIdentity(let identity):
+          (
+            CredentialCache(issue: {
+              try await identity.assumeRole(for: self, in: environment, sender: sender)
+            }),
+            identity.source
+          )
+        }
+      let dialect = S3Dialect(
+        bucket: bucket, prefix: prefix, settings: settings, environment: environment, issued: issued)
+      return S3Store(address: self, dialect: dialect, sender: sender)
     }
   }
 }

@@ -53,6 +53,10 @@ package struct RepositoryAddress: Hashable, Sendable, CustomStringConvertible {
     if case .web = location { true } else { false }
   }
 
+  package var isDirectory: Bool {
+    if case .directory = location { true } else { false }
+  }
+
   package var description: String {
     switch location {
     case .directory(let path): printable(PathText.bytes(path))

@@ -25,4 +25,10 @@ package enum StorageLimits {
   static let redirects = 5
   /// The size of an AWS credentials or configuration file.
   static let profileFileBytes = 1 << 20
+  /// The output of a credential process, a web identity token, and a response of STS.
+  static let credentialBytes = 64 << 10
+  /// How long a credential process may run. The AWS SDK for Go allows the same.
+  package static let credentialProcessTimeout = Duration.seconds(60)
+  /// The size of the file of `--header-file`.
+  static let headerFileBytes = 16 << 10
 }

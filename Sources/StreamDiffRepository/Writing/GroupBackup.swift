@@ -120,7 +120,7 @@ package final class GroupBackup: Sendable {
     let options = state.withLock { $0.options }
     if options.isFull {
       for version in catalog.head.versions.dropLast().reversed() {
-        if case let manifest?? = try await catalog.manifests(of: [version]).first { return manifest }
+        if let manifest = try await catalog.manifestStates(of: [version]).first?.manifest { return manifest }
       }
       if options.acceptsNewHistory { return nil }
     }

@@ -66,7 +66,13 @@ final class VersionWriter: Sendable {
       return remember(Latest(catalog: catalog, manifest: old.manifest))
     }
     let manifest: RepositoryManifest?
-    do { manifest = try await catalog.latestManifest() } catch {
+    do { manifest = try await catalog.latestManifest() } catch let denial as ObjectStoreError
+      where denial.code == .unavailable
+    {
+      do { manifest = try await substitute(catalog, RepositoryError(.refused, denial.detail)) } catch {
+        throw denial
+      }
+    } catch {
       guard let damage = RepositoryError(damageIn: error) else { throw error }
       manifest = try await substitute(catalog, damage)
     }

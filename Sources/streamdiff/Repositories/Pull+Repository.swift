@@ -51,7 +51,9 @@ extension Pull {
     var local = LocalState.standard
     // A head that nothing authenticates must neither be remembered nor stand in the way of a root.
     if reading.root != nil, repository.keys.trust == nil { local.stateDirectory = nil }
-    var pull = RepositoryPull(try repository.keys.open(url, local: local))
+    local.keepsToOneRepository = flags.follow
+    var pull = RepositoryPull(
+      try repository.keys.open(url, headerFile: repository.web.headerFile, local: local))
     let name = flags.keyspace.name
     pull.keyspace = flags.keyspace.given == nil && name == .default ? nil : name
     pull.version = try flags.at.map(RepositoryHead.Selector.parse)
@@ -73,6 +75,6 @@ extension Pull {
   }
 
   func report(_ result: RepositoryPull.Result) {
-    report(result.pulled, of: result.keyspace, requests: result.requests)
+    report(result.pulled, of: result.keyspace, requests: result.requests, time: result.time)
   }
 }

@@ -13,7 +13,7 @@ struct Repo: AsyncParsableCommand {
 
       A repository is a series of versions, each of which stores only what changed. `repo backup` adds the keyspaces of a \
       group, and `push --repo` a directory. `pull --repo` reads it without a server, also through a web server or a CDN. S3 \
-      takes the usual AWS_* variables and the AWS credentials file.
+      takes the usual AWS_* variables and profiles, also with a credential_process or a web identity.
 
       \(Exit.table)
       """,

@@ -14,7 +14,7 @@ extension Repo {
       """,
       examples: "log ./backups", "log https://cdn.example.com/site --trust sign.key.pub --limit 1 --json")
 
-    @OptionGroup var repository: RepositoryOptions
+    @OptionGroup var repository: RepositoryReadOptions
     @Option(help: ArgumentHelp("List only the newest N versions.", valueName: "n")) var limit: Int?
     @OptionGroup var output: JSONOption
 
@@ -33,34 +33,40 @@ extension Repo {
           ? ["no versions yet"] : TextTable.lines([header] + listed.map(Self.row), right: [2, 3])
         Output.print(([catalog.headline] + table).joined(separator: "\n"))
       }
-      let damaged = listed.filter { $0.1 == nil }.map(\.0.number).sorted()
+      var (damaged, denial) = ([UInt64](), ObjectStoreError?.none)
+      for (version, state) in listed.reversed() {
+        if case .damaged = state { damaged.append(version.number) }
+        if case .unavailable(let error) = state { denial = error }
+      }
       guard damaged.isEmpty else {
         throw ClientFailure(
           .verification,
           "cannot read the manifest of \(Repo.ranges(of: damaged)); see `streamdiff repo verify`")
       }
+      if let denial { throw denial }
     }
 
     /// Starts again if a manifest is missing and the head has changed, because a prune may have removed that version.
     private func list(_ repository: Repository) async throws
-      -> (Catalog, [(RepositoryHead.Version, RepositoryManifest?)])
+      -> (Catalog, [(RepositoryHead.Version, ManifestState)])
     {
       var catalog = try await repository.read()
       var attempts = 8
       while true {
         let versions = Array(catalog.head.versions.reversed().prefix(limit ?? .max))
-        let manifests = try await catalog.manifests(of: versions)
+        let manifests = try await catalog.manifestStates(of: versions)
         attempts -= 1
-        guard attempts > 0, manifests.contains(where: { $0 == nil }),
+        guard attempts > 0, manifests.contains(where: { $0.manifest == nil }),
           let newer = try await repository.read(ifChangedSince: catalog)
         else { return (catalog, Array(zip(versions, manifests))) }
         catalog = newer
       }
     }
 
-    private static func row(_ version: RepositoryHead.Version, _ manifest: RepositoryManifest?) -> [String] {
+    private static func row(_ version: RepositoryHead.Version, _ state: ManifestState) -> [String] {
       let start = ["v\(version.number)", readable(timestamp: version.time)]
-      guard let manifest else { return start + ["-", "-", "(damaged)"] }
+      if case .unavailable = state { return start + ["-", "-", "(unavailable)"] }
+      guard let manifest = state.manifest else { return start + ["-", "-", "(damaged)"] }
       let names = manifest.keyspaces.map(\.name.description)
       let shown =
         names.prefix(3).joined(separator: ",") + (names.count > 3 ? " and \(names.count - 3) more" : "")
@@ -69,7 +75,8 @@ extension Repo {
         + (manifest.message.isEmpty ? [] : [printable(manifest.message.utf8)])
     }
 
-    private static func json(_ version: RepositoryHead.Version, _ manifest: RepositoryManifest?) -> JSON {
+    private static func json(_ version: RepositoryHead.Version, _ state: ManifestState) -> JSON {
+      let manifest = state.manifest
       let keyspaces = manifest?.keyspaces.map {
         JSON.object(
           [
@@ -97,11 +104,12 @@ extension Repo {
       "Check that every version can be restored.",
       """
       Reads every object of every version from the storage, checks each value against its hash, and computes each \
-      keyspace's root. It changes nothing. Each line names a damage and the versions that it affects; the exit code is then 3.
+      keyspace's root. It changes nothing. Each line names a damage and the versions that it affects; the exit code is then 3. \
+      An object that the storage withholds, as in an archive, is unavailable and not damaged; the exit code is then 5.
       """,
       examples: "verify ./backups", "verify s3://backups/prod --trust sign.key.pub --quick")
 
-    @OptionGroup var repository: RepositoryOptions
+    @OptionGroup var repository: RepositoryReadOptions
     @Flag(help: "Read only manifests and tables, and check that the other objects exist with the right size.")
     var quick = false
     @OptionGroup var output: JSONOption
@@ -113,22 +121,34 @@ extension Repo {
       }
       Output.print(output.json ? json(result).text : text(result).joined(separator: "\n"))
       if !result.damages.isEmpty { throw Exit.verification }
+      guard let denial = result.unavailable.first?.denial else { return }
+      throw ClientFailure(
+        denial.clientFailure.kind,
+        "the check is incomplete: verify again once the storage delivers the unavailable objects")
     }
 
     private func text(_ result: RepositoryCheck.Result) -> [String] {
       let versions = result.catalog.head.versions.map(\.number)
       var lines = [result.catalog.headline]
-      for damage in result.damages {
-        let effect = damage.isInPatch ? "a patch of " : ""
-        lines.append("damaged  \(damage.detail); affects \(effect)\(Repo.ranges(of: damage.versions))")
+      for damage in result.damages + result.unavailable {
+        let (state, effect) = (
+          damage.denial == nil ? "damaged" : "unavailable", damage.isInPatch ? "a patch of " : ""
+        )
+        lines.append("\(state)  \(damage.detail); affects \(effect)\(Repo.ranges(of: damage.versions))")
       }
       lines.append(
         "\(quick ? "looked for" : "checked") \(Repo.count(result.objects, "object")) of "
           + "\(Repo.count(versions.count, "version")), \(readable(bytes: result.bytes)): "
-          + (result.damages.isEmpty ? "no damage found" : Repo.count(result.damages.count, "damaged object")))
+          + (result.damages.isEmpty ? "no damage found" : Repo.count(result.damages.count, "damaged object"))
+          + (result.unavailable.isEmpty
+            ? "" : ", \(Repo.count(result.unavailable.count, "object")) unavailable"))
       guard !result.damages.isEmpty else { return lines }
       let lost = Set(result.damagedVersions)
       let usable = versions.filter { !lost.contains($0) }
+      // Giving versions up is safe only when it is known which others are sound.
+      guard result.unavailableVersions.isEmpty else {
+        return lines + ["next: make the unavailable objects readable, and verify again"]
+      }
       guard !lost.isEmpty else { return lines + ["restores need no patches, so all versions remain usable"] }
       let renewal =
         "write a sound version with `repo backup --full` (for pushed versions: delete the damaged objects, and push "
@@ -141,18 +161,20 @@ extension Repo {
     }
 
     private func json(_ result: RepositoryCheck.Result) -> JSON {
-      let damages = result.damages.map {
-        JSON.object([
-          ("object", $0.object.map { .string($0) } ?? .null), ("reason", .string($0.detail)),
-          ("patch", .bool($0.isInPatch)), ("versions", .array($0.versions.map { .number($0) })),
+      func json(_ damage: RepositoryCheck.Damage) -> JSON {
+        .object([
+          ("object", damage.object.map { .string($0) } ?? .null), ("reason", .string(damage.detail)),
+          ("patch", .bool(damage.isInPatch)), ("versions", .array(damage.versions.map { .number($0) })),
         ])
       }
       return .object(
         result.catalog.jsonMembers + [
           ("quick", .bool(quick)), ("versions", .number(result.catalog.head.versions.count)),
           ("objects", .number(result.objects)), ("bytes", .number(result.bytes)),
-          ("damages", .array(damages)),
+          ("damages", .array(result.damages.map(json))),
           ("damaged_versions", .array(result.damagedVersions.map { .number($0) })),
+          ("unavailable", .array(result.unavailable.map(json))),
+          ("unavailable_versions", .array(result.unavailableVersions.map { .number($0) })),
         ])
     }
   }

@@ -14,7 +14,7 @@ extension Repo {
       examples: "restore s3://b/prod --data-dir ./restored --trust key.pub",
       "restore /mnt/repo --data-dir ./restored --at 2026-03-01T06:00")
 
-    @OptionGroup var repository: RepositoryOptions
+    @OptionGroup var repository: RepositoryReadOptions
     @Option(help: ArgumentHelp("A directory that is missing or empty.", valueName: "dir")) var dataDir: String
     @Option(
       help: ArgumentHelp(

@@ -1,4 +1,5 @@
 import ArgumentParser
+import StreamDiffCore
 import StreamDiffRepository
 import StreamDiffService
 
@@ -8,13 +9,32 @@ struct RepositoryReadKeys: ParsableArguments {
   var trust: String?
   @Option(help: ArgumentHelp("Key of an encrypted repository.", valueName: "file"))
   var encryptKey: String?
+  @Option(
+    help: ArgumentHelp(
+      "Accept the disk with this repository, which takes turns with others at one path.", valueName: "id"),
+    transform: { text in
+      guard let id = RepositoryID(text) else { throw ValidationError("an id has 32 hexadecimal digits") }
+      return id
+    })
+  var acceptDisk: RepositoryID?
 
   var areGiven: Bool { trust != nil || encryptKey != nil }
 
   /// Reads the key files, but makes no request.
-  func open(_ url: String, signKey: String? = nil, local: LocalState = .standard) throws -> Repository {
+  func open(_ url: String, signKey: String? = nil, headerFile: String? = nil, local: LocalState = .standard)
+    throws
+    -> Repository
+  {
     let keys = try RepositoryKeys(signKeyFile: signKey, trust: trust, encryptKeyFile: encryptKey)
-    return Repository(try RepositoryAddress(url).open(), keys: keys, local: local) { Output.complain($0) }
+    let address = try RepositoryAddress(url)
+    guard acceptDisk == nil || address.isDirectory else {
+      throw ClientFailure(.refused, "--accept-disk needs a directory: omit it for \(address)")
+    }
+    var local = local
+    local.acceptedDisk = acceptDisk
+    return Repository(try address.open(headerFile: headerFile), keys: keys, local: local) {
+      Output.complain($0)
+    }
   }
 }
 
@@ -52,10 +72,26 @@ struct RepositoryOptions: ParsableArguments {
   @OptionGroup(title: "Keys") var keys: RepositoryKeyOptions
 
   func openToWrite() throws -> Repository { try keys.openToWrite(url) }
+}
+
+/// `--header-file`, for the commands that can read from a web server.
+struct WebServerOptions: ParsableArguments {
+  @Option(
+    help: ArgumentHelp(
+      "Send the `Name: value` lines of this file to a private web server.", valueName: "file"))
+  var headerFile: String?
+}
+
+/// The repository of a subcommand of `repo` that only reads.
+struct RepositoryReadOptions: ParsableArguments {
+  @OptionGroup var repository: RepositoryOptions
+  @OptionGroup(title: "Keys") var web: WebServerOptions
 
   /// Refuses a web server unless the keys can authenticate what it sends.
   func openToRead() throws -> Repository {
-    let repository = try keys.open(url)
+    let keys = self.repository.keys
+    let repository = try keys.reading.open(
+      self.repository.url, signKey: keys.signKey, headerFile: web.headerFile)
     guard !repository.store.address.isWeb || repository.keys.authenticates else {
       throw ClientFailure(
         .refused, "a web server is not trusted: add --trust with the repository's public key")
@@ -76,6 +112,9 @@ struct PushRepositoryOptions: ParsableArguments {
   @OptionGroup var keys: RepositoryKeyOptions
 
   func validate() throws {
+    guard repo != nil || keys.reading.acceptDisk == nil else {
+      throw ValidationError("--accept-disk needs --repo")
+    }
     guard repo != nil || !keys.areGiven else {
       throw ValidationError("--sign-key, --trust and --encrypt-key need --repo")
     }
@@ -89,12 +128,16 @@ struct PullRepositoryOptions: ParsableArguments {
   @Option(help: ArgumentHelp("Pull from this repository instead of a server.", valueName: "url"))
   var repo: String?
   @OptionGroup var keys: RepositoryReadKeys
+  @OptionGroup var web: WebServerOptions
 
   func validate() throws {
+    guard repo != nil || web.headerFile == nil && keys.acceptDisk == nil else {
+      throw ValidationError("--header-file and --accept-disk need --repo")
+    }
     guard repo != nil || !keys.areGiven else {
       throw ValidationError("--trust and --encrypt-key need --repo")
     }
   }
 
-  func open() throws -> Repository? { try repo.map { try keys.open($0) } }
+  func open() throws -> Repository? { try repo.map { try keys.open($0, headerFile: web.headerFile) } }
 }

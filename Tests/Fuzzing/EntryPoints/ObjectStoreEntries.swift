@@ -2,7 +2,9 @@ import StreamDiffRepository
 
 extension EntryPoints {
   /// What an S3 server sends, and what users give to reach one.
-  static let objectStores = [s3Listing, s3Fault, awsProfiles, repositoryAddress]
+  static let objectStores = [
+    s3Listing, s3Fault, awsProfiles, processCredentials, stsResponse, headerFile, repositoryAddress,
+  ]
 
   private static let xmlWords = [
     "<", "</", "/>", ">", "&amp;", "&#x", "&#55296;", "<?", "<!", "<Contents>", "<Size>-",
@@ -53,6 +55,51 @@ extension EntryPoints {
     try require(
       values.allSatisfy { !$0.isEmpty && !$0.utf8.contains(0x0a) && !$0.utf8.contains(0x0d) },
       "a value is empty or spans lines")
+  }
+
+  static let processCredentials = EntryPoint(
+    "credential-process", dictionary: ["\\u000a", "null", "[{", ".", "+0100", "\n"].map { Array($0.utf8) },
+    seeds: {
+      let keys = #""Version": 1, "AccessKeyId": "k", "SecretAccessKey": "s\/", "SessionToken": null"#
+      return [Array("{\(keys),\n\"Expiration\": \"2026-03-01T06:00:00.5+02:00\", \"x\": [1]}\n".utf8)]
+    }
+  ) { input, seen in
+    guard let issued = try? IssuedCredentials(processOutput: input) else { return seen.note("malformed") }
+    seen.note("\(issued.expiration == nil)")
+    try require(isHeaderValue(issued.credentials.accessKey), "the key cannot be sent in a header")
+  }
+
+  static let stsResponse = EntryPoint(
+    "sts-response", dictionary: xmlWords,
+    seeds: {
+      let keys = "<AccessKeyId>k</AccessKeyId><SecretAccessKey>s</SecretAccessKey>"
+      let result = "<R><Credentials>\(keys)<Expiration>2026-03-01T06:00:00Z</Expiration></Credentials></R>"
+      return [
+        Array("<AssumeRoleWithWebIdentityResponse>\(result)</AssumeRoleWithWebIdentityResponse>".utf8),
+        Array("<ErrorResponse><Error><Code>Throttling</Code></Error></ErrorResponse>".utf8),
+      ]
+    }
+  ) { input, seen in
+    guard let issued = try? IssuedCredentials(stsResponse: input) else {
+      return seen.note("\(S3Fault(stsXML: input) == nil)")
+    }
+    try require(S3Fault(stsXML: input) == nil, "a response is both a success and an error")
+    try require(isHeaderValue(issued.credentials.accessKey), "the key cannot be sent in a header")
+  }
+
+  static let headerFile = EntryPoint(
+    "header-file", shape: .lines, dictionary: [":", "\r", "#", "Host", "\0"].map { Array($0.utf8) },
+    seeds: { [Array("# a comment\r\nAuthorization: Bearer a.b\r\n\r\nX-Key:c".utf8)] }
+  ) { input, seen in
+    let headers = try HeaderFile(input).headers
+    seen.note(count: headers.count)
+    try require(
+      headers.allSatisfy { isHeaderValue($0) && isHeaderValue($1) && $0 != "host" },
+      "a header could change the rest of the request")
+  }
+
+  private static func isHeaderValue(_ text: String) -> Bool {
+    !text.isEmpty && text.utf8.allSatisfy { (0x20...0x7e).contains($0) }
   }
 
   static let repositoryAddress = EntryPoint(

@@ -65,6 +65,33 @@ struct AWSSettingsTests {
     #expect(try settings(ignoring, config: config).endpoint == nil)
   }
 
+  @Test("keys come first, then a web identity, then a process; STS has its own endpoint")
+  func issuers() throws {
+    let command = "\"/opt/my tools/keys\" --name \"a #b\""
+    let config =
+      "[default]\ncredential_process = \(command)\n[profile pod]\nrole_arn = r\nweb_identity_token_file = ~/t"
+    #expect(
+      try settings(config: config).issuer
+        == .process(CredentialProcess(command, of: "the AWS profile 'default'")))
+    func identity(_ variables: [String: String]) throws -> [String]? {
+      guard case .webIdentity(let found) = try settings(variables, config: config).issuer else { return nil }
+      return [found.tokenFile, found.role, found.endpoint]
+    }
+    #expect(
+      try identity([
+        "AWS_PROFILE": "pod", "AWS_REGION": "eu-west-1", "AWS_ENDPOINT_URL_S3": "http://127.0.0.1:1",
+      ])
+        == ["/home/t", "r", "https://sts.eu-west-1.amazonaws.com"])
+    var pod = [
+      "AWS_WEB_IDENTITY_TOKEN_FILE": "/t", "AWS_ROLE_ARN": "s", "AWS_ENDPOINT_URL": "http://127.0.0.1:2",
+    ]
+    #expect(try identity(pod) == ["/t", "s", "http://127.0.0.1:2"])
+    pod["AWS_ENDPOINT_URL_STS"] = "http://127.0.0.1:3"
+    #expect(try identity(pod) == ["/t", "s", "http://127.0.0.1:3"])
+    let withKeys = try settings(pod, credentials: Array(Self.plain.utf8), config: config)
+    #expect(withKeys.issuer == nil && withKeys.credentials?.accessKey == "key")
+  }
+
   @Test("without HOME, the files are in the account's home directory")
   func accountHome() throws {
     let environment = StorageEnvironment(
@@ -83,6 +110,7 @@ struct AWSSettingsTests {
         "token"
       ),
       (["AWS_PROFILE": "typo"], "AWS_PROFILE"), (["AWS_PROFILE": "sso"], "export-credentials"),
+      (["AWS_WEB_IDENTITY_TOKEN_FILE": "hunter2"], "AWS_ROLE_ARN"),
       (["AWS_REGION": "a.b/"], "AWS_REGION"), (["AWS_ENDPOINT_URL": "localhost:9000"], "AWS_ENDPOINT_URL"),
       (["AWS_ENDPOINT_URL": "http://u:hunter2@localhost"], "AWS_ENDPOINT_URL"),
     ])

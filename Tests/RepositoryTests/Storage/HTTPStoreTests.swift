@@ -38,6 +38,13 @@ struct HTTPStoreTests {
   private func reply(_ status: Int, _ body: String = "", _ headers: [HTTPResponse.Header: String] = [:])
     -> Reply
   {
+    foreign(status, body, headers.merging([.requestID: "1"]) { $1 })
+  }
+
+  /// Lacks the request id of AWS.
+  private func foreign(_ status: Int, _ body: String = "", _ headers: [HTTPResponse.Header: String] = [:])
+    -> Reply
+  {
     .success(HTTPResponse(status: status, headers: headers, body: Array(body.utf8)))
   }
 
@@ -70,7 +77,7 @@ struct HTTPStoreTests {
     let store = try script.store("https://127.0.0.1/r", ["AWS_SESSION_TOKEN": "token"])
     _ = try await store.get("head", limit: 1)
     #expect(try await storeErrorCode { try await store.put("head", []) } == .unsupported)
-    #expect(script.requests.map { $0.signer == nil && $0.headers.isEmpty } == [true])
+    #expect(script.requests.map { $0.signer == nil && $0.headers == ["Cache-Control": "no-cache"] } == [true])
   }
 
   @Test(
@@ -84,8 +91,12 @@ struct HTTPStoreTests {
       (Script(fault(503, "SlowDown"), reply(412)), 2, .outcomeUnknown),
       (Script(fault(503, "SlowDown"), reply(200)), 2, nil),
       (Script(broken(wasSent: false), reply(200)), 2, nil),
-      (Script(fault(409, "ConditionalRequestConflict"), reply(412)), 2, .preconditionFailed),
-      (Script(fault(404, "NoSuchKey")), 1, .preconditionFailed),
+      (
+        Script(fault(409, "ConditionalRequestConflict"), reply(412), reply(200, "", [.etag: "u"])), 3,
+        .preconditionFailed
+      ),
+      (Script(fault(404, "NoSuchKey"), fault(404, "NoSuchKey")), 2, .preconditionFailed),
+      (Script(foreign(200, "<html>Access denied</html>", [.etag: "u"])), 1, .outcomeUnknown),
       (Script(fault(501, "NotImplemented")), 1, .unsupported),
     ]
     for (script, requests, code) in cases {
@@ -152,6 +163,28 @@ struct HTTPStoreTests {
       #expect(error.mayBeMissing == (remedy == "s3:ListBucket"))
       #expect(!error.detail.contains("hunter2") && !error.detail.contains("\u{1b}"))
     }
+  }
+
+  @Test("a put counts with any of the replies that S3 servers send")
+  func storedPuts() async throws {
+    // The MD5 of "a".
+    let md5 = [HTTPResponse.Header.etag: "\"0cc175b9c0f1b6a831c399e269772661\""]
+    for stored in [
+      reply(200), foreign(200, "", md5), foreign(200, "<PutObjectResponse/>", md5),
+      foreign(200, "", [.etag: "kms"]),
+    ] {
+      let script = Script(stored)
+      try await script.store().put("a", Array("a".utf8))
+      #expect(script.requests.map { $0.headers["Content-MD5"] } == ["DMF1ucDxtqgxw5niaXcmYQ=="])
+    }
+  }
+
+  @Test(
+    "a range of a portal's page is not a range of the object", arguments: ["s3://b", "http://127.0.0.1/r"])
+  func rangeOfPage(address: String) async throws {
+    let part = foreign(206, "tml", [.contentType: "text/html", .contentRange: "bytes 2-4/80", .etag: "1"])
+    let store = try Script(part, part, part, part).store(address)
+    #expect(try await storeErrorCode { try await store.get("a", range: 2..<5) } == .intercepted)
   }
 
   @Test("a full quota or disk is an error of its own, and is not tried again")

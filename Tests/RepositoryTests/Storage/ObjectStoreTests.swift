@@ -97,6 +97,10 @@ struct ObjectStoreTests {
   @Test("the probe finds a store that ignores conditions, and survives a lost reply")
   func probe() async throws {
     #expect(try await !MemoryStore(ignoresConditions: true).honorsConditions())
+    let refusing = MemoryStore().client {
+      if $0.number == 5 { throw ObjectStoreError(.preconditionFailed, "") }
+    }
+    #expect(try await !refusing.honorsConditions())
     let client = MemoryStore().client(fault: .lostReply(2))
     #expect(try await client.honorsConditions())
     #expect(client.faultHappened && !client.requests.contains { $0.method == .delete })

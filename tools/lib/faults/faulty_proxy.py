@@ -10,6 +10,7 @@ import subprocess
 import threading
 from collections.abc import Callable, Mapping
 from typing import Any, Literal, Self
+from urllib.parse import parse_qsl
 
 from streamdiff_tools import BINARY
 
@@ -22,6 +23,7 @@ class Request:
     headers: email.message.Message
     size: int
     client_port: int
+    form: Mapping[str, str] = dataclasses.field(default_factory=dict)  # the fields of a POST
 
     @property
     def is_conditional_put(self) -> bool:
@@ -37,15 +39,42 @@ class Reply:
     headers: Mapping[str, str] = dataclasses.field(default_factory=dict)
 
 
-def s3_error(status: int, code: str) -> Reply:
-    return Reply(status, f"<Error><Code>{code}</Code><Message>injected</Message></Error>".encode())
+def s3_error(status: int, code: str, message: str = "injected") -> Reply:
+    return Reply(status, f"<Error><Code>{code}</Code><Message>{message}</Message></Error>".encode())
+
+
+def web_page(status: int = 200) -> Reply:
+    """What a firewall or a captive portal sends. As a static file, it has a tag."""
+    page = b"<!DOCTYPE html>\n<html><body>The requested URL was rejected.</body></html>\n"
+    return Reply(status, page, {"Content-Type": "text/html", "ETag": '"65f1c2aa-4a"'})
 
 
 THROTTLE = s3_error(503, "SlowDown")
+ARCHIVED = s3_error(403, "InvalidObjectState", "The operation is not valid for the object's storage class")
+B2_DOWNLOAD_CAP = s3_error(
+    403, "AccessDenied", "Cannot download file, download bandwidth or transaction (Class B) cap exceeded."
+)
+B2_STORAGE_CAP = s3_error(403, "AccessDenied", "Cannot upload files, storage cap exceeded.")
 
 Fault = Literal["lose request", "lose reply", "cut reply"] | Reply
 # A rule may block, to hold a request back.
 Rule = Callable[[Request], Fault | None]
+# Changes the response to a request that the server has handled.
+Rewrite = Callable[[Request, Reply], Reply]
+
+
+def like_ceph(request: Request) -> Fault | None:
+    """Ceph RGW and DigitalOcean Spaces send a tag in quotes, but match If-Match only without them."""
+    is_quoted = request.method == "PUT" and request.headers.get("If-Match", "").startswith('"')
+    return s3_error(412, "PreconditionFailed") if is_quoted else None
+
+
+def like_object_lock(request: Request) -> Fault | None:
+    """AWS and B2 demand a checksum of each put into a bucket with a default retention."""
+    names = [name.lower() for name in request.headers]
+    if request.method != "PUT" or any(name == "content-md5" or name.startswith("x-amz-checksum-") for name in names):
+        return None
+    return s3_error(400, "InvalidRequest", "Content-MD5 OR x-amz-checksum- HTTP header is required")
 
 
 class FaultyProxy:
@@ -57,6 +86,7 @@ class FaultyProxy:
         self.faults: list[Request] = []
         self.bytes_returned = 0  # in the bodies of the server's responses
         self._rule: Rule = lambda _: None
+        self._rewrite: Rewrite = lambda _, reply: reply
         self._before_loss: Callable[[], None] = lambda: None
         self._lock = threading.Lock()
         self._server = _Server(("127.0.0.1", 0), _Handler)
@@ -71,9 +101,10 @@ class FaultyProxy:
         self._server.shutdown()
         self._server.server_close()
 
-    def arm(self, rule: Rule = lambda _: None) -> None:
-        """Replaces the rule, and forgets the requests and faults so far."""
+    def arm(self, rule: Rule = lambda _: None, rewrite: Rewrite = lambda _, reply: reply) -> None:
+        """Replaces the rule and the rewrite, and forgets the requests and faults so far."""
         with self._lock:
+            self._rewrite = rewrite
             self._rule, self.requests, self.faults, self.bytes_returned = rule, [], [], 0
 
     def fail(self, number: int, fault: Fault) -> None:
@@ -116,7 +147,9 @@ class FaultyProxy:
             return
         with self._lock:
             number, rule, faults = len(self.requests) + 1, self._rule, self.faults
-            request = Request(number, client.command, client.path, client.headers, length, client.client_address[1])
+            form = dict(parse_qsl(body.decode())) if client.command == "POST" else {}
+            port = client.client_address[1]
+            request = Request(number, client.command, client.path, client.headers, length, port, form)
             self.requests.append(request)
         fault = rule(request)
         if fault:
@@ -129,7 +162,7 @@ class FaultyProxy:
             self._before_loss()
             client.close_connection = True
         else:
-            client.reply(self._forward(request, body), is_cut=fault == "cut reply")
+            client.reply(self._rewrite(request, self._forward(request, body)), is_cut=fault == "cut reply")
 
     def _forward(self, request: Request, body: bytes) -> Reply:
         path = "/" + request.path.split("/", 3)[3] if request.path.startswith("http://") else request.path

@@ -1,7 +1,7 @@
 """Servers for repositories, on loopback: MinIO (moto where MinIO is not installed), rclone and nginx.
 
-Importing this module removes the user's AWS settings from the environment, and points the S3 endpoint at a closed
-loopback port. No command that a test starts can reach a real bucket.
+Importing this module removes the user's AWS settings from the environment, and points the endpoints of S3 and STS at
+a closed loopback port. No command that a test starts can reach a real bucket.
 """
 
 import contextlib
@@ -35,7 +35,7 @@ REGION = "us-east-1"
 def isolate_environment() -> None:
     for name in [name for name in os.environ if name.startswith("AWS_")]:
         del os.environ[name]
-    os.environ["AWS_ENDPOINT_URL"] = f"http://127.0.0.1:{free_port()}"
+    os.environ["AWS_ENDPOINT_URL"] = os.environ["AWS_ENDPOINT_URL_STS"] = f"http://127.0.0.1:{free_port()}"
     os.environ["AWS_CONFIG_FILE"] = os.environ["AWS_SHARED_CREDENTIALS_FILE"] = os.devnull
     exempt = os.environ.get("no_proxy") or os.environ.get("NO_PROXY")
     os.environ["no_proxy"] = ",".join(filter(None, ["127.0.0.1,localhost", exempt]))

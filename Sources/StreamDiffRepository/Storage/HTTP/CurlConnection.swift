@@ -101,7 +101,7 @@ final class CurlConnection: @unchecked Sendable {
     try check(
       streamdiff_curl_set_pointer(easy, CURLOPT_HEADERDATA, Unmanaged.passUnretained(fields).toOpaque()))
     let code = try request.body.withUnsafeBytes { body in
-      if request.method == .put {
+      if request.method == .put || request.method == .post {
         try set(CURLOPT_POSTFIELDSIZE, body.count)
         // Without a pointer, libcurl would read the body from standard input.
         try check(
@@ -120,6 +120,9 @@ final class CurlConnection: @unchecked Sendable {
       status: streamdiff_curl_get_long(easy, CURLINFO_RESPONSE_CODE), body: receiver.body,
       exceedsLimit: receiver.exceedsLimit)
     for name in HTTPResponse.Header.allCases { response.headers[name] = header(name.rawValue) }
+    response.headers[.location] = streamdiff_curl_get_text(easy, CURLINFO_REDIRECT_URL).map {
+      String(cString: $0)
+    }
     return response
   }
 

@@ -2,6 +2,7 @@ package struct HTTPRequest: Sendable {
   package enum Method: String {
     case get = "GET"
     case put = "PUT"
+    case post = "POST"
     case delete = "DELETE"
   }
 
@@ -28,8 +29,12 @@ package struct HTTPResponse: Sendable {
   package enum Header: String, CaseIterable {
     case etag
     case contentRange = "content-range"
+    case contentType = "content-type"
     case retryAfter = "retry-after"
     case bucketRegion = "x-amz-bucket-region"
+    case requestID = "x-amz-request-id"
+    /// An absolute URL, also if the server has sent a relative one.
+    case location
   }
 
   var status: Int
@@ -47,6 +52,24 @@ package struct HTTPResponse: Sendable {
   /// A tag goes back into a header, so one that is long or not plain text is dropped.
   var tag: EntityTag? {
     headers[.etag].flatMap { $0.isVisibleASCII && $0.utf8.count <= 256 ? EntityTag($0) : nil }
+  }
+}
+
+/// The signs of a web page. Objects are binary, but a short range of one may look like anything.
+extension HTTPResponse {
+  /// Whether the body is a range of the object. rclone sends one with status 200.
+  var isPartial: Bool { status == 206 || headers[.contentRange] != nil }
+
+  var isLabeledHTML: Bool { headers[.contentType]?.lowercased().hasPrefix("text/html") == true }
+
+  /// Whether the start of the body is free of control characters.
+  var isText: Bool { body.prefix(512).allSatisfy { $0 >= 0x20 || $0.isASCIISpace } }
+
+  /// Whether the body starts like an HTML or XML document.
+  var isMarkup: Bool {
+    let start = body.dropFirst(body.starts(with: [0xef, 0xbb, 0xbf]) ? 3 : 0).drop(while: \.isASCIISpace)
+    return !isPartial && isText && start.first == UInt8(ascii: "<") && start.count >= 12
+      && start.prefix(12).allSatisfy { $0 < 0x7f }
   }
 }
 

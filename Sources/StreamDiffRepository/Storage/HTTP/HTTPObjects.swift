@@ -1,16 +1,19 @@
 import StreamDiffCore
 import Synchronization
 
-/// What differs between S3 and a plain web server.
+/// What differs between S3, STS and a plain web server.
 protocol HTTPDialect: Sendable {
   func url(of name: String) -> String
   /// Adds what every request to this server needs.
-  func prepare(_ request: inout HTTPRequest)
+  func prepare(_ request: inout HTTPRequest) async throws
+  /// Recognizes a response that the server cannot have sent, such as the page of a firewall or a captive portal.
+  /// - Returns: the error to report, or `nil` if the response may be the server's own.
+  func interception(in response: HTTPResponse, to request: HTTPRequest, subject: String) -> ObjectStoreError?
   /// The server's own name for an error.
   func errorCode(in response: HTTPResponse) -> String?
   /// Looks for newer credentials after a refusal.
   /// - Returns: whether the request is worth sending again.
-  func renewCredentials(after response: HTTPResponse, to request: HTTPRequest) -> Bool
+  func renewCredentials(after response: HTTPResponse, to request: HTTPRequest) async throws -> Bool
   /// Explains a final response that is not the expected one.
   func error(for response: HTTPResponse, to request: HTTPRequest, subject: String) -> ObjectStoreError
   /// The variable that names other certificate authorities.
@@ -49,9 +52,7 @@ final class HTTPObjects: Sendable {
     request.headers["Range"] = "bytes=\(range.lowerBound)-\(range.upperBound - 1)"
     let response = try await send(request, subject: address.describe(name)) { [200, 206, 416].contains($0) }
     guard response.status != 416 else { throw address.truncated(name, range: range) }
-    // rclone answers with status 200 and only the range.
-    let isPartial = response.status == 206 || response.headers[.contentRange] != nil
-    guard isPartial else {
+    guard response.isPartial else {
       if response.body.count == range.upperBound { return Array(response.body[range]) }
       throw address.truncated(name, range: range)
     }
@@ -67,26 +68,43 @@ final class HTTPObjects: Sendable {
 
   func request(_ method: HTTPRequest.Method, _ name: String) throws(ObjectStoreError) -> HTTPRequest {
     try address.validate(name)
-    return HTTPRequest(method: method, url: dialect.url(of: name))
+    var request = HTTPRequest(method: method, url: dialect.url(of: name))
+    // A cache must ask the origin before it answers, whatever headers the origin has sent (RFC 9111 §5.2.1.4).
+    if method == .get, ObjectName.isMutable(name) { request.headers["Cache-Control"] = "no-cache" }
+    return request
   }
 
   /// Sends a request until its status is an expected one, or the policy gives up.
   /// - Parameter subject: what the request is about, for error messages.
   func send(_ request: HTTPRequest, subject: String, expecting: (Int) -> Bool) async throws -> HTTPResponse {
     var policy = RetryPolicy(isRepeatable: request.isRepeatable)
+    do {
+      return try await send(request, subject: subject, expecting: expecting, following: &policy)
+    } catch let error as ObjectStoreError where policy.mayHaveApplied {
+      throw ObjectStoreError(.outcomeUnknown, "\(error.detail); the write may have taken effect")
+    }
+  }
+
+  private func send(
+    _ request: HTTPRequest, subject: String, expecting: (Int) -> Bool, following policy: inout RetryPolicy
+  ) async throws -> HTTPResponse {
     var random = SystemRandomNumberGenerator()
     var mayRenew = true
     while true {
       try Task.checkCancellation()
       var attempt = request
       attempt.meter = meter
-      dialect.prepare(&attempt)
+      try await dialect.prepare(&attempt)
       let delay: Duration?
       let error: ObjectStoreError
       switch try await sendOnce(attempt) {
       case .success(let response):
+        if let interception = dialect.interception(in: response, to: attempt, subject: subject) {
+          (error, delay) = (interception, policy.delayAfterForeignReply(using: &random))
+          break
+        }
         if expecting(response.status) { return response }
-        if mayRenew, dialect.renewCredentials(after: response, to: attempt) {
+        if mayRenew, try await dialect.renewCredentials(after: response, to: attempt) {
           mayRenew = false
           continue
         }
@@ -98,10 +116,7 @@ final class HTTPObjects: Sendable {
           after: failure, hasResponded: hasResponded.load(ordering: .relaxed), using: &random)
         error = explain(failure, of: attempt, subject: subject)
       }
-      guard let delay else {
-        guard policy.mayHaveApplied else { throw error }
-        throw ObjectStoreError(.outcomeUnknown, "\(error.detail); the write may have taken effect")
-      }
+      guard let delay else { throw error }
       try await Task.sleep(for: delay)
     }
   }

@@ -56,10 +56,20 @@ package struct RetryPolicy {
     }
   }
 
+  /// Decides after a reply that is not the server's own. Its sender may have passed the request on.
+  /// - Returns: the delay before the next attempt, or `nil` if the failure is final.
+  mutating func delayAfterForeignReply(using random: inout some RandomNumberGenerator) -> Duration? {
+    allowsRetry(after: .interrupted) && !firstContact.isExhausted ? firstContact.next(using: &random) : nil
+  }
+
   /// - Returns: `nil` if another attempt would get the same response.
   static func setback(status: Int, code: String?) -> Setback? {
     switch (status, code) {
     case (408, _), (429, _), (400, "RequestTimeout"), (400, "IncompleteBody"): .declined
+    // The body changed on its way.
+    case (400, "BadDigest"): .declined
+    // STS could not reach the issuer of the token, or is overloaded.
+    case (400, "IDPCommunicationError"), (400, "Throttling"): .declined
     // Two conditional puts overlapped.
     case (409, _): .declined
     case (503, _): .unavailable

@@ -1,7 +1,7 @@
 import StreamDiffCore
 import StreamDiffSync
 
-package struct AWSCredentials: Equatable, CustomStringConvertible {
+package struct AWSCredentials: Equatable, Sendable, CustomStringConvertible {
   package let accessKey: String
   let secretKey: String
   let sessionToken: String?
@@ -14,16 +14,21 @@ package struct AWSCredentials: Equatable, CustomStringConvertible {
   package var description: String { "AWS credentials" }
 }
 
-/// The settings that the AWS tools read: variables first, then the profile in the shared files. No other source of
-/// credentials is asked, in particular not the instance metadata service.
+/// The settings that the AWS tools read: variables first, then the profile in the shared files. They never lead to the
+/// instance metadata service.
 package struct AWSSettings: Equatable {
-  /// Settings of a profile whose credentials come from another service or program.
-  private static let indirectSources = [
-    "role_arn", "credential_process", "sso_session", "sso_start_url", "login_session",
-  ]
+  /// What is asked for credentials if the settings hold no keys.
+  package enum Issuer: Equatable, Sendable {
+    case process(CredentialProcess)
+    case webIdentity(WebIdentity)
+  }
 
-  /// `nil` for anonymous requests.
+  /// Settings of a profile that name a source of credentials which is not supported.
+  private static let signInSettings = ["sso_session", "sso_start_url", "login_session"]
+
+  /// `nil` with an issuer, and for anonymous requests.
   package let credentials: AWSCredentials?
+  package let issuer: Issuer?
   package let region: String
   /// `nil` for AWS itself.
   package let endpoint: String?
@@ -34,7 +39,8 @@ package struct AWSSettings: Equatable {
     let named = environment["AWS_PROFILE"] ?? environment["AWS_DEFAULT_PROFILE"]
     let name = named ?? "default"
     // A service with keys in its variables may be barred from the home directory that it inherited.
-    let isOptional = fromVariables != nil && named == nil
+    let isOptional =
+      (fromVariables != nil || environment["AWS_WEB_IDENTITY_TOKEN_FILE"] != nil) && named == nil
     let config = try Self.file("config", variable: "AWS_CONFIG_FILE", isOptional: isOptional, environment)
     let shared = try Self.file(
       "credentials", variable: "AWS_SHARED_CREDENTIALS_FILE", isOptional: isOptional, environment)
@@ -48,37 +54,69 @@ package struct AWSSettings: Equatable {
     let profile = (configured ?? [:]).merging(secrets ?? [:]) { $1 }
 
     // The keys of one file are never combined with the token of the other.
-    credentials =
+    let keys =
       try fromVariables ?? Self.credentials(in: shown) { secrets?[$0] }
       ?? Self.credentials(in: shown) { configured?[$0] }
-    if fromVariables == nil, credentials == nil || profile["role_arn"] != nil,
-      let source = Self.indirectSources.first(where: { profile[$0] != nil })
-    {
-      throw ClientFailure(
-        .refused,
-        "\(shown) uses \(source), which is not supported; "
-          + "set the variables that `aws configure export-credentials --format env` prints")
-    }
+    // The keys of a profile with a role are not those of the role.
+    credentials = fromVariables == nil && profile["role_arn"] != nil ? nil : keys
 
-    region =
+    let region =
       environment["AWS_REGION"] ?? environment["AWS_DEFAULT_REGION"] ?? profile["region"] ?? "us-east-1"
+    self.region = region
     guard Self.isRegion(region) else {
       throw ClientFailure(
         .refused, "'\(printable(region.utf8))' is not a region; set AWS_REGION to one like eu-west-1")
     }
     let services = profile["services"].flatMap { config["services \($0)"] }
-    let endpoints = [
-      environment["AWS_ENDPOINT_URL_S3"], environment["AWS_ENDPOINT_URL"], services?["s3.endpoint_url"],
-      profile["s3.endpoint_url"], profile["endpoint_url"],
-    ]
     let ignoresEndpoints =
       environment["AWS_IGNORE_CONFIGURED_ENDPOINT_URLS"] ?? profile["ignore_configured_endpoint_urls"]
-    endpoint =
-      ignoresEndpoints?.lowercased() == "true"
-      ? nil : try endpoints.compactMap(\.self).first.map(Self.endpoint)
+    func endpoint(of service: String) throws -> String? {
+      guard ignoresEndpoints?.lowercased() != "true" else { return nil }
+      let candidates = [
+        environment["AWS_ENDPOINT_URL_\(service.uppercased())"], environment["AWS_ENDPOINT_URL"],
+        services?["\(service).endpoint_url"], profile["\(service).endpoint_url"], profile["endpoint_url"],
+      ]
+      return try candidates.compactMap(\.self).first.map { try Self.endpoint($0, of: service.uppercased()) }
+    }
+    self.endpoint = try endpoint(of: "s3")
+    issuer =
+      credentials != nil
+      ? nil
+      : try Self.issuer(in: profile, shown: shown, environment) {
+        try endpoint(of: "sts") ?? "https://\(Self.host(of: "sts", in: region))"
+      }
     certificateFile = (environment["AWS_CA_BUNDLE"] ?? profile["ca_bundle"]).map {
       Self.expanded($0, environment)
     }
+  }
+
+  static func host(of service: String, in region: String) -> String {
+    "\(service).\(region).amazonaws.com" + (region.hasPrefix("cn-") ? ".cn" : "")
+  }
+
+  private static func issuer(
+    in profile: [String: String], shown: String, _ environment: StorageEnvironment, sts: () throws -> String
+  ) throws -> Issuer? {
+    if let file = environment["AWS_WEB_IDENTITY_TOKEN_FILE"] ?? profile["web_identity_token_file"] {
+      guard let role = environment["AWS_ROLE_ARN"] ?? profile["role_arn"] else {
+        throw ClientFailure(
+          .refused, "a web identity token needs a role: set AWS_ROLE_ARN, or role_arn in \(shown)")
+      }
+      let session = environment["AWS_ROLE_SESSION_NAME"] ?? profile["role_session_name"] ?? "streamdiff"
+      return .webIdentity(
+        WebIdentity(
+          tokenFile: expanded(file, environment), role: role, sessionName: session, endpoint: try sts()))
+    }
+    if profile["role_arn"] == nil, let command = profile["credential_process"] {
+      return .process(CredentialProcess(command, of: shown))
+    }
+    guard let setting = (["role_arn"] + signInSettings).first(where: { profile[$0] != nil }) else {
+      return nil
+    }
+    throw ClientFailure(
+      .refused,
+      "\(shown) uses \(setting), which is not supported; use another profile with "
+        + "`credential_process = aws configure export-credentials --profile NAME`")
   }
 
   /// A region becomes part of a host name and of the signature's scope.
@@ -118,11 +156,12 @@ package struct AWSSettings: Equatable {
     return home + path.dropFirst()
   }
 
-  private static func endpoint(_ text: String) throws -> String {
+  private static func endpoint(_ text: String, of service: String) throws -> String {
     guard case .web(let url)? = try? RepositoryAddress(text).location else {
       throw ClientFailure(
         .refused,
-        "the S3 endpoint (AWS_ENDPOINT_URL) must be like https://HOST:PORT, without a password or a query")
+        "the \(service) endpoint (AWS_ENDPOINT_URL_\(service) or AWS_ENDPOINT_URL) must be like https://HOST:PORT, "
+          + "without a password or a query")
     }
     return url
   }

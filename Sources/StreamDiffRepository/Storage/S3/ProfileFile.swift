@@ -22,7 +22,11 @@ package struct ProfileFile: Equatable {
         (section, parent) = (name, nil)
       } else if let section, let separator = text.firstIndex(where: "=:".utf8.contains) {
         var key = String(decoding: text[..<separator].trimmingSpace, as: UTF8.self).lowercased()
-        let value = Self.unquoted(text[(separator + 1)...].trimmingSpace)
+        // The quotes and comments of a command are the shell's.
+        let value =
+          key == "credential_process"
+          ? String(decoding: line[(separator + 1)...].trimmingSpace, as: UTF8.self)
+          : Self.unquoted(text[(separator + 1)...].trimmingSpace)
         if let parent, indent > parent.indent {
           key = "\(parent.key).\(key)"
         } else {

@@ -3,6 +3,12 @@ import Synchronization
 
 /// Addresses and signs requests for one bucket, and explains S3's errors.
 final class S3Dialect: HTTPDialect {
+  /// The errors that blame the credentials themselves, and not their rights.
+  private static let invalidCredentials: Set<String?> = [
+    "InvalidAccessKeyId", "SignatureDoesNotMatch", "ExpiredToken", "InvalidToken", "InvalidTokenId",
+    "TokenRefreshRequired",
+  ]
+
   /// Empty, or ends with a slash.
   let keyPrefix: String
   /// The URL of the server, for messages.
@@ -16,12 +22,18 @@ final class S3Dialect: HTTPDialect {
   private let region: String
   private let environment: StorageEnvironment
   private let credentials: Mutex<AWSCredentials?>
+  /// Takes the place of `credentials` if the settings name an issuer.
+  private let issued: (cache: CredentialCache, source: String)?
 
-  init(bucket: String, prefix: String, settings: AWSSettings, environment: StorageEnvironment) {
+  init(
+    bucket: String, prefix: String, settings: AWSSettings, environment: StorageEnvironment,
+    issued: (cache: CredentialCache, source: String)?
+  ) {
+    self.issued = issued
     (self.bucket, self.environment, region) = (bucket, environment, settings.region)
     keyPrefix = prefix.isEmpty ? "" : prefix + "/"
     credentials = Mutex(settings.credentials)
-    let host = "s3.\(region).amazonaws.com" + (region.hasPrefix("cn-") ? ".cn" : "")
+    let host = AWSSettings.host(of: "s3", in: region)
     customEndpoint = settings.endpoint
     endpoint = settings.endpoint ?? "https://\(host)"
     // AWS's wildcard certificate covers a bucket only if its name is a single DNS label.
@@ -42,20 +54,36 @@ final class S3Dialect: HTTPDialect {
     return "\(bucketURL)\(isPathStyle ? "" : "/")?\(query.joined(separator: "&"))"
   }
 
-  func prepare(_ request: inout HTTPRequest) {
-    guard let credentials = credentials.withLock({ $0 }) else { return }
+  func prepare(_ request: inout HTTPRequest) async throws {
+    guard let credentials = try await issued?.cache.current() ?? credentials.withLock({ $0 }) else { return }
     request.signer = (credentials, region)
     request.headers["x-amz-content-sha256"] = request.bodyDigest ?? SHA256.digest(request.body).description
     request.headers["x-amz-security-token"] = credentials.sessionToken
+  }
+
+  func interception(in response: HTTPResponse, to request: HTTPRequest, subject: String) -> ObjectStoreError?
+  {
+    response.isS3Reply(to: request) ? nil : foreignReply(status: response.status, subject: subject)
+  }
+
+  func foreignReply(status: Int, subject: String) -> ObjectStoreError {
+    ObjectStoreError(
+      .intercepted,
+      "\(subject): the response with HTTP status \(status) is not S3's; is \(endpoint) an S3 server, "
+        + "or has a firewall, a proxy or a captive portal answered in its place?")
   }
 
   func errorCode(in response: HTTPResponse) -> String? { S3Fault(xml: response.body)?.code }
 
   /// Temporary credentials expire during a long run, and the program that issues them rewrites the file. If the
   /// profile now names another server, its credentials are not meant for this one.
-  func renewCredentials(after response: HTTPResponse, to request: HTTPRequest) -> Bool {
-    guard response.status == 400 || response.status == 403,
-      let settings = try? AWSSettings(environment), settings.endpoint == customEndpoint,
+  func renewCredentials(after response: HTTPResponse, to request: HTTPRequest) async throws -> Bool {
+    guard response.status == 400 || response.status == 403 else { return false }
+    if let issued {
+      let areInvalid = Self.invalidCredentials.contains(errorCode(in: response))
+      return try await issued.cache.replace(request.signer?.credentials, areInvalid: areInvalid)
+    }
+    guard let settings = try? AWSSettings(environment), settings.endpoint == customEndpoint,
       let current = settings.credentials, current != request.signer?.credentials
     else { return false }
     credentials.withLock { $0 = current }
@@ -64,8 +92,10 @@ final class S3Dialect: HTTPDialect {
 
   func error(for response: HTTPResponse, to request: HTTPRequest, subject: String) -> ObjectStoreError {
     let fault = S3Fault(xml: response.body)
-    let detail = "\(subject): \(describe(fault, status: response.status, to: request))"
+    let summary = fault?.summary(hiding: request.signer?.credentials.sessionToken)
+    let detail = "\(subject): \(summary ?? "HTTP status \(response.status)")"
     if response.status == 507 || fault?.isFull == true { return .full(detail) }
+    if let advice = fault?.adviceIfWithheld { return ObjectStoreError(.unavailable, "\(detail); \(advice)") }
     let bucketRegion = fault?.region ?? response.headers[.bucketRegion]
     if (300..<404).contains(response.status), let bucketRegion, bucketRegion != region,
       AWSSettings.isRegion(bucketRegion), request.signer != nil || response.status < 400
@@ -74,7 +104,7 @@ final class S3Dialect: HTTPDialect {
         .denied, "\(subject): the bucket is not in \(region); set AWS_REGION=\(bucketRegion)")
     }
     if let advice = advice(for: fault?.code) { return ObjectStoreError(.denied, "\(detail); \(advice)") }
-    let isObjectRead = request.method == .get && !request.url.contains("?")
+    let isObjectRead = request.method == .get && !request.isListing
     switch response.status {
     case 404 where isObjectRead || request.method == .delete:
       return ObjectStoreError(.missing, "\(subject) does not exist")
@@ -95,7 +125,10 @@ final class S3Dialect: HTTPDialect {
   }
 
   private func advice(for code: String?) -> String? {
-    switch code {
+    if let issued, Self.invalidCredentials.contains(code) {
+      return "check that \(issued.source) yields current credentials for \(endpoint)"
+    }
+    return switch code {
     case "NoSuchBucket": "create the bucket \(bucket) at \(endpoint), or check AWS_ENDPOINT_URL"
     case "RequestTimeTooSkewed":
       "correct this machine's clock, which may differ from the server's by 15 minutes"
@@ -116,21 +149,8 @@ final class S3Dialect: HTTPDialect {
     case .get where isObjectRead:
       "the credentials lack s3:GetObject, or the object is missing and they lack s3:ListBucket"
     case .get: "the credentials need s3:ListBucket"
-    case .put: "the credentials need s3:PutObject"
+    case .put, .post: "the credentials need s3:PutObject"
     case .delete: "the credentials need s3:DeleteObject"
     }
-  }
-
-  /// The server's words, shortened and printable. A server may quote the session token, which is then left out with the rest.
-  private func describe(_ fault: S3Fault?, status: Int, to request: HTTPRequest) -> String {
-    guard let fault else { return "HTTP status \(status)" }
-    var text = Array("\(fault.code): \(fault.message)".utf8.prefix(300))
-    if let token = request.signer?.credentials.sessionToken?.utf8.prefix(16),
-      text.indices.contains(where: { text[$0...].starts(with: token) })
-    {
-      return "HTTP status \(status)"
-    }
-    while let last = text.last, ".: ".utf8.contains(last) { text.removeLast() }
-    return printable(text)
   }
 }
