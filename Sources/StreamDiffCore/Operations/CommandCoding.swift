@@ -24,6 +24,7 @@
 ///     18 version:         `VersionCommand.encode`, to the end
 ///     19 with deadlines:  kind u8 | its fields. Wraps exactly the commands of `FeatureLevel.deadlines`; only here do
 ///                         operations have deadlines, and can a batch or a seal name `NAME@deadlines`
+///     20                  is never written. A member that reports it applies `LastVersion.adoptionMessage` in kind 18
 ///
 /// where name is length u8 | bytes, operations are encoded by `OperationEncoding`, and times are `LogTime` in
 /// milliseconds.
@@ -32,7 +33,7 @@
 /// sessions of such entries are therefore ignored, so that replay applies the same batches.
 extension Command {
   private static let version: UInt8 = 2
-  private enum Kind: UInt8, CaseIterable {
+  private enum Kind: UInt8 {
     case noop, createKeyspace, operations, seal, openSession, expireSessions, openToWrite, leave, members,
       mark,
       verdict, changedMembers, featureLevel, dropKeyspace
@@ -45,7 +46,10 @@ extension Command {
   }
 
   /// The newest kind of command that this program can read. It can read all earlier ones.
-  public static let newestKind = UInt8(Kind.allCases.count - 1)
+  public static let newestKind = kindOfContinuedNumbers
+
+  /// The next case of `Kind` must skip this number.
+  package static let kindOfContinuedNumbers = Kind.withDeadlines.rawValue + 1
 
   /// The newer of the two kinds with which a group agrees on roots.
   public static let kindOfVerdicts = Kind.verdict.rawValue

@@ -7,6 +7,10 @@ package struct LeasedView: Hashable, Sendable {
   package var origin: ExportOrigin
   /// For each versioned keyspace, how many versions it keeps. The view shows the published one.
   package var keptVersions: [KeyspaceName: Int]
+  /// For each keyspace that is versioned, or was so before a restore. Release 0.3.0 reports none.
+  package var lastVersions: [KeyspaceName: LastVersion] = [:]
+  /// For each keyspace with tags on older versions, `VersionLog.omittedTags`.
+  package var omittedTags: [KeyspaceName: String] = [:]
   /// Whether the holder may read every keyspace, including those that do not exist yet.
   package var isComplete: Bool
 

@@ -172,7 +172,8 @@ extension StateMachine {
     var version: VersionRecord
     switch versioned.state.job?.goal {
     case .adopt(let note):
-      version = VersionRecord(number: versioned.nextNumber, position: position, index: index, note: note)
+      version = VersionRecord(
+        number: LastVersion.number(adoptedWith: note), position: position, index: index, note: note)
       version.isAdopted = true
       version.hasUnfinishedPush = try transaction.removePushMark(of: versioned.name)
     case .revert(let number, let note):

@@ -39,6 +39,11 @@ public struct VersionNote: Hashable, Sendable {
     }
     self.message = String(scalars)
   }
+
+  /// The start of the name under which a mirror publishes.
+  package static let mirrorPrefix = "mirror of group "
+
+  package var isByMirror: Bool { writer.hasPrefix(Self.mirrorPrefix) }
 }
 
 /// A published version of a keyspace. Only `tags` and `replaced` ever change.

@@ -129,6 +129,10 @@ final class ApplyWorker {
     for (entry, outcome) in zip(entries, outcomes) {
       if case .verdict(let root) = entry.command { roots.decided(root) }
       if case .version(let command) = entry.command {
+        // After a downgrade, a replay of this entry would number the version v1.
+        if case .published(let version, isNew: true) = outcome, version.isAdopted, version.number > .first {
+          flush.hurry()
+        }
         onVersionCommand?(command, outcome, entry.completion != nil)
       }
       guard let completion = entry.completion else { continue }

@@ -306,6 +306,9 @@ package final class SteppedReplica: @unchecked Sendable {  // each part is used 
   /// Takes a message from another member.
   package func receive(_ message: Message, from sender: NodeID) { inbox.append(message, from: sender) }
 
+  /// Whether all members would give the first version of a restored keyspace the same number.
+  package var canContinueNumbers: Bool { Self.allRead(Command.kindOfContinuedNumbers, links) }
+
   /// Whether all members can read marks and verdicts.
   package var canMark: Bool { Self.canMark(links) }
   private static func canMark(_ links: (any PeerLinks)?) -> Bool { allRead(Command.kindOfVerdicts, links) }

@@ -46,6 +46,8 @@ package struct RepositoryManifest: Hashable, Sendable {
     package var isArchive: Bool
     /// How many versions the keyspace retained on its server; `nil` if it was not versioned.
     package var keptVersions: Int?
+    /// `nil` if the keyspace has never been versioned, or release 0.3.0 took part in the backup.
+    package var lastVersion: LastVersion?
     package var hasUnfinishedPush: Bool
     /// The base first. The last layer that has a key decides it.
     package var layers: [Layer]
@@ -181,7 +183,7 @@ extension RepositoryManifest.Keyspace {
         writer.number(number)
       }
     }
-    writer.list(patches) { patch, writer in
+    writer.list([lastVersion?.asPatch].compactMap(\.self) + patches) { patch, writer in
       writer.digest(patch.from)
       writer.digest(patch.to)
       writer.list(patch.parts) { $0.write(to: &$1) }
@@ -215,6 +217,27 @@ extension RepositoryManifest.Keyspace {
         from: try reader.digest(), to: try reader.digest(),
         parts: try reader.list("number of parts", atMost: RepositoryLimits.patchParts, ObjectReference.read))
     }
+    keyspace.lastVersion = keyspace.patches.first.flatMap(LastVersion.init)
+    if keyspace.lastVersion != nil { keyspace.patches.removeFirst() }
     return keyspace
+  }
+}
+
+/// Release 0.3.0 refuses further fields, but ignores a patch that leads to no root. The first patch therefore holds the
+/// last version if it has no parts, and both of its roots are `"last version" and 4 zeros | number u64 | time u64`.
+extension LastVersion {
+  private static let magic: [UInt8] = Array("last version".utf8) + [0, 0, 0, 0]
+
+  fileprivate var asPatch: RepositoryManifest.Patch {
+    let bytes: [UInt8] = Self.magic + [UInt8](littleEndian: number) + [UInt8](littleEndian: time)
+    let root: Digest = bytes.withUnsafeBytes { Digest(copying: $0.bytes) }
+    return RepositoryManifest.Patch(from: root, to: root, parts: [])
+  }
+
+  fileprivate init?(_ patch: RepositoryManifest.Patch) {
+    var reader = LittleEndianReader(patch.from.bytes.dropFirst(Self.magic.count))
+    guard let number = reader.u64(), let time = reader.u64() else { return nil }
+    self.init(number: number, time: time)
+    guard asPatch == patch else { return nil }
   }
 }

@@ -21,6 +21,14 @@ package struct RepositoryRestoreSource: RestoreSource {
     manifest = SnapshotManifest(index: index, kind: .export, created: version.time, keyspaces: keyspaces)
   }
 
+  package var lastVersions: [KeyspaceName: LastVersion] {
+    var versions: [KeyspaceName: LastVersion] = [:]
+    for keyspace in version.keyspaces {
+      versions[keyspace.name] = keyspace.lastVersion ?? keyspace.keptVersions.map { _ in .unknown }
+    }
+    return versions
+  }
+
   /// The keyspaces that the preceding version has and this one lacks. `nil` if there are none, or that version is unreadable.
   package func omittedKeyspaces() async -> (names: [KeyspaceName], version: UInt64)? {
     guard let listed = catalog.head.versions.last(where: { $0.number < version.version }),

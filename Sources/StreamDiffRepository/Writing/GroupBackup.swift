@@ -59,6 +59,8 @@ package final class GroupBackup: Sendable {
   private struct State {
     var options: BackupOptions
     var hasSucceeded = false
+    /// The keyspaces of whose omitted tags the backup has warned.
+    var withOmittedTags: Set<KeyspaceName> = []
     /// The last point at which the server still had the content of a version.
     var confirmed: (version: UInt64, point: Succession.Point)?
   }
@@ -147,9 +149,10 @@ package final class GroupBackup: Sendable {
       let gap = try gap(between: previous, and: view, confirmed: confirmed)
       let selected = try Self.select(options.keyspaces, from: view)
       let stored = (selected + selected.compactMap(\.deadlineKeyspace)).sorted { $0.name < $1.name }
+      warnOfOmittedTags(in: selected, of: view)
       let point = Succession.Point(view)
       let isCurrent =
-        (previous?.storedKeyspaces ?? []).elementsEqual(stored) { $0 == $0.describing($1, in: view) }
+        (previous?.storedKeyspaces ?? []).elementsEqual(stored) { $0.describes($1, in: view) }
       if isCurrent, gap == nil, lost == nil, !options.isFull || previous == nil {
         state.withLock { $0.confirmed = previous.map { ($0.version, point) } }
         return BackupResult(manifest: previous, isNew: false, index: point.index, readAt: readAt)
@@ -194,6 +197,14 @@ package final class GroupBackup: Sendable {
       return 0
     }
     return due
+  }
+
+  private func warnOfOmittedTags(in selected: [SnapshotManifest.Keyspace], of view: LeasedView) {
+    for name in selected.map(\.name) {
+      guard let tags = view.omittedTags[name], state.withLock({ $0.withOmittedTags.insert(name).inserted })
+      else { continue }
+      observer.warn(VersionLog.warning(ofOmitted: tags, in: name))
+    }
   }
 
   private func gap(
@@ -308,9 +319,17 @@ extension RepositoryManifest.Keyspace {
     var entry = Self(name: keyspace.name, kind: keyspace.kind, position: keyspace.position)
     entry.isArchive = isArchive
     entry.keptVersions = view.keptVersions[keyspace.name]
+    entry.lastVersion = view.lastVersions[keyspace.name] ?? lastVersion
     entry.hasUnfinishedPush = keyspace.hasUnfinishedPush
     entry.layers = layers
     entry.patches = patches
     return entry
+  }
+
+  /// Whether a new version would record nothing but a later time.
+  fileprivate func describes(_ keyspace: SnapshotManifest.Keyspace, in view: LeasedView) -> Bool {
+    var current: Self = describing(keyspace, in: view)
+    if current.lastVersion?.number == lastVersion?.number { current.lastVersion = lastVersion }
+    return current == self
   }
 }

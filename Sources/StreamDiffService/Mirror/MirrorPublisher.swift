@@ -64,5 +64,7 @@ struct MirrorPublisher: Sendable {
     return try await attachment.host.pool.run { try replica.view().versionState(of: keyspace) }
   }
 
-  private static func name(of record: MirrorRecord) -> String { "mirror of group \(record.source)" }
+  private static func name(of record: MirrorRecord) -> String {
+    VersionNote.mirrorPrefix + "\(record.source)"
+  }
 }

@@ -55,7 +55,11 @@ extension Replica {
       }
     }
     try await require(.versions)
-    let note = VersionNote(session: opening.session, time: time, writer: opening.writer)
+    var message = ""
+    if let last = RestoredVersions(in: store.controls)[name], last.isKnown, canContinueNumbers {
+      message = last.adoptionMessage(atMilliseconds: time)
+    }
+    let note = VersionNote(session: opening.session, time: time, writer: opening.writer, message: message)
     try await changeVersions(of: name, .enable(opening.kind, note))
   }
 

@@ -230,6 +230,8 @@ public final class Replica: Sendable {
     _ = try await propose(.featureLevel(level))
   }
 
+  var canContinueNumbers: Bool { parts.canContinueNumbers }
+
   /// Compacts this replica's state. `completion` gets why that failed.
   func compact(completion: @escaping @Sendable (ReplicaError?) -> Void) {
     patches.releaseViews { [parts] in parts.compact(completion: completion) }

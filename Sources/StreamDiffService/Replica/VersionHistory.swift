@@ -10,6 +10,7 @@ struct VersionHistory: Sendable {
   let records: [VersionRecord]
   private let layerBytes: [VersionNumber: Int]
   private let index: LogIndex
+  private let controls: ControlTable
 
   /// Blocks.
   init(of name: KeyspaceName, in view: StateView) throws {
@@ -24,6 +25,7 @@ struct VersionHistory: Sendable {
     self.records = records
     layerBytes = try view.layerBytes(of: name)
     index = view.index
+    controls = view.controls
   }
 
   func version(named name: String) throws(GRPCStatus) -> VersionRecord {
@@ -41,19 +43,33 @@ struct VersionHistory: Sendable {
     log.kind = keyspace.kind
     log.keep = state.keep
     log.index = index
+    log.ownNumbers = ownNumbers
     if state.hasUnpublishedChanges {
       log.draft = VersionLog.Draft(
         writer: writer.flatMap { $0.session == state.draft?.session ? $0.name : nil },
         retainedBytes: state.head.flatMap { layerBytes[$0] } ?? 0)
     }
     switch state.job?.goal {
-    case .adopt: log.job = "publishing the existing content as v1"
+    case .adopt(let note):
+      log.job = "publishing the existing content as \(LastVersion.number(adoptedWith: note))"
     case .discard: log.job = "discarding a draft"
     case .revert(let target, _): log.job = "reverting to \(target)"
     case nil where state.forgotten.isEmpty: break
     case nil: log.job = "forgetting \(state.forgotten.map(\.description).joined(separator: ", "))"
     }
     return log
+  }
+
+  private var ownNumbers: String? {
+    let name: KeyspaceName = keyspace.name
+    if controls.mirror(of: name) != nil || records.contains(where: \.note.isByMirror) {
+      return "keyspace \(name) is a mirror's copy, so its version numbers are not those of the source"
+    }
+    guard let last = RestoredVersions(in: controls)[name], let oldest = state.retained.first,
+      !last.isContinued(by: oldest)
+    else { return nil }
+    return "keyspace \(name) was restored from a backup and its version numbers began again at v1, "
+      + "so they are not those of the former group"
   }
 
   func describe(_ record: VersionRecord) -> VersionLog.Version {

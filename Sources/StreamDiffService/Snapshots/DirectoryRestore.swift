@@ -102,8 +102,13 @@ public enum DirectoryRestore {
         due += try await write(keyspace, of: source, to: store, at: base, meter)
       }
       try await FileThreads.run { () throws in
+        let transaction = try store.transaction()
+        if !source.lastVersions.isEmpty {
+          transaction.featureLevel = max(transaction.featureLevel, .control)
+          transaction.controls[RestoredVersions.key] = RestoredVersions(source.lastVersions).encode()
+        }
         // Without keyspaces, nothing else sets the applied index.
-        try store.commit(store.transaction(), appliedIndex: base.index, term: base.term)
+        try store.commit(transaction, appliedIndex: base.index, term: base.term)
         let view = try store.refreshedView()
         guard try view.addingDeadlines(to: view.manifestKeyspaces()) == source.manifest.keyspaces else {
           throw StorageError(.damaged, path: path, "the restored roots differ from those of the backup")

@@ -38,8 +38,12 @@ struct ExportWriter {
       versions[keyspace.name] = try await pool.run { try view.version(of: keyspace.name)?.number }
     }
     let origin = ExportOrigin(group: group, term: view.term, epochs: view.epochs)
+    let restored = try await pool.run { try view.lastVersions(of: manifest) }.filter {
+      versions[$0.key] == nil
+    }
     var tail = ExportFormat.tail(
-      index: index.encode(with: written, origin: origin, versions: versions), at: index.end)[...]
+      index: index.encode(with: written, origin: origin, versions: versions, restored: restored),
+      at: index.end)[...]
     while !tail.isEmpty {
       message.data = Array(tail.prefix(Self.messageBytes))
       tail = tail.dropFirst(Self.messageBytes)

@@ -10,4 +10,15 @@ extension StateView {
       keyspace.with(deadlines: try deadlinePosition(of: keyspace.name))
     }
   }
+
+  /// For the keyspaces that are versioned, and those that were so before a restore. Blocks.
+  func lastVersions(of manifest: SnapshotManifest) throws(StorageError) -> [KeyspaceName: LastVersion] {
+    let restored = RestoredVersions(in: controls)
+    var versions: [KeyspaceName: LastVersion] = [:]
+    for name in manifest.keyspaces.map(\.name) {
+      let head: VersionNumber? = try versionState(of: name)?.head
+      versions[name] = head.map { LastVersion(number: $0.rawValue, time: manifest.created) } ?? restored[name]
+    }
+    return versions
+  }
 }

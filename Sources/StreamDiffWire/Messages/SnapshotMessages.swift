@@ -107,11 +107,18 @@ package struct ViewResponse: WireMessage {
       for (position, keyspace) in manifest.keyspaces.enumerated() where message.keep[position] > 0 {
         kept[keyspace.name] = Int(message.keep[position])
       }
-      return Self(
-        LeasedView(
-          lease: try ProtoCoding.string(message.lease, "lease", limit: 64), manifest: manifest,
-          origin: origin,
-          keptVersions: kept, isComplete: message.complete != 0))
+      var view = LeasedView(
+        lease: try ProtoCoding.string(message.lease, "lease", limit: 64), manifest: manifest, origin: origin,
+        keptVersions: kept, isComplete: message.complete != 0)
+      for position in 0..<message.n_versions {
+        guard let versions = message.versions[position]?.pointee,
+          let name = KeyspaceName(try ProtoCoding.string(versions.keyspace, "keyspace"))
+        else { throw WireError(.malformed, "a view has versions of an invalid keyspace") }
+        view.lastVersions[name] = LastVersion(number: versions.last, time: versions.time)
+        let tags = try ProtoCoding.string(versions.omitted_tags, "omitted_tags")
+        view.omittedTags[name] = tags.isEmpty ? nil : tags
+      }
+      return Self(view)
     }
   }
 
@@ -123,6 +130,13 @@ package struct ViewResponse: WireMessage {
       $0.origin = $1.bytes(view.origin.encode())
       $0.n_keep = view.manifest.keyspaces.count
       $0.keep = $1.array(copying: view.manifest.keyspaces.map { UInt32(view.keptVersions[$0.name] ?? 0) })
+      let versions = view.lastVersions.sorted { $0.key < $1.key }
+      $0.n_versions = versions.count
+      $0.versions = $1.messages(versions, streamdiff__v1__view_versions__init) { message, entry, arena in
+        message.keyspace = arena.string(entry.key.description)
+        (message.last, message.time) = (entry.value.number, entry.value.time)
+        message.omitted_tags = arena.string(view.omittedTags[entry.key] ?? "")
+      }
     }
   }
 }

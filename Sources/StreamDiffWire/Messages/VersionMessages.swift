@@ -194,6 +194,8 @@ extension VersionLog {
     }
     let job = try ProtoCoding.string(message.job, "job")
     self.job = job.isEmpty ? nil : job
+    let reason = try ProtoCoding.string(message.own_numbers, "own_numbers")
+    ownNumbers = reason.isEmpty ? nil : reason
     index = try ProtoCoding.index(message.index, "index")
   }
 
@@ -209,6 +211,7 @@ extension VersionLog {
       }
     }
     message.job = arena.string(job ?? "")
+    message.own_numbers = arena.string(ownNumbers ?? "")
     message.index = index.rawValue
   }
 }

@@ -89,6 +89,11 @@ struct SnapshotReadOptions: ParsableArguments {
   ) async throws -> Value {
     guard let at else { return try await body(client) }
     guard let index = UInt64(at) else {
+      if case .number? = VersionSelector(at),
+        let note = try? await client.versions(of: keyspace).log().ownNumbers
+      {
+        Output.complain(printable(note.utf8))
+      }
       return try await client.withVersion(at, of: keyspace) { try await body($0) }
     }
     var isOpen = false

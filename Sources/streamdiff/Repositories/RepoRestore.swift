@@ -62,9 +62,12 @@ extension Repo {
             + "fetched \(readable(bytes: counts.bytesRead)) in \(counts.requests) requests"))
       if let line = source.manifest.text(ofDueKeys: due) { Output.print(line) }
       for name in unversioned {
+        let last: LastVersion = source.lastVersions[name] ?? .unknown
         Output.print(
-          "keyspace \(name) has only its last published version, and is not versioned until the next `push --atomic`"
-        )
+          "keyspace \(name) has only its last published version, and is not versioned until the next `push --atomic`; "
+            + (last.isKnown
+              ? "its numbers then continue far above v\(last.number)"
+              : "its numbers then begin again at v1, because the backup does not record them"))
       }
       guard case .backup = version.origin else { return }
       Output.print(

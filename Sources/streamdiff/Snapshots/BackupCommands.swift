@@ -37,7 +37,14 @@ extension Snapshot {
       -> ExportSummary
     {
       guard let at else {
-        return try await server.connect(reading.consistency).closing { try await body($0) }
+        return try await server.connect(reading.consistency).closing { client in
+          let summary = try await body(client)
+          for name in summary.versions.keys.sorted() {
+            guard let tags = try? await client.versions(of: name).log().omittedTags else { continue }
+            Output.complain(VersionLog.warning(ofOmitted: tags, in: name))
+          }
+          return summary
+        }
       }
       return try await server.client().closing { client in
         try await client.withSnapshot(at: LogIndex(at)) { try await body($0) }

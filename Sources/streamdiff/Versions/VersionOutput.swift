@@ -12,6 +12,7 @@ extension VersionLog {
       ("kind", .string(kind.name)), ("head", head.map { .number($0.number) } ?? .null),
       ("keep", .number(keep)), ("retained_bytes", .number(retainedBytes)), ("draft", draft ?? .null),
       ("job", job.map { .string($0) } ?? .null), ("index", .number(index.rawValue)),
+      ("own_numbers", ownNumbers.map { .string($0) } ?? .null),
       ("versions", .array(versions.map { .object($0.json) })),
     ]
   }
@@ -24,6 +25,7 @@ extension VersionLog {
     var lines =
       versions.isEmpty ? [] : TextTable.lines([columns] + versions.map { $0.row(kind) }, right: [3, 4, 5])
     lines.append(summary)
+    if let ownNumbers { lines.append("note: \(printable(ownNumbers.utf8))") }
     lines += versions.compactMap(\.warning)
     if let job { lines.append("in progress: \(printable(job.utf8))") }
     if let writer = draft?.writer {

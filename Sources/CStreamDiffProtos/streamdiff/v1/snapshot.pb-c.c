@@ -142,6 +142,51 @@ void   streamdiff__v1__view_response__free_unpacked
   assert(message->base.descriptor == &streamdiff__v1__view_response__descriptor);
   protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
 }
+void   streamdiff__v1__view_versions__init
+                     (Streamdiff__V1__ViewVersions         *message)
+{
+  static const Streamdiff__V1__ViewVersions init_value = STREAMDIFF__V1__VIEW_VERSIONS__INIT;
+  *message = init_value;
+}
+size_t streamdiff__v1__view_versions__get_packed_size
+                     (const Streamdiff__V1__ViewVersions *message)
+{
+  assert(message->base.descriptor == &streamdiff__v1__view_versions__descriptor);
+  return protobuf_c_message_get_packed_size ((const ProtobufCMessage*)(message));
+}
+size_t streamdiff__v1__view_versions__pack
+                     (const Streamdiff__V1__ViewVersions *message,
+                      uint8_t       *out)
+{
+  assert(message->base.descriptor == &streamdiff__v1__view_versions__descriptor);
+  return protobuf_c_message_pack ((const ProtobufCMessage*)message, out);
+}
+size_t streamdiff__v1__view_versions__pack_to_buffer
+                     (const Streamdiff__V1__ViewVersions *message,
+                      ProtobufCBuffer *buffer)
+{
+  assert(message->base.descriptor == &streamdiff__v1__view_versions__descriptor);
+  return protobuf_c_message_pack_to_buffer ((const ProtobufCMessage*)message, buffer);
+}
+Streamdiff__V1__ViewVersions *
+       streamdiff__v1__view_versions__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data)
+{
+  return (Streamdiff__V1__ViewVersions *)
+     protobuf_c_message_unpack (&streamdiff__v1__view_versions__descriptor,
+                                allocator, len, data);
+}
+void   streamdiff__v1__view_versions__free_unpacked
+                     (Streamdiff__V1__ViewVersions *message,
+                      ProtobufCAllocator *allocator)
+{
+  if(!message)
+    return;
+  assert(message->base.descriptor == &streamdiff__v1__view_versions__descriptor);
+  protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
+}
 void   streamdiff__v1__snapshot__init
                      (Streamdiff__V1__Snapshot         *message)
 {
@@ -631,7 +676,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__snapshot_response__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__snapshot_response__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__view_response__field_descriptors[5] =
+static const ProtobufCFieldDescriptor streamdiff__v1__view_response__field_descriptors[6] =
 {
   {
     "view",
@@ -693,18 +738,31 @@ static const ProtobufCFieldDescriptor streamdiff__v1__view_response__field_descr
     0 | PROTOBUF_C_FIELD_FLAG_PACKED,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "versions",
+    6,
+    PROTOBUF_C_LABEL_REPEATED,
+    PROTOBUF_C_TYPE_MESSAGE,
+    offsetof(Streamdiff__V1__ViewResponse, n_versions),
+    offsetof(Streamdiff__V1__ViewResponse, versions),
+    &streamdiff__v1__view_versions__descriptor,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__view_response__field_indices_by_name[] = {
   2,   /* field[2] = complete */
   4,   /* field[4] = keep */
   1,   /* field[1] = lease */
   3,   /* field[3] = origin */
+  5,   /* field[5] = versions */
   0,   /* field[0] = view */
 };
 static const ProtobufCIntRange streamdiff__v1__view_response__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 5 }
+  { 0, 6 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__view_response__descriptor =
 {
@@ -714,11 +772,88 @@ const ProtobufCMessageDescriptor streamdiff__v1__view_response__descriptor =
   "Streamdiff__V1__ViewResponse",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__ViewResponse),
-  5,
+  6,
   streamdiff__v1__view_response__field_descriptors,
   streamdiff__v1__view_response__field_indices_by_name,
   1,  streamdiff__v1__view_response__number_ranges,
   (ProtobufCMessageInit) streamdiff__v1__view_response__init,
+  NULL,NULL,NULL    /* reserved[123] */
+};
+static const ProtobufCFieldDescriptor streamdiff__v1__view_versions__field_descriptors[4] =
+{
+  {
+    "keyspace",
+    1,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_STRING,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__ViewVersions, keyspace),
+    NULL,
+    &protobuf_c_empty_string,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "last",
+    2,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__ViewVersions, last),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "time",
+    3,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__ViewVersions, time),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "omitted_tags",
+    4,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_STRING,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__ViewVersions, omitted_tags),
+    NULL,
+    &protobuf_c_empty_string,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+};
+static const unsigned streamdiff__v1__view_versions__field_indices_by_name[] = {
+  0,   /* field[0] = keyspace */
+  1,   /* field[1] = last */
+  3,   /* field[3] = omitted_tags */
+  2,   /* field[2] = time */
+};
+static const ProtobufCIntRange streamdiff__v1__view_versions__number_ranges[1 + 1] =
+{
+  { 1, 0 },
+  { 0, 4 }
+};
+const ProtobufCMessageDescriptor streamdiff__v1__view_versions__descriptor =
+{
+  PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.ViewVersions",
+  "ViewVersions",
+  "Streamdiff__V1__ViewVersions",
+  "streamdiff.v1",
+  sizeof(Streamdiff__V1__ViewVersions),
+  4,
+  streamdiff__v1__view_versions__field_descriptors,
+  streamdiff__v1__view_versions__field_indices_by_name,
+  1,  streamdiff__v1__view_versions__number_ranges,
+  (ProtobufCMessageInit) streamdiff__v1__view_versions__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
 static const ProtobufCFieldDescriptor streamdiff__v1__snapshot__field_descriptors[6] =

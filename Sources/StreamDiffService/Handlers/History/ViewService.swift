@@ -37,20 +37,24 @@ struct ViewService: Sendable {
     for keyspace in keyspaces {
       if let refusal = replica.refusal(of: keyspace.name) { throw refusal }
     }
-    let kept = try await pool.run {
-      var kept: [KeyspaceName: Int] = [:]
-      for keyspace in keyspaces { kept[keyspace.name] = try view.versionState(of: keyspace.name)?.keep }
-      return kept
-    }
     let manifest = SnapshotManifest(
       index: view.index, kind: .export, created: UInt64(clamping: time(nil)), keyspaces: keyspaces)
     let origin = ExportOrigin(group: await replica.groupID(pool: pool), term: view.term, epochs: view.epochs)
     let live = SnapshotCatalog.LiveView(view: view, manifest: manifest) { [weak replica] in
       replica.flatMap { StateFiles(of: $0.store) } != nil
     }
-    return LeasedView(
-      lease: try catalog.grant(live, to: call.peer).id, manifest: manifest, origin: origin,
-      keptVersions: kept,
-      isComplete: rights.allows(Permission(.reader)))
+    var leased = try await pool.run {
+      var leased = LeasedView(
+        lease: "", manifest: manifest, origin: origin, keptVersions: [:],
+        isComplete: rights.allows(Permission(.reader)))
+      leased.lastVersions = try view.lastVersions(of: manifest)
+      for name in leased.lastVersions.keys where view.isVersioned(name) {
+        leased.keptVersions[name] = try view.versionState(of: name)?.keep
+        leased.omittedTags[name] = try VersionHistory(of: name, in: view).log().omittedTags
+      }
+      return leased
+    }
+    leased.lease = try catalog.grant(live, to: call.peer).id
+    return leased
   }
 }

@@ -7,12 +7,15 @@ package import StreamDiffCore
 ///     block*   frame length u32 | plain length u32 | zstd frame | zeros | CRC32C u32
 ///     index    `SnapshotManifest.encode` | in version 2: `SnapshotManifest.encodeDeadlines`
 ///              | for each keyspace: number of blocks u32 | for each block: its length u32 | key length u16 | its first key
-///              | [`ExportOrigin.encode` | `SnapshotManifest.encodePushMarks` | versions] | zeros | CRC32C u32
+///              | [`ExportOrigin.encode` | `SnapshotManifest.encodePushMarks` | versions | restored] | zeros | CRC32C u32
 ///     versions number of versioned keyspaces u32 | for each: its position in the manifest u32 | its version u64
+///     restored number of keyspaces that were versioned before a restore u32 | for each: its position u32 | `LastVersion`:
+///              number u64 | time u64
 ///     footer   magic | offset of the index u64 | zeros | CRC32C u32
 ///
 /// A frame holds consecutive entries of one keyspace: key length u16 | value length u32 | key | value. Blocks follow each
 /// other in the order of the index. Release 0.2.0 writes no origin, marks or versions, and skips them like the zeros.
+/// Release 0.3.0 does that with `restored`.
 ///
 /// Version 2 is written only if a key has a deadline, so that releases without deadlines refuse the file. In its blocks
 /// and their lists, each keyspace with deadlines is followed by `NAME@deadlines`.
@@ -95,9 +98,12 @@ package struct ExportIndex: Sendable {
     end += bytes
   }
 
-  /// - Parameter versions: the version that was exported of each versioned keyspace.
+  /// - Parameters:
+  ///   - versions: the version that was exported of each versioned keyspace.
+  ///   - restored: the keyspaces that have not been versioned again since a restore.
   package func encode(
-    with manifest: SnapshotManifest, origin: ExportOrigin?, versions: [KeyspaceName: VersionNumber] = [:]
+    with manifest: SnapshotManifest, origin: ExportOrigin?, versions: [KeyspaceName: VersionNumber] = [:],
+    restored: [KeyspaceName: LastVersion] = [:]
   ) -> [UInt8] {
     var bytes = manifest.encode()
     if format == .deadlines { bytes += manifest.encodeDeadlines() }
@@ -107,13 +113,21 @@ package struct ExportIndex: Sendable {
     }
     guard let origin else { return bytes }
     bytes += origin.encode()
-    if manifest.hasUnfinishedPush || !versions.isEmpty { bytes += manifest.encodePushMarks() }
-    guard !versions.isEmpty else { return bytes }
+    let hasNumbers = !versions.isEmpty || !restored.isEmpty
+    if manifest.hasUnfinishedPush || hasNumbers { bytes += manifest.encodePushMarks() }
+    guard hasNumbers else { return bytes }
     bytes.append(littleEndian: UInt32(manifest.keyspaces.count { versions[$0.name] != nil }))
     for (position, keyspace) in manifest.keyspaces.enumerated() {
       guard let version = versions[keyspace.name] else { continue }
       bytes.append(littleEndian: UInt32(position))
       bytes.append(littleEndian: version.rawValue)
+    }
+    guard !restored.isEmpty else { return bytes }
+    bytes.append(littleEndian: UInt32(manifest.keyspaces.count { restored[$0.name] != nil }))
+    for (position, keyspace) in manifest.keyspaces.enumerated() {
+      guard let last = restored[keyspace.name] else { continue }
+      bytes.append(littleEndian: UInt32(position))
+      for number in [last.number, last.time] { bytes.append(littleEndian: number) }
     }
     return bytes
   }

@@ -20,6 +20,7 @@ package struct ExportReader: Sendable {
   package private(set) var manifest: SnapshotManifest
   /// The version that the export holds of each keyspace that was versioned.
   package private(set) var versions: [KeyspaceName: VersionNumber] = [:]
+  package private(set) var lastVersions: [KeyspaceName: LastVersion] = [:]
   private var origin: ExportOrigin?
   let path: String
   private(set) var blocks: [KeyspaceName: [Block]] = [:]
@@ -103,6 +104,13 @@ package struct ExportReader: Sendable {
       guard let position = reader.u32(), position < manifest.keyspaces.count, let version = reader.u64()
       else { throw malformed }
       versions[manifest.keyspaces[Int(position)].name] = VersionNumber(version)
+    }
+    lastVersions = versions.mapValues { LastVersion(number: $0.rawValue, time: manifest.created) }
+    for _ in 0..<(reader.u32() ?? 0) {
+      guard let position = reader.u32(), position < manifest.keyspaces.count, let number = reader.u64(),
+        let time = reader.u64()
+      else { throw malformed }
+      lastVersions[manifest.keyspaces[Int(position)].name] = LastVersion(number: number, time: time)
     }
   }
 

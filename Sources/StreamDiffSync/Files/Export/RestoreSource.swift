@@ -6,6 +6,8 @@ package protocol RestoreSource: Sendable {
   typealias Batch = @Sendable (_ visit: ExportReader.Visitor) throws -> Void
 
   var manifest: SnapshotManifest { get }
+  /// For each keyspace that was versioned.
+  var lastVersions: [KeyspaceName: LastVersion] { get }
 
   /// Passes every entry of a keyspace to `consume` once, in any order, and one batch at a time.
   /// - Parameter keyspace: one of `manifest.storedKeyspaces`.

@@ -20,6 +20,7 @@ PROTOBUF_C__BEGIN_DECLS
 typedef struct Streamdiff__V1__SnapshotRequest Streamdiff__V1__SnapshotRequest;
 typedef struct Streamdiff__V1__SnapshotResponse Streamdiff__V1__SnapshotResponse;
 typedef struct Streamdiff__V1__ViewResponse Streamdiff__V1__ViewResponse;
+typedef struct Streamdiff__V1__ViewVersions Streamdiff__V1__ViewVersions;
 typedef struct Streamdiff__V1__Snapshot Streamdiff__V1__Snapshot;
 typedef struct Streamdiff__V1__SnapshotKeyspace Streamdiff__V1__SnapshotKeyspace;
 typedef struct Streamdiff__V1__SnapshotDeadlines Streamdiff__V1__SnapshotDeadlines;
@@ -85,10 +86,37 @@ struct  Streamdiff__V1__ViewResponse
    */
   size_t n_keep;
   uint32_t *keep;
+  /*
+   * for the keyspaces of `view` that are versioned, or were so before a restore
+   */
+  size_t n_versions;
+  Streamdiff__V1__ViewVersions **versions;
 };
 #define STREAMDIFF__V1__VIEW_RESPONSE__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__view_response__descriptor) \
-    , NULL, (char *)protobuf_c_empty_string, 0, {0,NULL}, 0,NULL }
+    , NULL, (char *)protobuf_c_empty_string, 0, {0,NULL}, 0,NULL, 0,NULL }
+
+
+struct  Streamdiff__V1__ViewVersions
+{
+  ProtobufCMessage base;
+  char *keyspace;
+  /*
+   * the newest version at `time`; 0 if a restore did not learn it
+   */
+  uint64_t last;
+  /*
+   * seconds since 1970
+   */
+  uint64_t time;
+  /*
+   * the tags of older versions, which the view does not show, for people; else empty
+   */
+  char *omitted_tags;
+};
+#define STREAMDIFF__V1__VIEW_VERSIONS__INIT \
+ { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__view_versions__descriptor) \
+    , (char *)protobuf_c_empty_string, 0, 0, (char *)protobuf_c_empty_string }
 
 
 struct  Streamdiff__V1__Snapshot
@@ -314,6 +342,25 @@ Streamdiff__V1__ViewResponse *
 void   streamdiff__v1__view_response__free_unpacked
                      (Streamdiff__V1__ViewResponse *message,
                       ProtobufCAllocator *allocator);
+/* Streamdiff__V1__ViewVersions methods */
+void   streamdiff__v1__view_versions__init
+                     (Streamdiff__V1__ViewVersions         *message);
+size_t streamdiff__v1__view_versions__get_packed_size
+                     (const Streamdiff__V1__ViewVersions   *message);
+size_t streamdiff__v1__view_versions__pack
+                     (const Streamdiff__V1__ViewVersions   *message,
+                      uint8_t             *out);
+size_t streamdiff__v1__view_versions__pack_to_buffer
+                     (const Streamdiff__V1__ViewVersions   *message,
+                      ProtobufCBuffer     *buffer);
+Streamdiff__V1__ViewVersions *
+       streamdiff__v1__view_versions__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data);
+void   streamdiff__v1__view_versions__free_unpacked
+                     (Streamdiff__V1__ViewVersions *message,
+                      ProtobufCAllocator *allocator);
 /* Streamdiff__V1__Snapshot methods */
 void   streamdiff__v1__snapshot__init
                      (Streamdiff__V1__Snapshot         *message);
@@ -477,6 +524,9 @@ typedef void (*Streamdiff__V1__SnapshotResponse_Closure)
 typedef void (*Streamdiff__V1__ViewResponse_Closure)
                  (const Streamdiff__V1__ViewResponse *message,
                   void *closure_data);
+typedef void (*Streamdiff__V1__ViewVersions_Closure)
+                 (const Streamdiff__V1__ViewVersions *message,
+                  void *closure_data);
 typedef void (*Streamdiff__V1__Snapshot_Closure)
                  (const Streamdiff__V1__Snapshot *message,
                   void *closure_data);
@@ -630,6 +680,7 @@ void streamdiff__v1__snapshots__export(ProtobufCService *service,
 extern const ProtobufCMessageDescriptor streamdiff__v1__snapshot_request__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__snapshot_response__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__view_response__descriptor;
+extern const ProtobufCMessageDescriptor streamdiff__v1__view_versions__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__snapshot__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__snapshot_keyspace__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__snapshot_deadlines__descriptor;

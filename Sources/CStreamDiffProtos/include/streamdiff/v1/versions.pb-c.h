@@ -97,10 +97,14 @@ struct  Streamdiff__V1__VersionLog
    * the applied index it was read at
    */
   uint64_t index;
+  /*
+   * why the numbers are not those of the group that it was copied from; else empty
+   */
+  char *own_numbers;
 };
 #define STREAMDIFF__V1__VERSION_LOG__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__version_log__descriptor) \
-    , 0,NULL, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED, 0, NULL, (char *)protobuf_c_empty_string, 0 }
+    , 0,NULL, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED, 0, NULL, (char *)protobuf_c_empty_string, 0, (char *)protobuf_c_empty_string }
 
 
 struct  Streamdiff__V1__Version
