@@ -64,7 +64,7 @@ def failures_print_no_answer(server, work):
         (("tune", "chunk-max=256"), server.address, 5),
         (("push", work / "absent"), server.address, 1), (("put", "k" * 9000, "v"), server.address, 5),
     ]  # fmt: skip
-    # Those that reach nobody try for some seconds.
+    # A command that finds no server retries for some seconds.
     with ThreadPoolExecutor(len(cases)) as pool:
         results = pool.map(lambda case: run(*case[0], "--json", "--server", case[1], codes=None), cases)
     for (command, _, wanted), done in zip(cases, results):

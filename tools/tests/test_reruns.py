@@ -24,12 +24,12 @@ def runs(name="runs"):
 """
 
 
-def run_suite(work, source, *flags, workers=0):
+def run_suite(work, source, *flags, workers=0, options="", status=1):
     """Runs tests, and then the rerun, as tools/test does. Returns the rerun's result."""
     (work / "test_planted.py").write_text(HEADER + textwrap.dedent(source))
     (work / "pytest.ini").write_text("[pytest]\naddopts = -p reruns -p no:cacheprovider\n")
     (work / "failures").touch()
-    environment = os.environ | {"PYTHONPATH": LIBRARY, "PYTEST_ADDOPTS": ""}
+    environment = os.environ | {"PYTHONPATH": LIBRARY, "PYTEST_ADDOPTS": options}
 
     def python(*arguments):
         return subprocess.run(
@@ -37,7 +37,7 @@ def run_suite(work, source, *flags, workers=0):
         )
 
     first = python("-m", "pytest", "--failures=failures", f"-n{workers}")
-    assert first.returncode == 1, first.stdout + first.stderr
+    assert first.returncode == status, first.stdout + first.stderr
     return python("-m", "reruns", *flags, "failures")
 
 
@@ -55,6 +55,11 @@ def test_a_flaky_test_is_listed_with_its_first_failure(tmp_path):
     listed = done.stdout.partition("FLAKY ")[2]
     assert listed.startswith(f"{tmp_path}/test_planted.py::test_late") and "waited 0 s for the election" in listed
     assert (tmp_path / "runs").read_text() == "xx"
+
+
+def test_a_run_that_stops_early_has_a_status_that_no_rerun_forgives(tmp_path):
+    run_suite(tmp_path, FLAKY + "\n    def test_next(): runs('next')", options="-x", status=2)
+    assert not (tmp_path / "next").exists()
 
 
 def test_strict_repeats_nothing(tmp_path):

@@ -61,6 +61,11 @@ class Recorder:
             with self._file.open("a") as file:
                 print(json.dumps(dataclasses.asdict(failure)), file=file)
 
+    def pytest_sessionfinish(self, session: pytest.Session) -> None:
+        # With -x some tests never ran, and a rerun of the failed ones must not hide that.
+        if session.shouldfail:
+            session.exitstatus = pytest.ExitCode.INTERRUPTED
+
     def _take_crashes(self) -> str:
         text = ""
         for path in sorted(Path(self._crashes.name).iterdir()):
