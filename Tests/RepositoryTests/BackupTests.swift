@@ -57,7 +57,7 @@ import Testing
     #expect(layers[20] == 1, "no new base in \(layers)")
   }
 
-  @Test("an idle round makes no request, and a changed one reads only the head")
+  @Test("an idle round makes no request, and a changed one reads only the head and the turn")
   func requests() async throws {
     let (store, group) = try await prepared()
     let client = store.client()
@@ -69,7 +69,10 @@ import Testing
     #expect(client.requests.count == before)
     group.change { $0["users"]?["user/9"] = "again" }
     #expect(try await running.run().changed == [KeyspaceName("users")!])
-    #expect(Set(client.requests[before...].filter { $0.method != .put }.map(\.name)) == [ObjectName.head])
+    #expect(
+      Set(client.requests[before...].filter { $0.method != .put }.map(\.name)) == [
+        ObjectName.head, ObjectName.turn,
+      ])
   }
 
   @Test(
@@ -240,7 +243,7 @@ import Testing
     await #expect(throws: (any Error).self) { try await restoredVersions(of: store) }
     let client = store.client()
     _ = try await backup(group, to: client) { $0.isFull = true }.run()
-    #expect(client.requests.count { $0.method == .get && $0.name != ObjectName.head } == 1)
+    #expect(client.requests.count { $0.method == .get && !ObjectName.isMutable($0.name) } == 1)
     let next = try await Repository(store, keys: RepositoryKeys(), local: .none).read()
     _ = try await next.replaceVersions(Array(next.head.versions.suffix(1)), retired: [])
     #expect(try await restoredVersions(of: store) == [group.state])

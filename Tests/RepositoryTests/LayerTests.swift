@@ -67,7 +67,7 @@ struct LayerTests {
     let keys = (0..<320).map(Self.key)
     try await history.commit(keys.map { ($0, $0 + noise) })
     let packs = history.content.readers[0].table.values.all
-    let storedBytes = packs.reduce(0) { $0 + $1.object.bytes }
+    let storedBytes = packs.reduce(0) { $0 + $1.object.bytes - $1.salt.count }
     #expect(packs.count == 3)
 
     func cost(_ read: (RepositoryContent) async throws -> Void) async throws -> StorageCounts {

@@ -21,6 +21,7 @@ import mixed_migrations
 import mixed_mirrors
 import mixed_parts
 import mixed_patches
+import mixed_repositories
 import snapshots
 from altered_state import Alteration
 from load import Load
@@ -261,6 +262,9 @@ CHECKS = [
         ("features of 0.3.0: old client, new server", mixed_features.check_pair, (OLD, NEW)),
         ("features of 0.3.0: new client, old server", mixed_features.check_pair, (NEW, OLD)),
         ("features of 0.3.0: a mixed group", mixed_features.check_group, (OLD, NEW)),
+        ("a repacked repository with version numbers", mixed_repositories.check_repacked, (OLD, NEW)),
+        ("restored numbers: downgrade", mixed_repositories.check_downgrade, (OLD, NEW)),
+        ("restored numbers: an old member", mixed_repositories.check_old_member, (OLD, NEW)),
         ("patches between old and new members", mixed_member_patches.check_both_directions, (OLD, NEW)),
     ),
 ]

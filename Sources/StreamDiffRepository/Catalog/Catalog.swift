@@ -10,6 +10,8 @@ package struct Catalog: Sendable {
   package let signer: VerifyingKey?
   let seen: SeenHead
   let tag: EntityTag?
+  /// Learns of everything that is written through this catalog.
+  var upload: Upload?
 
   init(
     _ repository: Repository, _ head: RepositoryHead, signer: VerifyingKey?, seen: SeenHead, tag: EntityTag?
@@ -43,7 +45,9 @@ package struct Catalog: Sendable {
     guard envelope.id == head.id, envelope.signer == signer, manifest.version == version.number,
       manifest.time == version.time
     else { throw version.manifest.damage("is not the manifest of version \(version.number)") }
-    repository.lastManifest.withLock { $0 = (version.manifest, manifest) }
+    repository.lastManifest.withLock {
+      if $0?.manifest.version ?? 0 <= manifest.version { $0 = (version.manifest, manifest) }
+    }
     return manifest
   }
 
@@ -109,7 +113,7 @@ package struct Catalog: Sendable {
   }
 
   package func layerWriter(uploader: ObjectUploader) -> LayerWriter {
-    LayerWriter(repository.source, codec, generation: head.generation, uploader: uploader)
+    LayerWriter(for: self, uploader: uploader)
   }
 
   /// - Parameter bytes: an encoded `RootPatch`.
@@ -118,6 +122,7 @@ package struct Catalog: Sendable {
   {
     var patch = RepositoryManifest.Patch(from: from, to: to, parts: [])
     for (object, stored) in codec.parts(of: bytes, as: .patch, generation: head.generation) {
+      try await upload?.willStore(object, isUnique: isEncrypted, for: self)
       try await uploader.add(object.name, stored)
       patch.parts.append(object)
     }
@@ -135,6 +140,23 @@ package struct Catalog: Sendable {
     let manifest = RepositoryManifest(
       version: head.nextVersion, time: time, message: message, origin: origin, keyspaces: keyspaces)
     try await checkReferences(of: manifest)
+    let object = try await store(manifest)
+    let catalog = try await swap(to: head.adding(object, time: time, token: .random(in: 0 ... .max)))
+    repository.lastManifest.withLock { $0 = (object, manifest) }
+    return (catalog, manifest)
+  }
+
+  /// Gives listed versions other manifests, which must have the same numbers, times and content.
+  func replaceManifests(_ manifests: [UInt64: ObjectReference]) async throws -> Catalog {
+    try await swap(to: head.replacing(manifests, token: .random(in: 0 ... .max)))
+  }
+
+  private func swap(to next: RepositoryHead) async throws -> Catalog {
+    guard let upload else { return try await repository.swap(to: next, from: self) }
+    return try await upload.swap(to: next, from: self)
+  }
+
+  func store(_ manifest: RepositoryManifest) async throws -> ObjectReference {
     let body = manifest.encoded
     let stored = Envelope.seal(body, as: .manifest, id: head.id, keys: repository.keys)
     do throws(RepositoryError) {
@@ -147,11 +169,13 @@ package struct Catalog: Sendable {
       throw RepositoryError(.refused, "the new version exceeds a limit of the format: \(error)")
     }
     let object = ObjectReference(naming: stored, generation: head.generation)
+    // Each new layer has random bytes, and so has a manifest that names one.
+    let hasNewLayer = manifest.storedKeyspaces.contains {
+      $0.layers.last?.table.first?.generation == head.generation
+    }
+    try await upload?.willStore(object, isUnique: isEncrypted || hasNewLayer, for: self)
     try await repository.store.put(object.name, stored)
-    let next = try head.adding(object, time: time, token: .random(in: 0 ... .max))
-    let catalog = try await repository.swap(to: next, from: self)
-    repository.lastManifest.withLock { $0 = (object, manifest) }
-    return (catalog, manifest)
+    return object
   }
 
   /// A prune may already have deleted any other object.

@@ -13,7 +13,7 @@ package struct WrittenLayer: Sendable {
 /// Writes one layer from puts and deletions in any order. A later change of a key wins. Values are stored in the order of
 /// their arrival, and the keys are sorted in temporary files. It serves one caller at a time.
 package final class LayerWriter: Sendable {
-  private typealias Packing = Task<(pack: Pack, stored: [UInt8]), any Error>
+  private typealias Packing = Task<(pack: Pack, content: Digest, stored: [UInt8]?), any Error>
 
   private struct State {
     var spool = SortedSpool()
@@ -21,6 +21,7 @@ package final class LayerWriter: Sendable {
     var block: [UInt8] = []
     var blockNumber = 0
     var pack = OpenPack()
+    var content = PackContent()
     var packing: Deque<Packing> = []
     var uploaded: [Pack] = []
   }
@@ -28,16 +29,18 @@ package final class LayerWriter: Sendable {
   /// Packs that are compressed while the caller fills the next one.
   private static let packsAhead = 2
   /// The packs of a layer that are compressed thoroughly.
-  private static let thoroughPacks = 8
+  private static let thoroughPacks = 9
 
-  private let source: ObjectSource
+  private let catalog: Catalog
   private let codec: ObjectCodec
   private let generation: UInt64
   private let uploader: ObjectUploader
   private let state = Mutex(State())
 
-  init(_ source: ObjectSource, _ codec: ObjectCodec, generation: UInt64, uploader: ObjectUploader) {
-    (self.source, self.codec, self.generation, self.uploader) = (source, codec, generation, uploader)
+  init(for catalog: Catalog, uploader: ObjectUploader) {
+    (self.catalog, codec, generation, self.uploader) = (
+      catalog, catalog.codec, catalog.head.generation, uploader
+    )
   }
 
   /// May block on a temporary file.
@@ -50,8 +53,9 @@ package final class LayerWriter: Sendable {
         if !value.isEmpty {
           (stored.block, stored.offset) = (state.blockNumber, state.block.count)
           state.block.append(contentsOf: value)
-          if state.block.count >= RepositoryLimits.blockBytes { closeBlock(&state) }
-          if state.pack.isFull { closePack(&state) }
+          let endsPack = state.content.add(stored)
+          if endsPack || state.block.count >= RepositoryLimits.blockBytes { closeBlock(&state) }
+          if endsPack || state.pack.isFull { closePack(&state) }
         }
         var record = FieldWriter()
         stored.write(to: &record)
@@ -91,9 +95,14 @@ package final class LayerWriter: Sendable {
     guard !blocks.isEmpty else { return }
     let isBulk = state.uploaded.count + state.packing.count >= Self.thoroughPacks
     let level = isBulk ? ObjectCodec.bulkLevel : ObjectCodec.level
+    let content = exchange(&state.content, with: PackContent()).digest
     state.packing.append(
-      CodecThreads.start { [codec, generation] in
-        try codec.pack(blocks, as: .values, generation: generation, level: level)
+      CodecThreads.start { [catalog, codec, generation] in
+        if let pack = await catalog.upload?.storedPack(holding: content, for: catalog) {
+          return (pack, content, nil)
+        }
+        let (pack, stored) = try codec.pack(blocks, as: .values, generation: generation, level: level)
+        return (pack, content, stored)
       })
   }
 
@@ -102,9 +111,10 @@ package final class LayerWriter: Sendable {
 
   private func upload(leaving count: Int) async throws {
     while let packing = state.withLock({ $0.packing.count > count ? $0.packing.popFirst() : nil }) {
-      let (pack, stored) = try await packing.value
+      let (pack, content, stored) = try await packing.value
       state.withLock { $0.uploaded.append(pack) }
-      try await uploader.add(pack.object.name, stored)
+      try await catalog.upload?.willUse(pack, holding: content, for: catalog)
+      if let stored { try await uploader.add(pack.object.name, stored) }
     }
   }
 
@@ -124,6 +134,7 @@ package final class LayerWriter: Sendable {
     let index = try await sorted
     for (pack, copy) in zip(index.packs, index.copies) {
       let stored = try await CodecThreads.pool.run { Array(try copy.read(0..<pack.object.bytes)) }
+      try await catalog.upload?.willStore(pack.object, isUnique: true, for: catalog)
       try await uploader.add(pack.object.name, stored)
     }
 
@@ -136,13 +147,39 @@ package final class LayerWriter: Sendable {
     }
     var parts: [ObjectReference] = []
     for (object, stored) in codec.parts(of: encoded, as: .table, generation: generation) {
+      // The first part names the packs.
+      try await catalog.upload?.willStore(
+        object, isUnique: parts.isEmpty || catalog.isEncrypted, for: catalog)
       try await uploader.add(object.name, stored)
       parts.append(object)
     }
     let layer = RepositoryManifest.Layer(
       table: parts, puts: index.puts, deletions: index.deletions, plainBytes: index.plainBytes,
       storedBytes: (parts + table.objects).reduce(0) { $0 + $1.bytes })
-    return WrittenLayer(reader: LayerReader(layer, table: table, index: index.copies, source, codec))
+    return WrittenLayer(
+      reader: LayerReader(layer, table: table, index: index.copies, catalog.repository.source, codec))
+  }
+}
+
+/// Identifies the values of a pack, and chooses its end by their content. An upload that starts again after some of its
+/// source has changed thus makes most of the same packs.
+private struct PackContent {
+  private static let leastBytes = 6 << 20
+  /// The mean distance between two values at which a pack may end.
+  private static let spacing: UInt32 = 1 << 20
+
+  private var digests: [UInt8] = []
+  private var bytes = 0
+
+  var digest: Digest { SHA256.digest(digests) }
+
+  /// - Returns: whether the pack should end with this value.
+  mutating func add(_ value: StoredValue) -> Bool {
+    if digests.count >= 64 << 10 { digests = digest.bytes }
+    value.digest.append(to: &digests)
+    bytes += value.bytes
+    guard bytes >= Self.leastBytes else { return false }
+    return digests.suffix(4).reduce(0 as UInt32) { $0 << 8 | UInt32($1) } % Self.spacing < value.bytes
   }
 }
 

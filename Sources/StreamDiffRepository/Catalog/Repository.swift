@@ -10,9 +10,10 @@ package final class Repository: Sendable {
   package let store: any ObjectStore
   package let keys: RepositoryKeys
   package let source: ObjectSource
-  /// The manifest that was read or written last. A writer needs it again for the next version.
+  /// The newest manifest that was read or written. A writer needs it again for the next version.
   let lastManifest = Mutex<(object: ObjectReference, manifest: RepositoryManifest)?>(nil)
   let memory: HeadMemory
+  let stateDirectory: String?
 
   /// Makes no request.
   package init(
@@ -21,6 +22,7 @@ package final class Repository: Sendable {
   ) {
     self.store = store
     self.keys = keys
+    stateDirectory = local.stateDirectory
     source = ObjectSource(store, cacheDirectory: local.cacheDirectory)
     memory = HeadMemory(of: store, keys: keys, in: local, warn: warn)
   }
@@ -147,7 +149,7 @@ package final class Repository: Sendable {
     return catalog
   }
 
-  private var conflict: RepositoryError {
+  var conflict: RepositoryError {
     RepositoryError(.conflict, "another writer has changed \(store.address) meanwhile: try again")
   }
 

@@ -30,8 +30,11 @@ extension RepositoryHead {
     }
   }
 
+  /// Also finds a version that a prune has removed, during its grace period.
   package func version(_ selector: Selector) throws(RepositoryError) -> Version {
-    guard let oldest = versions.first, let newest = versions.last else {
+    let versions =
+      retired.isEmpty ? versions : (versions + retired.map(\.version)).sorted { $0.number < $1.number }
+    guard let oldest = versions.first, let newest = self.versions.last else {
       throw RepositoryError(
         .notFound, "the repository has no version yet: `streamdiff repo backup` or `push --repo` adds one")
     }

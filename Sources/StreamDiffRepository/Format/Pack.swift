@@ -13,7 +13,8 @@ package struct Pack: Hashable, Sendable {
   }
 
   package let object: ObjectReference
-  /// Empty unless the repository is encrypted. The table repeats it, so that a ranged read needs no second request.
+  /// Random bytes, so that two writers never share a pack. Release 0.3.0 writes them only if the repository is encrypted.
+  /// The table repeats them, so that a ranged read needs no second request.
   package let salt: [UInt8]
   let blocks: [Block]
 }
@@ -75,7 +76,7 @@ package struct ObjectCodec: Sendable {
     throws(CodecError)
     -> (pack: Pack, stored: [UInt8])
   {
-    let salt = freshSalt()
+    let salt = randomBytes(ObjectCipher.saltBytes)
     let cipher = cipher(salt: salt, kind)
     var (stored, blocks) = (salt, [Pack.Block]())
     stored.reserveCapacity(plain.reduce(salt.count) { $0 + $1.count + 80 })

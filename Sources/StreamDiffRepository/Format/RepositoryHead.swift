@@ -97,6 +97,14 @@ package struct RepositoryHead: Hashable, Sendable {
     return next
   }
 
+  func replacing(_ manifests: [UInt64: ObjectReference], token: UInt64) -> RepositoryHead {
+    var next = successor(token)
+    next.versions = versions.map {
+      Version(number: $0.number, time: $0.time, manifest: manifests[$0.number] ?? $0.manifest)
+    }
+    return next
+  }
+
   private func successor(_ token: UInt64) -> RepositoryHead {
     var next = self
     next.generation += 1

@@ -25,7 +25,7 @@ package enum RepositoryLimits {
   /// A page of an index ends with the entry that takes it to this size.
   static let pageBytes = 32 << 10
   static let largestPageBytes = pageBytes + Limits.keyBytes + 64
-  /// A pack ends with the block that takes it to this size before compression.
+  /// A pack ends at the latest with the block that takes it to this size before compression.
   static let packBytes = 8 << 20
   /// Counts, sizes, times and generations. Sums of a few thousand cannot overflow.
   package static let number = 1 << 50

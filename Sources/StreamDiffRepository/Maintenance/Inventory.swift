@@ -9,6 +9,9 @@ struct Inventory {
     let version: RepositoryHead.Version
     let keyspaces: [KeyspaceName]
     let emptyKeyspaces: [KeyspaceName]
+    /// For each of `keyspaces`; `nil` for a pushed version, whose deletions the user has allowed.
+    let entries: [Int]?
+    let withDeadlines: [KeyspaceName]
   }
 
   private enum Part: Hashable {
@@ -20,6 +23,8 @@ struct Inventory {
   private static let batch = 64
 
   private var contents: [UInt64: Contents] = [:]
+  /// The losses from a version to the listed one after it.
+  private var losses: [UInt64: (next: UInt64, entries: [KeyspaceName: Int])] = [:]
   private var users: [Part: ClosedRange<UInt64>] = [:]
   private var layers: [RepositoryManifest.Layer: [ObjectReference]] = [:]
 
@@ -27,11 +32,40 @@ struct Inventory {
     -> [RetentionPolicy.Candidate]
   {
     try await read(versions, in: catalog)
-    return versions.compactMap { contents[$0.number] }.map {
-      RetentionPolicy.Candidate(
+    let listed: [Contents] = versions.compactMap { contents[$0.number] }
+    for (old, new) in zip(listed, listed.dropFirst())
+    where losses[old.version.number]?.next != new.version.number {
+      losses[old.version.number] = (
+        new.version.number, try await Self.losses(from: old, to: new, in: catalog)
+      )
+    }
+    return listed.map {
+      var candidate = RetentionPolicy.Candidate(
         number: $0.version.number, time: $0.version.time, keyspaces: $0.keyspaces,
         emptyKeyspaces: $0.emptyKeyspaces)
+      candidate.losses = losses[$0.version.number]?.entries ?? [:]
+      return candidate
     }
+  }
+
+  /// Finds the losses of which the backup of `new` would warn.
+  private static func losses(from old: Contents, to new: Contents, in catalog: Catalog) async throws
+    -> [KeyspaceName: Int]
+  {
+    var losses: [KeyspaceName: Int] = [:]
+    let later = Dictionary(uniqueKeysWithValues: zip(new.keyspaces, new.entries ?? []))
+    for (name, entries) in zip(old.keyspaces, old.entries ?? [])
+    where KeyspaceLoss.isNotable(from: entries, to: later[name] ?? 0) {
+      var due = 0
+      if old.withDeadlines.contains(name),
+        let time = KeyDeadline(unixMilliseconds: new.version.time * 1000 + 999),
+        let deadlines = try await catalog.manifest(of: old.version)[name.deadlines]
+      {
+        due = try await KeyspaceLoss.dueKeys(at: time) { try await catalog.content(of: deadlines) }
+      }
+      if KeyspaceLoss.isNotable(from: entries - due, to: later[name] ?? 0) { losses[name] = entries }
+    }
+    return losses
   }
 
   /// All objects of these versions.
@@ -75,7 +109,9 @@ struct Inventory {
         last = Contents(
           version: version,
           keyspaces: [previous?.keyspaces].compactMap(\.self).first { $0 == names } ?? names,
-          emptyKeyspaces: [previous?.emptyKeyspaces].compactMap(\.self).first { $0 == empty } ?? empty)
+          emptyKeyspaces: [previous?.emptyKeyspaces].compactMap(\.self).first { $0 == empty } ?? empty,
+          entries: manifest.origin == .push ? nil : manifest.keyspaces.map(\.position.entries),
+          withDeadlines: manifest.storedKeyspaces.compactMap(\.name.deadlinesOwner))
         contents[version.number] = last
         for keyspace in manifest.storedKeyspaces {
           for part in keyspace.layers.map(Part.layer) + keyspace.patches.map({ .patch($0.parts) }) {
@@ -92,6 +128,7 @@ struct Inventory {
     if listed.contains(where: { contents[$0.number]?.version ?? $0 != $0 }) { self = Inventory() }
     let numbers = listed.map(\.number).sorted()
     contents = contents.filter { numbers.first(in: $0.key...$0.key) != nil }
+    losses = losses.filter { contents[$0.key] != nil }
     users = users.filter { numbers.first(in: $0.value) != nil }
     layers = layers.filter { users[.layer($0.key)] != nil }
   }

@@ -12,6 +12,18 @@ package struct PruneResult: Sendable {
   package var deletedBytes = 0
   /// Files that no writer of a repository would have created. They stay.
   package var foreignObjects = 0
+  /// Whether unused objects stay, because a writer may still publish them.
+  package var hasRunningUpload = false
+  /// Whether the rules removed nothing, because the newest version is in this machine's future.
+  var isClockBehind = false
+  /// What `Repacker` would remove, before compression; `nil` if it was not counted.
+  package var deadBytes: Int?
+
+  package var warning: String? {
+    guard isClockBehind, let newest = catalog.head.versions.last else { return nil }
+    return "the --keep options remove nothing, because v\(newest.number) is dated "
+      + "\(RepositoryHead.Selector.text(ofTime: newest.time)), which is in this machine's future: correct the clock that is wrong"
+  }
 }
 
 /// Removes versions from a repository, and deletes the objects that no version needs.
@@ -31,7 +43,7 @@ package actor Pruner {
   package init(_ policy: RetentionPolicy) { self.policy = policy }
 
   /// - Parameters:
-  ///   - now: seconds since 1970. It decides only when a grace period ends, and bounds `RetentionPolicy.within`.
+  ///   - now: seconds since 1970. It decides when a grace period ends, and for how long a loss keeps its version.
   ///   - onlyIfDue: whether to skip the listing and all deletions unless a version is removed or its grace period ends.
   package func prune(_ catalog: Catalog, now: UInt64, isDryRun: Bool = false, onlyIfDue: Bool = false)
     async throws -> PruneResult
@@ -72,19 +84,78 @@ package actor Pruner {
     let changesHead = versions != head.versions || result.retired != head.retired
     if onlyIfDue, !changesHead { return result }
 
-    let needed = Set(
-      try await objects(of: versions + result.retired.map(\.version), withPatches: true, in: catalog).lazy
-        .map(\.name))
+    let needed = try await names(of: versions + result.retired.map(\.version), in: catalog)
     if result.removed.contains(where: { !policy.forgottenVersions.contains($0.number) }) {
       try await checkNewestVersion(of: catalog)
     }
-    if changesHead, !isDryRun {
-      result.catalog = try await catalog.replaceVersions(versions, retired: result.retired)
-      result.changedHead = true
-    }
-
+    let upload = catalog.upload ?? Upload(to: catalog.repository)
+    if changesHead, !isDryRun { try await swap(&result, upload) }
     let generation = head.generation + (changesHead ? 1 : 0)
-    let store = catalog.repository.store
+    let hasUploads = try await sweep(before: generation, keeping: needed, &result, isDryRun: isDryRun)
+    guard !onlyIfDue else { return result }
+
+    // A writer may still publish the objects that were made for this head, until the head is replaced.
+    if hasUploads, !changesHead {
+      if try await upload.isOtherRunning(in: catalog) {
+        result.hasRunningUpload = true
+      } else {
+        try await removeUploads(keeping: needed, &result, upload, isDryRun: isDryRun)
+      }
+    }
+    // The prune has succeeded, and `repo verify` reports damage.
+    result.deadBytes = try? await DeadBytes.count(in: catalog, of: versions)
+    return result
+  }
+
+  private func removeUploads(
+    keeping needed: Set<String>, _ result: inout PruneResult, _ upload: Upload, isDryRun: Bool
+  ) async throws {
+    let generation = result.catalog.head.generation + 1
+    if isDryRun {
+      (result.deletedObjects, result.deletedBytes) = (0, 0)
+    } else {
+      do { try await swap(&result, upload) } catch let error as RepositoryError where error.code == .conflict
+      {
+        result.hasRunningUpload = true
+        return
+      }
+    }
+    _ = try await sweep(before: generation, keeping: needed, &result, isDryRun: isDryRun)
+  }
+
+  /// If the storage is too full to take the head, it first deletes what needs no swap.
+  private func swap(_ result: inout PruneResult, _ upload: Upload) async throws {
+    let (catalog, versions) = (result.catalog, result.kept.map(\.version))
+    do {
+      result.catalog = try await catalog.replaceVersions(versions, retired: result.retired)
+    } catch let error as ObjectStoreError where error.isFull {
+      let listed = catalog.head.versions + catalog.head.retired.map(\.version)
+      if let needed = try? await names(of: listed, in: catalog) {
+        _ = try await sweep(before: catalog.head.generation, keeping: needed, &result, isDryRun: false)
+      }
+      for object in try await upload.discard(for: catalog) {
+        result.deletedObjects += 1
+        result.deletedBytes += object.bytes
+      }
+      do {
+        result.catalog = try await catalog.replaceVersions(versions, retired: result.retired)
+      } catch let error as ObjectStoreError where error.isFull {
+        throw ObjectStoreError(
+          .full,
+          "a prune must write the head before it deletes a version or another machine's upload: \(error)")
+      }
+    }
+    result.changedHead = true
+  }
+
+  /// Deletes the objects of earlier generations that are not needed.
+  /// - Returns: whether there are later ones that are not needed either.
+  private func sweep(
+    before generation: UInt64, keeping needed: Set<String>, _ result: inout PruneResult, isDryRun: Bool
+  ) async throws -> Bool {
+    let store = result.catalog.repository.store
+    var hasUploads = false
+    result.foreignObjects = 0
     try await store.listInParts { listed in
       var garbage: [String] = []
       for object in listed where !needed.contains(object.name) {
@@ -92,14 +163,20 @@ package actor Pruner {
         if born.map({ $0 < generation }) ?? ObjectName.isLeftover(object.name) {
           garbage.append(object.name)
           result.deletedBytes += object.size
-        } else if born == nil, ![ObjectName.head, ObjectName.probe].contains(object.name) {
+        } else if born == generation {
+          hasUploads = true
+        } else if born == nil, !ObjectName.isMutable(object.name) {
           result.foreignObjects += 1
         }
       }
       result.deletedObjects += garbage.count
       if !isDryRun { try await store.delete(garbage) }
     }
-    return result
+    return hasUploads
+  }
+
+  private func names(of versions: [RepositoryHead.Version], in catalog: Catalog) async throws -> Set<String> {
+    Set(try await objects(of: versions, withPatches: true, in: catalog).lazy.map(\.name))
   }
 
   /// The versions that a policy removes may be the only ones that can still be restored.
@@ -140,9 +217,10 @@ package actor Pruner {
         result.removed.append(version)
       }
     }
-    result.retired = (head.retired + result.removed.map { .init(version: $0, since: now) }).filter {
-      !policy.hasExpired(retiredAt: $0.since, now: now)
-        && !policy.forgottenVersions.contains($0.version.number)
+    let newest = head.versions.last?.time ?? 0
+    result.isClockBehind = policy.isBehind(newest, now: now)
+    result.retired = (head.retired + result.removed.map { .init(version: $0, since: now) }).compactMap {
+      policy.remaining($0, now: now, newest: newest)
     }
     return result
   }

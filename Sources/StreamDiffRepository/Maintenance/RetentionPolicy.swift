@@ -18,6 +18,12 @@ package struct RetentionPolicy: Hashable, Sendable {
     case lastWith(KeyspaceName)
     /// In all later versions, this keyspace is empty or missing.
     case lastWithEntries(KeyspaceName)
+    /// The next version has lost many of this keyspace's entries.
+    case beforeLoss(KeyspaceName)
+    /// It shows later prunes that there was a loss, and when.
+    case afterLoss(KeyspaceName)
+    /// Its date is far from that of its neighbor, or the newest version is in this machine's future.
+    case clock
     /// The policy has no rules.
     case unrestricted
 
@@ -30,6 +36,9 @@ package struct RetentionPolicy: Hashable, Sendable {
       case .oldest(let period): "oldest \(period.rawValue)"
       case .lastWith(let keyspace): "last with keyspace \(keyspace)"
       case .lastWithEntries(let keyspace): "last with entries in \(keyspace)"
+      case .beforeLoss(let keyspace): "before a loss in \(keyspace)"
+      case .afterLoss(let keyspace): "after a loss in \(keyspace)"
+      case .clock: "doubtful clock"
       case .unrestricted: "no policy"
       }
     }
@@ -43,6 +52,8 @@ package struct RetentionPolicy: Hashable, Sendable {
     package let keyspaces: [KeyspaceName]
     /// Those of `keyspaces` that have no entries.
     package var emptyKeyspaces: [KeyspaceName]
+    /// The keyspaces in which the next candidate has a `KeyspaceLoss`, with their entries in this version.
+    package var losses: [KeyspaceName: Int] = [:]
 
     package init(number: UInt64, time: UInt64, keyspaces: [KeyspaceName], emptyKeyspaces: [KeyspaceName] = [])
     {
@@ -51,6 +62,9 @@ package struct RetentionPolicy: Hashable, Sendable {
       )
     }
   }
+
+  /// For how long after a jump of the dates the calendar rules keep one more period.
+  private static let doubtSeconds: UInt64 = 30 * 86_400
 
   /// How many of the newest versions stay.
   package var last = 0
@@ -73,34 +87,29 @@ package struct RetentionPolicy: Hashable, Sendable {
   /// - Parameter versions: in ascending order of their numbers. Their times need not ascend.
   /// - Returns: the versions that stay, by number, each with at least one reason.
   package func reasons(toKeep versions: [Candidate], now: UInt64) -> [UInt64: [Reason]] {
-    guard let newest = versions.last, let oldest = versions.first else { return [:] }
+    guard let newest = versions.last else { return [:] }
     var reasons: [UInt64: [Reason]] = [:]
     func keep(_ version: Candidate, _ reason: Reason) { reasons[version.number, default: []].append(reason) }
 
     keep(newest, .newest)
     if !hasRules { for version in versions.dropLast() { keep(version, .unrestricted) } }
     for version in versions.suffix(last) { keep(version, .last) }
-    if let within {
-      // A writer whose clock is far ahead must not make all other versions look old.
-      let end = min(newest.time, now)
+    guard hasRules else { return reasons }
+    guard !isBehind(newest.time, now: now) else {
+      for version in versions where reasons[version.number] == nil { keep(version, .clock) }
+      return reasons
+    }
+    let clock = VersionClock(versions.map(\.time), now: now)
+    if let within, let end = clock.elapsed.last {
       let start = end - min(end, within)
       // After a quiet week, the state of a minute ago is in a version that is a week old.
-      for (version, next) in zip(versions, versions.dropFirst() + [newest])
-      where version.time >= start || next.time > start {
+      for (version, (begin, replaced)) in zip(versions, zip(clock.elapsed, clock.elapsed.dropFirst() + [end]))
+      where begin >= start || replaced > start {
         keep(version, .within)
       }
     }
-    for period in Period.allCases {
-      let count = periods[period] ?? 0
-      var seen: Set<Int> = []
-      for version in versions.reversed() where seen.count < count {
-        if seen.insert(period.index(of: version.time)).inserted {
-          keep(version, .period(period))
-        } else if version == oldest {
-          keep(version, .oldest(period))
-        }
-      }
-    }
+    keepPeriods(of: versions, clock, keep)
+    keepLosses(in: versions, clock, keep)
     var (held, heldWithEntries) = (forgottenKeyspaces, forgottenKeyspaces)
     for version in versions.reversed() {
       let isKept = reasons[version.number] != nil
@@ -115,8 +124,76 @@ package struct RetentionPolicy: Hashable, Sendable {
     return reasons
   }
 
-  /// Whether the grace period of a version that was removed at `time` is over.
-  func hasExpired(retiredAt time: UInt64, now: UInt64) -> Bool { now - min(now, time) >= grace }
+  /// Whether the rules remove nothing, because this machine's clock is behind the newest version.
+  func isBehind(_ newest: UInt64, now: UInt64) -> Bool { hasRules && VersionClock.isFuture(newest, now: now) }
+
+  private func keepPeriods(
+    of versions: [Candidate], _ clock: VersionClock, _ keep: (Candidate, Reason) -> Void
+  ) {
+    guard periods.values.contains(where: { $0 > 0 }) else { return }
+    // A clock that has jumped ahead opens a period that must not push a real one out.
+    let jump: Int? = versions.indices.dropFirst().last {
+      versions[$0].number == versions[$0 - 1].number + 1 && clock.dates[$0] != nil
+        && VersionClock.isJump(from: clock.dates[$0 - 1] ?? .max, to: versions[$0].time)
+        && clock.present - clock.elapsed[$0] < Self.doubtSeconds
+    }
+    for period in Period.allCases {
+      guard var count = periods[period], count > 0 else { continue }
+      if jump != nil { count += 1 }
+      var (seen, doubtful): (Set<Int>, Set<Int>) = ([], [])
+      for (version, date) in zip(versions, clock.dates).reversed() where seen.count < count {
+        guard let date else {
+          // A period with a wrong date keeps its version too, but does not count.
+          if doubtful.insert(period.index(of: version.time)).inserted { keep(version, .period(period)) }
+          continue
+        }
+        if seen.insert(period.index(of: date)).inserted {
+          keep(version, .period(period))
+        } else if version.number == versions[0].number {
+          keep(version, .oldest(period))
+        }
+      }
+    }
+    if let jump { for version in versions[(jump - 1)...jump] { keep(version, .clock) } }
+  }
+
+  /// Of a keyspace's recent losses, the oldest ones keep their versions, and so does the one from the most entries.
+  private func keepLosses(
+    in versions: [Candidate], _ clock: VersionClock, _ keep: (Candidate, Reason) -> Void
+  ) {
+    var recent: [KeyspaceName: [(position: Int, entries: Int)]] = [:]
+    for position in versions.indices.dropLast()
+    where clock.present - clock.elapsed[position + 1] <= KeyspaceLoss.days * 86_400 {
+      for (name, entries) in versions[position].losses {
+        recent[name, default: []].append((position, entries))
+      }
+    }
+    for (name, losses) in recent.sorted(by: { $0.key < $1.key }) where !forgottenKeyspaces.contains(name) {
+      let lastWithEntries: Int? = versions.lastIndex {
+        $0.keyspaces.contains(name) && !$0.emptyKeyspaces.contains(name)
+      }
+      let largest = losses.max { $0.entries < $1.entries }
+      // The last version with entries stays anyway.
+      for (rank, loss) in losses.enumerated()
+      where (rank < KeyspaceLoss.limit || loss.position == largest?.position)
+        && loss.position != lastWithEntries
+      {
+        keep(versions[loss.position], .beforeLoss(name))
+        keep(versions[loss.position + 1], .afterLoss(name))
+      }
+    }
+  }
+
+  /// - Returns: `nil` once the grace period is over. It starts again if the clock has jumped since it began.
+  func remaining(_ retired: RepositoryHead.Retired, now: UInt64, newest: UInt64) -> RepositoryHead.Retired? {
+    guard grace > 0, !forgottenVersions.contains(retired.version.number) else { return nil }
+    guard !VersionClock.isFuture(newest, now: now) else { return retired }
+    let hasJumped = VersionClock.isJump(from: retired.since + grace, to: now)
+    if hasJumped || VersionClock.isFuture(retired.since, now: now) {
+      return RepositoryHead.Retired(version: retired.version, since: now)
+    }
+    return now - min(now, retired.since) >= grace ? nil : retired
+  }
 }
 
 extension RetentionPolicy.Period {

@@ -27,6 +27,7 @@ struct DirectoryStore: ObjectStore {
     }
     let isUnchanged = tag != nil && object.tag == tag
     meter.countRequest(read: isUnchanged ? 0 : object.bytes.count)
+    if !isUnchanged { try await meter.throttle.wait(for: object.bytes.count) }
     return isUnchanged ? nil : object
   }
 
@@ -34,10 +35,12 @@ struct DirectoryStore: ObjectStore {
     if range.isEmpty { return [] }
     let bytes = try await run(on: name) { try files.read(name, range: range) }
     meter.countRequest(read: bytes.count)
+    try await meter.throttle.wait(for: bytes.count)
     return bytes
   }
 
   func put(_ name: String, _ bytes: [UInt8], if condition: PutCondition) async throws -> EntityTag? {
+    try await meter.throttle.wait(for: bytes.count)
     let upload = try await run(on: name) { try files.stage(bytes, for: name) }
     defer { files.discard(upload) }
     let lock = condition == .none && !ObjectName.isMutable(name) ? nil : try await lock()

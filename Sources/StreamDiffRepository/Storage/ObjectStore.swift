@@ -93,6 +93,7 @@ package struct StorageCounts: Equatable, Sendable {
 package final class StorageMeter: Sendable {
   private let state = Mutex(StorageCounts())
   private let arrived = Atomic<UInt64>(0)
+  package let throttle = Throttle()
 
   package init() {}
 

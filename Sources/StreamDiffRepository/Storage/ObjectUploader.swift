@@ -7,6 +7,7 @@ package final class ObjectUploader: Sendable {
     var waiting: Deque<(name: String, bytes: [UInt8])> = []
     /// Objects that wait or are in flight.
     var pending = 0
+    var inFlight = 0
     var failure: (any Error)?
     var isClosed = false
   }
@@ -38,7 +39,12 @@ package final class ObjectUploader: Sendable {
   fileprivate func work(_ store: any ObjectStore, progress: (@Sendable (Int) -> Void)?) async {
     do {
       while true {
-        let (name, bytes) = try await state.waitUnlessCancelled { $0.waiting.popFirst() }
+        let (name, bytes) = try await state.waitUnlessCancelled { state -> (String, [UInt8])? in
+          guard state.failure == nil, let object = state.waiting.popFirst() else { return nil }
+          state.inFlight += 1
+          return object
+        }
+        defer { state.update { $0.inFlight -= 1 } }
         try await store.put(name, bytes)
         progress?(bytes.count)
         state.update { $0.pending -= 1 }
@@ -47,6 +53,11 @@ package final class ObjectUploader: Sendable {
       state.update { $0.failure = $0.failure ?? error }
     }
   }
+}
+
+extension ObjectStoreError {
+  /// Whether the storage may accept no more objects until some are deleted. Some report a quota as a missing right.
+  var refusesUpload: Bool { isFull || code == .denied }
 }
 
 /// Runs `body` with an uploader, and returns when all of its objects are durable. No upload outlives the call.
@@ -62,8 +73,14 @@ package func withUploads<Value>(
     for _ in 0..<StorageLimits.parallelUploads {
       group.addTask { await uploader.work(store, progress: progress) }
     }
-    let value = try await body(uploader)
-    try await uploader.flush()
-    return value
+    do {
+      let value = try await body(uploader)
+      try await uploader.flush()
+      return value
+    } catch let error as ObjectStoreError where error.refusesUpload {
+      // The caller deletes its objects now. One whose request was cancelled could arrive after that.
+      try await uploader.state.waitUnlessCancelled { $0.inFlight == 0 ? () : nil }
+      throw error
+    }
   }
 }

@@ -185,18 +185,9 @@ package final class GroupBackup: Sendable {
   /// How many keys of the latest version have passed their deadlines on this machine's clock; none if those are damaged.
   private func dueKeys(in name: KeyspaceName, of latest: VersionWriter.Latest) async throws -> Int {
     guard let listed = latest.manifest?[name.deadlines] else { return 0 }
-    let now = KeyDeadline.now
-    var due = 0
-    do {
-      let content = try await writer.cache.content(
-        of: listed, layers: listed.layers.count, in: latest.catalog)
-      try await content.forEachEntry { entries in
-        due += entries.count { KeyDeadline(bytes: Array($0.value)).map { $0 <= now } ?? false }
-      }
-    } catch  where RepositoryError(damageIn: error) != nil {
-      return 0
+    return try await KeyspaceLoss.dueKeys(at: .now) {
+      try await writer.cache.content(of: listed, layers: listed.layers.count, in: latest.catalog)
     }
-    return due
   }
 
   private func warnOfOmittedTags(in selected: [SnapshotManifest.Keyspace], of view: LeasedView) {

@@ -69,7 +69,19 @@ struct KeyspaceUpdate: Sendable {
     guard let previous else { return entry }
     let kept = keptLayers(liveBytes: previous.position.bytes)
     guard kept < layerCount else { return entry }
-    let source = try await content(layers: layerCount)
+    let merged = try await copy(content(layers: layerCount), overLayers: kept, uploader: uploader, pool: pool)
+    var entry = entry
+    entry.layers.replaceSubrange(..<layerCount, with: merged.layers)
+    try await uploader.flush()
+    // This checks the root of the layers as the manifest will list them.
+    cache.add(try await catalog.content(of: entry, reusing: merged), of: name)
+    return entry
+  }
+
+  /// Writes the layer that turns the lowest layers into other content of this repository.
+  func copy(_ source: RepositoryContent, overLayers kept: Int, uploader: ObjectUploader, pool: ReadPool)
+    async throws -> RepositoryContent
+  {
     var session = SyncOptions(keyspace: name, kind: kind, session: .random())
     session.deletions = .allowed
     session.order = .byKey
@@ -77,15 +89,9 @@ struct KeyspaceUpdate: Sendable {
     session.onPlan = { _, operations in
       try? source.expect(operations.filter { $0.change != .delete }.map(\.key))
     }
-    let merged = try await write(over: content(layers: kept), uploader: uploader) {
+    return try await write(over: content(layers: kept), uploader: uploader) {
       try await SyncSession.copy(source, to: $0, options: session, pool: pool)
     }.content
-    var entry = entry
-    entry.layers.replaceSubrange(..<layerCount, with: merged.layers)
-    try await uploader.flush()
-    // This checks the root of the layers as the manifest will list them.
-    cache.add(try await catalog.content(of: entry, reusing: merged), of: name)
-    return entry
   }
 
   private func patch(
@@ -100,18 +106,16 @@ struct KeyspaceUpdate: Sendable {
     let base = try await self.content(layers: layerCount)
     // The encoder reads the new values back from the storage.
     try await uploader.flush()
+    let layerBytes = written.reduce(0) { $0 + $1.storedBytes }
     let patch = try await withTaskCancellationHandler {
       try await FileThreads.run { () throws in
-        try RootPatchEncoder.patch(
-          from: base, to: content, kind: kind, policy: PatchPolicy.encoding, level: PatchPolicy.level)
+        try PatchPolicy.encode(from: base, to: content, layerBytes: layerBytes)
       }
     } onCancel: {
       base.cancelReads()
       content.cancelReads()
     }
-    guard let patch,
-      PatchPolicy.pays(patchBytes: patch.bytes.count, layerBytes: written.reduce(0) { $0 + $1.storedBytes })
-    else { return nil }
+    guard let patch else { return nil }
     return try await catalog.writePatch(
       patch.bytes, from: previous.position.root, to: content.position.root, uploader: uploader)
   }

@@ -36,9 +36,6 @@ enum Succession {
     }
   }
 
-  /// A smaller keyspace may lose half of its entries without a warning, as a set of locks does all the time.
-  private static let notableEntries = 10
-
   /// What a new version lacks, compared with its predecessor.
   /// - Parameters:
   ///   - visible: the keyspaces that the server shows, whether they are backed up or not.
@@ -61,21 +58,18 @@ enum Succession {
         )
         continue
       }
-      guard isNotable(from: old.position.entries, to: count) else { continue }
+      guard KeyspaceLoss.isNotable(from: old.position.entries, to: count) else { continue }
       let expected = try await old.position.entries - dueKeys(old.name)
-      guard isNotable(from: expected, to: count) else { continue }
+      guard KeyspaceLoss.isNotable(from: expected, to: count) else { continue }
       let held = "\(expected) \(expected < old.position.entries ? "unexpired " : "")entries"
       losses.append(
         count == 0
           ? "keyspace \(old.name) is now empty: if that is a mistake, restore its \(held) from \(former)"
           : "keyspace \(old.name) has only \(count) of the \(held) in \(former): "
-            + "if that is a mistake, restore them before a prune removes that version")
+            + "if that is a mistake, restore them. Prunes keep that version for \(KeyspaceLoss.days) days, "
+            + "unless the keyspace has had \(KeyspaceLoss.limit) such losses in that time")
     }
     return losses
-  }
-
-  private static func isNotable(from old: Int, to new: Int) -> Bool {
-    new == 0 ? old > 0 : old >= notableEntries && new * 2 < old
   }
 
   static func mixture(in repository: RepositoryAddress, holdsBackups: Bool) -> ClientFailure {

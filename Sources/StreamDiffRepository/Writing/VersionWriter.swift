@@ -14,11 +14,9 @@ final class VersionWriter: Sendable {
   /// How often a writer loses the head before it gives up.
   static let attempts = 8
 
-  /// By how many seconds the clocks of two writers may differ without a warning.
-  private static let clockTolerance: UInt64 = 60
-
   let repository: Repository
   let cache = ContentCache()
+  private let upload: Upload
   private let known = Mutex<Latest?>(nil)
 
   private let checkPeriod: Duration
@@ -31,6 +29,7 @@ final class VersionWriter: Sendable {
     warn: @escaping @Sendable (String) -> Void
   ) {
     (self.repository, self.checkPeriod, self.warn) = (repository, checkPeriod, warn)
+    upload = Upload(to: repository)
   }
 
   var isCheckDue: Bool { lastCheck.withLock { $0.map { $0 + checkPeriod <= .now } ?? true } }
@@ -90,7 +89,7 @@ final class VersionWriter: Sendable {
     message: String
   ) async throws -> RepositoryManifest {
     let now = UInt64(clamping: time(nil))
-    if let last = latest.catalog.head.versions.last, last.time > now + Self.clockTolerance {
+    if let last = latest.catalog.head.versions.last, VersionClock.isFuture(last.time, now: now) {
       warn(
         "v\(last.number) is dated \(RepositoryHead.Selector.text(ofTime: last.time)), which is in this machine's future: "
           + "correct the clock that is wrong, because --at and the --keep options go by these times")
@@ -109,16 +108,42 @@ final class VersionWriter: Sendable {
     remember(Latest(catalog: catalog, manifest: old.manifest))
   }
 
-  /// Runs `body` again whenever another writer or a prune has changed the head under it.
+  /// Runs `body` again whenever another writer or a prune has changed the head under it, or another writer has the turn.
   func retryingLostSwaps<Value>(_ body: () async throws -> Value) async throws
     -> Value
   {
+    do {
+      let value = try await attempts(of: body)
+      await upload.end()
+      return value
+    } catch {
+      if (error as? ObjectStoreError)?.refusesUpload == true { await discardUpload() }
+      await upload.end()
+      throw error
+    }
+  }
+
+  /// A prune must write the head before it deletes, which a full quota would refuse.
+  private func discardUpload() async {
+    guard let objects = try? await upload.discard(), !objects.isEmpty else { return }
+    warn("the storage refused the upload, so the objects that it had already stored were deleted")
+  }
+
+  private func attempts<Value>(of body: () async throws -> Value) async throws -> Value {
     var backoff = Backoff(from: .milliseconds(50), to: .seconds(2))
     var random = SystemRandomNumberGenerator()
-    for _ in 0..<Self.attempts {
+    var losses = 0
+    while losses < Self.attempts {
+      await upload.beginAttempt()
       do { return try await body() } catch {
         guard await isLostSwap(error) else { throw error }
-        warn("another writer has changed \(repository.store.address) meanwhile; starting again")
+        if !(error is Upload.TurnTaken) {
+          losses += 1
+          warn("another writer has changed \(repository.store.address) meanwhile; starting again")
+        }
+      }
+      try await upload.waitForTurn { [warn, address = repository.store.address] in
+        warn("waiting for another writer to finish its upload to \(address)")
       }
       try await Task.sleep(for: backoff.next(using: &random))
     }
@@ -131,7 +156,7 @@ final class VersionWriter: Sendable {
   private func isLostSwap(_ error: any Error) async -> Bool {
     let old = known.withLock { $0.take() }
     cache.keepParts(of: old?.manifest)
-    if (error as? RepositoryError)?.code == .conflict { return true }
+    if error is Upload.TurnTaken || (error as? RepositoryError)?.code == .conflict { return true }
     // After a swap, a prune deletes objects that an earlier head listed or that its writers had uploaded.
     guard ClientFailure(error).kind == .verification, let old, let now = try? await repository.read() else {
       return false
@@ -141,6 +166,9 @@ final class VersionWriter: Sendable {
 
   @discardableResult
   private func remember(_ latest: Latest) -> Latest {
+    var catalog = latest.catalog
+    catalog.upload = upload
+    let latest = Latest(catalog: catalog, manifest: latest.manifest)
     known.withLock { $0 = latest }
     cache.keepParts(of: latest.manifest)
     return latest

@@ -133,6 +133,9 @@ struct TunableOptions: ParsableArguments {
   /// The settings given on the command line.
   var given: [Setting] { values.map { Setting(name: $0.tunable.rawValue, value: $0.text) } }
 
+  /// A given setting that has no effect on a repository.
+  var firstForServers: Setting? { given.first { $0.name != Tunable.rateMax.rawValue } }
+
   /// The defaults, changed by the given settings.
   /// - Throws: the first invalid value or contradiction.
   func settings() throws(ValidationError) -> AdaptationSettings {

@@ -33,7 +33,7 @@ extension Pull {
     try refuse(
       server.server != nil || server.remote != nil || server.zone != nil,
       "--repo needs no server: omit --server, --remote and --zone")
-    if let setting = tunables.given.first {
+    if let setting = tunables.firstForServers {
       throw ValidationError("--\(setting.name) is a request to a server, and has no effect with --repo")
     }
     try refuse(reading.interval != nil && !flags.follow, "--interval needs --follow")
@@ -53,7 +53,8 @@ extension Pull {
     if reading.root != nil, repository.keys.trust == nil { local.stateDirectory = nil }
     local.keepsToOneRepository = flags.follow
     var pull = RepositoryPull(
-      try repository.keys.open(url, headerFile: repository.web.headerFile, local: local))
+      try repository.keys.open(url, headerFile: repository.web.headerFile, local: local).limited(
+        to: tunables.rateMax))
     let name = flags.keyspace.name
     pull.keyspace = flags.keyspace.given == nil && name == .default ? nil : name
     pull.version = try flags.at.map(RepositoryHead.Selector.parse)

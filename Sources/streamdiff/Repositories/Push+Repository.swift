@@ -10,7 +10,7 @@ extension Push {
       ("--server", server.server != nil), ("--remote", server.remote != nil), ("--zone", server.zone != nil),
       ("--force", flags.force), ("--trace", flags.trace != nil),
     ]
-    if let flag = forServers.first(where: \.1)?.0 ?? tunables.given.first.map({ "--\($0.name)" }) {
+    if let flag = forServers.first(where: \.1)?.0 ?? tunables.firstForServers.map({ "--\($0.name)" }) {
       throw ValidationError("\(flag) has no effect with --repo, which needs no server")
     }
     if store.ttl {
@@ -34,7 +34,7 @@ extension Push {
 
   /// Runs `body` with the repository, or else with the server.
   func withDestination(_ body: (any PushClient) async throws -> PushResult) async throws -> PushResult {
-    guard let target = try repository.open() else {
+    guard let target = try repository.open()?.limited(to: tunables.rateMax) else {
       return try await server.client().closing { client in
         let outages = Task { if flags.follow { try await client.reportOutages(to: Output.complain) } }
         defer { outages.cancel() }

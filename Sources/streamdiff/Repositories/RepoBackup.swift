@@ -19,7 +19,7 @@ extension Repo {
       flag, the command also prunes. `streamdiff status` shows the age of the backup.
       """,
       examples: "backup s3://backups/main --all", "backup /mnt/backup --keyspace users --keyspace orders",
-      "backup s3://backups/main --all --follow --keep-daily 30")
+      "backup s3://backups/main --all --follow --keep-within 1d --keep-daily 30")
 
     private static let defaultInterval = Duration.seconds(10)
     private static let intervals = Duration.milliseconds(10)...Duration.seconds(86400)

@@ -24,14 +24,22 @@ extension Repo {
 
     func execute() async throws {
       let (catalog, listed) = try await list(try repository.openToRead())
+      let retired: [UInt64] = catalog.head.retired.map(\.version.number).sorted()
       if output.json {
-        Output.print(JSON.object(catalog.jsonMembers + [("versions", .array(listed.map(Self.json)))]).text)
+        let own: [(String, JSON)] = [
+          ("versions", .array(listed.map(Self.json))), ("in_grace", .array(retired.map { .number($0) })),
+        ]
+        Output.print(JSON.object(catalog.jsonMembers + own).text)
       } else {
         let header = ["VERSION", "TIME", "INDEX", "SIZE", "KEYSPACES", "MESSAGE"]
         let table =
           listed.isEmpty
           ? ["no versions yet"] : TextTable.lines([header] + listed.map(Self.row), right: [2, 3])
         Output.print(([catalog.headline] + table).joined(separator: "\n"))
+        if !retired.isEmpty {
+          Output.print(
+            "removed, but readable with --at until the grace period ends: \(Repo.ranges(of: retired))")
+        }
       }
       var (damaged, denial) = ([UInt64](), ObjectStoreError?.none)
       for (version, state) in listed.reversed() {

@@ -11,12 +11,15 @@ extension Repo {
       "Remove old versions, and delete the objects that none needs.",
       """
       A version stays if any --keep option keeps it; without one, all stay and only leftovers are deleted. The newest version \
-      always stays, and so do the last one with each keyspace and the last with entries in it. Days, weeks, months and years are those of UTC.
+      always stays, and so do the last one with each keyspace, the last with entries in it, and for 7 days a backup after \
+      which a keyspace lost more than half of its entries. Days, weeks, months and years are those of UTC.
 
       The objects of a removed version are deleted by the first prune after --grace. Prune is safe beside readers and writers, \
-      but makes a running upload start again: give the --keep options to `repo backup --follow` instead.
+      but removing a version makes a running upload start again: give the --keep options to `repo backup --follow` instead.
+
+      Later versions build on the objects of removed ones, so deleted content can stay in the storage. --repack removes it.
       """,
-      examples: "prune ./backups --keep-last 10 --keep-daily 30 --dry-run",
+      examples: "prune ./backups --keep-within 1d --keep-daily 30 --dry-run",
       "prune s3://backups/prod --keep-within 7d --sign-key sign.key")
 
     @OptionGroup var repository: RepositoryOptions
@@ -26,16 +29,34 @@ extension Repo {
         "Remove this version at once, even if it is damaged or the last with a keyspace. Repeatable.",
         valueName: "v7|v7-v90"), transform: Self.numbers)
     var forget: [ClosedRange<UInt64>] = []
+    @Flag(help: "Leave no content that no listed version has. It uploads again, and ends all grace periods.")
+    var repack = false
     @Flag(help: "Only report what would be removed and deleted.") var dryRun = false
     @OptionGroup var output: JSONOption
 
     func execute() async throws {
       var policy = retention.rules
       policy.forgottenVersions = Set(forget.joined())
-      let catalog = try await repository.openToWrite().read()
-      let result = try await Pruner(policy).prune(catalog, now: UInt64(time(nil)), isDryRun: dryRun)
-      if output.json { return Output.print(result.json(isDryRun: dryRun).text) }
-      Output.print((result.table + result.text(isDryRun: dryRun)).joined(separator: "\n"))
+      if repack { policy.grace = 0 }
+      let target = try repository.openToWrite()
+      var result = try await Pruner(policy).prune(target.read(), now: UInt64(time(nil)), isDryRun: dryRun)
+      if let warning = result.warning { Output.complain(warning) }
+      let repacked: Int? = repack && !dryRun ? try await repack(target, after: &result) : nil
+      if output.json { return Output.print(result.json(isDryRun: dryRun, repacked: repacked).text) }
+      let lines = result.table + (repacked.map { ["repacked \(Repo.count($0, "version"))"] } ?? [])
+      Output.print((lines + result.text(isDryRun: dryRun)).joined(separator: "\n"))
+    }
+
+    /// - Returns: the number of versions that were written again.
+    private func repack(_ target: Repository, after result: inout PruneResult) async throws -> Int {
+      let count: Int = try await Repacker(target) { Output.complain($0) }.run()
+      var cleanup = RetentionPolicy()
+      cleanup.grace = 0
+      let second = try await Pruner(cleanup).prune(target.read(), now: UInt64(time(nil)))
+      result.deletedObjects += second.deletedObjects
+      result.deletedBytes += second.deletedBytes
+      (result.deadBytes, result.hasRunningUpload) = (second.deadBytes, second.hasRunningUpload)
+      return count
     }
 
     /// Three years of a version every 10 seconds.
@@ -147,13 +168,26 @@ extension PruneResult {
         )
       }
     }
+    for (version, reasons) in kept {
+      for case .beforeLoss(let keyspace) in reasons {
+        lines.append(
+          "v\(version.number) stays for 7 days as the version before a loss in \(keyspace); --forget v\(version.number) removes it"
+        )
+      }
+    }
+    if hasRunningUpload { lines.append("kept the objects of an upload that is still running") }
+    if let deadBytes, deadBytes > 0 {
+      lines.append(
+        "the remaining objects hold \(readable(bytes: deadBytes)) that no listed version has; --repack removes that"
+      )
+    }
     if foreignObjects > 0 {
       lines.append("ignored \(Repo.count(foreignObjects, "file")) that the repository does not own")
     }
     return lines
   }
 
-  fileprivate func json(isDryRun: Bool) -> JSON {
+  fileprivate func json(isDryRun: Bool, repacked: Int? = nil) -> JSON {
     let kept = kept.map { version, reasons in
       JSON.object([
         ("version", .number(version.number)), ("reasons", .array(reasons.map { .string($0.description) })),
@@ -165,6 +199,7 @@ extension PruneResult {
       ("in_grace", .array(retired.map { .number($0.version.number) })),
       ("objects_deleted", .number(deletedObjects)),
       ("bytes_deleted", .number(deletedBytes)), ("foreign_objects", .number(foreignObjects)),
+      ("dead_bytes", deadBytes.map { .number($0) } ?? .null), ("repacked", .number(repacked ?? 0)),
     ])
   }
 }

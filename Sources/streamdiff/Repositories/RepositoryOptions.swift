@@ -71,7 +71,21 @@ struct RepositoryOptions: ParsableArguments {
   @Argument(help: "A directory, s3://BUCKET/PREFIX, or for reading an http(s):// URL.") var url: String
   @OptionGroup(title: "Keys") var keys: RepositoryKeyOptions
 
-  func openToWrite() throws -> Repository { try keys.openToWrite(url) }
+  @Option(
+    help: ArgumentHelp("Largest rate of uploads and downloads together.", valueName: "12MB|100Mbit"))
+  var rateMax: String?
+
+  func validate() throws { _ = try Self.rate(rateMax) }
+
+  static func rate(_ text: String?) throws -> ByteRate? {
+    var settings = AdaptationSettings()
+    do throws(TunableError) { try settings.set(.rateMax, to: text ?? "none") } catch {
+      throw ValidationError("--\(error.detail)")
+    }
+    return settings.rateMax
+  }
+
+  func openToWrite() throws -> Repository { try keys.openToWrite(url).limited(to: rateMax) }
 }
 
 /// `--header-file`, for the commands that can read from a web server.
@@ -91,12 +105,21 @@ struct RepositoryReadOptions: ParsableArguments {
   func openToRead() throws -> Repository {
     let keys = self.repository.keys
     let repository = try keys.reading.open(
-      self.repository.url, signKey: keys.signKey, headerFile: web.headerFile)
+      self.repository.url, signKey: keys.signKey, headerFile: web.headerFile
+    ).limited(to: self.repository.rateMax)
     guard !repository.store.address.isWeb || repository.keys.authenticates else {
       throw ClientFailure(
         .refused, "a web server is not trusted: add --trust with the repository's public key")
     }
     return repository
+  }
+}
+
+extension Repository {
+  /// - Parameter rate: the value of `--rate-max`.
+  func limited(to rate: String?) throws -> Repository {
+    store.meter.throttle.rate = try RepositoryOptions.rate(rate)
+    return self
   }
 }
 

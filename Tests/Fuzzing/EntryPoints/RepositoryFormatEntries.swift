@@ -36,6 +36,17 @@ extension EntryPoints {
       try require(table.encoded == input, "a table has two encodings")
       try IndexPage(decoding: RepositorySamples.page).check(asPage: 0, of: table)
     },
+    // The body of a record that follows a valid first one. Its length and checksum are added.
+    EntryPoint("repository-journal", seeds: { RepositorySamples.journalRecords }) { input, seen in
+      let records = [[0, 0] + RepositorySamples.digest.bytes + RepositorySamples.digest.bytes, input].flatMap
+      {
+        [UInt8](littleEndian: UInt32($0.count)) + $0 + [UInt8](littleEndian: CRC32C($0).rawValue)
+      }
+      let journal = UploadJournal(decoding: records)
+      seen.note(count: journal.unpublished.count + journal.packs.count)
+      let cut = UploadJournal(decoding: records + input.prefix(3))
+      try require(input.isEmpty || cut.unpublished.isEmpty, "a damaged journal allows deletions")
+    },
     EntryPoint("repository-index", seeds: { [RepositorySamples.page] }) { input, seen in
       let page = try IndexPage(decoding: input)
       seen.note(count: page.count)
@@ -71,6 +82,12 @@ private enum RepositorySamples {
   static let id = RepositoryID(high: 1, low: 2)
   static let digest = SHA256.digest([])
   static let object = ObjectReference(generation: 1, digest: digest, bytes: 20)
+
+  static let journalRecords: [[UInt8]] = {
+    let reference: [UInt8] = [1] + digest.bytes + [20]
+    let blocks: [UInt8] = [0, 1, 20, 9] + digest.bytes
+    return [[1] + reference, [2] + digest.bytes + reference + blocks, [3]]
+  }()
 
   static let head: RepositoryHead = {
     var head = RepositoryHead(id: id, isSingleWriter: false, token: 1)

@@ -26,6 +26,9 @@ import Testing
     let needed = try await RepositoryCheck.run(on: fixture.open(), isQuick: true).objects
     #expect(fixture.objectNames.count { ObjectReference.generation(ofName: $0) != nil } == needed + 1)
 
+    // That writer has not taken the turn, so the next prune replaces the head to delete its upload.
+    let (announced, second) = (try await fixture.prune(isDryRun: true), try await fixture.prune())
+    #expect(second.changedHead && [announced.deletedObjects, second.deletedObjects] == [1, 1])
     let again = try await fixture.prune()
     #expect(!again.changedHead && again.deletedObjects == 0)
   }
@@ -120,8 +123,12 @@ import Testing
       }
       #expect(try await fixture.expectRestorable("request \(number)").last == 5)
     }
-    // A prune that removes no version leaves the head alone, so the writer goes on.
-    #expect(conflicts == (last == 4 ? 0 : counter.requests.count - 1))
+    // A prune that removes no version leaves the head alone until the writer has stored an object.
+    let firstPut = try #require(counter.requests.first { $0.method == .put }).number
+    #expect(
+      last == 4
+        ? (1...counter.requests.count - firstPut + 1).contains(conflicts)
+        : conflicts == counter.requests.count - 1)
   }
 
   @Test("A head with a wrong or removed signature prunes nothing", arguments: [false, true])

@@ -33,12 +33,12 @@ import Testing
     #expect(policy.reasons(toKeep: versions, now: .max).keys.sorted() == kept)
   }
 
-  @Test("--keep-within counts from the newest version, unless that is in the future")
+  @Test("--keep-within counts from the newest version, and removes nothing if that is in the future")
   func within() {
     var policy = RetentionPolicy()
     policy.within = 100
     #expect(policy.reasons(toKeep: Self.history([99, 100, 200]), now: 9999).keys.sorted() == [2, 3])
-    #expect(policy.reasons(toKeep: Self.history([99, 100, 9999]), now: 200).keys.sorted() == [2, 3])
+    #expect(policy.reasons(toKeep: Self.history([99, 100, 9999]), now: 200).keys.sorted() == [1, 2, 3])
   }
 
   @Test("--keep-within keeps the state at the start of its window, however old that version is")

@@ -1,4 +1,5 @@
 import CCurl
+import Glibc
 import StreamDiffCore
 import Synchronization
 
@@ -12,6 +13,7 @@ final class CurlConnection: @unchecked Sendable {
     let errorLimit: Int
     var body: [UInt8] = []
     var exceedsLimit = false
+    var chargedBytes = 0
     var meter: StorageMeter?
 
     init(easy: UnsafeMutableRawPointer, limit: Int, errorLimit: Int) {
@@ -95,6 +97,7 @@ final class CurlConnection: @unchecked Sendable {
     errorText.initialize(to: 0)
     try configureTransport()
     try configure(request)
+    if let rate = request.meter?.throttle.rate { try configure(for: rate) }
     try check(streamdiff_curl_set_pointer(easy, CURLOPT_HTTPHEADER, headers))
     try deliverBody(to: receiver)
     // Without a callback of their own, the headers go to that of the body.
@@ -163,6 +166,26 @@ final class CurlConnection: @unchecked Sendable {
     }
   }
 
+  /// Makes each step of a transfer small, and allows for the time that it waits for other transfers.
+  private func configure(for rate: ByteRate) throws(HTTPFailure) {
+    let step: Int = max(16 << 10, Int(min(UInt64(Self.bufferBytes), rate.bytesPerSecond / 50)))
+    try set(CURLOPT_BUFFERSIZE, step)
+    try set(CURLOPT_UPLOAD_BUFFERSIZE, step)
+    let wait: UInt64 = UInt64(StorageLimits.connections * Self.bufferBytes) / rate.bytesPerSecond
+    try set(CURLOPT_LOW_SPEED_TIME, Int(StorageLimits.stallTimeout.components.seconds) + Int(wait))
+  }
+
+  /// Waits until the bytes of this transfer are within the rate. TCP then slows the server down as well.
+  private func pace(_ receiver: Receiver) {
+    guard let throttle = receiver.meter?.throttle, throttle.rate != nil else { return }
+    let moved: Int = streamdiff_curl_get_long(easy, CURLINFO_SIZE_UPLOAD_T) + receiver.body.count
+    guard moved > max(Throttle.exemptBytes, receiver.chargedBytes) else { return }
+    let end: ContinuousClock.Instant = throttle.charge(moved - exchange(&receiver.chargedBytes, with: moved))
+    while .now < end, !isCancelled.load(ordering: .sequentiallyConsistent) {
+      usleep(UInt32(min(0.05, max(0, (end - .now).seconds)) * 1e6))
+    }
+  }
+
   private func deliverBody(to receiver: Receiver) throws(HTTPFailure) {
     let writer: curl_write_callback = { bytes, _, count, context in
       // Unretained is sound: `perform` resets the handle before it releases the receiver.
@@ -179,6 +202,7 @@ final class CurlConnection: @unchecked Sendable {
     while !isCancelled.load(ordering: .sequentiallyConsistent) {
       var count: Int32 = 0
       guard curl.multi_perform(multi, &count) == CURLM_OK else { return CURLE_FAILED_INIT }
+      pace(receiver)
       if let done = curl.multi_info_read(multi, &count) { return done.pointee.data.result }
       let discarded = streamdiff_curl_get_long(easy, CURLINFO_SIZE_DOWNLOAD_T) - receiver.body.count
       guard discarded <= StorageLimits.overheadBytes else { return nil }

@@ -65,6 +65,19 @@ package struct PrivateDirectory: Sendable {
     try body()
   }
 
+  /// Opens or creates a file of this user, and locks it until it is closed.
+  /// - Returns: `nil` if that fails, or another process holds the lock.
+  package func lockedFile(_ name: Digest) -> (file: OpenFile, inode: UInt64)? {
+    guard Self.create(directory) else { return nil }
+    let descriptor = open(PathText.cString(path(of: name)), O_RDWR | O_CREAT | O_NOFOLLOW | O_CLOEXEC, 0o600)
+    guard descriptor >= 0 else { return nil }
+    let file = OpenFile(owning: descriptor)
+    guard let status = try? file.status(path: ""), status.st_mode & S_IFMT == S_IFREG,
+      status.st_uid == geteuid(), flock(descriptor, LOCK_EX | LOCK_NB) == 0
+    else { return nil }
+    return (file, UInt64(status.st_ino))
+  }
+
   private func opened() throws(FileError) -> OpenFile {
     let shown = printable(PathText.bytes(directory))
     guard Self.create(directory) else { throw FileError(.io, path: shown, "the directory cannot be created") }
