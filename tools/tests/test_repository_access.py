@@ -1,6 +1,7 @@
 """How people reach a repository: credential processes, web identity, private web servers, caches and rotating disks."""
 
 import json
+import os
 import re
 import shlex
 import shutil
@@ -305,6 +306,19 @@ def test_a_backup_follows_the_disks_and_a_pull_stays_with_one(disks, server, tmp
             backup.wait_until(lambda count=count: len(backup.lines()) > count, f"a backup to disk {name}")
             run("pull", tmp_path / "keys.ndjson", "--repo", tmp_path / name)
             assert json.loads((tmp_path / "keys.ndjson").read_text())["value"] == f"{name}{count}"
+
+
+def test_a_repository_that_the_user_has_replaced_does_not_return(tmp_path):
+    repo = PublishedRepository(tmp_path)
+    former = (repo.directory / "head").read_bytes()
+    repo.push(release(1))
+    run("repo", "init", tmp_path / "other", *repo.writing)
+    repo.replace_head((tmp_path / "other/head").read_bytes())
+    os.remove(re.search(r"delete (\S+)", repo.refusal(tmp_path / "none", code=3))[1])
+    repo.push(release(2))
+    check_copy(repo, 2)
+    repo.replace_head(former)
+    assert "was replaced" in repo.refusal(tmp_path / "none", code=3)
 
 
 def test_a_bucket_holds_one_repository_at_a_time(s3, tmp_path):

@@ -51,8 +51,8 @@ package struct SeenHead: Hashable, Sendable {
 /// Remembers the newest head that was seen at one address under one key, since an old head has a valid signature too.
 /// Calls block.
 ///
-/// Disks may take turns in a directory. The key's file holds the head of the present repository, and the head of each other
-/// one is set aside in a file of its own. A repository joins them only if the user creates or accepts it at that path.
+/// Disks may take turns in a directory. The key's file holds the head of the present repository, and each of the disks has
+/// a file of its own besides. A repository joins them only if the user creates or accepts it at that path.
 final class HeadMemory: Sendable {
   struct Record: Sendable {
     let seen: SeenHead
@@ -121,7 +121,9 @@ final class HeadMemory: Sendable {
   /// What this process and the disk remember. Call it before fetching the head, because another process may see a newer one
   /// meanwhile.
   func recall() throws(RepositoryError) -> [Record] {
-    state.withLock { $0.newest.values.map { Record(seen: $0, file: nil) } } + (try records(in: name))
+    var recalled = try records(in: name)
+    if let present = recalled.first { recalled += try records(in: Self.aside(present.seen.id, from: name)) }
+    return state.withLock { $0.newest.values.map { Record(seen: $0, file: nil) } } + recalled
   }
 
   private func records(in file: Digest) throws(RepositoryError) -> [Record] {
@@ -137,7 +139,7 @@ final class HeadMemory: Sendable {
     return seen
   }
 
-  /// The file that holds the head of a repository while another disk is mounted.
+  /// The file that holds the head of a repository that has taken turns with another.
   private static func aside(_ id: RepositoryID, from name: Digest) -> Digest {
     SHA256.digest(name.bytes + id.bytes)
   }
@@ -145,17 +147,26 @@ final class HeadMemory: Sendable {
   /// The file whose presence shows, for all keys, that the user has created or accepted a repository here.
   private static func admission(of id: RepositoryID) -> Digest { SHA256.digest(id.bytes) }
 
+  /// The file whose presence shows that a key has used an admission. A second use would accept any old head of a repository
+  /// whose record the user has deleted in favor of another.
+  private static func receipt(for id: RepositoryID, of name: Digest) -> Digest {
+    SHA256.digest(id.bytes + name.bytes)
+  }
+
   private func takesTurns(_ id: RepositoryID) throws(RepositoryError) -> Bool {
     guard address.isDirectory else { return false }
     if id == local.acceptedDisk { return true }
-    return try stored(Self.aside(id, from: name)) != nil ? true : try stored(Self.admission(of: id)) != nil
+    if try stored(Self.admission(of: id)) != nil, try stored(Self.receipt(for: id, of: name)) == nil {
+      return true
+    }
+    return try stored(Self.aside(id, from: name)) != nil
   }
 
   /// The heads that a head of repository `id` must descend from. Those of other repositories make that impossible.
   func heads(binding id: RepositoryID, among recalled: [Record]) throws(RepositoryError) -> [Record] {
     guard try takesTurns(id) else { return recalled }
-    return recalled.filter { $0.seen.id == id || $0.file == nil && local.keepsToOneRepository }
-      + (try records(in: Self.aside(id, from: name)))
+    let own = recalled.filter { $0.seen.id == id || $0.file == nil && local.keepsToOneRepository }
+    return own.contains { $0.file != nil } ? own : own + (try records(in: Self.aside(id, from: name)))
   }
 
   func check(_ head: RepositoryHead, _ seen: SeenHead, against recalled: [Record]) throws(RepositoryError) {
@@ -182,14 +193,19 @@ final class HeadMemory: Sendable {
     }
     guard isNew else { return }
     update { directory in
-      if seen.id == local.acceptedDisk { try admit(seen, in: directory) }
+      if seen.id == local.acceptedDisk { try mark(Self.admission(of: seen.id), with: seen, in: directory) }
+      let takesTurns = try takesTurns(seen.id)
       for name in [name, weakerName].compactMap(\.self) {
-        if let other = try stored(name), other.id != seen.id, try takesTurns(seen.id) {
+        let aside = Self.aside(seen.id, from: name)
+        if takesTurns, let other = try stored(name), other.id != seen.id {
           try record(other, as: Self.aside(other.id, from: name), in: directory)
+          try record(seen, as: aside, in: directory)
           try directory.write(seen.line, as: name, isDurable: true)
         } else {
           try record(seen, as: name, in: directory)
+          if try stored(aside) != nil { try record(seen, as: aside, in: directory) }
         }
+        if takesTurns { try mark(Self.receipt(for: seen.id, of: name), with: seen, in: directory) }
       }
     }
   }
@@ -197,14 +213,15 @@ final class HeadMemory: Sendable {
   /// Accepts the repository that the user has just created, under all keys. A bucket holds no other from now on, but a
   /// directory may be one of several disks.
   func noteCreation(of seen: SeenHead) {
-    guard !address.isDirectory else { return update { try admit(seen, in: $0) } }
+    guard !address.isDirectory else {
+      return update { try mark(Self.admission(of: seen.id), with: seen, in: $0) }
+    }
     state.withLock { $0.newest = [:] }
     directory?.prune(keepingFiles: 0, bytes: 0)
   }
 
-  private func admit(_ seen: SeenHead, in directory: PrivateDirectory) throws {
-    guard try stored(Self.admission(of: seen.id)) == nil else { return }
-    try directory.write(seen.line, as: Self.admission(of: seen.id), isDurable: true)
+  private func mark(_ file: Digest, with seen: SeenHead, in directory: PrivateDirectory) throws {
+    if try stored(file) == nil { try directory.write(seen.line, as: file, isDurable: true) }
   }
 
   private func update(_ body: (PrivateDirectory) throws -> Void) {
