@@ -45,6 +45,8 @@ public struct SyncOptions: Sendable {
   /// For a mirror's target, which expires nothing: the sender deletes the keys that are due here, but its guard does not count them.
   package var marksDueKeys = false
   package var clock: @Sendable () -> KeyDeadline = { .now }
+  /// Called with the sink's content once it is open, before this side's hello. An error ends the session.
+  package var onOpen: (@Sendable (any SyncContent) async throws -> Void)?
   /// The version that the sink has published, and its log index, for the result of each seal.
   package var published: @Sendable () -> (version: PublishedVersion, index: LogIndex)? = { nil }
 
@@ -225,9 +227,10 @@ public enum SyncSession {
   ) async throws -> SyncReport {
     var sender: Hello?
     if case .hello(let hello) = opening { sender = hello }
+    let start = try await sink.open(for: sender)
+    try await options.onOpen?(start.content)
     let session = ReceiverSession(
-      sink: sink, opening: try await sink.open(for: sender), transport: transport, options: options,
-      pool: pool)
+      sink: sink, opening: start, transport: transport, options: options, pool: pool)
     var report = try await report(of: options.meter) { try await session.run(opening: opening) }
     report.hasLeft = session.hasLeft
     return report

@@ -13,21 +13,3 @@ extension SyncService {
     if claim == .yes, hello.role == .sender, !hello.isCompareOnly { try await replica.require(.control) }
   }
 }
-
-/// Checks the content once the session is the keyspace's only writer, and before its first operation.
-struct CheckedSink: SyncSink {
-  let sink: ReplicaSink
-  let check: @Sendable (any SyncContent) async throws -> Void
-
-  func open(for sender: Hello?) async throws -> SinkOpening {
-    let opening = try await sink.open(for: sender)
-    try await check(opening.content)
-    return opening
-  }
-
-  func content() async throws -> any SyncContent { try await sink.content() }
-  func apply(_ run: OperationRun, done: @escaping ReplicaSink.Done) async throws {
-    try await sink.apply(run, done: done)
-  }
-  func seal() async throws -> any SyncContent { try await sink.seal() }
-}

@@ -120,14 +120,15 @@ struct SyncService: Sendable {
     (options.meter, options.tuning) = (meter, tuning)
     options.agreeOnDeadlines(with: hello, expiringOn: replica)
     let sink = ReplicaSink(replica: replica, keyspace: hello.keyspace, kind: kind, session: hello.session)
+    // By then the session is the keyspace's only writer.
+    options.onOpen = { try await checkArchive($0, of: kind, hello, transport) }
     if !hello.isCompareOnly { sink.patches.request(through: tuning) }
     do {
       try await withThrowingTaskGroup(of: Void.self) { [options] group in
         defer { group.cancelAll() }
         if kind == .directory { group.addTask { try await sink.keepWriter(over: transport.link) } }
-        let checked = CheckedSink(sink: sink) { try await checkArchive($0, of: kind, hello, transport) }
         _ = try await SyncSession.runReceiver(
-          sink: checked, over: transport, options: options, pool: pool, opening: .hello(hello))
+          sink: sink, over: transport, options: options, pool: pool, opening: .hello(hello))
       }
     } catch {
       if Self.isOver(error, transport) { await sink.leave() }

@@ -38,7 +38,11 @@ package final class MirrorPatchReceiver<Remote: SyncTransport>: Sendable {
 
   /// Runs the round. Call it once.
   package func run(into sink: some SyncSink) async throws -> SyncReport {
-    let observed = ObservedSink(sink: sink) { content in self.state.withLock { $0.base = content } }
+    var options = options
+    options.onOpen = { content in self.state.withLock { $0.base = content } }
+    options.handshake.completeHello = {
+      $0.pullRequest = PullRequest(wantsOutline: false, takesPatches: true, isSingleRound: false)
+    }
     return try await withThrowingTaskGroup(of: SyncReport?.self) { group in
       defer {
         group.cancelAll()
@@ -48,8 +52,8 @@ package final class MirrorPatchReceiver<Remote: SyncTransport>: Sendable {
         try await self.runLocalSender()
         return nil
       }
-      group.addTask {
-        try await SyncSession.runReceiver(sink: observed, over: self, options: self.options, pool: self.pool)
+      group.addTask { [options] in
+        try await SyncSession.runReceiver(sink: sink, over: self, options: options, pool: self.pool)
       }
       while let result = try await group.next() {
         if let result { return result }
@@ -119,17 +123,12 @@ extension MirrorPatchReceiver: SyncTransport {
       if case .hint = message { state.greeting = state.greeting.prefix(1) + [message] }
       return false
     }
-    switch message {
-    case .ack where isLocal:
+    if isLocal {
       await toSender.put(message)
-      // The client and the source take silence for a failure.
-      try await remote.send(message)
-    case _ where isLocal: await toSender.put(message)
-    case .hello(var hello):
-      hello.pullRequest = PullRequest(wantsOutline: false, takesPatches: true, isSingleRound: false)
-      try await remote.send(.hello(hello))
-    default: try await remote.send(message)
+      // The client and the source take silence for a failure, so they get the acknowledgements too.
+      guard case .ack = message else { return }
     }
+    try await remote.send(message)
   }
 
   package func receive() async throws -> SyncMessage? {
@@ -217,26 +216,5 @@ private struct PatchedContent: SyncSource {
 
   func sorter(_ options: SyncOptions) -> any OperationSorter {
     options.kind == .directory ? DirectorySorter(content, options) : content.sorter(options)
-  }
-}
-
-/// Shows the content with which a sink is opened.
-private struct ObservedSink<Sink: SyncSink>: SyncSink {
-  let sink: Sink
-  let opened: @Sendable (any SyncContent) -> Void
-
-  func content() async throws -> any SyncContent { try await sink.content() }
-  func seal() async throws -> any SyncContent { try await sink.seal() }
-
-  func open(for sender: Hello?) async throws -> SinkOpening {
-    let opening = try await sink.open(for: sender)
-    opened(opening.content)
-    return opening
-  }
-
-  func apply(_ run: OperationRun, done: @escaping @Sendable (Result<AppliedRun, any Error>) -> Void)
-    async throws
-  {
-    try await sink.apply(run, done: done)
   }
 }
