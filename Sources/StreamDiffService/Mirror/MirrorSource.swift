@@ -238,33 +238,3 @@ private final class RoundTransport: SyncTransport {
     }
   }
 }
-
-/// A keyspace that is sent in the order of a push.
-private struct MirroredContent: SyncSource {
-  private let content: ReplicaContent
-  var countedEntries: Int
-
-  init(_ content: ReplicaContent) {
-    self.content = content
-    countedEntries = content.tree.count
-  }
-
-  var index: LogIndex { content.index }
-  var tree: MerkleTree { content.tree }
-  var pushState: PushState { content.pushState }
-  var deadlines: (any SyncSource)? { content.deadlines }
-
-  func readRecords(from lower: [UInt8], to upper: [UInt8]?, limit: Int, into records: inout [DigestRecord])
-    throws
-  {
-    try content.readRecords(from: lower, to: upper, limit: limit, into: &records)
-  }
-
-  func readValues(of keys: [[UInt8]], _ visit: (_ index: Int, _ value: RawSpan) throws -> Void) throws {
-    try content.readValues(of: keys, visit)
-  }
-
-  func sorter(_ options: SyncOptions) -> any OperationSorter {
-    options.kind == .directory ? DirectorySorter(content, options) : content.sorter(options)
-  }
-}

@@ -21,7 +21,8 @@ package final class MirrorPatchReceiver<Remote: SyncTransport>: Sendable {
   private let guardedCount: @Sendable () -> Int?
   private let report: @Sendable (_ failure: (any Error)?) -> Void
   private let state = Mutex(State())
-  private let decoded = BoundedChannel<(source: PatchedContent, greeting: [SyncMessage])>(capacity: 1)
+  private let decoded = BoundedChannel<(source: MirroredContent<LayeredSource>, greeting: [SyncMessage])>(
+    capacity: 1)
   private let toSender = BoundedChannel<SyncMessage>(capacity: SessionLimits.receiverMessages)
   private let toReceiver = BoundedChannel<SyncMessage>(capacity: SessionLimits.receiverMessages)
 
@@ -75,7 +76,7 @@ package final class MirrorPatchReceiver<Remote: SyncTransport>: Sendable {
     var local = SyncOptions(keyspace: options.keyspace, kind: options.kind, session: .random())
     local.tuning = SessionTuning(settings)
     local.overwrites = true
-    local.deletions = source.guardedCount == nil ? .allowed : .guarded
+    local.deletions = guardedCount() == nil ? .allowed : .guarded
     let transport = LocalTransport(input: toSender, output: toReceiver, unread: greeting)
     _ = try await SyncSession.runSender(source: source, over: transport, options: local, pool: pool)
   }
@@ -145,8 +146,9 @@ extension MirrorPatchReceiver: SyncTransport {
         state.isLocal = true
         return state.greeting
       }
-      let source = PatchedContent(
-        content: content, index: hello.index, pushState: hello.pushState, guardedCount: guardedCount())
+      var source = MirroredContent(content)
+      (source.index, source.pushState) = (hello.index, hello.pushState)
+      source.countedEntries = guardedCount() ?? content.tree.count
       await decoded.put((source, greeting))
     case .failure(let error):
       report(error)
@@ -191,30 +193,5 @@ private final class LocalTransport: SyncTransport {
     // Limits and codecs are meant for the link from the source.
     hint.settings.removeAll { $0.name != "delta" }
     return .hint(hint)
-  }
-}
-
-/// The source's content as the patches have rebuilt it, sent in the order of a push.
-private struct PatchedContent: SyncSource {
-  let content: LayeredSource
-  let index: LogIndex
-  let pushState: PushState
-  let guardedCount: Int?
-
-  var tree: MerkleTree { content.tree }
-  var countedEntries: Int { guardedCount ?? tree.count }
-
-  func readRecords(from lower: [UInt8], to upper: [UInt8]?, limit: Int, into records: inout [DigestRecord])
-    throws
-  {
-    try content.readRecords(from: lower, to: upper, limit: limit, into: &records)
-  }
-
-  func readValues(of keys: [[UInt8]], _ visit: (_ index: Int, _ value: RawSpan) throws -> Void) throws {
-    try content.readValues(of: keys, visit)
-  }
-
-  func sorter(_ options: SyncOptions) -> any OperationSorter {
-    options.kind == .directory ? DirectorySorter(content, options) : content.sorter(options)
   }
 }
