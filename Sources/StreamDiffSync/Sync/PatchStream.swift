@@ -51,15 +51,17 @@ package enum PatchStream {
     of patches: [[UInt8]], over transport: some SyncTransport, _ adaptation: SenderAdaptation,
     _ meter: SyncMeter
   ) async throws {
-    for patch in patches {
-      for start in stride(from: 0, to: patch.count, by: messageBytes) {
-        let part = Array(patch[start...].prefix(messageBytes))
-        try await adaptation.flow.wait(toSend: part.count + SessionLimits.chunkEnvelope)
-        try await transport.send(message(part))
-        meter.payloadBytes.add(part.count)
-        meter.plainBytes.add(part.count)
-      }
+    for part in patches.lazy.flatMap(parts) {
+      try await adaptation.flow.wait(toSend: part.count + SessionLimits.chunkEnvelope)
+      try await transport.send(message(part))
+      meter.payloadBytes.add(part.count)
+      meter.plainBytes.add(part.count)
     }
+  }
+
+  /// Cuts bytes of a patch into the payloads of messages.
+  static func parts(of bytes: [UInt8]) -> some Sequence<[UInt8]> {
+    stride(from: 0, to: bytes.count, by: messageBytes).lazy.map { Array(bytes[$0...].prefix(messageBytes)) }
   }
 
   static func message(_ part: [UInt8]) -> SyncMessage {

@@ -193,11 +193,8 @@ struct SyncService: Sendable {
     guard hello.isCompareOnly else { throw SnapshotRead.writeRefusal }
     let content = try ReplicaContent(view, keyspace: hello.keyspace)
     let (kind, expiring) = (content.keyspace?.kind, isFixed ? nil : replica)
-    if let part = try await contentWithoutExcluded(hello, of: content) {
-      try await compare(hello, part, of: kind, expiringOn: expiring, transport, meter, tuning)
-    } else {
-      try await compare(hello, content, of: kind, expiringOn: expiring, transport, meter, tuning)
-    }
+    let part: any SyncContent = try await contentWithoutExcluded(hello, of: content) ?? content
+    try await compare(hello, part, of: kind, expiringOn: expiring, transport, meter, tuning)
   }
 
   /// Runs a pull.
@@ -225,13 +222,9 @@ struct SyncService: Sendable {
     if try await answerPullRequest(in: hello, from: source, &transport, &options) {
       return counters.pull.add(1)
     }
-    if let part = try await contentWithoutExcluded(hello, of: source) {
-      _ = try await SyncSession.runSender(
-        source: part, over: transport, options: options, pool: pool, opening: .hello(hello))
-    } else {
-      _ = try await SyncSession.runSender(
-        source: source, over: transport, options: options, pool: pool, opening: .hello(hello))
-    }
+    let part: any SyncSource = try await contentWithoutExcluded(hello, of: source) ?? source
+    _ = try await SyncSession.runSender(
+      source: part, over: transport, options: options, pool: pool, opening: .hello(hello))
     counters.pull.add(1)
   }
 }

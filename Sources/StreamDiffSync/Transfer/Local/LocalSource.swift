@@ -71,14 +71,7 @@ enum LocalSource {
     }
   }
 
-  var tree: MerkleTree {
-    switch self {
-    case .directory(let source): source.tree
-    case .export(let source): source.tree
-    case .entries(let source): source.tree
-    case .external(let source): source.tree
-    }
-  }
+  var tree: MerkleTree { content.tree }
 
   /// Whether the scan left out something that an archive would keep.
   var omitsAttributes: Bool {

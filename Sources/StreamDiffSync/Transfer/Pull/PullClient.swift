@@ -9,9 +9,8 @@ protocol PullClient: TransferClient {
 
   /// - Throws: `ClientFailure` if there is no such keyspace.
   func kind(of keyspace: KeyspaceName) async throws -> KeyspaceKind
-  /// The root of a directory keyspace without its excluded paths.
-  func root(of keyspace: KeyspaceName, without exclusions: Exclusions, _ handshake: Handshake) async throws
-    -> Digest
+  /// The root of the keyspace, if it is known without a session.
+  var knownRoot: Digest? { get }
 
   /// The first entries whose keys follow `key`.
   func entries(after key: [UInt8], limit: Int, in keyspace: KeyspaceName) async throws
@@ -57,10 +56,11 @@ extension PullClient {
     return records[0].path
   }
 
-  /// Finds a root by comparing the keyspace with nothing.
-  func comparedRoot(of keyspace: KeyspaceName, without exclusions: Exclusions, _ handshake: Handshake)
-    async throws -> Digest
+  /// The root of a directory keyspace without its excluded paths, which a comparison with nothing finds.
+  func root(of keyspace: KeyspaceName, without exclusions: Exclusions, _ handshake: Handshake) async throws
+    -> Digest
   {
+    if exclusions.isEmpty, let knownRoot { return knownRoot }
     var session = SyncOptions.comparison(with: keyspace, kind: .directory, ignoresExtraEntries: true)
     session.handshake = handshake
     session.exclusionsThere = exclusions
@@ -89,11 +89,7 @@ extension StreamDiffClient: PullClient {
     try await withDeadlines(of: keyspace, handshake) { try await body($0, $1, $2) }
   }
 
-  func root(of keyspace: KeyspaceName, without exclusions: Exclusions, _ handshake: Handshake) async throws
-    -> Digest
-  {
-    try await comparedRoot(of: keyspace, without: exclusions, handshake)
-  }
+  var knownRoot: Digest? { nil }
 
   func compare(_ content: ComparedContent, options: SyncOptions) async throws -> SyncReport {
     try await push(content, options: options)

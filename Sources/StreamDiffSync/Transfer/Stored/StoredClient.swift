@@ -37,13 +37,7 @@ struct StoredClient: PullClient {
   func prepareRead(of keyspace: KeyspaceName) {}
   func kind(of keyspace: KeyspaceName) -> KeyspaceKind { stored.kind }
   func isArchive(_ keyspace: KeyspaceName) async throws -> Bool { try await stored.isArchive() }
-
-  func root(of keyspace: KeyspaceName, without exclusions: Exclusions, _ handshake: Handshake) async throws
-    -> Digest
-  {
-    exclusions.isEmpty
-      ? stored.position.root : try await comparedRoot(of: keyspace, without: exclusions, handshake)
-  }
+  var knownRoot: Digest? { stored.position.root }
 
   // MARK: Entries
 

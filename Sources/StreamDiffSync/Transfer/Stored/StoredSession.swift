@@ -4,9 +4,6 @@ import Synchronization
 /// The server's end of one pull or comparison with a stored keyspace. It fetches the content only if neither equal roots
 /// nor patches settle the session.
 struct StoredSession {
-  /// Bytes of a patch in one message.
-  private static let patchMessageBytes = 64 << 10
-
   let stored: any StoredKeyspace
   let transport: InProcessTransport
   let pool: ReadPool
@@ -83,10 +80,7 @@ struct StoredSession {
     do {
       for patch in patches {
         try await patch.read { bytes in
-          for start in stride(from: 0, to: bytes.count, by: Self.patchMessageBytes) {
-            try await transport.send(
-              PatchStream.message(Array(bytes[start...].prefix(Self.patchMessageBytes))))
-          }
+          for part in PatchStream.parts(of: bytes) { try await transport.send(PatchStream.message(part)) }
         }
       }
     } catch {
