@@ -5,7 +5,7 @@ import Synchronization
 /// The caller's part in the opening of a session. Every call of the session runs it before any content travels.
 package struct Handshake: Sendable {
   /// How a session goes on after the peer's hello. A sender can only accept.
-  enum Verdict: Sendable {
+  package enum Verdict: Sendable {
     case accept
     /// Passes each part of the sender's outline to a function, which may block. The session leaves if operations come first.
     case acceptAfterOutline(@Sendable (ChangeOutline) throws -> Void)
@@ -14,10 +14,10 @@ package struct Handshake: Sendable {
   }
 
   /// Refuses the peer by throwing. It may receive the messages that follow the hello.
-  typealias Hook = @Sendable (Hello, any SyncTransport) async throws -> Verdict
+  package typealias Hook = @Sendable (Hello, any SyncTransport) async throws -> Verdict
 
-  struct Refusal: Error {
-    let hello: Hello
+  package struct Refusal: Error {
+    package let hello: Hello
   }
 
   /// Runs before a client opens the call on a connection.
@@ -33,7 +33,7 @@ package struct Handshake: Sendable {
   }
 
   /// A handshake in which `next` decides about each hello that this one accepts.
-  func followed(by next: @escaping Hook) -> Handshake {
+  package func followed(by next: @escaping Hook) -> Handshake {
     var handshake = self
     handshake.onHello = { [onHello] hello, transport in
       let verdict = try await onHello(hello, transport)
@@ -45,7 +45,7 @@ package struct Handshake: Sendable {
 
   /// Runs `body` with a handshake that also refuses each hello for which `isRefused` holds.
   /// - Returns: the refusal if it has ended the last session of `body`. Other errors are thrown.
-  func refusing<Value>(
+  package func refusing<Value>(
     where isRefused: @escaping @Sendable (Hello) -> Bool, _ body: (Handshake) async throws -> Value
   ) async throws -> Result<Value, Refusal> {
     let last = Mutex<Refusal?>(nil)

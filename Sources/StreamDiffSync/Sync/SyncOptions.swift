@@ -175,7 +175,7 @@ public final class SyncMeter: Sendable {
   func update(bytesInFlight: Int) { flight.store(bytesInFlight, ordering: .relaxed) }
 
   /// The peer's hello in the latest call. It describes the content that the session reads or replaces.
-  var peer: Hello? { latest.withLock { $0.hello } }
+  package var peer: Hello? { latest.withLock { $0.hello } }
   func update(peer: Hello?) { latest.withLock { $0 = (peer, peer?.deadlines) } }
 
   /// From the peer's latest hello or seal; `nil` if it has no deadlines.
@@ -201,7 +201,7 @@ public struct SyncReport: Sendable {
   public var plainBytes: Int
   public var payloadBytes: Int
   /// Whether the receiver's `Handshake` has ended the call before any write.
-  var hasLeft = false
+  package internal(set) var hasLeft = false
 }
 
 /// One StreamDiff session from hello to the end, over any transport: the server's handler and the client run the same
