@@ -315,7 +315,7 @@ def test_atomic_never_switches_to_an_unfinished_push(repo, dest, server, tmp_pat
         (["--repo", "r", "--interval", "1s"], "--interval needs --follow"),
         (["--repo", "r", "--at", "v1", "--follow"], "--follow cannot"),
         (["--repo", "r", "--server", "127.0.0.1:1"], "--server"),
-        (["--repo", "r", "--rate-max", "1MB"], "no effect with --repo"),
+        (["--repo", "r", "--level", "3"], "no effect with --repo"),
     ],
 )
 def test_flags_that_cannot_work_are_refused(dest, flags, message):
