@@ -85,24 +85,11 @@ struct RocksDBFileFormat {
 // MARK: MANIFEST
 
 extension RocksDBFileFormat {
-  private static let blockBytes = 32 << 10
-  private static let headBytes = 7
-
-  /// Checks the records of a MANIFEST, which lie in blocks of 32 KiB: `masked CRC32C of type and bytes u32 | length u16
-  /// | type u8 | bytes`, little-endian. The end of a block is zero if it is too short for a record's head.
   private func inspect(manifest bytes: [UInt8], at path: String) {
-    func integer(_ offset: Int, _ count: Int) -> UInt32 {
-      (0..<count).reduce(0) { $0 | UInt32(bytes[offset + $1]) << (8 * UInt32($1)) }
-    }
-    /// Whether the record at `offset` has a valid checksum if its length is `length`.
-    func isValid(_ offset: Int, length: Int) -> Bool {
-      let covered = bytes.span.extracting(offset + 6..<offset + Self.headBytes + length)
-      return CRC32C(covered.bytes) == CRC32C(masked: integer(offset, 4))
-    }
     var offset = 0
     while offset < bytes.count {
-      let left = Self.blockBytes - offset % Self.blockBytes
-      guard left >= Self.headBytes else {
+      let left = RocksDBLogFragment.blockBytes - offset % RocksDBLogFragment.blockBytes
+      guard left >= RocksDBLogFragment.headerBytes else {
         let end = min(offset + left, bytes.count)
         if bytes[offset..<end].contains(where: { $0 != 0 }) {
           damage(path, offset, "the end of a block is not zero")
@@ -113,16 +100,17 @@ extension RocksDBFileFormat {
       let torn = Finding(
         .note, path: path, offset: UInt64(offset),
         "an incomplete record, which the process was writing when it ended; it is ignored")
-      guard offset + Self.headBytes <= bytes.count else { return findings.add(torn) }
-      let length = Int(integer(offset + 4, 2))
-      let end = offset + Self.headBytes + length
+      guard let fragment = RocksDBLogFragment(in: bytes, at: offset, mayBeRecycled: false) else {
+        return findings.add(torn)
+      }
+      let end = fragment.payload.upperBound
       guard end <= bytes.count else {
         // Other records may follow one whose length is wrong, so every length that fits is tried.
-        let longest = min(bytes.count - offset, left) - Self.headBytes
-        let hasWrongLength = (0...longest).contains { isValid(offset, length: $0) }
+        let ends = fragment.payload.lowerBound...min(bytes.count, offset + left)
+        let hasWrongLength = ends.contains { fragment.isValid(in: bytes, endingAt: $0) }
         return hasWrongLength ? damage(path, offset, "the length of a record is wrong") : findings.add(torn)
       }
-      guard end - offset <= left, isValid(offset, length: length) else {
+      guard end - offset <= left, fragment.isValid(in: bytes) else {
         return damage(path, offset, "a record fails its checksum; what follows was not read")
       }
       offset = end

@@ -1,9 +1,7 @@
-import StreamDiffCore
-
 /// Tells damage in a RocksDB WAL file from the incomplete record that a crash or a running writer leaves at its end.
 ///
 /// RocksDB skips zeroed blocks, and takes a wrong length or any fault in a recycled file for the end of the file. It then returns
-/// an older state without an error. ``ForeignWALRecord`` describes the format.
+/// an older state without an error. `RocksDBLogFragment` describes the format.
 package struct ForeignWALCheck {
   package enum Verdict: Hashable, Sendable {
     case complete
@@ -13,14 +11,9 @@ package struct ForeignWALCheck {
     case damaged(offset: Int)
   }
 
-  private struct Fragment {
-    var type: UInt8
-    /// `nil` if the type has no file number.
-    var fileNumber: UInt32?
-    var end: Int
-  }
+  private typealias Fragment = RocksDBLogFragment
 
-  package static let blockBytes = 32 << 10
+  package static let blockBytes = RocksDBLogFragment.blockBytes
 
   private let fileNumber: UInt32
   private var offset = 0
@@ -46,13 +39,15 @@ package struct ForeignWALCheck {
       let fragment = Self.fragment(in: block, at: position)
       if let fragment, fragment.fileNumber == fileNumber || fragment.fileNumber == nil && !isRecycled {
         accept(fragment, at: offset + position)
-        position = fragment.end
+        position = fragment.payload.upperBound
       } else if let fragment, fragment.fileNumber != nil {
         // A record from the file's previous use.
         isRecycled = true
         firstInvalid = firstInvalid ?? offset + position
-        position = fragment.end
-      } else if Self.blockBytes - position < 11, block[position...].allSatisfy({ $0 == 0 }) {
+        position = fragment.payload.upperBound
+      } else if Self.blockBytes - position < Fragment.recycledHeaderBytes,
+        block[position...].allSatisfy({ $0 == 0 })
+      {
         return
       } else {
         if firstInvalid == nil {
@@ -75,17 +70,10 @@ package struct ForeignWALCheck {
   /// The fragment at `start`, if its checksum is valid.
   /// - Parameter end: overrides the length in the fragment's header.
   private static func fragment(in block: [UInt8], at start: Int, endingAt end: Int? = nil) -> Fragment? {
-    guard start + 7 <= block.count else { return nil }
-    let type = block[start + 6]
     // Types from 9 on describe the file: its compression, timestamp sizes and predecessor.
-    guard (1...11).contains(type) || type == 130 || type == 131 else { return nil }
-    let hasNumber = (5...8).contains(type) || type == 11 || type == 131
-    let payload = start + (hasNumber ? 11 : 7)
-    let end = end ?? payload + (Int(block[start + 4]) | Int(block[start + 5]) << 8)
-    guard payload <= end, end <= block.count else { return nil }
-    var header = LittleEndianReader(block[start..<payload])
-    guard header.u32() == CRC32C(block.span.extracting(start + 6..<end).bytes).masked else { return nil }
-    _ = header.take(3)
-    return Fragment(type: type, fileNumber: header.u32(), end: end)
+    guard let fragment = Fragment(in: block, at: start),
+      (1...11).contains(fragment.type) || fragment.type == 130 || fragment.type == 131
+    else { return nil }
+    return fragment.isValid(in: block, endingAt: end) ? fragment : nil
   }
 }

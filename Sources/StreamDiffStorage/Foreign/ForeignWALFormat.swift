@@ -1,11 +1,6 @@
 package import StreamDiffCore
 
-/// A record of a RocksDB WAL file. The file consists of 32 KiB blocks, and a record of one or more fragments within them:
-///
-///     masked CRC32C u32 | length u16 | type u8 | types 5 to 8 only: file number u32 | payload
-///
-/// Types 1 to 4 are a complete record and its first, middle and last fragment. Types 5 to 8 are the same in a recycled file. The
-/// checksum covers everything from the type on. The rest of a block that is too short for a header is padding.
+/// A record of a RocksDB WAL file, put together from its fragments (`RocksDBLogFragment`).
 package enum ForeignWALRecord: Hashable, Sendable {
   /// - Parameter end: the position in the given bytes after the record.
   case record([UInt8], end: Int)
@@ -13,9 +8,7 @@ package enum ForeignWALRecord: Hashable, Sendable {
   /// Not written yet, damaged, or compressed.
   case unreadable
 
-  private static let blockBytes = 32 << 10
-  private static let headerBytes = 7
-  private static let recycledHeaderBytes = 11
+  private typealias Fragment = RocksDBLogFragment
 
   /// - Parameter offset: where `bytes` begin in the file.
   package init(parsing bytes: [UInt8], at start: Int, offset: Int, fileNumber: UInt64) {
@@ -23,27 +16,23 @@ package enum ForeignWALRecord: Hashable, Sendable {
     var position = start
     self = .incomplete
     while position < bytes.count {
-      let rest = Self.blockBytes - (offset + position) % Self.blockBytes
-      var reader = LittleEndianReader(bytes[position...])
-      guard let checksum = reader.u32(), let length = reader.u16(), let type = reader.u8() else { return }
-      if rest < Self.headerBytes || rest < Self.recycledHeaderBytes && type == 0 {
+      let rest = Fragment.blockBytes - (offset + position) % Fragment.blockBytes
+      guard let fragment = Fragment(in: bytes, at: position) else { return }
+      if rest < Fragment.headerBytes || rest < Fragment.recycledHeaderBytes && fragment.type == 0 {
         position += rest
         continue
       }
-      let number = type > 4 ? reader.u32() : UInt32(truncatingIfNeeded: fileNumber)
-      guard let number, let fragment = reader.take(Int(length)) else { return }
-      let kind = type > 4 ? type - 4 : type
-      let crc = CRC32C(Array(bytes[position + 6..<fragment.endIndex]))
-      guard (1...4).contains(kind), (kind <= 2) == (payload == nil),
-        number == UInt32(truncatingIfNeeded: fileNumber),
-        checksum == crc.masked
+      guard fragment.payload.upperBound <= bytes.count else { return }
+      let kind = fragment.type > 4 ? fragment.type - 4 : fragment.type
+      guard (1...4).contains(kind), (kind <= 2) == (payload == nil), fragment.isValid(in: bytes),
+        fragment.fileNumber == nil || fragment.fileNumber == UInt32(truncatingIfNeeded: fileNumber)
       else {
         self = .unreadable
         return
       }
       if payload == nil { payload = [] }
-      payload?.append(contentsOf: fragment)
-      position = fragment.endIndex
+      payload?.append(contentsOf: bytes[fragment.payload])
+      position = fragment.payload.upperBound
       if kind == 1 || kind == 4 {
         self = .record(payload ?? [], end: position)
         return
