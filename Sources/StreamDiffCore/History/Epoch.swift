@@ -18,8 +18,6 @@ public struct EpochID: RandomID {
 ///
 ///     keyspace ".epoch.ID" | session ID | fence: the first index | writer "term TERM after PREVIOUS"
 package struct Epoch: Hashable, Sendable {
-  private static let prefix = ".epoch."
-
   package let id: EpochID
   package let start: LogIndex
   let term: Term
@@ -28,7 +26,7 @@ package struct Epoch: Hashable, Sendable {
 
   /// - Returns: `nil` for the writer of an ordinary keyspace.
   init?(_ writer: KeyspaceWriter, of keyspace: KeyspaceName) {
-    guard keyspace.description.hasPrefix(Self.prefix) else { return nil }
+    guard DisguisedRecord.epoch.reserves(keyspace) else { return nil }
     let id = EpochID(high: writer.session.high, low: writer.session.low)
     let words = writer.name.split(separator: " ")
     guard keyspace == id.keyspace, words.count == 4, words[0] == "term", words[2] == "after",
@@ -67,16 +65,9 @@ package struct Epoch: Hashable, Sendable {
 
   /// The command that removes this epoch from the state.
   var removal: Command { .leave(WriterLeave(id.keyspace, session: id.session, fence: start)) }
-
-  fileprivate static func keyspace(of id: EpochID) -> KeyspaceName {
-    guard let name = KeyspaceName(prefix + id.description) else {
-      preconditionFailure("epoch \(id) does not make a keyspace name")
-    }
-    return name
-  }
 }
 
 extension EpochID {
-  fileprivate var keyspace: KeyspaceName { Epoch.keyspace(of: self) }
+  fileprivate var keyspace: KeyspaceName { DisguisedRecord.epoch.name(self) }
   fileprivate var session: SessionID { SessionID(high: high, low: low) }
 }

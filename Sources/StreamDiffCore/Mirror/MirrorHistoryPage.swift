@@ -16,7 +16,7 @@ package struct MirrorHistoryPage: Hashable, Sendable {
   package init() {}
 
   package static func key(of id: UInt32) -> ControlKey {
-    ControlKey(kind: .zones, keyspace: KeyspaceName(".mirror-history.\(id / consecutiveIDs % count)"))
+    ControlKey(kind: .zones, keyspace: DisguisedRecord.mirrorHistory.name(id / consecutiveIDs % count))
   }
 
   package subscript(id: UInt32) -> MirrorHistory? { histories[id] }

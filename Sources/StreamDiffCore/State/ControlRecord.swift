@@ -3,7 +3,7 @@ public struct ControlKey: Hashable, Comparable, Sendable {
   public enum Kind: UInt8, CaseIterable, Sendable {
     case mirror = 1
     case migration = 2
-    /// Without a keyspace, the drained zones. With one, a `MirrorHistoryPage`.
+    /// Without a keyspace, the drained zones. With one, a `DisguisedRecord`.
     case zones = 3
   }
 

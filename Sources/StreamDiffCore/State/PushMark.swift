@@ -19,8 +19,6 @@ public enum PushState: UInt8, Hashable, Sendable {
 ///
 ///     keyspace ".unfinished.SHA-256 OF THE NAME" | any session | fence: the entry that last set it | writer: the name
 package struct PushMark: Hashable, Sendable {
-  private static let prefix = ".unfinished."
-
   package let keyspace: KeyspaceName
   package let record: KeyspaceWriter
 
@@ -31,7 +29,7 @@ package struct PushMark: Hashable, Sendable {
 
   /// - Returns: `nil` for any other writer record.
   init?(_ writer: KeyspaceWriter, of name: KeyspaceName) {
-    guard name.description.hasPrefix(Self.prefix), let keyspace = KeyspaceName(writer.name),
+    guard DisguisedRecord.pushMark.reserves(name), let keyspace = KeyspaceName(writer.name),
       name == Self.recordName(of: keyspace)
     else { return nil }
     self.keyspace = keyspace
@@ -40,10 +38,7 @@ package struct PushMark: Hashable, Sendable {
 
   /// The name under which a keyspace's mark is stored. It is a hash, because a prefix would make long names too long.
   package static func recordName(of keyspace: KeyspaceName) -> KeyspaceName {
-    guard let name = KeyspaceName("\(prefix)\(SHA256.digest(Array(keyspace.description.utf8)))") else {
-      preconditionFailure("the mark of \(keyspace) does not make a keyspace name")
-    }
-    return name
+    DisguisedRecord.pushMark.name(SHA256.digest(Array(keyspace.description.utf8)))
   }
 
   /// The commands that set a mark, or renew it so that an earlier `removal` has no effect. The keyspace is marked after them

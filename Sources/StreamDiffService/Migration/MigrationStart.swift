@@ -21,6 +21,9 @@ struct MigrationStart {
   func run() async throws -> MigrationStatus {
     let plan = try checkedPlan()
     let record = keyspace.record
+    if record == nil, let reason = DisguisedRecord.refusal(of: keyspace.name) {
+      throw GRPCStatus(.failedPrecondition, reason)
+    }
     if let record, record.suspension == nil, plan == record.plan, !request.isDryRun {
       return host.status(of: keyspace.name, record)
     }

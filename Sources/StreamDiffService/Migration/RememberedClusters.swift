@@ -8,10 +8,9 @@ import StreamDiffStores
 /// The record has the kind `zones` and a name derived from the store's address. Release 0.2.0 stores such a record and
 /// includes it in the group root, but never reads it.
 extension MigrationEnvironment {
-  private static let namePrefix = ".cluster-nodes."
-
   private static func key(of address: String) -> ControlKey {
-    ControlKey(kind: .zones, keyspace: KeyspaceName("\(namePrefix)\(CRC32C(Array(address.utf8)).rawValue)"))
+    ControlKey(
+      kind: .zones, keyspace: DisguisedRecord.clusterNodes.name(CRC32C(Array(address.utf8)).rawValue))
   }
 
   private var keysInUse: Set<ControlKey> {
@@ -42,7 +41,7 @@ extension MigrationEnvironment {
   func forgetUnusedClusters() async {
     let controls = replica.store.controls
     for (key, value) in controls.records(of: .zones) {
-      guard let name = key.keyspace, name.description.hasPrefix(Self.namePrefix), !keysInUse.contains(key),
+      guard let name = key.keyspace, DisguisedRecord.clusterNodes.reserves(name), !keysInUse.contains(key),
         controls.migration(of: name) == nil
       else { continue }
       _ = try? await replica.propose(.control(ControlUpdate(key: key, expected: value, value: nil)))

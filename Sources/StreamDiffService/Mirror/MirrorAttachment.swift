@@ -25,6 +25,7 @@ struct MirrorAttachment: Sendable {
     self.start = start
     kind = origin.kind
     var state = try await host.state(of: start.keyspace)
+    try host.replica.checkCreation(of: start.keyspace)
     identity = state.identity
     report.isVersioned = isAtomic || host.replica.store.isVersioned(keyspace)
     state = try await host.undoingExpiry(in: state, of: keyspace, copying: origin)

@@ -1,5 +1,7 @@
+import StreamDiffCore
 package import StreamDiffReplica
 package import StreamDiffStorage
+import StreamDiffWire
 
 extension StorageError: ClientFailureConvertible {
   package var clientFailure: ClientFailure {
@@ -13,4 +15,14 @@ extension StorageError: ClientFailureConvertible {
 
 extension ReplicaError: ClientFailureConvertible {
   package var clientFailure: ClientFailure { ClientFailure(isDamage ? .verification : .failed, detail) }
+}
+
+extension Replica {
+  /// Refuses a write that would create a keyspace with a reserved name. One that an earlier release created stays usable.
+  func checkCreation(of name: KeyspaceName) throws(GRPCStatus) {
+    guard let reason = DisguisedRecord.refusal(of: name),
+      store.keyspace(named: name.deadlinesOwner ?? name) == nil
+    else { return }
+    throw GRPCStatus(.failedPrecondition, reason)
+  }
 }

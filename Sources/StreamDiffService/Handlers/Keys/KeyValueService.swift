@@ -232,6 +232,7 @@ public final class KeyValueService: Sendable {
     _ operation: Operation, to target: WriteTarget, _ call: UnaryCall,
     completion: @escaping @Sendable (WriteResult) throws -> Void
   ) throws {
+    if operation.change != .delete { try replica.checkCreation(of: target.keyspace) }
     let batch = try target.batch(of: operation)
     if try routeToOwner(operation, as: batch, after: nil, call, target.method, completion: completion) {
       return

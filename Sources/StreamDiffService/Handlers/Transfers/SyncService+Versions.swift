@@ -12,6 +12,7 @@ extension SyncService {
     ordinary: () async throws -> Void
   ) async throws {
     if hello.isCompareOnly { return try await ordinary() }
+    try replica.checkCreation(of: hello.keyspace)
     if hello.publish?.needsVersions == true || replica.store.isVersioned(hello.keyspace) {
       guard !hello.carriesDeadlines else { throw SyncProtocolError(.version(hello.keyspace, .deadlines)) }
       return try await receiveAtomically(hello, transport, meter, tuning)
