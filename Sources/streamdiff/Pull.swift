@@ -170,11 +170,11 @@ struct Pull: AsyncParsableCommand {
       if result.skippedCount > 0 { throw Exit.partial }
       if result.deployed?.activationFailure != nil { throw Exit.failed }
     } catch {
-      if server.json, let refusal = error as? ClientFailure, refusal.hasUnfinishedPush {
+      if server.json, let refusal = error as? ClientFailure, refusal.cause == .unfinishedPush {
         print(DeploymentOutput.json(refusal: refusal).text)
       }
       if flags.follow, !flags.waitForKeyspace, let failure = error as? ClientFailure,
-        failure.isMissingKeyspace
+        failure.cause == .missing, repository.repo == nil
       {
         Output.complain("\(failure.detail); --wait-for-keyspace waits for its first push")
         throw Exit.code(of: failure)

@@ -251,7 +251,7 @@ def test_mass_deletions_stop_the_push(tmp_path, server, source):
         with stopped(push):
             for folder in "abc":
                 shutil.rmtree(source / folder)
-        assert push.process.wait(90) == 5
+        await_message(push, "waiting up to 1m for SOURCE")
     assert own_status(server)["root"] == push.lines()[0]["root"]
     with following(tmp_path, server, "push", write_tree(source, FILES), "--stop-on-mass-deletion") as push:
         for folder in "ab":

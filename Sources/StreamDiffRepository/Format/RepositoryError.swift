@@ -1,3 +1,4 @@
+import StreamDiffCore
 package import StreamDiffSync
 
 /// A failure that concerns a repository's content or keys. `detail` names the cause and the remedy.
@@ -34,7 +35,7 @@ extension RepositoryError: ClientFailureConvertible {
     case .stale: ClientFailure(.verification, detail, isTransient: true)
     case .unsupported, .refused: ClientFailure(.refused, detail)
     case .conflict: ClientFailure(.refused, detail, reason: .conflict)
-    case .notFound: ClientFailure(.failed, detail)
+    case .notFound: ClientFailure(.failed, detail).caused(by: .missing)
     case .outcomeUnknown: ClientFailure(.unknown, detail, isTransient: true)
     }
   }

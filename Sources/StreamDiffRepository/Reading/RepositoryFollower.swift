@@ -3,9 +3,6 @@ package import StreamDiffSync
 import StreamDiffTransport
 
 /// Polls the head of a repository, and pulls when a keyspace has a new state or the destination is edited.
-///
-/// It fails at once until a round has worked, so that a wrong address or key is noticed. Afterwards it outlasts whatever
-/// the storage does wrong, because caches serve stale objects and operators repair damage.
 package struct RepositoryFollower {
   /// What decides whether a version needs a round.
   private struct Content: Equatable {
@@ -41,13 +38,9 @@ package struct RepositoryFollower {
   private var nextPoll = ContinuousClock.now
   /// The storage's counters before the latest poll, which belongs to the round that it causes.
   private var counts = StorageCounts()
-  /// The content of the latest round, and when to repeat that round if it has left the destination different.
-  private var attempted: (content: Content, retry: ContinuousClock.Instant?)?
-  /// For skipped files, a failed activation, a full disk and damage. The cause may be permanent.
-  private var backoff = Backoff(from: .seconds(1), to: .seconds(60))
+  /// The content of the latest round, and whether that round has made the destination equal to it.
+  private var attempted: (content: Content, isSettled: Bool)?
   private var unfinishedSince: ContinuousClock.Instant?
-  private var hasWorked = false
-  private var lastWarning: String?
 
   package init(
     _ pull: RepositoryPull, to destination: TransferLocation, options: PullOptions,
@@ -65,74 +58,62 @@ package struct RepositoryFollower {
   /// - Parameter onRound: takes the result of each round, unless it has only undone local edits.
   /// - Throws: `ClientFailure`, for example from the deletion guard.
   package mutating func run(onRound: (RepositoryPull.Result) -> Void) async throws {
-    var settled: Content?
-    while true {
-      let choice = try await waitUntilDue()
+    let loop = FollowLoop(.repositoryPull, warn: observer.warn)
+    if waitsForKeyspace { loop.policy.expected.insert(.missing) }
+    try await loop.run(waitingFirst: true) {
+      guard let choice else { preconditionFailure("a round is due only for a version") }
       try await beforeRound()
       await watched.roundBegins()
-      let before = settled.take()
+      let isRepair = attempted.map { $0 == (Content(choice), true) } ?? false
       do {
-        let result = try await round(of: choice)
-        if attempted?.retry == nil { settled = Content(choice) }
-        noteSuccess()
-        if before != nil, before == settled {
-          watched.report(repair: result.pulled)
-        } else {
-          watched.report(editsIn: result.pulled, options)
-          onRound(result)
-        }
-      } catch let failure as ClientFailure where failure.hasUnfinishedPush {
-        attempted = (Content(choice), nil)
-        noteSuccess()
-        hasWorked = true
-        observer.warn(failure.detail)
+        let stored = pull.open(choice, reusing: indexes, since: counts)
+        defer { indexes = stored.reusableContent }
+        let result = try await pull.pull(stored, to: destination, options, observer, counts)
+        let isComplete = result.pulled.outcome == .complete
+        attempted = (Content(choice), isComplete)
+        watched.roundEnded(result.pulled, options, isRepair: isRepair && isComplete)
+        if !isRepair || !isComplete { onRound(result) }
+        return result.pulled.outcome
       } catch {
-        attempted = (Content(choice), .now + backoff.next())
-        do { try outlast(error) } catch  where before == Content(choice) && !Task.isCancelled {
-          (attempted, settled) = ((Content(choice), nil), before)
-          watched.report(failedRepair: ClientFailure(error))
+        let failure = ClientFailure(error)
+        guard isRepair, loop.ends(at: failure), !Task.isCancelled else {
+          attempted = (Content(choice), isRepair && failure.cause == .destinationLocked)
+          throw failure
         }
+        watched.report(failedRepair: failure)
+        return .complete
       }
+    } waitForChange: {
+      try await waitUntilDue(retrying: $0.map { .now + $0 }, loop)
     }
   }
 
-  private mutating func round(of choice: RepositoryPull.Choice) async throws -> RepositoryPull.Result {
-    if attempted?.content != Content(choice) { backoff.reset() }
-    let stored = pull.open(choice, reusing: indexes, since: counts)
-    defer { indexes = stored.reusableContent }
-    let result = try await pull.pull(stored, to: destination, options, observer, counts)
-    watched.roundEnded(result.pulled)
-    let isIncomplete = result.pulled.hasSkippedFiles || result.pulled.deployed?.activationFailure != nil
-    if !isIncomplete { backoff.reset() }
-    attempted = (Content(choice), isIncomplete ? .now + backoff.next() : nil)
-    hasWorked = true
-    return result
-  }
-
-  // MARK: Between rounds
-
-  private mutating func waitUntilDue() async throws -> RepositoryPull.Choice {
-    let isEdited = AsyncCondition(false)
-    return try await withThrowingTaskGroup(of: Void.self) { group in
+  /// - Parameter retry: when to repeat a round that has left the destination different.
+  private mutating func waitUntilDue(retrying retry: ContinuousClock.Instant?, _ loop: FollowLoop)
+    async throws
+  {
+    let edit = AsyncCondition(false)
+    try await withThrowingTaskGroup(of: Void.self) { group in
       defer { group.cancelAll() }
       group.addTask { [watched] in
         try await watched.waitForEdit()
-        isEdited.update { $0 = true }
+        edit.update { $0 = true }
       }
       while true {
-        try await withDeadline(nextPoll) { try await isEdited.waitUnlessCancelled { $0 ? true : nil } }
+        try await withDeadline(nextPoll) { try await edit.waitUnlessCancelled { $0 ? true : nil } }
         counts = pull.repository.store.meter.counts
-        if isEdited.withLock({ exchange(&$0, with: false) }) {
-          attempted?.retry = .now
-        } else {
+        let isEdited = edit.withLock { exchange(&$0, with: false) }
+        if !isEdited {
           nextPoll = .now + interval * .random(in: Self.jitter)
-          do { try await poll() } catch {
-            try outlast(error)
-            continue
-          }
+          try await poll()
         }
-        if let choice, isDue(choice) { return choice }
-        if attempted?.retry == nil { noteSuccess() }
+        guard let choice else { continue }
+        let mustWait = waits(for: choice.keyspace)
+        guard let attempted, attempted.content == Content(choice) else {
+          if mustWait { continue } else { return }
+        }
+        if isEdited || !attempted.isSettled && retry.map({ $0 <= .now }) == true { return }
+        if attempted.isSettled { loop.succeeded() }
       }
     }
   }
@@ -152,12 +133,6 @@ package struct RepositoryFollower {
     pull.keyspace = choice?.keyspace.name
   }
 
-  private mutating func isDue(_ choice: RepositoryPull.Choice) -> Bool {
-    let mustWait = waits(for: choice.keyspace)
-    guard let attempted, attempted.content == Content(choice) else { return !mustWait }
-    return attempted.retry.map { $0 <= .now } ?? false
-  }
-
   /// Whether to wait for a later version, because a backup has caught a push halfway. An atomic pull refuses that anyway.
   private mutating func waits(for keyspace: RepositoryManifest.Keyspace) -> Bool {
     guard keyspace.hasUnfinishedPush, options.deployment == nil, options.wait > .zero else {
@@ -170,27 +145,5 @@ package struct RepositoryFollower {
       "keyspace \(keyspace.name) has an unfinished push: waiting up to \(TimeSpan(options.wait)) for a later version"
     )
     return true
-  }
-
-  // MARK: Failures
-
-  /// Warns once of each failure that may pass.
-  /// - Throws: any other failure.
-  private mutating func outlast(_ error: any Error) throws {
-    try Task.checkCancellation()
-    let failure = ClientFailure(error)
-    let isMissing = (error as? RepositoryError)?.code == .notFound
-    // The storage may also deny access for a while, for example until credentials are renewed.
-    let mayPass =
-      isMissing || error is ObjectStoreError || failure.isResumable || failure.isOutOfSpace
-      || failure.kind == .verification || failure.kind == .unreachable
-    guard hasWorked && mayPass || waitsForKeyspace && isMissing else { throw failure }
-    if exchange(&lastWarning, with: failure.detail) != failure.detail {
-      observer.warn("\(failure.detail); trying again")
-    }
-  }
-
-  private mutating func noteSuccess() {
-    if lastWarning.take() != nil { observer.warn("the transfer works again") }
   }
 }

@@ -53,12 +53,13 @@ package struct ObjectStoreError: ClientFailureConvertible, Equatable, CustomStri
     switch code {
     case .missing, .tooLarge, .truncated: ClientFailure(.verification, detail)
     case .preconditionFailed: ClientFailure(.refused, detail, reason: .conflict)
-    case .denied, .unsupported: ClientFailure(.refused, detail)
     case .unavailable: ClientFailure(mayBeMissing ? .verification : .refused, detail, isTransient: true)
     case .intercepted: ClientFailure(.failed, detail, isTransient: true)
+    case .denied: ClientFailure(.refused, detail).caused(by: .storageDenied)
+    case .unsupported: ClientFailure(.refused, detail).caused(by: .storageUnsupported)
     case .transient: ClientFailure(.unreachable, detail, isTransient: true)
     case .outcomeUnknown: ClientFailure(.unknown, detail, isTransient: true)
-    case .full, .failed: ClientFailure(.failed, detail)
+    case .full, .failed: ClientFailure(.failed, detail).caused(by: .storageFailed)
     }
   }
 }

@@ -1,5 +1,6 @@
 import StreamDiffCore
 package import StreamDiffSync
+import StreamDiffTransport
 
 /// Runs the rounds of a backup: tries again after outages, reports to the group, and prunes in between.
 package struct BackupRunner {
@@ -12,6 +13,7 @@ package struct BackupRunner {
   private let pruner: Pruner?
   private let warn: @Sendable (String) -> Void
   private var hasFailedToReport = false
+  private var nextPrune = ContinuousClock.now
 
   package var onBackup: (BackupResult) -> Void = { _ in }
   package var onPrune: (PruneResult) -> Void = { _ in }
@@ -37,58 +39,39 @@ package struct BackupRunner {
   package mutating func follow(every interval: Duration) async throws {
     var began = ContinuousClock.now
     try await firstRound(every: interval)
-    var nextPrune = began
-    var outage: (since: ContinuousClock.Instant, reason: String)?
-    var backoff = Backoff(from: min(interval, .seconds(1)), to: max(min(interval, .seconds(60)), .seconds(5)))
-    var random = SystemRandomNumberGenerator()
-    var sawDamage = false
-    while true {
-      if outage == nil, .now >= nextPrune {
-        do { try await prune() } catch {
-          try Task.checkCancellation()
-          warn("the prune failed, and backups continue: \(ClientFailure(error).detail)")
-        }
-        nextPrune = .now + min(interval * Self.pruneRounds, Self.longestPrunePeriod)
-      }
-      try await Task.sleep(until: outage == nil ? began + interval : .now + backoff.next(using: &random))
+    let pauses = Backoff(from: min(interval, .seconds(1)), to: max(min(interval, .seconds(60)), .seconds(5)))
+    let loop = FollowLoop(.backup, pauses: pauses, warn: warn)
+    loop.recovery = { "the backup is current again after \($0) s" }
+    loop.succeeded()
+    try await loop.run(waitingFirst: true) {
+      // The uploads may have failed for lack of the space that a prune frees.
+      if !loop.policy.attempts.isEmpty { try await pruneIfDue(every: interval) }
       began = .now
-      do {
-        try await round(every: interval)
-        if let since = outage.take()?.since {
-          warn("the backup is current again after \(Int(since.duration(to: .now).seconds)) s")
-        }
-        backoff.reset()
-        sawDamage = false
-      } catch {
-        let failure = try await report(error, every: interval)
-        if failure.kind == .refused, !failure.isResumable { throw failure }
-        // A directory that was mounted again just after a round failed looks damaged once, so the next round must agree.
-        let isDamage = await isDamage(failure)
-        if isDamage, sawDamage { throw failure }
-        sawDamage = isDamage
-        if outage?.reason != failure.detail { warn("the backup failed: \(failure.detail); trying again") }
-        outage = (outage?.since ?? began, failure.detail)
-      }
+      try await round(every: interval)
+      return .complete
+    } waitForChange: { _ in
+      try await pruneIfDue(every: interval)
+      try await Task.sleep(until: began + interval)
+    } classify: { error in
+      let failure = ClientFailure(error)
+      await tellGroup { try await $0.failed(failure.detail, every: interval) }
+      if loop.policy.attempts.isEmpty { nextPrune = .now }
+      // A directory that is not mounted has no head at all.
+      guard failure.cause == .damage, await !backup.writer.canReachHead() else { return failure }
+      return failure.caused(by: .storageFailed)
     }
   }
 
-  /// Damage needs an operator, as a refusal does. Anything else may pass, such as a full disk or a directory that is not mounted.
-  private func isDamage(_ failure: ClientFailure) async -> Bool {
-    guard failure.kind == .verification, !failure.isResumable else { return false }
-    return await backup.writer.canReachHead()
-  }
-
+  /// A failure is not reported to the group: a mistyped URL must not leave an alarm behind.
   private mutating func firstRound(every interval: Duration?) async throws {
     var backoff = Backoff.reconnect
-    var random = SystemRandomNumberGenerator()
     while true {
-      do { return try await round(every: interval) } catch {
-        // The storage's requests have been repeated already.
-        guard (error as? ClientFailure)?.isTransient == true, !backoff.isExhausted else {
-          throw try await report(error, every: interval)
-        }
+      // The storage's requests have been repeated already.
+      do { return try await round(every: interval) } catch let failure as ClientFailure
+        where failure.isTransient && !backoff.isExhausted
+      {
+        try await backoff.wait()
       }
-      try await Task.sleep(for: backoff.next(using: &random))
     }
   }
 
@@ -98,15 +81,6 @@ package struct BackupRunner {
       try await $0.current(through: result.index, age: .now - result.readAt, every: interval)
     }
     onBackup(result)
-  }
-
-  private mutating func report(_ error: any Error, every interval: Duration?) async throws -> ClientFailure {
-    try Task.checkCancellation()
-    let failure = ClientFailure(error)
-    // A single run shows its failure to whoever started it. A mistyped URL must not leave an alarm behind.
-    guard backup.hasSucceeded else { return failure }
-    await tellGroup { try await $0.failed(failure.detail, every: interval) }
-    return failure
   }
 
   private mutating func tellGroup(_ send: (RepositoryBackupReporter) async throws -> Void) async {
@@ -119,8 +93,18 @@ package struct BackupRunner {
     }
   }
 
+  private mutating func pruneIfDue(every interval: Duration) async throws {
+    guard .now >= nextPrune else { return }
+    do { try await prune() } catch {
+      try Task.checkCancellation()
+      warn("the prune failed, and backups continue: \(ClientFailure(error).detail)")
+    }
+    nextPrune = .now + min(interval * Self.pruneRounds, Self.longestPrunePeriod)
+  }
+
   private func prune() async throws {
     guard let pruner else { return }
+    if backup.writer.remembered == nil { _ = try await backup.writer.read() }
     try await backup.writer.maintain { catalog, now in
       let result = try await pruner.prune(catalog, now: now, onlyIfDue: true)
       if result.changedHead { onPrune(result) }

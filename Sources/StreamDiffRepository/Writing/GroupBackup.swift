@@ -58,7 +58,6 @@ extension ViewClient: BackupSource {
 package final class GroupBackup: Sendable {
   private struct State {
     var options: BackupOptions
-    var hasSucceeded = false
     /// The keyspaces of whose omitted tags the backup has warned.
     var withOmittedTags: Set<KeyspaceName> = []
     /// The last point at which the server still had the content of a version.
@@ -79,8 +78,6 @@ package final class GroupBackup: Sendable {
     self.observer = observer
     state = Mutex(State(options: options))
   }
-
-  var hasSucceeded: Bool { state.withLock { $0.hasSucceeded } }
 
   private var address: RepositoryAddress { writer.repository.store.address }
 
@@ -105,7 +102,6 @@ package final class GroupBackup: Sendable {
     state.withLock { state in
       state.options.acceptsNewHistory = false
       state.options.isFull = false
-      state.hasSucceeded = true
     }
     let after = meter.counts
     result.requests = after.requests - before.requests

@@ -57,24 +57,18 @@ package final class RocksDBSource: ExternalSource {
 
   /// Calls `push` now and after every change, until the task is cancelled.
   package func follow(_ push: () async throws -> PushResult) async throws {
-    var outage = FollowOutage(warn: warn)
-    while true {
-      do {
-        if try await push().stillDiffers { state.withLock { $0.needsAudit = true } }
-        outage.succeeded()
-        repeat { try await Task.sleep(for: Self.pollInterval) } while try await !hasChanged()
-      } catch {
-        if (error as? StorageError)?.code == .damaged { throw error }
-        var failure = ClientFailure(error)
-        // The primary may have removed a file, or changed entries outside the WAL.
-        if failure.kind == .verification || failure.reason == .sourceChanged
-          || (error as? StorageError)?.code == .io
-        {
-          state.withLock { $0.tree = nil }
-          failure = ClientFailure(failure.kind, failure.detail, isTransient: true)
-        }
-        try await outage.wait(after: failure)
-      }
+    try await FollowLoop(.databasePush, warn: warn).run {
+      if try await push().stillDiffers { state.withLock { $0.needsAudit = true } }
+      return .complete
+    } waitForChange: { _ in
+      repeat { try await Task.sleep(for: Self.pollInterval) } while try await !hasChanged()
+    } classify: { error in
+      let (failure, code) = (ClientFailure(error), (error as? StorageError)?.code)
+      // The primary may have removed a file, or changed entries outside the WAL.
+      guard code != .damaged, failure.kind == .verification || failure.reason == .sourceChanged || code == .io
+      else { return failure }
+      state.withLock { $0.tree = nil }
+      return failure.caused(by: .mismatch)
     }
   }
 

@@ -1,4 +1,4 @@
-import StreamDiffCore
+package import StreamDiffCore
 import StreamDiffTransport
 import StreamDiffWire
 
@@ -39,19 +39,8 @@ public struct ClientFailure: Error, Hashable, Sendable, CustomStringConvertible 
   /// Whether another attempt may succeed.
   public let isTransient: Bool
   public let reason: Reason?
-  /// Whether a continuous transfer (a watch, a mirror or `--follow`) tries again. Besides transient failures, it outlasts
-  /// those that last too long for a single command to wait, such as a server's full disk.
-  package private(set) var isResumable: Bool
-  /// Whether a disk of this machine is full.
-  package private(set) var isOutOfSpace = false
-  /// Whether an atomic pull refused the content of an unfinished push.
-  package internal(set) var hasUnfinishedPush = false
-  /// Whether an atomic pull refused content because the server cannot tell whether a push is unfinished.
-  var hasUnknownPushState = false
-  /// Whether a push could not read its source, or an atomic one could not read all of it.
-  var concernsSource = false
-  /// Whether `kind(of:)` has found no such keyspace.
-  package internal(set) var isMissingKeyspace = false
+  /// What `FollowPolicy` decides by.
+  package private(set) var cause: FailureCause
   /// Whether the call was answered with UNAVAILABLE, which a failed connection is not.
   private(set) var isDeclined = false
 
@@ -62,8 +51,27 @@ public struct ClientFailure: Error, Hashable, Sendable, CustomStringConvertible 
 
   public init(_ kind: Kind, _ detail: String, isTransient: Bool = false, reason: Reason? = nil) {
     (self.kind, self.detail, self.isTransient, self.reason) = (kind, detail, isTransient, reason)
-    isResumable = isTransient
+    cause =
+      switch (kind, reason) {
+      case (.verification, _): isTransient ? .mismatch : .damage
+      case _ where isTransient: .outage
+      case (_, .tooManyDeletions): .deletionGuard
+      case (_, .busy): .busy
+      case (_, .sourceChanged): .source
+      case (.unreachable, _): .storageFailed
+      case (.refused, _): .refusal
+      default: .other
+      }
   }
+
+  package func caused(by cause: FailureCause) -> Self {
+    var failure = self
+    failure.cause = cause
+    return failure
+  }
+
+  /// Whether the failure is transient, or passes but lasts too long for a single command to wait, such as a server's full disk.
+  var isResumable: Bool { cause == .outage || cause == .mismatch }
 
   public var description: String { detail }
 
@@ -83,13 +91,14 @@ public struct ClientFailure: Error, Hashable, Sendable, CustomStringConvertible 
     case let error as ClientFailure: self = error
     case let error as RPCError:
       self.init(rpc: error)
-      if Self.resumableCodes.contains(error.status.code) { isResumable = true }
+      if Self.resumableCodes.contains(error.status.code) { cause = .outage }
       if case .status(let status, _) = error { isDeclined = status.code == .unavailable }
     case let error as GRPCStatus: self.init(status: error)
     case let error as FileError:
       let isRefusal = error.code == .tooLarge || error.code == .refused
       self.init(isRefusal ? .refused : .failed, "\(error)")
-      isOutOfSpace = error.code == .noSpace
+      if error.code == .noSpace { cause = .diskFull }
+      if error.isLocked { cause = .destinationLocked }
     case let error as SyncLocalError: self.init(sync: error)
     case let error as SyncProtocolError: self.init(sync: error)
     case let error as any ClientFailureConvertible: self = error.clientFailure
@@ -139,6 +148,7 @@ public struct ClientFailure: Error, Hashable, Sendable, CustomStringConvertible 
     case .tooManyDeletions:
       self.init(
         .refused, "\(error.detail); --delete-anyway allows it", reason: .tooManyDeletions)
+      if error.spansRounds { cause = .refusal }
     case .sourceChanged: self.init(.failed, error.detail, reason: .sourceChanged)
     case .sourceFailed, .sinkFailed, .inTheWay: self.init(.failed, error.detail)
     }

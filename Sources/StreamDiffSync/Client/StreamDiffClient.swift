@@ -275,9 +275,7 @@ public final class StreamDiffClient: Sendable {
     guard let kind = keyspaces.first(where: { $0.name == keyspace.description })?.kind else {
       // The status omits keyspaces that the caller may not read. A read tells the two cases apart.
       if tls != nil { _ = try await get([0], in: keyspace) }
-      var failure = ClientFailure(.failed, "there is no keyspace \(keyspace)")
-      failure.isMissingKeyspace = true
-      throw failure
+      throw ClientFailure(.failed, "there is no keyspace \(keyspace)").caused(by: .missing)
     }
     return kind
   }

@@ -36,6 +36,14 @@ public struct FileError: Error, Equatable, Sendable, CustomStringConvertible {
 
   public var description: String { path.map { "\($0): \(detail)" } ?? detail }
 
+  var isLocked: Bool { code == .refused && errorNumber == EWOULDBLOCK }
+
+  static func locked(_ path: String) -> FileError {
+    var error = FileError(.refused, path: path, "another pull writes to it; wait until it is over")
+    error.errorNumber = EWOULDBLOCK
+    return error
+  }
+
   /// Makes the error of a system call that has just failed, from `errno`.
   package static func system(_ call: @autoclosure () -> String, path: @autoclosure () -> String) -> FileError
   {

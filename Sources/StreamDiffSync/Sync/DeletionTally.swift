@@ -42,9 +42,11 @@ package final class DeletionTally: Sendable {
     let finding =
       "the source has lost \(loss.deleted) of \(loss.peak) \(noun) within \(TimeSpan(Self.window))"
     guard !stops else {
-      throw SyncLocalError(
+      var error = SyncLocalError(
         .tooManyDeletions(count: loss.deleted, of: loss.peak),
         "\(finding), so --stop-on-mass-deletion keeps the \(before) that the copy still has")
+      error.spansRounds = true
+      throw error
     }
     // The next warning needs another loss of more than half.
     recent.withLock { $0 = MassDeletionGuard(window: Self.window) }

@@ -21,6 +21,8 @@ public struct SyncLocalError: Error, Hashable, Sendable, CustomStringConvertible
 
   public let code: Code
   public let detail: String
+  /// Whether `.tooManyDeletions` counts those of earlier rounds too, which no later round can undo.
+  var spansRounds = false
 
   public init(_ code: Code, _ detail: String) { (self.code, self.detail) = (code, detail) }
 

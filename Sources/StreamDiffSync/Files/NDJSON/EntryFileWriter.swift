@@ -86,7 +86,7 @@ struct EntryFileWriter: Sendable {
     let isLocked = flock(descriptor, LOCK_EX | LOCK_NB) == 0
     // Without a name: another pull has just renamed it.
     guard isLocked, try file.status(path: temporaryPath).st_nlink == 1, ftruncate(descriptor, 0) == 0 else {
-      throw FileError(.refused, path: path, "another pull writes to it; wait until it is over")
+      throw .locked(path)
     }
     return file
   }

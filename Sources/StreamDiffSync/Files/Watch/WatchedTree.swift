@@ -91,6 +91,12 @@ package final class WatchedTree: Sendable {
     return try await scan(location, kept.options, meter: ScanMeter())
   }
 
+  /// Scans again, and returns whether anything was written since the last scan. New directories are watched only from now on.
+  func hasChanged() async throws -> Bool {
+    let (hasEvents, before) = (hasPendingChanges, state.withLock { $0.kept?.scan.scan.content.tree.root })
+    return try await scanAgain()?.content.tree.root != before || hasEvents
+  }
+
   /// - Throws: as `DirectoryScan.run`, and if a source is unmounted or moves away during the scan.
   func scan(_ location: TreeLocation, _ given: ScanOptions, meter: ScanMeter) async throws -> DirectoryScan {
     var options = given

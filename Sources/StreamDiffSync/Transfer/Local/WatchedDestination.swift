@@ -37,7 +37,8 @@ package final class WatchedDestination: Sendable {
     edits.withLock { $0.expected = nil }
   }
 
-  package func roundEnded(_ result: PullResult) {
+  /// - Parameter isRepair: whether the round has only undone local edits.
+  package func roundEnded(_ result: PullResult, _ options: PullOptions, isRepair: Bool) {
     edits.withLock { $0.expected = result.isComplete && result.deployed == nil ? result.summary.root : nil }
     tree.history.forgetLostMounts()
     lastFailure.withLock { $0 = nil }
@@ -46,23 +47,13 @@ package final class WatchedDestination: Sendable {
       $0.roundEnded(
         leaving: summary.root, hasWritten: summary.entriesChanged > 0, now: start.duration(to: .now))
     }
-  }
-
-  /// Tells of a round that has only undone local edits. Results are for the changes of the keyspace.
-  package func report(repair result: PullResult) {
-    edits.withLock { $0.arePending = false }
-    let count = result.summary.entriesChanged
-    guard count > 0 else { return }
-    let deleted = result.deleted > 0 ? " (\(result.deleted) deleted)" : ""
-    warn(
-      "undid local changes of \(count) \(count == 1 ? "file" : "files") in the destination\(deleted); \(Self.remedy)"
-    )
-  }
-
-  /// Tells of local edits that a round has undone while it pulled changes of the keyspace.
-  package func report(editsIn result: PullResult, _ options: PullOptions) {
-    guard edits.withLock({ exchange(&$0.arePending, with: false) }), result.summary.entriesChanged > 0 else {
-      return
+    let count = summary.entriesChanged
+    guard edits.withLock({ exchange(&$0.arePending, with: false) }) || isRepair, count > 0 else { return }
+    if isRepair {
+      let deleted = result.deleted > 0 ? " (\(result.deleted) deleted)" : ""
+      return warn(
+        "undid local changes of \(count) \(count == 1 ? "file" : "files") in the destination\(deleted); \(Self.remedy)"
+      )
     }
     let what =
       options.deletions == .none
@@ -70,7 +61,7 @@ package final class WatchedDestination: Sendable {
     warn("this round also undid \(what); \(Self.remedy)")
   }
 
-  /// Tells of such a round that has failed. Whoever writes in the destination must not end the pull that way.
+  /// Tells of a repair that has failed. Whoever writes in the destination must not end the pull that way.
   package func report(failedRepair failure: ClientFailure) {
     edits.withLock { $0.arePending = false }
     guard lastFailure.withLock({ exchange(&$0, with: failure.detail) }) != failure.detail else { return }

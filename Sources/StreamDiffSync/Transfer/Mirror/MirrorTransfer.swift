@@ -107,7 +107,7 @@ extension StreamDiffClient {
 
 /// Connects a source to a target, and again after each failure that another attempt may cure.
 private struct MirrorTransfer {
-  /// Failed attempts in a row after which a single copy, or a copy that cannot be verified, gives up.
+  /// Failed attempts in a row after which a single copy gives up.
   private static let attempts = 5
   /// Unpublished rounds in a row that cause a warning.
   private static let quietRounds = 3
@@ -120,15 +120,13 @@ private struct MirrorTransfer {
   private let sentBefore: UInt64
   private let receivedBefore: UInt64
   private let deletions: MirrorDeletions?
+  private let loop: FollowLoop
   private var start: MirrorMessage.Start
   private var snapshot: LogIndex?
   /// The source index that the target last reported.
   private var position = LogIndex.zero
   private var failures = 0
-  private var backoff = Backoff.reconnect
-  private var mismatches = 0
   private var unpublishedRounds = 0
-  private var lastWarning: String?
   private var hasWarnedOfOrdinaryTarget = false
 
   init(
@@ -139,6 +137,7 @@ private struct MirrorTransfer {
     self.target = target
     self.options = options
     self.meter = meter
+    loop = FollowLoop(.mirror, pauses: .reconnect, warn: options.onWarning)
     sentBefore = target.bytesSent
     receivedBefore = target.bytesReceived
     start = MirrorMessage.Start(keyspace, client: .random())
@@ -151,18 +150,29 @@ private struct MirrorTransfer {
   }
 
   mutating func run() async throws -> MirrorResult {
-    while true {
-      let acknowledgements = meter.appliedOperations.value
-      do {
-        return try await attempt()
-      } catch let failure as ClientFailure {
-        if meter.appliedOperations.value > acknowledgements { failures = 0 }
-        try await recover(from: failure)
+    var result: MirrorResult?
+    var acknowledgements = meter.appliedOperations.value
+    try await loop.run {
+      result = try await attempt()
+      return .last
+    } classify: { error in
+      guard let failure = error as? ClientFailure else { throw error }
+      // A first copy that the guard refuses may have had the wrong target, which must not stay read-only.
+      if failure.reason == .tooManyDeletions, position == .zero { _ = try await target.detach(start) }
+      if exchange(&acknowledgements, with: meter.appliedOperations.value) < acknowledgements {
+        failures = 0
+        loop.policy.pauses.reset()
       }
+      failures += 1
+      guard options.follows || failures < Self.attempts else { throw failure }
+      return failure
     }
+    guard let result else { preconditionFailure("the last round has a result") }
+    return result
   }
 
   private mutating func attempt() async throws -> MirrorResult {
+    let mismatches = loop.policy.attempts[.mismatch] ?? 0
     start.compares = mismatches > 0
     start.settings = options.requestedSettings
     if mismatches > 1 {
@@ -171,7 +181,7 @@ private struct MirrorTransfer {
     }
     let relay = try await MirrorRelay(
       start, from: source, to: target, meter: meter, deletions: deletions, isAtomic: options.isAtomic)
-    start.resumes = true
+    (start.resumes, loop.policy.hasStarted) = (true, true)
     position = relay.position
     if relay.sourceHasDeadlines, relay.attached?.takesDeadlines != true {
       if position == .zero { _ = try await target.detach(start) }
@@ -187,11 +197,9 @@ private struct MirrorTransfer {
       position = progress.index
       start.acceptsLoss = false
       failures = 0
-      mismatches = 0
       unpublishedRounds = 0
-      if lastWarning.take() != nil {
-        options.onWarning("the mirror has caught up at source index \(position.rawValue)")
-      }
+      loop.recovery = { [position] _ in "the mirror has caught up at source index \(position.rawValue)" }
+      loop.succeeded()
       let result = MirrorResult(
         sourceIndex: progress.index, root: content.root, compared: compared, entriesTotal: content.entries,
         entriesChanged: progress.changed, expiringKeys: progress.deadlines,
@@ -220,9 +228,7 @@ private struct MirrorTransfer {
       throw ClientFailure(.failed, "\(problem): complete the push, then mirror again")
     }
     unpublishedRounds += 1
-    guard unpublishedRounds == Self.quietRounds else { return }
-    lastWarning = problem
-    options.onWarning("\(problem); waiting for a complete one")
+    if unpublishedRounds == Self.quietRounds { loop.complain("\(problem); waiting for a complete one") }
   }
 
   /// Names the snapshot. A target that knows no `acceptsLoss` has taken none, and must not be overwritten.
@@ -240,22 +246,5 @@ private struct MirrorTransfer {
     options.onWarning(
       "snapshot \(index) of the target was taken before overwriting it, and `pull --at \(index)` reads it: "
         + printable(attached.loss.utf8))
-  }
-
-  /// Waits before the next attempt, or throws `failure` if there is none.
-  private mutating func recover(from failure: ClientFailure) async throws {
-    try Task.checkCancellation()
-    // A first copy that the guard refuses may have had the wrong target, which must not stay read-only.
-    if failure.reason == .tooManyDeletions, position == .zero { _ = try await target.detach(start) }
-    if failures == 0 { backoff.reset() }
-    failures += 1
-    if failure.kind == .verification { mismatches += 1 }
-    guard failure.isTransient, start.resumes,
-      (options.follows ? mismatches : max(failures, mismatches)) < Self.attempts
-    else { throw failure }
-    if exchange(&lastWarning, with: failure.detail) != failure.detail {
-      options.onWarning("\(failure.detail); trying again")
-    }
-    try await backoff.wait()
   }
 }

@@ -93,17 +93,15 @@ struct AtomicPull {
       return result
     case .failure(let refusal):
       guard refusal.hello.pushState != .unknown else {
-        var failure = ClientFailure(
+        throw ClientFailure(
           .refused,
           "the server, or the leader that wrote this content, is too old to report unfinished pushes, "
-            + "which --atomic relies on: upgrade all members")
-        failure.hasUnknownPushState = true
-        throw failure
+            + "which --atomic relies on: upgrade all members"
+        ).caused(by: .unknownPushState)
       }
-      var failure = ClientFailure(
-        .refused, "\(PushState.warning(about: keyspace)); \(Deployment.currentPath(in: path)) stays as it is")
-      failure.hasUnfinishedPush = true
-      throw failure
+      throw ClientFailure(
+        .refused, "\(PushState.warning(about: keyspace)); \(Deployment.currentPath(in: path)) stays as it is"
+      ).caused(by: .unfinishedPush)
     }
   }
 
@@ -189,7 +187,7 @@ struct AtomicPull {
       return try await pull(to: deployment.nextPath, isDryRun: false, client)
     } catch {
       let failure = ClientFailure(error)
-      if failure.kind == .refused || failure.kind == .verification || failure.isOutOfSpace {
+      if failure.kind == .refused || failure.kind == .verification || failure.cause == .diskFull {
         try? await FileThreads.run { try deployment.discardNext() }
       }
       throw error

@@ -27,8 +27,6 @@ package struct PullFollower: Sendable {
   /// A round waits for this long a pause in the changes, so that it copies them together.
   private static let quietTime = Duration.milliseconds(50)
   private static let longestDelay = Duration.milliseconds(500)
-  /// For skipped files, a failed activation and a full disk. The cause may be permanent.
-  private static let incompleteBackoff = Backoff(from: .seconds(1), to: .seconds(60))
 
   /// An error ends the follower.
   package var beforeRound: @Sendable () async throws -> Void = {}
@@ -60,23 +58,19 @@ package struct PullFollower: Sendable {
   /// Returns when the keyspace exists. Once a server has answered, it waits for unreachable ones.
   /// - Parameter andPush: also waits until its push has finished, before which a selected path may be missing.
   package func waitForKeyspace(andPush: Bool = false) async throws {
-    var outage = FollowOutage(warn: warn)
     var backoff = Backoff.resume
     var hasWarned = false
     try await client.open()
-    while true {
-      do throws(ClientFailure) {
-        _ = try await client.kind(of: keyspace)
-        break
-      } catch {
-        guard error.isMissingKeyspace else {
-          try await outage.wait(after: error)
-          continue
-        }
-        outage.succeeded()
-        if !exchange(&hasWarned, with: true) { warn("\(error.detail) yet: waiting for the first push") }
-        try await backoff.wait()
+    try await FollowLoop(.pull, warn: warn).run {
+      do { _ = try await client.kind(of: keyspace) } catch {
+        let failure = ClientFailure(error)
+        guard failure.cause == .missing else { throw failure }
+        if !exchange(&hasWarned, with: true) { warn("\(failure.detail) yet: waiting for the first push") }
+        return .complete
       }
+      return .last
+    } waitForChange: { _ in
+      try await backoff.wait()
     }
     if andPush { try await pushes.waitUntilFinished() }
   }
@@ -114,97 +108,81 @@ package struct PullFollower: Sendable {
     }
   }
 
-  /// The first update of each watch triggers a round, which covers everything before the watch began.
   private func watch(_ selection: PathSelection?) async throws {
-    var outage = FollowOutage(warn: warn)
-    while true {
-      var isFirst = true
-      var hasChange = false
-      do throws(ClientFailure) {
-        try await client.watch(history.request, warn: warn) { update in
-          history.note(update)
-          // Pieces arrive before the record that makes them visible.
-          let isVisible = { (key: [UInt8]) in
-            update.kind != .directory
-              || DirectoryKey.isRecord(key) && selection?.includes(key.dropLast()) != false
-          }
-          if isFirst || update.events.contains(where: { isVisible($0.key) }) { hasChange = true }
-          // A version can take many messages, and needs one round.
-          if hasChange, !(update.isCollapsed && update.hasMore) {
-            changes.update { $0 += 1 }
-            hasChange = false
-          }
-          isFirst = false
-          outage.succeeded()
+    let loop = FollowLoop(.pull, warn: warn)
+    try await loop.run {
+      try await watchUntilHistoryIsLost(selection, loop)
+      return .complete
+    }
+  }
+
+  /// The first update of each watch triggers a round, which covers everything before the watch began.
+  private func watchUntilHistoryIsLost(_ selection: PathSelection?, _ loop: FollowLoop) async throws {
+    var isFirst = true
+    var hasChange = false
+    do throws(ClientFailure) {
+      try await client.watch(history.request, warn: warn) { update in
+        history.note(update)
+        // Pieces arrive before the record that makes them visible.
+        let isVisible = { (key: [UInt8]) in
+          update.kind != .directory
+            || DirectoryKey.isRecord(key) && selection?.includes(key.dropLast()) != false
         }
-      } catch {
-        if error.reason == .historyLost, isFirst { throw history.refusal }
-        if error.reason != .historyLost { try await outage.wait(after: error) }
+        if isFirst || update.events.contains(where: { isVisible($0.key) }) { hasChange = true }
+        // A version can take many messages, and needs one round.
+        if hasChange, !(update.isCollapsed && update.hasMore) {
+          changes.update { $0 += 1 }
+          hasChange = false
+        }
+        isFirst = false
+        loop.succeeded()
       }
+    } catch {
+      guard error.reason == .historyLost else { throw error }
+      if isFirst { throw history.refusal }
     }
   }
 
   private func pull(
     _ options: PullOptions, _ onRound: (PullResult) -> Void, _ round: (PullOptions) async throws -> PullResult
   ) async throws {
-    var outage = FollowOutage(warn: warn)
-    var pulled = 0
-    var isIncomplete = false
-    var isUnfinished = false
-    var isEdited = false
+    let loop = FollowLoop(.pull, warn: warn)
+    // The reasons that the latest round has seen, and those of the round before it.
+    var (seen, pulled) = (0, 0)
+    var (isIncomplete, isUnfinished, isEdited) = (false, false, false)
     var lastRoot: Digest?
-    var backoff = Self.incompleteBackoff
-    while true {
-      if !isIncomplete { backoff.reset() }
-      if !isEdited {
-        isEdited = try await waitForReason(
-          after: pulled, atMost: isIncomplete ? backoff.next() : nil, orEndOfPush: isUnfinished)
-      }
-      var seen = changes.withLock { $0 }
+    try await loop.run(waitingFirst: true) {
+      seen = changes.withLock { $0 }
       let deadline = ContinuousClock.now + Self.longestDelay
       while seen > pulled {
         try await Task.sleep(for: Self.quietTime)
         guard changes.withLock({ $0 }) > seen, .now < deadline else { break }
         seen = changes.withLock { $0 }
       }
-      let isOnlyEdited = exchange(&isEdited, with: false) && seen == pulled
+      let isOnlyEdited = isEdited && seen == pulled
       do {
         let result = try await pushes.run(options, round)
-        destination.roundEnded(result)
         let isSame = exchange(&lastRoot, with: result.summary.root) == result.summary.root
         // A round that has pulled a change before its event is followed by another, which has a result.
-        if isOnlyEdited, isSame || result.summary.entriesChanged == 0, result.isComplete, !isIncomplete,
-          result.hasUnfinishedPush == isUnfinished
-        {
-          destination.report(repair: result)
-        } else {
-          destination.report(editsIn: result, options)
-          onRound(result)
-        }
-        isIncomplete = result.hasSkippedFiles || result.deployed?.activationFailure != nil
+        let isRepair =
+          isOnlyEdited && (isSame || result.summary.entriesChanged == 0) && result.isComplete && !isIncomplete
+          && result.hasUnfinishedPush == isUnfinished
         isUnfinished = result.hasUnfinishedPush
-        pulled = seen
-        outage.succeeded()
-      } catch let failure as ClientFailure where failure.hasUnfinishedPush {
-        warn(failure.detail)
-        isUnfinished = true
-        pulled = seen
-        outage.succeeded()
-      } catch let failure as ClientFailure
-        where (failure.isOutOfSpace || failure.hasUnknownPushState) && pulled > 0
-      {
-        warn("\(failure.detail); trying again later")
-        isIncomplete = true
-        pulled = seen
-      } catch let failure as ClientFailure
-        where isOnlyEdited && !failure.isResumable && failure.reason != .historyLost && !Task.isCancelled
-      {
+        destination.roundEnded(result, options, isRepair: isRepair)
+        if !isRepair { onRound(result) }
+        return result.outcome
+      } catch let failure as ClientFailure {
+        if failure.cause == .unfinishedPush { isUnfinished = true }
+        guard isOnlyEdited, failure.reason != .historyLost, loop.ends(at: failure), !Task.isCancelled else {
+          throw failure
+        }
         try await beforeRound()
         destination.report(failedRepair: failure)
-      } catch {
-        try await outage.wait(after: ClientFailure(error))
-        isEdited = isOnlyEdited
+        return isIncomplete ? .incomplete : .complete
       }
+    } waitForChange: { limit in
+      (pulled, isIncomplete) = (seen, limit != nil)
+      isEdited = try await waitForReason(after: pulled, atMost: limit, orEndOfPush: isUnfinished)
     }
   }
 
@@ -241,26 +219,8 @@ package struct PullFollower: Sendable {
   }
 }
 
-/// Decides whether a continuous transfer tries again. It fails at once until it has worked, so that a wrong address is noticed.
-package struct FollowOutage {
-  private let warn: @Sendable (String) -> Void
-  private var hasWorked = false
-  private var lastWarning: String?
-  private var backoff = Backoff.resume
-
-  package init(warn: @escaping @Sendable (String) -> Void) { self.warn = warn }
-
-  package mutating func succeeded() {
-    hasWorked = true
-    if lastWarning.take() != nil { warn("the transfer works again") }
-    backoff.reset()
-  }
-
-  /// - Throws: `failure` unless another attempt may succeed.
-  package mutating func wait(after failure: ClientFailure) async throws {
-    guard hasWorked, failure.isResumable, !Task.isCancelled else { throw failure }
-    if lastWarning != failure.detail { warn("\(failure.detail); trying again") }
-    lastWarning = failure.detail
-    try await backoff.wait()
+extension PullResult {
+  package var outcome: FollowLoop.Outcome {
+    hasSkippedFiles || deployed?.activationFailure != nil ? .incomplete : .complete
   }
 }

@@ -1,5 +1,4 @@
 import StreamDiffCore
-import StreamDiffTransport
 import Synchronization
 
 /// Repeats the push of a directory or a file whenever its changes have settled.
@@ -8,8 +7,10 @@ import Synchronization
 package struct PushFollower: Sendable {
   /// An idle follower compares this often, to warn if the keyspace has changed.
   private static let idleInterval = Duration.seconds(300)
-  /// For entries that could not be read. The cause may be permanent.
-  private static let incompleteBackoff = Backoff(from: .seconds(1), to: .seconds(60))
+  private static let stillChanging = ClientFailure(
+    .refused,
+    "SOURCE has kept changing since the deletion guard refused a round; --exclude files that always change",
+    reason: .tooManyDeletions)
 
   private let options: PushOptions
   private let observer: RoundObserver
@@ -21,48 +22,34 @@ package struct PushFollower: Sendable {
     tree = WatchedTree(.source) { observer.warn($0) }
   }
 
-  /// Runs until the task is cancelled. Once the source has been read, it waits for a source that is gone. Once a round has
-  /// succeeded, it waits for unreachable servers.
+  /// Runs until the task is cancelled. Once the source has been read, it waits for a source that is gone.
   /// - Parameter onChange: takes the result of the first round, and of each one that has changed something or left out other entries.
   package func run(
     _ round: (PushOptions, any TransferObserver) async throws -> PushResult, onChange: (PushResult) -> Void
   ) async throws {
     var options = options
     options.cache.watched = tree
-    var outage = FollowOutage { [observer] in observer.base.warn($0) }
-    var (incomplete, unavailable) = (Self.incompleteBackoff, Backoff.resume)
+    let loop = FollowLoop(.push, warn: observer.base.warn)
     var last: PushResult?
-    var lastFailure: String?
-    while true {
-      var isComplete = false
-      do {
-        let result = try await round(options, observer)
-        outage.succeeded()
-        unavailable.reset()
-        if lastFailure.take() != nil { observer.base.warn("the push works again") }
-        let hasOnlyCompared = tree.pushed?.isRepeated == true
-        if !hasOnlyCompared {
-          if last.map(result.isNews) ?? true { onChange(result) }
-          last = result
-        }
-        isComplete = result.isComplete || hasOnlyCompared
-        observer.endRound()
-      } catch {
-        let failure = ClientFailure(error)
-        let canWait =
-          failure.concernsSource || failure.reason == .sourceChanged || failure.reason == .busy && last != nil
-        guard canWait, tree.isArchive != nil, !Task.isCancelled else {
-          try await outage.wait(after: failure)
-          try await tree.waitForChanges(atMost: .zero)
-          continue
-        }
-        if exchange(&lastFailure, with: failure.detail) != failure.detail {
-          observer.base.warn("\(failure.detail); nothing is deleted, and the push tries again")
-        }
-        try await unavailable.wait()
-      }
-      if isComplete { incomplete.reset() }
-      try await tree.waitForChanges(atMost: isComplete ? Self.idleInterval : incomplete.next())
+    var wasRefused = false
+    try await loop.run {
+      try await tree.waitForChanges(atMost: .zero)
+      // A build that has emptied the source may still be filling it.
+      if wasRefused, try await ClientFailure.readingSource(tree.hasChanged) { throw Self.stillChanging }
+      let result = try await round(options, observer)
+      wasRefused = false
+      observer.endRound()
+      if tree.pushed?.isRepeated == true { return .complete }
+      if last.map(result.isNews) ?? true { onChange(result) }
+      last = result
+      return result.isComplete ? .complete : .incomplete
+    } waitForChange: {
+      try await tree.waitForChanges(atMost: $0 ?? Self.idleInterval)
+    } classify: { error in
+      let failure = ClientFailure(error)
+      if failure.cause == .deletionGuard { wasRefused = true }
+      if tree.isArchive != nil { loop.policy.expected.insert(.source) }
+      return failure
     }
   }
 }

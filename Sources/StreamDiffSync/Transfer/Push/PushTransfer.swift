@@ -224,10 +224,9 @@ struct PushTransfer {
       // Unlike the round's observer, the tree repeats a warning.
       return watched.warn("\(cause); they stay in the keyspace: start the push again to delete them")
     }
-    var failure = ClientFailure(
-      .failed, "\(cause), so nothing was published: start the push again to publish it as it is")
-    failure.concernsSource = true
-    throw failure
+    throw ClientFailure(
+      .failed, "\(cause), so nothing was published: start the push again to publish it as it is"
+    ).caused(by: .source)
   }
 
   private func scan(as format: SourceFormat, excluding exclusions: Exclusions, beside early: EarlyPush?)

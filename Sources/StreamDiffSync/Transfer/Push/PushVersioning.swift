@@ -55,19 +55,15 @@ extension ClientFailure {
   init(unpublished unread: [UnreadEntry]) {
     var names = unread.prefix(Self.namedEntries).map { "\(printable($0.path)): \($0.error.detail)" }
     if unread.count > names.count { names.append("and \(unread.count - names.count) more") }
-    self.init(
+    self = ClientFailure(
       .failed,
       "could not read \(unread.count) of SOURCE, so nothing was published; fix or --exclude them: "
-        + names.joined(separator: "; "))
-    concernsSource = true
+        + names.joined(separator: "; ")
+    ).caused(by: .source)
   }
 
   /// Marks the failures of `read` as those of the source, which a continuous push outlasts.
   static func readingSource<Value>(_ read: () async throws -> Value) async throws(ClientFailure) -> Value {
-    do { return try await read() } catch {
-      var failure = ClientFailure(error)
-      failure.concernsSource = true
-      throw failure
-    }
+    do { return try await read() } catch { throw ClientFailure(error).caused(by: .source) }
   }
 }

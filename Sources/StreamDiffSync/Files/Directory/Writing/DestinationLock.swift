@@ -41,6 +41,6 @@ final class DestinationLock: Sendable {
   private static func lock(_ file: OpenFile, _ kind: Int32, path: String) throws(FileError) {
     guard flock(file.descriptor, kind | LOCK_NB) != 0 else { return }
     guard errno == EWOULDBLOCK else { throw .system("lock", path: path) }
-    throw FileError(.refused, path: path, "another pull writes to it; wait until it is over")
+    throw .locked(path)
   }
 }
