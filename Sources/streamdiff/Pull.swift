@@ -140,10 +140,11 @@ struct Pull: AsyncParsableCommand {
       let isCancelled = flags.follow || deployment.atomic
       let observer = TerminalObserver(
         showsProgress: !server.json && !flags.verbose, handlesSignals: !isCancelled)
+      let stored = try repositoryPull()
+      options.inputs = inputs + (stored?.repository.inputs ?? [])
       let pull = { @Sendable [options] (client: StreamDiffClient) in
         try await client.pull(flags.keyspace.name, to: location, options: options, observer: observer)
       }
-      let stored = try repositoryPull()
       if flags.follow {
         return try await SignalHandler.ending { [options] in
           if let stored {
@@ -181,6 +182,16 @@ struct Pull: AsyncParsableCommand {
       }
       throw Exit.because(of: error)
     }
+  }
+
+  /// The files that flags name. The client adds its TLS files.
+  private var inputs: [PullInput] {
+    let files = [
+      PullInput("--trust", repository.keys.trust), PullInput("--encrypt-key", repository.keys.encryptKey),
+      PullInput("--header-file", repository.web.headerFile),
+      PullInput("the remotes file", Remotes.selected == nil ? nil : Remotes.path),
+    ]
+    return (files + flags.exclusions.excludeFrom.map { PullInput("--exclude-from", $0) }).compactMap(\.self)
   }
 
   /// - Parameter requests: those to a repository; `nil` for a pull from a server.

@@ -23,6 +23,8 @@ public struct PullRules: Sendable {
   var dropsCutLine = false
   /// Leaves out the `lost+found` at the top of a directory.
   var sparesLostAndFound = false
+  /// Paths that the pull needs itself. The keyspace had them a moment ago; they stay even if it has lost them since.
+  var inputs: Set<[UInt8]> = []
   /// Called for each file, link or line once it has been written or deleted.
   var onChange: (@Sendable (_ path: [UInt8], _ isDeletion: Bool) -> Void)?
 

@@ -1,4 +1,5 @@
 public import StreamDiffCore
+import StreamDiffTransport
 
 extension StreamDiffClient {
   /// Makes a keyspace equal to a directory or a file of NDJSON.
@@ -39,7 +40,10 @@ extension StreamDiffClient {
     _ keyspace: KeyspaceName, to destination: TransferLocation, options: PullOptions,
     observer: any TransferObserver
   ) async throws(ClientFailure) -> PullResult {
-    try await pull(keyspace, into: destination, options, observer)
+    var options = options
+    let files = [("certificate", tls?.files.certificate), ("key", tls?.files.key), ("CA", tls?.files.ca)]
+    options.inputs += files.compactMap { PullInput("the TLS \($0)", $1) }
+    return try await pull(keyspace, into: destination, options, observer)
   }
 
   /// - Parameter onFound: receives all differences as they are found, without a limit.

@@ -18,14 +18,17 @@ enum Remotes {
     selection.withLock { $0 = remote }
   }
 
+  private static var home: String? { absolutePath(in: "HOME") }
+  private static var directory: String? {
+    (absolutePath(in: "XDG_CONFIG_HOME") ?? home.map { $0 + "/.config" }).map { $0 + "/streamdiff" }
+  }
+  static var path: String? { directory.map { $0 + "/config" } }
+
   static func named(_ name: String) throws(ValidationError) -> Remote {
-    let home = absolutePath(in: "HOME")
-    guard let base = absolutePath(in: "XDG_CONFIG_HOME") ?? home.map({ $0 + "/.config" }) else {
+    guard let directory, let path else {
       throw ValidationError(
         "set HOME or XDG_CONFIG_HOME to the absolute path under which remotes are defined")
     }
-    let directory = base + "/streamdiff"
-    let path = directory + "/config"
     let bytes: [UInt8]
     do { bytes = try CredentialFile.read(path) } catch {
       throw ValidationError("\(error); define a remote there with the lines [NAME] and server = HOST:PORT")

@@ -14,6 +14,11 @@ package struct CredentialProcess: Equatable, Sendable {
     (self.command, source) = (command, "the credential_process of \(profile)")
   }
 
+  /// The words of the command that may name its program or a file that it reads.
+  var paths: [String] {
+    command.split { $0.isWhitespace || "\"'=<".contains($0) }.filter { $0.contains("/") }.map(String.init)
+  }
+
   /// Runs the command in /bin/sh, without input. A timeout or cancellation kills it.
   package func run(timeout: Duration = StorageLimits.credentialProcessTimeout) async throws
     -> IssuedCredentials

@@ -151,7 +151,7 @@ package struct AWSSettings: Equatable {
     return content.map { ProfileFile($0).sections } ?? [:]
   }
 
-  private static func expanded(_ path: String, _ environment: StorageEnvironment) -> String {
+  static func expanded(_ path: String, _ environment: StorageEnvironment) -> String {
     guard path.hasPrefix("~/"), let home = environment.home else { return path }
     return home + path.dropFirst()
   }

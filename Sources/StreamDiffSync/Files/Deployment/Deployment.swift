@@ -40,6 +40,12 @@ final class Deployment: Sendable {
   static func currentPath(in path: String) -> String { "\(path)/\(currentLink)" }
   static func cache(in path: String) -> ScanCache { ScanCache(ofDeployment: "\(path)/\(state)") }
 
+  /// Turns a path within a deployment into one within its tree; `nil` for a path outside the trees.
+  static func pathInTree(of path: [UInt8]) -> [UInt8]? {
+    guard path.starts(with: trees.utf8) else { return nil }
+    return Array(path.dropFirst(trees.utf8.count).drop { $0 != UInt8(ascii: "/") }.dropFirst())
+  }
+
   /// The deployment into whose trees a path leads. The last components of the path need not exist.
   static func owner(of path: String) -> String? {
     var rest = PathText.resolved(path) ?? path

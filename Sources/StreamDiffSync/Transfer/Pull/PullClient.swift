@@ -71,13 +71,20 @@ extension PullClient {
     _ keyspace: KeyspaceName, into destination: TransferLocation, _ options: PullOptions,
     _ observer: any TransferObserver
   ) async throws(ClientFailure) -> PullResult {
-    if let deployment = options.deployment {
-      let transfer = try AtomicPull(keyspace, to: destination, options, deployment, observer)
-      do { return try await transfer.run(self) } catch { throw ClientFailure(error) }
+    do {
+      let options = try await options.inputKeeper.protect(
+        in: destination, options, pulling: keyspace, from: self, observer)
+      if let deployment = options.deployment {
+        return try await AtomicPull(keyspace, to: destination, options, deployment, observer).run(self)
+      }
+      try AtomicPull.checkOrdinaryPull(to: destination, options)
+      return try await PullTransfer(
+        keyspace: keyspace, dest: destination, options: options, observer: observer
+      )
+      .run(self)
+    } catch {
+      throw ClientFailure(error)
     }
-    try AtomicPull.checkOrdinaryPull(to: destination, options)
-    let transfer = PullTransfer(keyspace: keyspace, dest: destination, options: options, observer: observer)
-    do { return try await transfer.run(self) } catch { throw ClientFailure(error) }
   }
 }
 

@@ -30,6 +30,10 @@ public struct PullOptions: Sendable {
   let deadlineWarning = FirstWarning()
   /// Opens every session of the pull.
   var handshake = Handshake()
+  /// What the pull must not delete. `inputKeeper` adds to `exclude` and `updatedInputs` for them.
+  package var inputs: [PullInput] = []
+  let inputKeeper = InputKeeper()
+  var updatedInputs: Set<[UInt8]> = []
 
   public init(deletions: SyncOptions.Deletions = .guarded, exclude: [String] = [], isDryRun: Bool = false) {
     self.deletions = deletions
@@ -220,6 +224,7 @@ struct PullTransfer {
       rules.onChange = { onChange(PullResult.Change(path: $0, isDeletion: $1)) }
     }
     rules.keepsOthers = options.deletions == .none
+    rules.inputs = options.updatedInputs
     rules.isGuarded = options.deletions == .guarded
     if rules.isGuarded { rules.deletionTally = options.deletionTally }
     rules.isDryRun = options.isDryRun

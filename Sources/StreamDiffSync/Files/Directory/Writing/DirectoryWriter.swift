@@ -184,7 +184,9 @@ final class DirectoryWriter {
     staged.cancelExpectation(of: staged.withdraw(key.path)?.entry.contentKey, at: key.path)
     staged.releasePredecessors(of: key.path)
     reported[key.path] = nil
-    guard !key.path.isEmpty, !rules.keepsOthers, !excluded.hasPath(below: key.path) else {
+    guard !key.path.isEmpty, !rules.keepsOthers, !excluded.hasPath(below: key.path),
+      !rules.inputs.contains(key.path)
+    else {
       kept[key.path] = entry
       return
     }
