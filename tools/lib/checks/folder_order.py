@@ -7,12 +7,17 @@ top level of a file counts as that folder's, unless it is private. A nested type
 import os
 import re
 
-# Target -> its folders in order.
+# Target -> its folders in order. A subfolder that is not listed counts as its parent.
 FOLDERS = {
-    "Sources/StreamDiffSync": ["Platform", "Layout", "Sync", "Files", "Client", "Transfer"],
+    "Sources/StreamDiffSync": ["Platform", "Layout", "Sync", "Files", "Client", "Transfer", "Transfer/Stored", "Transfer/Mirror"],
     "Sources/StreamDiffRepository": ["Storage", "Format", "Catalog", "Reading", "Maintenance", "Writing"],
-    "Sources/StreamDiffService": ["Replica", "Peers", "Repair", "Snapshots", "Foreign", "Trace", "Mirror", "Migration", "Status", "Handlers", "HTTP", "Server"],
+    "Sources/StreamDiffService": [
+        "Replica", "Peers", "Repair", "Snapshots", "Foreign", "Trace", "Mirror", "Migration", "Status", "Handlers/Common",
+        "Handlers/Keys", "Handlers/Files", "Handlers/History", "Handlers/Transfers", "Handlers/Administration", "Handlers",
+        "HTTP", "Server",
+    ],
 }
+ARCHITECTURE = "Sources/StreamDiffCore/Core.docc/Architecture.md"
 
 TYPE = re.compile(r"(?<!import )\b(?:class|struct|enum|actor|protocol|typealias)\s+([A-Z]\w*)")
 PRIVATE = re.compile(r"\b(?:private|fileprivate)\b[^\n;{}]*$")
@@ -88,19 +93,24 @@ def declared(code):
     return top, other
 
 
+def folder_of(path, order):
+    """- Returns: the innermost folder of `order` that holds the file, or `None`."""
+    return max((folder for folder in order if path.startswith(folder + "/")), key=len, default=None)
+
+
 def misplaced(files, order):
     """- Parameter files: path below the target -> text. - Returns: a line for each use of a later folder's type."""
     faults, codes, home = [], {}, {}
     for path, text in sorted(files.items()):
-        folder = path.split("/")[0] if "/" in path else None
-        if folder not in order:
+        folder = folder_of(path, order)
+        if folder is None:
             faults.append(f"{path}: lies in none of the folders {', '.join(order)}")
             continue
         codes[path] = code_of(text)
         for name in declared(codes[path])[0]:
             home[name] = folder
     for path, code in codes.items():
-        own = order.index(path.split("/")[0])
+        own = order.index(folder_of(path, order))
         hidden = declared(code)[1]
         seen = set()
         for match in NAME.finditer(code):
@@ -116,19 +126,28 @@ def misplaced(files, order):
 def planted():
     """The check checks itself: one use in code, beside what only looks like one."""
     files = {
-        "B/Late.swift": "public struct Late {}\n",
+        "A/B/Late.swift": "public struct Late {}\n",
         "A/Good.swift": '// Late\nlet text = "Late \\(1 + (2)) Late"\nstruct Own { enum Late {} }\nlet late: Late\n',
         "A/Planted.swift": 'let text = """\n  Late "quoted" \\(Late())\n  """\n',
     }
-    found = misplaced(files, ["A", "B"])
-    if found == ["A/Planted.swift:2: A may not use Late of B, a later folder"]:
+    found = misplaced(files, ["A", "A/B"])
+    if found == ["A/Planted.swift:2: A may not use Late of A/B, a later folder"]:
         return []
     return [f"tools/check does not see a planted use of a later folder's type: {found}"]
 
 
+def undocumented(root):
+    """- Returns: a line if the architecture page lists other folders than `FOLDERS`, or in another order."""
+    with open(os.path.join(root, ARCHITECTURE), encoding="utf-8") as page:
+        table = page.read().partition("| module | folder | contents |")[2].partition("\n\n")[0]
+    if re.findall(r"^\|[^|]*\| `([\w/]+)` \|", table, re.MULTILINE) == sum(FOLDERS.values(), []):
+        return []
+    return [f"{ARCHITECTURE}: the table of folders differs from FOLDERS in folder_order.py"]
+
+
 def check(root):
     """- Returns: a line for each use of a type of a later folder."""
-    faults = planted()
+    faults = planted() + undocumented(root)
     for target, order in FOLDERS.items():
         top = os.path.join(root, target)
         files = {}
