@@ -207,7 +207,7 @@ def test_an_exclude_file_that_cannot_be_followed_stops_the_command(tmp_path, ser
     patterns = tmp_path / "patterns"
     for content, message in [
         (None, "No such file"),
-        (b"*.log\n!keep.log\n", "line 2: '!keep.log': exceptions are not supported"),
+        (b"*.log\n+ keep.log\n", "line 2: '+ keep.log': write exceptions as !PATTERN"),
         ("*.log\n".encode("utf-16"), "UTF-16"),
         (b"#" * (1 << 20) + b"\n*.log\n", "larger than 1MiB"),
     ]:

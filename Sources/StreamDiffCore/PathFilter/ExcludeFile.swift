@@ -1,5 +1,5 @@
 /// Reads the patterns of `--exclude-from`: one `Glob` on each line. Blank lines, and lines that begin with "#" or ";", are
-/// comments. Spaces around a pattern do not count.
+/// comments. Spaces around a pattern do not count. A line that begins with "!" is an exception, as in a gitignore file.
 ///
 /// A pattern that matches nothing protects nothing from deletion. So a line is refused if another tool gives it a meaning that
 /// `Glob` lacks, or if it is most likely a mistake. A backslash makes the offending character literal.
@@ -13,19 +13,29 @@ package enum ExcludeFile {
 
   package static func patterns(in bytes: [UInt8]) throws(ConfigurationText.Problem) -> [String] {
     var patterns: [String] = []
+    var count = 0
     for (number, line) in zip(1..., try ConfigurationText.lines(of: bytes)) {
-      let pattern = trimmed(line)
-      guard let first = pattern.unicodeScalars.first, first != "#", first != ";" else { continue }
-      guard patterns.count < Exclusions.maximumPatterns else {
-        throw .init(line: number, detail: "the limit is \(Exclusions.maximumPatterns) patterns")
+      let text = trimmed(line)
+      guard let first = text.unicodeScalars.first, first != "#", first != ";" else { continue }
+      let pattern = first == "!" ? String(text.unicodeScalars.dropFirst()) : text
+      guard pattern.unicodeScalars.first?.properties.isWhitespace == false else {
+        throw .init(line: number, detail: "write the pattern directly after the !")
       }
       if let fault = ConfigurationText.invisibleCharacter(in: pattern) ?? foreignRule(pattern)
         ?? misleadingCharacter(in: pattern)
       {
         throw .init(line: number, detail: "'\(printable(pattern.utf8.prefix(80)))': \(fault)")
       }
-      do { _ = try Glob(pattern) } catch { throw .init(line: number, detail: printable("\(error)".utf8)) }
-      patterns.append(pattern)
+      do {
+        _ = try Glob(pattern)
+        count += try Exclusions([pattern]).texts.count
+      } catch {
+        throw .init(line: number, detail: printable("\(error)".utf8))
+      }
+      guard count <= Exclusions.maximumPatterns else {
+        throw .init(line: number, detail: "the limit is \(Exclusions.maximumPatterns) patterns")
+      }
+      patterns.append(first == "!" ? Exclusions.exceptionMark + pattern : pattern)
     }
     return patterns
   }
@@ -39,15 +49,15 @@ package enum ExcludeFile {
     return backslashes % 2 == 1 && following.first == " " ? text + " " : text
   }
 
-  /// Recognizes the rules of gitignore, rsync, rclone and Mercurial that are no plain patterns.
+  /// Recognizes the rules of rsync, rclone and Mercurial that are no plain patterns.
   private static func foreignRule(_ pattern: String) -> String? {
     let scalars = pattern.unicodeScalars
     let word = String(scalars.prefix { !$0.properties.isWhitespace })
     let hasArgument = word.unicodeScalars.count < scalars.count
     let hasModifiers = word.unicodeScalars.dropFirst().allSatisfy("/!,Csrpx".unicodeScalars.contains)
     let literal = "begin a name like this with a backslash"
-    if scalars.first == "!" || scalars.first == "+" && hasModifiers && hasArgument {
-      return "exceptions are not supported; list only what to exclude, or \(literal)"
+    if scalars.first == "+" && hasModifiers && hasArgument {
+      return "write exceptions as !PATTERN, after the patterns that they override, or \(literal)"
     }
     let isRule =
       scalars.first == "-" && hasModifiers || [".", ":"].contains(word) || filterRules.contains(word)
@@ -63,7 +73,6 @@ package enum ExcludeFile {
   private static func misleadingCharacter(in pattern: String) -> String? {
     var previous: Unicode.Scalar?
     var isEscaped = false
-    var braces: (isOpen: Bool, hasComma: Bool) = (false, false)
     for (position, scalar) in pattern.unicodeScalars.enumerated() {
       defer { previous = scalar }
       if exchange(&isEscaped, with: false) {
@@ -75,11 +84,6 @@ package enum ExcludeFile {
       case "\\": isEscaped = true
       case "#" where previous == " ":
         return "put the comment on a line of its own, or write \\# for a # in a name"
-      case "{": braces = (true, false)
-      case ",": braces.hasComma = braces.isOpen
-      case "}" where braces.hasComma:
-        return "{a,b} is not supported; write one pattern for each alternative, or \\} for a } in a name"
-      case "}": braces = (false, false)
       case " ": break
       case _ where scalar.properties.isWhitespace || scalar.properties.generalCategory == .control:
         return "remove \(ConfigurationText.name(of: scalar)), or put a backslash before it if a name has it"

@@ -6,8 +6,18 @@ public struct Exclusions: Equatable, Sendable {
   /// The limit for all patterns together that a client sends to a server.
   public static let maximumSentBytes = 64 << 10
 
-  private var patterns: [Glob]
-  /// The patterns as the user wrote them.
+  /// Begins a pattern that includes again what earlier ones exclude, as "!" does in a file. Releases without exceptions
+  /// find it invalid, so a server cannot mistake it for a name.
+  package static let exceptionMark = "[[:not:]]"
+
+  private struct Rule: Equatable, Sendable {
+    let glob: Glob
+    var isException = false
+  }
+
+  /// The last one that matches decides.
+  private var patterns: [Rule]
+  /// The patterns as the user wrote them, each followed by the alternatives of its braces.
   public let texts: [String]
   /// Everything outside the selection is excluded too.
   package var selection: PathSelection?
@@ -15,41 +25,81 @@ public struct Exclusions: Equatable, Sendable {
   public static let none = Exclusions()
   private init() { (patterns, texts) = ([], []) }
 
-  /// Checks the limit for patterns that are sent to, or were received from, a peer.
+  /// Checks the limit for patterns that are sent to a peer.
   public init(sent patterns: [String]) throws(Glob.Problem) {
-    let bytes = patterns.reduce(0) { $0 + $1.utf8.count }
-    guard bytes <= Self.maximumSentBytes else {
-      throw Glob.Problem(
-        pattern: patterns[0],
-        reason: "together with the others it has \(bytes) bytes; the limit is \(Self.maximumSentBytes)")
-    }
     try self.init(patterns)
+    try checkSentBytes()
   }
 
+  /// A pattern with `{a,b}` matches each alternative, and its own text.
   public init(_ patterns: [String]) throws(Glob.Problem) {
+    var (expanded, rest): ([String], ArraySlice<String>) = ([], patterns[...])
+    while let text = rest.popFirst() {
+      let (mark, pattern) = Self.split(text)
+      _ = try Glob(pattern)
+      guard let alternatives = Braces.alternatives(of: pattern, limit: Self.maximumPatterns) else {
+        throw Glob.Problem(pattern: pattern, reason: "it has more than \(Self.maximumPatterns) alternatives")
+      }
+      var seen: Set<String> = ["", "/"]
+      let added: [String] = alternatives.filter { seen.insert($0).inserted }.map { mark + $0 }
+      // The patterns may be the `texts` of other exclusions.
+      if rest.starts(with: added) { rest = rest.dropFirst(added.count) }
+      expanded += [text] + added
+      if expanded.count > Self.maximumPatterns { break }
+    }
+    try self.init(expanded: expanded + rest)
+  }
+
+  private init(expanded patterns: [String]) throws(Glob.Problem) {
     guard patterns.count <= Self.maximumPatterns else {
       throw Glob.Problem(
         pattern: patterns[Self.maximumPatterns],
         reason: "there are \(patterns.count) patterns; the limit is \(Self.maximumPatterns)")
     }
-    var globs: [Glob] = []
-    for pattern in patterns { globs.append(try Glob(pattern)) }
-    (self.patterns, texts) = (globs, patterns)
+    var rules: [Rule] = []
+    for (mark, pattern) in patterns.map(Self.split) {
+      rules.append(Rule(glob: try Glob(pattern), isException: !mark.isEmpty))
+    }
+    (self.patterns, texts) = (rules, patterns)
   }
 
-  /// What a client asks the server to leave out.
+  private func checkSentBytes() throws(Glob.Problem) {
+    let bytes = texts.reduce(0) { $0 + $1.utf8.count }
+    guard bytes <= Self.maximumSentBytes else {
+      throw Glob.Problem(
+        pattern: texts[0],
+        reason: "together with the others it has \(bytes) bytes; the limit is \(Self.maximumSentBytes)")
+    }
+  }
+
+  private static func split(_ text: String) -> (mark: String, pattern: String) {
+    guard isException(text) else { return ("", text) }
+    return (exceptionMark, String(decoding: text.utf8.dropFirst(exceptionMark.utf8.count), as: UTF8.self))
+  }
+
+  package static func isException(_ text: String) -> Bool { text.utf8.starts(with: exceptionMark.utf8) }
+
+  /// What a client asks the server to leave out. The client has expanded its braces, unless its release reads them literally.
   package init(requestedIn hello: Hello) throws(SyncProtocolError) {
-    do { try self.init(sent: hello.exclude) } catch { throw .violation("exclude: \(error)") }
+    do {
+      try self.init(expanded: hello.exclude)
+      try checkSentBytes()
+    } catch {
+      throw .violation("exclude: \(error)")
+    }
     guard !hello.paths.isEmpty else { return }
     do { selection = try PathSelection(hello.paths) } catch { throw .violation("paths: \(error)") }
   }
 
   public var isEmpty: Bool { patterns.isEmpty && selection == nil }
 
+  /// If so, a directory may be included although a file of its name would be excluded.
+  package var hasExceptions: Bool { patterns.contains(where: \.isException) }
+
   /// Also excludes the `lost+found` at the top. That is for a local scan only: `texts` does not tell a peer.
   package var sparingLostAndFound: Exclusions {
     var exclusions = self
-    do { exclusions.patterns.append(try Glob("/\(Volume.lostAndFound)/")) } catch {
+    do { exclusions.patterns.append(Rule(glob: try Glob("/\(Volume.lostAndFound)/"))) } catch {
       preconditionFailure("\(error)")
     }
     return exclusions
@@ -58,7 +108,7 @@ public struct Exclusions: Equatable, Sendable {
   /// The first pattern that matches no path in a directory, because it has an empty name, "." or "..". (Keys of plain keyspaces
   /// may have such names.)
   public var matchingNoPath: String? {
-    texts.first { text in
+    texts.map { Self.split($0).pattern }.first { text in
       var names = text.split(separator: "/", omittingEmptySubsequences: false)[...]
       if names.first == "" { names.removeFirst() }
       if names.last == "" { names.removeLast() }
@@ -82,9 +132,9 @@ public struct Exclusions: Equatable, Sendable {
   }
 
   private func matches(_ path: ArraySlice<UInt32>, nameFrom start: Int, isDirectory: Bool) -> Bool {
-    patterns.contains { pattern in
-      guard isDirectory || !pattern.matchesDirectoriesOnly else { return false }
-      return pattern.matches(pattern.isAnchored ? path : path[start...])
-    }
+    patterns.last { rule in
+      guard isDirectory || !rule.glob.matchesDirectoriesOnly else { return false }
+      return rule.glob.matches(rule.glob.isAnchored ? path : path[start...])
+    }?.isException == false
   }
 }

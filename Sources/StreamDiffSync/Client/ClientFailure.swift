@@ -136,6 +136,10 @@ public struct ClientFailure: Error, Hashable, Sendable, CustomStringConvertible 
     case .unavailable: self.init(.unreachable, detail, isTransient: true)
     case .deadlineExceeded: self.init(.unreachable, detail, isTransient: true, reason: .silent)
     case .dataLoss: self.init(.verification, detail, isTransient: true)
+    case .invalidArgument where detail.contains("exclude: '\(Exclusions.exceptionMark)"):
+      self.init(
+        .refused,
+        "the server's release has no exceptions: upgrade it, or remove the ! lines of --exclude-from")
     case .permissionDenied, .unauthenticated, .resourceExhausted, .failedPrecondition:
       self.init(.refused, detail)
     default: self.init(.failed, detail)

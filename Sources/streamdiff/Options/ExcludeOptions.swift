@@ -16,7 +16,7 @@ struct ExcludeOptions: ParsableArguments {
 
   /// Reads the files. Call it only once, because a file may be a pipe.
   func patterns() throws(ValidationError) -> [String] {
-    var patterns = exclude
+    var patterns: [String] = []
     for path in excludeFrom {
       let name = "--exclude-from \(printable(PathText.bytes(path)))"
       let bytes = try Self.read(path, named: name)
@@ -25,6 +25,8 @@ struct ExcludeOptions: ParsableArguments {
       if found.isEmpty { Output.complain("\(name) has no patterns, so it excludes nothing") }
       patterns += found
     }
+    // As in git, no exception in a file overrides the command line.
+    patterns = patterns.contains(where: Exclusions.isException) ? patterns + exclude : exclude + patterns
     do { _ = try Exclusions(patterns) } catch { throw ValidationError("--exclude: \(error)") }
     return patterns
   }
@@ -56,10 +58,12 @@ struct ExcludeOptions: ParsableArguments {
     }
   }
 
-  private static func patterns(inRegularFile path: String) -> Set<String>? {
+  private static func patterns(inRegularFile path: String) -> [String]? {
     var status = stat()
     guard stat(PathText.cString(path), &status) == 0, status.st_mode & S_IFMT == S_IFREG else { return nil }
-    return try? Set(ExcludeFile.patterns(in: read(path, named: path)))
+    guard let patterns = try? ExcludeFile.patterns(in: read(path, named: path)) else { return nil }
+    // Only exceptions make the order matter.
+    return patterns.contains(where: Exclusions.isException) ? patterns : Set(patterns).sorted()
   }
 
   private static func read(_ path: String, named name: String) throws(ValidationError) -> [UInt8] {

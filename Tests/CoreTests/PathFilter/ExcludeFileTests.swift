@@ -19,10 +19,11 @@ struct ExcludeFileTests {
   @Test(
     "a line that would not do what its author means is refused by its number",
     arguments: [
-      ("!keep", "exceptions"), ("!", "exceptions"), ("+ keep", "exceptions"), ("- *.o", "filter rules"),
+      ("! keep", "directly after"), ("!", "directly after"), ("+ keep", "exceptions"),
+      ("- *.o", "filter rules"),
       ("-/ /etc", "filter rules"), ("exclude *.o", "filter rules"), (": .rsync-filter", "filter rules"),
       ("--exclude=*.o", "filter rules"), ("syntax: regexp", "filter rules"), ("'*.o'", "quotes"),
-      ("cache/***", "DIR/"), ("*.{jpg,png}", "{a,b}"), ("*.o # objects", "comment"),
+      ("cache/***", "DIR/"), ("*.o # objects", "comment"),
       ("build\\out", "separate"),
       ("a\tb", "U+0009"), ("a\u{a0}b", "U+00A0"), ("a\u{200b}", "U+200B"), ("\u{feff}a", "U+FEFF"),
       ("a\rb", "line end"), ("a\0", "UTF-8"), ("[a", "without its ]"),

@@ -23,7 +23,11 @@ extension EntryPoints {
     try require((try? Exclusions(patterns)) != nil, "an accepted pattern is invalid")
     let windows = try? ExcludeFile.patterns(in: Array(lines.joined(separator: "\r\n".utf8)))
     try require(windows == patterns, "CRLF changes the patterns")
-    let written = try? ExcludeFile.patterns(in: Array(patterns.map { "\t\($0) \n" }.joined().utf8))
+    let texts = patterns.map { text in
+      let rest = text.unicodeScalars.dropFirst(Exclusions.exceptionMark.count)
+      return Exclusions.isException(text) ? "!" + String(rest) : text
+    }
+    let written = try? ExcludeFile.patterns(in: Array(texts.map { "\t\($0) \n" }.joined().utf8))
     try require(written == patterns, "the patterns do not read back")
   }
 

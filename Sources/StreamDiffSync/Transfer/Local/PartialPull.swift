@@ -11,7 +11,9 @@ extension Exclusions {
     do { selection = try PathSelection(paths.map(PathText.bytes)) } catch {
       throw ClientFailure(.refused, "--path: \(error)")
     }
-    if let path = selection.paths.first(where: { contains($0 + [UInt8(ascii: "/")]) }) {
+    if let path = selection.paths.first(where: {
+      contains($0 + [UInt8(ascii: "/")]) && (!hasExceptions || contains($0))
+    }) {
       throw ClientFailure(.refused, "--path \(printable(path)) is excluded too: omit one of the two")
     }
     self.selection = selection

@@ -182,7 +182,7 @@ struct DirectoryWalk {
       partialFiles.append(path)
       return false
     }
-    if options.exclusions.contains(path) {
+    if options.exclusions.contains(path), !isIncludedDirectory(path, in: tree) {
       excluded.append(path)
       return false
     }
@@ -191,6 +191,13 @@ struct DirectoryWalk {
         .tooLarge, path: tree.display(path), "a path of over \(DirectoryKey.maximumPathBytes) bytes")
     }
     return true
+  }
+
+  private func isIncludedDirectory(_ path: [UInt8], in tree: RootedDirectory) -> Bool {
+    guard options.exclusions.hasExceptions, !options.exclusions.contains(path + [UInt8(ascii: "/")]) else {
+      return false
+    }
+    return (try? tree.status(of: path)).map { $0.st_mode & S_IFMT == S_IFDIR } ?? false
   }
 
   private mutating func leaveOut(_ path: [UInt8], because error: FileError) throws(FileError) {
