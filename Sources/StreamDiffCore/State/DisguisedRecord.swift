@@ -5,9 +5,10 @@ package enum DisguisedRecord: String, CaseIterable, Sendable {
   /// An `Epoch` and a `PushMark` are `KeyspaceWriter` records.
   case epoch = ".epoch."
   case pushMark = ".unfinished."
-  /// A `MirrorHistoryPage` and the nodes of a Redis Cluster are control records of the kind `zones`.
+  /// A `MirrorHistoryPage`, the nodes of a Redis Cluster and `RestoredVersions` are control records of the kind `zones`.
   case mirrorHistory = ".mirror-history."
   case clusterNodes = ".cluster-nodes."
+  case restoredVersions = ".restored-versions."
   /// A `StoreProof` is one too. It takes the name of its migrating keyspace, which must not be among the others.
   case storeProof = ""
 

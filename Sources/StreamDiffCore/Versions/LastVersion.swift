@@ -54,7 +54,7 @@ package struct LastVersion: Hashable, Sendable {
 ///
 ///     the first bytes of the SHA-256 of the keyspace's name, or 0 for all other keyspaces u64 | number u64 | time u64
 package struct RestoredVersions: Hashable, Sendable {
-  package static let key = ControlKey(kind: .zones, keyspace: KeyspaceName(".restored-versions"))
+  package static let key = ControlKey(kind: .zones, keyspace: DisguisedRecord.restoredVersions.name(0))
 
   private static let capacity = ControlTable.valueBytes / 24
   private static let others: UInt64 = 0

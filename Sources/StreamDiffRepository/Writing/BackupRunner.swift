@@ -107,6 +107,7 @@ package struct BackupRunner {
     if backup.writer.remembered == nil { _ = try await backup.writer.read() }
     try await backup.writer.maintain { catalog, now in
       let result = try await pruner.prune(catalog, now: now, onlyIfDue: true)
+      if let warning = result.warning { warn(warning) }
       if result.changedHead { onPrune(result) }
       return result.catalog
     }
