@@ -9,7 +9,9 @@ from streamdiff_tools import run, status
 server = own_keyspace
 
 
-@pytest.mark.parametrize("name", [".epoch.1", ".unfinished.1", ".mirror-history.0", ".cluster-nodes.1"])
+@pytest.mark.parametrize(
+    "name", [".epoch.1", ".unfinished.1", ".mirror-history.0", ".cluster-nodes.1", ".restored-versions.0"]
+)
 def test_a_reserved_name_is_refused(tmp_path, server, name):
     source, lines = write_tree(tmp_path / "source", {"a": b"a"}), tmp_path / "lines"
     lines.write_text('{"key": "k", "value": "v"}\n')
