@@ -40,7 +40,9 @@ def test_exceptions_select_the_files_that_git_selects(server, tmp_path, lines):
     patterns.write_text(lines)
     git = ["git", f"--git-dir={tmp_path}/git", f"--work-tree={source}"]
     subprocess.run([*git, "init", "-q"], check=True)
-    listed = subprocess.check_output([*git, "ls-files", "--others", f"--exclude-from={patterns}"], cwd=source, text=True)
+    listed = subprocess.check_output(
+        [*git, "ls-files", "--others", f"--exclude-from={patterns}"], cwd=source, text=True
+    )
     included = {name: b"1" for name in listed.splitlines()}
     assert 0 < len(included) < len(FILES)
 
@@ -60,12 +62,22 @@ def test_no_exception_overrides_the_command_line(server, tmp_path):
     flags = ("--exclude=/keep.log", "--exclude-from", tmp_path / "patterns")
     run("push", write_tree(tmp_path / "source", FILES), *flags, server=server)
     run("pull", tmp_path / "copy", server=server)
-    assert {name for name in read_tree(tmp_path / "copy") if name.endswith(".log")} == {"src/keep.log", "build/keep.log"}
+    assert {name for name in read_tree(tmp_path / "copy") if name.endswith(".log")} == {
+        "src/keep.log",
+        "build/keep.log",
+    }
 
 
 def test_an_included_directory_does_not_replace_an_excluded_file(server, tmp_path):
     (tmp_path / "patterns").write_text("*\n!*/\n!*.txt\n")
     run("push", write_tree(tmp_path / "source", {"data/a.txt": b"1"}), server=server)
     copy = write_tree(tmp_path / "copy", {"data": b"mine"})
-    assert "data" in run("pull", copy, "--exclude-from", tmp_path / "patterns", server=server, codes=(1, 5)).stderr
+    flags = ("--exclude-from", tmp_path / "patterns")
+    assert "an excluded file has this name" in run("pull", copy, *flags, server=server, codes=(2,)).stderr
     assert read_tree(copy) == {"data": b"mine"}
+
+    run("push", copy, "--keyspace=file", server=server)
+    assert (
+        "is excluded" in run("push", tmp_path / "source", *flags, "--keyspace=file", server=server, codes=(1,)).stderr
+    )
+    run("verify", copy, "--keyspace=file", server=server)

@@ -330,7 +330,8 @@ def test_follow_outlasts_a_head_that_is_missing_for_one_round_but_not_lasting_da
         s3_proxy.arm(hide_head_for_one_round)
         wait_for_put(follower, server, "second")
         assert s3_proxy.faults and "head is missing" in follower.stderr.read_text()
-        s3_proxy.arm(lambda request: Reply(200, b"not a head") if is_whole_head(request) else None)
+        damaged = Reply(200, b"not a head", {"ETag": '"1"'})
+        s3_proxy.arm(lambda request: damaged if is_whole_head(request) else None)
         run("put", "k", "third", server=server)
         assert follower.process.wait(60) == 3
 

@@ -97,6 +97,12 @@ public struct DirectorySorter<Source: SyncSource>: OperationSorter {
     deleted = path
     isDeletionSkipped = options.leavesAlone(path)
     if isDeletionSkipped, isFile, try sourceHas(path + [UInt8(ascii: "/")]) {
+      guard !options.exclusions.contains(path) else {
+        throw SyncLocalError(
+          .inTheWay,
+          "\(printable(path)) is excluded and stays in the keyspace, but the source has a directory of that name: "
+            + "rename the one or delete the other")
+      }
       // A directory of the source takes its name.
       isDeletionSkipped = false
       names.deletes(path)

@@ -68,6 +68,11 @@ struct ExcludedPaths: Sendable {
 
   init(_ paths: [[UInt8]]) { self.paths = PagedArray(paths.sorted { KeyOrder.precedes($0, $1) }) }
 
+  func contains(_ path: [UInt8]) -> Bool {
+    let next = paths.partitioningIndex { !KeyOrder.precedes($0, path) }
+    return next < paths.count && paths[next] == path
+  }
+
   /// Whether `path` is a directory that holds something excluded, at any depth.
   func hasPath(below path: [UInt8]) -> Bool {
     guard DirectoryKey.isDirectory(path) else { return false }

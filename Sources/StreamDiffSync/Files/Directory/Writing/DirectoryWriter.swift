@@ -262,6 +262,7 @@ final class DirectoryWriter {
     }
     guard DirectoryKey.isDirectory(path) else { return nil }
     let file = Array(path.dropLast())
+    if excluded.contains(file) { return "an excluded file has this name" }
     if kept[file] != nil || busy.contains(file) || rules.keepsOthers && unread.contains(file) {
       return "a file that stays has this name"
     }
