@@ -175,10 +175,15 @@ struct Push: AsyncParsableCommand {
     let location =
       try followed.map { TransferLocation.external($0) }
       ?? store.location(source, server, for: .push(allowsStale: flags.allowStale))
-    return try await withDestination {
-      if let followed { try await follow(followed, options, $0) }
-      if flags.follow { try await follow(files: location, options, $0) }
-      return try await $0.push(location, to: flags.keyspace.name, options: options, observer: observer)
+    return try await withDestination { client in
+      func round(_ options: PushOptions, _ observer: any TransferObserver) async throws -> PushResult {
+        try await client.push(location, to: flags.keyspace.name, options: options, observer: observer)
+      }
+      if let followed { try await followed.follow({ try await round(options, observer) }, onChange: report) }
+      if flags.follow {
+        try await PushFollower(options: options, observer: observer).run(round, onChange: report)
+      }
+      return try await round(options, observer)
     }
   }
 
@@ -200,28 +205,6 @@ struct Push: AsyncParsableCommand {
     guard result.stillDiffers else { return }
     Output.complain("others keep changing the same entries; after three rounds these still differ:")
     for name in result.differing { Output.note("  \(printable(name))\n") }
-  }
-
-  private func follow(_ database: RocksDBSource, _ options: PushOptions, _ client: any PushClient)
-    async throws
-  {
-    var skipped: Int?
-    try await database.follow {
-      let result = try await client.push(
-        .external(database), to: flags.keyspace.name, options: options, observer: observer)
-      if result.summary.entriesChanged + result.deleted > 0 || result.unsupported.count != skipped {
-        report(result)
-      }
-      skipped = result.unsupported.count
-      return result
-    }
-  }
-
-  private func follow(files: TransferLocation, _ options: PushOptions, _ client: any PushClient)
-    async throws
-  {
-    try await PushFollower(options: options, observer: observer).run(
-      { try await client.push(files, to: flags.keyspace.name, options: $0, observer: $1) }, onChange: report)
   }
 
   private func complain(of unread: [UnreadEntry]) {

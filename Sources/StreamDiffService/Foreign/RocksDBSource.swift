@@ -56,9 +56,16 @@ package final class RocksDBSource: ExternalSource {
   }
 
   /// Calls `push` now and after every change, until the task is cancelled.
-  package func follow(_ push: () async throws -> PushResult) async throws {
+  /// - Parameter onChange: takes the first result, and each one that has changed something or skipped other keys.
+  package func follow(_ push: () async throws -> PushResult, onChange: (PushResult) -> Void) async throws {
+    var skipped: Int?
     try await FollowLoop(.databasePush, warn: warn).run {
-      if try await push().stillDiffers { state.withLock { $0.needsAudit = true } }
+      let result = try await push()
+      if result.summary.entriesChanged + result.deleted > 0 || result.unsupported.count != skipped {
+        onChange(result)
+      }
+      skipped = result.unsupported.count
+      if result.stillDiffers { state.withLock { $0.needsAudit = true } }
       return .complete
     } waitForChange: { _ in
       repeat { try await Task.sleep(for: Self.pollInterval) } while try await !hasChanged()

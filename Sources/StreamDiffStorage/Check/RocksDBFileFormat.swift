@@ -138,24 +138,14 @@ extension RocksDBFileFormat {
     let count = try bytes.withMutableBytes { (buffer) throws(StorageError) in
       try file.read(into: buffer, at: start)
     }
-    var position = 1
-    func varint() -> UInt64 {
-      var value: UInt64 = 0
-      for shift in stride(from: UInt64(0), to: 64, by: 7) where position < 41 {
-        let byte = bytes[position]
-        position += 1
-        value |= UInt64(byte & 127) << shift
-        if byte < 128 { break }
-      }
-      return value
-    }
-    let (metaOffset, metaBytes) = (varint(), varint())
-    let (indexOffset, indexBytes) = (varint(), varint())
+    var handles = LittleEndianReader(bytes[1..<41])
+    let (metaOffset, metaBytes) = (handles.varint64() ?? 0, handles.varint64() ?? 0)
+    let (indexOffset, indexBytes) = (handles.varint64() ?? 0, handles.varint64() ?? 0)
     let (end, _) = metaOffset.addingReportingOverflow(metaBytes &+ UInt64(Self.trailerBytes))
     let magic: UInt64 = bytes[45..<53].reversed().reduce(0) { $0 << 8 | UInt64($1) }
     guard count == bytes.count, end == start, indexOffset &+ indexBytes <= metaOffset, magic == Self.magic,
       bytes[41] == 5, bytes[42..<45] == [0, 0, 0], [1, 4].contains(bytes[0]),
-      bytes[position..<41].allSatisfy({ $0 == 0 })
+      bytes[(41 - handles.remaining)..<41].allSatisfy({ $0 == 0 })
     else {
       throw StorageError(.damaged, path: path, offset: start, "the file's footer is not what was written")
     }

@@ -74,9 +74,7 @@ extension StreamDiffClient {
     _ keyspace: KeyspaceName, to target: StreamDiffClient, options: MirrorOptions, meter: SyncMeter
   ) async throws(ClientFailure) -> MirrorResult {
     var transfer = MirrorTransfer(keyspace, from: self, to: target, options: options, meter: meter)
-    do { return try await transfer.run() } catch {
-      throw ClientFailure(Task.isCancelled ? CancellationError() : error)
-    }
+    do { return try await transfer.run() } catch { throw ClientFailure(error) }
   }
 
   /// Makes a mirror's target in this client's group writable, and stops the mirror. Safe to repeat.

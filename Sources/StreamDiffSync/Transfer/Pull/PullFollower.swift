@@ -108,38 +108,33 @@ package struct PullFollower: Sendable {
     }
   }
 
+  /// The first update of each watch triggers a round, which covers everything before the watch began.
   private func watch(_ selection: PathSelection?) async throws {
     let loop = FollowLoop(.pull, warn: warn)
     try await loop.run {
-      try await watchUntilHistoryIsLost(selection, loop)
-      return .complete
-    }
-  }
-
-  /// The first update of each watch triggers a round, which covers everything before the watch began.
-  private func watchUntilHistoryIsLost(_ selection: PathSelection?, _ loop: FollowLoop) async throws {
-    var isFirst = true
-    var hasChange = false
-    do throws(ClientFailure) {
-      try await client.watch(history.request, warn: warn) { update in
-        history.note(update)
-        // Pieces arrive before the record that makes them visible.
-        let isVisible = { (key: [UInt8]) in
-          update.kind != .directory
-            || DirectoryKey.isRecord(key) && selection?.includes(key.dropLast()) != false
+      var (isFirst, hasChange) = (true, false)
+      do {
+        try await client.watch(history.request, warn: warn) { update in
+          history.note(update)
+          // Pieces arrive before the record that makes them visible.
+          let isVisible = { (key: [UInt8]) in
+            update.kind != .directory
+              || DirectoryKey.isRecord(key) && selection?.includes(key.dropLast()) != false
+          }
+          if isFirst || update.events.contains(where: { isVisible($0.key) }) { hasChange = true }
+          // A version can take many messages, and needs one round.
+          if hasChange, !(update.isCollapsed && update.hasMore) {
+            changes.update { $0 += 1 }
+            hasChange = false
+          }
+          isFirst = false
+          loop.succeeded()
         }
-        if isFirst || update.events.contains(where: { isVisible($0.key) }) { hasChange = true }
-        // A version can take many messages, and needs one round.
-        if hasChange, !(update.isCollapsed && update.hasMore) {
-          changes.update { $0 += 1 }
-          hasChange = false
-        }
-        isFirst = false
-        loop.succeeded()
+      } catch {
+        guard ClientFailure(error).reason == .historyLost else { throw error }
+        if isFirst { throw history.refusal }
       }
-    } catch {
-      guard error.reason == .historyLost else { throw error }
-      if isFirst { throw history.refusal }
+      return .complete
     }
   }
 
@@ -193,8 +188,11 @@ package struct PullFollower: Sendable {
     try await withThrowingTaskGroup(of: Bool.self) { group in
       defer { group.cancelAll() }
       group.addTask {
-        try await waitForChange(after: count, atMost: limit)
-        return false
+        let change: @Sendable () async throws -> Bool = {
+          try await changes.waitUnlessCancelled { $0 > count ? false : nil }
+        }
+        guard let limit else { return try await change() }
+        return try await withDeadline(.now + limit, change) ?? false
       }
       group.addTask {
         try await destination.waitForEdit()
@@ -209,13 +207,6 @@ package struct PullFollower: Sendable {
       }
       return try await group.next() ?? false
     }
-  }
-
-  private func waitForChange(after count: Int, atMost limit: Duration?) async throws {
-    let wait: @Sendable () async throws -> Int = {
-      try await changes.waitUnlessCancelled { $0 > count ? $0 : nil }
-    }
-    if let limit { try await withDeadline(.now + limit, wait) } else { _ = try await wait() }
   }
 }
 
