@@ -49,8 +49,8 @@ def refusal(dest, *flags, **options):
 
 def test_a_repository_and_its_keys_stay(source, dest, tmp_path, monkeypatch):
     monkeypatch.chdir(dest / "site")
-    (dest / "keys [1]").mkdir()
-    sign, data, repo = tmp_path / "sign.key", "../keys [1]/data*.key", ["--repo", "../backups"]
+    (dest / "keys [1]{a,b}").mkdir()
+    sign, data, repo = tmp_path / "sign.key", "../keys [1]{a,b}/data*.key", ["--repo", "../backups"]
     run("repo", "keygen", sign)
     run("repo", "keygen", data, "--encryption")
     shutil.copy(f"{sign}.pub", dest / "trust")

@@ -132,6 +132,6 @@ final class InputKeeper: Sendable {
   }
 
   private static func pattern(matching path: [UInt8]) -> String {
-    "/" + PathText.string(path.flatMap { "*?[]\\".utf8.contains($0) ? [UInt8(ascii: "\\"), $0] : [$0] })
+    "/" + PathText.string(path.flatMap { "*?[]{}\\".utf8.contains($0) ? [UInt8(ascii: "\\"), $0] : [$0] })
   }
 }
