@@ -88,6 +88,10 @@ struct Push: AsyncParsableCommand {
     @Flag(help: "Only list what would be written and deleted.") var dryRun = false
     @Flag(name: .shortAndLong, help: "List each change as it is sent.") var verbose = false
     @Flag(help: "Keep running, and push again after every change.") var follow = false
+    @Option(
+      help: ArgumentHelp(
+        "With --follow, push only after SOURCE has been quiet this long.", valueName: "5s|1m"))
+    var settle: TimeSpan?
     @OptionGroup var massDeletion: MassDeletionOptions
     @OptionGroup var exclusions: ExcludeOptions
     @Option(
@@ -102,6 +106,9 @@ struct Push: AsyncParsableCommand {
     if flags.follow, source.isStream || source.local == nil && source.rocksDBDirectory == nil {
       throw ValidationError(
         "--follow needs a directory, --file or rocksdb:DIR")
+    }
+    guard flags.settle == nil || flags.follow && source.rocksDBDirectory == nil else {
+      throw ValidationError("--settle needs --follow, and a directory or --file")
     }
     if flags.follow, versions.ifRoot != nil || versions.tag != nil {
       throw ValidationError("--follow publishes many versions: leave out --if-root and --tag")
@@ -168,6 +175,7 @@ struct Push: AsyncParsableCommand {
     options.settings = try tunables.settings()
     options.trace = trace
     options.afterScan = afterScan
+    options.settleTime = flags.settle?.duration ?? .zero
     versions.apply(to: &options)
     if repository.repo != nil { options.isAtomic = true }
     if flags.follow { options.deletionTally = flags.massDeletion.makeTally() }

@@ -43,7 +43,9 @@ package final class RepositoryPush: PushClient {
     try await latest().manifest?[keyspace]?.isArchive == true
   }
 
-  /// Writers do not wait for each other: the one that loses the head starts again.
+  package func versionLog(of keyspace: KeyspaceName) -> VersionLog? { nil }
+
+  /// A writer waits for a large upload within `push`.
   package func awaitTurn(_ options: SyncOptions) -> Bool { true }
 
   package func refusal(ofDryRun options: SyncOptions, _ run: DryRun) async throws -> ClientFailure? {

@@ -72,7 +72,7 @@ struct FileStamp: Hashable {
   let links: UInt64
   /// In nanoseconds, modulo 2^64.
   private let modified: UInt64
-  private let changed: UInt64
+  let changed: UInt64
 
   init(_ status: stat) {
     func nanoseconds(_ time: timespec) -> UInt64 {

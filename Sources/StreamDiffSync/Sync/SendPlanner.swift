@@ -184,7 +184,7 @@ struct SendPlanner: Sendable {
       round.renames = try await pool.run { [source] in try finder.find(reading: source.readDirectoryRecords) }
     }
     var deletions = round.sorter.deletions
-    deletions.discount(round.renames.moves)
+    deletions.discount(round.renames.moves + round.renames.edits)
     try options.deletionGuard.pass(
       deletions, entries: entries, source: (source.tree.count, source.countedEntries - round.notCreated))
     try options.deletionTally?.count(

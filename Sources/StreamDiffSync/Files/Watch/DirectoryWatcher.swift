@@ -27,6 +27,9 @@ final class DirectoryWatcher: Sendable {
     /// Why only the top directory is watched, if even that.
     var failure: String?
     var hasSharedFileSystem = false
+    /// Files that were written to and not closed since. Unlike the backlog, it outlasts scans.
+    var unclosed: Set<[UInt8]> = []
+    var lastEvent = Duration.zero
   }
 
   private static let mask = UInt32(
@@ -81,6 +84,10 @@ final class DirectoryWatcher: Sendable {
     "the limit of inotify \(name) is reached (raise the sysctl fs.inotify.max_user_\(name))"
   }
 
+  static func isShared(_ file: OpenFile) -> Bool {
+    shared.contains(streamdiff_file_system_type(file.descriptor))
+  }
+
   private var now: Duration { start.duration(to: .now) }
 
   // MARK: Watches
@@ -110,7 +117,7 @@ final class DirectoryWatcher: Sendable {
       let directory = try? tree.handle(path)
     else { return nil }
     defer { withExtendedLifetime(directory) {} }
-    let isShared = Self.shared.contains(streamdiff_file_system_type(directory.descriptor))
+    let isShared = Self.isShared(directory)
     // Under the lock, so that no event is read before its descriptor is known.
     return state.withLock { state in
       if isShared { state.hasSharedFileSystem = true }
@@ -158,6 +165,13 @@ final class DirectoryWatcher: Sendable {
 
   /// The time until the changes have settled, which may be negative; `nil` if there are none.
   var timeUntilDue: Duration? { state.withLock { $0.backlog.dueTime }.map { $0 - now } }
+
+  var lastEvent: ContinuousClock.Instant { start + state.withLock { $0.lastEvent } }
+
+  func hasUnclosedWrite(_ path: [UInt8]) -> Bool {
+    drain()
+    return state.withLock { $0.unclosed.contains(path) }
+  }
 
   func waitForEvent() async throws {
     _ = try await state.waitUnlessCancelled { $0.backlog.isEmpty ? nil : true }
@@ -211,7 +225,10 @@ final class DirectoryWatcher: Sendable {
       let length = Int(bytes.loadUnaligned(fromByteOffset: offset + 12, as: UInt32.self))
       let name = Array(bytes[(offset + 16)...].prefix(length).prefix { $0 != 0 })
       offset += 16 + length
-      if mask & IN_Q_OVERFLOW != 0 { state.backlog.overflow(now: now) }
+      if mask & IN_Q_OVERFLOW != 0 {
+        state.backlog.overflow(now: now)
+        (state.unclosed, state.lastEvent) = ([], now)
+      }
       for directory in state.paths[watch] ?? [] { note(mask, of: name, in: directory, &state, now: now) }
     }
   }
@@ -239,6 +256,12 @@ final class DirectoryWatcher: Sendable {
       || filter.exclusions.contains(mask & IN_ISDIR == 0 ? path : path + [UInt8(ascii: "/")])
     if !isLeftOut || changesName && filter.tracksExcludedNames {
       state.backlog.note(event, of: path, now: now)
+      state.lastEvent = now
+      if event == .written, state.unclosed.count < ChangeBacklog.maximumNames {
+        state.unclosed.insert(path)
+      } else if event != .touched {
+        state.unclosed.remove(path)
+      }
     }
   }
 }

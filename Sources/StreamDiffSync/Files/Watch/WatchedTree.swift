@@ -34,6 +34,8 @@ package final class WatchedTree: Sendable {
     var hasBorrowedModes = false
     var pollingReason: String?
     var fullScans = 0
+    /// In Unix nanoseconds: files that last changed before this were finished when a round checked them.
+    var checkedUntil: UInt64 = 0
   }
 
   /// How often an idle tree checks what its path leads to. inotify reports neither a switched link nor a new mount.
@@ -80,6 +82,36 @@ package final class WatchedTree: Sendable {
   /// Spares the next scan from cutting and hashing files that a pull has just written.
   func expect(_ written: [DirectoryEntry]) {
     state.withLock { state in for entry in written { state.written.add(entry) } }
+  }
+
+  // MARK: Unfinished files
+
+  /// A file of a scan that its writer has not finished.
+  func unfinishedFile(in source: DirectorySource, scannedFrom start: UInt64) async -> UnfinishedFile? {
+    let since = max(state.withLock { $0.checkedUntil }, start - UInt64(UnfinishedFile.idleTime.seconds * 1e9))
+    let file = await FileThreads.run { [watcher] in
+      source.unfinishedFile(changedSince: since, hasUnclosedWrite: watcher.hasUnclosedWrite)
+    }
+    // File systems round their times down.
+    if file == nil { state.withLock { $0.checkedUntil = start - 2_000_000_000 } }
+    return file
+  }
+
+  func isBeingWritten(_ file: UnfinishedFile) async -> Bool {
+    await FileThreads.run { [watcher] in file.isBeingWritten(hasUnclosedWrite: watcher.hasUnclosedWrite) }
+  }
+
+  /// Returns when nothing has changed for `time`.
+  func waitUntilQuiet(for time: Duration, onChange: () -> Void) async throws {
+    _ = try await hasChanged()
+    var since = ContinuousClock.now
+    while true {
+      try await Task.sleep(until: since + time)
+      guard try await hasChanged() else { return }
+      onChange()
+      // A change in a directory that was not watched yet has no event.
+      since = watcher.lastEvent > since ? watcher.lastEvent : .now
+    }
   }
 
   // MARK: Scanning

@@ -17,6 +17,8 @@ struct Renames: Sendable {
   var links: [Link] = []
   /// Each new name accounts for one deleted file at most.
   var moves: [Move] = []
+  /// Deleted files that a new one with mostly the same pieces replaces. Only a push looks for them.
+  var edits: [Move] = []
   /// The local files of `links`, and the changed local files with the same content.
   var sharedFiles: Set<[UInt8]> = []
   /// Local files that list pages where the peer's version may list pieces, so that its content is unknown.
@@ -49,6 +51,9 @@ struct RenameFinder: Sendable {
     let onlySide: Side?
     /// The pages and pieces that only the peer has, as indices of `ids`.
     var remoteIDs: Range<Int>
+    /// For a file that only this side has, its lowest pieces. They are a random sample, because IDs are hashes.
+    var sample: [ContentID] = []
+    var pieces = 0
   }
 
   /// The content of one or more changed local files.
@@ -74,6 +79,8 @@ struct RenameFinder: Sendable {
     var withoutPieces: [ArraySlice<UInt8>: [Int]] = [:]
   }
 
+  private static let sampledPieces = 32
+
   /// In key order.
   private var changes: [Change] = []
   private var ids: [ContentID] = []
@@ -98,9 +105,10 @@ struct RenameFinder: Sendable {
 
   private mutating func add(_ operation: PlannedOperation) {
     guard DirectoryKey.isRecord(operation.key) else {
-      guard operation.change == .delete, changes.last?.path[...] == DirectoryKey.path(of: operation.key),
+      guard changes.last?.path[...] == DirectoryKey.path(of: operation.key),
         let id = ContentID(key: operation.key)
       else { return }
+      guard operation.change == .delete else { return sample(id) }
       ids.append(id)
       changes[changes.count - 1].remoteIDs = changes[changes.count - 1].remoteIDs.lowerBound..<ids.count
       freeBytes -= MemoryLayout<ContentID>.size
@@ -113,6 +121,34 @@ struct RenameFinder: Sendable {
     changes.append(Change(path: path, onlySide: side, remoteIDs: ids.count..<ids.count))
   }
 
+  private mutating func sample(_ id: ContentID) {
+    let last = changes.count - 1
+    guard deletingSide == .remote, changes[last].onlySide == .local, id.isPiece else { return }
+    changes[last].pieces += 1
+    guard changes[last].sample.count < Self.sampledPieces else { return }
+    changes[last].sample.append(id)
+    freeBytes -= MemoryLayout<ContentID>.size
+  }
+
+  /// Pairs each deleted file with a new one that has at least half of its pieces, and no more new ones than that.
+  private func edits(beside renames: Renames) -> [Renames.Move] {
+    let moved = Set(renames.moves.map(\.oldPath))
+    var taken = Set(renames.links.filter { moved.contains($0.remote) }.map(\.local))
+    var owners: [ContentID: Int] = [:]
+    for (index, change) in changes.enumerated() { for id in change.sample { owners[id] = index } }
+    return changes.compactMap { old in
+      guard old.onlySide == .remote, !moved.contains(old.path) else { return nil }
+      let contents = ids[old.remoteIDs]
+      let pieces = contents.count(where: \.isPiece)
+      for new in Set(contents.compactMap { owners[$0] }).sorted().map({ changes[$0] }) {
+        let shared = new.pieces * new.sample.count(where: contents.has) / new.sample.count
+        guard 2 * shared >= max(pieces, new.pieces), taken.insert(new.path).inserted else { continue }
+        return Renames.Move(oldPath: old.path, contents: contents)
+      }
+      return nil
+    }
+  }
+
   /// Call this after the last operation. Blocks if `read` does.
   func find(reading read: Read) throws -> Renames {
     var renames = Renames(isComplete: isComplete)
@@ -122,6 +158,7 @@ struct RenameFinder: Sendable {
       match(index, in: &local, &renames)
     }
     linkRotatedFiles(local, &renames)
+    if deletingSide == .remote { renames.edits = edits(beside: renames) }
     for content in local.contents where content.isShared {
       renames.sharedFiles.formUnion(content.files.map { changes[$0].path })
     }

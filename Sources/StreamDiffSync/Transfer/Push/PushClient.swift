@@ -13,6 +13,8 @@ package protocol PushClient: TransferClient {
   func open() async throws(ClientFailure)
   /// Makes the keyspace equal to `source`, or only compares.
   func push(_ source: some SyncSource, options: SyncOptions) async throws(ClientFailure) -> SyncReport
+  /// The history of a versioned keyspace; `nil` for any other, and for a repository.
+  func versionLog(of keyspace: KeyspaceName) async -> VersionLog?
   /// Whether a push that found another writer may begin now.
   func awaitTurn(_ options: SyncOptions) async throws -> Bool
   /// Why a real push could not publish, given what its dry run has found.
@@ -39,6 +41,10 @@ extension StreamDiffClient: PushClient {
       return false
     }
     return isEmpty
+  }
+
+  package func versionLog(of keyspace: KeyspaceName) async -> VersionLog? {
+    try? await versions(of: keyspace).log()
   }
 
   package func refusal(ofDryRun options: SyncOptions, _ run: DryRun) async throws -> ClientFailure? {

@@ -12,6 +12,8 @@ package struct PushFollower: Sendable {
     "SOURCE has kept changing since the deletion guard refused a round; --exclude files that always change",
     reason: .tooManyDeletions)
 
+  private static let scanned = ClientFailure(.failed, "SOURCE has not settled yet")
+
   private let options: PushOptions
   private let observer: RoundObserver
   private let tree: WatchedTree
@@ -34,6 +36,7 @@ package struct PushFollower: Sendable {
     var wasRefused = false
     try await loop.run {
       try await tree.waitForChanges(atMost: .zero)
+      if options.settleTime > .zero { try await settle(options, round) }
       // A build that has emptied the source may still be filling it.
       if wasRefused, try await ClientFailure.readingSource(tree.hasChanged) { throw Self.stillChanging }
       let result = try await round(options, observer)
@@ -50,6 +53,24 @@ package struct PushFollower: Sendable {
       if failure.cause == .deletionGuard { wasRefused = true }
       if tree.isArchive != nil { loop.policy.expected.insert(.source) }
       return failure
+    }
+  }
+
+  private func settle(
+    _ options: PushOptions, _ round: (PushOptions, any TransferObserver) async throws -> PushResult
+  ) async throws {
+    if tree.isArchive == nil {
+      // The first scan starts the watch.
+      var scanOnly = options
+      scanOnly.afterScan = { throw Self.scanned }
+      do { _ = try await round(scanOnly, observer) } catch  where error as? ClientFailure == Self.scanned {}
+    }
+    let warningTime = ContinuousClock.now + options.settleTime + .seconds(60)
+    try await ClientFailure.readingSource {
+      try await tree.waitUntilQuiet(for: options.settleTime) {
+        guard .now > warningTime else { return }
+        observer.warn("SOURCE does not settle, so nothing is pushed: --exclude the files that keep changing")
+      }
     }
   }
 }

@@ -33,6 +33,10 @@ public struct PushOptions: Sendable {
   package var deletionTally: DeletionTally?
   /// Called between each scan and its transfer. An error ends the push.
   package var afterScan: (@Sendable () async throws -> Void)?
+  /// A round of a continuous push waits until the source has been quiet for so long.
+  package var settleTime = Duration.zero
+  /// Shared by the rounds of a continuous push.
+  let history = AsyncCondition(HistoryWarnings())
 
   public init(deletions: SyncOptions.Deletions = .guarded, exclude: [String] = [], isDryRun: Bool = false) {
     self.deletions = deletions
@@ -96,6 +100,7 @@ struct PushTransfer {
     let previous = options.cache.watched?.pushed
     var format = options.cache.watched?.isArchive == true ? .archive : options.format
     var renewed: PushAttempt?
+    var scanStart = UnfinishedFile.now
     while true {
       let early =
         renewed == nil
@@ -110,10 +115,16 @@ struct PushTransfer {
         continue
       }
       let onlyCompares = attempt.options.isCompareOnly && !options.isDryRun
+      if !onlyCompares, try await waitsForWriter(of: attempt.local, scannedFrom: scanStart, previous, client)
+      {
+        scanStart = UnfinishedFile.now
+        continue
+      }
       do {
         if !attempt.hasBegun { try await limitDeletions(of: &attempt, onlyCompares: onlyCompares, client) }
         var result = try await attempt.run(client)
         complete(&result, from: attempt.local, onlyCompares: onlyCompares, after: previous, client)
+        await warnOfHistory(after: result.version, client)
         start.finish(&result.summary)
         return result
       } catch let failure as ClientFailure where failure.reason == .sourceChanged {
@@ -159,6 +170,37 @@ struct PushTransfer {
     if format == .automatic, local.omitsAttributes, try await client.isArchive(keyspace) { return nil }
     local.warnOfOmissions(observer)
     return PushAttempt(local, options: session, observer: observer, onChange: options.onChange, early: early)
+  }
+
+  /// Keeps an atomic round of a continuous push from publishing a part of a file.
+  /// - Returns: whether the source must be scanned again.
+  private func waitsForWriter(
+    of local: LocalSource, scannedFrom start: UInt64, _ previous: PushedRound?, _ client: any PushClient
+  ) async throws -> Bool {
+    guard let tree = options.cache.watched, case .directory(let directory) = local,
+      options.isAtomic || previous == nil || previous?.version != nil,
+      let file = await tree.unfinishedFile(in: directory, scannedFrom: start)
+    else { return false }
+    if !options.isAtomic, previous == nil, await client.versionLog(of: keyspace) == nil { return false }
+    var warningTime: ContinuousClock.Instant? = .now + .seconds(1)
+    repeat {
+      try await Task.sleep(for: .milliseconds(50))
+      guard let time = warningTime, time <= .now else { continue }
+      warningTime = nil
+      observer.warn(
+        "\(printable(file.path)) is open for writing: nothing is published until it is closed, or unchanged for "
+          + "\(TimeSpan(UnfinishedFile.idleTime)). If it is a log or a database that keeps changing, --exclude it"
+      )
+    } while await tree.isBeingWritten(file)
+    return true
+  }
+
+  private func warnOfHistory(after version: PublishedVersion?, _ client: any PushClient) async {
+    guard let version else { return }
+    var history = options.history.withLock { $0 }
+    let warnings = await history.warnings(after: version, now: .now) { await client.versionLog(of: keyspace) }
+    options.history.update { [history] in $0 = history }
+    warnings.forEach(observer.warn)
   }
 
   /// Deletes nothing while a followed directory counts as replaced. The request for a version depends on that choice.

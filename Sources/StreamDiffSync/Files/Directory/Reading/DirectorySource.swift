@@ -157,3 +157,10 @@ public struct DirectorySource: SyncSource {
 extension DirectoryContent {
   var values: FileValues { FileValues { entry($0) } }
 }
+
+extension DirectorySource {
+  /// See `UnfinishedFile.init`.
+  func unfinishedFile(changedSince time: UInt64, hasUnclosedWrite: ([UInt8]) -> Bool) -> UnfinishedFile? {
+    UnfinishedFile(in: content, at: location, changedSince: time, hasUnclosedWrite: hasUnclosedWrite)
+  }
+}

@@ -1,0 +1,43 @@
+import StreamDiffCore
+
+/// Tells when a push has shortened the history in a way that its user may not expect.
+package struct HistoryWarnings: Sendable {
+  /// Versions that follow each other within this time are one burst.
+  private static let burstGap = Duration.seconds(60)
+
+  /// The versions that preceded the burst, and the first number and the latest time of the burst itself.
+  private var burst: (before: Set<UInt64>, first: UInt64, time: ContinuousClock.Instant)?
+
+  package init() {}
+
+  /// - Parameter log: is called only if there may be something to tell.
+  package mutating func warnings(
+    after version: PublishedVersion, now: ContinuousClock.Instant, log: () async -> VersionLog?
+  ) async -> [String] {
+    let number: UInt64 = version.number
+    // A follower's first round has found the source at rest, so its version precedes a burst too.
+    var current = burst ?? (version.isNew ? [number - 1, number] : [number], number, now)
+    defer { burst = current }
+    guard version.isNew else { return [] }
+    if now - current.time > Self.burstGap { current = ([number - 1], number, now) }
+    current.time = now
+    current.before.remove(0)
+    let mayBeLost: Bool = number > current.first + 1 && !current.before.isEmpty
+    guard mayBeLost || number > VersionLimits.versions, let log = await log() else { return [] }
+    var warnings: [String] = []
+    let lost: Set<UInt64> = mayBeLost ? current.before.subtracting(log.versions.map(\.number)) : []
+    if let last = lost.max() {
+      current.before.subtract(lost)
+      warnings.append(
+        "this burst of \(number - last) versions has removed v\(last), which preceded it, from the history: "
+          + "--settle publishes fewer versions, and `version tag` or `version keep` retains more")
+    }
+    let tagged: Int = log.versions.count { !$0.tags.isEmpty }
+    if log.versions.count == VersionLimits.versions, tagged > 0, VersionLimits.versions - tagged < log.keep {
+      warnings.append(
+        "\(tagged) tagged versions leave space for only \(VersionLimits.versions - tagged) untagged ones, instead of "
+          + "\(log.keep): remove old tags with `version untag`")
+    }
+    return warnings
+  }
+}
