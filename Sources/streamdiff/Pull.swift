@@ -171,7 +171,9 @@ struct Pull: AsyncParsableCommand {
       if result.skippedCount > 0 { throw Exit.partial }
       if result.deployed?.activationFailure != nil { throw Exit.failed }
     } catch {
-      if server.json, let refusal = error as? ClientFailure, refusal.cause == .unfinishedPush {
+      if server.json, let refusal = error as? ClientFailure,
+        [.unfinishedPush, .switchHeld].contains(refusal.cause)
+      {
         print(DeploymentOutput.json(refusal: refusal).text)
       }
       if flags.follow, !flags.waitForKeyspace, let failure = error as? ClientFailure,

@@ -289,7 +289,7 @@ def test_excluded_files_move_to_the_next_tree(site):
     assert read_tree(site.current) == release(2) | {"local.env": b"secret"}
 
 
-def test_a_tree_with_the_only_copy_of_an_excluded_file_stays(site, server):
+def test_the_only_copy_of_an_excluded_file_outlives_its_tree(site, server):
     flags = ["--atomic", "--exclude", "/uploads/"]
     site.push(release(1))
     run("pull", site.dest, *flags, server=server)
@@ -298,9 +298,10 @@ def test_a_tree_with_the_only_copy_of_an_excluded_file_stays(site, server):
     run("pull", site.dest, *flags, server=server)
     write_tree(old, {"uploads/late": b"from a request that began before the switch"})
     assert "uploads/late" in run("pull", site.dest, "--keep", "1", *flags, server=server).stderr
-    (old / "uploads/late").unlink()
-    run("pull", site.dest, "--keep", "1", *flags, server=server)
     assert not old.exists()
+    assert read_tree(site.dest / "set-aside" / old.name) == {
+        "uploads/late": b"from a request that began before the switch"
+    }
 
 
 def test_removing_an_old_tree_does_not_enter_a_mount(site, tmp_path):

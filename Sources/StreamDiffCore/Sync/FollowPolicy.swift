@@ -17,6 +17,8 @@ package enum FailureCause: CaseIterable, Sendable {
   case unfinishedPush
   /// An atomic pull has found a server that cannot tell whether a push is unfinished.
   case unknownPushState
+  /// An atomic pull may not switch: its check has failed, or a database is in use.
+  case switchHeld
   /// Another pull writes to the destination.
   case destinationLocked
   /// One round would delete more than half.
@@ -65,7 +67,7 @@ package struct FollowPolicy: Sendable {
   /// Whether a round has worked, or a mirror has attached to its target.
   package var hasStarted = false
   /// The causes whose rules apply before that too.
-  package var expected: Set<FailureCause> = [.destinationLocked, .unfinishedPush]
+  package var expected: Set<FailureCause> = [.destinationLocked, .unfinishedPush, .switchHeld]
   package var pauses: Backoff
   package private(set) var attempts: [FailureCause: Int] = [:]
   private let follower: Follower
@@ -85,6 +87,7 @@ package struct FollowPolicy: Sendable {
       .retryUntilTimeout
     case (.pull, .unfinishedPush), (.repositoryPull, .unfinishedPush): .skip
     case (.push, .source), (.push, .busy), (.pull, .diskFull), (.pull, .unknownPushState): .wait
+    case (.pull, .switchHeld), (.repositoryPull, .switchHeld): .wait
     // Caches serve stale objects, and operators repair damage.
     case (.repositoryPull, .outage), (.repositoryPull, .mismatch), (.repositoryPull, .damage),
       (.repositoryPull, .missing), (.repositoryPull, .diskFull), (.repositoryPull, .storageDenied),

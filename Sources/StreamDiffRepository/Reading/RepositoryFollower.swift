@@ -65,6 +65,16 @@ package struct RepositoryFollower {
       try await beforeRound()
       await watched.roundBegins()
       let isRepair = attempted.map { $0 == (Content(choice), true) } ?? false
+      options.waitForNewer = { [pull, interval] in
+        var newest: RepositoryPull.Choice = choice
+        repeat {
+          try await Task.sleep(for: interval)
+          guard let catalog = try? await pull.repository.read(ifChangedSince: newest.catalog) else {
+            continue
+          }
+          newest = (try? await pull.choose(in: catalog)) ?? newest
+        } while Content(newest) == Content(choice)
+      }
       do {
         let stored = pull.open(choice, reusing: indexes, since: counts)
         defer { indexes = stored.reusableContent }

@@ -14,6 +14,7 @@ final class RepositoryKeyspace: StoredKeyspace {
   private let earlier: RepositoryContent?
   private let loaded = Mutex<RepositoryContent?>(nil)
   let version: UInt64?
+  let publisher: String?
 
   /// - Parameters:
   ///   - believesManifest: `false` if only the keyspace's root is trusted.
@@ -26,6 +27,7 @@ final class RepositoryKeyspace: StoredKeyspace {
     listed = choice.keyspace
     listedDeadlines = choice.deadlines
     version = believesManifest ? choice.version : nil
+    publisher = believesManifest && choice.isPushed ? "\(listed.name) \(choice.catalog.head.id)" : nil
     catalog = choice.catalog
     self.believesManifest = believesManifest
     self.earlier = earlier

@@ -18,6 +18,7 @@ package struct RepositoryPull: Sendable {
     let version: UInt64
     let keyspace: RepositoryManifest.Keyspace
     let deadlines: RepositoryManifest.Keyspace?
+    let isPushed: Bool
   }
 
   private static let listedNames = 10
@@ -80,7 +81,7 @@ package struct RepositoryPull: Sendable {
     }
     return Choice(
       catalog: catalog, version: manifest.version, keyspace: listed,
-      deadlines: manifest[listed.name.deadlines])
+      deadlines: manifest[listed.name.deadlines], isPushed: manifest.origin == .push)
   }
 
   /// Searches the manifests, from the latest one back. An unreadable one matters only if no other has the root.
@@ -101,7 +102,7 @@ package struct RepositoryPull: Sendable {
       if let listed {
         return Choice(
           catalog: catalog, version: version.number, keyspace: listed,
-          deadlines: manifest[listed.name.deadlines])
+          deadlines: manifest[listed.name.deadlines], isPushed: manifest.origin == .push)
       }
     }
     if let damage = damages.first { throw damage }

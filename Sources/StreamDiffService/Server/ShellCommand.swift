@@ -2,8 +2,11 @@ import CLinux
 import Glibc
 import Synchronization
 
-/// A command that runs in its own process group.
+/// A command that runs in a session of its own. It has no terminal, so a prompt fails instead of waiting.
 package final class ShellCommand: Sendable {
+  /// `POSIX_SPAWN_SETSID`, which glibc declares only under `_GNU_SOURCE`.
+  private static let newSession: Int32 = 0x80
+
   /// `nil` once the process has been reaped, since its id may then be reused.
   private let process: Mutex<pid_t?>
 
@@ -33,7 +36,7 @@ package final class ShellCommand: Sendable {
     sigfillset(&signals)
     posix_spawnattr_setsigdefault(&attributes, &signals)
     posix_spawnattr_setflags(
-      &attributes, Int16(POSIX_SPAWN_SETPGROUP | POSIX_SPAWN_SETSIGMASK | POSIX_SPAWN_SETSIGDEF))
+      &attributes, Int16(Self.newSession | POSIX_SPAWN_SETSIGMASK | POSIX_SPAWN_SETSIGDEF))
 
     let arguments: [UnsafeMutablePointer<CChar>?] = words.map { strdup($0) } + [nil]
     defer { for argument in arguments { free(argument) } }

@@ -5,7 +5,7 @@ import Synchronization
 package final class DeletionTally: Sendable {
   private static let window = Duration.seconds(3600)
 
-  private let stops: Bool
+  let stops: Bool
   private let warn: @Sendable (String) -> Void
   private let began = ContinuousClock.now
   private let recent = Mutex(MassDeletionGuard(window: window))

@@ -5,36 +5,65 @@ import StreamDiffTransport
 
 /// The flags of `pull --atomic`.
 struct DeploymentFlags: ParsableArguments {
-  private static let commandTimeout = Duration.seconds(600)
-
   @Flag(help: "Build and verify a new tree, then switch the link DEST/current to it.") var atomic = false
   @Option(help: ArgumentHelp("Trees to keep, including the current one. (default: 2)", valueName: "count"))
   var keep: Int?
+  @Option(
+    parsing: .singleValue,
+    help: ArgumentHelp(
+      "Keep this file or directory in DEST/shared, and link each tree to it. Repeatable.", valueName: "path"))
+  var shared: [String] = []
+  @Option(
+    parsing: .singleValue,
+    help: ArgumentHelp(
+      "Ignore caches that match, and leave them out of the next tree. Repeatable.", valueName: "glob"))
+  var disposable: [String] = []
+  @Option(
+    help: ArgumentHelp(
+      "Run on the finished tree; if it fails, the old tree stays live.", valueName: "command"))
+  var check: String?
   @Option(
     help: ArgumentHelp(
       "Run after a switch, and again until it succeeds, with STREAMDIFF_VERSION, STREAMDIFF_ROOT and STREAMDIFF_TREE set.",
       valueName: "command"))
   var exec: String?
+  @Option(help: ArgumentHelp("Kill --check or --exec after this time. (default: 10m)", valueName: "time"))
+  var execTimeout: TimeSpan?
+  @Option(
+    help: ArgumentHelp(
+      "With --follow, kill them this long after a newer version arrives. (default: 20s)", valueName: "time"))
+  var execGrace: TimeSpan?
 
   func validate() throws {
-    guard atomic || keep == nil && exec == nil else {
-      throw ValidationError("\(keep == nil ? "--exec" : "--keep") needs --atomic")
-    }
+    let given = [
+      ("--keep", keep != nil), ("--exec", exec != nil), ("--check", check != nil),
+      ("--shared", !shared.isEmpty),
+      ("--disposable", !disposable.isEmpty),
+    ]
+    if !atomic, let flag = given.first(where: \.1)?.0 { throw ValidationError("\(flag) needs --atomic") }
     if let keep, keep < 1 { throw ValidationError("--keep \(keep): choose at least 1, for the current tree") }
+    guard exec != nil || check != nil || execTimeout == nil && execGrace == nil else {
+      throw ValidationError("--exec-timeout and --exec-grace need --exec or --check")
+    }
+    guard execTimeout?.duration != .zero else { throw ValidationError("--exec-timeout must be above zero") }
   }
 
   var options: DeploymentOptions? {
     guard atomic else { return nil }
     var options = DeploymentOptions()
     if let keep { options.keptTrees = keep }
-    if let exec { options.activate = { try await Self.run(exec, for: $0) } }
+    (options.shared, options.disposable) = (shared, disposable)
+    options.grace = execGrace?.duration ?? .seconds(20)
+    let timeout = execTimeout?.duration ?? .seconds(600)
+    if let check { options.check = { try await Self.run(check, for: $0, timeout: timeout) } }
+    if let exec { options.activate = { try await Self.run(exec, for: $0, timeout: timeout) } }
     return options
   }
 
-  private static func run(_ command: String, for tree: DeployedTree) async throws {
+  private static func run(_ command: String, for tree: DeployedTree, timeout: Duration) async throws {
     let values = ["VERSION=\(tree.version.map(String.init) ?? "")", "ROOT=\(tree.root)", "TREE=\(tree.path)"]
     let process = try ShellCommand(command, variables: values.map { "STREAMDIFF_" + $0 })
-    let ended: Void? = try await withDeadline(.now + commandTimeout) { try await process.wait() }
-    if ended == nil { throw ClientFailure(.failed, "killed after \(TimeSpan(commandTimeout))") }
+    let ended: Void? = try await withDeadline(.now + timeout) { try await process.wait() }
+    if ended == nil { throw ClientFailure(.failed, "killed after \(TimeSpan(timeout))") }
   }
 }

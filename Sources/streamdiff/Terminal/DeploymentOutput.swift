@@ -1,3 +1,4 @@
+import StreamDiffCore
 import StreamDiffService
 
 /// What `pull --atomic` adds to the output of a pull.
@@ -18,10 +19,11 @@ enum DeploymentOutput {
     Output.complain("--exec failed (\(failure)); it runs again with the next pull")
   }
 
-  /// The result of a pull that found an unfinished push.
+  /// The result of a pull that found an unfinished push, or was not allowed to switch.
   static func json(refusal: ClientFailure) -> JSON {
     .object([
-      ("switched", .bool(false)), ("unfinished_push", .bool(true)), ("refused", .string(refusal.detail)),
+      ("switched", .bool(false)), ("unfinished_push", .bool(refusal.cause == .unfinishedPush)),
+      ("refused", .string(refusal.detail)),
     ])
   }
 }

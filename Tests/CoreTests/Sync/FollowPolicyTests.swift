@@ -16,6 +16,7 @@ import Testing
     diskFull          exit    exit          wait     wait            retry   exit
     unfinishedPush    exit    exit          skip*    skip*           exit    exit
     unknownPushState  exit    exit          wait     exit            exit    exit
+    switchHeld        exit    exit          wait*    wait*           exit    exit
     destinationLocked exit    exit          minute*  minute*         exit    exit
     deletionGuard     minute  exit          exit     exit            exit    exit
     storageDenied     minute  minute        exit     wait            minute  exit

@@ -9,10 +9,15 @@ import StreamDiffCore
 ///     trees/.next/             the tree that a pull is writing
 ///     trees/.linking/          a tree that is being linked, and becomes .next when that is done
 ///     trees/.removing-N/       a tree that is being removed, or that holds something which cannot be removed
-///     .streamdiff-atomic/      the scan cache, and `activated`: a link to the last tree whose command succeeded
+///     shared/                  the application's data, to which each tree links; see `SharedLinks`
+///     set-aside/NAME/          the excluded files that only a removed tree had
+///     .streamdiff-atomic/      the scan cache, the `TreeOrigin`, `shared`: a sign that shared/ is in use, and `activated`: a link
+///                              to the last tree whose command succeeded
 ///
 /// Each step ends with a rename, so a process that is killed leaves no incomplete tree under a name that others use.
 final class Deployment: Sendable {
+  static let shared = "shared/"
+  private static let sharingSign = "\(state)/shared"
   private static let state = ".streamdiff-atomic"
   private static let currentLink = "current"
   private static let activatedLink = "\(state)/activated"
@@ -33,10 +38,12 @@ final class Deployment: Sendable {
       try makeDirectory(Self.state, mode: 0o700)
     }
     if has(Self.currentLink), target(of: Self.currentLink) == nil { throw foreign(Self.currentLink) }
-    try makeDirectory(Self.trees, mode: 0o777)
+    // The mode of DEST decides who may read, as after an ordinary pull.
+    try root.makeDirectories([Array(Self.trees.utf8)], mode: 0o755)
   }
 
   static func exists(at path: String) -> Bool { PathText.exists("\(path)/\(state)") }
+  static func hasSharedData(at path: String) -> Bool { PathText.exists("\(path)/\(sharingSign)") }
   static func currentPath(in path: String) -> String { "\(path)/\(currentLink)" }
   static func cache(in path: String) -> ScanCache { ScanCache(ofDeployment: "\(path)/\(state)") }
 
@@ -46,13 +53,14 @@ final class Deployment: Sendable {
     return Array(path.dropFirst(trees.utf8.count).drop { $0 != UInt8(ascii: "/") }.dropFirst())
   }
 
-  /// The deployment into whose trees a path leads. The last components of the path need not exist.
+  /// The deployment into whose trees or shared data a path leads. The last components of the path need not exist.
   static func owner(of path: String) -> String? {
     var rest = PathText.resolved(path) ?? path
     while true {
       let (parent, name) = PathText.split(rest)
       guard parent != rest else { return nil }
       if name.elementsEqual(trees.utf8.dropLast()), exists(at: parent) { return parent }
+      if name.elementsEqual(shared.utf8.dropLast()), hasSharedData(at: parent) { return parent }
       rest = PathText.resolved(parent) ?? parent
     }
   }
@@ -62,15 +70,19 @@ final class Deployment: Sendable {
   /// `nil` before the first switch, and if someone has removed the tree.
   var current: TreeName? { target(of: Self.currentLink).flatMap { has(Self.place(of: $0)) ? $0 : nil } }
   var activated: TreeName? { target(of: Self.activatedLink) }
+  var statePath: String { "\(path)/\(Self.state)" }
   var nextPath: String { "\(path)/\(Self.next)" }
 
   /// Whether the directory also holds something else, such as the files of an ordinary pull.
   var hasOtherEntries: Bool {
-    let own = [Self.state, Self.currentLink, String(Self.trees.dropLast()), Volume.lostAndFound]
+    let folders = [Self.trees, Self.shared, SetAside.directory].map { String($0.dropLast()) }
+    let own = [Self.state, Self.currentLink, Volume.lostAndFound] + folders
     return ((try? root.names(in: [])) ?? []).contains { !own.contains(PathText.string($0)) }
   }
 
   func path(of tree: TreeName) -> String { "\(path)/\(Self.place(of: tree))" }
+
+  func noteSharing() throws(FileError) { try makeDirectory(Self.sharingSign, mode: 0o700) }
 
   // MARK: The next tree
 
@@ -78,16 +90,20 @@ final class Deployment: Sendable {
   var hasNext: Bool { has(Self.next) }
 
   /// Starts the next tree as a copy of the current one.
-  /// - Parameter excluded: paths that the copy must have, because no pull brings them back.
+  /// - Parameter requiresKept: whether the copy must have the excluded paths, because no pull brings them back.
   /// - Returns: the entries that the copy lacks.
-  func linkNext(requiring excluded: Exclusions) throws(FileError) -> SkippedEntries {
+  func linkNext(_ local: LocalPaths, requiresKept: Bool) throws(FileError) -> SkippedEntries {
     let linking = "\(Self.trees).linking"
     try discardNext()
-    guard let current else { return SkippedEntries() }
+    guard let current else {
+      try root.makeDirectories([Array(Self.next.utf8)], mode: 0o755)
+      return SkippedEntries()
+    }
     return try keepingCache { () throws(FileError) in
       try root.removeTree(Array("\(linking)/".utf8))
       try makeDirectory(linking, mode: 0o700)
-      let linker = try TreeLinker(linking: path(of: current), into: "\(path)/\(linking)", requiring: excluded)
+      let linker = try TreeLinker(
+        linking: path(of: current), into: "\(path)/\(linking)", local, requiresKept: requiresKept)
       try rename(linking, to: Self.next)
       return linker.omitted
     }
@@ -117,24 +133,39 @@ final class Deployment: Sendable {
   ///
   /// The current tree and `previous` come before the newest ones: a pull that was killed just before its switch leaves a newer
   /// tree, which no program has used.
-  /// - Parameter excluded: a tree also stays if it has the only copy of such a file, which a program may have written after
-  ///   the next tree was linked.
-  func prune(keeping count: Int, previous: TreeName?, sparing excluded: Exclusions) throws(FileError) {
+  /// - Parameter local: their excluded files are set aside if no remaining tree has them; `nil` to delete them.
+  /// - Returns: whether it has removed a tree.
+  @discardableResult
+  func prune(keeping count: Int, previous: TreeName?, saving local: LocalPaths?) throws(FileError) -> Bool {
     let (current, activated) = (current, activated)
     let trees = try deployedTrees()
     let used = trees.filter { $0 == current } + trees.filter { $0 == previous && $0 != current }
-    var onlyCopy: String?
-    for tree in (used + trees.filter { !used.contains($0) }).dropFirst(count) where tree != activated {
-      let old = try RootedDirectory(opening: TreeLocation(directory: path(of: tree)))
-      if let file = old.fileWithOneName(matching: excluded) {
-        onlyCopy = old.display(file)
-      } else {
+    let old = (used + trees.filter { !used.contains($0) }).dropFirst(count).filter { $0 != activated }
+    var failure: FileError?
+    for tree in old {
+      do throws(FileError) {
+        if let local, local.hasKept {
+          try setAside(from: tree, remaining: trees.filter { !old.contains($0) }, local)
+        }
         try retire(Self.place(of: tree))
+      } catch {
+        failure = error
       }
     }
     try removeRetired()
-    guard let onlyCopy else { return }
-    throw FileError(.refused, path: onlyCopy, "is excluded, and no other tree has it: move or delete it")
+    if let failure { throw failure }
+    return !old.isEmpty
+  }
+
+  private func setAside(from tree: TreeName, remaining: [TreeName], _ local: LocalPaths) throws(FileError) {
+    func open(_ tree: TreeName) throws(FileError) -> RootedDirectory {
+      try RootedDirectory(opening: TreeLocation(directory: path(of: tree)))
+    }
+    guard try SetAside(root: root).save(from: open(tree), named: tree, remaining: remaining.map(open), local)
+    else {
+      return
+    }
+    guard streamdiff_syncfs(lock.root.descriptor) == 0 else { throw .system("sync", path: path) }
   }
 
   /// Newest first.
@@ -155,7 +186,7 @@ final class Deployment: Sendable {
 
   // MARK: Names
 
-  private var root: RootedDirectory { RootedDirectory(root: lock.root, at: TreeLocation(directory: path)) }
+  var root: RootedDirectory { RootedDirectory(root: lock.root, at: TreeLocation(directory: path)) }
 
   private static func place(of tree: TreeName) -> String { trees + tree.description }
 

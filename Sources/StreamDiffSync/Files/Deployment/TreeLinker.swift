@@ -9,15 +9,17 @@ struct TreeLinker {
 
   private let source: RootedDirectory
   private let target: RootedDirectory
-  private let required: Exclusions
+  private let local: LocalPaths
+  private let requiresKept: Bool
   private var linked = 0
   private var lastFailure: FileError?
 
   /// - Parameters:
   ///   - target: an empty directory on the file system of `source`.
-  ///   - required: paths that must not be omitted.
-  init(linking source: String, into target: String, requiring required: Exclusions) throws(FileError) {
-    self.required = required
+  ///   - requiresKept: whether no excluded path may be omitted. Disposable paths always are.
+  init(linking source: String, into target: String, _ local: LocalPaths, requiresKept: Bool) throws(FileError)
+  {
+    (self.local, self.requiresKept) = (local, requiresKept)
     self.source = try RootedDirectory(opening: TreeLocation(directory: source))
     self.target = try RootedDirectory(opening: TreeLocation(directory: target))
     var directories: [[UInt8]] = [[]]
@@ -41,17 +43,19 @@ struct TreeLinker {
     try omitting(directory) { [source] () throws(FileError) in names = try source.names(in: directory) }
     var subdirectories: [[UInt8]] = []
     for path in names.map({ directory + $0 }) {
-      var isDirectory = false
-      let isCreated = try omitting(path) { [source, target] () throws(FileError) in
+      var (isDirectory, isDisposable) = (false, false)
+      let isCreated = try omitting(path) { [source, target, local] () throws(FileError) in
         let (from, name) = try source.parent(of: path)
         let to = try target.parent(of: path).directory
         isDirectory = try source.status(of: path, named: name, in: from).st_mode & S_IFMT == S_IFDIR
+        isDisposable = local.isDisposable(isDirectory ? path + [UInt8(ascii: "/")] : path)
+        if isDisposable { return }
         let result = withCString(name) {
           isDirectory ? mkdirat(to.descriptor, $0, 0o700) : linkat(from.descriptor, $0, to.descriptor, $0, 0)
         }
         guard result == 0 else { throw .system(isDirectory ? "mkdir" : "link", path: target.display(path)) }
       }
-      guard isCreated else { continue }
+      guard isCreated, !isDisposable else { continue }
       if isDirectory { subdirectories.append(path + [UInt8(ascii: "/")]) } else { linked += 1 }
     }
     return subdirectories
@@ -68,7 +72,7 @@ struct TreeLinker {
     } catch {
       if error.code == .changed { return false }
       guard [EPERM, EACCES, EXDEV, EMLINK].contains(error.errorNumber) else { throw error }
-      guard !required.contains(path) else {
+      guard !requiresKept || !local.isKept(path) else {
         throw FileError(
           .refused, path: source.display(path),
           "is excluded, and cannot be linked into the next tree (\(error.detail)): "

@@ -2,19 +2,6 @@ import Glibc
 import StreamDiffCore
 
 extension RootedDirectory {
-  /// Finds an excluded file that has no hard link elsewhere.
-  func fileWithOneName(matching excluded: Exclusions) -> [UInt8]? {
-    var directories: [[UInt8]] = excluded.isEmpty ? [] : [[]]
-    while let directory = directories.popLast() {
-      for path in ((try? names(in: directory)) ?? []).map({ directory + $0 }) {
-        guard let status = try? status(of: path) else { continue }
-        if status.st_mode & S_IFMT == S_IFDIR { directories.append(path + [UInt8(ascii: "/")]) }
-        if status.st_mode & S_IFMT == S_IFREG, status.st_nlink == 1, excluded.contains(path) { return path }
-      }
-    }
-    return nil
-  }
-
   /// Removes a directory and all that it holds, if it exists. It follows no link, enters no mount, and changes no mode of a
   /// file, whose inode other trees may share.
   /// - Parameter top: ends in "/".

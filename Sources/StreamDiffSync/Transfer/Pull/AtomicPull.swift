@@ -1,28 +1,4 @@
-public import StreamDiffCore
-
-/// The choices of a pull that deploys each version as a tree of its own, and then switches the link `current` to it.
-public struct DeploymentOptions: Sendable {
-  /// How many trees stay, including the current one; at least 1.
-  public var keptTrees = 2
-  /// Runs after a switch, for example to make a server reload. Until it succeeds, each pull runs it again, and the tree
-  /// for which it last succeeded stays.
-  public var activate: (@Sendable (DeployedTree) async throws -> Void)?
-
-  public init() {}
-}
-
-/// The tree to which `current` leads after a pull.
-public struct DeployedTree: Sendable {
-  /// Absolute, and without links.
-  public let path: String
-  /// `nil` if the keyspace has no versions.
-  public let version: UInt64?
-  public let root: Digest
-  /// Whether this pull made the switch.
-  public let isNew: Bool
-  /// Why `DeploymentOptions.activate` failed.
-  public internal(set) var activationFailure: String?
-}
+import StreamDiffCore
 
 /// Pulls into a hard-linked copy of the current tree, and switches to the copy only if it is one complete version.
 struct AtomicPull {
@@ -31,6 +7,9 @@ struct AtomicPull {
   var options: PullOptions
   let deploying: DeploymentOptions
   let observer: any TransferObserver
+  private let local: LocalPaths
+  /// Set once the deletion guard has been replaced by that of `isTrusted(_:in:_:)`.
+  private var isTrusted = false
 
   init(
     _ keyspace: KeyspaceName, to dest: TransferLocation, _ options: PullOptions,
@@ -49,7 +28,14 @@ struct AtomicPull {
     }
     self.keyspace = keyspace
     self.path = path
+    do {
+      local = try LocalPaths(
+        excluded: options.exclude, disposable: deploying.disposable, shared: deploying.shared)
+    } catch {
+      throw ClientFailure(.refused, "\(error)")
+    }
     self.options = options
+    self.options.exclude = local.patterns
     self.deploying = deploying
     self.observer = observer
   }
@@ -58,6 +44,10 @@ struct AtomicPull {
   static func checkOrdinaryPull(to dest: TransferLocation, _ options: PullOptions) throws(ClientFailure) {
     guard case .path(let path) = dest else { return }
     if !options.isDryRun { try checkOutsideTrees(path) }
+    guard !Deployment.hasSharedData(at: path) else {
+      throw ClientFailure(
+        .refused, "\(path) holds the shared data of `pull --atomic`: add --atomic, or choose another DEST")
+    }
     guard options.deletions != .allowed, Deployment.exists(at: path) else { return }
     throw ClientFailure(
       .refused, "\(path) holds the trees of `pull --atomic`: add --atomic, or --delete-anyway to replace them"
@@ -68,7 +58,7 @@ struct AtomicPull {
     guard let owner = Deployment.owner(of: path) else { return }
     throw ClientFailure(
       .refused,
-      "\(path) leads into the trees of `pull --atomic`, which must not change: pull to \(owner) with --atomic"
+      "\(path) leads into the trees or the shared data of `pull --atomic`, which must not change: pull to \(owner) with --atomic"
     )
   }
 
@@ -107,40 +97,164 @@ struct AtomicPull {
 
   private func deploy(_ client: any PullClient) async throws -> PullResult {
     try await checkSelection()
-    if options.isDryRun {
-      return try await pull(to: Deployment.currentPath(in: path), isDryRun: true, client)
-    }
+    if options.isDryRun { return try await preview(client) }
     let root = try await root(client)
     let deployment = try await FileThreads.run { try Deployment(at: path) }
     defer { deployment.release() }
     let current = await FileThreads.run { deployment.current }
+    let links = SharedLinks(deployment: deployment, shared: local.shared)
+    if let current { try await FileThreads.run { try links.check(deployment.path(of: current)) } }
     // Linking costs a system call for each file, so a tree that may be up to date is only compared.
     if let current, current.matches(root) {
       var result = try await pull(to: deployment.path(of: current), isDryRun: true, client)
       if result.changes.isEmpty, current.matches(result.summary.root) {
         result.isDryRun = false
-        try await FileThreads.run { try deployment.discardNext() }
-        return try await finish(result, current, after: current, deployment)
+        try await FileThreads.run {
+          try deployment.discardNext()
+          try links.link(deployment.path(of: current))
+        }
+        await recordOrigin(of: current, result, files: nil, in: deployment, client)
+        return try await finish(result, current, after: current, deployment, client)
       }
     }
-    let result = try await buildNext(in: deployment, client)
+    try await checkFilesInUse(in: current, of: deployment, warns: false)
+    let result = try await buildNextFreeingSpace(in: deployment, client)
     guard result.isComplete else {
       try await FileThreads.run { try deployment.discardNext() }
       return result
     }
-    let tree = try await FileThreads.run {
-      try deployment.switchToNext(version: result.version, root: result.summary.root)
+    let files = try await FileThreads.run {
+      try links.link(deployment.nextPath)
+      return try result.version == nil ? nil : TreeOrigin.list(of: deployment.nextPath, local)
     }
+    try await runCheck(result, in: deployment, client)
+    try await checkFilesInUse(in: current, of: deployment, warns: true)
+    let tree = try await FileThreads.run {
+      try deployment.switchToNext(version: result.version, root: result.deployedRoot)
+    }
+    await recordOrigin(of: tree, result, files: files, in: deployment, client)
     if current == nil, await FileThreads.run({ deployment.hasOtherEntries }) {
       observer.warn(
         "\(path) has other files, which --atomic does not update: serve \(Deployment.currentPath(in: path))")
     }
-    return try await finish(result, tree, after: current, deployment)
+    return try await finish(result, tree, after: current, deployment, client)
   }
 
-  /// The local files that must not get lost between trees.
-  private var keptPaths: Exclusions {
-    get throws { options.deletions == .guarded ? try Exclusions(sent: options.exclude) : .none }
+  private func preview(_ client: any PullClient) async throws -> PullResult {
+    var result = try await pull(to: Deployment.currentPath(in: path), isDryRun: true, client)
+    guard result.refusal?.reason == .tooManyDeletions, Deployment.exists(at: path) else { return result }
+    let deployment = try await FileThreads.run { try Deployment(at: path) }
+    defer { deployment.release() }
+    do { if try await isTrusted(result, in: deployment, client) { result.refusal = nil } } catch let error
+      as SyncLocalError
+    {
+      result.refusal = ClientFailure(error)
+    }
+    return result
+  }
+
+  /// The local files that must not get lost with their trees.
+  private var saved: LocalPaths? { options.deletions == .guarded ? local : nil }
+
+  private func held(_ reason: String) -> ClientFailure {
+    ClientFailure(.refused, "\(Deployment.currentPath(in: path)) stays as it is, because \(reason)").caused(
+      by: .switchHeld)
+  }
+
+  private func checkFilesInUse(in current: TreeName?, of deployment: Deployment, warns: Bool) async throws {
+    guard let current, local.hasKept else { return }
+    let files = try await FileThreads.run { try FilesInUse(in: deployment.path(of: current), local) }
+    if let database = files.activeDatabase.map({ printable($0) }) {
+      try await FileThreads.run { try deployment.discardNext() }
+      throw held(
+        "the excluded SQLite database \(database) is in use, and a second tree would corrupt it: "
+          + "give --shared \(database) instead of --exclude")
+    }
+    guard warns else { return }
+    if let database = files.idleDatabase.map({ printable($0) }) {
+      observer.warn(
+        "processes that open the excluded SQLite database \(database) in two trees can corrupt it: give --shared \(database)"
+      )
+    }
+    if let file = files.lockedFile.map({ printable($0) }) {
+      observer.warn(
+        "a process has locked the excluded file \(file), which now has a name in two trees: consider --shared"
+      )
+    }
+  }
+
+  // MARK: Trusted versions
+
+  /// - Parameter files: the list of a new tree. A tree that was found equal to the keyspace is listed only if necessary.
+  private func recordOrigin(
+    of tree: TreeName, _ result: PullResult, files: [UInt8]?, in deployment: Deployment,
+    _ client: any PullClient
+  ) async {
+    guard let version = result.version else { return }
+    let publisher = try? await client.publisher(of: keyspace, version: version)
+    await FileThreads.run {
+      let origin = TreeOrigin(in: deployment)
+      let isListed = files == nil && origin.publisher(of: tree) != nil
+      if !isListed, let list = files ?? (try? TreeOrigin.list(of: deployment.path(of: tree), local)) {
+        origin.setWrittenFiles(list, of: tree)
+      }
+      origin.setPublisher(publisher, of: tree)
+    }
+  }
+
+  /// Whether a version that the guard has refused comes from the publisher of the current tree, whose own guard has passed it.
+  /// - Parameter plan: a dry run against the current tree.
+  /// - Throws: `.tooManyDeletions` if it does, and the files that no pull wrote exceed the guard's limit by themselves.
+  private func isTrusted(_ plan: PullResult, in deployment: Deployment, _ client: any PullClient) async throws
+    -> Bool
+  {
+    let origin = TreeOrigin(in: deployment)
+    guard plan.version != nil, plan.summary.entriesTotal > 0, !options.stopsOnMassDeletion,
+      options.deletionTally?.stops != true, let current = await FileThreads.run({ deployment.current }),
+      let publisher = await FileThreads.run({ origin.publisher(of: current) }),
+      try await client.isPublished(keyspace, by: publisher)
+    else { return false }
+    let deleted = Set(plan.changes.filter(\.isDeletion).map(\.path))
+    try await FileThreads.run { try origin.checkOtherFiles(among: deleted, of: current, local) }
+    return true
+  }
+
+  private func buildNextIfTrusted(in deployment: Deployment, _ client: any PullClient) async throws
+    -> PullResult
+  {
+    do { return try await buildNext(in: deployment, client) } catch
+      where ClientFailure(error).reason == .tooManyDeletions
+    {
+      while true {
+        let plan = try await pull(to: Deployment.currentPath(in: path), isDryRun: true, client)
+        guard try await isTrusted(plan, in: deployment, client) else { throw error }
+        // A version that is published meanwhile needs its own decision.
+        let outcome = try await options.handshake.refusing(where: { $0.root != plan.summary.root }) {
+          var pull = self
+          (pull.options.handshake, pull.isTrusted) = ($0, true)
+          return try await pull.buildNext(in: deployment, client)
+        }
+        if case .success(let result) = outcome { return result }
+      }
+    }
+  }
+
+  // MARK: The next tree
+
+  private func buildNextFreeingSpace(in deployment: Deployment, _ client: any PullClient) async throws
+    -> PullResult
+  {
+    do { return try await buildNextIfTrusted(in: deployment, client) } catch
+      where ClientFailure(error).cause == .diskFull
+    {
+      // The new tree takes one of the places.
+      let hasFreed = try? await FileThreads.run {
+        try deployment.prune(keeping: max(1, deploying.keptTrees - 1), previous: nil, saving: saved)
+      }
+      guard hasFreed == true else { throw error }
+      observer.warn("\(path) is full: removed the old trees that the switch would remove; trying again")
+      return try await buildNextIfTrusted(in: deployment, client)
+    }
   }
 
   /// The keyspace's root, without excluded paths.
@@ -167,17 +281,18 @@ struct AtomicPull {
     let (current, hasNext) = await FileThreads.run { (deployment.current, deployment.hasNext) }
     // An interrupted pull is continued, unless the current tree may have gained excluded files since.
     let isSelected = try await unselectedEntry(in: deployment.nextPath) == nil
-    let continues = hasNext && isSelected && (options.exclude.isEmpty || current == nil)
+    let continues = hasNext && isSelected && (!local.hasKept || current == nil)
     // The interrupted pull may have had other flags or another keyspace, so its tree cannot stand in for the current one.
-    if continues, options.deletions == .guarded, let current,
+    if continues, options.deletions == .guarded, !isTrusted, let current,
       let refusal = try await pull(to: deployment.path(of: current), isDryRun: true, client).refusal
     {
       try await FileThreads.run { try deployment.discardNext() }
       throw refusal
     }
-    let kept = try keptPaths
     let omitted =
-      continues ? SkippedEntries() : try await FileThreads.run { try deployment.linkNext(requiring: kept) }
+      continues
+      ? SkippedEntries()
+      : try await FileThreads.run { try deployment.linkNext(local, requiresKept: saved != nil) }
     if let first = omitted.listed.first {
       observer.warn(
         "\(omitted.count) entries of the current tree cannot be linked, such as \(printable(first.path)) "
@@ -197,40 +312,81 @@ struct AtomicPull {
   private func pull(to tree: String, isDryRun: Bool, _ client: any PullClient) async throws -> PullResult {
     var options = options
     options.isDryRun = isDryRun
+    if isTrusted { options.deletions = .allowed }
     options.cache = Deployment.exists(at: path) ? Deployment.cache(in: path) : ScanCache(directory: nil)
     options.cache.readsEverything = self.options.cache.readsEverything
     return try await PullTransfer(keyspace: keyspace, dest: .path(tree), options: options, observer: observer)
       .run(client)
   }
 
+  // MARK: Commands
+
+  /// - Returns: why the command failed; `nil` if it succeeded.
+  private func run(
+    _ command: @escaping @Sendable (DeployedTree) async throws -> Void, named name: String,
+    on tree: DeployedTree,
+    _ client: any PullClient
+  ) async throws -> String? {
+    let poll: @Sendable () async throws -> Void = {
+      repeat {
+        try await Task.sleep(for: .seconds(1))
+      } while (try? await root(client)) ?? tree.root == tree.root
+    }
+    return try await DeploymentCommand(
+      name: name, grace: deploying.grace,
+      waitForNewer: options.cache.watched == nil ? nil : options.waitForNewer ?? poll, observer: observer
+    ).run { try await command(tree) }
+  }
+
+  /// A tree that fails stays as the next one, so that a later pull need not fetch it again.
+  private func runCheck(_ pulled: PullResult, in deployment: Deployment, _ client: any PullClient)
+    async throws
+  {
+    guard let check = deploying.check else { return }
+    let tree = DeployedTree(
+      path: PathText.resolved(deployment.nextPath) ?? deployment.nextPath, version: pulled.version,
+      root: pulled.deployedRoot, isNew: true)
+    guard let failure = try await run(check, named: "--check", on: tree, client) else { return }
+    let version = pulled.version.map { " for v\($0)" } ?? ""
+    throw ClientFailure(.failed, held("--check failed\(version) (\(failure))").detail).caused(by: .switchHeld)
+  }
+
   /// Activates the current tree unless that has succeeded before, and removes old trees.
   /// - Parameter previous: the current tree before this pull.
   private func finish(
-    _ pulled: PullResult, _ name: TreeName, after previous: TreeName?, _ deployment: Deployment
+    _ pulled: PullResult, _ name: TreeName, after previous: TreeName?, _ deployment: Deployment,
+    _ client: any PullClient
   ) async throws -> PullResult {
     let place = deployment.path(of: name)
     var tree = DeployedTree(
-      path: PathText.resolved(place) ?? place, version: pulled.version, root: pulled.summary.root,
+      path: PathText.resolved(place) ?? place, version: pulled.version, root: pulled.deployedRoot,
       isNew: name != previous)
     if let activate = deploying.activate, await FileThreads.run({ deployment.activated }) != name {
-      do { try await activate(tree) } catch {
-        try Task.checkCancellation()
-        tree.activationFailure = ClientFailure(error).detail
-      }
+      tree.activationFailure = try await run(activate, named: "--exec", on: tree, client)
       if tree.activationFailure == nil {
         try await FileThreads.run { try deployment.noteActivation(of: name) }
       }
     }
     do {
-      let kept = try keptPaths
       try await FileThreads.run {
-        try deployment.prune(keeping: deploying.keptTrees, previous: previous, sparing: kept)
+        try deployment.prune(keeping: deploying.keptTrees, previous: previous, saving: saved)
+        if saved == nil { try SetAside(root: deployment.root).clear() }
       }
     } catch {
       observer.warn("an old tree stays, and takes disk space: \(error)")
+    }
+    if let file = await FileThreads.run({ SetAside(root: deployment.root).example() }) {
+      observer.warn(
+        "removed trees had the only copy of excluded files, such as \(path)/\(printable(file)): move or delete them, "
+          + "or give --delete-anyway once. --disposable is for caches, and --shared for data")
     }
     var result = pulled
     result.deployed = tree
     return result
   }
+}
+
+extension PullResult {
+  /// The root in the summary also covers directories that stay only because they hold something excluded.
+  fileprivate var deployedRoot: Digest { servedRoot ?? summary.root }
 }

@@ -12,6 +12,11 @@ protocol PullClient: TransferClient {
   /// The root of the keyspace, if it is known without a session.
   var knownRoot: Digest? { get }
 
+  /// Names the keyspace and the history or repository that has published a version; `nil` if no push has published it.
+  func publisher(of keyspace: KeyspaceName, version: UInt64) async throws -> String?
+  /// Whether the keyspace's versions continue those of a publisher.
+  func isPublished(_ keyspace: KeyspaceName, by publisher: String) async throws -> Bool
+
   /// The first entries whose keys follow `key`.
   func entries(after key: [UInt8], limit: Int, in keyspace: KeyspaceName) async throws
     -> [(key: [UInt8], value: [UInt8])]

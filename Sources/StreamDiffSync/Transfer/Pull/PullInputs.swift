@@ -91,7 +91,9 @@ final class InputKeeper: Sendable {
       }
       guard kind == .directory, options.deletions != .none || input.isRepository,
         let path = options.deployment == nil ? entry : Deployment.pathInTree(of: entry), !path.isEmpty,
-        try !options.exclusions().contains(path)
+        try !options.exclusions().contains(path),
+        // A shared link leads out of the tree, and a pull keeps it.
+        options.deployment?.shared.contains(where: { (try? LocalPaths.Shared($0))?.path == path }) != true
       else { continue }
       let name = DirectoryKey.isDirectory(path) ? Array(path.dropLast()) : path
       func next(after key: [UInt8]) async throws -> [UInt8] {
@@ -105,7 +107,7 @@ final class InputKeeper: Sendable {
         options.updatedInputs.insert(path)
         continue
       }
-      let pattern = Self.pattern(matching: name)
+      let pattern = Exclusions.pattern(matching: name)
       func refusal(_ cause: String) -> ClientFailure {
         ClientFailure(
           .refused,
@@ -129,9 +131,5 @@ final class InputKeeper: Sendable {
       }
     }
     return options
-  }
-
-  private static func pattern(matching path: [UInt8]) -> String {
-    "/" + PathText.string(path.flatMap { "*?[]{}\\".utf8.contains($0) ? [UInt8(ascii: "\\"), $0] : [$0] })
   }
 }

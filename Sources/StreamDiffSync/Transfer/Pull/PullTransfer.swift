@@ -28,6 +28,8 @@ public struct PullOptions: Sendable {
   package var deletionTally: DeletionTally?
   /// Shared by the rounds of a continuous pull.
   let deadlineWarning = FirstWarning()
+  /// Returns when a continuous pull has another version to take; `nil` to ask the server for its root.
+  package var waitForNewer: (@Sendable () async throws -> Void)?
   /// Opens every session of the pull.
   var handshake = Handshake()
   /// What the pull must not delete. `inputKeeper` adds to `exclude` and `updatedInputs` for them.
@@ -72,6 +74,8 @@ public struct PullResult: Sendable {
 
   /// The version that the pull read; `nil` if the keyspace has no versions.
   public internal(set) var version: UInt64?
+  /// The keyspace's root, without excluded paths.
+  var servedRoot: Digest?
   /// The current tree after an atomic pull; `nil` after other pulls, and if entries were skipped.
   public internal(set) var deployed: DeployedTree?
   /// The state of the content that the pull read.
@@ -87,6 +91,7 @@ public struct PullResult: Sendable {
   fileprivate func described(by server: Hello?) -> PullResult {
     var result = self
     result.version = server?.servedVersion
+    result.servedRoot = server?.root
     result.pushState = server?.pushState ?? .unknown
     result.summary.deadlinesNotCarried = server?.deadlines?.count ?? 0
     return result

@@ -39,6 +39,9 @@ struct StoredClient: PullClient {
   func isArchive(_ keyspace: KeyspaceName) async throws -> Bool { try await stored.isArchive() }
   var knownRoot: Digest? { stored.position.root }
 
+  func publisher(of keyspace: KeyspaceName, version: UInt64) -> String? { stored.publisher }
+  func isPublished(_ keyspace: KeyspaceName, by publisher: String) -> Bool { stored.publisher == publisher }
+
   // MARK: Entries
 
   func entries(after key: [UInt8], limit: Int, in keyspace: KeyspaceName) async throws

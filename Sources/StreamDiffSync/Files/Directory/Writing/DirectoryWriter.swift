@@ -74,6 +74,7 @@ final class DirectoryWriter {
     self.partialFiles = PartialFiles(disk, partialFiles, seed: seed)
     metadata = MetadataWriter(disk, self.partialFiles, withPrivileges: rules.restoresPrivileged)
     let originals = OriginalFiles(content, tree, self.partialFiles, metadata, suspects)
+    originals.copiesMovedFiles = rules.cache.isOfDeployment
     staged = StagedChanges(disk, self.partialFiles, originals)
     staged.onChange = rules.onChange
     reported = PendingContent(content)

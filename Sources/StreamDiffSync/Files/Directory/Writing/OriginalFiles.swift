@@ -16,6 +16,8 @@ final class OriginalFiles {
   let suspects: SuspectFiles
   /// The files that the pull is expected to remove or replace; `nil` if they are unknown.
   var leaving: Set<[UInt8]>?
+  /// Gives a moved file a new modification time, which HTTP caches go by, unless it is large and its name is new.
+  var copiesMovedFiles = false
 
   private let scanned: DirectoryContent
   private let tree: RootedDirectory
@@ -103,7 +105,11 @@ final class OriginalFiles {
     if unclaimed[key] == nil {
       unclaimed[key] = files(with: key).filter { spareNames[$0.path] != nil || isLeaving($0.path) }[...]
     }
-    if let file = unclaimed[key]?.popFirst(), let reuse = link(file, as: entry, replaces, isLeaving) {
+    let mustCopy =
+      copiesMovedFiles && entry.attributes == nil && (replaces || entry.file?.size ?? 0 < 64 << 20)
+    if !mustCopy, let file = unclaimed[key]?.popFirst(),
+      let reuse = link(file, as: entry, replaces, isLeaving)
+    {
       return reuse
     }
     return try copy(entry, replaces: replaces).map { Reuse(temporary: $0, needsMetadata: false) }

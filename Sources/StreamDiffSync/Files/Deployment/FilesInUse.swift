@@ -1,0 +1,89 @@
+import Glibc
+import StreamDiffCore
+
+/// Finds the excluded files of a tree that are unsafe under a second name.
+///
+/// SQLite finds a database's journal by its path. With two paths, two processes keep separate journals for one file.
+struct FilesInUse {
+  private static let journals: [String] = ["-wal", "-journal"]
+  private static let extensions: [String] = [".db", ".sqlite", ".sqlite3"]
+  private static let header: [UInt8] = Array("SQLite format 3\0".utf8)
+
+  /// A SQLite database that is locked or has a journal.
+  private(set) var activeDatabase: [UInt8]?
+  private(set) var idleDatabase: [UInt8]?
+  /// Any other file that a process has locked.
+  private(set) var lockedFile: [UInt8]?
+
+  /// Blocks.
+  init(in path: String, _ local: LocalPaths) throws(FileError) {
+    guard local.hasKept else { return }
+    let tree = try RootedDirectory(opening: TreeLocation(directory: path))
+    let locks: [ino_t: Lock] = Self.locks()
+    tree.forEachFile(skipping: local.isDisposable) { path, status in
+      guard status.st_mode & S_IFMT == S_IFREG, local.isKept(path) else { return }
+      for suffix in Self.journals where path.reversed().starts(with: suffix.utf8.reversed()) {
+        let database = Array(path.dropLast(suffix.utf8.count))
+        if local.isKept(database), Self.isDatabase(database, in: tree, locks) { activeDatabase = database }
+      }
+      let lock: Lock? = locks[status.st_ino].flatMap { $0.mayBe(on: status.st_dev) ? $0 : nil }
+      guard
+        lock != nil || Self.extensions.contains(where: { path.reversed().starts(with: $0.utf8.reversed()) })
+      else { return }
+      if !Self.isDatabase(path, in: tree, locks) {
+        if lock != nil { lockedFile = path }
+      } else if lock != nil
+        || Self.journals.contains(where: { (try? tree.status(of: path + $0.utf8)) != nil })
+      {
+        activeDatabase = path
+      } else {
+        idleDatabase = path
+      }
+    }
+  }
+
+  private struct Lock {
+    let major: UInt64
+    let minor: UInt64
+    let process: pid_t?
+
+    /// On btrfs and overlayfs, which have the major number 0, a file reports another device than its locks.
+    func mayBe(on device: dev_t) -> Bool {
+      let own: (major: UInt64, minor: UInt64) = (
+        UInt64(device >> 8 & 0xfff), UInt64(device & 0xff | device >> 12 & 0xfff00)
+      )
+      return own.major == 0 || own == (major, minor)
+    }
+  }
+
+  /// By inode. A line reads `1: POSIX ADVISORY READ 4711 fe:01:1234 0 EOF`.
+  private static func locks() -> [ino_t: Lock] {
+    guard let file = fopen("/proc/locks", "re") else { return [:] }
+    defer { fclose(file) }
+    var (locks, line): ([ino_t: Lock], [CChar]) = ([:], Array(repeating: 0, count: 256))
+    while fgets(&line, Int32(line.count), file) != nil {
+      let words = PathText.string(cString: line).split(separator: " ")
+      guard let position = words.firstIndex(where: { $0.count { $0 == ":" } == 2 }), position > 0 else {
+        continue
+      }
+      let parts = words[position].split(separator: ":")
+      guard parts.count == 3, let major = UInt64(parts[0], radix: 16),
+        let minor = UInt64(parts[1], radix: 16),
+        let inode = ino_t(parts[2]), locks[inode]?.process != getpid()
+      else { continue }
+      locks[inode] = Lock(major: major, minor: minor, process: pid_t(words[position - 1]))
+    }
+    return locks
+  }
+
+  private static func isDatabase(_ path: [UInt8], in tree: RootedDirectory, _ locks: [ino_t: Lock]) -> Bool {
+    guard let status = try? tree.status(of: path), status.st_mode & S_IFMT == S_IFREG else { return false }
+    // Closing the file would drop the locks that this process has on it. A new database is empty until its first commit.
+    if locks[status.st_ino]?.process == getpid() { return true }
+    if status.st_size == 0 { return journals.contains { (try? tree.status(of: path + $0.utf8)) != nil } }
+    guard let file = try? tree.file(path) else { return true }
+    var start = [UInt8](repeating: 0, count: header.count)
+    _ = try? start.withUnsafeMutableBytes { try file.read(into: $0, at: 0, path: "") }
+    return start == header
+  }
+}

@@ -1,0 +1,117 @@
+import Glibc
+import StreamDiffCore
+
+/// The paths of a deployed tree that belong to the application instead of the keyspace.
+struct LocalPaths: Sendable {
+  /// A file or directory that lives in `DEST/shared`. Each tree has a link in its place.
+  struct Shared: Sendable {
+    /// Without a final "/".
+    let path: [UInt8]
+    /// Whether a pull creates it. It leaves a file to the application.
+    let isDirectory: Bool
+
+    init(_ text: String) throws(FileError) {
+      let bytes: [UInt8] = PathText.bytes(text)
+      guard String(validating: bytes, as: UTF8.self) != nil, bytes.first != UInt8(ascii: "/") else {
+        throw FileError(.refused, "--shared \(printable(bytes)): give a path within the tree, in UTF-8")
+      }
+      do { path = try PathSelection.normalized(bytes) } catch {
+        throw FileError(.refused, "--shared \(error)")
+      }
+      isDirectory =
+        DirectoryKey.isDirectory(bytes) || !DirectoryKey.name(of: path).contains(UInt8(ascii: "."))
+    }
+
+    /// The directories above it, the outermost first.
+    var parents: [[UInt8]] {
+      path.indices.filter { path[$0] == UInt8(ascii: "/") }.map { Array(path[...$0]) }
+    }
+
+    /// What its link holds.
+    var target: [UInt8] {
+      Array(String(repeating: "../", count: parents.count + 2).utf8) + "shared/".utf8 + path
+    }
+  }
+
+  /// The patterns of everything that a pull must not compare.
+  let patterns: [String]
+  let shared: [Shared]
+  /// Each tree passes these on to the next.
+  private let excluded: Exclusions
+  private let disposable: Exclusions
+  private let all: Exclusions
+
+  init(excluded: [String], disposable: [String], shared: [String]) throws {
+    let shared: [Shared] = try shared.map(Shared.init)
+    for inner in shared {
+      guard let outer = shared.first(where: { inner.parents.contains($0.path + [UInt8(ascii: "/")]) }) else {
+        continue
+      }
+      throw FileError(
+        .refused, "--shared \(printable(inner.path)) lies in --shared \(printable(outer.path)): omit it")
+    }
+    self.shared = shared
+    patterns = excluded + disposable + shared.map { Exclusions.pattern(matching: $0.path) }
+    (self.excluded, self.disposable) = (try Exclusions(excluded), try Exclusions(disposable))
+    all = try Exclusions(patterns)
+  }
+
+  var hasKept: Bool { !excluded.isEmpty }
+
+  func contains(_ path: [UInt8]) -> Bool { all.contains(path) }
+
+  func isDisposable(_ path: [UInt8]) -> Bool { disposable.contains(path) && !isShared(path) }
+
+  /// Whether the path may hold the only copy of some data.
+  func isKept(_ path: [UInt8]) -> Bool { excluded.contains(path) && !isDisposable(path) && !isShared(path) }
+
+  private func isShared(_ path: [UInt8]) -> Bool {
+    shared.contains { $0.path == path || path.starts(with: $0.path + [UInt8(ascii: "/")]) }
+  }
+}
+
+extension Exclusions {
+  /// The pattern that matches only this path.
+  static func pattern(matching path: [UInt8]) -> String {
+    "/" + PathText.string(path.flatMap { "*?[]{}\\".utf8.contains($0) ? [UInt8(ascii: "\\"), $0] : [$0] })
+  }
+}
+
+extension RootedDirectory {
+  /// Visits all entries but directories, and the directories that cannot be listed. It follows no link.
+  /// - Parameter isSkipped: leaves out an entry, or a directory with its contents.
+  func forEachFile<Failure: Error>(
+    skipping isSkipped: ([UInt8]) -> Bool, _ visit: (_ path: [UInt8], stat) throws(Failure) -> Void
+  ) throws(Failure) {
+    var directories: [[UInt8]] = [[]]
+    while let directory = directories.popLast() {
+      guard let names = try? names(in: directory) else {
+        if !directory.isEmpty, let status = try? status(of: directory) { try visit(directory, status) }
+        continue
+      }
+      for name in names {
+        guard let status = try? status(of: directory + name) else { continue }
+        let isDirectory: Bool = status.st_mode & S_IFMT == S_IFDIR
+        let path: [UInt8] = directory + name + (isDirectory ? [UInt8(ascii: "/")] : [])
+        if isSkipped(path) { continue }
+        if isDirectory { directories.append(path) } else { try visit(path, status) }
+      }
+    }
+  }
+
+  /// Creates the missing directories of a list in which parents come first, with this mode whatever the umask.
+  func makeDirectories(_ directories: [[UInt8]], mode: mode_t) throws(FileError) {
+    for directory in directories {
+      let (parent, name) = try parent(of: directory)
+      if withCString(name, { mkdirat(parent.descriptor, $0, mode) }) == 0 {
+        _ = withCString(name) { fchmodat(parent.descriptor, $0, mode | Self.inherited(from: parent), 0) }
+      } else if errno != EEXIST {
+        throw .system("mkdir", path: display(directory))
+      }
+    }
+  }
+
+  private static func inherited(from parent: OpenFile) -> mode_t {
+    ((try? parent.status(path: ""))?.st_mode ?? 0) & S_ISGID
+  }
+}

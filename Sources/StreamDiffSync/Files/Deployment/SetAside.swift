@@ -1,0 +1,68 @@
+import Glibc
+import StreamDiffCore
+
+/// `DEST/set-aside`, which keeps the excluded files of removed trees that no other tree has. Calls block.
+struct SetAside {
+  static let directory = "set-aside/"
+
+  let root: RootedDirectory
+
+  /// The trees from which it has files, oldest first.
+  var trees: [TreeName] {
+    ((try? root.names(in: Array(Self.directory.utf8))) ?? []).compactMap { TreeName($0) }.sorted {
+      $0.serial < $1.serial
+    }
+  }
+
+  /// - Returns: the path of one file, if it has any.
+  func example() -> [UInt8]? {
+    guard let tree = trees.last else { return nil }
+    var path: [UInt8] = Array("\(Self.directory)\(tree)".utf8)
+    while let name = (try? root.names(in: path + [UInt8(ascii: "/")]))?.first {
+      path += [UInt8(ascii: "/")] + name
+    }
+    return path
+  }
+
+  /// Gives a second name to each excluded file of a tree that the `remaining` ones lack.
+  /// - Returns: whether there was any.
+  func save(
+    from old: RootedDirectory, named name: TreeName, remaining: [RootedDirectory], _ local: LocalPaths
+  )
+    throws(FileError) -> Bool
+  {
+    var hasSaved = false
+    try old.forEachFile(skipping: local.isDisposable) { (path, status) throws(FileError) in
+      let identity: FileStamp.Identity = FileStamp(status).identity
+      guard [S_IFREG, S_IFLNK, S_IFDIR].contains(status.st_mode & S_IFMT), local.isKept(path),
+        status.st_mode & S_IFMT == S_IFDIR
+          || !remaining.contains(where: {
+            (try? $0.status(of: path)).map { FileStamp($0).identity } == identity
+          })
+      else { return }
+      try save(path, of: old, as: Array("\(Self.directory)\(name)/".utf8) + path)
+      hasSaved = true
+    }
+    return hasSaved
+  }
+
+  private func save(_ path: [UInt8], of old: RootedDirectory, as place: [UInt8]) throws(FileError) {
+    let slashes: [Int] = place.indices.dropLast().filter { place[$0] == UInt8(ascii: "/") }
+    try root.makeDirectories(slashes.map { Array(place[...$0]) }, mode: 0o700)
+    let (from, name) = try old.parent(of: path)
+    let to: OpenFile = try root.parent(of: place).directory
+    let isSaved: Bool = withCString(name) { name in
+      if linkat(from.descriptor, name, to.descriptor, name, 0) == 0 { return true }
+      // An interrupted pull may have linked it already. A file of another user can only be moved.
+      guard errno == EEXIST else { return renameat(from.descriptor, name, to.descriptor, name) == 0 }
+      let inodes = [try? old.status(of: path), try? root.status(of: place)].map { $0?.st_ino }
+      return inodes[0] == inodes[1]
+    }
+    guard isSaved else { throw .system("set aside", path: old.display(path)) }
+  }
+
+  func clear() throws(FileError) {
+    for tree in trees { try root.removeTree(Array("\(Self.directory)\(tree)/".utf8)) }
+    unlinkat(root.root.descriptor, Self.directory, AT_REMOVEDIR)
+  }
+}

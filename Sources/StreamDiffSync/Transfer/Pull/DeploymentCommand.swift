@@ -1,0 +1,46 @@
+import StreamDiffCore
+import StreamDiffTransport
+
+/// Runs `DeploymentOptions.check` or `activate`, so that one that hangs does not hold the next version back.
+struct DeploymentCommand: Sendable {
+  private static let firstNotice = Duration.seconds(5)
+  private static let noticePeriod = Duration.seconds(60)
+
+  /// Its flag.
+  let name: String
+  let grace: Duration?
+  /// Returns when another version waits; `nil` unless the pull is continuous.
+  let waitForNewer: (@Sendable () async throws -> Void)?
+  let observer: any TransferObserver
+
+  /// - Returns: why it failed; `nil` if it succeeded.
+  func run(_ command: @escaping @Sendable () async throws -> Void) async throws -> String? {
+    let failure: String? = await withTaskGroup(of: String?.self) { group in
+      defer { group.cancelAll() }
+      group.addTask {
+        do { try await command() } catch { return ClientFailure(error).detail }
+        return nil
+      }
+      group.addTask {
+        let start: ContinuousClock.Instant = .now
+        var pause: Duration = Self.firstNotice
+        while (try? await Task.sleep(for: exchange(&pause, with: Self.noticePeriod))) != nil {
+          observer.warn("\(name) is still running after \(Int(start.duration(to: .now).seconds)) s")
+        }
+        return "interrupted"
+      }
+      if let grace, let waitForNewer {
+        group.addTask {
+          guard (try? await waitForNewer()) != nil else { return "interrupted" }
+          observer.warn(
+            "\(name) is still running, and a newer version waits: it is ended in \(TimeSpan(grace))")
+          try? await Task.sleep(for: grace)
+          return "ended, because a newer version waits"
+        }
+      }
+      return await group.next() ?? nil
+    }
+    try Task.checkCancellation()
+    return failure
+  }
+}

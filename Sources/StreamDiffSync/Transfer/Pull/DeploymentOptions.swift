@@ -1,0 +1,33 @@
+public import StreamDiffCore
+
+/// The choices of a pull that deploys each version as a tree of its own, and then switches the link `current` to it.
+public struct DeploymentOptions: Sendable {
+  /// How many trees stay, including the current one; at least 1.
+  public var keptTrees = 2
+  /// Runs after a switch, for example to make a server reload. Until it succeeds, each pull runs it again, and the tree
+  /// for which it last succeeded stays.
+  public var activate: (@Sendable (DeployedTree) async throws -> Void)?
+  /// Runs on the finished tree before the switch. If it throws, `current` stays as it is.
+  public var check: (@Sendable (DeployedTree) async throws -> Void)?
+  /// Files and directories that live in `shared` beside the trees. Each tree links to them.
+  public var shared: [String] = []
+  /// Glob patterns of caches, which are neither compared nor carried over to the next tree.
+  public var disposable: [String] = []
+  /// How long a continuous pull lets `check` or `activate` run on while a newer version waits; `nil` for no limit.
+  package var grace: Duration?
+
+  public init() {}
+}
+
+/// The tree to which `current` leads after a pull.
+public struct DeployedTree: Sendable {
+  /// Absolute, and without links.
+  public let path: String
+  /// `nil` if the keyspace has no versions.
+  public let version: UInt64?
+  public let root: Digest
+  /// Whether this pull made the switch.
+  public let isNew: Bool
+  /// Why `DeploymentOptions.activate` failed.
+  public internal(set) var activationFailure: String?
+}

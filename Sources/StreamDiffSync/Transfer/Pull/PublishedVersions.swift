@@ -1,0 +1,43 @@
+import StreamDiffCore
+import StreamDiffTransport
+import StreamDiffWire
+
+/// Tells whether a version follows the one that a deployment has. The text of a publisher is
+///
+///     keyspace history index version root
+extension StreamDiffClient {
+  func publisher(of keyspace: KeyspaceName, version: UInt64) async throws -> String? {
+    let update: WatchUpdate = try await firstUpdate(
+      of: WatchRequest(keyspace: keyspace.description, keysOnly: true))
+    guard let history = update.history,
+      let listed = try await versions(of: keyspace).log().versions.first(where: { $0.number == version })
+    else { return nil }
+    return "\(keyspace) \(history) \(update.reachedIndex.rawValue) \(version) \(listed.root)"
+  }
+
+  func isPublished(_ keyspace: KeyspaceName, by publisher: String) async throws -> Bool {
+    let words: [String] = publisher.split(separator: " ").map(String.init)
+    guard words.count == 5, words[0] == keyspace.description, let history = HistoryID(words[1]),
+      let index = UInt64(words[2]), let number = UInt64(words[3])
+    else { return false }
+    var request = WatchRequest(keyspace: keyspace.description, keysOnly: true)
+    (request.group, request.epoch, request.minimumIndex) = (history.group, history.epoch, LogIndex(index))
+    do { _ = try await firstUpdate(of: request) } catch RPCError.status(let status, _)
+      where status.code == .outOfRange
+    {
+      return false
+    }
+    // A keyspace that was dropped and created again has other content under that number, or has not reached it.
+    let log: VersionLog = try await versions(of: keyspace).log()
+    if let listed = log.versions.first(where: { $0.number == number }) { return "\(listed.root)" == words[4] }
+    return log.head.map { $0.number > number } ?? false
+  }
+
+  private func firstUpdate(of request: WatchRequest) async throws -> WatchUpdate {
+    try await reads.routed().run { rpc in
+      let (stream, update) = try await Self.openWatch(request, on: rpc)
+      stream.cancel()
+      return update
+    }
+  }
+}
