@@ -65,6 +65,9 @@ def test_each_version_is_pulled_from_layers_and_by_patches(work, name):
         result = run_json("pull", work / f"v{version}", *flags, "--at", f"v{version}")
         assert result["root"] == json.loads((work / "roots.json").read_text())[str(version)]["tree"]
         assert read_tree(work / f"v{version}") == files(version)
+    run("pull", work / "retired", *flags, "--at", "v1")
+    assert read_tree(work / "retired") == files(1)
+    run("repo", "prune", work / name, "--keep-last", len(VERSIONS), "--grace", "0s", *keys(work, name, writes=True))
     assert "has been pruned" in run("pull", work / "v1", *flags, "--at", "v1", codes=(1,)).stderr
 
 
