@@ -25,6 +25,12 @@ struct ExcludeOptions: ParsableArguments {
       if found.isEmpty { Output.complain("\(name) has no patterns, so it excludes nothing") }
       patterns += found
     }
+    for pattern in patterns + exclude {
+      let isNegated: Bool = pattern.hasPrefix("!") && exclude.contains(pattern)
+      let doubt: String? = isNegated ? "\"!\" makes an exception only in the file of --exclude-from" : nil
+      guard let doubt = doubt ?? Braces.doubt(about: pattern) else { continue }
+      Output.complain("warning: the pattern '\(printable(pattern.utf8))' may match nothing: \(doubt)")
+    }
     // As in git, no exception in a file overrides the command line.
     patterns = patterns.contains(where: Exclusions.isException) ? patterns + exclude : exclude + patterns
     do { _ = try Exclusions(patterns) } catch { throw ValidationError("--exclude: \(error)") }
