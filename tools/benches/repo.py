@@ -2,6 +2,7 @@
 
   update   bytes and requests to store and to fetch Django 5.1 to 5.2
   bulk     time and memory to back up and restore 1 GB
+  resume   what a push of 1 GB uploads after it was killed at two thirds, and the CPU time of a push of new data
   rounds   a round of ten changed keys in a small and a large keyspace
   clients  200 clients update through nginx while the server is down
 
@@ -14,6 +15,7 @@ import contextlib
 import json
 import os
 import random
+import resource
 import shutil
 import statistics
 import subprocess
@@ -154,6 +156,41 @@ def bulk(work: Path, minio: MinIO, options: argparse.Namespace) -> list[bool]:
     return results
 
 
+def resume(work: Path, minio: MinIO, options: argparse.Namespace) -> list[bool]:
+    """No file compresses. The last push replaces 30 MB by unrelated data, for which no patch can pay."""
+    bucket, source, size = minio.new_bucket(), work / "source", options.megabytes * 1_000_000
+    source.mkdir()
+    for number in range(options.megabytes):
+        (source / f"{number:05d}").write_bytes(random.Random(number).randbytes(1_000_000))
+    with FaultyProxy(minio.port) as proxy:
+        os.environ["AWS_ENDPOINT_URL"] = proxy.url
+        run("repo", "init", bucket.url)
+
+        def uploaded() -> int:
+            return sum(each.size for each in proxy.requests)
+
+        with BackgroundCommand(work, "push", source, "--repo", bucket.url) as killed:
+            killed.wait_until(lambda: uploaded() > size * 2 / 3, "two thirds of the upload")
+        require(uploaded() < size * 0.75, "the push was killed too late")
+        proxy.arm()
+        execute([BINARY, "push", source, "--repo", bucket.url])
+        share = uploaded() / size
+    os.environ["AWS_ENDPOINT_URL"] = minio.url
+    with machine(work / "client"):
+        execute([BINARY, "pull", work / "copy", "--repo", bucket.url])
+    require_equal(source, work / "copy")
+    (work / "new").mkdir()
+    for seed in (-1, -2):
+        (work / "new/data").write_bytes(random.Random(f"new {seed}").randbytes(30_000_000))
+        before = sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])
+        execute([BINARY, "push", work / "new", "--repo", bucket.url, "--keyspace", "new"])
+        seconds = sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2]) - before
+    return [
+        report("resume: uploaded by the second push", 100 * share, "%", 50),
+        report("resume: CPU time to replace 30 MB", seconds, "s"),
+    ]
+
+
 def wait_for_line(backup: BackgroundCommand, seen: int) -> None:
     backup.wait_until(lambda: len(backup.lines()) > seen, "the next version")
 
@@ -224,7 +261,7 @@ def clients(work: Path, _: MinIO, options: argparse.Namespace) -> list[bool]:
 
 
 PARTS: dict[str, Callable[[Path, MinIO, argparse.Namespace], list[bool]]] = {
-    part.__name__: part for part in (update, bulk, rounds, clients)
+    part.__name__: part for part in (update, bulk, resume, rounds, clients)
 }
 
 
