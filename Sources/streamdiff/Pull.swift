@@ -103,7 +103,8 @@ struct Pull: AsyncParsableCommand {
       throw ValidationError(
         "--follow cannot be used with --dry-run, --at or standard output; see `streamdiff watch`")
     }
-    try flags.massDeletion.validate(follows: flags.follow, deletesAnyway: flags.deleteAnyway)
+    try flags.massDeletion.validate(
+      follows: flags.follow || deployment.atomic, deletesAnyway: flags.deleteAnyway)
     guard flags.follow || flags.wait == nil else { throw ValidationError("--wait needs --follow") }
     guard flags.follow || !flags.waitForKeyspace else {
       throw ValidationError("--wait-for-keyspace needs --follow")
@@ -134,6 +135,7 @@ struct Pull: AsyncParsableCommand {
       options.cache.readsEverything = flags.checksum
       options.deployment = deployment.options
       options.requestedSettings = tunables.given
+      options.stopsOnMassDeletion = flags.massDeletion.stopOnMassDeletion
       if flags.follow { options.deletionTally = flags.massDeletion.makeTally() }
       let location = try store.location(dest, server, for: .pull(allowsEviction: flags.allowEviction))
       // A signal cancels these pulls, which also ends the command of --exec.

@@ -9,6 +9,7 @@ import shutil
 import sqlite3
 import stat
 import subprocess
+import sys
 from types import SimpleNamespace
 
 import pytest
@@ -60,13 +61,50 @@ def test_an_excluded_database_in_use_stops_the_switch_until_it_is_shared(site, m
         db.executescript(f"pragma journal_mode={mode}; create table t(n); insert into t values(1); begin")
         db.execute("select * from t")
         site.push(release(2))
-        assert "--shared db.sqlite3" in site.pull("--exclude=db*", code=5).stderr
-        assert "stop the application" in site.pull("--shared=db.sqlite3", code=5).stderr
+        for preview in (["--dry-run"], []):
+            assert "--shared db.sqlite3" in site.pull("--exclude=db*", *preview, code=5).stderr
+            assert "stop the application" in site.pull("--shared=db.sqlite3", *preview, code=5).stderr
         assert site.live() == 1
     (site.current / "db.sqlite3").rename(site.dest / "shared/db.sqlite3")
     site.pull("--shared=db.sqlite3")
     with contextlib.closing(sqlite3.connect(site.current / "db.sqlite3")) as db:
         assert site.live() == 2 and db.execute("select * from t").fetchall() == [(1,)]
+
+
+def test_a_database_is_not_shared_without_the_log_that_a_crash_has_left(site):
+    site.push(release(1))
+    site.pull()
+    crash = (
+        "import os, sqlite3; db = sqlite3.connect('db.sqlite3'); "
+        "db.executescript('pragma journal_mode=wal; create table t(n); insert into t values(1)'); os._exit(0)"
+    )
+    subprocess.run([sys.executable, "-c", crash], cwd=site.current, check=True)
+    for name in ("db.sqlite3", "db.sqlite3-wal"):
+        assert f"current/{name}:" in site.pull("--shared=db.sqlite3", "--delete-anyway", code=5).stderr
+        (site.current / name).rename(site.dest / "shared" / name)
+    site.pull("--shared=db.sqlite3", "--delete-anyway")
+    with contextlib.closing(sqlite3.connect(site.current / "db.sqlite3")) as db:
+        assert db.execute("select * from t").fetchall() == [(1,)]
+
+
+def test_a_pull_into_a_parent_directory_does_not_delete_a_deployment(site, server, tmp_path):
+    site.push(release(1) | DUMP | {f"more/{number}": b"1" for number in range(40)})
+    parent = tmp_path / "srv"
+    run("pull", parent, server=server)
+    site.push(release(1), "--keyspace=small")
+    run("pull", parent / "app", "--atomic", "--shared=uploads", "--keyspace=small", server=server)
+    (parent / "app/current/uploads/photo").write_bytes(b"mine")
+    for preview in (["--dry-run"], []):
+        assert "app/ holds the trees" in run("pull", parent, *preview, server=server, codes=(5,)).stderr
+    run("pull", parent, "--exclude=/app", server=server)
+    assert (parent / "app/current/uploads/photo").read_bytes() == b"mine"
+
+
+def test_a_shared_directory_that_has_vanished_is_reported(site):
+    site.push(release(1))
+    assert "missing" not in site.pull("--shared=uploads").stderr
+    shutil.rmtree(site.dest / "shared")
+    assert "uploads was missing" in site.pull().stderr
 
 
 def test_a_locked_excluded_file_is_reported(site):
@@ -96,8 +134,14 @@ def test_no_pull_changes_shared_data(site, server):
     for dest in (site.dest, site.dest / "shared", site.current / "var/uploads"):
         run("pull", dest, "--delete-anyway", server=server, codes=(5,))
     assert "lies in" in site.pull("--shared=var", "--shared=var/uploads", code=5).stderr
-    site.pull("--shared=../outside", code=5)
-    site.pull("--delete-anyway")
+    for path in ("../outside", "up*", "{a,b}"):
+        site.pull(f"--shared={path}", code=5)
+    site.pull("--at=v2", "--delete-anyway")
+    assert {name: (site.current / name).read_bytes() for name in data} == data
+    (site.current / ".env").unlink()
+    site.pull("--at=v2")
+    site.pull("--at=v2")
+    assert (site.current / ".env").read_bytes() == b"theirs"
     assert read_tree(site.dest / "shared") == data
 
 
@@ -153,6 +197,15 @@ def test_a_revert_passes_the_guard_but_other_deletions_do_not(site, server, tmp_
     site.push({"new": b"keyspace"})
     site.pull("--exclude=local", code=5)
     assert site.live() == 1
+
+
+def test_earlier_versions_are_trusted_too(site):
+    site.push(release(1))
+    site.push(release(2) | DUMP)
+    site.pull("--at=v2")
+    site.pull("--at=v1", "--stop-on-mass-deletion", code=5)
+    site.pull("--at=v1")
+    assert read_tree(site.current) == release(1)
 
 
 def test_a_repository_is_trusted_for_its_pushes_but_not_for_its_backups(site, server, tmp_path):

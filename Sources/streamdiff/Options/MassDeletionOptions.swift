@@ -6,7 +6,7 @@ struct MassDeletionOptions: ParsableArguments {
   @Flag(
     help: """
       With --follow, exit with 5 before the deletions of the last hour exceed half of the copy. \
-      The default is a warning.
+      The default is a warning. It also makes `pull --atomic` guard reverts.
       """)
   var stopOnMassDeletion = false
 

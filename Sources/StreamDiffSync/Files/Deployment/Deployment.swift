@@ -11,13 +11,13 @@ import StreamDiffCore
 ///     trees/.removing-N/       a tree that is being removed, or that holds something which cannot be removed
 ///     shared/                  the application's data, to which each tree links; see `SharedLinks`
 ///     set-aside/NAME/          the excluded files that only a removed tree had
-///     .streamdiff-atomic/      the scan cache, the `TreeOrigin`, `shared`: a sign that shared/ is in use, and `activated`: a link
-///                              to the last tree whose command succeeded
+///     .streamdiff-atomic/      the scan cache, the `TreeOrigin`, shared/: the paths that `SharedLinks` remembers, and
+///                              `activated`: a link to the last tree whose command succeeded
 ///
 /// Each step ends with a rename, so a process that is killed leaves no incomplete tree under a name that others use.
 final class Deployment: Sendable {
   static let shared = "shared/"
-  private static let sharingSign = "\(state)/shared"
+  static let sharingSign = "\(state)/shared/"
   private static let state = ".streamdiff-atomic"
   private static let currentLink = "current"
   private static let activatedLink = "\(state)/activated"
@@ -46,6 +46,13 @@ final class Deployment: Sendable {
   static func hasSharedData(at path: String) -> Bool { PathText.exists("\(path)/\(sharingSign)") }
   static func currentPath(in path: String) -> String { "\(path)/\(currentLink)" }
   static func cache(in path: String) -> ScanCache { ScanCache(ofDeployment: "\(path)/\(state)") }
+
+  /// The deployment below the top of a directory that loses its current tree if this path is deleted.
+  static func nested(losing path: [UInt8], in content: ComparedContent) -> [UInt8]? {
+    guard path.suffix(currentLink.utf8.count + 1).elementsEqual("/\(currentLink)".utf8) else { return nil }
+    let directory: [UInt8] = path.dropLast(currentLink.utf8.count)
+    return content.record(of: directory + "\(state)/".utf8) == nil ? nil : directory
+  }
 
   /// Turns a path within a deployment into one within its tree; `nil` for a path outside the trees.
   static func pathInTree(of path: [UInt8]) -> [UInt8]? {
@@ -81,8 +88,6 @@ final class Deployment: Sendable {
   }
 
   func path(of tree: TreeName) -> String { "\(path)/\(Self.place(of: tree))" }
-
-  func noteSharing() throws(FileError) { try makeDirectory(Self.sharingSign, mode: 0o700) }
 
   // MARK: The next tree
 

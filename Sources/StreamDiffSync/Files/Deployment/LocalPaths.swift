@@ -15,6 +15,9 @@ struct LocalPaths: Sendable {
       guard String(validating: bytes, as: UTF8.self) != nil, bytes.first != UInt8(ascii: "/") else {
         throw FileError(.refused, "--shared \(printable(bytes)): give a path within the tree, in UTF-8")
       }
+      guard !text.contains(where: "*?".contains), Braces.alternatives(of: text, limit: 2) == [] else {
+        throw FileError(.refused, "--shared \(printable(bytes)): give each path in full, not a pattern")
+      }
       do { path = try PathSelection.normalized(bytes) } catch {
         throw FileError(.refused, "--shared \(error)")
       }
@@ -42,13 +45,16 @@ struct LocalPaths: Sendable {
   private let all: Exclusions
 
   init(excluded: [String], disposable: [String], shared: [String]) throws {
-    let shared: [Shared] = try shared.map(Shared.init)
+    var seen: Set<[UInt8]> = []
+    let shared: [Shared] = try shared.map(Shared.init).filter { seen.insert($0.path).inserted }
     for inner in shared {
       guard let outer = shared.first(where: { inner.parents.contains($0.path + [UInt8(ascii: "/")]) }) else {
         continue
       }
       throw FileError(
-        .refused, "--shared \(printable(inner.path)) lies in --shared \(printable(outer.path)): omit it")
+        .refused,
+        "--shared \(printable(inner.path)) lies in --shared \(printable(outer.path)): omit one, and remove its link from the current tree"
+      )
     }
     self.shared = shared
     patterns = excluded + disposable + shared.map { Exclusions.pattern(matching: $0.path) }

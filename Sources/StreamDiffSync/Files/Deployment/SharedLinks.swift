@@ -6,32 +6,90 @@ struct SharedLinks {
   let deployment: Deployment
   let shared: [LocalPaths.Shared]
 
-  /// Refuses a tree that has data of its own in the place of a link.
-  func check(_ tree: String) throws(FileError) {
-    guard !shared.isEmpty else { return }
-    let directory = try RootedDirectory(opening: TreeLocation(directory: tree))
-    for entry in shared {
-      guard let status = try? directory.status(of: entry.path), !isLinked(entry, in: directory),
-        status.st_mode & S_IFMT != S_IFDIR || (try? directory.names(in: entry.path))?.isEmpty != true
-      else { continue }
-      let place: [UInt8] = Array(Deployment.shared.utf8) + entry.path
-      try deployment.root.makeDirectories(Self.directories(above: entry), mode: 0o755)
-      throw FileError(
-        .refused, path: directory.display(entry.path),
-        "is not a link to \(deployment.root.display(place)), and a pull moves no data that may be in use: "
-          + "stop the application, move it there with any journal or WAL, and pull again")
+  /// The paths that earlier pulls have shared, and that the current tree still has. If a pull without the flag dropped their links,
+  /// the application would start again with no data.
+  static func remembered(at path: String) -> [String] {
+    guard let root = try? RootedDirectory(opening: TreeLocation(directory: path)) else { return [] }
+    return records(in: root).map { PathText.string($0.text) }.filter { text in
+      var status = stat()
+      guard let entry = try? LocalPaths.Shared(text) else { return false }
+      return lstat(
+        PathText.cString("\(Deployment.currentPath(in: path))/\(PathText.string(entry.path))"), &status) == 0
     }
   }
 
+  /// Each record is a symbolic link that holds the text of one flag.
+  private static func records(in root: RootedDirectory) -> [(path: [UInt8], text: [UInt8])] {
+    let directory: [UInt8] = Array(Deployment.sharingSign.utf8)
+    return ((try? root.names(in: directory)) ?? []).compactMap { name in
+      (try? FileReader(root).target(of: directory + name)).map { (directory + name, $0) }
+    }
+  }
+
+  private func remember() throws(FileError) {
+    let (root, directory): (RootedDirectory, [UInt8]) = (deployment.root, Array(Deployment.sharingSign.utf8))
+    let texts: [[UInt8]] = shared.map { $0.path + ($0.isDirectory ? [UInt8(ascii: "/")] : []) }
+    if !texts.isEmpty { try root.makeDirectories([directory], mode: 0o700) }
+    for text in texts {
+      let place: String = Deployment.sharingSign + "\(SHA256.digest(text))"
+      guard withCString(text, { symlinkat($0, root.root.descriptor, place) }) == 0 || errno == EEXIST else {
+        throw .system("symlink", path: root.display(Array(place.utf8)))
+      }
+    }
+    for record in Self.records(in: root) where !texts.contains(record.text) {
+      _ = withCString(record.path) { unlinkat(root.root.descriptor, $0, 0) }
+    }
+  }
+
+  /// Refuses a current tree that has data of its own in the place of a link, or the journal of a database that was there.
+  static func check(_ shared: [LocalPaths.Shared], in path: String) throws(FileError) {
+    let current: String = Deployment.currentPath(in: path)
+    guard !shared.isEmpty, PathText.exists(current) else { return }
+    let tree = try RootedDirectory(opening: TreeLocation(directory: current))
+    for entry in shared where !isLinked(entry, in: tree) {
+      let place: String = "\(PathText.display(path))/\(Deployment.shared)\(printable(entry.path))"
+      if let status = try? tree.status(of: entry.path),
+        status.st_mode & S_IFMT != S_IFDIR || (try? tree.names(in: entry.path))?.isEmpty != true
+      {
+        throw FileError(
+          .refused, path: tree.display(entry.path),
+          "is not a link to \(place), and a pull moves no data that may be in use: "
+            + "stop the application, move it there with any journal or WAL, and pull again")
+      }
+      for suffix in FilesInUse.journals {
+        guard let status = try? tree.status(of: entry.path + suffix.utf8), status.st_mode & S_IFMT == S_IFREG,
+          status.st_size > 0
+        else { continue }
+        throw FileError(
+          .refused, path: tree.display(entry.path + suffix.utf8),
+          "may hold transactions that \(place) lacks: move it there too, unless the database has been used since"
+        )
+      }
+    }
+  }
+
+  /// Creates the directories of `DEST/shared` into which the operator may have to move data.
+  func prepare() throws(FileError) {
+    for entry in shared { try deployment.root.makeDirectories(Self.directories(above: entry), mode: 0o755) }
+  }
+
   /// Adds the missing links to a tree that has passed `check`, and the missing directories to `DEST/shared`.
-  func link(_ tree: String) throws(FileError) {
+  func link(_ tree: String, warn: (String) -> Void) throws(FileError) {
+    try remember()
     guard !shared.isEmpty else { return }
     let directory = try RootedDirectory(opening: TreeLocation(directory: tree))
-    try deployment.noteSharing()
+    try prepare()
     for entry in shared {
-      let own: [[UInt8]] = entry.isDirectory ? [Array(Deployment.shared.utf8) + entry.path] : []
-      try deployment.root.makeDirectories(Self.directories(above: entry) + own, mode: 0o755)
-      if isLinked(entry, in: directory) { continue }
+      let (place, isLinked): ([UInt8], Bool) = (
+        Deployment.shared.utf8 + entry.path, Self.isLinked(entry, in: directory)
+      )
+      if entry.isDirectory, (try? deployment.root.status(of: place)) == nil {
+        if isLinked {
+          warn("\(deployment.root.display(place)) was missing, and is now empty: is its volume mounted?")
+        }
+        try deployment.root.makeDirectories([place], mode: 0o755)
+      }
+      if isLinked { continue }
       try directory.makeDirectories(entry.parents, mode: 0o755)
       let (parent, name) = try directory.parent(of: entry.path)
       let result: Int32 = withCString(name) { name in
@@ -42,7 +100,7 @@ struct SharedLinks {
     }
   }
 
-  private func isLinked(_ entry: LocalPaths.Shared, in tree: RootedDirectory) -> Bool {
+  private static func isLinked(_ entry: LocalPaths.Shared, in tree: RootedDirectory) -> Bool {
     (try? FileReader(tree).target(of: entry.path)) == entry.target
   }
 

@@ -103,7 +103,10 @@ struct AtomicPull {
     defer { deployment.release() }
     let current = await FileThreads.run { deployment.current }
     let links = SharedLinks(deployment: deployment, shared: local.shared)
-    if let current { try await FileThreads.run { try links.check(deployment.path(of: current)) } }
+    try await FileThreads.run {
+      try links.prepare()
+      try SharedLinks.check(local.shared, in: path)
+    }
     // Linking costs a system call for each file, so a tree that may be up to date is only compared.
     if let current, current.matches(root) {
       var result = try await pull(to: deployment.path(of: current), isDryRun: true, client)
@@ -111,24 +114,24 @@ struct AtomicPull {
         result.isDryRun = false
         try await FileThreads.run {
           try deployment.discardNext()
-          try links.link(deployment.path(of: current))
+          try links.link(deployment.path(of: current), warn: observer.warn)
         }
         await recordOrigin(of: current, result, files: nil, in: deployment, client)
         return try await finish(result, current, after: current, deployment, client)
       }
     }
-    try await checkFilesInUse(in: current, of: deployment, warns: false)
+    try await checkFilesInUse(warns: false, discardingNextOf: deployment)
     let result = try await buildNextFreeingSpace(in: deployment, client)
     guard result.isComplete else {
       try await FileThreads.run { try deployment.discardNext() }
       return result
     }
     let files = try await FileThreads.run {
-      try links.link(deployment.nextPath)
+      try links.link(deployment.nextPath, warn: observer.warn)
       return try result.version == nil ? nil : TreeOrigin.list(of: deployment.nextPath, local)
     }
     try await runCheck(result, in: deployment, client)
-    try await checkFilesInUse(in: current, of: deployment, warns: true)
+    try await checkFilesInUse(warns: true, discardingNextOf: deployment)
     let tree = try await FileThreads.run {
       try deployment.switchToNext(version: result.version, root: result.deployedRoot)
     }
@@ -142,7 +145,14 @@ struct AtomicPull {
 
   private func preview(_ client: any PullClient) async throws -> PullResult {
     var result = try await pull(to: Deployment.currentPath(in: path), isDryRun: true, client)
-    guard result.refusal?.reason == .tooManyDeletions, Deployment.exists(at: path) else { return result }
+    guard Deployment.exists(at: path) else { return result }
+    do {
+      try await FileThreads.run { try SharedLinks.check(local.shared, in: path) }
+      if !result.changes.isEmpty { try await checkFilesInUse(warns: true) }
+    } catch  where ClientFailure(error).kind == .refused {
+      result.refusal = ClientFailure(error)
+    }
+    guard result.refusal?.reason == .tooManyDeletions else { return result }
     let deployment = try await FileThreads.run { try Deployment(at: path) }
     defer { deployment.release() }
     do { if try await isTrusted(result, in: deployment, client) { result.refusal = nil } } catch let error
@@ -161,11 +171,12 @@ struct AtomicPull {
       by: .switchHeld)
   }
 
-  private func checkFilesInUse(in current: TreeName?, of deployment: Deployment, warns: Bool) async throws {
-    guard let current, local.hasKept else { return }
-    let files = try await FileThreads.run { try FilesInUse(in: deployment.path(of: current), local) }
+  private func checkFilesInUse(warns: Bool, discardingNextOf deployment: Deployment? = nil) async throws {
+    let current: String = Deployment.currentPath(in: path)
+    guard local.hasKept, PathText.exists(current) else { return }
+    let files = try await FileThreads.run { try FilesInUse(in: current, local) }
     if let database = files.activeDatabase.map({ printable($0) }) {
-      try await FileThreads.run { try deployment.discardNext() }
+      try await FileThreads.run { try deployment?.discardNext() }
       throw held(
         "the excluded SQLite database \(database) is in use, and a second tree would corrupt it: "
           + "give --shared \(database) instead of --exclude")

@@ -77,7 +77,11 @@ extension PullClient {
     _ observer: any TransferObserver
   ) async throws(ClientFailure) -> PullResult {
     do {
-      let options = try await options.inputKeeper.protect(
+      var options = options
+      if options.deployment != nil, case .path(let path) = destination {
+        options.deployment?.shared += await FileThreads.run { SharedLinks.remembered(at: path) }
+      }
+      options = try await options.inputKeeper.protect(
         in: destination, options, pulling: keyspace, from: self, observer)
       if let deployment = options.deployment {
         return try await AtomicPull(keyspace, to: destination, options, deployment, observer).run(self)

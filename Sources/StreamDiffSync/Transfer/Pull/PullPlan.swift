@@ -223,6 +223,13 @@ struct PullPlan {
 
   /// - Throws: `SyncLocalError` if the pull would delete too much.
   func check() throws(SyncLocalError) {
+    for change in changes where change.isDeletion {
+      guard let nested = Deployment.nested(losing: change.path, in: before) else { continue }
+      throw SyncLocalError(
+        .tooManyDeletions(count: deleted, of: before.countedEntries),
+        "\(printable(nested)) holds the trees and data of `pull --atomic`, and this would delete them: "
+          + "--exclude it; nothing has been changed")
+    }
     try DeletionGuard(source: "the keyspace").pass(
       round, entries: before.tree.count, source: (position.content.entries, before.countedEntries))
   }

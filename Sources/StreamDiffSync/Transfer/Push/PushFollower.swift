@@ -9,7 +9,7 @@ package struct PushFollower: Sendable {
   private static let idleInterval = Duration.seconds(300)
   private static let stillChanging = ClientFailure(
     .refused,
-    "SOURCE has kept changing since the deletion guard refused a round; --exclude files that always change",
+    "SOURCE has not been quiet for 5 s since the deletion guard refused a round; --exclude any file that always changes",
     reason: .tooManyDeletions)
 
   private static let scanned = ClientFailure(.failed, "SOURCE has not settled yet")
