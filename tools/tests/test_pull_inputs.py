@@ -6,7 +6,7 @@ import shutil
 import pytest
 
 from certificates import Authority
-from file_trees import read_tree
+from file_trees import is_partial, read_tree
 from local_files import write_tree
 from object_stores import ACCESS_KEY, SECRET_KEY
 from shared_server import own_keyspace
@@ -108,7 +108,8 @@ def test_a_follower_keeps_an_input_that_the_keyspace_loses(server, source, dest,
         (source / "patterns").unlink()
         for text in (b"first", b"second"):
             root = run_json("push", write_tree(source, {"new": text}), server=server)["root"]
-            pull.wait_until(lambda text=text: read_tree(dest).get("new") == text, root)
+            pull.wait_until(lambda text=text: read_tree(dest, is_partial).get("new") == text, root)
+        pull.wait_until(lambda: not any(map(is_partial, dest.iterdir())), "the end of the round")
     assert read_tree(dest) == FILES | patterns | {"new": b"second"}
     assert pull.stderr.read_text().count("keeps patterns") == 1
 

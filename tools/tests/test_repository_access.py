@@ -13,7 +13,7 @@ import pytest
 
 from background_command import BackgroundCommand
 from faulty_proxy import FaultyProxy, Reply, s3_error, web_page
-from file_trees import read_tree
+from file_trees import is_partial, read_tree
 from local_files import write_tree
 from object_stores import MinIO
 from published_repository import PublishedRepository, release
@@ -149,7 +149,8 @@ def test_a_follower_renews_its_web_identity_with_the_current_token(repo, s3_prox
         sts.arm(lambda each: assumed_role(sessions[1], 3600) if each.number > 1 else sts_error("Throttling"))
         follower.wait_until(lambda: key_of(s3_proxy.requests[-1]) == sessions[1]["AccessKeyId"], "new credentials")
         repo.push(release(2))
-        follower.wait_until(lambda: has_release(dest, 2) and read_tree(dest) == release(2), "the second release")
+        follower.wait_until(lambda: has_release(dest, 2), "the second release")
+        follower.wait_until(lambda: read_tree(dest, is_partial) == release(2), "its files")
         assert sts.requests[-1].form["WebIdentityToken"] == "rotated" and follower.stderr.read_text() == ""
 
 
