@@ -100,6 +100,31 @@ def test_a_pull_into_a_parent_directory_does_not_delete_a_deployment(site, serve
     assert (parent / "app/current/uploads/photo").read_bytes() == b"mine"
 
 
+def test_an_upload_to_a_tree_without_the_link_is_not_lost(site):
+    site.push(release(1))
+    site.pull()
+    old = site.current.resolve()
+    site.push(release(2))
+    flags, upload = ("--shared=uploads", "--keep=1"), f"mkdir -p {old}/uploads && printf mine >{old}/uploads/photo"
+    assert "stop the application" in site.pull(*flags, "--check", upload, code=5).stderr
+    assert site.live() == 1
+    (old / "uploads/photo").rename(site.dest / "first")
+    assert "uploads/photo" in site.pull(*flags, "--exec", upload).stderr
+    site.push(release(3))
+    site.pull(*flags, "--exec=true")
+    assert len(site.trees()) == 1
+    assert read_tree(site.dest / "set-aside") == {f"{old.name}/uploads/photo": b"mine"}
+
+
+def test_a_path_stays_shared_when_the_current_link_is_lost(site):
+    site.push(release(1))
+    site.pull("--shared=uploads")
+    (site.current / "uploads/photo").write_bytes(b"mine")
+    site.current.unlink()
+    site.pull()
+    assert (site.current / "uploads/photo").read_bytes() == b"mine"
+
+
 def test_a_shared_directory_that_has_vanished_is_reported(site):
     site.push(release(1))
     assert "missing" not in site.pull("--shared=uploads").stderr

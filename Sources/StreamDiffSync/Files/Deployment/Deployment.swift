@@ -149,7 +149,7 @@ final class Deployment: Sendable {
     var failure: FileError?
     for tree in old {
       do throws(FileError) {
-        if let local, local.hasKept {
+        if let local, local.hasKept || !local.shared.isEmpty {
           try setAside(from: tree, remaining: trees.filter { !old.contains($0) }, local)
         }
         try retire(Self.place(of: tree))

@@ -71,7 +71,7 @@ struct LocalPaths: Sendable {
   /// Whether the path may hold the only copy of some data.
   func isKept(_ path: [UInt8]) -> Bool { excluded.contains(path) && !isDisposable(path) && !isShared(path) }
 
-  private func isShared(_ path: [UInt8]) -> Bool {
+  func isShared(_ path: [UInt8]) -> Bool {
     shared.contains { $0.path == path || path.starts(with: $0.path + [UInt8(ascii: "/")]) }
   }
 }

@@ -1,7 +1,7 @@
 import Glibc
 import StreamDiffCore
 
-/// `DEST/set-aside`, which keeps the excluded files of removed trees that no other tree has. Calls block.
+/// `DEST/set-aside`, which keeps the application's files of removed trees that have no other copy. Calls block.
 struct SetAside {
   static let directory = "set-aside/"
 
@@ -24,7 +24,7 @@ struct SetAside {
     return path
   }
 
-  /// Gives a second name to each excluded file of a tree that the `remaining` ones lack.
+  /// Gives a second name to each excluded or unshared file of a tree that the `remaining` ones lack.
   /// - Returns: whether there was any.
   func save(
     from old: RootedDirectory, named name: TreeName, remaining: [RootedDirectory], _ local: LocalPaths
@@ -34,7 +34,8 @@ struct SetAside {
     var hasSaved = false
     try old.forEachFile(skipping: local.isDisposable) { (path, status) throws(FileError) in
       let identity: FileStamp.Identity = FileStamp(status).identity
-      guard [S_IFREG, S_IFLNK, S_IFDIR].contains(status.st_mode & S_IFMT), local.isKept(path),
+      guard [S_IFREG, S_IFLNK, S_IFDIR].contains(status.st_mode & S_IFMT),
+        local.isKept(path) || isUnshared(path, identity, in: old, local),
         status.st_mode & S_IFMT == S_IFDIR
           || !remaining.contains(where: {
             (try? $0.status(of: path)).map { FileStamp($0).identity } == identity
@@ -44,6 +45,14 @@ struct SetAside {
       hasSaved = true
     }
     return hasSaved
+  }
+
+  /// Whether a program has written to a shared path in a tree that lacked the link, so that `DEST/shared` lacks the file.
+  private func isUnshared(
+    _ path: [UInt8], _ identity: FileStamp.Identity, in old: RootedDirectory, _ local: LocalPaths
+  ) -> Bool {
+    local.isShared(path) && !local.shared.contains { $0.path == path && SharedLinks.isLinked($0, in: old) }
+      && (try? root.status(of: Deployment.shared.utf8 + path)).map { FileStamp($0).identity } != identity
   }
 
   private func save(_ path: [UInt8], of old: RootedDirectory, as place: [UInt8]) throws(FileError) {

@@ -6,16 +6,15 @@ struct SharedLinks {
   let deployment: Deployment
   let shared: [LocalPaths.Shared]
 
-  /// The paths that earlier pulls have shared, and that the current tree still has. If a pull without the flag dropped their links,
+  /// The paths that earlier pulls have shared, unless a current tree has lost them. If a pull without the flag dropped their links,
   /// the application would start again with no data.
   static func remembered(at path: String) -> [String] {
     guard let root = try? RootedDirectory(opening: TreeLocation(directory: path)) else { return [] }
-    return records(in: root).map { PathText.string($0.text) }.filter { text in
-      var status = stat()
-      guard let entry = try? LocalPaths.Shared(text) else { return false }
-      return lstat(
-        PathText.cString("\(Deployment.currentPath(in: path))/\(PathText.string(entry.path))"), &status) == 0
-    }
+    let texts: [String] = records(in: root).map { PathText.string($0.text) }
+    guard !texts.isEmpty,
+      let tree = try? RootedDirectory(opening: TreeLocation(directory: Deployment.currentPath(in: path)))
+    else { return texts }
+    return texts.filter { (try? tree.status(of: LocalPaths.Shared($0).path)) != nil }
   }
 
   /// Each record is a symbolic link that holds the text of one flag.
@@ -100,7 +99,7 @@ struct SharedLinks {
     }
   }
 
-  private static func isLinked(_ entry: LocalPaths.Shared, in tree: RootedDirectory) -> Bool {
+  static func isLinked(_ entry: LocalPaths.Shared, in tree: RootedDirectory) -> Bool {
     (try? FileReader(tree).target(of: entry.path)) == entry.target
   }
 

@@ -133,7 +133,9 @@ struct AtomicPull {
     try await runCheck(result, in: deployment, client)
     try await checkFilesInUse(warns: true, discardingNextOf: deployment)
     let tree = try await FileThreads.run {
-      try deployment.switchToNext(version: result.version, root: result.deployedRoot)
+      // The application has kept running since the first check.
+      try SharedLinks.check(local.shared, in: path)
+      return try deployment.switchToNext(version: result.version, root: result.deployedRoot)
     }
     await recordOrigin(of: tree, result, files: files, in: deployment, client)
     if current == nil, await FileThreads.run({ deployment.hasOtherEntries }) {
