@@ -38,6 +38,7 @@ final class RepositoryKeyspace: StoredKeyspace {
   var time: UInt64? { catalog.head.versions.last { $0.number == version }?.time }
   var kind: KeyspaceKind { listed.kind }
   var position: KeyspacePosition { listed.position }
+  var patchedRoots: [Digest] { listed.patches.map(\.from) }
   var pushState: PushState { listed.hasUnfinishedPush ? .unfinished : .finished }
   var deadlineSummary: DeadlineSummary? {
     listedDeadlines.map { DeadlineSummary(root: $0.position.root, count: $0.position.entries) }

@@ -5,14 +5,18 @@ import StreamDiffStorage
 /// Serves clients that send a `PullRequest`.
 extension SyncService {
   /// Prepares the response to a client's request, and sends patches if they lead from its root to `source`.
+  /// - Parameter part: what the client's exclusions leave of `source`.
   /// - Returns: whether it has sent patches, which ends the session.
   func answerPullRequest(
-    in hello: Hello, from source: ReplicaContent, _ transport: inout ServerSyncTransport,
+    in hello: Hello, from source: ReplicaContent, part: some SyncContent,
+    _ transport: inout ServerSyncTransport,
     _ options: inout SyncOptions
   ) async throws -> Bool {
     guard let request = hello.pullRequest, hello.mark == .zero else { return false }
     let isArchive = try await pool.run { try source.keyspace?.kind == .directory && source.hasTopRecord() }
-    let usesPatches = request.takesPatches && options.tuning.settings.delta != .never
+    // A patch would change the excluded paths, if there are any.
+    let usesPatches =
+      request.takesPatches && options.tuning.settings.delta != .never && part.tree.root == source.tree.root
     let patches = usesPatches ? await patches(for: hello, to: source) : []
     transport.pullResponse = PullResponse(isArchive: isArchive, patchSizes: patches.map { UInt64($0.count) })
     options.pullRequest = request
@@ -22,8 +26,8 @@ extension SyncService {
   }
 
   private func patches(for hello: Hello, to source: ReplicaContent) async -> [[UInt8]] {
-    // A patch would reveal and change the excluded paths. It carries no deadlines.
-    guard let root = hello.root, root != source.tree.root, !hello.isPartial, !hello.keyspace.isHidden,
+    // A patch carries no deadlines.
+    guard let root = hello.root, root != source.tree.root, !hello.keyspace.isHidden,
       !hello.carriesDeadlines || source.deadlines == nil,
       let chain = await replica.patches.chain(from: root, to: source),
       chain.count <= PatchStream.maximumPatches

@@ -219,10 +219,10 @@ struct SyncService: Sendable {
     options.trace = trace?.trace
     (options.governor, options.refusals) = (governor, self.tuning.refusals)
     var transport = transport
-    if try await answerPullRequest(in: hello, from: source, &transport, &options) {
+    let part: any SyncSource = try await contentWithoutExcluded(hello, of: source) ?? source
+    if try await answerPullRequest(in: hello, from: source, part: part, &transport, &options) {
       return counters.pull.add(1)
     }
-    let part: any SyncSource = try await contentWithoutExcluded(hello, of: source) ?? source
     _ = try await SyncSession.runSender(
       source: part, over: transport, options: options, pool: pool, opening: .hello(hello))
     counters.pull.add(1)

@@ -42,6 +42,7 @@ struct ScanCacheFile: Sendable {
   private let directory: String
   private let path: String
   let isOfDeployment: Bool
+  let appliedPaths: AppliedPaths
 
   /// - Returns: `nil` if the cache is off, or would itself be part of the transfer.
   init?(of root: String, _ options: ScanOptions) {
@@ -57,7 +58,9 @@ struct ScanCacheFile: Sendable {
     let identity =
       (isOfDeployment ? [] : root + [options.isArchive ? 1 : 0]) + [UInt8](littleEndian: geteuid()) + selected
     self.directory = directory
-    path = "\(directory)/\(SHA256.digest(identity))\(Self.suffix)"
+    let name = SHA256.digest(identity)
+    path = "\(directory)/\(name)\(Self.suffix)"
+    appliedPaths = AppliedPaths(in: directory, named: name)
   }
 
   /// Resolves a path whose last components may not exist yet.

@@ -11,8 +11,8 @@ import StreamDiffCore
 ///     trees/.removing-N/       a tree that is being removed, or that holds something which cannot be removed
 ///     shared/                  the application's data, to which each tree links; see `SharedLinks`
 ///     set-aside/NAME/          the excluded files that only a removed tree had
-///     .streamdiff-atomic/      the scan cache, the `TreeOrigin`, shared/: the paths that `SharedLinks` remembers, and
-///                              `activated`: a link to the last tree whose command succeeded
+///     .streamdiff-atomic/      the scan cache, `AppliedPaths`, the `TreeOrigin`, shared/: the paths that `SharedLinks`
+///                              remembers, and `activated`: a link to the last tree whose command succeeded
 ///
 /// Each step ends with a rename, so a process that is killed leaves no incomplete tree under a name that others use.
 final class Deployment: Sendable {
@@ -46,6 +46,12 @@ final class Deployment: Sendable {
   static func hasSharedData(at path: String) -> Bool { PathText.exists("\(path)/\(sharingSign)") }
   static func currentPath(in path: String) -> String { "\(path)/\(currentLink)" }
   static func cache(in path: String) -> ScanCache { ScanCache(ofDeployment: "\(path)/\(state)") }
+
+  /// The current tree, unless an earlier pull has left another to continue. It takes no lock.
+  static func settledTree(at path: String) -> TreeName? {
+    guard !PathText.exists("\(path)/\(next)") else { return nil }
+    return PathText.resolved(currentPath(in: path)).flatMap { TreeName(PathText.split($0).name) }
+  }
 
   /// The deployment below the top of a directory that loses its current tree if this path is deleted.
   static func nested(losing path: [UInt8], in content: ComparedContent) -> [UInt8]? {

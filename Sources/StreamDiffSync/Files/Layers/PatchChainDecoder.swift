@@ -15,15 +15,28 @@ package final class PatchChainDecoder: Sendable {
 
   private let kind: KeyspaceKind
   private let limit: WorkLimit
+  private let checkKey: @Sendable ([UInt8]) throws -> Void
   private let state: Mutex<State>
 
   /// - Parameters:
   ///   - sizes: the bytes of each patch. The first patch starts at the root of `base`.
   ///   - timeLimit: for all calls of `decode` together.
-  package init(base: LayeredSource.Base, kind: KeyspaceKind, sizes: [UInt64], timeLimit: Duration? = nil) {
+  package convenience init(
+    base: LayeredSource.Base, kind: KeyspaceKind, sizes: [UInt64], timeLimit: Duration? = nil
+  ) {
+    self.init(over: LayeredSource(base), kind: kind, sizes: sizes, timeLimit: timeLimit) { _ in }
+  }
+
+  /// Adds to the layers that `content` has already.
+  /// - Parameter checkKey: sees each key that a patch changes. Its error ends the decoding.
+  init(
+    over content: LayeredSource, kind: KeyspaceKind, sizes: [UInt64], timeLimit: Duration? = nil,
+    checkKey: @escaping @Sendable ([UInt8]) throws -> Void
+  ) {
     self.kind = kind
+    self.checkKey = checkKey
     limit = WorkLimit(timeLimit)
-    state = Mutex(State(content: LayeredSource(base), missing: sizes[...]))
+    state = Mutex(State(content: content, missing: sizes[...]))
   }
 
   /// Makes the running call of `decode` fail soon, and all later ones. Does not block.
@@ -55,6 +68,7 @@ package final class PatchChainDecoder: Sendable {
         ChangeLayerWriter(over: content.layer)
       )
     try decoder.decode(part) { change in
+      try checkKey(change.key)
       guard let (record, value) = change.put else { return try writer.delete(change.key) }
       switch value {
       case .bytes(let bytes): try writer.put(record, value: bytes)

@@ -98,7 +98,7 @@ struct AtomicPull {
   private func deploy(_ client: any PullClient) async throws -> PullResult {
     try await checkSelection()
     if options.isDryRun { return try await preview(client) }
-    let root = try await root(client)
+    let root = if let known = await rootAfterCurrentTree(client) { known } else { try await root(client) }
     let deployment = try await FileThreads.run { try Deployment(at: path) }
     defer { deployment.release() }
     let current = await FileThreads.run { deployment.current }
@@ -112,19 +112,21 @@ struct AtomicPull {
       var result = try await pull(to: deployment.path(of: current), isDryRun: true, client)
       if result.changes.isEmpty, current.matches(result.summary.root) {
         result.isDryRun = false
-        try await FileThreads.run {
-          try deployment.discardNext()
-          try links.link(deployment.path(of: current), warn: observer.warn)
-        }
-        await recordOrigin(of: current, result, files: nil, in: deployment, client)
-        return try await finish(result, current, after: current, deployment, client)
+        return try await keep(current, result, links, in: deployment, client)
       }
     }
     try await checkFilesInUse(warns: false, discardingNextOf: deployment)
+    let isContinued = await FileThreads.run { deployment.hasNext }
     let result = try await buildNextFreeingSpace(in: deployment, client)
     guard result.isComplete else {
       try await FileThreads.run { try deployment.discardNext() }
       return result
+    }
+    if let current, !isContinued, !current.matches(root), current.matches(result.deployedRoot),
+      result.summary.entriesChanged == 0
+    {
+      // The new version differs only in excluded paths.
+      return try await keep(current, result, links, in: deployment, client)
     }
     let files = try await FileThreads.run {
       try links.link(deployment.nextPath, warn: observer.warn)
@@ -143,6 +145,19 @@ struct AtomicPull {
         "\(path) has other files, which --atomic does not update: serve \(Deployment.currentPath(in: path))")
     }
     return try await finish(result, tree, after: current, deployment, client)
+  }
+
+  /// Ends a pull that has found the current tree equal to the keyspace.
+  private func keep(
+    _ current: TreeName, _ result: PullResult, _ links: SharedLinks, in deployment: Deployment,
+    _ client: any PullClient
+  ) async throws -> PullResult {
+    try await FileThreads.run {
+      try deployment.discardNext()
+      try links.link(deployment.path(of: current), warn: observer.warn)
+    }
+    await recordOrigin(of: current, result, files: nil, in: deployment, client)
+    return try await finish(result, current, after: current, deployment, client)
   }
 
   private func preview(_ client: any PullClient) async throws -> PullResult {
@@ -273,6 +288,15 @@ struct AtomicPull {
   /// The keyspace's root, without excluded paths.
   private func root(_ client: any PullClient) async throws -> Digest {
     try await client.root(of: keyspace, without: try options.exclusions(), options.handshake)
+  }
+
+  /// The root of an entire stored keyspace, if the current tree is named after it or has a patch. The keyspace then had no
+  /// excluded path at that time, and `root(_:)` would fetch all indexes only to find that it probably still has none.
+  private func rootAfterCurrentTree(_ client: any PullClient) async -> Digest? {
+    guard options.paths.isEmpty, let root = client.knownRoot,
+      let tree = await FileThreads.run({ Deployment.settledTree(at: path) })
+    else { return nil }
+    return (client.patchedRoots + [root]).contains(where: tree.matches) ? root : nil
   }
 
   /// Some entry of a tree that --path leaves out, and that would therefore stay at its old version.

@@ -11,6 +11,8 @@ protocol PullClient: TransferClient {
   func kind(of keyspace: KeyspaceName) async throws -> KeyspaceKind
   /// The root of the keyspace, if it is known without a session.
   var knownRoot: Digest? { get }
+  /// Earlier roots for which patches are known to exist.
+  var patchedRoots: [Digest] { get }
 
   /// Names the keyspace and the history or repository that has published a version; `nil` if no push has published it.
   func publisher(of keyspace: KeyspaceName, version: UInt64) async throws -> String?
@@ -106,6 +108,7 @@ extension StreamDiffClient: PullClient {
   }
 
   var knownRoot: Digest? { nil }
+  var patchedRoots: [Digest] { [] }
 
   func compare(_ content: ComparedContent, options: SyncOptions) async throws -> SyncReport {
     try await push(content, options: options)

@@ -8,7 +8,7 @@ import Synchronization
 ///            └─ comparison ─▶ outline ──────▶ guard ─▶ write
 ///
 /// A patch that cannot be used leads to a second call, which compares. Without an outline the guard makes a comparison of
-/// its own first.
+/// its own first. A directory with files that no pull has written first asks for patches in a call that leaves them out.
 final class PullSession: Sendable {
   struct Outcome: Sendable {
     /// Whether the roots were equal before this pull wrote anything.
@@ -70,7 +70,7 @@ final class PullSession: Sendable {
   /// Fails before any write if the server refutes the assumption.
   func run() async throws -> Outcome {
     // The server would leave the pieces of partial files out of its outline, which would hide renames.
-    var isDone = sink.hasPartialFiles ? try await guardSeparately() : false
+    var isDone = sink.hasPartialFiles ? try await guardSeparately() : try await callWithoutLocalFiles()
     while !isDone { isDone = try await call() }
     return state.withLock { $0.outcome }
   }
@@ -132,14 +132,60 @@ final class PullSession: Sendable {
 
   // MARK: Patches
 
+  /// Whether the next call asks for patches. They cannot be limited to selected paths.
+  private func takesPatches(_ state: State) -> Bool {
+    state.takesPatches && !gate.isOpen && rules.exclusions.selection == nil && sink.before.tree.count > 0
+  }
+
+  /// Offers the root of the files that the last pull has left, and ends the call if the server begins to compare.
+  /// - Returns: whether the destination is complete.
+  private func callWithoutLocalFiles() async throws -> Bool {
+    guard state.withLock({ takesPatches($0) }),
+      let base = await FileThreads.run({ [self] in try? PatchBase(reducing: sink, without: rules.exclusions) }
+      )
+    else { return false }
+    var options = options
+    options.handshake = options.handshake.followed { [self] hello, transport in
+      let root = try await check(hello)
+      if root == base.content.tree.root { return .accept }
+      if root != sink.before.tree.root {
+        _ = try await receivePatches(after: hello, root, over: base, transport)
+      }
+      return .leave
+    }
+    options.handshake.completeHello = { [self] in
+      $0.pullRequest = request
+      $0.pullRequest?.wantsOutline = false
+    }
+    let report = try await client.pull(into: ComparedSink(compared: base.content), options: options)
+    switch state.withLock({ $0.decoded.take() }) {
+    case nil: return report.hasLeft ? false : try await write(base.content, patches: 0)
+    case .success(let decoded): return try await write(decoded.content, patches: decoded.patches)
+    case .failure(let cause):
+      // The sender may know the root of the entire destination.
+      if cause is PatchBase.UnsuitablePath { state.withLock { $0.takesPatches = true } }
+      return fallBack(after: cause)
+    }
+  }
+
+  /// - Returns: whether the hello announces patches. Their result is then in `State.decoded`.
+  private func receivePatches(
+    after hello: Hello, _ root: Digest, over base: PatchBase, _ transport: any SyncTransport
+  ) async throws -> Bool {
+    guard let sizes = hello.pullResponse?.patchSizes, !sizes.isEmpty else { return false }
+    let content = try await decodePatches(of: sizes, over: base, leadingTo: root, from: transport)
+    state.withLock { $0.decoded = content.map { ($0, sizes.count) } }
+    return true
+  }
+
   /// Reads the rest of the call. A broken connection is thrown as it is, so that the client connects again.
   private func decodePatches(
-    of sizes: [UInt64], leadingTo root: Digest, from transport: any SyncTransport
+    of sizes: [UInt64], over base: PatchBase, leadingTo root: Digest, from transport: any SyncTransport
   ) async throws -> Result<LayeredSource, any Error> {
     guard state.withLock({ exchange(&$0.takesPatches, with: false) }), !gate.isOpen,
       sizes.count <= PatchStream.maximumPatches
     else { throw SyncProtocolError(.protocolViolation, "the server sent patches that were not requested") }
-    let decoder = PatchChainDecoder(base: sink.scanned, kind: sink.kind, sizes: sizes)
+    let decoder = PatchChainDecoder(over: base.content, kind: sink.kind, sizes: sizes, checkKey: base.check)
     while true {
       let part: [UInt8]?
       do { part = try await PatchStream.next(from: transport, meter: options.meter) } catch {
@@ -186,6 +232,7 @@ final class PullSession: Sendable {
     } catch let error as FileError where error.code == .noSpace {
       throw PatchesTookSpace(cause: error)
     }
+    guard patches > 0 else { return true }
     meter.reusedBytes.add(max(0, Int(meter.plainBytes.value) - Int(meter.payloadBytes.value)))
     state.withLock { $0.outcome.patches = patches }
     return true
@@ -193,6 +240,7 @@ final class PullSession: Sendable {
 
   /// - Returns: false, because the destination is not complete.
   private func fallBack(after cause: any Error) -> Bool {
+    if cause is PatchBase.UnsuitablePath { return false }
     state.withLock { $0.outcome.patchFailure = ClientFailure(cause).detail }
     return false
   }
@@ -201,28 +249,29 @@ final class PullSession: Sendable {
 
   private var request: PullRequest {
     state.withLock { state in
-      // Patches start at the scanned content, and they cannot leave paths out.
       PullRequest(
         wantsOutline: needsPlan && !gate.isOpen,
-        takesPatches: state.takesPatches && !gate.isOpen && rules.exclusions.isEmpty
-          && sink.before.tree.count > 0,
+        takesPatches: takesPatches(state),
         isSingleRound: state.isSingleRound)
     }
   }
 
-  @Sendable private func greet(_ hello: Hello, from transport: any SyncTransport) async throws
-    -> Handshake.Verdict
-  {
+  /// - Returns: the server's root.
+  private func check(_ hello: Hello) async throws -> Digest {
     try hello.check(is: .sender, of: options.keyspace, kind: sink.kind)
     guard let root = hello.root else {
       throw SyncProtocolError(.protocolViolation, "the server's hello has no root")
     }
     try await assumption.check(hello, sharesRoot: root == sink.before.tree.root)
-    if let sizes = hello.pullResponse?.patchSizes, !sizes.isEmpty {
-      let content = try await decodePatches(of: sizes, leadingTo: root, from: transport)
-      state.withLock { $0.decoded = content.map { ($0, sizes.count) } }
-      return .leave
-    }
+    return root
+  }
+
+  @Sendable private func greet(_ hello: Hello, from transport: any SyncTransport) async throws
+    -> Handshake.Verdict
+  {
+    let root = try await check(hello)
+    let base = PatchBase(sink, without: rules.exclusions)
+    if try await receivePatches(after: hello, root, over: base, transport) { return .leave }
     guard !gate.isOpen, root != sink.before.tree.root else { return .accept }
     guard needsPlan else {
       gate.open()

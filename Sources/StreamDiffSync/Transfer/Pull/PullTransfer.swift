@@ -309,6 +309,9 @@ struct PullTransfer {
       let outcome = try await download(session, assumption, meter)
       try await sink.complete(dest, observer: observer)
       let there = try await sink.summary
+      if case .directory(let directory) = sink, rules.exclusions.selection == nil {
+        await directory.rememberPaths(ifRootIs: meter.peer?.root)
+      }
       observer.warn(ofRights: there.setIDFiles)
       if let old = oldFileMode, let new = await sink.fileMode(), new != old {
         observer.warn(

@@ -14,6 +14,8 @@ package protocol StoredKeyspace: Sendable {
   var version: UInt64? { get }
   /// Names the keyspace and its repository if a push has published this state, and the user's keys vouch for that.
   var publisher: String? { get }
+  /// The roots at which the stored patches begin.
+  var patchedRoots: [Digest] { get }
   /// Bytes fetched from the storage so far, including those that finding this state took.
   var bytesFetched: UInt64 { get }
 

@@ -14,7 +14,8 @@ struct StoredSession {
     }
     try hello.check(is: hello.role, of: stored.name, kind: stored.kind)
     var response = PullResponse(isArchive: try await stored.isArchive())
-    if isComplete(hello), let root = hello.root {
+    // A client with a root of the entire keyspace has excluded nothing of it, and it checks the paths in patches itself.
+    if hello.paths.isEmpty, let root = hello.root {
       let isEqual = root == stored.position.root
       let patches = !isEqual && hello.pullRequest?.takesPatches == true ? stored.patches(from: root) : []
       if isEqual || (1...PatchStream.maximumPatches).contains(patches.count) {

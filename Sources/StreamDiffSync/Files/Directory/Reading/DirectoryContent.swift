@@ -24,9 +24,11 @@ struct DirectoryContent: SyncContent {
     var accessLists = 0
     /// Entries whose mode omits some of their `accessListBits`.
     var narrowedModes = 0
+    var pathChecksum: UInt64 = 0
 
     mutating func count(_ entry: DirectoryEntry, sign: Int = 1) {
       if entry.kind != .directory { files += sign }
+      pathChecksum &+= UInt64(truncatingIfNeeded: sign * Int(CRC32C(entry.path).rawValue))
       if let size = entry.file?.size { fileBytes = sign > 0 ? fileBytes &+ size : fileBytes &- size }
       guard let bits = entry.accessListBits else { return }
       accessLists += sign
@@ -151,6 +153,9 @@ struct DirectoryContent: SyncContent {
 
   /// The number of files and links, which is what a user counts.
   var files: Int { totals.files }
+
+  /// The sum of the CRCs of all paths, which shows at no cost whether two contents have the same paths.
+  var pathChecksum: UInt64 { totals.pathChecksum }
 
   var hasAccessLists: Bool { totals.accessLists > 0 }
 

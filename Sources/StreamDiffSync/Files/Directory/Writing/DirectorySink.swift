@@ -193,6 +193,23 @@ public final class DirectorySink: SyncSink {
     cache.save(content.applying(untouched).stamping(written))
   }
 
+  /// Records the keyspace's paths for `departures` of the next pull, if this one has reached the keyspace's root.
+  func rememberPaths(ifRootIs root: Digest?) async {
+    guard let paths = cache?.appliedPaths else { return }
+    await FileThreads.run {
+      guard let content = try? self.withWriter({ $0.reported.content }), content.tree.root == root else {
+        return
+      }
+      paths.save(content)
+    }
+  }
+
+  /// The entries that the last complete pull did not find in the keyspace, and the former state of an archive's directories
+  /// that have changed since. Blocks.
+  func departures() -> (added: [DirectoryEntry], former: [DirectoryEntry])? {
+    cache?.appliedPaths.departures(of: scanned)
+  }
+
   /// The content when the sink was opened, with its values. Unlike `content`, it changes nothing on disk.
   var scannedBase: DirectoryBase { base(scanned) }
 
