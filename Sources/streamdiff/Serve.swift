@@ -138,6 +138,13 @@ struct Serve: AsyncParsableCommand {
     @Option(
       parsing: .unconditional,
       help: ArgumentHelp(
+        "Disk space for large patches (4GiB). They take at most half of the free space above the disk floor.",
+        valueName: "bytes"))
+    var patchDisk: ByteSize?
+
+    @Option(
+      parsing: .unconditional,
+      help: ArgumentHelp(
         "Time within which an interrupted sender can continue its session; 200ms to 31 days.",
         valueName: "1h|90s|500ms"))
     var sessionLifetime = TimeSpan(SessionExpiryPolicy.defaultLifetime)
@@ -272,6 +279,7 @@ struct Serve: AsyncParsableCommand {
       server.tunables = tunables.given + logKeep + snapshots.given + zones.given
       server.watchHistory = flags.watchHistory.map { .bytes($0.bytes) } ?? .automatic
       if let size = flags.patchCache { server.patchCacheBytes = Int(clamping: size.bytes) }
+      if let size = flags.patchDisk { server.patchDiskBytes = Int(clamping: size.bytes) }
       server.traceDirectory = flags.trace
       if flags.probe {
         try server.probe(logger: logger)

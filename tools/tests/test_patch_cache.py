@@ -72,7 +72,7 @@ def test_equal_roots_do_not_lead_to_another_keyspace(server, tmp_path):
 
 @pytest.mark.parametrize("size", ["0", "20kB"])
 def test_a_patch_beyond_the_cache_is_not_kept(tmp_path, size):
-    with Server(tmp_path / "data", "--patch-cache", size) as server:
+    with Server(tmp_path / "data", "--patch-cache", size, "--patch-disk", "0") as server:
         push(server, tmp_path, version(1))
         push(server, tmp_path, version(2) | {"new": noise(101)})
         wait_for_counter(server, "patches_skipped", int(size != "0"))

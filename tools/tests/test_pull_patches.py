@@ -37,7 +37,7 @@ def pull(dest, server, *flags, patches):
 
 
 def wait_for_patches(server, count):
-    """A pull that comes sooner waits at most 5 s for the encoder, which has a low priority."""
+    """A pull that comes sooner waits only 5 s for a small patch from the encoder, which has a low priority."""
     wait_until(lambda: status(server)["counters"]["patches_encoded"] == count, 60, "the patches", pause=0.25)
 
 

@@ -15,6 +15,8 @@ struct DeltaRule: Sendable {
   private static let assumedRate = 3e6
   /// Two block sizes save about one byte for this many bytes of changed pieces.
   private static let bytesPerSavedByte = 200.0
+  /// Bytes per second at which content with scattered matches is searched, encoded and rebuilt.
+  private static let scatteredRate = 10e6
 
   /// The rate when the link was last full. It does not expire, because deltas often keep a slow link from filling up.
   private var measuredRate: Double?
@@ -42,6 +44,15 @@ struct DeltaRule: Sendable {
       let isSlow = measuredRate.map { $0 < Self.breakEvenRate } ?? isDistant
       return isCapped || isSlow ? .whileMatching : .renames
     }
+  }
+
+  /// The share of the searched bytes that must match. The faster the link, the sooner whole values win.
+  ///
+  /// A link that was never full counts as fast: slow deltas keep it from filling up, and a pause then measures it.
+  func leastShare(_ settings: AdaptationSettings) -> Double {
+    guard settings.delta == .auto else { return 0 }
+    let rate = min(measuredRate ?? .infinity, settings.rateMax.map { Double($0.bytesPerSecond) } ?? .infinity)
+    return min(0.5, rate / Self.scatteredRate / 2)
   }
 
   /// What a push spends on smaller deltas.

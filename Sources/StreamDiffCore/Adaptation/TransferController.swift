@@ -111,6 +111,8 @@ public struct TransferController: Sendable {
 
   /// How much work deltas are worth on this link.
   package var deltaEffort: DeltaEffort { deltas.effort(settings) }
+  /// The share of a batch that must match for its signatures to save time.
+  package var leastDeltaShare: Double { deltas.leastShare(settings) }
 
   package func deltaRefinement(changedBytes: Int) -> DeltaRefinement {
     deltas.refinement(settings, encoding: decision.settings.encoding, changedBytes: changedBytes)

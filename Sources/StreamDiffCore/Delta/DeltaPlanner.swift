@@ -97,7 +97,10 @@ package struct DeltaPlanner: Sendable {
   package mutating func expectMatches() { results.expectMatches() }
 
   /// Learns from an encoded batch.
-  package mutating func record(_ output: DeltaEncoder.Output) { results.record(output.matches) }
+  /// - Parameter leastShare: the share of a batch that must match, for signatures to save time on this link.
+  package mutating func record(_ output: DeltaEncoder.Output, leastShare: Double = 0) {
+    results.record(output.matches, leastShare: leastShare)
+  }
 
   /// - Parameter operations: in sending order, with each file's pieces in file order.
   package mutating func plan(_ operations: [PlannedOperation], effort: DeltaEffort) -> DeltaBatch {
@@ -128,6 +131,7 @@ package struct DeltaPlanner: Sendable {
     of key: [UInt8], bytes: Int, _ effort: DeltaEffort, _ request: inout SignatureRequest
   ) -> DeltaBatch.Method {
     bases += 1
+    if effort < .full, results.pause.skips(bytes, base: bases) { return .whole }
     guard bytes >= Self.minimumValueBytes, effort == .full || results.shouldRequest(base: bases) else {
       return .whole
     }
@@ -152,6 +156,8 @@ package struct DeltaPlanner: Sendable {
     if let id, let shortKey = sources.shortKey(of: id) {
       step.method = .copy(shortKey: shortKey, bytes: bytes)
     } else if id?.isPiece == true {
+      let isPaused = effort == .whileMatching && results.pause.skips(bytes, base: base?.number ?? bases + 1)
+      let effort = isPaused ? .renames : effort
       step.method = matchPiece(of: sources, bytes: bytes, effort, &request)
       guard effort > .renames else { return }
     } else {

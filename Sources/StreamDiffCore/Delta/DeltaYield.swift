@@ -17,6 +17,7 @@ struct DeltaYield: Sendable {
   private var missedBases = 0
   private var lastMissedBase: Int?
   private var declined = 0
+  var pause = DeltaPause()
   private(set) var lastMatchedBase: Int?
   /// How many batches may wait for their signatures.
   private(set) var pipelineDepth = DeltaLimits.pipelinedBatches.lowerBound
@@ -25,7 +26,7 @@ struct DeltaYield: Sendable {
   mutating func expectMatches() { pipelineDepth = DeltaLimits.pipelinedBatches.upperBound / 2 }
 
   /// Takes the results of one batch.
-  mutating func record(_ matches: [Match]) {
+  mutating func record(_ matches: [Match], leastShare: Double) {
     guard !matches.isEmpty else { return }
     var hasMatched = false
     for match in matches {
@@ -40,9 +41,10 @@ struct DeltaYield: Sendable {
         if exchange(&lastMissedBase, with: match.base) != match.base { missedBases += 1 }
       }
     }
+    let pays = hasMatched && pause.record(matches, leastShare: leastShare)
     let depths = DeltaLimits.pipelinedBatches
     pipelineDepth =
-      hasMatched ? min(depths.upperBound, pipelineDepth + 4) : max(depths.lowerBound, pipelineDepth - 1)
+      pays ? min(depths.upperBound, pipelineDepth + 4) : max(depths.lowerBound, pipelineDepth - 1)
   }
 
   mutating func shouldRequest(base: Int) -> Bool {

@@ -2,14 +2,46 @@
 /// `RootPatches.md` specifies the format.
 package struct RootPatch: Sendable {
   package let header: RootPatchHeader
-  /// The encoded patch, including its header.
-  package let bytes: [UInt8]
+  /// The size of the encoded patch, including its header.
+  package let byteCount: Int
+  /// Whether it has frames that release 0.3.0 cannot decode; see `DenseCodec`.
+  package let hasDenseFrames: Bool
   /// What the encoder saw of the changes. It is not part of the format.
   package let sample: ChangeSample
+  /// `nil` if the patch is in memory.
+  package let file: (any RootPatchFile)?
+  private let bytes: [UInt8]
 
-  package init(header: RootPatchHeader, bytes: [UInt8], sample: ChangeSample = ChangeSample()) {
-    (self.header, self.bytes, self.sample) = (header, bytes, sample)
+  package init(
+    header: RootPatchHeader, bytes: [UInt8], hasDenseFrames: Bool = false,
+    sample: ChangeSample = ChangeSample()
+  ) {
+    (self.header, self.hasDenseFrames, self.sample) = (header, hasDenseFrames, sample)
+    (self.bytes, byteCount) = (bytes, bytes.count)
+    file = nil
   }
+
+  package init(
+    header: RootPatchHeader, file: any RootPatchFile, byteCount: Int, hasDenseFrames: Bool,
+    sample: ChangeSample = ChangeSample()
+  ) {
+    (self.header, self.hasDenseFrames, self.sample) = (header, hasDenseFrames, sample)
+    (bytes, self.byteCount) = ([], byteCount)
+    self.file = file
+  }
+
+  /// Reads at most `count` bytes of the encoded patch. Blocks if it is in a file.
+  package func read(from offset: Int = 0, count: Int = .max) throws -> [UInt8] {
+    let range = offset..<offset + min(count, byteCount - offset)
+    return try file?.read(range) ?? Array(bytes[range])
+  }
+}
+
+/// Holds a large patch. Its owner may remove it at any time to free disk space, and reads then fail.
+package protocol RootPatchFile: Sendable {
+  var exists: Bool { get }
+  func read(_ range: Range<Int>) throws -> [UInt8]
+  func remove()
 }
 
 /// A patch is damaged, exceeds a limit, or does not fit the base.

@@ -1,4 +1,5 @@
-/// The patches that a server keeps, within a limit on their memory. It evicts the least recently used.
+/// The patches that a server keeps, within a limit on their memory. It evicts the least recently used. A patch in
+/// a file takes little memory, and counts as absent once its file is removed.
 ///
 /// A patch belongs to the id of one keyspace, and a chain never leaves that keyspace. A client names its own root, and
 /// roles check only the keyspace, so equal roots must not lead a client to another keyspace's content.
@@ -7,9 +8,15 @@ package struct RootPatchCache: Sendable {
     package var keyspace: UInt32
     package var from: Digest
     package var to: Digest
+    /// Whether the patch is for receivers that decode dense frames. A patch without such frames serves the others too.
+    package var allowsDense: Bool
 
-    package init(keyspace: UInt32, from: Digest, to: Digest) {
-      (self.keyspace, self.from, self.to) = (keyspace, from, to)
+    package init(keyspace: UInt32, from: Digest, to: Digest, allowsDense: Bool = true) {
+      (self.keyspace, self.from, self.to, self.allowsDense) = (keyspace, from, to, allowsDense)
+    }
+
+    package func allowingDense(_ allows: Bool) -> Key {
+      Key(keyspace: keyspace, from: from, to: to, allowsDense: allows)
     }
   }
 
@@ -18,7 +25,15 @@ package struct RootPatchCache: Sendable {
     var patch: RootPatch?
     var lastUse: UInt64
 
-    var bytes: Int { RootPatchCache.entryBytes + (patch.map { $0.bytes.count + $0.sample.memory } ?? 0) }
+    var bytes: Int {
+      RootPatchCache.entryBytes + (patch.map { ($0.file == nil ? $0.byteCount : 0) + $0.sample.memory } ?? 0)
+    }
+
+    var isGone: Bool { patch?.file?.exists == false }
+
+    func serves(_ allowsDense: Bool, under key: Key) -> Bool {
+      !isGone && (allowsDense ? key.allowsDense : patch?.hasDenseFrames != true)
+    }
   }
 
   /// The memory of an entry apart from its patch.
@@ -33,11 +48,13 @@ package struct RootPatchCache: Sendable {
 
   package init(capacity: Int) { self.capacity = capacity }
 
-  /// One patch may take half of the cache.
+  /// One patch may take half of the cache, unless it is in a file.
   package var policy: RootPatchPolicy { RootPatchPolicy(patchBytes: capacity / 2) }
 
   /// Whether the cache has this patch, or knows that it does not pay.
-  package func knows(_ key: Key) -> Bool { entries[key] != nil }
+  package func knows(_ key: Key) -> Bool {
+    [key, key.allowingDense(true)].contains { entries[$0]?.serves(key.allowsDense, under: $0) == true }
+  }
 
   /// - Parameter patch: `nil` if it does not pay.
   package mutating func insert(_ patch: RootPatch?, for key: Key) {
@@ -54,13 +71,17 @@ package struct RootPatchCache: Sendable {
   }
 
   package mutating func removeKeyspaces(except kept: Set<UInt32>) {
-    for key in entries.keys.filter({ !kept.contains($0.keyspace) }) { remove(key) }
+    for key in entries.keys.filter({ !kept.contains($0.keyspace) }) {
+      // A receiver that is still reading the file must not keep it on the disk.
+      entries[key]?.patch?.file?.remove()
+      remove(key)
+    }
   }
 
   /// Finds the fewest patches that lead from `key.from` to `key.to`, and counts them as used.
   /// - Returns: `nil` if there are none, or if they do not pay.
   package mutating func chain(_ key: Key, atMost length: Int = RootPatchPolicy.chainLength) -> [RootPatch]? {
-    guard let path = paths(from: key.from, in: key.keyspace, atMost: length)[key.to] else { return nil }
+    guard let path = paths(startingLike: key, atMost: length)[key.to] else { return nil }
     let chain = path.compactMap { entries[$0]?.patch }
     guard policy.pays(chain) else { return nil }
     clock += 1
@@ -68,11 +89,13 @@ package struct RootPatchCache: Sendable {
     return chain
   }
 
-  /// The shortest path to each root that patches reach from `root`, including the empty path to `root`.
-  package func paths(from root: Digest, in keyspace: UInt32, atMost length: Int) -> [Digest: [Key]] {
-    let steps = Dictionary(
-      grouping: entries.lazy.filter { $0.key.keyspace == keyspace && $0.value.patch != nil }.map(\.key),
-      by: \.from)
+  /// The shortest path to each root that patches for the receiver of `key` reach from `key.from`, including the empty path.
+  package func paths(startingLike key: Key, atMost length: Int) -> [Digest: [Key]] {
+    let usable = entries.filter {
+      $0.key.keyspace == key.keyspace && $0.value.patch != nil
+        && $0.value.serves(key.allowsDense, under: $0.key)
+    }
+    let (root, steps) = (key.from, Dictionary(grouping: usable.keys, by: \.from))
     var paths = [root: [Key]()]
     var frontier = [root]
     for _ in 0..<length {

@@ -12,10 +12,25 @@ package struct RootPatchFrameWriter: Sendable {
   package mutating func frame(plan: [UInt8], data: [UInt8], prefix: [UInt8], level: Int32) throws(CodecError)
     -> [UInt8]
   {
-    let packedPlan = try PrefixCodec.compress(plan, prefix: [], level: level)
+    let packed = try Self.pack(data, prefix: prefix, level: level, allowsDense: false)
+    return try frame(plan: plan, data: data, packedData: packed?.bytes ?? [], level: level)
+  }
+
+  /// Compresses the data of a frame.
+  /// - Returns: `nil` if there is none.
+  package static func pack(_ data: [UInt8], prefix: [UInt8], level: Int32, allowsDense: Bool)
+    throws(CodecError) -> DenseCodec.Frame?
+  {
+    guard !data.isEmpty else { return nil }
     // Higher levels find better matches by themselves than a dense long-distance index gives them.
-    let packedData =
-      data.isEmpty ? [] : try PrefixCodec.compress(data, prefix: prefix, level: level, isThorough: level < 6)
+    return try DenseCodec.compress(
+      data, prefix: prefix, level: level, isThorough: level < 6, allowsDense: allowsDense)
+  }
+
+  package mutating func frame(plan: [UInt8], data: [UInt8], packedData: [UInt8], level: Int32)
+    throws(CodecError) -> [UInt8]
+  {
+    let packedPlan = try PrefixCodec.compress(plan, prefix: [], level: level)
     var frame: [UInt8] = []
     for part in [plan, data, packedPlan, packedData] { frame.append(littleEndian: UInt32(part.count)) }
     frame += packedPlan
@@ -34,6 +49,7 @@ package struct RootPatchFrameReader: Sendable {
   package private(set) var header: RootPatchHeader?
   /// Whether the last frame has been read.
   package private(set) var isComplete = false
+  package private(set) var hasDenseFrames = false
 
   package init() {}
 
@@ -76,6 +92,7 @@ package struct RootPatchFrameReader: Sendable {
     else { return nil }
     position = buffer.count - reader.remaining
 
+    guard !DenseCodec.isDense(packedPlan) else { throw RootPatchError("a plan is not a zstd frame") }
     let encodedPlan = try Self.unpack(packedPlan, prefix: [], bytes: planBytes)
     let plan = try RootPatchPlan(decoding: encodedPlan)
     let data = dataBytes == 0 ? [] : try Self.unpack(packedData, prefix: prefix(plan), bytes: dataBytes)
@@ -84,6 +101,7 @@ package struct RootPatchFrameReader: Sendable {
       throw RootPatchError("a frame fails its SHA-256: the patch is damaged, or the base has changed")
     }
     isComplete = plan.isLast
+    if DenseCodec.isDense(packedData) { hasDenseFrames = true }
     return (plan, data)
   }
 
@@ -91,7 +109,7 @@ package struct RootPatchFrameReader: Sendable {
     throws(RootPatchError)
     -> [UInt8]
   {
-    do { return try PrefixCodec.decompress(Array(frame), prefix: prefix, plainBytes: Int(bytes)) } catch {
+    do { return try DenseCodec.decompress(Array(frame), prefix: prefix, plainBytes: Int(bytes)) } catch {
       throw RootPatchError(error.detail)
     }
   }

@@ -6,10 +6,10 @@ package struct RootPatchPolicy: Hashable, Sendable {
   private static let smallBytes = 4 << 20
   /// The needless bytes in a chain that are cheaper than the round trips of a comparison.
   private static let toleratedWaste = 64 << 10
-  /// The output after which an encoder gives up on content that does not compress.
+  /// The output up to which a patch may save nothing over compression alone.
   private static let trialBytes = 16 << 20
-  /// The most new content in one patch. The encoder takes several seconds for it, and holds two views meanwhile.
-  private static let contentBytes = 1 << 30
+  /// The content that an encoder compresses without gain before it samples the rest.
+  private static let fruitlessBytes = 1 << 20
 
   /// The size of the largest patch.
   package var patchBytes: Int
@@ -19,25 +19,30 @@ package struct RootPatchPolicy: Hashable, Sendable {
   /// Whether to start encoding. A first copy has no base, and mere growth gains little from one.
   package func isWorthEncoding(from old: KeyspacePosition, to new: KeyspacePosition) -> Bool {
     patchBytes > 0 && old.root != new.root && old.entries > 0 && new.entries > 0
-      && new.bytes - old.bytes <= min(Self.contentBytes, max(Self.trialBytes, 4 * old.bytes))
+      && new.bytes - old.bytes <= max(Self.trialBytes, 4 * old.bytes)
   }
 
-  /// Whether to continue an encoding that has turned `content` bytes of new values into `output` bytes.
-  package func isWorthContinuing(_ header: RootPatchHeader, content: Int, output: Int) -> Bool {
-    output <= patchBytes && content <= Self.contentBytes
-      && output <= max(Self.smallBytes, header.putBytes / 4 * 3)
-      && output <= max(Self.trialBytes, content / 10 * 9)
+  /// The size beyond which a patch with this header saves too little, or does not fit.
+  package func largestPatch(_ header: RootPatchHeader) -> Int {
+    min(patchBytes, max(Self.smallBytes, header.putBytes / 4 * 3))
   }
 
-  /// Whether an encoding that continues will probably pay, so that its output is worth the memory.
-  package func isPromising(content: Int, output: Int) -> Bool {
-    output <= max(Self.smallBytes, content / 10 * 9)
+  /// Whether to estimate the whole patch from samples before the encoding continues.
+  /// - Parameter fruitless: the content of the frames so far in which the base saved little.
+  package func needsEstimate(_ header: RootPatchHeader, fruitless: Int) -> Bool {
+    fruitless >= Self.fruitlessBytes && header.putBytes > 2 * Self.smallBytes
+  }
+
+  /// Whether to continue, given an estimate of the whole patch. Samples compress less well than whole frames do.
+  package func isWorthContinuing(_ header: RootPatchHeader, estimate: RootPatchProgress) -> Bool {
+    estimate.output / 9 * 8 <= largestPatch(header)
+      && (estimate.output <= Self.trialBytes || !estimate.savesLittle)
   }
 
   /// Whether to send these patches in a row. A long chain may rewrite the same content many times.
   package func pays(_ chain: [RootPatch]) -> Bool {
     guard let target = chain.last?.header.to, chain.count <= Self.chainLength else { return false }
-    let bytes = chain.reduce(0) { $0 + $1.bytes.count }
+    let bytes = chain.reduce(0) { $0 + $1.byteCount }
     let written = chain.reduce(0) { $0 + $1.header.putBytes }
     return chain.count == 1
       || bytes <= max(64 << 10, target.bytes / 2) && written <= max(Self.smallBytes, 4 * target.bytes)
@@ -48,7 +53,7 @@ package struct RootPatchPolicy: Hashable, Sendable {
   /// that is new at the end, and compression and deltas usually save half of that.
   private static func isWasteful(_ chain: [RootPatch]) -> Bool {
     let (new, needless) = ChangeSample.estimate(chain.map(\.sample))
-    let waste = zip(chain, needless).reduce(0) { $0 + min($1.0.bytes.count, $1.1) }
+    let waste = zip(chain, needless).reduce(0) { $0 + min($1.0.byteCount, $1.1) }
     return waste > toleratedWaste + new / 2
   }
 

@@ -6,11 +6,14 @@ package struct PullRequest: Hashable, Sendable {
   package var takesPatches: Bool
   /// The sender ends the session after its last chunk, without waiting for the result of the seal.
   package var isSingleRound: Bool
+  /// The receiver decodes patches with dense frames, as every receiver of this release does.
+  package var takesDenseFrames: Bool
 
-  package init(wantsOutline: Bool, takesPatches: Bool, isSingleRound: Bool) {
+  package init(wantsOutline: Bool, takesPatches: Bool, isSingleRound: Bool, takesDenseFrames: Bool = true) {
     self.wantsOutline = wantsOutline
     self.takesPatches = takesPatches
     self.isSingleRound = isSingleRound
+    self.takesDenseFrames = takesDenseFrames
   }
 }
 

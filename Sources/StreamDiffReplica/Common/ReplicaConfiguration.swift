@@ -45,6 +45,8 @@ public struct ReplicaConfiguration: Sendable {
   package var recordsEpochs = false
   /// Memory for patches between roots, in bytes; 0 turns them off. A server sets it.
   package var patchCacheBytes = 0
+  /// Disk space for large patches, in bytes. A server sets it.
+  package var patchDiskBytes = 0
   /// The time of day, by which a leader deletes keys. Without it no key expires; `Replica` then uses the system's clock.
   package var wallClock: (@Sendable () -> KeyDeadline)?
   /// Counters that outlive the replica; `nil` for new ones.

@@ -23,6 +23,8 @@ final class DiskSpaceMonitor: Sendable {
   private let logger: Logger
   private let state: Mutex<State>
   private let isReadOnly = Atomic<Bool>(false)
+  /// Frees space that only a cache takes, before a sample counts as below the floor.
+  let reclaim = SharedClosure<@Sendable () -> Void>()
 
   /// - Parameter limits: bound the owed bytes: a log segment, the queued proposals, and what no flush covers yet.
   init(
@@ -80,12 +82,17 @@ final class DiskSpaceMonitor: Sendable {
   /// Reads the free space. Call it on a thread that may block.
   func sample() {
     // An error here changes nothing: a failing disk also fails a write.
-    guard let space = try? fileSystem.space(at: directory), space.total > 0 else { return }
+    guard var space = try? fileSystem.space(at: directory), space.total > 0 else { return }
     let buffer = min(TableSizes(disk: space.total).file, unflushedBytes / 2)
     let compaction = state.withLock { $0.compactionBytes }
     // What accepted writes may still need: in the log, and in the state with its two write buffers.
     let owed = segmentBytes + queuedBytes + max(unflushedBytes, 2 * buffer + compaction)
-    let reading = DiskSpacePolicy.Reading(total: space.total, available: space.available, owed: owed)
+    var reading = DiskSpacePolicy.Reading(total: space.total, available: space.available, owed: owed)
+    if space.available < state.withLock({ $0.floor.needed(reading) }), let reclaim = reclaim.current {
+      reclaim()
+      space.available = (try? fileSystem.space(at: directory))?.available ?? space.available
+      reading.available = space.available
+    }
     let (change, reason): (Bool, String) = state.withLock { state in
       let change = state.floor.take(reading)
       state.available = space.available
@@ -127,6 +134,10 @@ package struct DiskUsage: Sendable {
 extension SteppedReplica {
   package var diskUsage: DiskUsage? { disk.usage }
   package func diskHeadroom() -> DiskSpace { disk.headroom() }
+  package var isBelowDiskFloor: Bool { disk.refusal != nil }
+
+  /// `body` runs whenever a sample finds too little free space, on any thread that may block.
+  package func whenDiskIsShort(_ body: (@Sendable () -> Void)?) { disk.reclaim.set(body) }
 
   /// Reads the free space now, for a repair. Like replication, it may continue just below the floor: it may bring deletions.
   /// - Throws: why nothing that takes space may be written.

@@ -129,6 +129,18 @@ package struct Catalog: Sendable {
     return patch
   }
 
+  /// Writes a patch with one part in memory at a time.
+  func writePatch(_ patch: RootPatch, uploader: ObjectUploader) async throws -> RepositoryManifest.Patch {
+    var listed = RepositoryManifest.Patch(from: patch.header.from, to: patch.header.to.root, parts: [])
+    for offset in stride(from: 0, to: patch.byteCount, by: RepositoryLimits.partBytes) {
+      let bytes = try await FileThreads.run { () throws in
+        try patch.read(from: offset, count: RepositoryLimits.partBytes)
+      }
+      listed.parts += try await writePatch(bytes, from: listed.from, to: listed.to, uploader: uploader).parts
+    }
+    return listed
+  }
+
   /// Adds a version. Its objects must be durable, and either written through this catalog or part of the latest version.
   /// - Throws: `.conflict` if another writer was first. A prune may then delete the new objects, so write them again.
   package func publish(

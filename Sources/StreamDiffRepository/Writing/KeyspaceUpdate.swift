@@ -116,7 +116,6 @@ struct KeyspaceUpdate: Sendable {
       content.cancelReads()
     }
     guard let patch else { return nil }
-    return try await catalog.writePatch(
-      patch.bytes, from: previous.position.root, to: content.position.root, uploader: uploader)
+    return try await catalog.writePatch(patch, uploader: uploader)
   }
 }

@@ -4,10 +4,13 @@ import StreamDiffSync
 /// Decides which changes get a patch beside their layer. A patch is encoded once and fetched by every client, so it gets more
 /// CPU time than a server gives to one.
 enum PatchPolicy {
-  /// A patch is held in memory until it is known to pay.
-  private static let encoding = RootPatchPolicy(patchBytes: 32 << 20)
-  /// The most new content in one patch. The encoder reads about twice as much from the storage.
-  private static let contentBytes = 256 << 20
+  /// A patch waits in a temporary file until it is known to pay. A manifest lists no larger one.
+  private static let encoding = RootPatchPolicy(
+    patchBytes: RepositoryLimits.patchParts * RepositoryLimits.partBytes)
+  /// The largest patch if `TMPDIR` has no space for a larger one.
+  private static let memoryOnlyBytes = 32 << 20
+  /// From this size of the new layers, samples cost much less than a trial.
+  private static let sampledLayerBytes = 4 << 20
   /// Up to this size a patch pays even if it saves no bytes, because a client then needs no index.
   private static let smallBytes = 1 << 20
   private static let trialLevel: Int32 = 3
@@ -28,8 +31,7 @@ enum PatchPolicy {
     switch header.putBytes {
     case ..<leastPlainBytes where header.kind == .plain: nil
     case ...(16 << 20): 15
-    case ...contentBytes: RootPatchPolicy.level(forPutBytes: header.putBytes)
-    default: nil
+    default: RootPatchPolicy.level(forPutBytes: header.putBytes)
     }
   }
 
@@ -39,17 +41,23 @@ enum PatchPolicy {
   static func encode(from base: RepositoryContent, to content: RepositoryContent, layerBytes: Int) throws
     -> RootPatch?
   {
-    func patch(ofAtMost bytes: Int, level: (RootPatchHeader) -> Int32?) throws -> RootPatch? {
+    let encoder = try RootPatchEncoder(from: base, to: content, kind: content.kind, allowsDense: true)
+    guard let level = level(for: encoder.header) else { return nil }
+    func patch(ofAtMost bytes: Int, level: Int32) throws -> RootPatch? {
       let policy = RootPatchPolicy(patchBytes: min(encoding.patchBytes, max(smallBytes, bytes)))
-      return try RootPatchEncoder.patch(
-        from: base, to: content, kind: content.kind, policy: policy, level: level)
+      let files = PatchFiles.temporary()
+      let memoryBytes = files.budget > memoryOnlyBytes ? PatchSpool.memoryBytes : memoryOnlyBytes
+      return try encoder.patch(
+        policy: policy, into: PatchSpool(memoryBytes: memoryBytes, files: files), level: level)
+    }
+    var needsTrial = (smallBytes..<trialLayerBytes).contains(layerBytes) && level > trialLevel
+    if layerBytes >= sampledLayerBytes {
+      let estimate = try encoder.estimate()
+      if estimate.savesLittle, estimate.output > layerBytes / 16 * 15 { return nil }
+      if estimate.content > 0, estimate.output < layerBytes / 2 { needsTrial = false }
     }
     // The high levels take twenty times as long as a trial to find that new data resembles nothing.
-    if (smallBytes..<trialLayerBytes).contains(layerBytes),
-      try patch(ofAtMost: layerBytes / 16 * 15, level: { level(for: $0).map { min($0, trialLevel) } }) == nil
-    {
-      return nil
-    }
+    if needsTrial, try patch(ofAtMost: layerBytes / 16 * 15, level: trialLevel) == nil { return nil }
     return try patch(ofAtMost: layerBytes / 4 * 3, level: level)
   }
 

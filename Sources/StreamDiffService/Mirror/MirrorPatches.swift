@@ -36,11 +36,12 @@ struct MirrorPatches<Transport: SyncTransport>: Sendable {
       return .session(opening: opening)
     }
     let old = try await pool.run { try base.map { try ReplicaContent($0, keyspace: keyspace.name) } }
+    let allowsDense = hello.pullRequest?.takesDenseFrames == true
     let patches: [RootPatch]?
     if let old, old.tree.root == root {
-      patches = await keeper.patch(from: old, to: content).map { [$0] }
+      patches = await keeper.patch(from: old, to: content, allowsDense: allowsDense).map { [$0] }
     } else {
-      patches = await keeper.chain(from: root, to: content)
+      patches = await keeper.chain(from: root, to: content, allowsDense: allowsDense)
     }
     guard let patches,
       try await MirrorPatchOffer.send(patches, leadingTo: content, over: transport, options: options)

@@ -67,7 +67,7 @@ public final class Replica: Sendable {
     let watchdog = AsyncCondition(NodeWatchdog(timers: configuration.timers))
     self.watchdog = watchdog
     watches = WatchHub(feed: parts.changes, history: parts.logHistory)
-    patches = RootPatchKeeper(of: parts, capacity: configuration.patchCacheBytes, logger: logger)
+    patches = RootPatchKeeper(of: parts, configuration, logger: logger)
     threads = Mutex(
       ReplicaPart.allCases.map { part in
         let thread = WorkerThread("sd-\(part)") {

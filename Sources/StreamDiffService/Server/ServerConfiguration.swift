@@ -30,6 +30,8 @@ public struct ServerConfiguration: Sendable {
   public var watchHistory = WatchHistory.automatic
   /// Memory for patches between recent roots, in bytes; 0 turns them off.
   package var patchCacheBytes = 64 << 20
+  /// Disk space for large patches, in bytes; 0 keeps all patches in memory.
+  package var patchDiskBytes = 4 << 30
   public var hooks = ServerHooks()
   /// The version that `status` reports.
   public var version: String

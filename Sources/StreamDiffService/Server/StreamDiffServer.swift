@@ -121,6 +121,7 @@ public final class StreamDiffServer: Sendable {
       settings.counters = monitoring.counters
       settings.limits.watchHistory = configuration.watchHistory
       settings.patchCacheBytes = configuration.patchCacheBytes
+      settings.patchDiskBytes = configuration.patchDiskBytes
       settings.recordsEpochs = true
       settings.onSnapshotMark = { snapshots.reached($0, $1, obstacle: $2) }
       let (replica, membership) = try Membership.open(settings, dialer: dialer, logger: logger)

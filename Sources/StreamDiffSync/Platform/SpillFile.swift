@@ -8,19 +8,28 @@ package struct SpillFile: Sendable {
   package let path: String
 
   /// Creates the file in `TMPDIR`, else in /var/tmp, which is made for large files.
-  package init() throws(FileError) {
-    let directory = getenv("TMPDIR").map { String(cString: $0) } ?? "/var/tmp"
+  /// - Parameter chosen: another directory.
+  package init(in chosen: String? = nil) throws(FileError) {
+    let directory = chosen ?? getenv("TMPDIR").map { String(cString: $0) } ?? "/var/tmp"
     path = "\(directory)/streamdiff-sort"
     var template = Array("\(path)-XXXXXX".utf8CString)
     let descriptor = mkstemp(&template)
     guard descriptor >= 0 else {
       var error = FileError.system("create", path: directory)
-      error.detail += ": set TMPDIR to a writable directory for temporary files"
+      if chosen == nil { error.detail += ": set TMPDIR to a writable directory for temporary files" }
       throw error
     }
     _ = fcntl(descriptor, F_SETFD, FD_CLOEXEC)
     unlink(template)
     file = OpenFile(owning: descriptor)
+  }
+
+  /// The free space of the file's disk; `.max` if it is unknown.
+  var freeBytes: UInt64 {
+    var volume = statvfs()
+    defer { extendLifetime(file) }
+    guard fstatvfs(file.descriptor, &volume) == 0, volume.f_blocks > 0 else { return .max }
+    return UInt64(volume.f_bavail) * UInt64(volume.f_frsize)
   }
 
   /// Takes a file that has a name and is written the same way.

@@ -5,16 +5,20 @@ import StreamDiffTransport
 package enum PatchStream {
   /// Bytes of a patch in one message. A receiver decodes one message while the next travels.
   private static let messageBytes = 64 << 10
+  /// Bytes of a patch that a sender holds for each receiver.
+  private static let readBytes = 4 * messageBytes
   private static let checksumBytes = 4
   /// How long a sender waits for the settings that a receiver requests right behind its hello.
   private static let settingsWait = Duration.seconds(1)
+  /// How often a side shows that it is still encoding or decoding. Its peer takes a minute of silence for a failure.
+  package static let signInterval = Duration.seconds(3)
   /// The longest chain that a receiver takes. It keeps a file open for each patch.
   package static let maximumPatches = 128
 
   /// Answers a receiver's hello with a chain of patches that leads from its root to `source`.
   /// - Parameter transport: announces the sizes of the patches in the hello.
   package static func send(
-    _ patches: [[UInt8]], to peer: Hello, source: some SyncContent, over transport: some SyncTransport,
+    _ patches: [RootPatch], to peer: Hello, source: some SyncContent, over transport: some SyncTransport,
     options: SyncOptions
   ) async throws {
     try peer.check(is: .receiver, of: options.keyspace, kind: options.kind)
@@ -47,15 +51,29 @@ package enum PatchStream {
   }
 
   /// Sends the bytes of the patches, within the sender's rate limit.
+  /// - Throws: `.dataLoss` if the file of a patch is gone, which makes the receiver compare instead.
   static func sendParts(
-    of patches: [[UInt8]], over transport: some SyncTransport, _ adaptation: SenderAdaptation,
+    of patches: [RootPatch], over transport: some SyncTransport, _ adaptation: SenderAdaptation,
     _ meter: SyncMeter
   ) async throws {
-    for part in patches.lazy.flatMap(parts) {
-      try await adaptation.flow.wait(toSend: part.count + SessionLimits.chunkEnvelope)
-      try await transport.send(message(part))
-      meter.payloadBytes.add(part.count)
-      meter.plainBytes.add(part.count)
+    for patch in patches {
+      for offset in stride(from: 0, to: patch.byteCount, by: readBytes) {
+        for part in parts(of: try await read(patch, from: offset)) {
+          try await adaptation.flow.wait(toSend: part.count + SessionLimits.chunkEnvelope)
+          try await transport.send(message(part))
+          meter.payloadBytes.add(part.count)
+          meter.plainBytes.add(part.count)
+        }
+      }
+    }
+  }
+
+  private static func read(_ patch: RootPatch, from offset: Int) async throws -> [UInt8] {
+    guard patch.file != nil else { return try patch.read(from: offset, count: readBytes) }
+    do {
+      return try await FileThreads.run { () throws in try patch.read(from: offset, count: readBytes) }
+    } catch {
+      throw SyncProtocolError(.dataLoss, "the sender no longer has the patch: \(error)")
     }
   }
 

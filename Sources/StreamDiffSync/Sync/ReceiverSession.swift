@@ -165,6 +165,8 @@ final class ReceiverSession<Sink: SyncSink, Transport: SyncTransport>: Sendable 
         if part.isLast { state.withLock { $0.verdict = .accept } }
       }
       return false
+    // The sender is still encoding a patch.
+    case (.rootPatch([]), nil): return false
     case (.chunk, .acceptAfterOutline?): state.withLock { $0.verdict = .leave }
     default: break
     }

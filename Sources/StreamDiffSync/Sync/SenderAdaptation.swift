@@ -76,6 +76,7 @@ final class SenderAdaptation: Sendable {
   var decision: Decision { state.withLock { $0.controller.decision } }
 
   var deltaEffort: DeltaEffort { state.withLock { $0.controller.deltaEffort } }
+  var leastDeltaShare: Double { state.withLock { $0.controller.leastDeltaShare } }
   var wantsMemberPatches: Bool { state.withLock { $0.controller.wantsMemberPatches } }
 
   func deltaRefinement(changedBytes: Int) -> DeltaRefinement {

@@ -42,7 +42,7 @@ extension Hello {
     if let request = message.pull_request?.pointee {
       pullRequest = PullRequest(
         wantsOutline: request.wants_outline != 0, takesPatches: request.takes_patches != 0,
-        isSingleRound: request.single_round != 0)
+        isSingleRound: request.single_round != 0, takesDenseFrames: request.takes_dense_frames != 0)
     }
     if let response = message.pull_response?.pointee {
       pullResponse = PullResponse(
@@ -98,6 +98,7 @@ extension Hello {
         request.wants_outline = pullRequest.wantsOutline ? 1 : 0
         request.takes_patches = pullRequest.takesPatches ? 1 : 0
         request.single_round = pullRequest.isSingleRound ? 1 : 0
+        request.takes_dense_frames = pullRequest.takesDenseFrames ? 1 : 0
       }
     }
     if let pullResponse {

@@ -51,14 +51,46 @@ import Testing
     #expect(cache.chain(key(1, 4)) == nil)
   }
 
+  @Test("an older receiver gets only patches without dense frames") func olderReceivers() {
+    var cache = RootPatchCache(capacity: 1 << 20)
+    let (dense, older) = (key(2, 3), key(1, 3).allowingDense(false))
+    insert([key(1, 2)], into: &cache)
+    cache.insert(RootPatch(header: header(dense), bytes: [0], hasDenseFrames: true), for: dense)
+    #expect(cache.knows(key(1, 2).allowingDense(false)) && !cache.knows(dense.allowingDense(false)))
+    #expect(cache.chain(older) == nil)
+    insert([dense.allowingDense(false)], into: &cache)
+    #expect(cache.chain(older)?.map(\.hasDenseFrames) == [false, false])
+    #expect(cache.chain(key(1, 3))?.map(\.hasDenseFrames) == [false, true])
+  }
+
   @Test(
-    "an encoding ends when it exceeds its budget or saves too little (MiB)",
+    "an encoding ends when its estimate exceeds the budget or saves too little (MiB)",
     arguments: [
-      (2, 2, 2, true), (8, 7, 7, false), (500, 10, 10, true), (500, 18, 18, false), (500, 400, 33, false),
+      (2, 2, 2, true), (10, 10, 10, false), (500, 10, 10, true), (500, 18, 18, false), (500, 400, 30, true),
+      (500, 400, 40, false),
     ])
-  func continuing(putBytes: Int, content: Int, output: Int, continues: Bool) {
+  func continuing(putBytes: Int, unaided: Int, output: Int, continues: Bool) {
     let policy = RootPatchPolicy(patchBytes: 32 << 20)
     let header = header(key(1, 2), putBytes: putBytes << 20)
-    #expect(policy.isWorthContinuing(header, content: content << 20, output: output << 20) == continues)
+    let estimate = RootPatchProgress(content: putBytes << 20, output: output << 20, unaided: unaided << 20)
+    #expect(policy.isWorthContinuing(header, estimate: estimate) == continues)
+  }
+
+  @Test(
+    "a receiver waits while the rest of the encoding is quicker than a comparison",
+    arguments: [
+      // MB in all, MB/s, the patch's share of the compressed content in percent, seconds waited
+      (4000, 100, 1, 30, true), (4000, 5, 1, 6, false), (4000, 5, 1, 2, true), (60, 10, 95, 1, false),
+      (60, 50, 95, 1, true), (10, 1, 95, 4, true), (10, 1, 1, 6, false),
+    ])
+  func waiting(total: Int, rate: Int, percent: Int, seconds: Int, waits: Bool) {
+    var wait = RootPatchWait(targetBytes: total << 20)
+    for second in 0...seconds {
+      let content = (1 + second * rate) << 20
+      let progress = RootPatchProgress(
+        content: content, output: content / 200 * percent, unaided: content / 2)
+      wait.record(progress, of: total << 20, now: .seconds(second))
+    }
+    #expect(wait.isWorthwhile(after: .seconds(seconds), now: .seconds(seconds)) == waits)
   }
 }

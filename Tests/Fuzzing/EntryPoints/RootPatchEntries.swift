@@ -12,7 +12,44 @@ extension EntryPoints {
       let plan = try RootPatchPlan(decoding: input)
       try require((try? RootPatchPlan(decoding: plan.encoded)) == plan, "a plan changes when encoded")
     },
+    EntryPoint("dense-frame", seeds: { [DenseSample.seed] }) { input, seen in
+      try DenseSample.decode(input, &seen)
+    },
+    // The gaps and differences of a frame, which get valid zstd frames.
+    EntryPoint("dense-edits", seeds: { [[0, 255, 7, 254, 1, 2, 3]] }) { input, seen in
+      try DenseSample.decode(DenseSample.frame(edits: Array(input.prefix(200))), &seen)
+    },
   ]
+}
+
+/// New bytes that start with a header, and then differ from the prefix in every eighth byte.
+private enum DenseSample {
+  private static let prefix = (UInt8(0)..<128).flatMap { SHA256.digest([$0]).bytes }
+  private static let plain =
+    [UInt8](repeating: 7, count: 600) + prefix.enumerated().map { $0 % 8 == 0 ? $1 &+ 1 : $1 }
+
+  static let seed: [UInt8] = {
+    guard let frame = try? DenseCodec.compress(plain, prefix: prefix, level: 1), frame.isDense else {
+      preconditionFailure("the sample has no dense edits")
+    }
+    return frame.bytes
+  }()
+
+  /// A frame with one run of 4,096 bytes. The first half of `edits` is its gaps, and the rest its differences.
+  static func frame(edits: [UInt8]) throws -> [UInt8] {
+    var frame: [UInt8] = [0xDE, 1, 0, 0, 0x80, 0x20]
+    for stream in [edits.prefix((edits.count + 1) / 2), edits.suffix(edits.count / 2)] {
+      let packed = try PrefixCodec.compress(Array(stream), prefix: [], level: 1)
+      frame += [UInt8(stream.count), UInt8(packed.count)] + packed
+    }
+    return try frame + PrefixCodec.compress(Array(plain[..<600]), prefix: [], level: 1)
+  }
+
+  static func decode(_ frame: [UInt8], _ seen: inout Observation) throws {
+    let decoded = try DenseCodec.decompress(frame, prefix: prefix, plainBytes: plain.count)
+    try require(decoded.count == plain.count, "the output does not have the announced size")
+    seen.note(count: zip(decoded, plain).count { $0 != $1 })
+  }
 }
 
 /// Two files of two pieces each, and two other entries.

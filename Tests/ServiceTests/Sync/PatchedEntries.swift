@@ -78,6 +78,13 @@ struct PatchedEntries: SyncSource, DeltaBase {
 
   func expectations(of keys: [[UInt8]]) -> [StreamDiffCore.Expectation] { keys.map { _ in .any } }
 
+  func patch(to new: PatchedEntries, _ kind: KeyspaceKind, allowsDense: Bool = true) throws -> [UInt8] {
+    var patch: [UInt8] = []
+    let encoder = try RootPatchEncoder(from: self, to: new, kind: kind, allowsDense: allowsDense)
+    try encoder.encode { bytes, _ in patch += bytes }
+    return patch
+  }
+
   /// Decodes a patch in parts, and checks that each change is a real one and occurs once.
   func applying(_ patch: [UInt8], _ kind: KeyspaceKind, partBytes: Int = 1 << 16) throws -> PatchedEntries {
     var decoder = RootPatchDecoder(base: self, root: tree.root, kind: kind)

@@ -23,9 +23,9 @@ import Testing
   )
     throws -> Int
   {
-    let patch = try RootPatchEncoder.patch(from: old, to: new, kind: kind)
-    #expect(try old.applying(patch.bytes, kind, partBytes: partBytes).tree.root == new.tree.root)
-    return patch.bytes.count
+    let patch = try old.patch(to: new, kind)
+    #expect(try old.applying(patch, kind, partBytes: partBytes).tree.root == new.tree.root)
+    return patch.count
   }
 
   /// Two versions that need every kind of step. The fixture depends on them.
@@ -54,23 +54,50 @@ import Testing
       entries[[key]] = key <= 6 ? Self.noise(1 << 20, &random) : [UInt8](repeating: key, count: 1 << 20)
     }
     let (new, policy) = (PatchedEntries(entries), RootPatchPolicy(patchBytes: 32 << 20))
-    #expect(!policy.isPromising(content: 6 << 20, output: 6 << 20))
-    let patch = try #require(try RootPatchEncoder.patch(from: old, to: new, kind: .plain, policy: policy))
-    #expect(try old.applying(patch.bytes, .plain, partBytes: 1 << 16).tree.root == new.tree.root)
+    let encoder = try RootPatchEncoder(from: old, to: new, kind: .plain, allowsDense: true)
+    let patch = try #require(try encoder.patch(policy: policy, into: PatchSpool(files: .temporary())))
+    #expect(patch.file != nil)
+    #expect(try old.applying(patch.read(), .plain, partBytes: 1 << 16).tree.root == new.tree.root)
   }
 
   @Test("a patch of format 1 still decodes") func storedPatch() throws {
     let (old, new) = Self.versions()
     if ProcessInfo.processInfo.environment["REWRITE"] == "1" {
-      try Data(RootPatchEncoder.patch(from: old, to: new, kind: .directory).bytes).write(to: Self.fixture)
+      try Data(old.patch(to: new, .directory)).write(to: Self.fixture)
     }
     #expect(try old.applying(Array(Data(contentsOf: Self.fixture)), .directory).tree.root == new.tree.root)
     #expect(try roundTrip(old, new, .directory, partBytes: 1) < 400)
   }
 
+  @Test("a stored patch with a dense frame still decodes, and an older receiver gets none")
+  func storedDensePatch() throws {
+    var random = SplitMix64(seed: 5)
+    let weights = Self.noise(150_000, &random)
+    var changed = weights
+    for offset in stride(from: 0, to: changed.count, by: 100) {
+      changed[offset + Int(random.next() % 100)] &+= 1
+    }
+    let old = PatchedEntries(files: ["model": PatchedEntries.pieces(of: Self.noise(700, &random) + weights)])
+    let new = PatchedEntries(files: ["model": PatchedEntries.pieces(of: Self.noise(1203, &random) + changed)])
+    let fixture = Self.fixture.deletingLastPathComponent().appending(path: "dense.sdrp")
+    if ProcessInfo.processInfo.environment["REWRITE"] == "1" {
+      try Data(old.patch(to: new, .directory)).write(to: fixture)
+    }
+    let patches = [
+      (Array(try Data(contentsOf: fixture)), true), (try old.patch(to: new, .directory), true),
+      (try old.patch(to: new, .directory, allowsDense: false), false),
+    ]
+    for (patch, isDense) in patches {
+      let decoder = PatchChainDecoder(base: old, kind: .directory, sizes: [UInt64(patch.count)])
+      try decoder.decode(patch)
+      _ = try decoder.finish(expecting: new.tree.root)
+      #expect(decoder.hasDenseFrames == isDense)
+    }
+  }
+
   @Test("a decoder stops when it is cancelled or out of time") func interruption() throws {
     let (old, new) = Self.versions()
-    let patch = try RootPatchEncoder.patch(from: old, to: new, kind: .directory).bytes
+    let patch = try old.patch(to: new, .directory)
     func decoder(within time: Duration) -> PatchChainDecoder {
       PatchChainDecoder(base: old, kind: .directory, sizes: [UInt64(patch.count)], timeLimit: time)
     }
@@ -87,7 +114,7 @@ import Testing
     let value = Self.noise(200, &random)
     let old = PatchedEntries(files: ["a": [value]])
     let new = PatchedEntries(files: ["a": [value + [1]]])
-    let patch = try RootPatchEncoder.patch(from: old, to: new, kind: .directory).bytes
+    let patch = try old.patch(to: new, .directory)
     for offset in patch.indices {
       var damaged = patch
       damaged[offset] ^= 0x81

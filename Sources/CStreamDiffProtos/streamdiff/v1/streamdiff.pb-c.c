@@ -1830,7 +1830,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__deadline_summary__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__deadline_summary__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__pull_request__field_descriptors[3] =
+static const ProtobufCFieldDescriptor streamdiff__v1__pull_request__field_descriptors[4] =
 {
   {
     "wants_outline",
@@ -1868,16 +1868,29 @@ static const ProtobufCFieldDescriptor streamdiff__v1__pull_request__field_descri
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "takes_dense_frames",
+    4,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PullRequest, takes_dense_frames),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__pull_request__field_indices_by_name[] = {
   2,   /* field[2] = single_round */
+  3,   /* field[3] = takes_dense_frames */
   1,   /* field[1] = takes_patches */
   0,   /* field[0] = wants_outline */
 };
 static const ProtobufCIntRange streamdiff__v1__pull_request__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 3 }
+  { 0, 4 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__pull_request__descriptor =
 {
@@ -1887,7 +1900,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__pull_request__descriptor =
   "Streamdiff__V1__PullRequest",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__PullRequest),
-  3,
+  4,
   streamdiff__v1__pull_request__field_descriptors,
   streamdiff__v1__pull_request__field_indices_by_name,
   1,  streamdiff__v1__pull_request__number_ranges,

@@ -17,21 +17,27 @@ extension SyncService {
     // A patch would change the excluded paths, if there are any.
     let usesPatches =
       request.takesPatches && options.tuning.settings.delta != .never && part.tree.root == source.tree.root
-    let patches = usesPatches ? await patches(for: hello, to: source) : []
-    transport.pullResponse = PullResponse(isArchive: isArchive, patchSizes: patches.map { UInt64($0.count) })
+    let patches = usesPatches ? await patches(for: hello, to: source, over: transport) : []
+    transport.pullResponse = PullResponse(
+      isArchive: isArchive, patchSizes: patches.map { UInt64($0.byteCount) })
     options.pullRequest = request
     guard !patches.isEmpty else { return false }
     try await PatchStream.send(patches, to: hello, source: source, over: transport, options: options)
     return true
   }
 
-  private func patches(for hello: Hello, to source: ReplicaContent) async -> [[UInt8]] {
+  private func patches(for hello: Hello, to source: ReplicaContent, over transport: ServerSyncTransport) async
+    -> [RootPatch]
+  {
+    let isCurrent = hello.pullRequest?.takesDenseFrames == true
+    let sign: @Sendable () async throws -> Void = { try await transport.send(.rootPatch([])) }
     // A patch carries no deadlines.
     guard let root = hello.root, root != source.tree.root, !hello.keyspace.isHidden,
       !hello.carriesDeadlines || source.deadlines == nil,
-      let chain = await replica.patches.chain(from: root, to: source),
+      let chain = await replica.patches.chain(
+        from: root, to: source, allowsDense: isCurrent, sign: isCurrent ? sign : nil),
       chain.count <= PatchStream.maximumPatches
     else { return [] }
-    return chain.map(\.bytes)
+    return chain
   }
 }

@@ -1,4 +1,3 @@
-import Glibc
 import StreamDiffCore
 
 /// A sorted set of changes to some base content. Keys and values are in temporary files, so its memory does not grow with
@@ -128,20 +127,12 @@ struct ChangeLayerWriter {
   }
 
   private mutating func reserve(_ bytes: Int) throws {
-    let left = try room ?? Self.freeBytes() / 2
+    let left = try room ?? SpillFile().freeBytes / 2
     guard bytes <= left else {
       throw FileError(
         .tooLarge, "the changes need over half of the free space in TMPDIR: set it to a larger directory")
     }
     room = left - UInt64(bytes)
-  }
-
-  private static func freeBytes() throws -> UInt64 {
-    let spill = try SpillFile()
-    defer { extendLifetime(spill) }
-    var volume = statvfs()
-    guard fstatvfs(spill.file.descriptor, &volume) == 0, volume.f_blocks > 0 else { return .max }
-    return UInt64(volume.f_bavail) * UInt64(volume.f_frsize)
   }
 }
 

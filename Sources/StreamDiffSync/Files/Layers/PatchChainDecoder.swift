@@ -11,6 +11,7 @@ package final class PatchChainDecoder: Sendable {
     /// The bytes that each remaining patch still lacks.
     var missing: ArraySlice<UInt64>
     var open: (decoder: RootPatchDecoder, writer: ChangeLayerWriter)?
+    var hasDenseFrames = false
   }
 
   private let kind: KeyspaceKind
@@ -20,7 +21,7 @@ package final class PatchChainDecoder: Sendable {
 
   /// - Parameters:
   ///   - sizes: the bytes of each patch. The first patch starts at the root of `base`.
-  ///   - timeLimit: for all calls of `decode` together.
+  ///   - timeLimit: how far decoding may fall behind a rate of 1 MiB of changes a second.
   package convenience init(
     base: LayeredSource.Base, kind: KeyspaceKind, sizes: [UInt64], timeLimit: Duration? = nil
   ) {
@@ -41,6 +42,9 @@ package final class PatchChainDecoder: Sendable {
 
   /// Makes the running call of `decode` fail soon, and all later ones. Does not block.
   package func cancel() { limit.cancel() }
+
+  /// Whether a complete patch had dense frames.
+  package var hasDenseFrames: Bool { state.withLock { $0.hasDenseFrames } }
 
   /// Takes the next bytes of the patches, in any split.
   package func decode(_ bytes: [UInt8]) throws {
@@ -69,6 +73,7 @@ package final class PatchChainDecoder: Sendable {
       )
     try decoder.decode(part) { change in
       try checkKey(change.key)
+      limit.advance(by: change.key.count + (change.put?.record.valueBytes ?? 0))
       guard let (record, value) = change.put else { return try writer.delete(change.key) }
       switch value {
       case .bytes(let bytes): try writer.put(record, value: bytes)
@@ -83,6 +88,7 @@ package final class PatchChainDecoder: Sendable {
     let header = try decoder.finish()
     state.content = try content.adding(&writer)
     try Self.check(state.content, has: header.to.root)
+    if decoder.hasDenseFrames { state.hasDenseFrames = true }
     state.missing.removeFirst()
   }
 
@@ -104,9 +110,14 @@ package final class PatchChainDecoder: Sendable {
   }
 }
 
-/// Ends work that was cancelled or has used up its time. The time between `pause` and `resume` does not count.
+/// Ends work that was cancelled or makes too little progress. The time between `pause` and `resume` does not count.
 private final class WorkLimit: Sendable {
+  /// The time that a byte of output earns, and that a change earns by itself.
+  private static let timePerByte = Duration.microseconds(1)
+  private static let timePerChange = Duration.microseconds(100)
+
   private struct State {
+    /// The time of work that progress has not made up for. Progress earns no time in advance.
     var spent = Duration.zero
     var resumed = ContinuousClock.now
     var isCancelled = false
@@ -121,11 +132,21 @@ private final class WorkLimit: Sendable {
   func resume() { state.withLock { $0.resumed = .now } }
   func pause() { state.withLock { $0.spent += .now - $0.resumed } }
 
+  func advance(by bytes: Int) {
+    guard time != nil else { return }
+    state.withLock { state in
+      let now = ContinuousClock.now
+      let earned = Self.timePerChange + Self.timePerByte * bytes
+      state.spent = max(.zero, state.spent + (now - state.resumed) - earned)
+      state.resumed = now
+    }
+  }
+
   func check() throws {
     let state = state.withLock { $0 }
     if state.isCancelled { throw CancellationError() }
     if let time, state.spent + (.now - state.resumed) >= time {
-      throw RootPatchError("decoding it takes over \(time)")
+      throw RootPatchError("decoding it has made too little progress for \(time)")
     }
   }
 }

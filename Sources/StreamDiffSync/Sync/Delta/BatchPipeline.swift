@@ -210,7 +210,8 @@ struct BatchPipeline {
           try $0.encode(matched, signatures: signatures, groupBytes: groupBytes, packingLevel: level)
         }
       }
-      planner?.record(output)
+      let leastShare = context.adaptation.leastDeltaShare
+      planner?.record(output, leastShare: leastShare)
       await context.batches.put(.groups(output.groups, reusedBytes: output.reusedBytes))
     }
   }

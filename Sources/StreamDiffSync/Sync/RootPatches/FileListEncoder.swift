@@ -8,9 +8,6 @@ struct FileListEncoder {
   /// The index in `sources` of the version whose dropped pieces resemble the new ones.
   let previous: Int?
 
-  /// How far before and after its estimated old position a new piece's base reaches, in dropped bytes.
-  private static let margin = 1 << 20
-
   private enum Origin {
     case kept(source: UInt8, index: UInt32, isUnique: Bool)
     case repeated(UInt32)
@@ -40,7 +37,8 @@ struct FileListEncoder {
     let dropped = findDropped()
     try builder.add(.beginFile(key: file.list.recordKey, head: file.list.head))
     var selected = sources.first?.list.path == file.list.path ? 0 : nil
-    var window = Window(dropped: dropped, margin: min(Self.margin, 16 * newBytes(origins[...]) + (64 << 10)))
+    var window = Window(
+      dropped: dropped, margin: min(builder.margin, 16 * newBytes(origins[...]) + (64 << 10)))
     for (index, origin) in origins.enumerated() {
       switch origin {
       case .kept(let source, let old, _):

@@ -2,17 +2,37 @@ import StreamDiffCore
 
 /// Gathers the steps, new values and base references of a patch into frames, and writes each frame when it is full.
 struct RootPatchBuilder {
-  /// The new values after which a frame ends, in bytes. With a value of the largest size it stays within the format.
-  private static let dataBytes = 2 << 20
+  /// Takes a frame, and what it has made of its content. An error ends the encoding.
+  typealias Write = (_ bytes: [UInt8], RootPatchProgress) throws -> Void
+
+  /// Makes the builder encode small frames at regular distances only. The result is an estimate, and not a patch.
+  struct Sampling {
+    /// The new values between two samples, in bytes.
+    let spacing: Int
+    /// The new values of all frames so far, including those that were left out.
+    fileprivate(set) var content = 0
+
+    init(spacing: Int) { self.spacing = spacing }
+
+    /// - Returns: whether the next frame, of this size, is a sample.
+    fileprivate mutating func takes(_ bytes: Int) -> Bool {
+      defer { content += bytes }
+      return (content + spacing / 2) / spacing != (content + bytes + spacing / 2) / spacing
+    }
+  }
+
   /// The prefix after which a frame ends, unless it has so little data that reading the base would dominate.
   private static let prefixBytes = 6 << 20
 
   var base: RootPatchContent
   /// Rises with each frame.
   private(set) var frameNumber = 0
+  private(set) var hasDenseFrames = false
+  private(set) var sampling: Sampling?
+  private let allowsDense: Bool
   private let target: RootPatchContent
   private let level: Int32
-  private let write: RootPatchEncoder.Write
+  private let write: Write
   private var writer: RootPatchFrameWriter
   private var frame = Frame()
 
@@ -22,7 +42,8 @@ struct RootPatchBuilder {
     var valueKeys: [[UInt8]] = []
     /// For each `cut` step, the lengths of its pieces.
     var cuts: [[Int]] = []
-    var references: [(key: [UInt8], pieces: Set<Int>)] = []
+    /// For each file, the lengths of the referenced pieces by their indices.
+    var references: [(key: [UInt8], pieces: [Int: Int])] = []
     var referenceIndices: [[UInt8]: Int] = [:]
     var referencedPieces = 0
     var dataBytes = 0
@@ -32,16 +53,22 @@ struct RootPatchBuilder {
 
   init(
     _ header: RootPatchHeader, base: RootPatchContent, target: RootPatchContent, level: Int32,
-    write: @escaping RootPatchEncoder.Write
+    allowsDense: Bool, sampling: Sampling? = nil, write: @escaping Write
   ) {
+    (self.allowsDense, self.sampling) = (allowsDense, sampling)
     (self.base, self.target, self.level, self.write) = (base, target, level, write)
     writer = RootPatchFrameWriter(after: header)
   }
 
+  /// The new values after which a frame ends, in bytes. With a value of the largest size it stays within the format.
+  private var dataBytes: Int { sampling == nil ? 2 << 20 : 64 << 10 }
+  /// How far before and after its estimated old position a new piece's base reaches, in dropped bytes.
+  var margin: Int { sampling == nil ? 1 << 20 : 192 << 10 }
+
   /// Ends the frame if it is full. Call it before each step, and before the references that belong to that step.
   mutating func makeRoom() throws {
     let isFull =
-      frame.dataBytes >= Self.dataBytes || frame.keyBytes >= RootPatchLimits.keyBytes / 2
+      frame.dataBytes >= dataBytes || frame.keyBytes >= RootPatchLimits.keyBytes / 2
       || frame.steps.count + frame.valueKeys.count >= RootPatchLimits.steps - 2
       || frame.referencedPieces >= RootPatchLimits.steps / 2
       || frame.prefixBytes >= Self.prefixBytes && frame.dataBytes >= frame.prefixBytes / 16
@@ -92,19 +119,24 @@ struct RootPatchBuilder {
     let slot = frame.referenceIndices[key] ?? frame.references.count
     if slot == frame.references.count {
       frame.referenceIndices[key] = slot
-      frame.references.append((key, []))
+      frame.references.append((key, [:]))
       frame.keyBytes += key.count
     }
-    for index in pieces where !frame.references[slot].pieces.contains(index) {
+    for index in pieces where frame.references[slot].pieces[index] == nil {
       guard frame.referencedPieces < RootPatchLimits.steps, reservePrefix(file.pieces[index].length) else {
         return
       }
-      frame.references[slot].pieces.insert(index)
+      frame.references[slot].pieces[index] = file.pieces[index].length
       frame.referencedPieces += 1
     }
   }
 
   mutating func endFrame(isLast: Bool) throws {
+    defer {
+      frame = Frame()
+      frameNumber += 1
+    }
+    if sampling?.takes(frame.dataBytes) == false { return }
     var data: [UInt8] = []
     data.reserveCapacity(frame.dataBytes)
     for start in stride(from: 0, to: frame.valueKeys.count, by: RootPatchContent.keysPerRead) {
@@ -118,12 +150,33 @@ struct RootPatchBuilder {
     }
     var plan = RootPatchPlan()
     plan.isLast = isLast
-    plan.references = frame.references.map { .init(key: $0.key, pieces: Self.runs(of: $0.pieces)) }
+    plan.references = frame.references.map { .init(key: $0.key, pieces: Self.runs(of: $0.pieces.keys)) }
     plan.steps = stepsWithCheckedCuts(data)
     let prefix = data.isEmpty ? [] : try base.prefix(of: plan, expectedBytes: frame.prefixBytes)
-    try write(writer.frame(plan: plan.encoded, data: data, prefix: prefix, level: level), data.count)
-    frame = Frame()
-    frameNumber += 1
+    var packed = try RootPatchFrameWriter.pack(data, prefix: prefix, level: level, allowsDense: allowsDense)
+    if var dense = packed, dense.isDense {
+      hasDenseFrames = true
+      plan.references = references(usedBy: &dense, prefixBytes: prefix.count) ?? plan.references
+      packed = dense
+    }
+    let bytes = try writer.frame(
+      plan: plan.encoded, data: data, packedData: packed?.bytes ?? [], level: level)
+    try write(bytes, RootPatchProgress(data: data, output: bytes.count))
+  }
+
+  /// Drops the pieces that a dense frame does not read. The margins would otherwise double the receiver's reads.
+  /// - Returns: `nil` if the frame also replaces values, which all stay in the prefix.
+  private func references(usedBy dense: inout DenseCodec.Frame, prefixBytes: Int)
+    -> [RootPatchPlan.Reference]?
+  {
+    let files = frame.references.map { (key: $0.key, pieces: $0.pieces.sorted { $0.key < $1.key }) }
+    let lengths = files.flatMap { $0.pieces.map(\.value) }
+    guard lengths.reduce(0, +) == prefixBytes else { return nil }
+    var isUsed = dense.dropUnusedParts(ofPrefix: lengths)[...]
+    return files.map { file in
+      let used = file.pieces.filter { _ in isUsed.removeFirst() }
+      return RootPatchPlan.Reference(key: file.key, pieces: Self.runs(of: used.map(\.key)))
+    }
   }
 
   private mutating func addValue(of key: [UInt8], bytes: Int) {
@@ -150,7 +203,7 @@ struct RootPatchBuilder {
     }
   }
 
-  private static func runs(of indices: Set<Int>) -> [Range<Int>] {
+  private static func runs(of indices: some Sequence<Int>) -> [Range<Int>] {
     var runs: [Range<Int>] = []
     for index in indices.sorted() {
       let start = runs.last?.upperBound == index ? runs.removeLast().lowerBound : index

@@ -47,6 +47,7 @@ package struct RootPatchDecoder: Sendable {
 
   package var header: RootPatchHeader? { frames.header }
   package var isComplete: Bool { frames.isComplete }
+  package var hasDenseFrames: Bool { frames.hasDenseFrames }
 
   /// Takes the next bytes of the patch. Paths ascend, but the changes within one file come in no particular order.
   /// - Throws: `RootPatchError`, or what the base or `emit` throws. The decoder cannot continue after an error.

@@ -10,10 +10,15 @@ package struct RootPatchEncoder {
   private let new: RootPatchContent
   private let ranges: [KeyRange]
   private let sample: ChangeSample
+  private let allowsDense: Bool
   private var files = ChangedFiles(memory: SessionLimits.pulledChangesBytes)
 
   /// Compares the contents, without reading values.
-  package init(from base: any SyncSource, to target: any SyncSource, kind: KeyspaceKind) throws {
+  /// - Parameter allowsDense: whether the receiver decodes dense frames.
+  package init(from base: any SyncSource, to target: any SyncSource, kind: KeyspaceKind, allowsDense: Bool)
+    throws
+  {
+    self.allowsDense = allowsDense
     (old, new) = (RootPatchContent(source: base), RootPatchContent(source: target))
     ranges = target.tree.ranges(differingFrom: base.tree)
     var totals = RootPatchTotals()
@@ -32,60 +37,68 @@ package struct RootPatchEncoder {
       kind: kind, from: base.tree.root, to: KeyspacePosition(target.tree), totals: totals)
   }
 
-  /// Encodes a patch in memory.
-  /// - Parameter level: chooses zstd's level once the changes are known, or returns `nil` to encode nothing.
-  /// - Returns: `nil` as soon as `policy` finds that the patch does not pay.
-  package static func patch(
-    from base: any SyncSource, to target: any SyncSource, kind: KeyspaceKind, policy: RootPatchPolicy,
-    level: (RootPatchHeader) -> Int32? = { RootPatchPolicy.level(forPutBytes: $0.putBytes) }
+  /// Encodes the patch into a spool, unless it turns out not to pay.
+  /// - Parameters:
+  ///   - level: zstd's level; by default `RootPatchPolicy` chooses it.
+  ///   - report: called after each frame. An error ends the encoding.
+  /// - Returns: `nil` as soon as the patch saves too little for `policy`, or does not fit the spool.
+  package func patch(
+    policy: RootPatchPolicy, into spool: PatchSpool, level: Int32? = nil,
+    report: @escaping (RootPatchProgress) throws -> Void = { _ in }
   ) throws -> RootPatch? {
     struct Abandoned: Error {}
-    guard policy.isWorthEncoding(from: KeyspacePosition(base.tree), to: KeyspacePosition(target.tree)) else {
-      return nil
+    let policy = RootPatchPolicy(patchBytes: min(policy.patchBytes, spool.capacity))
+    var (spool, progress) = (spool, RootPatchProgress(output: RootPatchHeader.byteCount))
+    // `nil` once the estimate has been made.
+    var fruitless: Int? = 0
+    var builder = makeBuilder(level: level) { bytes, frame in
+      progress.add(frame)
+      guard progress.output <= policy.largestPatch(header) else { throw Abandoned() }
+      try spool.append(bytes)
+      try report(progress)
+      if frame.savesLittle { fruitless? += frame.content }
+      guard let content = fruitless, policy.needsEstimate(header, fruitless: content) else { return }
+      fruitless = nil
+      guard policy.isWorthContinuing(header, estimate: try estimate()) else { throw Abandoned() }
     }
-    let encoder = try RootPatchEncoder(from: base, to: target, kind: kind)
-    guard let level = level(encoder.header) else { return nil }
-    var (output, content) = (0, 0)
-    // A trial that will probably fail only counts its output. If it succeeds, the patch is encoded again.
-    var frames: [[UInt8]]? = []
     do {
-      try encoder.encode(level: level) { bytes, contentBytes in
-        frames?.append(bytes)
-        output += bytes.count
-        content += contentBytes
-        if !policy.isPromising(content: content, output: output) { frames = nil }
-        guard policy.isWorthContinuing(encoder.header, content: content, output: output) else {
-          throw Abandoned()
-        }
-      }
-    } catch is Abandoned { return nil }
-    // A growing array would have spare capacity, which a cache would not count.
-    var bytes: [UInt8] = []
-    bytes.reserveCapacity(output)
-    if let frames {
-      for frame in frames { bytes += frame }
-    } else {
-      try encoder.encode(level: level) { frame, _ in bytes += frame }
+      try spool.append(header.encoded)
+      try encode(into: &builder)
+    } catch  where error is Abandoned || error is PatchFiles.NoSpace { return nil }
+    return spool.finish(header, hasDenseFrames: builder.hasDenseFrames, sample: sample)
+  }
+
+  /// Estimates the whole patch from 6 to 32 samples of 64 KiB, which are spread evenly over the new values.
+  package func estimate() throws -> RootPatchProgress {
+    let count = min(32, max(6, header.putBytes >> 23))
+    var samples = RootPatchProgress()
+    var builder = makeBuilder(level: 3, sampling: .init(spacing: header.putBytes / count + 1)) {
+      samples.add($1)
     }
-    return RootPatch(header: encoder.header, bytes: bytes, sample: encoder.sample)
+    try encode(into: &builder)
+    return samples.scaled(toContent: builder.sampling?.content ?? 0)
   }
 
-  /// Encodes a patch in memory, whatever its size.
-  package static func patch(from base: any SyncSource, to target: any SyncSource, kind: KeyspaceKind) throws
-    -> RootPatch
-  {
-    let encoder = try RootPatchEncoder(from: base, to: target, kind: kind)
-    var output: [UInt8] = []
-    try encoder.encode { bytes, _ in output += bytes }
-    return RootPatch(header: encoder.header, bytes: output)
-  }
-
+  /// Encodes the patch whatever its size.
   /// - Parameter level: zstd's level; by default `RootPatchPolicy` chooses it.
-  package func encode(level: Int32? = nil, write: @escaping Write) throws {
+  /// - Returns: whether the patch has dense frames.
+  @discardableResult
+  package func encode(level: Int32? = nil, write: @escaping Write) throws -> Bool {
     try write(header.encoded, 0)
-    var builder = RootPatchBuilder(
+    var builder = makeBuilder(level: level) { try write($0, $1.content) }
+    try encode(into: &builder)
+    return builder.hasDenseFrames
+  }
+
+  private func makeBuilder(
+    level: Int32?, sampling: RootPatchBuilder.Sampling? = nil, write: @escaping RootPatchBuilder.Write
+  ) -> RootPatchBuilder {
+    RootPatchBuilder(
       header, base: old, target: new, level: level ?? RootPatchPolicy.level(forPutBytes: header.putBytes),
-      write: write)
+      allowsDense: allowsDense, sampling: sampling, write: write)
+  }
+
+  private func encode(into builder: inout RootPatchBuilder) throws {
     var files = files
     // The last prefix of each length that was examined, and whether its steps cover all keys under it.
     var examined: [(prefix: [UInt8], isCovered: Bool)] = [([], false), ([], false)]

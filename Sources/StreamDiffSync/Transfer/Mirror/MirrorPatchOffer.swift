@@ -19,13 +19,13 @@ package enum MirrorPatchOffer {
     configuration.index = source.index
     configuration.pushState = source.pushState
     for case .send(.hello(var hello)) in SyncSender(configuration).start() {
-      hello.pullResponse = PullResponse(isArchive: false, patchSizes: patches.map { UInt64($0.bytes.count) })
+      hello.pullResponse = PullResponse(isArchive: false, patchSizes: patches.map { UInt64($0.byteCount) })
       try await transport.send(.hello(hello))
     }
     return try await withThrowingTaskGroup(of: Bool?.self) { group in
       defer { group.cancelAll() }
       group.addTask {
-        try await PatchStream.sendParts(of: patches.map(\.bytes), over: transport, adaptation, options.meter)
+        try await PatchStream.sendParts(of: patches, over: transport, adaptation, options.meter)
         return nil
       }
       group.addTask {

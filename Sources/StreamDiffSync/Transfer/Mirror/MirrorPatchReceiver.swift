@@ -90,11 +90,11 @@ package final class MirrorPatchReceiver<Remote: SyncTransport>: Sendable {
     else {
       throw SyncProtocolError(.protocolViolation, "the source has announced patches that were not requested")
     }
-    // The client hears nothing meanwhile. If it gave up, its next call would bring the same patches.
     let decoder = PatchChainDecoder(
       base: base, kind: kind, sizes: sizes, timeLimit: IdleTimeout.serverSilence / 3)
     var missing = Int(sizes.reduce(0, +))
     var failure: (any Error)?
+    var lastSign = ContinuousClock.now
     while missing > 0 {
       guard let bytes = try await PatchStream.next(from: remote, meter: options.meter) else { break }
       missing -= bytes.count
@@ -105,6 +105,10 @@ package final class MirrorPatchReceiver<Remote: SyncTransport>: Sendable {
         decoder.cancel()
       }
       try Task.checkCancellation()
+      // The patch may have arrived long ago, and the client and the source take silence for a failure.
+      guard .now - lastSign >= PatchStream.signInterval else { continue }
+      try await remote.send(.ack(Ack(ordinal: .zero, index: .zero, conflicts: 0)))
+      lastSign = .now
     }
     return failure.map { .failure($0) } ?? Result { try decoder.finish(expecting: root) }
   }

@@ -506,10 +506,17 @@ struct  Streamdiff__V1__PullRequest
    * the sender ends the call behind is_last_chunk, without waiting for the SealResult. A
    */
   protobuf_c_boolean single_round;
+  /*
+   * receiver whose root then differs calls again
+   */
+  /*
+   * patches may have dense frames. In a pull, the sender may also send empty `root_patch`
+   */
+  protobuf_c_boolean takes_dense_frames;
 };
 #define STREAMDIFF__V1__PULL_REQUEST__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__pull_request__descriptor) \
-    , 0, 0, 0 }
+    , 0, 0, 0, 0 }
 
 
 /*

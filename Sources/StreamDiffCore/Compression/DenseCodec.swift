@@ -1,0 +1,240 @@
+/// Compresses bytes against a prefix like `PrefixCodec`, and also codes *dense edits*: bytes that mostly agree with the
+/// prefix at a constant distance, but differ so often that zstd pays for a new match every few hundred bytes.
+///
+/// A frame is a zstd frame of `PrefixCodec`, or a dense frame. Release 0.3.0 refuses a dense frame. Numbers
+/// are varints, and `RootPatches.md` has the details:
+///
+///     0xDE | runs | each: distance from the previous run, offset in the prefix, length
+///          | gaps, differences: plain size, compressed size, zstd frame | zstd frame of the bytes outside runs
+///
+/// A frame has no checksum, so the caller must verify the result. Calls block.
+package enum DenseCodec {
+  /// The result of `compress`.
+  package struct Frame: Sendable {
+    /// Empty in a zstd frame.
+    fileprivate var runs: [DenseRun] = []
+    fileprivate var body: [UInt8]
+    fileprivate var readsOnlyRuns = false
+
+    /// Whether only a receiver that knows dense frames can decode this one.
+    package var isDense: Bool { !runs.isEmpty }
+
+    package var bytes: [UInt8] {
+      guard isDense else { return body }
+      var writer = PackedWriter(bytes: [DenseCodec.marker])
+      writer.append(runs.count)
+      var end = 0
+      for run in runs {
+        for number in [run.start - end, run.source, run.count] { writer.append(number) }
+        end = run.end
+      }
+      return writer.bytes + body
+    }
+
+    /// Makes the frame refer to a prefix without the parts that it does not read, which a receiver then need not load.
+    /// - Parameter lengths: divide the whole prefix into parts.
+    /// - Returns: for each part, whether it stays.
+    package mutating func dropUnusedParts(ofPrefix lengths: [Int]) -> [Bool] {
+      guard readsOnlyRuns else { return lengths.map { _ in true } }
+      var ends: [Int] = []
+      for length in lengths { ends.append((ends.last ?? 0) + length) }
+      func part(at offset: Int) -> Int { ends.partitioningIndex { $0 > offset } }
+      var isUsed = lengths.map { _ in false }
+      for run in runs {
+        for index in part(at: run.source)...part(at: run.source + run.count - 1) { isUsed[index] = true }
+      }
+      var droppedBefore = [0]
+      for (index, length) in lengths.enumerated() {
+        droppedBefore.append(droppedBefore[index] + (isUsed[index] ? 0 : length))
+      }
+      for index in runs.indices { runs[index].source -= droppedBefore[part(at: runs[index].source)] }
+      return isUsed
+    }
+  }
+
+  /// No zstd frame starts with this byte.
+  private static let marker: UInt8 = 0xDE
+  /// The gap that skips this many bytes, and changes none.
+  fileprivate static let longGap = 255
+  /// With fewer stretches of changed bytes, zstd is nearly as good, and every release decodes its frames.
+  private static let leastEdits = 256
+  /// Edited text has many short runs with few edits each.
+  private static let leastEditsPerRun = 128
+  /// Fewer bytes outside runs are compressed without the prefix.
+  private static let smallRestBytes = 2048
+  /// The zstd level for gaps and differences. They have few repeats for a higher level to find.
+  private static let editLevel: Int32 = 1
+
+  package static func isDense(_ frame: some Collection<UInt8>) -> Bool { frame.first == marker }
+
+  /// Returns a dense frame if sampling finds dense edits and that frame is clearly smaller, and otherwise a zstd frame.
+  /// - Parameter allowsDense: whether the receiver decodes dense frames.
+  package static func compress(
+    _ plain: [UInt8], prefix: [UInt8], level: Int32, isThorough: Bool = false, allowsDense: Bool = true
+  ) throws(CodecError) -> Frame {
+    func zstd(_ level: Int32) throws(CodecError) -> Frame {
+      Frame(body: try PrefixCodec.compress(plain, prefix: prefix, level: level, isThorough: isThorough))
+    }
+    guard allowsDense, prefix.count + plain.count <= PrefixCodec.maximumBytes,
+      let (dense, edits) = try denseFrame(plain, prefix: prefix, level: level)
+    else { return try zstd(level) }
+    let size = dense.bytes.count
+    // zstd needs at least three bytes for an edit and the match behind it.
+    if size <= plain.count / 32, size <= edits * 5 / 2 { return dense }
+    var other = try zstd(min(level, 3))
+    if level > 3, size > other.body.count / 2 { other = try zstd(level) }
+    return size <= min(plain.count, other.body.count) / 4 * 3 ? dense : other
+  }
+
+  private static func denseFrame(_ plain: [UInt8], prefix: [UInt8], level: Int32) throws(CodecError)
+    -> (frame: Frame, edits: Int)?
+  {
+    let runs = DenseRun.find(in: plain, prefix: prefix)
+    guard !runs.isEmpty, runs.reduce(0, { $0 + $1.count }) >= plain.count / 8 else { return nil }
+    var edits = EditWriter()
+    for run in runs { edits.add(run, of: plain, prefix: prefix) }
+    guard edits.stretches >= max(leastEdits, leastEditsPerRun * runs.count) else { return nil }
+
+    var writer = PackedWriter()
+    for stream in [edits.gaps, edits.differences] {
+      let packed = try PrefixCodec.compress(stream, prefix: [], level: editLevel)
+      writer.append(stream.count)
+      writer.append(packed.count)
+      writer.bytes += packed
+    }
+    var (rest, end) = ([UInt8](), 0)
+    for run in runs { rest += plain[exchange(&end, with: run.end)..<run.start] }
+    rest += plain[end...]
+    let isRestSmall = rest.count <= smallRestBytes
+    if !rest.isEmpty {
+      writer.bytes += try PrefixCodec.compress(rest, prefix: isRestSmall ? [] : prefix, level: level)
+    }
+    return (Frame(runs: runs, body: writer.bytes, readsOnlyRuns: isRestSmall), edits.stretches)
+  }
+
+  /// Decodes either kind of frame. The frame may be hostile: time is linear in its size and in `plainBytes`, and memory
+  /// is at most five times `plainBytes` beside a copy of the frame.
+  /// - Parameter plainBytes: the size of the result. The caller bounds it.
+  /// - Throws: unless the frame holds exactly `plainBytes`.
+  package static func decompress(_ frame: [UInt8], prefix: [UInt8], plainBytes: Int) throws(CodecError)
+    -> [UInt8]
+  {
+    guard isDense(frame), (0...PrefixCodec.maximumBytes).contains(plainBytes) else {
+      return try PrefixCodec.decompress(frame, prefix: prefix, plainBytes: plainBytes)
+    }
+    let parts: Parts
+    do { parts = try Parts(frame, prefixBytes: prefix.count, plainBytes: plainBytes) } catch {
+      throw CodecError(.malformed, "a dense frame is invalid (\(error.detail))")
+    }
+    var rest: ArraySlice<UInt8> = []
+    if parts.restBytes > 0 {
+      rest = try PrefixCodec.decompress(parts.rest, prefix: prefix, plainBytes: parts.restBytes)[...]
+    }
+    var plain: [UInt8] = []
+    plain.reserveCapacity(plainBytes)
+    for run in parts.runs {
+      let count = run.start - plain.count
+      plain += rest.prefix(count)
+      rest = rest.dropFirst(count)
+      plain += prefix[run.source..<run.source + run.count]
+    }
+    plain += rest
+    try apply(
+      gaps: PrefixCodec.decompress(parts.gaps.frame, prefix: [], plainBytes: parts.gaps.count),
+      differences: PrefixCodec.decompress(
+        parts.differences.frame, prefix: [], plainBytes: parts.differences.count),
+      to: &plain)
+    return plain
+  }
+
+  private static func apply(gaps: [UInt8], differences: [UInt8], to plain: inout [UInt8]) throws(CodecError) {
+    var (position, used) = (0, 0)
+    for gap in gaps {
+      position += Int(gap)
+      if gap == longGap { continue }
+      guard position < plain.count, used < differences.count else {
+        throw CodecError(.malformed, "an edit of a dense frame lies beyond its end, or has no difference")
+      }
+      plain[position] &+= differences[used]
+      position += 1
+      used += 1
+    }
+    guard used == differences.count else {
+      throw CodecError(.malformed, "a dense frame has unused differences")
+    }
+  }
+
+  /// A dense frame whose runs and sizes lie within their bounds.
+  private struct Parts {
+    var runs: [DenseRun] = []
+    let gaps: (count: Int, frame: [UInt8])
+    let differences: (count: Int, frame: [UInt8])
+    let rest: [UInt8]
+    var restBytes: Int
+
+    init(_ frame: [UInt8], prefixBytes: Int, plainBytes: Int) throws(SyncProtocolError) {
+      var reader = PackedReader(frame)
+      _ = try reader.take(1)
+      restBytes = plainBytes
+      for _ in 0..<(try reader.number("number of runs", atMost: plainBytes / DenseRun.blockBytes + 1)) {
+        let end = runs.last?.end ?? 0
+        let start = end + (try reader.number("distance between runs", atMost: plainBytes - end))
+        let source = try reader.number("offset of a run", atMost: prefixBytes)
+        let count = try reader.number(
+          "length of a run", atMost: min(plainBytes - start, prefixBytes - source))
+        runs.append(DenseRun(start: start, source: source, count: count))
+        restBytes -= count
+      }
+      func stream() throws(SyncProtocolError) -> (count: Int, frame: [UInt8]) {
+        let count = try reader.number("number of edits", atMost: plainBytes)
+        let size = try reader.number("size of the edits")
+        return (count, Array(try reader.take(size)))
+      }
+      gaps = try stream()
+      differences = try stream()
+      rest = Array(reader.rest)
+      guard rest.isEmpty == (restBytes == 0) else { throw .violation("its runs do not fit its last part") }
+    }
+  }
+}
+
+/// Lists the bytes in which runs differ from the prefix.
+private struct EditWriter {
+  /// For each changed byte, the unchanged bytes before it.
+  private(set) var gaps: [UInt8] = []
+  /// For each changed byte, the new value minus the old one, modulo 256.
+  private(set) var differences: [UInt8] = []
+  /// Counts adjacent changed bytes once.
+  private(set) var stretches = 0
+  private var position = 0
+
+  mutating func add(_ run: DenseRun, of plain: [UInt8], prefix: [UInt8]) {
+    let (new, old) = unsafe (plain.span.bytes, prefix.span.bytes)
+    let shift = run.source - run.start
+    var offset = run.start
+    while offset + 8 <= run.end {
+      var changed = new.word(at: offset) ^ old.word(at: offset + shift)
+      while changed != 0 {
+        let byte = changed.trailingZeroBitCount / 8
+        add(plain[offset + byte] &- prefix[offset + byte + shift], at: offset + byte)
+        changed &= ~(0xff << UInt64(8 * byte))
+      }
+      offset += 8
+    }
+    for offset in offset..<run.end where plain[offset] != prefix[offset + shift] {
+      add(plain[offset] &- prefix[offset + shift], at: offset)
+    }
+  }
+
+  private mutating func add(_ difference: UInt8, at offset: Int) {
+    var gap = offset - position
+    if gap > 0 { stretches += 1 }
+    while gap >= DenseCodec.longGap {
+      gaps.append(UInt8(DenseCodec.longGap))
+      gap -= DenseCodec.longGap
+    }
+    gaps.append(UInt8(gap))
+    differences.append(difference)
+    position = offset + 1
+  }
+}

@@ -1,0 +1,136 @@
+/// Bytes that mostly agree with as many consecutive bytes of a prefix.
+struct DenseRun: Sendable {
+  /// Runs start at multiples of this size.
+  static let blockBytes = 512
+
+  var start: Int
+  /// The offset in the prefix that corresponds to `start`.
+  var source: Int
+  var count: Int
+
+  var end: Int { start + count }
+
+  /// The most blocks between two samples.
+  private static let longestPause = 64
+
+  /// Finds ascending runs that do not overlap.
+  ///
+  /// A run continues while its blocks agree well. Otherwise a sample of the block is looked up in the prefix. Samples that
+  /// find nothing better become rarer, so unrelated bytes cost little.
+  static func find(in plain: [UInt8], prefix: [UInt8]) -> [DenseRun] {
+    guard plain.count >= blockBytes, prefix.count >= blockBytes else { return [] }
+    let index = SampleIndex(prefix)
+    var runs: [DenseRun] = []
+    var (shift, nextSample, pause) = (0, 0, 1)
+    for start in stride(from: 0, to: plain.count, by: blockBytes) {
+      let count = min(blockBytes, plain.count - start)
+      var equal = agreement(plain, start, count, prefix, shift: shift)
+      if equal < count / 8 * 7, start >= nextSample {
+        pause = min(longestPause, 2 * pause)
+        for candidate in index.shifts(for: plain, at: start) where candidate != shift {
+          let found = agreement(plain, start, count, prefix, shift: candidate)
+          if isEnough(found, of: count), found > equal + count / 16 {
+            (shift, equal, pause) = (candidate, found, 1)
+          }
+        }
+        nextSample = start + pause * blockBytes
+      }
+      guard isEnough(equal, of: count) else {
+        // The end of a run is the likeliest place for the start of another.
+        if runs.last?.end == start, runs[runs.count - 1].count > longestPause * blockBytes {
+          (nextSample, pause) = (start, 1)
+        }
+        continue
+      }
+      if let last = runs.last, last.end == start, last.source - last.start == shift {
+        runs[runs.count - 1].count += count
+        continue
+      }
+      // The run may have begun during a pause.
+      var first = start
+      while first > runs.last?.end ?? 0,
+        isEnough(agreement(plain, first - blockBytes, blockBytes, prefix, shift: shift), of: blockBytes)
+      {
+        first -= blockBytes
+      }
+      runs.append(DenseRun(start: first, source: first + shift, count: start + count - first))
+    }
+    return runs
+  }
+
+  /// Somewhat less than half is enough, so that numbers whose lower half has changed throughout qualify.
+  private static func isEnough(_ equal: Int, of count: Int) -> Bool { 8 * equal >= 3 * count }
+
+  /// The number of equal bytes; 0 unless the prefix has all of the counterpart.
+  private static func agreement(_ plain: [UInt8], _ start: Int, _ count: Int, _ prefix: [UInt8], shift: Int)
+    -> Int
+  {
+    guard start + shift >= 0, start + shift + count <= prefix.count else { return 0 }
+    let (new, old) = unsafe (plain.span.bytes, prefix.span.bytes)
+    let low: UInt64 = 0x7f7f_7f7f_7f7f_7f7f
+    var (offset, equal) = (start, count)
+    while offset + 8 <= start + count {
+      let changed = new.word(at: offset) ^ old.word(at: offset + shift)
+      // The top bit of each byte that is not zero.
+      if changed != 0 { equal -= ((((changed & low) &+ low) | changed) & ~low).nonzeroBitCount }
+      offset += 8
+    }
+    for offset in offset..<start + count where plain[offset] != prefix[offset + shift] { equal -= 1 }
+    return equal
+  }
+}
+
+/// Finds places in a prefix by a hash of every fourth byte of a window. Such a hash survives changes to the low bytes of
+/// all numbers in an array, where no eight consecutive bytes do.
+private struct SampleIndex {
+  private static let windowBytes = 64
+  /// The distance between indexed windows. It is odd, so that they start at every byte of a number in turn.
+  private static let spacing = 125
+  private static let mostCandidates = 4
+
+  /// The offset of a window plus one in the low half, and more bits of its hash in the high half; 0 if empty.
+  private var slots: [UInt64]
+  private let slotShift: UInt64
+
+  init(_ prefix: [UInt8]) {
+    let bits = Int.bitWidth - (prefix.count / Self.spacing).leadingZeroBitCount + 1
+    slots = Array(repeating: 0, count: 1 << bits)
+    slotShift = UInt64(64 - bits)
+    for offset in stride(from: 0, through: prefix.count - Self.windowBytes, by: Self.spacing) {
+      let hash = unsafe Self.hash(prefix.span.bytes, at: offset)
+      slots[Int(hash >> slotShift)] = hash << 32 | UInt64(offset + 1)
+    }
+  }
+
+  /// The distances from windows in the block at `start` to similar ones in the prefix.
+  func shifts(for plain: [UInt8], at start: Int) -> [Int] {
+    var shifts: [Int] = []
+    let last = min(start + DenseRun.blockBytes - 1, plain.count - Self.windowBytes)
+    for offset in stride(from: start, through: last, by: 1) {
+      let hash = unsafe Self.hash(plain.span.bytes, at: offset)
+      let slot = slots[Int(hash >> slotShift)]
+      guard slot != 0, slot >> 32 == hash & 0xffff_ffff else { continue }
+      let shift = Int(slot & 0xffff_ffff) - 1 - offset
+      if !shifts.contains(shift) { shifts.append(shift) }
+      if shifts.count == Self.mostCandidates { break }
+    }
+    return shifts
+  }
+
+  private static func hash(_ bytes: RawSpan, at start: Int) -> UInt64 {
+    var (hash, offset) = (UInt64(0), start)
+    while offset < start + windowBytes {
+      hash = (hash &+ (bytes.word(at: offset) & 0xff_0000_00ff)) &* 0x9e37_79b9_7f4a_7c15
+      hash ^= hash >> 29
+      offset += 8
+    }
+    return hash
+  }
+}
+
+extension RawSpan {
+  /// The eight bytes at an offset, as a little-endian number. The load checks its bounds.
+  func word(at offset: Int) -> UInt64 {
+    UInt64(littleEndian: unsafe unsafeLoadUnaligned(fromByteOffset: offset, as: UInt64.self))
+  }
+}

@@ -1,0 +1,167 @@
+package import StreamDiffCore
+import Synchronization
+
+/// The files of large patches, within a disk budget. They have no names, so the end of the process removes them.
+///
+/// Together they take at most `limit`, and no more than the space that they leave free. The file that was used least
+/// recently goes first, even if a receiver is still reading it. Calls block.
+package final class PatchFiles: Sendable {
+  /// A patch does not fit the budget, or its file was removed to free disk space.
+  package struct NoSpace: Error, CustomStringConvertible {
+    package var description: String { "the patch does not fit the disk space for patches" }
+  }
+
+  private struct Entry {
+    let spill: SpillFile
+    var bytes = 0
+    var lastUse: UInt64
+  }
+
+  private struct State {
+    var entries: [UInt64: Entry] = [:]
+    var clock: UInt64 = 0
+
+    var bytes: Int { entries.values.reduce(0) { $0 + $1.bytes } }
+
+    mutating func use(_ id: UInt64) -> Entry? {
+      clock += 1
+      entries[id]?.lastUse = clock
+      return entries[id]
+    }
+  }
+
+  /// Each file takes a descriptor.
+  private static let maximumFiles = 64
+
+  private let directory: String?
+  private let limit: Int
+  private let freeBytes: @Sendable () -> Int
+  private let state = Mutex(State())
+
+  /// - Parameters:
+  ///   - directory: `nil` for `TMPDIR`.
+  ///   - freeBytes: reads the free space that nothing else needs.
+  package init(in directory: String?, limit: Int, freeBytes: @escaping @Sendable () -> Int) {
+    (self.directory, self.limit, self.freeBytes) = (directory, limit, freeBytes)
+  }
+
+  /// Files in `TMPDIR`, which take at most half of its free space.
+  package static func temporary(limit: Int = .max) -> PatchFiles {
+    PatchFiles(in: nil, limit: limit) { (try? SpillFile().freeBytes).map { Int(clamping: $0) } ?? 0 }
+  }
+
+  package var bytes: Int { state.withLock { $0.bytes } }
+
+  /// The bytes that all files may take now.
+  package var budget: Int { min(limit, bytes / 2 + freeBytes() / 2) }
+
+  /// Removes files until the rest fits the budget.
+  package func trim() { shrink(to: budget) }
+
+  package func removeAll() { extendLifetime(state.withLock { exchange(&$0.entries, with: [:]) }) }
+
+  private func shrink(to bytes: Int) {
+    // Files are closed outside the lock, since that takes time.
+    let removed = state.withLock { state in
+      var removed: [Entry?] = []
+      while state.bytes > bytes || state.entries.count > Self.maximumFiles,
+        let oldest = state.entries.min(by: { $0.value.lastUse < $1.value.lastUse })
+      {
+        removed.append(state.entries.removeValue(forKey: oldest.key))
+      }
+      return removed
+    }
+    extendLifetime(removed)
+  }
+
+  fileprivate func makeFile() throws -> File {
+    let spill = try SpillFile(in: directory)
+    return state.withLock { state in
+      state.clock += 1
+      state.entries[state.clock] = Entry(spill: spill, lastUse: state.clock)
+      return File(id: state.clock, owner: self)
+    }
+  }
+
+  fileprivate final class File: RootPatchFile {
+    private let id: UInt64
+    private let owner: PatchFiles
+
+    init(id: UInt64, owner: PatchFiles) { (self.id, self.owner) = (id, owner) }
+
+    deinit { remove() }
+
+    var exists: Bool { owner.state.withLock { $0.entries[id] != nil } }
+
+    func remove() { extendLifetime(owner.state.withLock { $0.entries.removeValue(forKey: id) }) }
+
+    func append(_ bytes: [UInt8]) throws {
+      let budget = owner.budget
+      let entry: Entry? = owner.state.withLock { state in
+        guard let entry = state.use(id), entry.bytes + bytes.count <= budget else { return nil }
+        state.entries[id]?.bytes += bytes.count
+        return entry
+      }
+      guard let entry else { throw NoSpace() }
+      owner.shrink(to: budget)
+      try bytes.withUnsafeBytes {
+        try entry.spill.file.write($0, at: UInt64(entry.bytes), path: entry.spill.path)
+      }
+    }
+
+    func read(_ range: Range<Int>) throws -> [UInt8] {
+      guard let spill = owner.state.withLock({ $0.use(id) })?.spill else { throw NoSpace() }
+      var bytes = [UInt8](repeating: 0, count: range.count)
+      let count = try bytes.withUnsafeMutableBytes {
+        try spill.file.read(into: $0, at: UInt64(range.lowerBound), path: spill.path)
+      }
+      guard count == range.count else { throw FileError(.changed, path: spill.path, "a patch was cut short") }
+      return bytes
+    }
+  }
+}
+
+/// Collects the bytes of one patch: in memory while they are few, and then in a file. Calls block.
+package struct PatchSpool: Sendable {
+  /// The usual size from which a patch is kept in a file.
+  package static let memoryBytes = 4 << 20
+
+  package private(set) var byteCount = 0
+  private let memoryBytes: Int
+  private let files: PatchFiles?
+  private var parts: [[UInt8]] = []
+  private var file: PatchFiles.File?
+
+  /// - Parameter files: `nil` refuses more than `memoryBytes`.
+  package init(memoryBytes: Int = Self.memoryBytes, files: PatchFiles?) {
+    (self.memoryBytes, self.files) = (memoryBytes, files)
+  }
+
+  /// The size of the largest patch that fits now.
+  package var capacity: Int { max(memoryBytes, files?.budget ?? 0) }
+
+  /// - Throws: `PatchFiles.NoSpace` or `FileError`. The spool is then unusable.
+  package mutating func append(_ bytes: [UInt8]) throws {
+    byteCount += bytes.count
+    parts.append(bytes)
+    guard byteCount > memoryBytes else { return }
+    guard let file = try file ?? files?.makeFile() else { throw PatchFiles.NoSpace() }
+    self.file = file
+    for part in exchange(&parts, with: []) { try file.append(part) }
+  }
+
+  /// - Parameter header: the header with which the bytes start.
+  package func finish(_ header: RootPatchHeader, hasDenseFrames: Bool, sample: ChangeSample = ChangeSample())
+    -> RootPatch
+  {
+    if let file {
+      return RootPatch(
+        header: header, file: file, byteCount: byteCount, hasDenseFrames: hasDenseFrames, sample: sample)
+    }
+    // A growing array would have spare capacity, which a cache would not count.
+    var bytes: [UInt8] = []
+    bytes.reserveCapacity(byteCount)
+    for part in parts { bytes += part }
+    return RootPatch(header: header, bytes: bytes, hasDenseFrames: hasDenseFrames, sample: sample)
+  }
+}
