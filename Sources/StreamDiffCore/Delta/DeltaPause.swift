@@ -9,6 +9,8 @@ struct DeltaPause: Sendable {
   private static let longestBytes = 1 << 31
 
   private var weakBytes = 0
+  /// The searched bytes of the batches that have paid since the last pause began.
+  private var strongBytes = 0
   private var firstWeakBase = 0
   private var nextBytes = Self.firstBytes
   private var remainingBytes = 0
@@ -21,7 +23,9 @@ struct DeltaPause: Sendable {
   mutating func record(_ matches: [DeltaYield.Match], leastShare: Double) -> Bool {
     let bytes = matches.reduce(0) { $0 + $1.bytes }
     guard Double(matches.reduce(0) { $0 + $1.reusedBytes }) < leastShare * Double(bytes) else {
-      if remainingBytes == 0 { weakBytes = 0 }
+      (weakBytes, strongBytes) = (0, strongBytes + bytes)
+      // The content has changed its character, so a later pause is a first one again.
+      if strongBytes >= Self.trialBytes.later { nextBytes = Self.firstBytes }
       return true
     }
     guard let first = matches.first?.base, let last = matches.last?.base, !applies(to: first) else {
@@ -32,7 +36,7 @@ struct DeltaPause: Sendable {
     let isFirst = nextBytes == Self.firstBytes
     guard weakBytes >= (isFirst ? Self.trialBytes.first : Self.trialBytes.later) else { return false }
     onlyBase = isFirst && firstWeakBase == last ? last : nil
-    (weakBytes, remainingBytes) = (0, nextBytes)
+    (weakBytes, strongBytes, remainingBytes) = (0, 0, nextBytes)
     nextBytes = min(Self.longestBytes, Self.growth * nextBytes)
     return false
   }
