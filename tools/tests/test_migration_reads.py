@@ -3,6 +3,7 @@
 import json
 import os
 import signal
+from concurrent.futures import ThreadPoolExecutor
 
 import grpc
 import pytest
@@ -121,6 +122,30 @@ def test_a_watch_reports_keys_that_changed_back_before_they_were_copied(server, 
     run("put", "app/end", "", server=server)
     client.apply_changes(cache, index, until=b"app/end")
     assert cache == SMALL | {b"app/end": b""}
+
+
+def test_a_watch_reports_each_of_many_concurrent_writes_once(server, store, client):
+    store.load(SMALL)
+    start(server, store)
+    _, index = content(list(client.scan()))
+
+    def write(writer):
+        key = b"app/%04d" % writer
+        for number in range(150):
+            client.stub.Put(client.messages.PutRequest(key=key, value=b"%d" % number), timeout=90)
+            if number % 10 == 9:
+                client.stub.Delete(client.messages.DeleteRequest(key=key + b"/brief"), timeout=90)
+                client.stub.Put(client.messages.PutRequest(key=key + b"/brief", value=b"%d" % number), timeout=90)
+
+    with ThreadPoolExecutor(8) as pool:
+        list(pool.map(write, range(8)))
+    run("put", "app/end", "", server=server)
+    puts = []
+    for update in client.watch(index):
+        puts += [(event.key, event.value) for event in update.events if not event.deleted]
+        if (b"app/end", b"") in puts and not update.more:
+            break
+    assert len(puts) == len(set(puts)) and SMALL | dict(puts) == store.dump()
 
 
 @pytest.mark.parametrize("commands", [[CUTOVER], [CUTOVER, ROLLBACK]], ids=["cutover", "rollback"])

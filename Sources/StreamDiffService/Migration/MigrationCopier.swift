@@ -30,6 +30,7 @@ final class MigrationCopier {
   private var lastBarrier = Duration.zero
   private var hasDirectDeletions = false
   private var storeTime = StoreTime()
+  private var copied: CopiedRevisions
 
   var now: Duration { keyspace.replica.now }
   private var store: any ExternalStore { link.store }
@@ -46,6 +47,7 @@ final class MigrationCopier {
     self.progress = progress
     self.index = index
     self.feed = feed
+    copied = CopiedRevisions(after: feed.startRevision)
   }
 
   func run() async throws -> Never {
@@ -150,7 +152,9 @@ final class MigrationCopier {
 
   private func readToBarrier() async throws {
     progress.ledger.withLock { $0.beginBarrier() }
+    copied.beginBarrier()
     try await readFeed(feed.barrier())
+    copied.endBarrier()
     progress.ledger.withLock { $0.endBarrier() }
     lastBarrier = now
     try await readClock()
@@ -199,7 +203,7 @@ final class MigrationCopier {
     deletions.saw(
       expired: changes.count { $0.isSupported && cause(of: $0) == .expiry },
       created: changes.count { $0.old == nil })
-    if areFromFeed, store.address.kind == .etcd { try await rewriteUnchanged(observations) }
+    if store.address.kind == .etcd { try await rewriteUnchanged(observations, areFromFeed: areFromFeed) }
     // A key that reads the same may have moved to another shard, whose mark has to cover it from now on.
     if areFromFeed, store.address.kind != .etcd, changes.count < observations.count {
       try await link.prover.prove()
@@ -221,12 +225,22 @@ final class MigrationCopier {
   }
 
   /// Gives watchers an event for each key that changed and changed back. A scan of etcd may have seen the value between.
-  private func rewriteUnchanged(_ observations: [StoreIndex.Observation]) async throws {
+  /// An event that an earlier read has overtaken needs none: that read was copied after the change.
+  private func rewriteUnchanged(_ observations: [StoreIndex.Observation], areFromFeed: Bool) async throws {
+    let recent = observations.filter {
+      $0.isSupported && (areFromFeed || $0.record.revision > feed.startRevision)
+    }
+    guard !recent.isEmpty else { return }
     let changed = Set(
-      try observations.differing(from: keyspace.replica.view(), in: keyspace.name).map(
-        \.observation.record.key))
-    let operations = observations.filter { $0.isSupported && !changed.contains($0.record.key) }
-      .map { Operation($0.record) }
+      try recent.differing(from: keyspace.replica.view(), in: keyspace.name).map(\.observation.record.key))
+    var operations: [Operation] = []
+    for record in recent.map(\.record) {
+      if !changed.contains(record.key) {
+        guard areFromFeed, !copied.hasCopied(record.key, changedAt: record.eventRevision) else { continue }
+        operations.append(Operation(record))
+      }
+      copied.copied(record.key, through: record.revision)
+    }
     try await link.copy(operations)
   }
 

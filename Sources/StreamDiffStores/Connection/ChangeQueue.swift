@@ -10,18 +10,24 @@ package final class ChangeQueue: Sendable {
   private struct Change {
     let key: [UInt8]
     let time: ContinuousClock.Instant
+    /// Set when the change is taken.
+    var revision: Int64 = 0
   }
 
   private struct State {
     var changes: Deque<Change> = []
-    var keys: Set<[UInt8]> = []
+    /// The revision of each key's newest event.
+    var keys: [[UInt8]: Int64] = [:]
     var bytes = 0
     var revision: Int64 = 0
     var failure: StoreError?
 
     /// - Returns: whether the key is new.
-    mutating func insert(_ key: [UInt8]) -> Bool {
-      guard keys.insert(key).inserted else { return false }
+    mutating func insert(_ key: [UInt8], at revision: Int64) -> Bool {
+      if let known = keys.updateValue(revision, forKey: key) {
+        if known > revision { keys[key] = known }
+        return false
+      }
       bytes += key.count + ChangeQueue.overheadBytes
       return true
     }
@@ -38,12 +44,17 @@ package final class ChangeQueue: Sendable {
   var revision: Int64 { state.withLock { $0.revision } }
   var lag: Duration { state.withLock { $0.changes.first?.time.duration(to: .now) ?? .zero } }
 
+  /// For a store without revisions.
+  package func add(_ keys: [[UInt8]]) { add(keys.map { (key: $0, revision: 0) }, through: 0) }
+
   /// - Parameter revision: the store's revision up to which all changes have now been added.
-  package func add(_ keys: [[UInt8]], through revision: Int64 = 0) {
+  func add(_ events: [(key: [UInt8], revision: Int64)], through revision: Int64) {
     let now = ContinuousClock.now
     state.update { state in
       guard state.failure == nil else { return }
-      for key in keys where state.insert(key) { state.changes.append(Change(key: key, time: now)) }
+      for event in events where state.insert(event.key, at: event.revision) {
+        state.changes.append(Change(key: event.key, time: now))
+      }
       state.revision = max(state.revision, revision)
       if state.bytes > maximumBytes {
         state = State(failure: StoreError(.gap, "keys change in the store faster than they can be copied"))
@@ -61,10 +72,10 @@ package final class ChangeQueue: Sendable {
     atMost limit: Int, read: ([[UInt8]]) async throws -> [StoreRecord]
   ) async throws -> [StoreRecord] {
     let taken = state.withLock { state in
-      let taken = Array(state.changes.prefix(limit))
+      var taken = Array(state.changes.prefix(limit))
       state.changes.removeFirst(taken.count)
-      for change in taken {
-        state.keys.remove(change.key)
+      for (position, change) in taken.enumerated() {
+        taken[position].revision = state.keys.removeValue(forKey: change.key) ?? 0
         state.bytes -= change.key.count + Self.overheadBytes
       }
       return taken
@@ -73,6 +84,7 @@ package final class ChangeQueue: Sendable {
     defer { putBack(taken.dropFirst(records.count)) }
     if !taken.isEmpty { records = try await read(taken.map(\.key)) }
     try check()
+    for position in records.indices { records[position].eventRevision = taken[position].revision }
     return records
   }
 
@@ -90,7 +102,7 @@ package final class ChangeQueue: Sendable {
     guard !changes.isEmpty else { return }
     state.update { state in
       guard state.failure == nil else { return }
-      let repeated = Set(changes.map(\.key).filter { !state.insert($0) })
+      let repeated = Set(changes.filter { !state.insert($0.key, at: $0.revision) }.map(\.key))
       if !repeated.isEmpty { state.changes.removeAll { repeated.contains($0.key) } }
       state.changes.prepend(contentsOf: changes)
     }

@@ -5,6 +5,7 @@ import Synchronization
 
 /// A watch on the prefix and on the migration's own keys. It never resumes, so a compaction cannot hide a deletion.
 final class EtcdFeed: StoreFeed {
+  let startRevision: Int64
   private let store: EtcdStore
   private let queue: ChangeQueue
   private let reader: Task<Void, Never>
@@ -17,6 +18,7 @@ final class EtcdFeed: StoreFeed {
     let connection = try await client.connect()
     let start = try await store.session.read(EtcdRange(key: keys.guardKey)).revision
     let queue = ChangeQueue()
+    startRevision = start
     settled = Mutex(start)
     self.store = store
     self.queue = queue
@@ -94,7 +96,8 @@ final class EtcdFeed: StoreFeed {
           throw StoreError.wiped(store.address)
         }
         // Revision 1 is the empty store; here it stands for the confirmation of the watch.
-        queue.add(entries.map(\.key).filter(scope.contains), through: entries.last?.modified ?? 1)
+        let events = entries.filter { scope.contains($0.key) }.map { (key: $0.key, revision: $0.modified) }
+        queue.add(events, through: entries.last?.modified ?? 1)
       case .canceled(let reason) where reason.contains("permission denied"):
         throw store.session.client.dialer.denial(
           "cannot watch from \(printable(scope.prefix)) through \(printable(keys.all.prefix))")

@@ -46,12 +46,14 @@ struct EtcdStore: ExternalStore {
   }
 
   func read(_ keys: [[UInt8]]) async throws -> [StoreRecord] {
-    zip(keys, try await entries(keys)).map { StoreRecord($0, $1) }
+    zip(keys, try await readings(keys)).map { StoreRecord($0, $1.entry, readAt: $1.revision) }
   }
 
   /// Reads the first keys, until their values fill a page.
   func readSome(_ keys: [[UInt8]]) async throws -> [StoreRecord] {
-    zip(keys, try await entries(keys, stoppingAt: StorePage.targetBytes)).map { StoreRecord($0, $1) }
+    zip(keys, try await readings(keys, stoppingAt: StorePage.targetBytes)).map {
+      StoreRecord($0, $1.entry, readAt: $1.revision)
+    }
   }
 
   /// Joins the responses to small requests, until they have the cursor's number of keys or fill a page.
@@ -103,17 +105,24 @@ struct EtcdStore: ExternalStore {
     return try await session.read(range).count == count ? nil : old + 1
   }
 
-  func entries(_ keys: [[UInt8]], stoppingAt limit: Int = .max) async throws -> [EtcdEntry?] {
-    var entries: [EtcdEntry?] = []
+  func entries(_ keys: [[UInt8]]) async throws -> [EtcdEntry?] { try await readings(keys).map(\.entry) }
+
+  /// - Returns: each key's entry, and the store's revision when it was read.
+  private func readings(_ keys: [[UInt8]], stoppingAt limit: Int = .max) async throws -> [(
+    entry: EtcdEntry?, revision: Int64
+  )] {
+    var entries: [(entry: EtcdEntry?, revision: Int64)] = []
     var bytes = 0
     var width = Self.transactionKeys
     while entries.count < keys.count, bytes < limit {
       let batch = keys.dropFirst(entries.count).prefix(width)
       do {
-        var found = try await session.run(EtcdTransaction(batch.map { .read(EtcdRange(key: $0)) })).entries[
-          ...]
+        let response = try await session.run(EtcdTransaction(batch.map { .read(EtcdRange(key: $0)) }))
+        var found = response.entries[...]
         bytes += found.reduce(0) { $0 + $1.value.count }
-        for key in batch { entries.append(found.first?.key == key ? found.popFirst() : nil) }
+        for key in batch {
+          entries.append((found.first?.key == key ? found.popFirst() : nil, response.revision))
+        }
       } catch is EtcdClient.TooLarge where width > 1 {
         width = max(1, width / 16)
       }
@@ -231,9 +240,10 @@ struct EtcdStore: ExternalStore {
 }
 
 extension StoreRecord {
-  fileprivate init(_ key: [UInt8], _ entry: EtcdEntry?) {
+  fileprivate init(_ key: [UInt8], _ entry: EtcdEntry?, readAt revision: Int64 = 0) {
     self.init(
       key: key, content: entry.map { $0.hasLease ? .unsupported(.lease) : .value($0.value) } ?? .absent,
       expiringValue: entry?.hasLease == true ? entry?.value : nil)
+    self.revision = entry?.modified ?? revision
   }
 }

@@ -97,6 +97,8 @@ package protocol StoreFeed: Sendable {
   var pending: Int { get }
   /// How long the oldest queued key has waited.
   var lag: Duration { get }
+  /// The feed reports no change up to this revision; 0 if the store has no revisions.
+  var startRevision: Int64 { get }
 
   /// Returns when a key is queued, the feed has failed, the task is cancelled or `timeout` has passed.
   func wait(atMost timeout: Duration) async

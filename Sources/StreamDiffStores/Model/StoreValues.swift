@@ -34,6 +34,18 @@ package struct StoreRecord: Hashable, Sendable {
   package let type: String?
   /// The value of an entry that is unsupported because of its TTL or lease.
   package let expiringValue: [UInt8]?
+  /// The record reflects all changes of its key up to this revision; 0 if the store has no revisions.
+  package var revision: Int64 = 0
+  /// The revision of the newest event for which a feed has read the record; otherwise 0.
+  package var eventRevision: Int64 = 0
+
+  /// Records are equal whenever they were read.
+  package static func == (left: Self, right: Self) -> Bool {
+    (left.key, left.content, left.deadline, left.type, left.expiringValue)
+      == (right.key, right.content, right.deadline, right.type, right.expiringValue)
+  }
+
+  package func hash(into hasher: inout Hasher) { hasher.combine(key) }
 
   package init(
     key: [UInt8], content: StoreContent, deadline: KeyDeadline? = nil, type: String? = nil,

@@ -35,6 +35,7 @@ struct RedisFeed: StoreFeed {
   }
 
   var pending: Int { queue.count }
+  var startRevision: Int64 { 0 }
   var lag: Duration { queue.lag }
 
   func wait(atMost timeout: Duration) async { await queue.wait(atMost: timeout) }
