@@ -56,6 +56,17 @@ public enum RPCError: Error, Sendable, CustomStringConvertible {
 
   package var hasInvalidPrefix: Bool { trailers["streamdiff-prefix"] == "invalid" }
 
+  private static let unknownOutcomeField = HeaderField("streamdiff-applied", "unknown")
+
+  /// Answers a repeated call whose first attempt may have taken effect, and that must not be applied again.
+  package static func unknownOutcome(_ reason: String) -> RPCError {
+    .status(GRPCStatus(.unknown, reason), trailers: Metadata(fields: [unknownOutcomeField]))
+  }
+
+  package var hasUnknownOutcome: Bool {
+    trailers[Self.unknownOutcomeField.name] == Self.unknownOutcomeField.value
+  }
+
   /// The server vouches that the call had no effect.
   public var isNotApplied: Bool { trailers["streamdiff-applied"] == "no" }
 

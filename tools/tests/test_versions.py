@@ -81,6 +81,7 @@ def proxy(server, before=lambda method: None, after=lambda method, context: None
                         after(call.method, context)
                     yield from responses
                 except grpc.RpcError as error:
+                    context.set_trailing_metadata(error.trailing_metadata())
                     context.abort(error.code(), error.details())
 
             return grpc.stream_stream_rpc_method_handler(forward)

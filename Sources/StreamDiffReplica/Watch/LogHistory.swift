@@ -21,6 +21,7 @@ package final class LogHistory: Sendable {
 
   private struct Request: Sendable {
     let range: ClosedRange<LogIndex>
+    let isForWatcher: Bool
     let completion: @Sendable (Answer) -> Void
   }
 
@@ -46,8 +47,13 @@ package final class LogHistory: Sendable {
   }
 
   /// `completion` runs once and must not block. If the log drops a section afterwards, reading it may fail its checksums.
-  package func locate(_ range: ClosedRange<LogIndex>, completion: @escaping @Sendable (Answer) -> Void) {
-    let isQueued = requests.withLock { $0?.append(Request(range: range, completion: completion)) != nil }
+  /// - Parameter isForWatcher: whether the limit of `WatchHistory` applies.
+  package func locate(
+    _ range: ClosedRange<LogIndex>, isForWatcher: Bool = true,
+    completion: @escaping @Sendable (Answer) -> Void
+  ) {
+    let request = Request(range: range, isForWatcher: isForWatcher, completion: completion)
+    let isQueued = requests.withLock { $0?.append(request) != nil }
     if isQueued { node.wake() } else { completion(.stopped) }
   }
 
@@ -58,17 +64,18 @@ package final class LogHistory: Sendable {
       defer { requests?.removeAll() }
       return requests ?? []
     }
-    for request in waiting { request.completion(answer(request.range, log)) }
+    for request in waiting { request.completion(answer(request, log)) }
   }
 
   func close() {
     for request in requests.withLock({ $0.take() }) ?? [] { request.completion(.stopped) }
   }
 
-  private func answer(_ range: ClosedRange<LogIndex>, _ log: WriteAheadLog) -> Answer {
+  private func answer(_ request: Request, _ log: WriteAheadLog) -> Answer {
+    let range = request.range
     var next = range.lowerBound
     guard next >= log.firstIndex else { return .trimmed }
-    if case .bytes(let limit) = limits.watchHistory,
+    if request.isForWatcher, case .bytes(let limit) = limits.watchHistory,
       log.retainedBytes(from: next) - log.retainedBytes(from: range.upperBound + 1) > limit
     {
       return .trimmed

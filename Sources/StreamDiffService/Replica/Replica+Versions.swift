@@ -126,8 +126,12 @@ extension Replica {
       interrupts = true
     }
     try await changeVersions(of: name, .discard(interrupts: interrupts))
-    try await waitForVersions(of: name) { $0.job?.goal != .discard }
+    try await waitForDiscard(in: name)
     return state.map { $0.hasUnpublishedChanges || $0.isUnpublished } ?? false
+  }
+
+  func waitForDiscard(in name: KeyspaceName) async throws {
+    try await waitForVersions(of: name) { $0.job?.goal != .discard }
   }
 
   /// Proposes an action that takes one entry, such as `.tag`, `.untag` or `.keep`.

@@ -119,6 +119,8 @@ public struct ClientFailure: Error, Hashable, Sendable, CustomStringConvertible 
       self.init(.failed, printable(status.message.utf8), reason: .busy)
     case .status(let status, _) where error.isRootMismatch:
       self.init(.refused, printable(status.message.utf8), reason: .conflict)
+    case .status(let status, _) where error.hasUnknownOutcome:
+      self.init(.unknown, printable(status.message.utf8))
     case .status(let status, _) where error.leader != nil:
       self.init(.unreachable, printable(status.message.utf8), isTransient: true)
     case .refused(let status): self.init(.refused, printable(status.message.utf8))

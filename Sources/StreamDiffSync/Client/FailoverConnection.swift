@@ -330,6 +330,9 @@ extension Failover.Failure where Server == ServerAddress {
 }
 
 extension RPCError {
+  /// Whether the call will be repeated although this attempt may have taken effect.
+  var mayHaveApplied: Bool { ServerFailure(self) != nil && !isNotApplied }
+
   /// The leader that a replica names instead of serving a call that only the leader can serve; `nil` for other errors.
   var leader: ServerAddress? { Redirect(self)?.leader }
 }

@@ -76,7 +76,6 @@ public struct KeyspaceVersions: Sendable {
     request.version = try Self.nonEmpty(version)
     request.ifRoot = ifRoot
     request.message = message
-    request.session = .random()
     request.writer = WriterName.current
     let response = try await changeWhenFree("Revert", request)
     return (try response.subject(), response.hasChanged)
@@ -177,17 +176,23 @@ public struct KeyspaceVersions: Sendable {
   private func change(_ method: String, _ request: VersionRequest) async throws(ClientFailure)
     -> VersionChangeResponse
   {
+    var request = request
+    request.session = .random()
     let reports = Count()
     var mayHaveApplied = false
     do {
       return try await client.connection.run(progress: { reports.value }) { rpc in
         do { return try await Self.attempt(method, request, on: rpc, reports) } catch let error as RPCError {
-          mayHaveApplied = mayHaveApplied || (ServerFailure(error) != nil && !error.isNotApplied)
+          mayHaveApplied = mayHaveApplied || error.mayHaveApplied
           throw error
         }
       }
     } catch let error as RPCError where mayHaveApplied {
-      if method == "Untag", error.status.code == .notFound { return VersionChangeResponse(try await log()) }
+      if error.status.code == .notFound, !error.isNotApplied {
+        // Release 0.3.0 does not recognize a repeated untag, and a discard removes a keyspace that has no version yet.
+        if method == "Untag" { return VersionChangeResponse(try await log()) }
+        if method == "Discard" { return VersionChangeResponse(VersionLog(), hasChanged: true) }
+      }
       guard ServerFailure(error) != nil else { throw Self.failure(error) }
       throw ClientFailure(
         .unknown,

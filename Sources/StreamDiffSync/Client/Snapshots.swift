@@ -148,11 +148,23 @@ extension StreamDiffClient {
   private func snapshotCall(
     _ method: String, _ request: SnapshotRequest = SnapshotRequest()
   ) async throws(ClientFailure) -> SnapshotResponse {
+    var mayHaveApplied = false
     do {
       let bytes = try await connection.run { rpc in
-        try await rpc.unary(Self.path("Snapshots/\(method)"), request.encode(), timeout: Self.rootsTimeout)
+        do throws(RPCError) {
+          return try await rpc.unary(
+            Self.path("Snapshots/\(method)"), request.encode(), timeout: Self.rootsTimeout)
+        } catch {
+          mayHaveApplied = mayHaveApplied || error.mayHaveApplied
+          throw error
+        }
       }
       return try SnapshotResponse(decoding: bytes)
+    } catch let error as RPCError where mayHaveApplied && error.status.code == .notFound {
+      throw ClientFailure(
+        .unknown,
+        "\(printable(error.status.message.utf8)); an earlier attempt of this call, whose reply was lost, may have removed it"
+      )
     } catch {
       throw Self.failure(error, of: "snapshots")
     }

@@ -129,38 +129,92 @@ struct VersionService: Sendable {
     let note = VersionNote(
       session: request.session ?? .random(), time: UnixTime.milliseconds, writer: request.writer,
       message: request.message)
-    let result = try await replica.revert(
-      history.keyspace.name, to: try VersionSelector(requested: request.version),
-      condition: request.ifRoot.map { .root($0) } ?? .any, note: note)
-    return (result.version.number, result.version.note.session == note.session)
+    let selector = try VersionSelector(requested: request.version)
+    func propose() async throws -> Outcome {
+      let result = try await replica.revert(
+        history.keyspace.name, to: selector, condition: request.ifRoot.map { .root($0) } ?? .any, note: note)
+      return (result.version.number, result.version.note.session == note.session)
+    }
+    if let own = history.records.version(publishedBy: note.session) { return (own.number, true) }
+    if case .revert(_, let running) = history.state.job?.goal, running.session == note.session {
+      return try await propose()
+    }
+    let attempt = attempt(request, history)
+    let earlier = try await attempt.earlier {
+      if case .revert(_, _, let logged) = $0 { logged.session == note.session } else { false }
+    }
+    if let earlier, !history.records.retainsAll(after: earlier.start) { throw attempt.overtaken("revert") }
+    return try await attempt.run(propose)
   }
 
   @Sendable private func tag(_ request: VersionRequest, _ history: VersionHistory) async throws -> Outcome {
     let tag = try Self.tag(request.tag)
+    let attempt = attempt(request, history)
+    let selector = try VersionSelector(requested: request.version)
+    if let earlier = try await attempt.earlier({ $0.adds(tag, to: selector) }) {
+      var target = selector
+      if case .tag(let logged, _, _) = earlier.action { target = logged }
+      guard let version = history.records.version(target), version.tags.contains(tag) else {
+        throw attempt.overtaken("tag")
+      }
+      return (version.number, true)
+    }
     let version = try history.version(named: request.version)
     guard !version.tags.contains(tag) else { return (version.number, false) }
-    try await replica.changeVersions(
-      of: history.keyspace.name, .tag(.number(version.number), tag, moves: false))
+    try await attempt.run {
+      try await replica.changeVersions(
+        of: history.keyspace.name, .tag(.number(version.number), tag, moves: false))
+    }
     return (version.number, true)
   }
 
   @Sendable private func untag(_ request: VersionRequest, _ history: VersionHistory) async throws -> Outcome {
     let tag = try Self.tag(request.tag)
-    let version = try history.version(named: tag.description)
-    try await replica.changeVersions(of: history.keyspace.name, .untag(tag))
+    let attempt = attempt(request, history)
+    let version = history.records.version(.tag(tag))
+    if try await attempt.earlier({ $0 == .untag(tag) }) != nil {
+      guard version == nil else { throw attempt.overtaken("untag") }
+    } else if version == nil {
+      // The trailer tells a client that no earlier attempt has removed the tag.
+      let missing = GRPCStatus(.unknownVersion(.tag(tag)), of: history.keyspace.name)
+      throw RPCError.status(missing, trailers: request.session == nil ? Metadata() : RPCError.notApplied)
+    } else {
+      try await attempt.run { try await replica.changeVersions(of: history.keyspace.name, .untag(tag)) }
+    }
     try await untilForgotten(in: history.keyspace.name)
-    return (version.number, true)
+    return (version?.number, true)
   }
 
   @Sendable private func discard(_ request: VersionRequest, _ history: VersionHistory) async throws -> Outcome
   {
-    (nil, try await replica.discardDraft(of: history.keyspace.name, interrupts: false))
+    let name = history.keyspace.name
+    let attempt = attempt(request, history)
+    let earlier = try await attempt.earlier { if case .discard = $0 { true } else { false } }
+    // A draft that began after the first attempt belongs to another push, which may still resume it.
+    if let earlier, history.state.draft.map({ $0.fence > earlier.start }) ?? true {
+      guard earlier.action != nil || history.state.draft == nil else { throw attempt.overtaken("discard") }
+      try await replica.waitForDiscard(in: name)
+      return (nil, true)
+    }
+    guard history.state.hasUnpublishedChanges || history.state.isUnpublished else { return (nil, false) }
+    return (nil, try await attempt.run { try await replica.discardDraft(of: name, interrupts: false) })
   }
 
   @Sendable private func keep(_ request: VersionRequest, _ history: VersionHistory) async throws -> Outcome {
-    try await replica.changeVersions(of: history.keyspace.name, .keep(Int(request.keep)))
+    let action = VersionCommand.Action.keep(Int(request.keep))
+    let attempt = attempt(request, history)
+    let isRepeated = try await attempt.earlier { $0 == action } != nil
+    if !isRepeated {
+      try await attempt.run { try await replica.changeVersions(of: history.keyspace.name, action) }
+    } else if history.state.keep != request.keep {
+      throw attempt.overtaken("keep")
+    }
     try await untilForgotten(in: history.keyspace.name)
-    return (nil, history.state.keep != request.keep)
+    return (nil, isRepeated || history.state.keep != request.keep)
+  }
+
+  private func attempt(_ request: VersionRequest, _ history: VersionHistory) -> VersionAttempt {
+    VersionAttempt(replica: replica, pool: pool, keyspace: history.keyspace.name, session: request.session)
   }
 
   /// Waits until the leader has removed the layers of the versions that are forgotten now.
@@ -254,5 +308,13 @@ struct VersionService: Sendable {
       return RPCError(mapping: SyncProtocolError(refusal))
     }
     return RPCError(mapping: GRPCStatus(reason, of: name))
+  }
+}
+
+extension VersionCommand.Action {
+  /// The log names a version by its number, so a request that names it by a tag matches any.
+  fileprivate func adds(_ tag: VersionTag, to requested: VersionSelector) -> Bool {
+    guard case .tag(let logged, tag, _) = self else { return false }
+    return if case .number = requested { logged == requested } else { true }
   }
 }

@@ -178,11 +178,25 @@ final class AtomicPush: Sendable {
 
   /// Looks for the version of a session whose reply was lost.
   private func findEarlierVersion(in view: StateView) async throws -> Bool {
-    let found = try await pool.run { [keyspace, opening] in
-      try view.versions(of: keyspace)?.version(publishedBy: opening.session)
+    let earlier: EarlierPush = try await pool.run { [replica, keyspace, opening] in
+      guard let state = try view.versionState(of: keyspace), let versions = try view.versions(of: keyspace)
+      else {
+        return .unpublished
+      }
+      let record = try replica.store.session(opening.session)
+      return EarlierPush(
+        of: opening.session, record: record, state: state, versions: versions, at: view.index)
     }
-    if let found { state.withLock { $0.published = (found, true) } }
-    return found != nil
+    switch earlier {
+    case .unpublished: return false
+    case .published(let version, let isNew):
+      state.withLock { $0.published = (version, isNew) }
+      return true
+    case .forgotten:
+      throw RPCError.unknownOutcome(
+        "this push was published, but the reply was lost, and newer versions have replaced it since, so its number is "
+          + "unknown; it was not published again: see `streamdiff version log`")
+    }
   }
 
   private func hasDraft(_ view: StateView) async throws -> Bool {
