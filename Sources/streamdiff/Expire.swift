@@ -10,17 +10,20 @@ struct Expire: AsyncParsableCommand {
       Examples:
         streamdiff expire session/42 30m
         streamdiff expire session/42 never
+        streamdiff expire lock 30s --if-value alice
 
       The value stays as it is. The group deletes the key at its deadline, which `get --deadline` prints.
 
       \(Exit.table)
-      An absent key is 1.
+      An absent key is 1. With --if-value, an absent key or another value is 5.
       """)
 
   @OptionGroup var server: ServerOptions
   @OptionGroup var keyspace: KeyspaceOptions
   @Argument(help: "1 byte to 8 KiB.") var key: String
   @Argument(help: "The time from now, such as 500ms, 90s, 30m, 12h or 7d; or never.") var ttl: String
+  @Option(help: ArgumentHelp("Change the deadline only if the key holds this value.", valueName: "value"))
+  var ifValue: String?
 
   func validate() throws { _ = try duration() }
 
@@ -32,7 +35,12 @@ struct Expire: AsyncParsableCommand {
     do {
       let key = try keyBytes(key)
       let client = try await server.connect()
-      let (change, lacksKeyspace) = try await client.expiry(of: key, after: duration(), in: keyspace.name)
+      let ttl = try duration()
+      let (change, lacksKeyspace) = try await server.requiringValue(of: key, in: keyspace.name) {
+        guard let ifValue else { return try await client.expiry(of: key, after: ttl, in: keyspace.name) }
+        let change = try await client.expire(key, after: ttl, ifValue: Array(ifValue.utf8), in: keyspace.name)
+        return (change: change, lacksKeyspace: false)
+      }
       await client.close()
       guard let change else {
         if server.json { Output.print(JSON.object([("outcome", "absent")]).text) }

@@ -66,7 +66,7 @@ struct Put: AsyncParsableCommand {
     }
     // Even a put that fails its condition would create the keyspace.
     if ifValue != nil, try await client.get(key, in: keyspace.name).kind == nil {
-      throw conflict("there is no keyspace \(keyspace.name)")
+      throw server.conflict("there is no keyspace \(keyspace.name)")
     }
     do {
       let current = ifValue.map { Array($0.utf8) }
@@ -78,14 +78,8 @@ struct Put: AsyncParsableCommand {
     } catch {
       guard error.reason == .conflict else { throw error }
       let problem = ifAbsent ? "already exists" : "is absent or holds another value"
-      throw conflict("\(printable(key)) \(problem) in \(keyspace.name)")
+      throw server.conflict("\(printable(key)) \(problem) in \(keyspace.name)")
     }
-  }
-
-  /// Prints the outcome for `--json`, and returns the failure.
-  private func conflict(_ problem: String) -> ClientFailure {
-    if server.json { Output.print(JSON.object([("outcome", "conflict")]).text) }
-    return ClientFailure(.refused, "\(problem), so nothing was written", reason: .conflict)
   }
 
   /// Reads at least one byte more than the limit if there is one, so that the caller sees a value that is too large.
@@ -102,5 +96,22 @@ struct Put: AsyncParsableCommand {
       bytes += buffer[..<count]
     }
     return bytes
+  }
+}
+
+extension ServerOptions {
+  /// Prints the outcome of a write whose condition does not hold for `--json`, and returns the failure.
+  func conflict(_ problem: String) -> ClientFailure {
+    if json { Output.print(JSON.object([("outcome", "conflict")]).text) }
+    return ClientFailure(.refused, "\(problem), so nothing was written", reason: .conflict)
+  }
+
+  /// Runs a write with `--if-value`.
+  func requiringValue<Result>(
+    of key: [UInt8], in keyspace: KeyspaceName, _ write: () async throws -> Result
+  ) async throws -> Result {
+    do { return try await write() } catch let failure as ClientFailure where failure.reason == .conflict {
+      throw conflict("\(printable(key)) is absent or holds another value in \(keyspace)")
+    }
   }
 }

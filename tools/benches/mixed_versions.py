@@ -262,6 +262,7 @@ CHECKS = [
         ("features of 0.3.0: old client, new server", mixed_features.check_pair, (OLD, NEW)),
         ("features of 0.3.0: new client, old server", mixed_features.check_pair, (NEW, OLD)),
         ("features of 0.3.0: a mixed group", mixed_features.check_group, (OLD, NEW)),
+        ("locks and expiry in a mixed group", mixed_deadlines.check_locks, (OLD,)),
         ("a repacked repository with version numbers", mixed_repositories.check_repacked, (OLD, NEW)),
         ("restored numbers: downgrade", mixed_repositories.check_downgrade, (OLD, NEW)),
         ("restored numbers: an old member", mixed_repositories.check_old_member, (OLD, NEW)),

@@ -177,6 +177,18 @@ GROUP_MUTATIONS = [
         "expiry: a key goes although its deadline has changed",
         f"{CORE}/Expiry/StateMachine+Deadlines.swift", "operation.deadline != old", "old == nil", "expiry",
     ),
+    (
+        "expiry: the leader deletes by its own clock",
+        f"{CORE}/Expiry/MemberClocks.swift", "= min(own, reached)", "= own", "expiry",
+    ),
+    (
+        "expiry: an outvoted leader sets deadlines",
+        f"{CORE}/Expiry/MemberClocks.swift", "reached), passed: nil, origin: nil", "reached), passed: nil, origin: own", "expiry",
+    ),
+    (
+        "expiry: a disputed leader sets deadlines by its own clock",
+        f"{CORE}/Expiry/MemberClocks.swift", "passed: passed, origin: origin", "passed: passed, origin: origin.map { _ in own }", "expiry",
+    ),
 ]  # fmt: skip
 
 

@@ -165,7 +165,7 @@ def test_a_repeated_call_is_applied_once(stub, modules):
     changed = stub.Expire(expire)
     assert changed.found and changed.deadline_ms > first.deadline_ms + HOUR_MS
     stub.Put(messages.PutRequest(key=b"k"))
-    assert stub.Expire(expire) == messages.ExpireResponse(index=changed.index, found=True)
+    assert stub.Expire(expire) == changed
 
     missing = messages.ExpireRequest(key=b"later", ttl_ms=HOUR_MS, session=SESSION, ordinal=3)
     answer = stub.Expire(missing)
@@ -215,8 +215,8 @@ def test_a_full_disk_expires_keys_and_takes_no_new_deadline(server, tmp_path):
     clock = shim(tmp_path, ROOT / "tools/tests/stopped_clock.c")
     restart(*full, LD_PRELOAD=str(clock), STOPPED_CLOCK=str((now_ms() + 2 * HOUR_MS) // 1000))
     wait_until(lambda: run("get", "due", server=server, codes=(0, 1)).returncode, 60, "the expiry")
-    assert_refusals()
     run("expire", "kept", "never", server=server)
+    assert_refusals()
     assert run("scan", "--deadlines", server=server).stdout == '{"key":"kept","value":"v"}\n'
 
 

@@ -30,6 +30,7 @@ ALLOWED = {
     "KeyValue/Put": WRITERS,
     "KeyValue/PutExpiring": WRITERS,
     "KeyValue/Expire": WRITERS | {"scoped"},  # an empty request is invalid
+    "KeyValue/ExpireIf": WRITERS | {"scoped"},
     "KeyValue/Delete": WRITERS,
     "Files/Stat": READERS,
     "Files/List": READERS,

@@ -22,6 +22,15 @@ public struct GroupOutlook: Sendable {
     isMajority(of: members, own: true) { $0.answers(now: now) && !$0.isLeftBehind }
   }
 
+  /// The time since a majority last answered; `nil` if the leader is the only voter.
+  package var quorumSilence: Duration? {
+    guard members.allVoters != [leader] else { return nil }
+    let contact: Duration? = members.majorityValue { id in
+      id == leader ? now : peers.first { $0.id == id }?.lastContact ?? .zero
+    }
+    return contact.map { now - $0 }
+  }
+
   /// Whether a quorum has the disk space for deletions, provided that the leader has.
   package var takesDeletions: Bool {
     isMajority(of: members, own: true) {

@@ -24,7 +24,8 @@
 ///     18 version:         `VersionCommand.encode`, to the end
 ///     19 with deadlines:  kind u8 | its fields. Wraps exactly the commands of `FeatureLevel.deadlines`; only here do
 ///                         operations have deadlines, and can a batch or a seal name `NAME@deadlines`
-///     20                  is never written. A member that reports it applies `LastVersion.adoptionMessage` in kind 18
+///     20                  is never written. A member that reports it applies `LastVersion.adoptionMessage` in kind 18,
+///                         and logs refreshes on a full disk
 ///
 /// where name is length u8 | bytes, operations are encoded by `OperationEncoding`, and times are `LogTime` in
 /// milliseconds.
@@ -50,6 +51,9 @@ extension Command {
 
   /// The next case of `Kind` must skip this number.
   package static let kindOfContinuedNumbers = Kind.withDeadlines.rawValue + 1
+
+  /// A member that reports this kind logs a refresh whenever it logs a deletion.
+  package static let kindOfRefreshes = kindOfContinuedNumbers
 
   /// The newer of the two kinds with which a group agrees on roots.
   public static let kindOfVerdicts = Kind.verdict.rawValue

@@ -5,10 +5,12 @@ package enum DisguisedRecord: String, CaseIterable, Sendable {
   /// An `Epoch` and a `PushMark` are `KeyspaceWriter` records.
   case epoch = ".epoch."
   case pushMark = ".unfinished."
-  /// A `MirrorHistoryPage`, the nodes of a Redis Cluster and `RestoredVersions` are control records of the kind `zones`.
+  /// A `MirrorHistoryPage`, the nodes of a Redis Cluster, `RestoredVersions` and `HeldExpiry` are control records of the kind
+  /// `zones`.
   case mirrorHistory = ".mirror-history."
   case clusterNodes = ".cluster-nodes."
   case restoredVersions = ".restored-versions."
+  case heldExpiry = ".held-expiry."
   /// A `StoreProof` is one too. It takes the name of its migrating keyspace, which must not be among the others.
   case storeProof = ""
 

@@ -46,7 +46,7 @@ public struct DiskSpacePolicy: Hashable, Sendable {
 package enum SpaceDemand: Comparable, Sendable {
   /// A small entry that keeps the group running.
   case upkeep
-  /// A deletion, or an entry that has to precede one.
+  /// A deletion, an entry that has to precede one, or a refresh that prevents one.
   case deletion
   /// Data that the leader has already logged. A follower that refuses it cannot receive the deletions behind it.
   case replication
@@ -72,8 +72,10 @@ extension Command {
   package var spaceDemand: SpaceDemand {
     switch self {
     case .operations where SnapshotMark(self) != nil: .upkeep
-    case .operations(let batch): batch.operations.contains { $0.kind == .put } ? .newData : .deletion
-    case .migration(let step): step.batch.map { Command.operations($0).spaceDemand } ?? .upkeep
+    case .operations(let batch):
+      batch.operations.contains { $0.kind == .put } && !batch.isRefresh ? .newData : .deletion
+    case .migration(let step):
+      step.batch.map { $0.operations.contains { $0.kind == .put } ? .newData : .deletion } ?? .upkeep
     // Without its proof, a migration could neither forward calls nor leave a full group.
     case .control(let update) where update.value.flatMap({ StoreProof(decoding: $0) }) != nil: .upkeep
     // A deletion in a draft saves the old value.

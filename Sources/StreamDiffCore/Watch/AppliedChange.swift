@@ -23,7 +23,9 @@ package struct AppliedChange: Sendable {
     }
     guard duplicates + failed.count < batch.operations.count else { return nil }
     self.index = index
-    keyspace = batch.keyspace
+    // Watchers of values see nothing when a deadline changes alone.
+    let isDeadlineAlone = if case .operations = command { batch.repeatsValue } else { false }
+    keyspace = isDeadlineAlone ? batch.keyspace.deadlines : batch.keyspace
     operations = batch.operations
     conflicts = Set(failed.lazy.map { Int($0 - batch.firstOrdinal) })
   }

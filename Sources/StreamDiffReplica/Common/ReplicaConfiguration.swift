@@ -49,6 +49,7 @@ public struct ReplicaConfiguration: Sendable {
   package var patchDiskBytes = 0
   /// The time of day, by which a leader deletes keys. Without it no key expires; `Replica` then uses the system's clock.
   package var wallClock: (@Sendable () -> KeyDeadline)?
+  package var expiry = ExpiryRules()
   /// Counters that outlive the replica; `nil` for new ones.
   package var counters: ReplicaCounters?
   /// Called on the apply thread at each snapshot mark, with the reason if this replica cannot take a snapshot.

@@ -72,6 +72,9 @@ package final class ReplicaStatus: Sendable {
 
   package var raft: RaftCore.Status { content.withLock { $0.raft } }
 
+  /// Who counts in majorities.
+  var voting: Members { content.withLock { $0.voting } }
+
   /// How far this directory has promised to keep the log.
   package var promise: Promise { content.withLock { $0.promise } }
 

@@ -37,10 +37,10 @@ final class ExpiryWorker {
 
   let overdue = OverdueKeys()
   private let store: StateStore
-  private let wallClock: (@Sendable () -> KeyDeadline)?
   private let status: ReplicaStatus
   private let logger: Logger
   private let mailbox: Mailbox<Content>
+  private var gate: ExpiryGate
   private var queues: [KeyspaceName: Queue] = [:]
   /// The names of `queues`, the one that has waited longest first.
   private var turns: Deque<KeyspaceName> = []
@@ -49,10 +49,10 @@ final class ExpiryWorker {
   private var lastReading: (time: KeyDeadline, at: Duration)?
 
   init(
-    store: StateStore, wallClock: (@Sendable () -> KeyDeadline)?, status: ReplicaStatus, logger: Logger,
+    store: StateStore, gate: ExpiryGate, status: ReplicaStatus, logger: Logger,
     call: @escaping @Sendable () -> Void
   ) {
-    (self.store, self.wallClock, self.status, self.logger) = (store, wallClock, status, logger)
+    (self.store, self.gate, self.status, self.logger) = (store, gate, status, logger)
     mailbox = Mailbox(Content(), call: call)
     for name in store.keyspaces.compactMap(\.name.deadlinesOwner) { addQueue(name) }
   }
@@ -66,12 +66,15 @@ final class ExpiryWorker {
 
   func step(now: Duration, on replica: SteppedReplica) -> Step {
     guard receive(now: now) else { return .ended }
-    guard let wallClock, !queues.isEmpty else {
+    guard !queues.isEmpty, let (own, verdict) = replica.clocks.read(now: now) else {
       lastReading = nil
+      gate.suspend()
       return idle(until: nil, wakingAt: .latest)
     }
-    let time = wallClock()
-    noteJump(to: time, now: now)
+    noteJump(to: own, now: now)
+    gate.update(verdict, on: replica, now: now)
+    // Without a confirmed time the gate is closed, and the searches serve only the reports.
+    let time = verdict.passed ?? own
     var wake = now + Self.longestSleep
     if inFlight == nil {
       let paced = max(now, lastProposal.map { $0 + ExpiryPace.shortestRound } ?? now)
@@ -126,7 +129,7 @@ final class ExpiryWorker {
         turns.removeAll { $0 == name }
         return overdue.set(nil, of: name)
       }
-      let deletes = replica.leads && view.controls.letsKeysExpire(in: name)
+      let deletes = gate.isOpen && view.controls.letsKeysExpire(in: name)
       let limit = deletes ? ExpiryPace.keys(after: lastProposal.map { now - $0 } ?? .seconds(1)) : 1
       let horizon = queue.cursor.horizon(at: time)
       let head = try view.expiries(in: index, from: queue.cursor.floor, before: horizon, limit: limit)
@@ -143,6 +146,7 @@ final class ExpiryWorker {
         due = try queue.sweep.next(
           in: index, of: view, from: queue.cursor.floor, at: time, limit: limit, under: migration)
       }
+      if deletes { due = try gate.admit(due, at: time, controls: view.controls, on: replica, now: now) }
       if due.isEmpty {
         queue.pausedUntil = now + ExpiryPace.tick
       } else if deletes {
@@ -187,11 +191,9 @@ final class ExpiryWorker {
     let jump = (time - last.time) - (now - last.at)
     guard max(jump, .zero - jump) >= Self.notableJump else { return }
     let (direction, effect) = jump > .zero ? ("forward", "sooner") : ("back", "later")
+    let consequence = status.voting.allVoters.count > 1 ? "" : ": keys expire that much \(effect)"
     logger.warning(
-      """
-      the system clock jumped \(direction) by \(abs(jump.components.seconds)) s to \(time): while this member \
-      leads, keys expire that much \(effect)
-      """)
+      "the system clock jumped \(direction) by \(abs(jump.components.seconds)) s to \(time)\(consequence)")
   }
 }
 

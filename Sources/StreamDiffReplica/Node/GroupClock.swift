@@ -17,6 +17,9 @@ final class GroupClock: Sendable {
 
   var isRunning: Bool { origin.withLock { $0 != nil } }
 
+  /// When this replica began to lead; `nil` if it does not.
+  var runningSince: Duration? { origin.withLock { $0?.instant } }
+
   /// - Parameter now: time since the fixed instant that all calls share.
   func start(from time: LogTime, at now: Duration) {
     origin.withLock { $0 = Origin(time: time, instant: now) }

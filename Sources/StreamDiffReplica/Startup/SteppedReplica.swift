@@ -64,6 +64,7 @@ package final class SteppedReplica: @unchecked Sendable {  // each part is used 
   package var changes: ChangeFeed { apply.changes }
   package var versionProgress: AsyncCondition<VersionProgress> { versions.progress }
   package var overdueKeys: OverdueKeys { expiry.overdue }
+  package let clocks: ClockMonitor
   private let applying: ApplyQueue
   private let clock: GroupClock
   private let unapplied: UnappliedChanges
@@ -148,9 +149,11 @@ package final class SteppedReplica: @unchecked Sendable {  // each part is used 
       store: store, trees: trees, clock: clock, status: status, stepSize: limits.versionStep, logger: logger
     ) { call(.sessions) }
     self.versions = versions
-    expiry = ExpiryWorker(store: store, wallClock: configuration.wallClock, status: status, logger: logger) {
-      call(.sessions)
-    }
+    clocks = ClockMonitor(
+      wallClock: configuration.wallClock, tolerance: configuration.expiry.clockTolerance, status: status,
+      logger: logger)
+    let gate = ExpiryGate(rules: configuration.expiry, timers: configuration.timers, logger: logger)
+    expiry = ExpiryWorker(store: store, gate: gate, status: status, logger: logger) { call(.sessions) }
     self.links = links
     hasPeers = links != nil
     rootNews = RootNews { call(.roots) }
@@ -278,9 +281,23 @@ package final class SteppedReplica: @unchecked Sendable {  // each part is used 
     guard let refusal = refusalOfData(now: now) else { return }
     switch command.spaceDemand {
     case .upkeep: return
-    case .deletion where disk.accepted >= .deletion && status.outlook(now: now).takesDeletions: return
+    case .deletion where command.isRefresh ? takesRefreshes(now) : takesDeletions(now): return
     case .deletion, .replication, .newData: throw refusal
     }
+  }
+
+  private func takesDeletions(_ now: Duration) -> Bool {
+    disk.accepted >= .deletion && status.outlook(now: now).takesDeletions
+  }
+
+  /// A full member of an earlier release would refuse a refresh, and with it the deletions behind it.
+  private func takesRefreshes(_ now: Duration) -> Bool {
+    takesDeletions(now) && Self.allRead(Command.kindOfRefreshes, links)
+  }
+
+  /// Why the group cannot even change a key's deadline; `nil` if it can.
+  func refusalOfRefreshes(now: Duration) -> ReplicaError? {
+    refusalOfData(now: now).flatMap { takesRefreshes(now) ? nil : $0 }
   }
 
   /// Why the group cannot commit a feature level, naming the members to upgrade; `nil` if it can.
@@ -389,6 +406,7 @@ package final class SteppedReplica: @unchecked Sendable {  // each part is used 
   package func groupTime(at now: Duration) -> LogTime? { clock.time(at: now) }
   /// Whether there is a group time.
   package var leads: Bool { clock.isRunning }
+  var leadingSince: Duration? { clock.runningSince }
 
   /// `completion` gets a view in which the tree of a keyspace is up to date, or all trees for `nil`. Its index is at or
   /// after everything that was acknowledged before the call.

@@ -20,6 +20,7 @@ enum MethodRoles {
     "/streamdiff.v1.KeyValue/Put": keyed(.writer) { try PutRequest(decoding: $0).keyspace },
     "/streamdiff.v1.KeyValue/PutExpiring": keyed(.writer) { try PutRequest(decoding: $0).keyspace },
     "/streamdiff.v1.KeyValue/Expire": keyed(.writer) { try ExpireRequest(decoding: $0).keyspace },
+    "/streamdiff.v1.KeyValue/ExpireIf": keyed(.writer) { try ExpireIfRequest(decoding: $0).expire.keyspace },
     "/streamdiff.v1.KeyValue/Delete": keyed(.writer) { try DeleteRequest(decoding: $0).keyspace },
     "/streamdiff.v1.StreamDiff/Sync": .byOpening(permissions(forSync:)),
 

@@ -11,7 +11,7 @@ extension MigratingKeyspace {
   func mayBeDue(_ key: [UInt8]) -> Bool {
     switch try? replica.get(key, in: name.deadlines, blocking: false) {
     case .absent: false
-    case .found(let bytes, _): KeyDeadline(bytes: bytes).map { $0 <= .now } ?? false
+    case .found(let bytes, _): KeyDeadline(bytes: bytes).map { $0 <= replica.expiryTime } ?? false
     case .wouldBlock, nil: true
     }
   }
@@ -20,7 +20,7 @@ extension MigratingKeyspace {
   func expireIfDue(_ key: [UInt8]) async throws -> Bool {
     guard record?.plan.movesDeadlines == true, mayBeDue(key) else { return true }
     let deadline = try await environment.pool.run { try replica.view().deadline(of: key, in: name) }
-    guard let deadline, deadline <= .now else { return true }
+    guard let deadline, deadline <= replica.expiryTime else { return true }
     let operations = try EncodedOperations([Operation(expiring: key, at: deadline)])
     let batch = OperationBatch(keyspace: name, kind: .plain, operations: operations)
     return try await replica.propose(.operations(batch)).outcome != .refused(.migrating(name))
@@ -30,7 +30,7 @@ extension MigratingKeyspace {
   func liveRecord(of key: [UInt8]) async throws -> StoreRecord {
     _ = try? await expireIfDue(key)
     let found = try await record(of: key)
-    let isDue = record?.plan.movesDeadlines == true && found.deadline.map { $0 <= .now } == true
+    let isDue = record?.plan.movesDeadlines == true && found.deadline.isDue(at: replica.expiryTime)
     return isDue ? StoreRecord(key: key, content: .absent) : found
   }
 }

@@ -28,7 +28,7 @@ extension MirrorHost {
   /// How many keys have a deadline that has passed.
   func dueKeys(of keyspace: KeyspaceName, in view: StateView) async throws -> Int {
     guard let index = view.deadlineIndex(of: keyspace) else { return 0 }
-    let end = KeyDeadline.now + .milliseconds(1)
+    let end = replica.expiryTime + .milliseconds(1)
     var count = 0
     var floor: [UInt8] = []
     while true {
@@ -49,25 +49,9 @@ extension MirrorHost {
     guard replica.store.drops.refusal(ofPushTo: keyspace, since: index) == nil,
       !replica.store.isVersioned(keyspace)
     else { return false }
-    var next = index + 1
-    while next <= last {
-      let answer = await withCheckedContinuation { continuation in
-        replica.watches.history.locate(next...last) { continuation.resume(returning: $0) }
-      }
-      guard case .sections(let sections) = answer else { return false }
-      for section in sections {
-        try Task.checkCancellation()
-        let isWritten = try await pool.run {
-          // A segment that was reused since fails its checksums.
-          guard let entries = try? LogSectionReader().read(section) else { return true }
-          return try entries.contains {
-            try $0.index <= last && Command(decoding: $0.payload).writes(to: keyspace)
-          }
-        }
-        guard !isWritten else { return false }
-        next = section.end
-      }
+    let search: LogSearch<Bool> = try await replica.searchLog(after: index, through: last, on: pool) {
+      $0.writes(to: keyspace) ? true : nil
     }
-    return true
+    return if case .absent = search { true } else { false }
   }
 }

@@ -122,6 +122,9 @@ final class GroupPeers: Sendable {
       newestKind: { self.state.withLock { $0.roster.newestKind } },
       delivered: { self.replica?.delivered(to: $0) }, changed: { self.follow($0) })
     handlers.memberKind = { node in self.state.withLock { $0.roster.newestKind(of: node) } }
+    handlers.heardClock = { time, member in
+      if let replica = self.replica { replica.clocks.heard(time, from: member, now: replica.now) }
+    }
     handlers.patches = patches
     handlers.storedEntries = { name in
       try self.replica.flatMap { StoredEntries(try $0.view().stored, keyspace: name) }

@@ -221,7 +221,9 @@ extension PeerNetwork {
         handlers.patches.expire()
       case .probe(let number): link.queue.add(PeerQueue.Element(message: .probeEcho(number)))
       case .probeEcho(let number): link.probes.withLock { $0.meter.echoed(number, now: now) }
-      case .weight(let report): link.probes.withLock { $0.received(report, now: now) }
+      case .weight(let report):
+        link.probes.withLock { $0.received(report, now: now) }
+        if link.isMember, let time = report.clock { handlers.heardClock(time, sender) }
       case .root(let root): if link.isMember { handlers.found(root, sender) }
       case .raft(let message):
         if case .heartbeat(let heartbeat) = message { answer(heartbeat, from: sender) }

@@ -25,6 +25,8 @@ public struct PeerHandlers: Sendable {
   public var changed: @Sendable (GroupMembers) -> Void
   /// The newest kind of log entry that one member can read.
   var memberKind: @Sendable (NodeID) -> UInt8 = { _ in Command.newestKind }
+  /// Takes a member's time of day.
+  var heardClock: @Sendable (KeyDeadline, _ of: NodeID) -> Void = { _, _ in }
   /// The traces to send with these entries.
   var traces: @Sendable ([LogEntry]) -> [EntryTrace] = { _ in [] }
   var patches = MemberPatches()

@@ -123,7 +123,9 @@ final class ZoneMonitor: Sendable {
     let own = updateWeight(among: Members(group), links, now: now)
     let table = table(of: replica)
     let raft = replica.raft
-    let able = Set(replica.peers.filter { $0.isVoter && $0.condition(now: now) == .follower }.map(\.id))
+    var able = Set(replica.peers.filter { $0.isVoter && $0.condition(now: now) == .follower }.map(\.id))
+    // A member with a wrong clock would hand leadership back.
+    if replica.hasHadDeadlines { able.subtract(replica.clockVerdict?.outvoted ?? []) }
     let ownStores = state.withLock { $0.stores }
     let stores = reportedStores.merging([raft.id: ownStores]) { $1 }
     let successor = state.withLock { state in

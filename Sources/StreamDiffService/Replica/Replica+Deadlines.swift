@@ -2,6 +2,8 @@ import StreamDiffCore
 import StreamDiffStorage
 
 extension Replica {
+  var hasHadDeadlines: Bool { store.keyspaces.contains { $0.name.deadlinesOwner != nil } }
+
   /// Reads a value together with its deadline from memory. Unlike a view, this waits for no commit.
   /// - Returns: `nil` if the caller needs a view: the disk must be read, or a commit has interfered.
   func cachedEntry(_ key: [UInt8], in name: KeyspaceName) throws -> (

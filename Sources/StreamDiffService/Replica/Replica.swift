@@ -38,6 +38,7 @@ public final class Replica: Sendable {
   private var status: ReplicaStatus { parts.status }
   var versionProgress: AsyncCondition<VersionProgress> { parts.versionProgress }
   var overdueKeys: OverdueKeys { parts.overdueKeys }
+  var clocks: ClockMonitor { parts.clocks }
   var traces: EntryTraces? { status.traces }
 
   /// Opens the directory, or creates one, and begins to replay what the log has beyond the state: `waitForLeader` returns
@@ -301,6 +302,8 @@ public final class Replica: Sendable {
   ) {
     parts.transferLeadership(to: target, completion: completion)
   }
+
+  func yieldIfOutvoted(_ verdict: ClockVerdict) { parts.yieldIfOutvoted(verdict, now: now) }
 
   var lastTransfer: TransferTimes? { status.lastTransfer }
 

@@ -5,7 +5,12 @@ import Synchronization
 
 extension ZoneMonitor {
   func report(on replica: Replica, to report: inout StatusReport) {
-    if replica.store.keyspaces.contains(where: { $0.name.deadlinesOwner != nil }) {
+    if replica.hasHadDeadlines {
+      if replica.raft.role == .leader,
+        let alarm = replica.clockVerdict?.standing.alarm(ofLeader: replica.raft.id)
+      {
+        report.alarm(alarm)
+      }
       compareClocks(to: &report)
     }
     let table = table(of: replica)
@@ -40,7 +45,7 @@ extension ZoneMonitor {
         .warning,
         "the clock of node \(link.key.node.rawValue) is \(Int(skew.seconds.rounded())) s "
           + "\(ahead > behind ? "ahead of" : "behind") that of node \(network.node.rawValue)",
-        remedy: "Synchronize the clocks. A leader whose clock is ahead deletes keys before their deadlines.")
+        remedy: "Synchronize the clocks. Keys expire on time only while a majority of them agrees.")
     }
   }
 }

@@ -9,8 +9,8 @@ extension StreamDiffClient {
   public struct DeadlineChange: Sendable {
     /// The log index that applied it.
     public let index: LogIndex
-    /// When the key expires. If the write had to be sent again, this is its deadline at the time of the answer, so it
-    /// is `nil` if the key has gone meanwhile.
+    /// When the key expires. If the write had to be sent again, this deadline may have passed, and it is `nil` if the
+    /// leader no longer knows it.
     public let deadline: KeyDeadline?
   }
 
@@ -44,6 +44,28 @@ extension StreamDiffClient {
     _ key: [UInt8], after ttl: Duration?, in keyspace: KeyspaceName = .default
   ) async throws(ClientFailure) -> DeadlineChange? {
     try await expiry(of: key, after: ttl, in: keyspace).change
+  }
+
+  /// Changes a key's deadline only if the key still holds `value`, as the owner of a lock does to keep it.
+  /// - Parameter ttl: `nil` for a key that never expires.
+  /// - Throws: a failure with the reason `.conflict` if the key is absent or holds something else, and `.refused` if the
+  ///   leader runs release 0.3.0; otherwise as `put` does.
+  @discardableResult
+  public func expire(
+    _ key: [UInt8], after ttl: Duration?, ifValue value: [UInt8], in keyspace: KeyspaceName = .default
+  ) async throws(ClientFailure) -> DeadlineChange {
+    let ttl = try ttl.map(Self.checked)
+    var hash = SHA256()
+    let expected = EntryDigest.of(key: key, value: value, using: &hash)
+    let response: ExpireResponse = try await write(
+      "KeyValue/ExpireIf", isConditional: true, feature: "expire --if-value"
+    ) { id in
+      ExpireIfRequest(
+        ExpireRequest(
+          keyspace: keyspace.description, key: key, ttl: ttl, session: id.session, ordinal: id.ordinal),
+        expected: expected)
+    }
+    return DeadlineChange(index: response.index, deadline: response.deadline)
   }
 
   /// Changes a key's deadline, and also tells whether the keyspace does not exist.

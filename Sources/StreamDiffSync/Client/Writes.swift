@@ -65,13 +65,24 @@ extension StreamDiffClient {
     try await deletion(of: key, in: keyspace).index
   }
 
-  /// Deletes a key, and also tells whether the server has reported that the keyspace does not exist.
-  package func deletion(of key: [UInt8], in keyspace: KeyspaceName) async throws(ClientFailure)
-    -> (index: LogIndex, lacksKeyspace: Bool)
+  /// Deletes a key only if it still holds `value`, as the owner of a lock does to release it.
+  /// - Throws: a failure with the reason `.conflict` if the key is absent or holds something else; otherwise as `put` does.
+  @discardableResult
+  public func delete(_ key: [UInt8], ifValue value: [UInt8], in keyspace: KeyspaceName = .default)
+    async throws(ClientFailure) -> LogIndex
   {
-    let response: DeleteResponse = try await write("KeyValue/Delete") { id in
+    try await deletion(of: key, expecting: Self.expectation(of: key, holding: value), in: keyspace).index
+  }
+
+  /// Deletes a key, and also tells whether the server has reported that the keyspace does not exist.
+  package func deletion(of key: [UInt8], expecting expectation: Expectation = .any, in keyspace: KeyspaceName)
+    async throws(ClientFailure) -> (index: LogIndex, lacksKeyspace: Bool)
+  {
+    let response: DeleteResponse = try await write("KeyValue/Delete", isConditional: expectation != .any) {
+      id in
       DeleteRequest(
-        keyspace: keyspace.description, key: key, session: id.session, ordinal: id.ordinal)
+        keyspace: keyspace.description, key: key, expectation: expectation, session: id.session,
+        ordinal: id.ordinal)
     }
     return (response.index, response.lacksKeyspace)
   }

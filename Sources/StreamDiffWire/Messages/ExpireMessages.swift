@@ -25,25 +25,60 @@ package struct ExpireRequest: WireMessage {
 
   package init(decoding bytes: ByteBuffer) throws(WireError) {
     self = try ProtoCoding.decode(bytes, streamdiff__v1__expire_request__unpack) {
+      message throws(WireError) in try Self(message)
+    }
+  }
+
+  fileprivate init(_ message: Streamdiff__V1__ExpireRequest) throws(WireError) {
+    guard (message.ttl_ms != 0) != (message.never != 0) else {
+      throw WireError(.malformed, "set either ttl_ms, to at least 1, or never")
+    }
+    self.init(
+      keyspace: try ProtoCoding.string(message.keyspace, "keyspace"), key: [UInt8](message.key),
+      ttl: try ProtoCoding.ttl(message.ttl_ms), session: try ProtoCoding.session(message.session),
+      ordinal: try ProtoCoding.ordinal(message.ordinal, "ordinal"))
+  }
+
+  package func encode(into buffer: inout ByteBuffer) {
+    ProtoCoding.encode(
+      into: &buffer, Streamdiff__V1__ExpireRequest(), streamdiff__v1__expire_request__init, fill)
+  }
+
+  fileprivate func fill(_ message: inout Streamdiff__V1__ExpireRequest, _ arena: inout MessageArena) {
+    message.keyspace = arena.string(keyspace)
+    message.key = arena.bytes(key)
+    message.ttl_ms = ttl?.milliseconds ?? 0
+    message.never = ttl == nil ? 1 : 0
+    message.session = arena.bytes(session?.bytes ?? [])
+    message.ordinal = ordinal.rawValue
+  }
+}
+
+/// Changes a key's deadline if the key has an entry with this digest.
+package struct ExpireIfRequest: WireMessage {
+  package var expire: ExpireRequest
+  package var expected: Digest
+
+  package init(_ expire: ExpireRequest, expected: Digest) {
+    self.expire = expire
+    self.expected = expected
+  }
+
+  package init(decoding bytes: ByteBuffer) throws(WireError) {
+    self = try ProtoCoding.decode(bytes, streamdiff__v1__expire_if_request__unpack) {
       message throws(WireError) in
-      guard (message.ttl_ms != 0) != (message.never != 0) else {
-        throw WireError(.malformed, "set either ttl_ms, to at least 1, or never")
-      }
-      return Self(
-        keyspace: try ProtoCoding.string(message.keyspace, "keyspace"), key: [UInt8](message.key),
-        ttl: try ProtoCoding.ttl(message.ttl_ms), session: try ProtoCoding.session(message.session),
-        ordinal: try ProtoCoding.ordinal(message.ordinal, "ordinal"))
+      guard let expire = message.expire, let expected = try ProtoCoding.digest(message.expected, "expected")
+      else { throw WireError(.malformed, "set both expire and expected") }
+      return Self(try ExpireRequest(expire.pointee), expected: expected)
     }
   }
 
   package func encode(into buffer: inout ByteBuffer) {
-    ProtoCoding.encode(into: &buffer, Streamdiff__V1__ExpireRequest(), streamdiff__v1__expire_request__init) {
-      $0.keyspace = $1.string(keyspace)
-      $0.key = $1.bytes(key)
-      $0.ttl_ms = ttl?.milliseconds ?? 0
-      $0.never = ttl == nil ? 1 : 0
-      $0.session = $1.bytes(session?.bytes ?? [])
-      $0.ordinal = ordinal.rawValue
+    ProtoCoding.encode(
+      into: &buffer, Streamdiff__V1__ExpireIfRequest(), streamdiff__v1__expire_if_request__init
+    ) {
+      $0.expire = $1.message(streamdiff__v1__expire_request__init, expire.fill)
+      $0.expected = $1.bytes(expected.bytes)
     }
   }
 }

@@ -4,6 +4,7 @@ from pathlib import Path
 
 import grpc
 
+from expiring_keys import deadlines, put_key, wait_for_deadlines
 from retries import eventually
 from streamdiff_grpc import stubs
 from streamdiff_tools import BINARY, Server, require, run, run_json
@@ -44,3 +45,22 @@ def check_group(work: Path, old: Path) -> None:
                 require("upgrade" in str(call.details()), f"a forwarded put with a TTL got {call.code()}")
             found = run_json("get", "key", server=group)
             require(found["value"] == "before" and "deadline" not in found, f"a refused command wrote {found}")
+
+
+def check_locks(work: Path, old: Path) -> None:
+    """Members of 0.3.0 apply conditional refreshes and the count of held keys, and their leader refuses the condition."""
+    with mixed_group(work, [old, BINARY, old]) as group:
+        eventually("put", "lock", "value", "--ttl", "1h", server=group)
+        eventually("transfer-leader", 1, server=group)
+        before = deadlines(group)
+        refusal = run("expire", "lock", "2h", "--if-value", "other", server=group, codes=(5,)).stderr
+        require("upgrade" in refusal and deadlines(group) == before, f"an unclear refusal: {refusal}")
+        eventually("transfer-leader", 2, server=group)
+        put_key(group, "brief", "1ms")
+        refreshed = run_json("expire", "lock", "2h", "--if-value", "value", server=group)["deadline_ms"]
+        for member in group.replicas:
+            wait_for_deadlines(member, {"lock": refreshed}, "--consistency", "local")
+        eventually("transfer-leader", 3, server=group)
+        run("delete", "lock", "--if-value", "other", server=group, codes=(5,))
+        run("delete", "lock", "--if-value", "value", server=group)
+        run("verify", "--group", server=group)

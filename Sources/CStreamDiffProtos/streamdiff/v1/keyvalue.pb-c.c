@@ -232,6 +232,51 @@ void   streamdiff__v1__expire_request__free_unpacked
   assert(message->base.descriptor == &streamdiff__v1__expire_request__descriptor);
   protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
 }
+void   streamdiff__v1__expire_if_request__init
+                     (Streamdiff__V1__ExpireIfRequest         *message)
+{
+  static const Streamdiff__V1__ExpireIfRequest init_value = STREAMDIFF__V1__EXPIRE_IF_REQUEST__INIT;
+  *message = init_value;
+}
+size_t streamdiff__v1__expire_if_request__get_packed_size
+                     (const Streamdiff__V1__ExpireIfRequest *message)
+{
+  assert(message->base.descriptor == &streamdiff__v1__expire_if_request__descriptor);
+  return protobuf_c_message_get_packed_size ((const ProtobufCMessage*)(message));
+}
+size_t streamdiff__v1__expire_if_request__pack
+                     (const Streamdiff__V1__ExpireIfRequest *message,
+                      uint8_t       *out)
+{
+  assert(message->base.descriptor == &streamdiff__v1__expire_if_request__descriptor);
+  return protobuf_c_message_pack ((const ProtobufCMessage*)message, out);
+}
+size_t streamdiff__v1__expire_if_request__pack_to_buffer
+                     (const Streamdiff__V1__ExpireIfRequest *message,
+                      ProtobufCBuffer *buffer)
+{
+  assert(message->base.descriptor == &streamdiff__v1__expire_if_request__descriptor);
+  return protobuf_c_message_pack_to_buffer ((const ProtobufCMessage*)message, buffer);
+}
+Streamdiff__V1__ExpireIfRequest *
+       streamdiff__v1__expire_if_request__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data)
+{
+  return (Streamdiff__V1__ExpireIfRequest *)
+     protobuf_c_message_unpack (&streamdiff__v1__expire_if_request__descriptor,
+                                allocator, len, data);
+}
+void   streamdiff__v1__expire_if_request__free_unpacked
+                     (Streamdiff__V1__ExpireIfRequest *message,
+                      ProtobufCAllocator *allocator)
+{
+  if(!message)
+    return;
+  assert(message->base.descriptor == &streamdiff__v1__expire_if_request__descriptor);
+  protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
+}
 void   streamdiff__v1__expire_response__init
                      (Streamdiff__V1__ExpireResponse         *message)
 {
@@ -1102,6 +1147,57 @@ const ProtobufCMessageDescriptor streamdiff__v1__expire_request__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__expire_request__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
+static const ProtobufCFieldDescriptor streamdiff__v1__expire_if_request__field_descriptors[2] =
+{
+  {
+    "expire",
+    1,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_MESSAGE,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__ExpireIfRequest, expire),
+    &streamdiff__v1__expire_request__descriptor,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "expected",
+    2,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BYTES,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__ExpireIfRequest, expected),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+};
+static const unsigned streamdiff__v1__expire_if_request__field_indices_by_name[] = {
+  1,   /* field[1] = expected */
+  0,   /* field[0] = expire */
+};
+static const ProtobufCIntRange streamdiff__v1__expire_if_request__number_ranges[1 + 1] =
+{
+  { 1, 0 },
+  { 0, 2 }
+};
+const ProtobufCMessageDescriptor streamdiff__v1__expire_if_request__descriptor =
+{
+  PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.ExpireIfRequest",
+  "ExpireIfRequest",
+  "Streamdiff__V1__ExpireIfRequest",
+  "streamdiff.v1",
+  sizeof(Streamdiff__V1__ExpireIfRequest),
+  2,
+  streamdiff__v1__expire_if_request__field_descriptors,
+  streamdiff__v1__expire_if_request__field_indices_by_name,
+  1,  streamdiff__v1__expire_if_request__number_ranges,
+  (ProtobufCMessageInit) streamdiff__v1__expire_if_request__init,
+  NULL,NULL,NULL    /* reserved[123] */
+};
 static const ProtobufCFieldDescriptor streamdiff__v1__expire_response__field_descriptors[4] =
 {
   {
@@ -1926,24 +2022,26 @@ const ProtobufCMessageDescriptor streamdiff__v1__watch_event__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__watch_event__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCMethodDescriptor streamdiff__v1__key_value__method_descriptors[7] =
+static const ProtobufCMethodDescriptor streamdiff__v1__key_value__method_descriptors[8] =
 {
   { "Get", &streamdiff__v1__get_request__descriptor, &streamdiff__v1__get_response__descriptor },
   { "Put", &streamdiff__v1__put_request__descriptor, &streamdiff__v1__put_response__descriptor },
   { "PutExpiring", &streamdiff__v1__put_request__descriptor, &streamdiff__v1__put_response__descriptor },
   { "Expire", &streamdiff__v1__expire_request__descriptor, &streamdiff__v1__expire_response__descriptor },
+  { "ExpireIf", &streamdiff__v1__expire_if_request__descriptor, &streamdiff__v1__expire_response__descriptor },
   { "Delete", &streamdiff__v1__delete_request__descriptor, &streamdiff__v1__delete_response__descriptor },
   { "Scan", &streamdiff__v1__scan_request__descriptor, &streamdiff__v1__scan_response__descriptor },
   { "Watch", &streamdiff__v1__watch_request__descriptor, &streamdiff__v1__watch_response__descriptor },
 };
 const unsigned streamdiff__v1__key_value__method_indices_by_name[] = {
-  4,        /* Delete */
+  5,        /* Delete */
   3,        /* Expire */
+  4,        /* ExpireIf */
   0,        /* Get */
   1,        /* Put */
   2,        /* PutExpiring */
-  5,        /* Scan */
-  6         /* Watch */
+  6,        /* Scan */
+  7         /* Watch */
 };
 const ProtobufCServiceDescriptor streamdiff__v1__key_value__descriptor =
 {
@@ -1952,7 +2050,7 @@ const ProtobufCServiceDescriptor streamdiff__v1__key_value__descriptor =
   "KeyValue",
   "Streamdiff__V1__KeyValue",
   "streamdiff.v1",
-  7,
+  8,
   streamdiff__v1__key_value__method_descriptors,
   streamdiff__v1__key_value__method_indices_by_name
 };
@@ -1988,13 +2086,21 @@ void streamdiff__v1__key_value__expire(ProtobufCService *service,
   assert(service->descriptor == &streamdiff__v1__key_value__descriptor);
   service->invoke(service, 3, (const ProtobufCMessage *) input, (ProtobufCClosure) closure, closure_data);
 }
+void streamdiff__v1__key_value__expire_if(ProtobufCService *service,
+                                          const Streamdiff__V1__ExpireIfRequest *input,
+                                          Streamdiff__V1__ExpireResponse_Closure closure,
+                                          void *closure_data)
+{
+  assert(service->descriptor == &streamdiff__v1__key_value__descriptor);
+  service->invoke(service, 4, (const ProtobufCMessage *) input, (ProtobufCClosure) closure, closure_data);
+}
 void streamdiff__v1__key_value__delete(ProtobufCService *service,
                                        const Streamdiff__V1__DeleteRequest *input,
                                        Streamdiff__V1__DeleteResponse_Closure closure,
                                        void *closure_data)
 {
   assert(service->descriptor == &streamdiff__v1__key_value__descriptor);
-  service->invoke(service, 4, (const ProtobufCMessage *) input, (ProtobufCClosure) closure, closure_data);
+  service->invoke(service, 5, (const ProtobufCMessage *) input, (ProtobufCClosure) closure, closure_data);
 }
 void streamdiff__v1__key_value__scan(ProtobufCService *service,
                                      const Streamdiff__V1__ScanRequest *input,
@@ -2002,7 +2108,7 @@ void streamdiff__v1__key_value__scan(ProtobufCService *service,
                                      void *closure_data)
 {
   assert(service->descriptor == &streamdiff__v1__key_value__descriptor);
-  service->invoke(service, 5, (const ProtobufCMessage *) input, (ProtobufCClosure) closure, closure_data);
+  service->invoke(service, 6, (const ProtobufCMessage *) input, (ProtobufCClosure) closure, closure_data);
 }
 void streamdiff__v1__key_value__watch(ProtobufCService *service,
                                       const Streamdiff__V1__WatchRequest *input,
@@ -2010,7 +2116,7 @@ void streamdiff__v1__key_value__watch(ProtobufCService *service,
                                       void *closure_data)
 {
   assert(service->descriptor == &streamdiff__v1__key_value__descriptor);
-  service->invoke(service, 6, (const ProtobufCMessage *) input, (ProtobufCClosure) closure, closure_data);
+  service->invoke(service, 7, (const ProtobufCMessage *) input, (ProtobufCClosure) closure, closure_data);
 }
 void streamdiff__v1__key_value__init (Streamdiff__V1__KeyValue_Service *service,
                                       Streamdiff__V1__KeyValue_ServiceDestroy destroy)

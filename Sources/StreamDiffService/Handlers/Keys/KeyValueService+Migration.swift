@@ -43,13 +43,23 @@ extension KeyValueService {
     throw GRPCStatus(.failedPrecondition, reason)
   }
 
-  /// The key's deadline at its owner. The group's copy of a store may lag.
-  func currentDeadline(of key: [UInt8], in name: KeyspaceName, _ call: UnaryCall) async throws -> KeyDeadline?
-  {
-    if let migrations, migrations.record(of: name)?.owner == .store {
-      return try await migrations.get(key, in: name, deadline: call.deadline).deadline
+  func isOwnedByStore(_ name: KeyspaceName) -> Bool { migrations?.record(of: name)?.owner == .store }
+
+  /// The key's value and deadline at its owner. The group's copy of a store may lag.
+  /// - Throws: also if the keyspace cannot have deadlines.
+  func currentEntry(of key: [UInt8], in name: KeyspaceName, _ call: UnaryCall) async throws -> (
+    value: [UInt8]?, deadline: KeyDeadline?
+  ) {
+    try await replica.waitUntilCurrent()
+    if let migrations, migrations.record(of: name) != nil {
+      return try await migrations.get(key, in: name, deadline: call.deadline)
     }
-    return try await pool.run { [replica] in try replica.view().deadline(of: key, in: name) }
+    return try await pool.run { [replica] in
+      let view = try replica.view()
+      if let refusal = view.refusal(ofDeadlinesIn: name) { throw SyncProtocolError(refusal) }
+      let value = try view.keyspace(named: name).flatMap { try view.get(key, in: $0) }
+      return (value, try view.deadline(of: key, in: name))
+    }
   }
 
   /// - Parameter outcome: what the group made of the write; `nil` before it is proposed.

@@ -20,6 +20,7 @@ public final class KeyValueService: Sendable {
   let forwarding: LeaderForwarding?
   let reads: ReadGate
   let migrations: MigrationRouter?
+  let forwardedDeadlines = ForwardedDeadlines()
   private let snapshots: SnapshotKeeper?
 
   public convenience init(replica: Replica, pool: ReadPool, counters: ServiceCounters, governor: SendGovernor)
@@ -51,6 +52,7 @@ public final class KeyValueService: Sendable {
       "/\(Self.name)/Put": .unary(put),
       "/\(Self.name)/PutExpiring": .unary(put),
       "/\(Self.name)/Expire": .unary(expire),
+      "/\(Self.name)/ExpireIf": .unary(expireIf),
       "/\(Self.name)/Delete": .unary(delete),
       "/\(Self.name)/Scan": .stream(scan),
     ])
@@ -176,6 +178,9 @@ public final class KeyValueService: Sendable {
   @Sendable private func put(_ call: UnaryCall) { whenLeading(call, "Put") { try $0.putNow($1) } }
   @Sendable private func delete(_ call: UnaryCall) { whenLeading(call, "Delete") { try $0.deleteNow($1) } }
   @Sendable private func expire(_ call: UnaryCall) { whenLeading(call, "Expire") { try $0.expireNow($1) } }
+  @Sendable private func expireIf(_ call: UnaryCall) {
+    whenLeading(call, "ExpireIf") { try $0.expireIfNow($1) }
+  }
 
   private func whenLeading(
     _ call: UnaryCall, _ method: String,
@@ -216,14 +221,16 @@ public final class KeyValueService: Sendable {
     let operation = Operation(key: request.key, expectation: request.expectation, change: .delete)
     try write(operation, to: target, call) { [self] result in
       var response = DeleteResponse(index: try Self.index(of: result, target.ordinal))
-      response.lacksKeyspace = lacks(target.keyspace)
+      response.lacksKeyspace = lacked(target.keyspace, at: response.index)
       counters.delete.add(1)
       call.respond(response.encode())
     }
   }
 
-  func lacks(_ keyspace: KeyspaceName) -> Bool {
+  /// Whether the keyspace is known not to have existed at an index.
+  func lacked(_ keyspace: KeyspaceName, at index: LogIndex) -> Bool {
     replica.store.keyspace(named: keyspace) == nil && migrations?.record(of: keyspace) == nil
+      && replica.store.drops.refusal(ofPushTo: keyspace, since: index) == nil
   }
 
   /// Proposes one operation as a log entry of its own.

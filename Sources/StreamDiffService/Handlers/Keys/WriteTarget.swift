@@ -9,6 +9,7 @@ struct WriteTarget: Sendable {
     case putExpiring = "PutExpiring"
     case delete = "Delete"
     case expire = "Expire"
+    case expireIf = "ExpireIf"
   }
 
   var keyspace: KeyspaceName

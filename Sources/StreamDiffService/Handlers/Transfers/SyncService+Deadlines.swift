@@ -27,6 +27,6 @@ extension SyncOptions {
   mutating func agreeOnDeadlines(with hello: Hello, expiringOn replica: Replica?) {
     carriesDeadlines = hello.carriesDeadlines
     expiresKeys = replica?.store.controls.letsKeysExpire(in: hello.governingKeyspace) ?? false
-    if let wallClock = replica?.configuration.wallClock { clock = wallClock }
+    if let replica { clock = { replica.expiryTime } }
   }
 }

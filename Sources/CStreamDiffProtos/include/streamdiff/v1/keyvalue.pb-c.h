@@ -21,6 +21,7 @@ typedef struct Streamdiff__V1__GetResponse Streamdiff__V1__GetResponse;
 typedef struct Streamdiff__V1__PutRequest Streamdiff__V1__PutRequest;
 typedef struct Streamdiff__V1__PutResponse Streamdiff__V1__PutResponse;
 typedef struct Streamdiff__V1__ExpireRequest Streamdiff__V1__ExpireRequest;
+typedef struct Streamdiff__V1__ExpireIfRequest Streamdiff__V1__ExpireIfRequest;
 typedef struct Streamdiff__V1__ExpireResponse Streamdiff__V1__ExpireResponse;
 typedef struct Streamdiff__V1__DeleteRequest Streamdiff__V1__DeleteRequest;
 typedef struct Streamdiff__V1__DeleteResponse Streamdiff__V1__DeleteResponse;
@@ -173,6 +174,20 @@ struct  Streamdiff__V1__ExpireRequest
 #define STREAMDIFF__V1__EXPIRE_REQUEST__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__expire_request__descriptor) \
     , (char *)protobuf_c_empty_string, {0,NULL}, 0, 0, {0,NULL}, 0 }
+
+
+struct  Streamdiff__V1__ExpireIfRequest
+{
+  ProtobufCMessage base;
+  Streamdiff__V1__ExpireRequest *expire;
+  /*
+   * the key's entry digest (32 bytes, GetResponse.digest)
+   */
+  ProtobufCBinaryData expected;
+};
+#define STREAMDIFF__V1__EXPIRE_IF_REQUEST__INIT \
+ { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__expire_if_request__descriptor) \
+    , NULL, {0,NULL} }
 
 
 struct  Streamdiff__V1__ExpireResponse
@@ -502,6 +517,25 @@ Streamdiff__V1__ExpireRequest *
 void   streamdiff__v1__expire_request__free_unpacked
                      (Streamdiff__V1__ExpireRequest *message,
                       ProtobufCAllocator *allocator);
+/* Streamdiff__V1__ExpireIfRequest methods */
+void   streamdiff__v1__expire_if_request__init
+                     (Streamdiff__V1__ExpireIfRequest         *message);
+size_t streamdiff__v1__expire_if_request__get_packed_size
+                     (const Streamdiff__V1__ExpireIfRequest   *message);
+size_t streamdiff__v1__expire_if_request__pack
+                     (const Streamdiff__V1__ExpireIfRequest   *message,
+                      uint8_t             *out);
+size_t streamdiff__v1__expire_if_request__pack_to_buffer
+                     (const Streamdiff__V1__ExpireIfRequest   *message,
+                      ProtobufCBuffer     *buffer);
+Streamdiff__V1__ExpireIfRequest *
+       streamdiff__v1__expire_if_request__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data);
+void   streamdiff__v1__expire_if_request__free_unpacked
+                     (Streamdiff__V1__ExpireIfRequest *message,
+                      ProtobufCAllocator *allocator);
 /* Streamdiff__V1__ExpireResponse methods */
 void   streamdiff__v1__expire_response__init
                      (Streamdiff__V1__ExpireResponse         *message);
@@ -690,6 +724,9 @@ typedef void (*Streamdiff__V1__PutResponse_Closure)
 typedef void (*Streamdiff__V1__ExpireRequest_Closure)
                  (const Streamdiff__V1__ExpireRequest *message,
                   void *closure_data);
+typedef void (*Streamdiff__V1__ExpireIfRequest_Closure)
+                 (const Streamdiff__V1__ExpireIfRequest *message,
+                  void *closure_data);
 typedef void (*Streamdiff__V1__ExpireResponse_Closure)
                  (const Streamdiff__V1__ExpireResponse *message,
                   void *closure_data);
@@ -740,6 +777,10 @@ struct Streamdiff__V1__KeyValue_Service
                  const Streamdiff__V1__ExpireRequest *input,
                  Streamdiff__V1__ExpireResponse_Closure closure,
                  void *closure_data);
+  void (*expire_if)(Streamdiff__V1__KeyValue_Service *service,
+                    const Streamdiff__V1__ExpireIfRequest *input,
+                    Streamdiff__V1__ExpireResponse_Closure closure,
+                    void *closure_data);
   void (*delete)(Streamdiff__V1__KeyValue_Service *service,
                  const Streamdiff__V1__DeleteRequest *input,
                  Streamdiff__V1__DeleteResponse_Closure closure,
@@ -764,6 +805,7 @@ void streamdiff__v1__key_value__init (Streamdiff__V1__KeyValue_Service *service,
       function_prefix__ ## put,\
       function_prefix__ ## put_expiring,\
       function_prefix__ ## expire,\
+      function_prefix__ ## expire_if,\
       function_prefix__ ## delete,\
       function_prefix__ ## scan,\
       function_prefix__ ## watch  }
@@ -783,6 +825,10 @@ void streamdiff__v1__key_value__expire(ProtobufCService *service,
                                        const Streamdiff__V1__ExpireRequest *input,
                                        Streamdiff__V1__ExpireResponse_Closure closure,
                                        void *closure_data);
+void streamdiff__v1__key_value__expire_if(ProtobufCService *service,
+                                          const Streamdiff__V1__ExpireIfRequest *input,
+                                          Streamdiff__V1__ExpireResponse_Closure closure,
+                                          void *closure_data);
 void streamdiff__v1__key_value__delete(ProtobufCService *service,
                                        const Streamdiff__V1__DeleteRequest *input,
                                        Streamdiff__V1__DeleteResponse_Closure closure,
@@ -803,6 +849,7 @@ extern const ProtobufCMessageDescriptor streamdiff__v1__get_response__descriptor
 extern const ProtobufCMessageDescriptor streamdiff__v1__put_request__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__put_response__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__expire_request__descriptor;
+extern const ProtobufCMessageDescriptor streamdiff__v1__expire_if_request__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__expire_response__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__delete_request__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__delete_response__descriptor;
