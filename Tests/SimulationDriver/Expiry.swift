@@ -4,7 +4,7 @@ import Simulator
 struct Expiry: ParsableCommand {
   static let configuration = CommandConfiguration(
     abstract:
-      "Runs groups with all faults, skewed clocks, and keys that are refreshed and expire.")
+      "Runs groups with all faults, one wrong clock, locks, and keys that are refreshed and expire.")
 
   @OptionGroup var runs: WorkloadRuns
 

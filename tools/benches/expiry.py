@@ -20,6 +20,7 @@ sys.path += map(str, pathlib.Path(__file__).resolve().parents[1].glob("lib/*/"))
 
 import grpc
 
+from expiring_keys import wait_for_deadlines
 from memory import MIB, Sampler, anonymous
 from replica_group import Group
 from retries import eventually
@@ -152,6 +153,8 @@ def main() -> int:
         messages, service = stubs(work)
         # The first deadline raises the feature level, which needs all members.
         eventually("put", "first", "value", "--ttl", "1ms", "--keyspace", "first", server=group)
+        # A new leader waits for refreshes before it deletes that key.
+        wait_for_deadlines(group, {}, "--keyspace", "first")
         with grpc.insecure_channel(group.leader().address) as channel:
             client = Client(messages, service.KeyValueStub(channel))
             results = steady(client, options.rate, options.seconds)

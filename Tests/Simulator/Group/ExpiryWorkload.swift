@@ -11,6 +11,11 @@ package enum ExpiryEvent: String, CaseIterable, Sendable {
   case clockJump = "a jump of a leader's clock"
   case leaderEnded = "a leader ended while keys were due"
   case repair = "a repair of a state with deadlines"
+  case outvotedLeader = "a deadline refused by a leader whose clock is outvoted"
+  case disputedClock = "a deadline set without an agreeing majority of clocks"
+  case heldLock = "a lock taken"
+  case repeatedClaim = "a retry that was told the deadline of its first attempt"
+  case lateClaim = "a lock that had expired when its client heard of it"
 }
 
 /// The keys with deadlines in a simulated group, and what their clients were told.
@@ -31,34 +36,61 @@ struct ExpiryWorkload {
 
   static let name = KeyspaceName("tokens") ?? .default
 
+  /// The true time at the start of a run.
+  static let epoch = KeyDeadline(clamping: 1 << 40)
+  /// Covers the error of correct clocks, and the drift of a process's own clock while it trusts a report.
+  static let clockNoise = Duration.milliseconds(250)
+  /// How much sooner than its TTL a key may go.
+  static let clockBound = ExpiryRules().clockTolerance + clockNoise
+
+  /// The position of the member whose clock is wrong.
+  let faulty: Int
   /// By member: how far its wall clock is from the true time.
   let skews: [AsyncCondition<Duration>]
   /// By the number of the key, in the order of the calls.
   var writes: [[Write]] = []
-  /// The latest time that any leader's clock has shown.
-  var leadersTime = KeyDeadline(clamping: 0)
+  var locks = [LockClient](repeating: LockClient(), count: LockClient.count)
   var counts: [ExpiryEvent: Int] = [:]
   var hasEnded = false
   private var survivors: Set<Int> = []
 
   init(members: Int, using random: inout SeededRandom) {
-    skews = (0..<members).map { _ in AsyncCondition(Self.skew(using: &random)) }
+    let faulty = random.below(members)
+    self.faulty = faulty
+    skews = (0..<members).map {
+      AsyncCondition($0 == faulty ? Self.wrongSkew(using: &random) : .milliseconds(random.below(100) - 50))
+    }
   }
 
-  static func skew(using random: inout SeededRandom) -> Duration { .milliseconds(random.below(3000) - 1500) }
+  /// Within the tolerance, just beyond it, or up to a day.
+  static func wrongSkew(using random: inout SeededRandom) -> Duration {
+    let limit = [1500, 10_000, 86_400_000][random.below(3)]
+    return .milliseconds(random.below(2 * limit) - limit)
+  }
+
+  /// - Parameter value: `nil` changes the deadline alone.
+  static func batch(_ key: [UInt8], value: [UInt8]?, deadline: KeyDeadline?) throws -> OperationBatch {
+    let operation =
+      value.map { Operation(key: key, value: $0, deadline: deadline) }
+      ?? Operation(settingDeadline: deadline, of: key)
+    return OperationBatch(
+      keyspace: value == nil ? name.deadlines : name, kind: .plain,
+      operations: try EncodedOperations([operation]))
+  }
 
   static func key(_ number: Int) -> [UInt8] { Array("token \(number)".utf8) }
 
   func wallClock(of position: Int, on clock: VirtualClock) -> @Sendable () -> KeyDeadline {
-    { [skew = skews[position]] in KeyDeadline(clamping: 1 << 40) + (clock.now + skew.withLock { $0 }) }
+    { [skew = skews[position]] in Self.epoch + (clock.now + skew.withLock { $0 }) }
   }
 
   mutating func count(_ event: ExpiryEvent) { counts[event, default: 0] += 1 }
 
-  /// Checks that a key has a deadline that a client gave it, and that it is gone only if that has passed.
+  /// Checks that a key has a deadline that a client gave it, and that it is gone only if that has passed on a correct clock.
   /// - Returns: the key's deadline, if it exists and has one.
   @discardableResult
-  mutating func check(_ number: Int, in view: StateView) throws -> KeyDeadline? {
+  mutating func check(_ number: Int, in view: StateView, at time: KeyDeadline) throws -> KeyDeadline? {
+    func isDue(_ deadline: KeyDeadline?) -> Bool { deadline.isDue(at: time + Self.clockNoise) }
     var last: (index: LogIndex, deadline: KeyDeadline?)?
     var possible: [KeyDeadline?] = []
     for write in writes[number] {
@@ -85,6 +117,4 @@ struct ExpiryWorkload {
     }
     return deadline
   }
-
-  private func isDue(_ deadline: KeyDeadline?) -> Bool { deadline.map { $0 <= leadersTime } ?? false }
 }

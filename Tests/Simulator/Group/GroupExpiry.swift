@@ -8,26 +8,17 @@ extension VirtualGroup {
 
   package var expiryCounts: [ExpiryEvent: Int] { expiry?.counts ?? [:] }
 
-  private func wallTime(of position: Int) -> KeyDeadline? {
-    let clock = VirtualClock()
-    clock.advance(to: simulation.now)
-    return expiry?.wallClock(of: position, on: clock)()
-  }
-
   // MARK: Clients
 
   mutating func createToken() throws {
     guard let number = expiry?.writes.count, expiry?.hasEnded == false else { return }
     simulation.add(.createToken, after: .milliseconds(random.below(400)))
-    if random.oneIn(25) {
-      let (position, skew) = (random.below(members.count), ExpiryWorkload.skew(using: &random))
-      expiry?.skews[position].withLock { $0 = skew }
-      if members[position].leads { expiry?.count(.clockJump) }
-    }
+    if random.oneIn(25) { jumpClock() }
     guard let leader = anyLeader() else { return }
     guard leader.replica.store.featureLevel >= .deadlines else {
       return send(.featureLevel(.deadlines), to: leader)
     }
+    guard try origin(on: leader) != nil else { return }
     expiry?.writes.append([])
     try writeToken(number, keepsValue: false, on: leader)
   }
@@ -38,17 +29,12 @@ extension VirtualGroup {
   }
 
   private mutating func writeToken(_ number: Int, keepsValue: Bool, on leader: VirtualProcess) throws {
-    guard let time = wallTime(of: Int(leader.number & 7)) else { return }
+    guard let time = try origin(on: leader) else { return }
     let life = Duration.milliseconds(1 + random.below(1500))
     let write = ExpiryWorkload.Write(deadline: random.oneIn(10) ? nil : time + life)
     let key = ExpiryWorkload.key(number)
-    let operation =
-      keepsValue
-      ? Operation(settingDeadline: write.deadline, of: key)
-      : Operation(key: key, value: random.bytes(4), deadline: write.deadline)
-    let batch = OperationBatch(
-      keyspace: keepsValue ? Self.tokens.deadlines : Self.tokens, kind: .plain,
-      operations: try EncodedOperations([operation]))
+    let batch = try ExpiryWorkload.batch(
+      key, value: keepsValue ? nil : random.bytes(4), deadline: write.deadline)
     let former = expiry?.writes[number].last?.deadline
     do throws(ReplicaError) {
       try leader.replica.submit(.operations(batch), now: leader.time(at: simulation.now)) {
@@ -69,20 +55,12 @@ extension VirtualGroup {
 
   // MARK: Checks
 
-  /// Called after each step in which the member may have proposed an expiry.
-  mutating func noteWallTime(of position: Int) {
-    guard expiry != nil, members[position].process?.replica.leads == true, let time = wallTime(of: position),
-      let latest = expiry?.leadersTime
-    else { return }
-    expiry?.leadersTime = max(latest, time)
-  }
-
   /// Checks the newest keys in a member's state.
   mutating func checkTokens(of position: Int) throws {
     guard var workload = expiry.take() else { return }
     defer { expiry = workload }
     guard !workload.hasEnded, let view = try members[position].process?.replica.store.view() else { return }
-    for number in workload.writes.indices.suffix(12) { try workload.check(number, in: view) }
+    for number in workload.writes.indices.suffix(12) { try workload.check(number, in: view, at: trueTime) }
   }
 
   mutating func countInterruptedExpiry(of position: Int) {
@@ -94,11 +72,12 @@ extension VirtualGroup {
 
   /// In a healed group without clients, every key is as it should be, and none is a second late.
   mutating func checkSettledTokens(on leader: VirtualProcess) throws {
-    guard var workload = expiry, let time = wallTime(of: Int(leader.number & 7)) else { return }
+    guard var workload = expiry else { return }
+    let time = trueTime
     defer { expiry = workload }
     let view = try leader.replica.store.view()
     for (number, writes) in workload.writes.enumerated() {
-      if let deadline = try workload.check(number, in: view), time - deadline > .seconds(1) {
+      if let deadline = try workload.check(number, in: view, at: time), time - deadline > .seconds(1) {
         throw Broken("a healed leader keeps token \(number) \(time - deadline) after its deadline")
       }
       for write in writes {

@@ -154,7 +154,9 @@ extension VirtualGroup {
     stopsClients = true
     versions?.hasEnded = true
     expiry?.hasEnded = true
-    try run(for: .seconds(4)) { _ in false }
+    if let faulty = expiry?.faulty { setClock(of: faulty, ahead: .zero) }
+    // A leader whose clock was wrong until now waits for refreshes.
+    try run(for: .seconds(expiry == nil ? 4 : 10)) { _ in false }
     // A member that has just joined may have a slow sync before it, and needs a copy then.
     try run(for: .seconds(30)) { $0.agrees || $0.isDisputed }
     guard agrees || isDisputed else {

@@ -1,4 +1,4 @@
-import StreamDiffCore
+package import StreamDiffCore
 import StreamDiffReplica
 import StreamDiffStorage
 
@@ -42,6 +42,9 @@ package struct VirtualGroup {
     /// A client puts a key with a deadline.
     case createToken
     case refreshToken(Int)
+    case lock(client: Int)
+    case clockReports
+    case clock(KeyDeadline, from: Int, to: Int)
   }
 
   static let directory = "data"
@@ -104,8 +107,10 @@ package struct VirtualGroup {
   ///   - spares: others that may become members.
   ///   - pushesVersions: whether further clients use a versioned keyspace.
   ///   - expiresKeys: whether further clients give keys deadlines.
+  ///   - rules: by default, half of the seeds wait less for refreshes, so that more keys expire between faults.
   package init(
-    replicas: Int, spares: Int = 0, pushesVersions: Bool = false, expiresKeys: Bool = false, seed: Seed
+    replicas: Int, spares: Int = 0, pushesVersions: Bool = false, expiresKeys: Bool = false,
+    rules: ExpiryRules? = nil, seed: Seed
   ) throws {
     var random = SeededRandom(seed: seed.number &* 16 &+ UInt64(replicas))
     simulation = Simulation(seed: random.next())
@@ -130,6 +135,8 @@ package struct VirtualGroup {
     if pushesVersions {
       configuration.limits.versionStep = .init(records: UInt16(1 + random.below(4)), bytes: 1000)
     }
+    if seed.number % 2 == 1 { configuration.expiry.refreshTime = .milliseconds(500) }
+    configuration.expiry = rules ?? configuration.expiry
     self.configuration = configuration
     let id = GroupID(using: &random)
     members = disks.enumerated().map { (position, disk) in
@@ -143,7 +150,9 @@ package struct VirtualGroup {
     (lists, changesMembers) = ([group], spares > 0)
     if expiresKeys {
       expiry = ExpiryWorkload(members: members.count, using: &random)
-      simulation.add(.createToken, after: .zero)
+      for action in [.createToken, .clockReports] + (0..<LockClient.count).map(Action.lock) {
+        simulation.add(action, after: .zero)
+      }
     }
     self.random = random
     for position in replicas..<members.count { try prepare(position) }
@@ -287,7 +296,6 @@ package struct VirtualGroup {
           followMembers(position)
         }
         if part == .roots { tellRoots(from: position) }
-        if part == .sessions { noteWallTime(of: position) }
         try check(position, part)
       }
       try receiveAnswers()
@@ -317,6 +325,9 @@ package struct VirtualGroup {
     case .changeVersions: try changeVersions()
     case .createToken: try createToken()
     case .refreshToken(let number): try refreshToken(number)
+    case .lock(let client): try useLock(by: client)
+    case .clockReports: reportClocks()
+    case .clock(let time, let from, let to): arrive(time, from, to)
     }
   }
 

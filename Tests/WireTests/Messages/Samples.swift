@@ -19,6 +19,7 @@ enum Samples {
     ExpireRequest(
       keyspace: "a", key: [1], ttl: TimeToLive(.seconds(9)), session: session, ordinal: Ordinal(2)),
     ExpireRequest(key: [1], ttl: nil),
+    ExpireIfRequest(ExpireRequest(key: [1], ttl: TimeToLive(.seconds(9))), expected: digest),
     ExpireResponse(index: LogIndex(14), isFound: true, deadline: .latest),
     DeleteRequest(keyspace: "a", key: [1], expectation: .absent, session: session, ordinal: Ordinal(9)),
     DeleteRequest(key: [1], expectation: .digest(digest)),
