@@ -22,7 +22,7 @@ struct MirrorHandshake {
         by: host.replica.fileCounter, on: host.pool)
       attached.dueKeys = try await host.dueKeys(of: start.keyspace, in: view)
     }
-    if start.counts { attached.clock = host.replica.expiryTime }
+    if start.counts { attached.clock = host.replica.clockVerdict?.origin }
     progress.attached = attached
     try await stream.send(.progress(progress))
     return MirrorTarget(attachment, stream: stream)
