@@ -44,6 +44,7 @@ struct Push: AsyncParsableCommand {
 
       More examples:
         streamdiff push orders.ndjson --key id --keyspace orders
+        streamdiff push ./build-42 --base ./build-41
         streamdiff push disk.img --file --keyspace disk
         streamdiff push /srv/root --archive --keyspace root
         zcat users.ndjson.gz | streamdiff push - --keyspace users
@@ -73,6 +74,11 @@ struct Push: AsyncParsableCommand {
       help: ArgumentHelp("The keyspace to take from an export file. Default: --keyspace.", valueName: "name"))
     var fromKeyspace: String?
     @OptionGroup var input: SourceFormatOptions
+    @Option(
+      help: ArgumentHelp(
+        "A local copy of the keyspace's current content, such as the previous build: send only a patch against it.",
+        valueName: "old"))
+    var base: String?
     @Flag(help: "Read every file, even if the scan cache shows it unchanged.") var checksum = false
     @Flag(help: "Keep what only the keyspace has.") var noDelete = false
     @Flag(help: "Allow deletion of more than half of the keyspace.") var deleteAnyway = false
@@ -102,6 +108,10 @@ struct Push: AsyncParsableCommand {
 
   func validate() throws {
     try store.validate(for: source, hasFormat: flags.input.format != .automatic)
+    if flags.follow, flags.base != nil {
+      throw ValidationError(
+        "--base describes the keyspace before one push, so it cannot be used with --follow")
+    }
     if flags.follow, flags.dryRun { throw ValidationError("--follow cannot be used with --dry-run") }
     if flags.follow, source.isStream || source.local == nil && source.rocksDBDirectory == nil {
       throw ValidationError(
@@ -170,6 +180,7 @@ struct Push: AsyncParsableCommand {
     options.format = flags.input.format
     options.cache.readsEverything = flags.checksum
     options.overwrites = flags.force
+    options.base = flags.base
     options.exportedKeyspace = flags.fromKeyspace.flatMap { KeyspaceName($0) }
     options.wait = flags.wait.duration
     options.settings = try tunables.settings()
@@ -198,10 +209,14 @@ struct Push: AsyncParsableCommand {
   private func report(_ result: PushResult) {
     complain(of: result.unread)
     result.unsupported.complain()
-    if server.json { return Output.print(result.json(isDryRun: flags.dryRun).text) }
+    if server.json {
+      return Output.print(result.json(isDryRun: flags.dryRun, hasBase: flags.base != nil).text)
+    }
     for change in result.changes { Output.print(change.plannedText) }
     let what = flags.dryRun ? "would push" : "pushed"
-    let headline = "\(what) \(PathText.display(source.text)) to \(flags.keyspace.name)"
+    let headline =
+      "\(what) \(PathText.display(source.text)) to \(flags.keyspace.name)"
+      + (result.isPatched ? " as a patch" : "")
     Output.print(result.summary.text(headline, isPresentRoot: flags.dryRun))
     if result.deleted > 0 { Output.print("\(flags.dryRun ? "would delete" : "deleted") \(result.deleted)") }
     if let version = result.version {

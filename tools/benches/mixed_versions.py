@@ -267,6 +267,7 @@ CHECKS = [
         ("restored numbers: downgrade", mixed_repositories.check_downgrade, (OLD, NEW)),
         ("restored numbers: an old member", mixed_repositories.check_old_member, (OLD, NEW)),
         ("patches between old and new members", mixed_member_patches.check_both_directions, (OLD, NEW)),
+        ("push --base with old members", mixed_member_patches.check_push_base, (OLD, NEW)),
     ),
 ]
 

@@ -99,6 +99,15 @@ def test_keys_outside_the_prefix_stay_on_both_sides(store, server, prefix):
     assert store.dump() == theirs | inside
 
 
+def test_a_base_does_not_delete_keys_outside_the_prefix(store, server, tmp_path):
+    fill(server, {b"p/1": b"old", b"other": b"ours"})
+    run("pull", tmp_path / "base.ndjson", server=server)
+    store.load({b"p/1": b"new"})
+    result = run_json("push", store.url, "--prefix", "p/", "--base", tmp_path / "base.ndjson", server=server)
+    assert "leaves alone" in result["patch_fallback"]
+    assert content(server) == {b"p/1": b"new", b"other": b"ours"}
+
+
 def test_unsupported_keys_are_listed_and_stay_on_both_sides(store, server):
     store.load({b"plain": b"1", b"large": bytes(MIB + 1), b"k" * 8193: b""})
     store.put_expiring(b"expiring", b"theirs")

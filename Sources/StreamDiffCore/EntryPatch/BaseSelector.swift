@@ -2,7 +2,8 @@
 ///
 /// The base of a changed or deleted entry is its old version. A new piece has none, and its file's new list arrives
 /// after it. But the sender's deltas make the leader read the right old pieces: first the dropped pieces of a file in
-/// file order, to sign them, and then again those that a delta copies from. The selector learns from these reads.
+/// file order, to sign them, and then again those that a delta copies from. The selector learns from these reads, or
+/// from the `PatchOrigins` of a push that came as a patch.
 package struct BaseSelector: Sendable {
   /// The pieces of an old file that the session has read.
   private struct OldFile {
@@ -37,6 +38,8 @@ package struct BaseSelector: Sendable {
   /// Hashes of the keys that earlier commands replace or delete. A follower may have applied these commands.
   private var replaced: Set<Int> = []
   private var pages: PageIndex?
+  /// Set if the round's operations are made from a client's patch.
+  package var patch: PatchOrigins?
 
   package init(kind: KeyspaceKind) { self.kind = kind }
 
@@ -70,6 +73,7 @@ package struct BaseSelector: Sendable {
   {
     var references: [BaseReference] = []
     var newPieces: [(path: [UInt8], count: Int)] = []
+    var tracedPieces: [ContentID] = []
     var changed: [Int] = []
     defer {
       anchors = [:]
@@ -90,19 +94,22 @@ package struct BaseSelector: Sendable {
         changed.append(own.key.hashValue)
       }
       guard kind == .directory, operation.kind == .put else { continue }
-      if let id, let holder = holders[id], holder != path {
+      if let id, let holder = holders[id] ?? patch?.holder(of: id), holder != path {
         references.append(Self.reference(to: id, at: holder))
         files[holder]?.moved.insert(id)
         if origins[path] == nil { setOrigin(of: path, to: holder) }
       } else if id?.isPiece != true {
         lists.append((key, operation.value))
+      } else if let id, patch?.hasSources(for: id) == true {
+        tracedPieces.append(id)
       } else if newPieces.last?.path == path {
         newPieces[newPieces.count - 1].count += 1
       } else {
         newPieces.append((path, 1))
       }
     }
-    let pieces = try oldPieces(for: newPieces, in: base)
+    let traced = (patch?.sources(of: tracedPieces) ?? []).map { Self.reference(to: $0.id, at: $0.path) }
+    let pieces = traced + (try oldPieces(for: newPieces, in: base))
     for (key, value) in lists { references += try oldLists(for: key, operations.bytes[value], in: base) }
     var seen: Set<BaseReference> = []
     return (references + pieces).filter { !replaced.contains($0.key.hashValue) && seen.insert($0).inserted }

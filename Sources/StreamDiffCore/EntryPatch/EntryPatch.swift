@@ -7,7 +7,7 @@
 ///     layout:  references | each: 2 × use + is short, key | pieces | each: bytes of the rest before it
 ///              | each: its length | bytes of the rest
 ///
-/// A patch does not prove its result. `PatchedAppend` checks the SHA-256 of the rebuilt entry.
+/// Both frames are those of `DenseCodec`. A patch does not prove its result. `PatchedAppend` checks the SHA-256 of the rebuilt entry.
 package enum EntryPatch {
   /// Why a follower cannot rebuild an entry.
   package struct Miss: Error, CustomStringConvertible {
@@ -27,10 +27,13 @@ package enum EntryPatch {
   /// Patches travel on slow links only, where a better search saves more time than it takes.
   private static let level: Int32 = 6
 
-  /// - Parameter candidates: the base. Those that are absent or exceed the limits are left out.
+  /// - Parameters:
+  ///   - candidates: the base. Those that are absent or exceed the limits are left out.
+  ///   - allowsDense: whether all receivers decode dense frames.
   /// - Returns: `nil` if the base is too small to help, or the patch is no smaller than the operations.
   package static func encode(
-    _ operations: EncodedOperations, against candidates: [BaseReference], in base: some EntryPatchBase
+    _ operations: EncodedOperations, against candidates: [BaseReference], in base: some EntryPatchBase,
+    allowsDense: Bool = false
   ) throws -> [UInt8]? {
     let entries = try fit(Array(candidates.prefix(maximumReferences)), in: base)
     var prefixes = try EntryPatchPrefixes(entries, from: base)
@@ -61,13 +64,25 @@ package enum EntryPatch {
     layout.append(rest.count)
 
     var patch = PackedWriter()
-    let frame = cuts.isEmpty ? [] : try PrefixCodec.compress(pieces, prefix: prefixes.pieces, level: level)
+    func compress(_ plain: [UInt8], prefix: [UInt8]) throws -> [UInt8] {
+      try DenseCodec.compress(plain, prefix: prefix, level: level, allowsDense: allowsDense).bytes
+    }
+    let frame = cuts.isEmpty ? [] : try compress(pieces, prefix: prefixes.pieces)
     for part in [layout.compressed, frame] {
       patch.append(part.count)
       patch.bytes += part
     }
-    patch.bytes += try PrefixCodec.compress(rest, prefix: prefixes.operations, level: level)
+    patch.bytes += try compress(rest, prefix: prefixes.operations)
     return patch.bytes.count < bytes.count ? patch.bytes : nil
+  }
+
+  /// Whether only a member that says `readsDensePatches` can decode a patch from `encode`.
+  package static func hasDenseFrame(_ patch: [UInt8]) -> Bool {
+    var reader = PackedReader(patch)
+    guard (try? reader.take(reader.number("length of the layout"))) != nil,
+      let frame = try? reader.take(reader.number("length of a frame"))
+    else { return false }
+    return DenseCodec.isDense(frame) || DenseCodec.isDense(patch[frame.endIndex...])
   }
 
   private static func fit(_ candidates: [BaseReference], in base: some EntryPatchBase) throws
@@ -114,14 +129,14 @@ package enum EntryPatch {
     var prefixes = try EntryPatchPrefixes(entries, from: base)
     let pieces =
       count == 0
-      ? [] : try PrefixCodec.decompress(Array(frame), prefix: prefixes.pieces, plainBytes: pieceBytes)
+      ? [] : try DenseCodec.decompress(Array(frame), prefix: prefixes.pieces, plainBytes: pieceBytes)
     var end = 0
     let cuts = lengths.map { length in
       end += length
       return end - length..<end
     }
     for cut in cuts { prefixes.addItem(for: pieces.span.extracting(cut)) }
-    let rest = try PrefixCodec.decompress(
+    let rest = try DenseCodec.decompress(
       Array(patch[frame.endIndex...]), prefix: prefixes.operations, plainBytes: restBytes)
 
     var (bytes, position) = ([UInt8](), 0)

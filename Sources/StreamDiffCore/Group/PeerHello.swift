@@ -61,6 +61,8 @@ public struct PeerHello: Hashable, Sendable {
   public var readsChunks = false
   /// Whether it accepts a `PatchedAppend`.
   package var readsPatches = false
+  /// Whether it also decodes an `EntryPatch` with dense edits.
+  package var readsDensePatches = false
   /// Whether this replica answers probes and requests for a read index.
   package var supportsRouting = false
   package var zone: ZoneName?

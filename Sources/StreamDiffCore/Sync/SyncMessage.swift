@@ -17,6 +17,7 @@ public enum SyncMessage: Hashable, Sendable {
   /// Sender to receiver: a part of the list of changes that precedes the first chunk. Only on request.
   case outline([UInt8])
   /// Sender to receiver: a checksum, and the next bytes of the patches that the sender's hello has announced.
+  /// Receiver to sender: why it cannot use the patch of a `PatchOffer`.
   case rootPatch([UInt8])
 
   var isHello: Bool { if case .hello = self { true } else { false } }
@@ -112,6 +113,10 @@ public struct Hello: Hashable, Sendable {
   package var pullRequest: PullRequest?
   /// Sender: it follows the receiver's `pullRequest`.
   package var pullResponse: PullResponse?
+  /// Sender: it can send a patch in place of the first comparison.
+  package var patchOffer: PatchOffer?
+  /// Receiver: it accepts the sender's `patchOffer`.
+  package var takesPatch = false
   /// `nil` if no key of the content has a deadline.
   package var deadlines: DeadlineSummary?
   /// Receiver: it takes puts with deadlines. Sender: it has deadlines, and sends them.
@@ -321,6 +326,8 @@ public struct SealResult: Hashable, Sendable {
   package var clock: KeyDeadline?
   /// Keys that the receiver had when the round began, and whose deadlines have passed.
   package var dueKeys: [[UInt8]] = []
+  /// After the patch of a `PatchOffer`: the number of the last chunk that the receiver has made from it.
+  package var lastSequence: UInt64 = 0
 
   public init(
     index: LogIndex, root: Digest, entries: UInt64, bytes: UInt64, isEqual: Bool, salt: UInt64,

@@ -36,6 +36,8 @@ public struct SyncSender: Sendable {
     /// The sender has no root, and gets its operations through `feed`. It sends nothing to a receiver that has entries.
     /// The caller checks the root of the seal.
     package var isFed = false
+    /// If the receiver accepts it, the caller sends a patch in place of the first comparison.
+    package var patchOffer: PatchOffer?
 
     public init(keyspace: KeyspaceName, kind: KeyspaceKind?, session: SessionID, tree: MerkleTree) {
       precondition(tree.isClean, "a tree with changes that are not in its root")
@@ -47,6 +49,8 @@ public struct SyncSender: Sendable {
     case greeting
     case comparing
     case feeding
+    /// The caller sends a patch, from which the receiver makes the operations of the first round.
+    case patching
     case sealing
     case finished
   }
@@ -57,6 +61,8 @@ public struct SyncSender: Sendable {
   private var comparison: TreeDiff?
   private var backlog = PlanBacklog()
   private var planned = 0
+  /// The last operation that the receiver has made from a patch.
+  private var lastPatched: Ordinal?
 
   /// The receiver's hello.
   public private(set) var peer: Hello?
@@ -71,8 +77,8 @@ public struct SyncSender: Sendable {
 
   public init(_ configuration: Configuration) { self.configuration = configuration }
 
-  /// The number of the first operation on this connection; known with the receiver's hello.
-  public var firstOrdinal: Ordinal { (peer?.lastOrdinal ?? .zero) + 1 }
+  /// The number of the first operation that the caller sends on this connection; known before it is planned.
+  public var firstOrdinal: Ordinal { (lastPatched ?? peer?.lastOrdinal ?? .zero) + 1 }
 
   /// Operations planned and not yet taken.
   public var operationsAhead: Int { backlog.entries }
@@ -92,6 +98,7 @@ public struct SyncSender: Sendable {
     hello.paths = configuration.paths
     hello.pushState = configuration.pushState
     hello.publish = configuration.publish
+    hello.patchOffer = configuration.patchOffer
     return [.send(.hello(hello))]
   }
 
@@ -104,7 +111,9 @@ public struct SyncSender: Sendable {
     case (.hello(let hello), .greeting): return try greet(hello)
     case (.frontier(let frontier), .comparing): return advance(try comparison?.receive(frontier) ?? [])
     case (.ack(let ack), _): try acknowledge(ack)
-    case (.sealResult(let result), .sealing): return try finish(result)
+    case (.sealResult(let result), .sealing), (.sealResult(let result), .patching): return try finish(result)
+    // The receiver's refusal may arrive after the caller has withdrawn the patch.
+    case (.rootPatch, _) where peer?.takesPatch == true && lastPatched == nil: return withdrawPatch()
     case (.hint, _), (.signatures, .comparing), (.signatures, .sealing): break
     default: throw .violation("the receiver sent \(message.name) out of turn")
     }
@@ -140,6 +149,16 @@ public struct SyncSender: Sendable {
     return [.seal]
   }
 
+  /// Whether the receiver awaits or applies a patch.
+  package var isPatching: Bool { phase == .patching }
+
+  /// Compares instead of patching. The caller must not have sent the patch's last frame, unless the receiver has refused it.
+  package mutating func withdrawPatch() -> [SyncAction] {
+    guard phase == .patching, let peer else { return [] }
+    round = 0
+    return startRound(peerEntries: peer.entries, salt: peer.salt)
+  }
+
   // MARK: Decisions
 
   private mutating func greet(_ hello: Hello) throws(SyncProtocolError) -> [SyncAction] {
@@ -167,6 +186,14 @@ public struct SyncSender: Sendable {
       phase = .finished
       let index = max(hello.index, configuration.index)
       return [.finish(.equal(SyncPosition(index: index, content: configuration.tree.position)))]
+    }
+    if hello.takesPatch {
+      guard configuration.patchOffer?.base == root else {
+        throw .violation("no patch from \(root) was offered")
+      }
+      phase = .patching
+      round = 1
+      return []
     }
     guard let changes = configuration.knownChanges else {
       return startRound(peerEntries: hello.entries, salt: hello.salt)
@@ -218,6 +245,7 @@ public struct SyncSender: Sendable {
   }
 
   private mutating func acknowledge(_ ack: Ack) throws(SyncProtocolError) {
+    if phase == .patching, ack.ordinal >= firstOrdinal { lastPatched = ack.ordinal }
     let last = Ordinal(firstOrdinal.rawValue - 1 + backlog.totalTaken)
     guard ack.ordinal >= acknowledged?.ordinal ?? .zero, ack.ordinal <= last else {
       throw .violation("operation \(ack.ordinal.rawValue) is acknowledged; the last sent is \(last.rawValue)")

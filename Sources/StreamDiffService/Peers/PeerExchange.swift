@@ -106,7 +106,7 @@ extension PeerNetwork {
       await hearRefusal(on: stream, by: hello.node, isStranger: foreign != nil || refusal.code == .copied)
       throw refusal
     }
-    let recipient = hello.readsPatches ? PatchRecipient(node: hello.node, patches: handlers.patches) : nil
+    let recipient = hello.readsPatches ? PatchRecipient(hello, patches: handlers.patches) : nil
     let appends =
       lane == .bulk && hello.readsChunks
       ? replication.begin(to: address(of: hello), on: stream, recipient: recipient) : nil

@@ -6,10 +6,16 @@ import Synchronization
 /// A member that reads patches, as the connection that sends it appends sees it.
 final class PatchRecipient: Sendable {
   let node: NodeID
+  /// Whether it decodes dense edits.
+  let readsDense: Bool
   let patches: MemberPatches
   private let backoff = Mutex(EntryPatchBackoff())
 
-  init(node: NodeID, patches: MemberPatches) { (self.node, self.patches) = (node, patches) }
+  init(_ member: PeerHello, patches: MemberPatches) {
+    node = member.node
+    readsDense = member.readsDensePatches
+    self.patches = patches
+  }
 
   /// Whether the member has missed so many patches in a row that it gets none for now.
   var isPaused: Bool { backoff.withLock { $0.isPaused(now: patches.now) } }
@@ -32,7 +38,9 @@ final class PatchRecipient: Sendable {
     guard let entries = element.entries, mayPatch(entries), case .raft(.append(var append)) = element.message
     else { return nil }
     append.entries = entries.entries
-    let patched = try await MemberPatches.links.run { [self, append] in patches.shorten(append, for: node) }
+    let patched = try await MemberPatches.links.run { [self, append] in
+      patches.shorten(append, for: node, readsDense: readsDense)
+    }
     if patched != nil { backoff.withLock { $0.sent(through: entries.last.index) } }
     return patched
   }

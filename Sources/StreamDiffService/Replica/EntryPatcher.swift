@@ -22,6 +22,8 @@ final class EntryPatcher: Sendable {
   private let reads = Mutex(Reads())
   private let selector: Mutex<BaseSelector>
   private let isActive = Atomic<Bool>(false)
+  /// Whether the round's operations are made from a client's patch, so that finding their base costs nothing.
+  private let isBaseKnown = Atomic<Bool>(false)
   /// The session's tunables, if its sender should use deltas.
   private let tuning: SessionTuning?
 
@@ -31,7 +33,17 @@ final class EntryPatcher: Sendable {
     self.base = base
     self.tuning = kind == .directory ? tuning : nil
     selector = Mutex(BaseSelector(kind: kind))
-    if !patches.recipients.isEmpty { activate() }
+    if !patches.recipients(isBaseKnown: false).isEmpty { activate() }
+  }
+
+  /// Whether a follower would gain from `adopt`.
+  var wantsOrigins: Bool { !patches.recipients(isBaseKnown: true).isEmpty }
+
+  /// Takes what a client's patch shows about the round's base. Call it before the round's first command.
+  func adopt(_ origins: PatchOrigins) {
+    selector.withLock { $0.patch = origins }
+    isBaseKnown.store(true, ordering: .relaxed)
+    isActive.store(true, ordering: .relaxed)
   }
 
   /// A nearby sender would send pieces in digest order and read nothing. Deltas reveal the base; see `BaseSelector`.
@@ -60,7 +72,7 @@ final class EntryPatcher: Sendable {
 
   /// Queues a patch for the followers that gain from one. Call it for one command at a time, in order.
   func prepare(_ batch: OperationBatch) async {
-    let recipients = patches.recipients
+    let recipients = patches.recipients(isBaseKnown: isBaseKnown.load(ordering: .relaxed))
     if !recipients.isEmpty { activate() }
     guard isActive.load(ordering: .relaxed) else { return }
     let keys = takeReads(before: batch.firstOrdinal + UInt64(batch.operations.count))
@@ -71,7 +83,8 @@ final class EntryPatcher: Sendable {
         return try selector.select(for: batch.operations, in: base)
       }
       guard !recipients.isEmpty, batch.operations.bytes.count >= EntryPatchQueue.minimumBytes,
-        let patch = try EntryPatch.encode(batch.operations, against: references, in: base)
+        let patch = try EntryPatch.encode(
+          batch.operations, against: references, in: base, allowsDense: patches.readsDense(recipients))
       else { return }
       patches.add(patch, of: batch, for: recipients)
     }
@@ -98,11 +111,15 @@ final class SinkPatches: Sendable {
   private struct State {
     weak var patcher: EntryPatcher?
     var tuning: SessionTuning?
+    var keyspace: KeyspaceRecord?
   }
 
   private let state = Mutex(State())
 
   var patcher: EntryPatcher? { state.withLock { $0.patcher } }
+
+  /// The keyspace whose content the round compares. A drop gives its name to another.
+  var keyspace: KeyspaceRecord? { state.withLock { $0.keyspace } }
 
   /// Lets later rounds ask their sender for deltas.
   func request(through tuning: SessionTuning) { state.withLock { $0.tuning = tuning } }
@@ -116,7 +133,7 @@ final class SinkPatches: Sendable {
     {
       content.patcher = EntryPatcher(patches, base: base, tuning: state.withLock { $0.tuning })
     }
-    state.withLock { [patcher = content.patcher] in $0.patcher = patcher }
+    state.withLock { [content] in ($0.patcher, $0.keyspace) = (content.patcher, content.keyspace) }
     return content
   }
 }

@@ -13,7 +13,8 @@ final class MemberPatches: Sendable {
 
   private struct Recipient {
     let node: NodeID
-    let wantsPatches: @Sendable () -> Bool
+    let readsDense: Bool
+    let wantsPatches: @Sendable (_ isBaseKnown: Bool) -> Bool
   }
 
   /// What one side has done with patched entries.
@@ -39,16 +40,25 @@ final class MemberPatches: Sendable {
   var now: Duration { start.duration(to: .now) }
 
   /// Registers a connection to a member that reads patches.
-  func register(_ connection: ObjectIdentifier, to node: NodeID, wantsPatches: @escaping @Sendable () -> Bool)
-  {
-    connections.withLock { $0[connection] = Recipient(node: node, wantsPatches: wantsPatches) }
+  func register(
+    _ connection: ObjectIdentifier, to node: NodeID, readsDense: Bool,
+    wantsPatches: @escaping @Sendable (_ isBaseKnown: Bool) -> Bool
+  ) {
+    let recipient = Recipient(node: node, readsDense: readsDense, wantsPatches: wantsPatches)
+    connections.withLock { $0[connection] = recipient }
   }
 
   func unregister(_ connection: ObjectIdentifier) { connections.withLock { $0[connection] = nil } }
 
   /// The members whose links gain from patches now.
-  var recipients: Set<NodeID> {
-    Set(connections.withLock { Array($0.values) }.filter { $0.wantsPatches() }.map(\.node))
+  /// - Parameter isBaseKnown: a client's patch has named the base.
+  func recipients(isBaseKnown: Bool) -> Set<NodeID> {
+    Set(connections.withLock { Array($0.values) }.filter { $0.wantsPatches(isBaseKnown) }.map(\.node))
+  }
+
+  /// Whether all these members decode dense frames. A patch is encoded once for all of them.
+  func readsDense(_ nodes: Set<NodeID>) -> Bool {
+    connections.withLock { $0.values.allSatisfy { $0.readsDense || !nodes.contains($0.node) } }
   }
 
   func add(_ patch: [UInt8], of batch: OperationBatch, for recipients: Set<NodeID>) {
@@ -63,8 +73,12 @@ final class MemberPatches: Sendable {
   func expire() { queue.withLock { $0.trim(now: now) } }
 
   /// Replaces the entries that have a patch for this member. Blocks.
-  func shorten(_ append: Append, for node: NodeID) -> PatchedAppend? {
-    let patched = PatchedAppend(shortening: append) { batch in queue.withLock { $0.take(batch, for: node) } }
+  func shorten(_ append: Append, for node: NodeID, readsDense: Bool) -> PatchedAppend? {
+    let patched = PatchedAppend(shortening: append) { batch in
+      guard let patch = queue.withLock({ $0.take(batch, for: node) }) else { return nil }
+      // The member may have restarted as an older release since the encoding.
+      return readsDense || !EntryPatch.hasDenseFrame(patch) ? patch : nil
+    }
     if let patched { sent.add(patched, replacing: append) }
     return patched
   }

@@ -53,6 +53,24 @@ public final class ReplicaSink: SyncSink {
     marker = PushMarker(replica: replica, keyspace: keyspace, kind: kind, session: session)
   }
 
+  /// Passes a client's patch on to those who pull, and its origins to the patches for followers.
+  var pushPatches: PushPatchHooks {
+    var hooks = PushPatchHooks()
+    hooks.traceOrigins = { [patches] in
+      guard let patcher = patches.patcher, patcher.wantsOrigins else { return nil }
+      return { patcher.adopt($0) }
+    }
+    let keeper = replica.patches
+    hooks.freeBytes = { keeper.freeBytes }
+    hooks.makeSpool = { keeper.makeSpool() }
+    hooks.verified = { [patches] patch in
+      keeper.receivedPush(failure: nil)
+      if let patch, let keyspace = patches.keyspace { keeper.adopt(patch, in: keyspace) }
+    }
+    hooks.refused = { keeper.receivedPush(failure: $0) }
+    return hooks
+  }
+
   /// - Throws: `SyncProtocolError(.refused)` for a keyspace of another kind.
   public func content() async throws -> any SyncContent {
     let content = try ReplicaContent(try await replica.refreshedView(of: keyspace), keyspace: keyspace)

@@ -88,6 +88,7 @@ final class RootPatchKeeper: Sendable {
   private let encoded = Count()
   private let skipped = Count()
   private let mirrorRounds = (decoded: Count(), declined: Count())
+  private let pushPatches = (decoded: Count(), declined: Count())
 
   init(of replica: SteppedReplica, _ configuration: ReplicaConfiguration, logger: Logger) {
     let capacity = configuration.patchCacheBytes
@@ -225,6 +226,16 @@ final class RootPatchKeeper: Sendable {
     guard let failure else { return mirrorRounds.decoded.add(1) }
     mirrorRounds.declined.add(1)
     logger.warning("a mirror's round continues without its patch: \(failure)")
+  }
+
+  /// The disk space above the floor, in bytes.
+  var freeBytes: Int { Int(clamping: replica.diskHeadroom().available) }
+
+  /// Counts a push that came as a patch.
+  func receivedPush(failure: (any Error)?) {
+    guard let failure else { return pushPatches.decoded.add(1) }
+    pushPatches.declined.add(1)
+    logger.warning("a push continues without its patch: \(failure)")
   }
 
   // MARK: Jobs
@@ -425,6 +436,11 @@ final class RootPatchKeeper: Sendable {
     report.add(
       .counter("mirror_patches_declined", "Mirror rounds whose patches this target could not use."),
       mirrorRounds.declined.value)
+    report.add(
+      .counter("push_patches_decoded", "Pushes that were received as patches."), pushPatches.decoded.value)
+    report.add(
+      .counter("push_patches_declined", "Pushes whose patches could not be used."), pushPatches.declined.value
+    )
     report.add(.gauge("patch_cache_bytes", "Memory of cached patches."), state.withLock { $0.cache.bytes })
     report.add(.gauge("patch_file_bytes", "Disk space of cached patches."), files.bytes)
   }

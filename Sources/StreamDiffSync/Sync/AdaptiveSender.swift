@@ -47,8 +47,10 @@ package final class AdaptiveSender: Sendable {
       || tuning.settings.rateMax != nil
   }
 
-  /// Whether the link is slow enough for patches.
-  package var wantsPatches: Bool { adaptation.wantsMemberPatches }
+  /// Whether the link is slow enough for patches. Any link is if a client's patch has named their base.
+  package func wantsPatches(isBaseKnown: Bool) -> Bool {
+    isBaseKnown ? tuning.settings.delta != .never : adaptation.wantsMemberPatches
+  }
 
   /// Sends a message that is compressed already. It would tell the controller that its codec gains nothing.
   package func send(compressed message: ByteBuffer, _ send: (ByteBuffer) async throws -> Void) async throws {

@@ -97,13 +97,19 @@ package enum PatchStream {
       guard case .rootPatch(let bytes) = message else {
         throw SyncProtocolError(.protocolViolation, "the sender has interrupted its patches")
       }
-      let part = Array(bytes.dropFirst(checksumBytes))
-      guard bytes.starts(with: [UInt8](littleEndian: CRC32C(part).rawValue)) else {
-        throw SyncProtocolError(.dataLoss, "the patch was damaged on the way")
-      }
-      meter.payloadBytes.add(part.count)
-      return part
+      return try part(in: bytes, meter: meter)
     }
     return nil
+  }
+
+  /// The bytes of a patch that one message carries.
+  /// - Throws: `.dataLoss` for a wrong checksum.
+  static func part(in message: [UInt8], meter: SyncMeter) throws -> [UInt8] {
+    let part = Array(message.dropFirst(checksumBytes))
+    guard message.starts(with: [UInt8](littleEndian: CRC32C(part).rawValue)) else {
+      throw SyncProtocolError(.dataLoss, "the patch was damaged on the way")
+    }
+    meter.payloadBytes.add(part.count)
+    return part
   }
 }

@@ -202,7 +202,7 @@ final class ReceiverSession<Sink: SyncSink, Transport: SyncTransport>: Sendable 
     }
     let now = decoder.now
     meter.plainBytes.add(bytes)
-    meter.payloadBytes.add(chunk.payload.count)
+    if !transport.hasLocalChunks { meter.payloadBytes.add(chunk.payload.count) }
     if resumeState.arrived(bytes) { requestSettings() }
     if decoder.pace.took(bytes, decoding: decoded - begun, applying: now - decoded, now: now) {
       let pace = decoder.pace

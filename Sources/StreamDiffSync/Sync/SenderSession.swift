@@ -41,6 +41,8 @@ final class SenderSession: Sendable {
   private let adaptation: SenderAdaptation
   private let signatures: SignatureExchange
   private let deadlines: SenderDeadlines
+  /// `nil` unless this connection offers a patch.
+  private let patch: PushPatchSender?
   /// The sending task waits here for credit.
   private let state: AsyncCondition<State>
   private let control: AsyncStream<Control>
@@ -64,6 +66,8 @@ final class SenderSession: Sendable {
     configuration.knownChanges = options.knownChanges
     configuration.isFed = options.feed != nil
     configuration.publish = options.isCompareOnly ? nil : options.publish
+    patch = PushPatchSender(source: source, options: options, pool: pool)
+    configuration.patchOffer = patch?.offer
     adaptation = options.sharedAdaptation ?? SenderAdaptation(options)
     deadlines = SenderDeadlines(source: source, options: options)
     state = AsyncCondition(State(machine: SyncSender(configuration)))
@@ -160,7 +164,9 @@ final class SenderSession: Sendable {
     try step { state in
       if let outcome = Self.outcomeDespiteSkipped(message, state) { return [.finish(outcome)] }
       state.machine.keyFormat = keyFormat
+      let wasPatching = state.machine.isPatching
       let actions = try state.machine.receive(message)
+      if wasPatching { patch?.receive(message) }
       switch message {
       case .hello(let hello):
         state.flight.credit = Int(clamping: hello.credit)
@@ -171,6 +177,7 @@ final class SenderSession: Sendable {
           options.resumeState.acknowledged(through: hello.lastOrdinal)
           options.resumeState.connectionBegan()
           adaptation.begin(peerTakesSnappy: hello.takesSnappy)
+          options.base?.connect(to: hello, from: source)
         }
       case .hint(let hint):
         if hint.credit > 0 { state.flight.credit = Int(clamping: hint.credit) }
@@ -241,7 +248,20 @@ final class SenderSession: Sendable {
     }
   }
 
+  /// Sends the patch if the receiver accepts it. Work of a comparison waits meanwhile.
+  private func sendPatch(_ patch: PushPatchSender) async throws {
+    let isAccepted = try await state.waitUnlessCancelled {
+      $0.machine.peer == nil ? nil : $0.machine.isPatching
+    }
+    guard isAccepted else { return }
+    let isSent = try await patch.send(over: transport, adaptation) { [state] in
+      state.withLock { $0.machine.isPatching }
+    }
+    if !isSent { step { $0.machine.withdrawPatch() } }
+  }
+
   private func plan() async throws {
+    if let patch { try await sendPatch(patch) }
     let planner = SendPlanner(
       source: source, options: options, pool: pool, batches: batches, adaptation: adaptation,
       signatures: signatures, deadlines: deadlines
@@ -426,18 +446,5 @@ final class SenderSession: Sendable {
     batches.finish()
     if options.sharedAdaptation == nil { adaptation.flow.leave() }
     state.update { $0.isOver = true }
-  }
-}
-
-extension CodecProbeResult {
-  /// Compresses `sample` at `level`.
-  /// - Returns: `nil` where there is no memory for it.
-  init?(of sample: [UInt8], level: Int32) {
-    let start = ContinuousClock.now
-    guard !sample.isEmpty, let bytes = try? CodecProbe().measure(sample.span.bytes, level: level) else {
-      return nil
-    }
-    self.init(
-      level: level, plainBytes: sample.count, payloadBytes: bytes, time: start.duration(to: .now))
   }
 }

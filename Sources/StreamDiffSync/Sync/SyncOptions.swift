@@ -91,6 +91,8 @@ public struct SyncOptions: Sendable {
   public var trace: AdaptationTrace?
   /// Operations in key order that replace the first comparison.
   package var knownChanges: [PlannedOperation]?
+  /// A copy of what the receiver probably has. If so, a patch replaces the first comparison.
+  package var base: PushBase?
   /// Replaces the source's tree and the comparison.
   var feed: OperationFeed?
   /// What a push asks of a versioned keyspace. Without it, such a keyspace refuses the session.

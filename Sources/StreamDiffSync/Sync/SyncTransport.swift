@@ -20,12 +20,16 @@ public protocol SyncTransport: Sendable {
   /// Whether the session ends for both when this side returns, once all it had to say is sent: a server's call.
   var endsByReturning: Bool { get }
 
+  /// Whether the chunks that arrive now were made in this process from a patch, and so have not travelled.
+  var hasLocalChunks: Bool { get }
+
   /// The connection below; `nil` where there is none.
   var link: ConnectionLink? { get }
 }
 
 extension SyncTransport {
   public var endsByReturning: Bool { false }
+  public var hasLocalChunks: Bool { false }
 }
 
 /// The server's end of a `Sync` call.

@@ -32,6 +32,7 @@ extension PeerHello {
     callee = NodeID(message.callee)
     readsChunks = message.reads_chunks != 0
     readsPatches = message.reads_patches != 0
+    readsDensePatches = message.reads_dense_patches != 0
     supportsRouting = message.supports_routing != 0
     zone = ZoneName(try ProtoCoding.string(message.zone, "zone"))
     address = try ProtoCoding.string(message.address, "address", limit: addressBytes)
@@ -68,6 +69,7 @@ extension PeerHello {
     message.callee = callee.rawValue
     message.reads_chunks = readsChunks ? 1 : 0
     message.reads_patches = readsPatches ? 1 : 0
+    message.reads_dense_patches = readsDensePatches ? 1 : 0
     message.supports_routing = supportsRouting ? 1 : 0
     message.zone = arena.string(zone?.description ?? "")
     message.address = arena.string(address)

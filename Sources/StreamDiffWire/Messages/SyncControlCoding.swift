@@ -51,6 +51,8 @@ extension Hello {
     }
     paths = (0..<message.n_paths).map { [UInt8](message.paths[$0]) }
     takesPaths = message.takes_paths != 0
+    if let offer = message.patch_offer?.pointee { patchOffer = try PatchOffer(offer) }
+    takesPatch = message.takes_patch != 0
     deadlines = try message.deadlines.map { message throws(WireError) in try DeadlineSummary(message.pointee)
     }
     carriesDeadlines = message.carries_deadlines != 0
@@ -111,11 +113,35 @@ extension Hello {
     message.n_paths = paths.count
     message.paths = arena.array(copying: paths.map { arena.bytes($0) })
     message.takes_paths = takesPaths ? 1 : 0
+    message.patch_offer = patchOffer?.encoded(in: &arena)
+    message.takes_patch = takesPatch ? 1 : 0
     message.n_exclude = exclude.count
     message.exclude = arena.array(copying: exclude.map { arena.bytes(Array($0.utf8)) })
     message.deadlines = deadlines?.encoded(in: &arena)
     message.carries_deadlines = carriesDeadlines ? 1 : 0
     message.clock = clock?.unixMilliseconds ?? 0
+  }
+}
+
+extension PatchOffer {
+  fileprivate init(_ message: Streamdiff__V1__PatchOffer) throws(WireError) {
+    guard let base = try ProtoCoding.digest(message.base_root, "base_root") else {
+      throw WireError(.malformed, "the offer of a patch has no base")
+    }
+    self.init(base: base)
+    keepsExtra = message.keeps_extra != 0
+    sparesOthers = message.spares_others != 0
+    overwrites = message.overwrites != 0
+  }
+
+  fileprivate func encoded(in arena: inout MessageArena) -> UnsafeMutablePointer<Streamdiff__V1__PatchOffer>?
+  {
+    arena.message(streamdiff__v1__patch_offer__init) { message, arena in
+      message.base_root = arena.bytes(base.bytes)
+      message.keeps_extra = keepsExtra ? 1 : 0
+      message.spares_others = sparesOthers ? 1 : 0
+      message.overwrites = overwrites ? 1 : 0
+    }
   }
 }
 
@@ -257,6 +283,7 @@ extension SealResult {
     }
     clock = KeyDeadline(unixMilliseconds: message.clock)
     dueKeys = (0..<message.n_due_keys).map { [UInt8](message.due_keys[$0]) }
+    lastSequence = message.last_sequence
   }
 
   func fill(_ message: inout Streamdiff__V1__SealResult, _ arena: inout MessageArena) {
@@ -270,6 +297,7 @@ extension SealResult {
     message.published = published?.encoded(in: &arena)
     message.deadlines = deadlines?.encoded(in: &arena)
     message.clock = clock?.unixMilliseconds ?? 0
+    message.last_sequence = lastSequence
     message.n_due_keys = dueKeys.count
     message.due_keys = arena.array(copying: dueKeys.map { arena.bytes($0) })
   }

@@ -33,7 +33,7 @@ extension PublishedVersion {
 }
 
 extension PushResult {
-  func json(isDryRun: Bool) -> JSON {
+  func json(isDryRun: Bool, hasBase: Bool = false) -> JSON {
     var members = summary.members
     members += [
       ("entries_deleted", .number(deleted)), ("index", .number(index.rawValue)),
@@ -47,6 +47,8 @@ extension PushResult {
       ),
     ]
     if isDryRun { members.append(("keys", .array(changes.map(\.json)))) }
+    if hasBase { members.append(("patched", .bool(isPatched))) }
+    if let patchFallback { members.append(("patch_fallback", .string(patchFallback))) }
     if let version {
       members += [("version", .number(version.number)), ("new_version", .bool(version.isNew))]
     }

@@ -1,9 +1,10 @@
 """Patches between members in a group whose members run different releases."""
 
+import shutil
 from pathlib import Path
 
 from member_patches import FORCED, ChangingTree, counters, lead
-from streamdiff_tools import require, run
+from streamdiff_tools import require, run, run_json
 from versions import mixed_group
 
 
@@ -56,3 +57,26 @@ def check_both_directions(work: Path, old: Path, new: Path) -> None:
             run("verify", tree.path, server=group)
             saved = counters(follower, "received").saved_bytes - before
             require(saved > size / 2, f"the patches of node {leader.number} saved {saved} of {size} bytes")
+
+
+def check_push_base(work: Path, old: Path, new: Path) -> None:
+    """An old leader makes `push --base` compare. A new one sends its old follower no dense edits."""
+    tree = ChangingTree(work / "tree", files=1, size=400_000)
+    group = mixed_group(work, [new, new, old])
+    for member in group.replicas:
+        member.arguments += FORCED
+    with group:
+        first, _, oldest = group.replicas
+        lead(group, first)
+        run("push", tree.path, server=group, binary=new)
+        for leader in (first, oldest):
+            lead(group, leader)
+            group.agreed()
+            base = shutil.copytree(tree.path, work / f"base-{leader.number}")
+            tree.change(step=100)
+            result = run_json("push", tree.path, "--base", base, server=group)
+            require(result["patched"] == (leader is first), f"node {leader.number} led a push with the result {result}")
+            group.agreed()
+            run("verify", tree.path, server=group)
+        received = counters(oldest, "received")
+        require(received.patches > 0 and received.fallbacks == 0, f"the old follower received {received}")

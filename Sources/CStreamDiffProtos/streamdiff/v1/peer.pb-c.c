@@ -1356,7 +1356,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__peer_message__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__peer_message__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__peer_hello__field_descriptors[15] =
+static const ProtobufCFieldDescriptor streamdiff__v1__peer_hello__field_descriptors[16] =
 {
   {
     "lane",
@@ -1515,6 +1515,18 @@ static const ProtobufCFieldDescriptor streamdiff__v1__peer_hello__field_descript
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
   {
+    "reads_dense_patches",
+    22,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PeerHello, reads_dense_patches),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
     "supports_routing",
     65,
     PROTOBUF_C_LABEL_NONE,
@@ -1552,16 +1564,17 @@ static const unsigned streamdiff__v1__peer_hello__field_indices_by_name[] = {
   5,   /* field[5] = peers */
   3,   /* field[3] = process */
   11,   /* field[11] = reads_chunks */
+  13,   /* field[13] = reads_dense_patches */
   12,   /* field[12] = reads_patches */
-  13,   /* field[13] = supports_routing */
-  14,   /* field[14] = zone */
+  14,   /* field[14] = supports_routing */
+  15,   /* field[15] = zone */
 };
 static const ProtobufCIntRange streamdiff__v1__peer_hello__number_ranges[3 + 1] =
 {
   { 1, 0 },
   { 20, 11 },
-  { 65, 13 },
-  { 0, 15 }
+  { 65, 14 },
+  { 0, 16 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__peer_hello__descriptor =
 {
@@ -1571,7 +1584,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__peer_hello__descriptor =
   "Streamdiff__V1__PeerHello",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__PeerHello),
-  15,
+  16,
   streamdiff__v1__peer_hello__field_descriptors,
   streamdiff__v1__peer_hello__field_indices_by_name,
   3,  streamdiff__v1__peer_hello__number_ranges,

@@ -187,6 +187,51 @@ void   streamdiff__v1__hello__free_unpacked
   assert(message->base.descriptor == &streamdiff__v1__hello__descriptor);
   protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
 }
+void   streamdiff__v1__patch_offer__init
+                     (Streamdiff__V1__PatchOffer         *message)
+{
+  static const Streamdiff__V1__PatchOffer init_value = STREAMDIFF__V1__PATCH_OFFER__INIT;
+  *message = init_value;
+}
+size_t streamdiff__v1__patch_offer__get_packed_size
+                     (const Streamdiff__V1__PatchOffer *message)
+{
+  assert(message->base.descriptor == &streamdiff__v1__patch_offer__descriptor);
+  return protobuf_c_message_get_packed_size ((const ProtobufCMessage*)(message));
+}
+size_t streamdiff__v1__patch_offer__pack
+                     (const Streamdiff__V1__PatchOffer *message,
+                      uint8_t       *out)
+{
+  assert(message->base.descriptor == &streamdiff__v1__patch_offer__descriptor);
+  return protobuf_c_message_pack ((const ProtobufCMessage*)message, out);
+}
+size_t streamdiff__v1__patch_offer__pack_to_buffer
+                     (const Streamdiff__V1__PatchOffer *message,
+                      ProtobufCBuffer *buffer)
+{
+  assert(message->base.descriptor == &streamdiff__v1__patch_offer__descriptor);
+  return protobuf_c_message_pack_to_buffer ((const ProtobufCMessage*)message, buffer);
+}
+Streamdiff__V1__PatchOffer *
+       streamdiff__v1__patch_offer__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data)
+{
+  return (Streamdiff__V1__PatchOffer *)
+     protobuf_c_message_unpack (&streamdiff__v1__patch_offer__descriptor,
+                                allocator, len, data);
+}
+void   streamdiff__v1__patch_offer__free_unpacked
+                     (Streamdiff__V1__PatchOffer *message,
+                      ProtobufCAllocator *allocator)
+{
+  if(!message)
+    return;
+  assert(message->base.descriptor == &streamdiff__v1__patch_offer__descriptor);
+  protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
+}
 void   streamdiff__v1__deadline_summary__init
                      (Streamdiff__V1__DeadlineSummary         *message)
 {
@@ -1309,7 +1354,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__chunk_header__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__chunk_header__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__hello__field_descriptors[34] =
+static const ProtobufCFieldDescriptor streamdiff__v1__hello__field_descriptors[36] =
 {
   {
     "role",
@@ -1719,6 +1764,30 @@ static const ProtobufCFieldDescriptor streamdiff__v1__hello__field_descriptors[3
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "patch_offer",
+    60,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_MESSAGE,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__Hello, patch_offer),
+    &streamdiff__v1__patch_offer__descriptor,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "takes_patch",
+    61,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__Hello, takes_patch),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__hello__field_indices_by_name[] = {
   16,   /* field[16] = awaits_turn */
@@ -1737,6 +1806,7 @@ static const unsigned streamdiff__v1__hello__field_indices_by_name[] = {
   10,   /* field[10] = last_ordinal */
   17,   /* field[17] = mark */
   18,   /* field[18] = open_requests */
+  34,   /* field[34] = patch_offer */
   27,   /* field[27] = paths */
   21,   /* field[21] = publish */
   23,   /* field[23] = published */
@@ -1751,18 +1821,20 @@ static const unsigned streamdiff__v1__hello__field_indices_by_name[] = {
   4,   /* field[4] = session */
   19,   /* field[19] = takes_deltas */
   24,   /* field[24] = takes_fine_deltas */
+  35,   /* field[35] = takes_patch */
   28,   /* field[28] = takes_paths */
   20,   /* field[20] = takes_snappy */
   1,   /* field[1] = version */
   15,   /* field[15] = writer */
 };
-static const ProtobufCIntRange streamdiff__v1__hello__number_ranges[4 + 1] =
+static const ProtobufCIntRange streamdiff__v1__hello__number_ranges[5 + 1] =
 {
   { 1, 0 },
   { 29, 24 },
   { 40, 32 },
   { 50, 33 },
-  { 0, 34 }
+  { 60, 34 },
+  { 0, 36 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__hello__descriptor =
 {
@@ -1772,11 +1844,88 @@ const ProtobufCMessageDescriptor streamdiff__v1__hello__descriptor =
   "Streamdiff__V1__Hello",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__Hello),
-  34,
+  36,
   streamdiff__v1__hello__field_descriptors,
   streamdiff__v1__hello__field_indices_by_name,
-  4,  streamdiff__v1__hello__number_ranges,
+  5,  streamdiff__v1__hello__number_ranges,
   (ProtobufCMessageInit) streamdiff__v1__hello__init,
+  NULL,NULL,NULL    /* reserved[123] */
+};
+static const ProtobufCFieldDescriptor streamdiff__v1__patch_offer__field_descriptors[4] =
+{
+  {
+    "base_root",
+    1,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BYTES,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PatchOffer, base_root),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "keeps_extra",
+    2,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PatchOffer, keeps_extra),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "spares_others",
+    3,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PatchOffer, spares_others),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "overwrites",
+    4,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PatchOffer, overwrites),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+};
+static const unsigned streamdiff__v1__patch_offer__field_indices_by_name[] = {
+  0,   /* field[0] = base_root */
+  1,   /* field[1] = keeps_extra */
+  3,   /* field[3] = overwrites */
+  2,   /* field[2] = spares_others */
+};
+static const ProtobufCIntRange streamdiff__v1__patch_offer__number_ranges[1 + 1] =
+{
+  { 1, 0 },
+  { 0, 4 }
+};
+const ProtobufCMessageDescriptor streamdiff__v1__patch_offer__descriptor =
+{
+  PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.PatchOffer",
+  "PatchOffer",
+  "Streamdiff__V1__PatchOffer",
+  "streamdiff.v1",
+  sizeof(Streamdiff__V1__PatchOffer),
+  4,
+  streamdiff__v1__patch_offer__field_descriptors,
+  streamdiff__v1__patch_offer__field_indices_by_name,
+  1,  streamdiff__v1__patch_offer__number_ranges,
+  (ProtobufCMessageInit) streamdiff__v1__patch_offer__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
 static const ProtobufCFieldDescriptor streamdiff__v1__deadline_summary__field_descriptors[2] =
@@ -2521,7 +2670,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__ack__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__ack__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__seal_result__field_descriptors[11] =
+static const ProtobufCFieldDescriptor streamdiff__v1__seal_result__field_descriptors[12] =
 {
   {
     "index",
@@ -2655,6 +2804,18 @@ static const ProtobufCFieldDescriptor streamdiff__v1__seal_result__field_descrip
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "last_sequence",
+    12,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__SealResult, last_sequence),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__seal_result__field_indices_by_name[] = {
   3,   /* field[3] = bytes */
@@ -2665,6 +2826,7 @@ static const unsigned streamdiff__v1__seal_result__field_indices_by_name[] = {
   2,   /* field[2] = entries */
   4,   /* field[4] = equal */
   0,   /* field[0] = index */
+  11,   /* field[11] = last_sequence */
   7,   /* field[7] = published */
   1,   /* field[1] = root */
   5,   /* field[5] = salt */
@@ -2672,7 +2834,7 @@ static const unsigned streamdiff__v1__seal_result__field_indices_by_name[] = {
 static const ProtobufCIntRange streamdiff__v1__seal_result__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 11 }
+  { 0, 12 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__seal_result__descriptor =
 {
@@ -2682,7 +2844,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__seal_result__descriptor =
   "Streamdiff__V1__SealResult",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__SealResult),
-  11,
+  12,
   streamdiff__v1__seal_result__field_descriptors,
   streamdiff__v1__seal_result__field_indices_by_name,
   1,  streamdiff__v1__seal_result__number_ranges,

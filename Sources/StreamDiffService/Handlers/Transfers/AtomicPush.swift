@@ -55,7 +55,7 @@ final class AtomicPush: Sendable {
       condition: request.condition, tag: request.tag)
   }
 
-  func run(_ options: SyncOptions) async throws {
+  func run(_ options: SyncOptions, patches: PushPatchHooks) async throws {
     var options = options
     options.handshake.completeHello = { $0.draft = self.state.withLock { $0.start } }
     options.published = {
@@ -65,9 +65,9 @@ final class AtomicPush: Sendable {
     }
     do {
       if let sinkOpening = try await prepare() {
-        _ = try await SyncSession.runReceiver(
-          sink: Sink(push: self, opening: sinkOpening), over: transport, options: options, pool: pool,
-          opening: .hello(hello))
+        try await SyncSession.receivePush(
+          hello, into: Sink(push: self, opening: sinkOpening), over: transport, options: options, pool: pool,
+          patches: patches)
       } else {
         try await greet()
       }

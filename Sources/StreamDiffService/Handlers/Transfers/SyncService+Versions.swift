@@ -43,7 +43,7 @@ extension SyncService {
       try await withThrowingTaskGroup(of: Void.self) { [options] group in
         defer { group.cancelAll() }
         group.addTask { try await sink.keepWriter(over: transport.link) }
-        try await push.run(options)
+        try await push.run(options, patches: sink.pushPatches)
       }
     } catch {
       if writer.isOpen, Self.isOver(error, transport) { await sink.leave() }

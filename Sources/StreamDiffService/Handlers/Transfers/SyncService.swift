@@ -127,8 +127,8 @@ struct SyncService: Sendable {
       try await withThrowingTaskGroup(of: Void.self) { [options] group in
         defer { group.cancelAll() }
         if kind == .directory { group.addTask { try await sink.keepWriter(over: transport.link) } }
-        _ = try await SyncSession.runReceiver(
-          sink: sink, over: transport, options: options, pool: pool, opening: .hello(hello))
+        try await SyncSession.receivePush(
+          hello, into: sink, over: transport, options: options, pool: pool, patches: sink.pushPatches)
       }
     } catch {
       if Self.isOver(error, transport) { await sink.leave() }

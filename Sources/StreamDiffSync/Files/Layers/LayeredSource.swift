@@ -92,6 +92,10 @@ package struct LayeredSource: SyncSource, DeltaBase {
 
   package func expectations(of keys: [[UInt8]]) -> [Expectation] { keys.map { _ in .any } }
 
+  package func sorter(_ options: SyncOptions) -> any OperationSorter {
+    sorter(of: options.kind ?? .plain, options)
+  }
+
   /// Visits values in order. Neighbours in the base share one read.
   private func read(
     _ values: [(location: ChangeLayer.Location, bytes: Int)], _ visit: (Int, RawSpan) throws -> Void

@@ -14,6 +14,9 @@ package final class PatchChainDecoder: Sendable {
     var hasDenseFrames = false
   }
 
+  /// The size of a patch that is sent while it is encoded. Its last frame ends it, and no other patch may follow.
+  static let unknownSize = UInt64.max
+
   private let kind: KeyspaceKind
   private let limit: WorkLimit
   private let checkKey: @Sendable ([UInt8]) throws -> Void
@@ -40,6 +43,9 @@ package final class PatchChainDecoder: Sendable {
     state = Mutex(State(content: content, missing: sizes[...]))
   }
 
+  /// Whether all patches have ended.
+  var isComplete: Bool { state.withLock { $0.missing.isEmpty } }
+
   /// Makes the running call of `decode` fail soon, and all later ones. Does not block.
   package func cancel() { limit.cancel() }
 
@@ -47,7 +53,8 @@ package final class PatchChainDecoder: Sendable {
   package var hasDenseFrames: Bool { state.withLock { $0.hasDenseFrames } }
 
   /// Takes the next bytes of the patches, in any split.
-  package func decode(_ bytes: [UInt8]) throws {
+  /// - Parameter observe: sees each change. Its error ends the decoding.
+  package func decode(_ bytes: [UInt8], observe: RootPatchDecoder.Emit = { _ in }) throws {
     try state.withLock { state in
       limit.resume()
       defer { limit.pause() }
@@ -58,12 +65,12 @@ package final class PatchChainDecoder: Sendable {
         }
         let part = rest.prefix(Int(clamping: missing))
         rest = rest.dropFirst(part.count)
-        try decode(Array(part), &state)
+        try decode(Array(part), &state, observe)
       }
     }
   }
 
-  private func decode(_ part: [UInt8], _ state: inout State) throws {
+  private func decode(_ part: [UInt8], _ state: inout State, _ observe: RootPatchDecoder.Emit) throws {
     let content = state.content
     var (decoder, writer) =
       state.open.take()
@@ -74,14 +81,16 @@ package final class PatchChainDecoder: Sendable {
     try decoder.decode(part) { change in
       try checkKey(change.key)
       limit.advance(by: change.key.count + (change.put?.record.valueBytes ?? 0))
+      try observe(change)
       guard let (record, value) = change.put else { return try writer.delete(change.key) }
       switch value {
       case .bytes(let bytes): try writer.put(record, value: bytes)
       case .copy(let source): try writer.put(record, copying: source)
       }
     }
-    state.missing[state.missing.startIndex] -= UInt64(part.count)
-    guard state.missing.first == 0 else {
+    let isSized = state.missing.first != Self.unknownSize
+    if isSized { state.missing[state.missing.startIndex] -= UInt64(part.count) }
+    guard isSized ? state.missing.first == 0 : decoder.isComplete else {
       state.open = (decoder, writer)
       return
     }

@@ -9,7 +9,7 @@ package struct RootPatchEncoder {
   private let old: RootPatchContent
   private let new: RootPatchContent
   private let ranges: [KeyRange]
-  private let sample: ChangeSample
+  let sample: ChangeSample
   private let allowsDense: Bool
   private var files = ChangedFiles(memory: SessionLimits.pulledChangesBytes)
 

@@ -77,7 +77,7 @@ package final class MirrorPatchReceiver<Remote: SyncTransport>: Sendable {
     local.tuning = SessionTuning(settings)
     local.overwrites = true
     local.deletions = guardedCount() == nil ? .allowed : .guarded
-    let transport = LocalTransport(input: toSender, output: toReceiver, unread: greeting)
+    let transport = LocalSenderTransport(input: toSender, output: toReceiver, unread: greeting)
     _ = try await SyncSession.runSender(source: source, over: transport, options: local, pool: pool)
   }
 
@@ -159,43 +159,5 @@ extension MirrorPatchReceiver: SyncTransport {
       try await remote.send(.rootPatch([]))
     }
     return try await receive()
-  }
-}
-
-/// The local sender's transport.
-private final class LocalTransport: SyncTransport {
-  private let input: BoundedChannel<SyncMessage>
-  private let output: BoundedChannel<SyncMessage>
-  private let unread: Mutex<ArraySlice<SyncMessage>>
-
-  init(input: BoundedChannel<SyncMessage>, output: BoundedChannel<SyncMessage>, unread: [SyncMessage]) {
-    (self.input, self.output) = (input, output)
-    self.unread = Mutex(unread[...])
-  }
-
-  var link: ConnectionLink? { nil }
-
-  func finish() async throws -> Bool { false }
-
-  func send(_ message: SyncMessage) async throws {
-    // The receiver's meter describes the link from the source.
-    if case .report = message { return }
-    await output.put(message)
-    try Task.checkCancellation()
-  }
-
-  func receive() async throws -> SyncMessage? {
-    var message = unread.withLock { $0.popFirst() }
-    if message == nil {
-      message = await withTaskCancellationHandler {
-        await input.take()
-      } onCancel: {
-        input.finish()
-      }
-    }
-    guard case .hint(var hint)? = message else { return message }
-    // Limits and codecs are meant for the link from the source.
-    hint.settings.removeAll { $0.name != "delta" }
-    return .hint(hint)
   }
 }

@@ -25,6 +25,9 @@ public struct PushOptions: Sendable {
   public var tag: VersionTag?
   /// The version keeps the first 1,024 bytes.
   public var message: String?
+  /// The path of a copy of the keyspace's current content, in the source's format. The push is then sent as a patch. If the
+  /// copy differs from the keyspace, the push warns and compares.
+  public var base: String?
   /// Called from any thread for each file, link or line when its change is sent. The push waits for it.
   package var onChange: (@Sendable (PullResult.Change) -> Void)?
   package var settings = AdaptationSettings()
@@ -75,6 +78,10 @@ public struct PushResult: Sendable {
   public internal(set) var version: PublishedVersion?
   /// Planned changes in key order; only in a dry run.
   public internal(set) var changes: [PullResult.Change] = []
+  /// Whether the changes were sent as a patch against `PushOptions.base`.
+  public internal(set) var isPatched = false
+  /// Why the push compared although it had a base.
+  public internal(set) var patchFallback: String?
   package internal(set) var unsupported = UnsupportedKeys()
 
   /// Whether the whole source arrived. If not, `unread`, `differing` or `refusal` gives the reason.
@@ -125,6 +132,8 @@ struct PushTransfer {
         var result = try await attempt.run(client)
         complete(&result, from: attempt.local, onlyCompares: onlyCompares, after: previous, client)
         await warnOfHistory(after: result.version, client)
+        result.isPatched = attempt.options.base?.isUsed == true
+        result.patchFallback = attempt.options.base?.fallback
         start.finish(&result.summary)
         return result
       } catch let failure as ClientFailure where failure.reason == .sourceChanged {
@@ -169,7 +178,32 @@ struct PushTransfer {
     try await client.open()
     if format == .automatic, local.omitsAttributes, try await client.isArchive(keyspace) { return nil }
     local.warnOfOmissions(observer)
+    if let path = options.base, !session.isCompareOnly {
+      session.base = try await scanBase(at: path, for: local, as: format, excluding: exclusions)
+    }
     return PushAttempt(local, options: session, observer: observer, onChange: options.onChange, early: early)
+  }
+
+  /// Reads the base as the source was read. A base that cannot be read only costs the patch.
+  private func scanBase(
+    at path: String, for local: LocalSource, as format: SourceFormat, excluding exclusions: Exclusions
+  ) async throws -> PushBase {
+    let content: Result<any SyncSource, any Error>
+    do {
+      var fileName: [UInt8]?
+      if case .directory(let directory) = local { fileName = directory.location.file?.name }
+      let opened = try await OpenedSource.open(.path(path), as: format, fileName: fileName)
+      let base = try await LocalSource.scan(
+        opened, keyspace: options.exportedKeyspace ?? keyspace, as: format, excluding: exclusions,
+        cache: options.cache, isComplete: true, observer: observer)
+      content = .success(base.content)
+    } catch {
+      try Task.checkCancellation()
+      content = .failure(ClientFailure(error))
+    }
+    return PushBase(content) { [observer] reason in
+      observer.warn("--base \(PathText.display(path)) gives no patch, so the push compares: \(reason)")
+    }
   }
 
   /// Keeps an atomic round of a continuous push from publishing a part of a file.

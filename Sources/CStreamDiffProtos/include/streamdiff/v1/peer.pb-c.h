@@ -226,6 +226,10 @@ struct  Streamdiff__V1__PeerHello
    */
   protobuf_c_boolean reads_patches;
   /*
+   * its patches may hold the differences between old and new bytes
+   */
+  protobuf_c_boolean reads_dense_patches;
+  /*
    * the sender answers read_index and probe
    */
   protobuf_c_boolean supports_routing;
@@ -236,7 +240,7 @@ struct  Streamdiff__V1__PeerHello
 };
 #define STREAMDIFF__V1__PEER_HELLO__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__peer_hello__descriptor) \
-    , STREAMDIFF__V1__PEER_LANE__LANE_UNSPECIFIED, 0, {0,NULL}, 0, {0,NULL}, 0,NULL, NULL, 0, 0,NULL, 0, (char *)protobuf_c_empty_string, 0, 0, 0, (char *)protobuf_c_empty_string }
+    , STREAMDIFF__V1__PEER_LANE__LANE_UNSPECIFIED, 0, {0,NULL}, 0, {0,NULL}, 0,NULL, NULL, 0, 0,NULL, 0, (char *)protobuf_c_empty_string, 0, 0, 0, 0, (char *)protobuf_c_empty_string }
 
 
 /*

@@ -20,6 +20,7 @@ typedef struct Streamdiff__V1__StreamDiffRequest Streamdiff__V1__StreamDiffReque
 typedef struct Streamdiff__V1__StreamDiffResponse Streamdiff__V1__StreamDiffResponse;
 typedef struct Streamdiff__V1__ChunkHeader Streamdiff__V1__ChunkHeader;
 typedef struct Streamdiff__V1__Hello Streamdiff__V1__Hello;
+typedef struct Streamdiff__V1__PatchOffer Streamdiff__V1__PatchOffer;
 typedef struct Streamdiff__V1__DeadlineSummary Streamdiff__V1__DeadlineSummary;
 typedef struct Streamdiff__V1__PullRequest Streamdiff__V1__PullRequest;
 typedef struct Streamdiff__V1__PullResponse Streamdiff__V1__PullResponse;
@@ -195,7 +196,7 @@ struct  Streamdiff__V1__StreamDiffRequest
      */
     ProtobufCBinaryData outline;
     /*
-     * see PullResponse
+     * see PullResponse and PatchOffer
      */
     ProtobufCBinaryData root_patch;
   };
@@ -251,7 +252,7 @@ struct  Streamdiff__V1__StreamDiffResponse
      */
     ProtobufCBinaryData outline;
     /*
-     * see PullResponse
+     * see PullResponse and PatchOffer
      */
     ProtobufCBinaryData root_patch;
   };
@@ -466,10 +467,55 @@ struct  Streamdiff__V1__Hello
    * receiver that expires keys, if either side has deadlines: its time after it computed
    */
   uint64_t clock;
+  /*
+   * `root`, in Unix milliseconds. The sender leaves out keys that are due by then
+   */
+  /*
+   * sender
+   */
+  Streamdiff__V1__PatchOffer *patch_offer;
+  /*
+   * receiver: it accepts `patch_offer`
+   */
+  protobuf_c_boolean takes_patch;
 };
 #define STREAMDIFF__V1__HELLO__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__hello__descriptor) \
-    , STREAMDIFF__V1__ROLE__ROLE_UNSPECIFIED, 0, (char *)protobuf_c_empty_string, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED, {0,NULL}, {0,NULL}, 0, 0, 0, 0, 0, 0, 0, 0, 0,NULL, (char *)protobuf_c_empty_string, 0, 0, 0, 0, 0, 0, 0,NULL, 0, NULL, STREAMDIFF__V1__DRAFT_START__DRAFT_START_UNSPECIFIED, NULL, NULL, NULL, 0, STREAMDIFF__V1__PUSH_STATE__PUSH_STATE_UNSPECIFIED, NULL, 0, 0 }
+    , STREAMDIFF__V1__ROLE__ROLE_UNSPECIFIED, 0, (char *)protobuf_c_empty_string, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED, {0,NULL}, {0,NULL}, 0, 0, 0, 0, 0, 0, 0, 0, 0,NULL, (char *)protobuf_c_empty_string, 0, 0, 0, 0, 0, 0, 0,NULL, 0, NULL, STREAMDIFF__V1__DRAFT_START__DRAFT_START_UNSPECIFIED, NULL, NULL, NULL, 0, STREAMDIFF__V1__PUSH_STATE__PUSH_STATE_UNSPECIFIED, NULL, 0, 0, NULL, 0 }
+
+
+/*
+ * A sender that has the content at `base_root` may replace its first comparison by one patch from there to Hello.root. After
+ * Hello.takes_patch it sends the patch in `root_patch` messages, as under PullResponse; the patch's last frame ends it.
+ * The receiver checks the resulting root, plans and applies the operations of that round itself, acknowledges them, and
+ * sends the SealResult. Further rounds compare. The sender's next chunk follows SealResult.last_sequence, and its next
+ * operation the last acknowledged one.
+ * A receiver that cannot use the patch changes nothing, and sends one `root_patch` message with the reason in UTF-8. The
+ * sender then compares. It may also begin to compare in place of the patch's last frame.
+ */
+struct  Streamdiff__V1__PatchOffer
+{
+  ProtobufCMessage base;
+  /*
+   * 32 bytes
+   */
+  ProtobufCBinaryData base_root;
+  /*
+   * entries that only the receiver has stay: `--no-delete`
+   */
+  protobuf_c_boolean keeps_extra;
+  /*
+   * they stay unless the source needs their names: some files could not be read
+   */
+  protobuf_c_boolean spares_others;
+  /*
+   * the operations expect nothing: `--force`
+   */
+  protobuf_c_boolean overwrites;
+};
+#define STREAMDIFF__V1__PATCH_OFFER__INIT \
+ { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__patch_offer__descriptor) \
+    , {0,NULL}, 0, 0, 0 }
 
 
 struct  Streamdiff__V1__DeadlineSummary
@@ -750,10 +796,17 @@ struct  Streamdiff__V1__SealResult
    */
   size_t n_due_keys;
   ProtobufCBinaryData *due_keys;
+  /*
+   * deadlines have passed; about 1 MiB at most. Not for a sender that carries deadlines
+   */
+  /*
+   * after a patch: the sequence_id of the last chunk that the receiver has made from it
+   */
+  uint64_t last_sequence;
 };
 #define STREAMDIFF__V1__SEAL_RESULT__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__seal_result__descriptor) \
-    , 0, {0,NULL}, 0, 0, 0, 0, 0, NULL, NULL, 0, 0,NULL }
+    , 0, {0,NULL}, 0, 0, 0, 0, 0, NULL, NULL, 0, 0,NULL, 0 }
 
 
 /*
@@ -926,6 +979,25 @@ Streamdiff__V1__Hello *
                       const uint8_t       *data);
 void   streamdiff__v1__hello__free_unpacked
                      (Streamdiff__V1__Hello *message,
+                      ProtobufCAllocator *allocator);
+/* Streamdiff__V1__PatchOffer methods */
+void   streamdiff__v1__patch_offer__init
+                     (Streamdiff__V1__PatchOffer         *message);
+size_t streamdiff__v1__patch_offer__get_packed_size
+                     (const Streamdiff__V1__PatchOffer   *message);
+size_t streamdiff__v1__patch_offer__pack
+                     (const Streamdiff__V1__PatchOffer   *message,
+                      uint8_t             *out);
+size_t streamdiff__v1__patch_offer__pack_to_buffer
+                     (const Streamdiff__V1__PatchOffer   *message,
+                      ProtobufCBuffer     *buffer);
+Streamdiff__V1__PatchOffer *
+       streamdiff__v1__patch_offer__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data);
+void   streamdiff__v1__patch_offer__free_unpacked
+                     (Streamdiff__V1__PatchOffer *message,
                       ProtobufCAllocator *allocator);
 /* Streamdiff__V1__DeadlineSummary methods */
 void   streamdiff__v1__deadline_summary__init
@@ -1169,6 +1241,9 @@ typedef void (*Streamdiff__V1__ChunkHeader_Closure)
 typedef void (*Streamdiff__V1__Hello_Closure)
                  (const Streamdiff__V1__Hello *message,
                   void *closure_data);
+typedef void (*Streamdiff__V1__PatchOffer_Closure)
+                 (const Streamdiff__V1__PatchOffer *message,
+                  void *closure_data);
 typedef void (*Streamdiff__V1__DeadlineSummary_Closure)
                  (const Streamdiff__V1__DeadlineSummary *message,
                   void *closure_data);
@@ -1240,6 +1315,7 @@ extern const ProtobufCMessageDescriptor streamdiff__v1__stream_diff_request__des
 extern const ProtobufCMessageDescriptor streamdiff__v1__stream_diff_response__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__chunk_header__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__hello__descriptor;
+extern const ProtobufCMessageDescriptor streamdiff__v1__patch_offer__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__deadline_summary__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__pull_request__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__pull_response__descriptor;

@@ -1,0 +1,130 @@
+package import StreamDiffCore
+import Synchronization
+
+/// Connects the patch of a push with the server that receives it. The functions may block.
+package struct PushPatchHooks: Sendable {
+  /// Called before a patch is decoded. Its result, if any, gets the patch's origins before the first write.
+  package var traceOrigins: @Sendable () -> (@Sendable (PatchOrigins) -> Void)? = { nil }
+  /// The disk space that writes may still take, in bytes.
+  package var freeBytes: @Sendable () -> Int = { .max }
+  /// A place for the bytes of a patch that later receivers may get.
+  package var makeSpool: @Sendable () -> PatchSpool = { PatchSpool(files: nil) }
+  /// Called when a patch has led to its root. It gets the patch if that is fit for other receivers.
+  package var verified: @Sendable (RootPatch?) -> Void = { _ in }
+  package var refused: @Sendable (any Error) -> Void = { _ in }
+
+  package init() {}
+}
+
+/// Decodes the patch of one push while it arrives, into layers over the content that the push replaces.
+final class PushPatchDecoder: Sendable {
+  private struct State {
+    /// The patch so far; `nil` before its first part, and once it does not fit.
+    var spool: PatchSpool?
+    var hasBegun = false
+    /// The keys and values that the layers hold, in bytes, and their size at the last check of the disk.
+    var heldBytes = 0
+    var checkedBytes = 0
+  }
+
+  /// Output between two checks of the disk.
+  private static let checkBytes = 4 << 20
+
+  private let base: LayeredSource.Base
+  private let kind: KeyspaceKind
+  private let root: Digest
+  private let hooks: PushPatchHooks
+  private let tracer: OriginTracer?
+  private let decoder: PatchChainDecoder
+  private let state = Mutex(State())
+
+  init(base: LayeredSource.Base, kind: KeyspaceKind, leadingTo root: Digest, hooks: PushPatchHooks) {
+    self.base = base
+    self.kind = kind
+    self.root = root
+    self.hooks = hooks
+    tracer = hooks.traceOrigins().map { OriginTracer(base, report: $0) }
+    decoder = PatchChainDecoder(
+      base: tracer ?? base, kind: kind, sizes: [PatchChainDecoder.unknownSize],
+      timeLimit: IdleTimeout.serverSilence / 3)
+  }
+
+  /// Takes the next bytes of the patch.
+  /// - Returns: the sender's content, once the patch is complete and has led to its root.
+  func decode(_ part: [UInt8], on pool: ReadPool) async throws -> LayeredSource? {
+    try await withTaskCancellationHandler {
+      try await pool.run { [self] in try state.withLock { try decode(part, &$0) } }
+    } onCancel: {
+      decoder.cancel()
+    }
+  }
+
+  private func decode(_ part: [UInt8], _ state: inout State) throws -> LayeredSource? {
+    try decoder.decode(part) { change in
+      tracer?.note(change)
+      try reserveSpace(for: change, &state)
+    }
+    if !exchange(&state.hasBegun, with: true) { state.spool = hooks.makeSpool() }
+    do { try state.spool?.append(part) } catch { state.spool = nil }
+    guard decoder.isComplete else { return nil }
+    let content = try decoder.finish(expecting: root)
+    tracer?.finish()
+    hooks.verified(try? state.spool.take().flatMap { try reusablePatch(in: $0, leadingTo: content) })
+    return content
+  }
+
+  /// The layers may share a disk with the store, whose log and state must still have space for the same bytes.
+  private func reserveSpace(for change: RootPatchChange, _ state: inout State) throws {
+    state.heldBytes += change.key.count
+    if case .bytes(let value)? = change.put?.value { state.heldBytes += value.count }
+    guard state.heldBytes - state.checkedBytes >= Self.checkBytes else { return }
+    state.checkedBytes = state.heldBytes
+    guard state.heldBytes <= hooks.freeBytes() / 2 else {
+      throw RootPatchError("the disk has too little space to hold its changes before they are written")
+    }
+  }
+
+  /// - Returns: `nil` unless the patch pays, and its header is the one that this server would have written.
+  private func reusablePatch(in spool: PatchSpool, leadingTo content: LayeredSource) throws -> RootPatch? {
+    let own = try RootPatchEncoder(from: LayeredSource(base), to: content, kind: kind, allowsDense: true)
+    let patch = spool.finish(own.header, hasDenseFrames: decoder.hasDenseFrames, sample: own.sample)
+    guard patch.byteCount <= RootPatchPolicy(patchBytes: .max).largestPatch(own.header),
+      try patch.read(count: RootPatchHeader.byteCount) == own.header.encoded
+    else { return nil }
+    return patch
+  }
+}
+
+/// A base that notes what a decoder reads from it.
+private final class OriginTracer: SyncContent, DeltaBase {
+  private let base: LayeredSource.Base
+  private let report: @Sendable (PatchOrigins) -> Void
+  /// `nil` after the decoding. Later reads belong to the writes.
+  private let origins = Mutex<PatchOrigins?>(PatchOrigins())
+
+  init(_ base: LayeredSource.Base, report: @escaping @Sendable (PatchOrigins) -> Void) {
+    (self.base, self.report) = (base, report)
+  }
+
+  var index: LogIndex { base.index }
+  var tree: MerkleTree { base.tree }
+
+  func note(_ change: RootPatchChange) { origins.withLock { $0?.note(change) } }
+
+  func finish() { origins.withLock { $0.take() }.map(report) }
+
+  func readRecords(from lower: [UInt8], to upper: [UInt8]?, limit: Int, into records: inout [DigestRecord])
+    throws
+  {
+    try (base as any DeltaBase).readRecords(from: lower, to: upper, limit: limit, into: &records)
+  }
+
+  func readValues(of keys: [[UInt8]], _ visit: (_ index: Int, _ value: RawSpan) throws -> Void) throws {
+    try base.readValues(of: keys) { index, value in
+      origins.withLock { $0?.noteRead(of: keys[index], value) }
+      try visit(index, value)
+    }
+  }
+
+  func expectations(of keys: [[UInt8]]) throws -> [Expectation] { try base.expectations(of: keys) }
+}

@@ -1,0 +1,237 @@
+package import StreamDiffCore
+import StreamDiffTransport
+import Synchronization
+
+/// The receiver's side of a push that offers a patch. It is the receiving session's transport.
+///
+///     client ─ patch ─▶ decoder ─ layers ─▶ local sender ─ first round ─▶ receiving session
+///        └──────────────── a comparison, or later rounds ─────────────────────────┘
+///
+/// The patch is untrusted. It reads only the content that the session compares, and its root is checked before the first
+/// write. The local sender writes what the client would have, in the same order and with the same expectations, so
+/// concurrent writes cause conflicts as usual. The client gets the acknowledgements and the seal, and runs any later round.
+final class PushPatchReceiver: Sendable {
+  private enum Phase {
+    /// Messages pass between client and session.
+    case remote
+    /// The session has accepted the offer.
+    case decoding(PushPatchDecoder)
+    case applying
+  }
+
+  private struct State {
+    var phase = Phase.remote
+    /// What the session compares. Released with its hello.
+    var content: (any SyncContent)?
+    /// The session's hello, which the local sender needs too.
+    var hello: Hello?
+    var hint = AdaptationHint()
+    /// Whether the client waits for this side.
+    var isWorking = false
+    var lastSequence: UInt64 = 0
+    /// Why the client's messages have ended.
+    var failure: (any Error)?
+  }
+
+  /// The client takes a long silence for a failure, and so does a server that is draining.
+  private static let signOfLife = Duration.seconds(2)
+
+  private let sender: Hello
+  private let remote: any SyncTransport
+  private let options: SyncOptions
+  private let pool: ReadPool
+  private let hooks: PushPatchHooks
+  private let state = Mutex(State())
+  private let decoded = BoundedChannel<LayeredSource>(capacity: 1)
+  private let toSender = BoundedChannel<SyncMessage>(capacity: SessionLimits.receiverMessages)
+  private let toReceiver = BoundedChannel<SyncMessage>(capacity: 2)
+
+  init(
+    from sender: Hello, over remote: any SyncTransport, options: SyncOptions, pool: ReadPool,
+    hooks: PushPatchHooks
+  ) {
+    self.sender = sender
+    self.remote = remote
+    self.options = options
+    self.pool = pool
+    self.hooks = hooks
+  }
+
+  /// Runs the session. Call it once.
+  func run(into sink: some SyncSink) async throws {
+    var options = options
+    options.onOpen = { [onOpen = options.onOpen] content in
+      try await onOpen?(content)
+      self.state.withLock { $0.content = content }
+    }
+    try await withThrowingTaskGroup(of: Bool.self) { group in
+      defer {
+        group.cancelAll()
+        decoded.finish()
+        toSender.finish()
+        toReceiver.finish()
+      }
+      for helper in [readClient, runLocalSender, sendSignsOfLife] {
+        group.addTask {
+          try await helper()
+          return false
+        }
+      }
+      group.addTask { [options] in
+        _ = try await SyncSession.runReceiver(
+          sink: sink, over: self, options: options, pool: self.pool, opening: .hello(self.sender))
+        return true
+      }
+      while try await group.next() == false {}
+    }
+  }
+
+  @Sendable private func readClient() async throws {
+    defer { toReceiver.finish() }
+    do {
+      while let message = try await remote.receive() { try await route(message) }
+    } catch {
+      // The session first applies what has arrived.
+      state.withLock { $0.failure = error }
+    }
+  }
+
+  private func route(_ message: SyncMessage) async throws {
+    switch (message, state.withLock { $0.phase }) {
+    case (.report(let report), _): options.meter.update(report: report)
+    case (_, .applying): throw SyncProtocolError(.protocolViolation, "the sender continues after its patch")
+    case (.rootPatch(let bytes), .decoding(let decoder)):
+      try await decode(try PatchStream.part(in: bytes, meter: options.meter), with: decoder)
+    // These parts have left before the refusal arrived.
+    case (.rootPatch, .remote) where state.withLock({ $0.hello?.takesPatch == true }): break
+    default:
+      state.withLock { $0.phase = .remote }
+      await toReceiver.put(message)
+    }
+  }
+
+  private func decode(_ part: [UInt8], with decoder: PushPatchDecoder) async throws {
+    state.withLock { $0.isWorking = true }
+    do {
+      guard let content = try await decoder.decode(part, on: pool) else {
+        return state.withLock { $0.isWorking = false }
+      }
+      state.withLock { $0.phase = .applying }
+      await decoded.put(content)
+    } catch {
+      try Task.checkCancellation()
+      hooks.refused(error)
+      state.withLock { ($0.phase, $0.isWorking) = (.remote, false) }
+      try await remote.send(.rootPatch(Array("\(error)".utf8)))
+    }
+  }
+
+  @Sendable private func runLocalSender() async throws {
+    guard let content = await decoded.take(), let offer = sender.patchOffer,
+      let (hello, hint) = state.withLock({ state in state.hello.map { ($0, state.hint) } })
+    else { return }
+    var local = SyncOptions(keyspace: options.keyspace, kind: options.kind, session: .random())
+    local.adaptToInProcessTransport()
+    // The client has checked the deletion guard.
+    local.deletions = offer.keepsExtra ? .none : .allowed
+    local.sparesOthers = offer.sparesOthers
+    local.overwrites = offer.overwrites
+    local.pullRequest = PullRequest(wantsOutline: false, takesPatches: false, isSingleRound: true)
+    var greeting = hello
+    greeting.takesPatch = false
+    let transport = LocalSenderTransport(
+      input: toSender, output: toReceiver, unread: [.hello(greeting), .hint(Self.withoutSettings(hint))])
+    defer { toSender.finish() }
+    _ = try await SyncSession.runSender(source: content, over: transport, options: local, pool: pool)
+  }
+
+  /// Requested settings are meant for the client. Deltas within one process would only cost time.
+  private static func withoutSettings(_ hint: AdaptationHint) -> AdaptationHint {
+    var hint = hint
+    hint.settings = []
+    return hint
+  }
+
+  @Sendable private func sendSignsOfLife() async throws {
+    while true {
+      try await Task.sleep(for: Self.signOfLife)
+      if let hint = state.withLock({ $0.isWorking ? $0.hint : nil }) { try? await remote.send(.hint(hint)) }
+    }
+  }
+}
+
+extension PushPatchReceiver: SyncTransport {
+  var link: ConnectionLink? { remote.link }
+  var endsByReturning: Bool { remote.endsByReturning }
+  var hasLocalChunks: Bool { if case .applying = state.withLock({ $0.phase }) { true } else { false } }
+
+  func finish() async throws -> Bool { try await remote.finish() }
+
+  func send(_ message: SyncMessage) async throws {
+    switch message {
+    case .hello(let hello): return try await remote.send(.hello(answer(with: hello)))
+    case .hint(let hint):
+      state.withLock { $0.hint = hint }
+      if hasLocalChunks { await toSender.put(.hint(Self.withoutSettings(hint))) }
+    case .ack where hasLocalChunks: await toSender.put(message)
+    case .sealResult(var result) where hasLocalChunks:
+      result.lastSequence = state.withLock { state in
+        (state.phase, state.isWorking) = (.remote, false)
+        return state.lastSequence
+      }
+      return try await remote.send(.sealResult(result))
+    default: if hasLocalChunks { return await toSender.put(message) }
+    }
+    try await remote.send(message)
+  }
+
+  /// Accepts the offer in the session's hello, if it can.
+  private func answer(with hello: Hello) -> Hello {
+    var hello = hello
+    let content = state.withLock { $0.content.take() }
+    if hello.canTakePatch(from: sender), let base = content as? LayeredSource.Base, let kind = options.kind,
+      let root = sender.root
+    {
+      hello.takesPatch = true
+      let decoder = PushPatchDecoder(base: base, kind: kind, leadingTo: root, hooks: hooks)
+      state.withLock { $0.phase = .decoding(decoder) }
+    }
+    state.withLock { [hello] in $0.hello = hello }
+    return hello
+  }
+
+  func receive() async throws -> SyncMessage? {
+    while true {
+      let message = await withTaskCancellationHandler {
+        await toReceiver.take()
+      } onCancel: {
+        toReceiver.finish()
+      }
+      try Task.checkCancellation()
+      switch message {
+      // The session has the client's hello.
+      case .hello? where hasLocalChunks: continue
+      case .chunk(let chunk)?: state.withLock { $0.lastSequence = chunk.sequence }
+      case nil: if let failure = state.withLock({ $0.failure }) { throw failure }
+      default: break
+      }
+      return message
+    }
+  }
+}
+
+extension SyncSession {
+  /// Receives a push whose hello has been read. If it offers a patch, `patches` learns what becomes of that.
+  package static func receivePush(
+    _ hello: Hello, into sink: some SyncSink, over transport: some SyncTransport, options: SyncOptions,
+    pool: ReadPool, patches: PushPatchHooks
+  ) async throws {
+    if hello.patchOffer != nil, options.tuning.settings.delta != .never {
+      try await PushPatchReceiver(from: hello, over: transport, options: options, pool: pool, hooks: patches)
+        .run(into: sink)
+    } else {
+      _ = try await runReceiver(
+        sink: sink, over: transport, options: options, pool: pool, opening: .hello(hello))
+    }
+  }
+}
