@@ -20,6 +20,9 @@ final class RootPatchKeeper: Sendable {
   private static let waitPeriod = Duration.milliseconds(250)
   /// How often the disk is checked while there are views or files.
   private static let diskPeriod = Duration.seconds(1)
+  /// How long pushes keep no views after the disk was short of space. A push that frees it may lift the disk above the
+  /// floor halfway, and may end without a seal if the leader changes.
+  private static let recovery = Duration.seconds(60)
   /// Up to this much new content, a push with dense frames is also encoded without them before any receiver needs that.
   private static let secondEncodingBytes = 64 << 20
   /// An interrupted push keeps its view for one to two of these periods.
@@ -57,6 +60,7 @@ final class RootPatchKeeper: Sendable {
     var isStopped = false
     /// Whether a receiver that cannot decode dense frames has asked for a patch.
     var hasOlderReceivers = false
+    var lastShortage: ContinuousClock.Instant?
     /// Called when the running job has released its views.
     var releases: [@Sendable () -> Void] = []
 
@@ -105,7 +109,8 @@ final class RootPatchKeeper: Sendable {
     }
     thread.withLock { $0 = started }
     pushes.listen { self.note($0) }
-    replica.whenDiskIsShort { [files, bell] in
+    replica.whenDiskIsShort { [files, bell, state] in
+      state.withLock { $0.lastShortage = .now }
       files.removeAll()
       bell.ring()
     }
@@ -308,9 +313,10 @@ final class RootPatchKeeper: Sendable {
   /// Below the floor, deletions must free their space at once. A view would keep the deleted values on the disk.
   private func yieldDiskSpace() {
     if files.bytes > 0 { files.trim() }
-    guard replica.isBelowDiskFloor else { return }
-    pushes.removeAll()
-    skipped.add(state.update { exchange(&$0.waiting, with: []) }.count)
+    let isBelowFloor = replica.isBelowDiskFloor
+    let isRecovering = state.withLock { $0.lastShortage.map { .now - $0 < Self.recovery } ?? false }
+    if isBelowFloor || isRecovering { pushes.removeAll() }
+    if isBelowFloor { skipped.add(state.update { exchange(&$0.waiting, with: []) }.count) }
   }
 
   /// - Returns: whether a job was due.
