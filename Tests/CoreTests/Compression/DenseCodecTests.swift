@@ -30,10 +30,10 @@ import Testing
     arguments: [(0, 0), (100, 333), (70_001, 8), (8, 70_001)])
   func shifted(oldHeader: Int, newHeader: Int) throws {
     let weights = Self.noise(400_003, seed: 1)
-    let old = Self.noise(oldHeader, seed: 2) + weights
-    let new = Self.noise(newHeader, seed: 3) + Self.edited(weights, every: 200)
+    let old = [UInt8](repeating: 2, count: oldHeader) + weights
+    let new = [UInt8](repeating: 3, count: newHeader) + Self.edited(weights, every: 200)
     let frame = try roundTrip(new, old)
-    #expect(frame.isDense && frame.bytes.count < newHeader + 2000 * 2 + 1000)
+    #expect(frame.isDense && frame.bytes.count < 2000 * 2 + 1500)
     #expect(try !DenseCodec.compress(new, prefix: old, level: 3, allowsDense: false).isDense)
   }
 

@@ -26,7 +26,7 @@ extension EntryPoints {
 private enum DenseSample {
   private static let prefix = (UInt8(0)..<128).flatMap { SHA256.digest([$0]).bytes }
   private static let plain =
-    [UInt8](repeating: 7, count: 600) + prefix.enumerated().map { $0 % 8 == 0 ? $1 &+ 1 : $1 }
+    [UInt8](repeating: 7, count: 512) + prefix.enumerated().map { $0 % 8 == 0 ? $1 &+ 1 : $1 }
 
   static let seed: [UInt8] = {
     guard let frame = try? DenseCodec.compress(plain, prefix: prefix, level: 1), frame.isDense else {
@@ -42,7 +42,7 @@ private enum DenseSample {
       let packed = try PrefixCodec.compress(Array(stream), prefix: [], level: 1)
       frame += [UInt8(stream.count), UInt8(packed.count)] + packed
     }
-    return try frame + PrefixCodec.compress(Array(plain[..<600]), prefix: [], level: 1)
+    return try frame + PrefixCodec.compress(Array(plain[..<512]), prefix: [], level: 1)
   }
 
   static func decode(_ frame: [UInt8], _ seen: inout Observation) throws {
