@@ -66,6 +66,7 @@ def follower_cost(
     server_flags: Sequence[str] = (),
     link: Sequence[str] = FOLLOWER_LINK,
     client: Path = BINARY,
+    update_flags: Sequence[str] = (),
 ) -> FollowerCost:
     """Pushes `old` and then `new` from the leader's host, with two followers behind a shaped link.
 
@@ -82,7 +83,7 @@ def follower_cost(
         lead(group, leader)
         push(old)
         before, start = link_bytes(lab), time.monotonic()
-        run("push", new, *push_flags, server=group, binary=client)
+        run("push", new, *push_flags, *update_flags, server=group, binary=client)
         wait_until(lambda: has_replicated(leader), 600, "both followers to store the push", pause=0.02)
         seconds, size = time.monotonic() - start, link_bytes(lab) - before
         group.agreed(600)
