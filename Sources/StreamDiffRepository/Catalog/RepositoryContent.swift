@@ -18,6 +18,7 @@ package struct RepositoryContent: SyncSource, DeltaBase {
   private let merged: MergedIndex
   private let values: ValueReader
   private let fileCount = FileCount()
+  private var localCopy: LocalCopy?
 
   package init(emptyOf kind: KeyspaceKind) { self.init(kind, MergedIndex(readers: []), tree: MerkleTree()) }
 
@@ -98,6 +99,13 @@ package struct RepositoryContent: SyncSource, DeltaBase {
 
   // MARK: Values
 
+  /// The same content, which reads its values from one of `copies` if that has its root.
+  func reading(from copies: [LocalCopy]) -> RepositoryContent {
+    var content = self
+    content.localCopy = copies.first { $0.root == tree.root }
+    return content
+  }
+
   /// Takes keys in any order.
   package func readValues(of keys: [[UInt8]], _ visit: (_ index: Int, _ value: RawSpan) throws -> Void) throws
   {
@@ -105,7 +113,8 @@ package struct RepositoryContent: SyncSource, DeltaBase {
       guard let place else { throw SyncLocalError(.sourceFailed, "the repository lacks \(printable(key))") }
       return place
     }
-    for (index, value) in try values.values(at: places, keys: keys).enumerated() {
+    let local = values.isCancelled ? nil : localCopy?.values(at: places, keys: keys)
+    for (index, value) in try (local ?? values.values(at: places, keys: keys)).enumerated() {
       try visit(index, value.span.bytes)
     }
   }

@@ -49,6 +49,8 @@ final class ValueReader: Sendable {
     for fetch in fetches { fetch.cancel() }
   }
 
+  var isCancelled: Bool { state.withLock { $0.isCancelled } }
+
   func expect(_ places: [MergedIndex.Place]) {
     let blocks = Set(places.compactMap(Self.block)).sorted()
     state.withLock { state in for block in blocks { Self.expect(block, &state) } }

@@ -5,6 +5,8 @@ import StreamDiffSync
 struct KeyspaceUpdate: Sendable {
   let name: KeyspaceName
   let kind: KeyspaceKind
+  /// Patches and merges read the previous and the new content from these where they can, instead of from the storage.
+  var localCopies: [LocalCopy] = []
   private let previous: RepositoryManifest.Keyspace?
   private let catalog: Catalog
   private let cache: ContentCache
@@ -61,7 +63,7 @@ struct KeyspaceUpdate: Sendable {
     return entry
   }
 
-  /// Merges the previous version's layers below those that `entry` adds, if that is due. It reads them from the storage,
+  /// Merges the previous version's layers below those that `entry` adds, if that is due. It reads the previous content,
   /// since the source of a push may lack entries that the keyspace keeps.
   func mergingEarlierLayers(of entry: RepositoryManifest.Keyspace, uploader: ObjectUploader, pool: ReadPool)
     async throws -> RepositoryManifest.Keyspace
@@ -69,7 +71,8 @@ struct KeyspaceUpdate: Sendable {
     guard let previous else { return entry }
     let kept = keptLayers(liveBytes: previous.position.bytes)
     guard kept < layerCount else { return entry }
-    let merged = try await copy(content(layers: layerCount), overLayers: kept, uploader: uploader, pool: pool)
+    let earlier = try await content(layers: layerCount).reading(from: localCopies)
+    let merged = try await copy(earlier, overLayers: kept, uploader: uploader, pool: pool)
     var entry = entry
     entry.layers.replaceSubrange(..<layerCount, with: merged.layers)
     try await uploader.flush()
@@ -103,8 +106,9 @@ struct KeyspaceUpdate: Sendable {
         kind, from: previous.position, to: content.position,
         writtenBytes: written.reduce(0) { $0 + $1.plainBytes })
     else { return nil }
-    let base = try await self.content(layers: layerCount)
-    // The encoder reads the new values back from the storage.
+    let base = try await self.content(layers: layerCount).reading(from: localCopies)
+    let content = content.reading(from: localCopies)
+    // The encoder may read the new values back from the storage.
     try await uploader.flush()
     let layerBytes = written.reduce(0) { $0 + $1.storedBytes }
     let patch = try await withTaskCancellationHandler {

@@ -30,6 +30,7 @@ package final class RepositoryPush: PushClient {
 
   package var storesDeadlines: Bool { false }
   package var hasVersionsPerKeyspace: Bool { false }
+  package var baseFallback: String { "is not used, so the push downloads what its patch needs" }
   package var acceptsEarlyPush: (@Sendable (KeyspaceName) async throws -> Bool)? { nil }
 
   package var bytesSent: UInt64 { UInt64(writer.repository.store.meter.counts.bytesWritten) }
@@ -62,6 +63,7 @@ package final class RepositoryPush: PushClient {
         session.session = .random()
         session.deletionGuard = DeletionGuard()
         session.publish = nil
+        session.base = nil
         return try await push(source, options, in: session, after: latest())
       }
     } catch {
@@ -86,8 +88,7 @@ package final class RepositoryPush: PushClient {
     if let previous { try await checkKind(of: source, kind, against: previous) }
     if !options.isCompareOnly, let refusal = Self.refusal(of: options, after: previous) { throw refusal }
     let intact = try await intact(previous, of: latest, source, options)
-    let update = KeyspaceUpdate(
-      of: options.keyspace, kind, after: intact, in: latest.catalog, cache: writer.cache)
+    let update = update(from: intact, to: source, options, in: latest.catalog)
     let base = try await update.content(layers: update.layerCount)
     let (report, entry) = try await withUploads(to: writer.repository.store) { uploader in
       let (content, report) = try await update.write(over: base, uploader: uploader) {
@@ -112,6 +113,20 @@ package final class RepositoryPush: PushClient {
       options.resumeState.note(PublishedVersion(number: manifest.version, isNew: false))
     }
     return report
+  }
+
+  private func update(
+    from previous: RepositoryManifest.Keyspace?, to source: some SyncSource, _ options: SyncOptions,
+    in catalog: Catalog
+  ) -> KeyspaceUpdate {
+    var update = KeyspaceUpdate(
+      of: options.keyspace, options.kind ?? .plain, after: previous, in: catalog, cache: writer.cache)
+    guard let base = options.base, previous?.position.root != source.tree.root else { return update }
+    update.localCopies = [LocalCopy(source)]
+    if let content = base.content(standingInFor: previous?.position ?? .empty) {
+      update.localCopies.append(LocalCopy(content) { base.abandon(because: $0) })
+    }
+    return update
   }
 
   /// The keyspace to build on; `nil` if the storage has lost some of it, and the push may replace it without a comparison.

@@ -47,6 +47,19 @@ package final class PushBase: Sendable {
     return content
   }
 
+  /// The content, for a writer that would otherwise download `stored` to encode a patch of its own.
+  /// - Returns: `nil`, after the warning, unless it is a copy of `stored`.
+  package func content(standingInFor stored: KeyspacePosition) -> (any SyncSource)? {
+    switch scanned {
+    case .failure(let failure): abandon(because: "\(failure)")
+    case .success where stored.entries == 0: abandon(because: "the keyspace is empty")
+    case .success(let base) where base.tree.root != stored.root:
+      abandon(because: "the base has root \(base.tree.root), and the keyspace \(stored.root)")
+    case .success(let base): return base
+    }
+    return nil
+  }
+
   /// Takes the hello of a receiver whose content differs from `source`.
   func connect(to receiver: Hello, from source: any SyncSource) {
     switch stage.withLock({ $0 }) {
@@ -79,7 +92,7 @@ package final class PushBase: Sendable {
     return if case .offered = former { true } else { false }
   }
 
-  func abandon(because reason: String) {
+  package func abandon(because reason: String) {
     let isFirst = stage.withLock { stage in
       if case .abandoned = stage { return false }
       stage = .abandoned(reason: reason)

@@ -6,6 +6,8 @@ package protocol PushClient: TransferClient {
   var storesDeadlines: Bool { get }
   /// Whether each keyspace numbers its own versions, so that a gap shows another writer.
   var hasVersionsPerKeyspace: Bool { get }
+  /// What a push does if its `PushOptions.base` is of no use, as the predicate of a warning about that base.
+  var baseFallback: String { get }
   /// Tells whether a keyspace can take a directory that is still being scanned; `nil` if none ever can.
   var acceptsEarlyPush: (@Sendable (KeyspaceName) async throws -> Bool)? { get }
 
@@ -31,6 +33,7 @@ package struct DryRun: Sendable {
 extension StreamDiffClient: PushClient {
   package var storesDeadlines: Bool { true }
   package var hasVersionsPerKeyspace: Bool { true }
+  package var baseFallback: String { "gives no patch, so the push compares" }
   package var acceptsEarlyPush: (@Sendable (KeyspaceName) async throws -> Bool)? { isEmptyDirectory }
 
   /// Asks with a read, because a session would make this client the keyspace's writer.

@@ -179,14 +179,15 @@ struct PushTransfer {
     if format == .automatic, local.omitsAttributes, try await client.isArchive(keyspace) { return nil }
     local.warnOfOmissions(observer)
     if let path = options.base, !session.isCompareOnly {
-      session.base = try await scanBase(at: path, for: local, as: format, excluding: exclusions)
+      session.base = try await scanBase(at: path, for: local, as: format, excluding: exclusions, client)
     }
     return PushAttempt(local, options: session, observer: observer, onChange: options.onChange, early: early)
   }
 
   /// Reads the base as the source was read. A base that cannot be read only costs the patch.
   private func scanBase(
-    at path: String, for local: LocalSource, as format: SourceFormat, excluding exclusions: Exclusions
+    at path: String, for local: LocalSource, as format: SourceFormat, excluding exclusions: Exclusions,
+    _ client: any PushClient
   ) async throws -> PushBase {
     let content: Result<any SyncSource, any Error>
     do {
@@ -201,8 +202,8 @@ struct PushTransfer {
       try Task.checkCancellation()
       content = .failure(ClientFailure(error))
     }
-    return PushBase(content) { [observer] reason in
-      observer.warn("--base \(PathText.display(path)) gives no patch, so the push compares: \(reason)")
+    return PushBase(content) { [observer, fallback = client.baseFallback] reason in
+      observer.warn("--base \(PathText.display(path)) \(fallback): \(reason)")
     }
   }
 
