@@ -17,8 +17,8 @@ struct ExpiryStatus: Sendable {
     }
   }
 
-  func report(to report: inout StatusReport, overdue: OverdueKeys, for rights: Rights) {
-    let now = KeyDeadline.now
+  func report(to report: inout StatusReport, of replica: Replica, for rights: Rights) {
+    let (overdue, now) = (replica.overdueKeys, replica.expiryTime)
     var rows: [StatusRow] = []
     for (name, keys) in counts where rights.maySee(name.description) {
       let delay = keys == 0 ? .zero : max(.zero, now - (overdue.oldest(in: name) ?? now))

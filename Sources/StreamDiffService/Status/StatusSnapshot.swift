@@ -25,7 +25,7 @@ struct StatusSnapshot {
     versions.report(to: &report, for: rights)
     if let replica {
       ReplicaMetrics(replica: replica, status: response).report(to: &report)
-      expiry.report(to: &report, overdue: replica.overdueKeys, for: rights)
+      expiry.report(to: &report, of: replica, for: rights)
       replica.patches.report(to: &report)
       ReplicaAlarms(replica: replica, status: response).report(to: &report)
     }
