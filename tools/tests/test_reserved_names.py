@@ -10,7 +10,8 @@ server = own_keyspace
 
 
 @pytest.mark.parametrize(
-    "name", [".epoch.1", ".unfinished.1", ".mirror-history.0", ".cluster-nodes.1", ".restored-versions.0", ".held-expiry.0"]
+    "name",
+    [".epoch.1", ".unfinished.1", ".mirror-history.0", ".cluster-nodes.1", ".restored-versions.0", ".held-expiry.0"],
 )
 def test_a_reserved_name_is_refused(tmp_path, server, name):
     source, lines = write_tree(tmp_path / "source", {"a": b"a"}), tmp_path / "lines"

@@ -57,7 +57,7 @@ package final class SteppedReplica: @unchecked Sendable {  // each part is used 
 
   /// Whether there may be other members.
   package let hasPeers: Bool
-  private let links: (any PeerLinks)?
+  let links: (any PeerLinks)?
   private let inbox: NodeInbox
   private let logHolds = LogHolds()
   package let logHistory: LogHistory
@@ -265,56 +265,6 @@ package final class SteppedReplica: @unchecked Sendable {  // each part is used 
     status.counters.proposals.add(1)
   }
 
-  private func admit(_ command: Command, _ now: Duration) throws(ReplicaError) {
-    if let reason = status.failure ?? status.withdrawal ?? status.halt { throw reason }
-    if case .members(let next) = command, next.version > 0, !Self.allRead(Command.kindOfChangedMembers, links)
-    {
-      throw ReplicaError(.unavailable, "a member runs a release that does not know that members change")
-    }
-    if case .featureLevel(let level) = command, let reason = obstacle(to: level) {
-      throw ReplicaError(.unavailable, reason)
-    }
-    if command.requiredLevel > .base, command.requiredLevel > store.featureLevel {
-      throw ReplicaError(
-        .unavailable, "the group has not committed feature level \(command.requiredLevel.rawValue)")
-    }
-    guard let refusal = refusalOfData(now: now) else { return }
-    switch command.spaceDemand {
-    case .upkeep: return
-    case .deletion where command.isRefresh ? takesRefreshes(now) : takesDeletions(now): return
-    case .deletion, .replication, .newData: throw refusal
-    }
-  }
-
-  private func takesDeletions(_ now: Duration) -> Bool {
-    disk.accepted >= .deletion && status.outlook(now: now).takesDeletions
-  }
-
-  /// A full member of an earlier release would refuse a refresh, and with it the deletions behind it.
-  private func takesRefreshes(_ now: Duration) -> Bool {
-    takesDeletions(now) && Self.allRead(Command.kindOfRefreshes, links)
-  }
-
-  /// Why the group cannot even change a key's deadline; `nil` if it can.
-  func refusalOfRefreshes(now: Duration) -> ReplicaError? {
-    refusalOfData(now: now).flatMap { takesRefreshes(now) ? nil : $0 }
-  }
-
-  /// Why the group cannot commit a feature level, naming the members to upgrade; `nil` if it can.
-  package func obstacle(to level: FeatureLevel) -> String? {
-    guard let links, let members = status.members?.members else { return nil }
-    let older = members.filter {
-      $0.node != status.raft.id && !level.isSupported(newestKind: links.newestKind(of: $0.node))
-    }
-    guard !older.isEmpty else { return nil }
-    let missing = links.missing
-    let names = older.map {
-      "node \($0.node.rawValue) (\(missing.contains($0.node) ? "unreachable" : $0.address))"
-    }
-    return "this needs feature level \(level.rawValue) on all members: upgrade and start, or remove, "
-      + names.joined(separator: ", ")
-  }
-
   /// Compacts the whole state. `completion` gets why that failed.
   package func compact(completion: @escaping @Sendable (ReplicaError?) -> Void) {
     compaction.request(completion)
@@ -331,7 +281,7 @@ package final class SteppedReplica: @unchecked Sendable {  // each part is used 
   private static func canMark(_ links: (any PeerLinks)?) -> Bool { allRead(Command.kindOfVerdicts, links) }
 
   /// Whether all members can read a kind of entry.
-  private static func allRead(_ kind: UInt8, _ links: (any PeerLinks)?) -> Bool {
+  static func allRead(_ kind: UInt8, _ links: (any PeerLinks)?) -> Bool {
     links.map { $0.newestKind >= kind } ?? true
   }
 

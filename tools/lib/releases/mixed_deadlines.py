@@ -48,7 +48,7 @@ def check_group(work: Path, old: Path) -> None:
 
 
 def check_locks(work: Path, old: Path) -> None:
-    """Members of 0.3.0 apply conditional refreshes and the count of held keys, and their leader refuses the condition."""
+    """Members of 0.3.0 apply conditional refreshes and counts of held keys, and as leaders refuse the condition."""
     with mixed_group(work, [old, BINARY, old]) as group:
         eventually("put", "lock", "value", "--ttl", "1h", server=group)
         eventually("transfer-leader", 1, server=group)
