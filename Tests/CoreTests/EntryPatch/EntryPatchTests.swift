@@ -67,6 +67,7 @@ private struct Round {
   let base: Store
   var follower: Store
   var selector: BaseSelector
+  var allowsDense = false
 
   init(_ base: Store, kind: KeyspaceKind = .directory) {
     (self.base, follower, selector) = (base, base, BaseSelector(kind: kind))
@@ -81,7 +82,7 @@ private struct Round {
   mutating func encode(_ changes: [Change]) throws -> (whole: Append, patched: PatchedAppend?) {
     let operations = try EncodedOperations(changes)
     let patch = try EntryPatch.encode(
-      operations, against: selector.select(for: operations, in: base), in: base)
+      operations, against: selector.select(for: operations, in: base), in: base, allowsDense: allowsDense)
     let batch = OperationBatch(keyspace: .default, kind: .directory, operations: operations)
     let entries = [Command.noop, .operations(batch)].enumerated().map {
       LogEntry(index: LogIndex(UInt64($0 + 6)), term: Term(2), payload: $1.encode())
@@ -127,6 +128,51 @@ private struct Round {
       shares.append(try round.replicate(changes))
     }
     #expect(shares[0] < 1)
+  }
+
+  @Test("only a follower that allows it gets dense edits", arguments: [true, false])
+  func denseEdits(allowsDense: Bool) throws {
+    var random = SplitMix64(seed: 1)
+    let old = file(pieces: 60, &random)
+    var new = old
+    for index in new.pieces.indices {
+      for _ in 0..<30 { new.pieces[index][.random(in: 0..<1000, using: &random)] &+= 1 }
+    }
+    var round = Round(old)
+    round.allowsDense = allowsDense
+    round.selector.noteReads(of: old.keys)
+    let (whole, shortened) = try round.encode(new.puts(into: round.base))
+    let patched = try #require(shortened)
+    #expect(EntryPatch.hasDenseFrame(patched.patches[0].bytes) == allowsDense)
+    #expect((patched.patchBytes < 4500) == allowsDense)
+    #expect(try patched.rebuild { _ in round.base } == whole)
+  }
+
+  @Test("a client's patch shows the old pieces of each new one", arguments: [true, false])
+  func patchOrigins(hasCommonSamples: Bool) throws {
+    var random = SplitMix64(seed: 1)
+    let old = file(pieces: 100, &random)
+    var new = old.edited(using: &random)
+    new.path = "new/file"
+    // Samples find pieces that have moved. Without them, the offsets decide.
+    if hasCommonSamples {
+      new.pieces.reverse()
+    } else {
+      new.pieces = old.pieces.map { $0.enumerated().map { $0.isMultiple(of: 4) ? $1 &+ 1 : $1 } }
+    }
+    var origins = PatchOrigins()
+    for (key, piece) in zip(old.keys, old.pieces) { origins.noteRead(of: key, piece.span.bytes) }
+    for (key, piece) in zip(new.keys, new.pieces) {
+      let record = DigestRecord(key: key, digest: .withheld, valueBytes: piece.count)
+      origins.note(RootPatchChange(key: key, put: (record, .bytes(piece))))
+    }
+    var round = Round(old)
+    round.selector.patch = origins
+    let command = try EncodedOperations(Array(new.puts(into: round.base)[10..<20]))
+    let expected = old.keys[hasCommonSamples ? 80..<90 : 10..<20].map(ContentID.shortened)
+    let base = round.base
+    let selected = try round.selector.select(for: command, in: base).map(\.key)
+    #expect(selected == expected)
   }
 
   @Test("the base follows a changed file through several commands", arguments: [true, false])
