@@ -86,13 +86,7 @@ final class RootPatchKeeper: Sendable {
   private let state: AsyncCondition<State>
   private let bell = Doorbell()
   private let thread = Mutex<WorkerThread?>(nil)
-  private let hits = Count()
-  private let misses = Count()
-  private let sentBytes = Count()
-  private let encoded = Count()
-  private let skipped = Count()
-  private let mirrorRounds = (decoded: Count(), declined: Count())
-  private let pushPatches = (decoded: Count(), declined: Count())
+  private let counts = PatchCounters()
 
   init(of replica: SteppedReplica, _ configuration: ReplicaConfiguration, logger: Logger) {
     let capacity = configuration.patchCacheBytes
@@ -192,11 +186,11 @@ final class RootPatchKeeper: Sendable {
     bell.ring()
     let chain = try? await wait(for: key, atMost: length, sign: sign)
     guard let chain, !chain.isEmpty else {
-      misses.add(1)
+      counts.misses.add(1)
       return nil
     }
-    hits.add(1)
-    sentBytes.add(chain.reduce(0) { $0 + $1.byteCount })
+    counts.hits.add(1)
+    counts.sentBytes.add(chain.reduce(0) { $0 + $1.byteCount })
     return chain
   }
 
@@ -228,8 +222,8 @@ final class RootPatchKeeper: Sendable {
   /// Counts a round in which this replica, as a mirror's target, was sent patches.
   /// - Parameter failure: why it could not use them.
   func received(failure: (any Error)?) {
-    guard let failure else { return mirrorRounds.decoded.add(1) }
-    mirrorRounds.declined.add(1)
+    guard let failure else { return counts.mirrorRounds.decoded.add(1) }
+    counts.mirrorRounds.declined.add(1)
     logger.warning("a mirror's round continues without its patch: \(failure)")
   }
 
@@ -238,8 +232,8 @@ final class RootPatchKeeper: Sendable {
 
   /// Counts a push that came as a patch.
   func receivedPush(failure: (any Error)?) {
-    guard let failure else { return pushPatches.decoded.add(1) }
-    pushPatches.declined.add(1)
+    guard let failure else { return counts.pushPatches.decoded.add(1) }
+    counts.pushPatches.declined.add(1)
     logger.warning("a push continues without its patch: \(failure)")
   }
 
@@ -282,7 +276,7 @@ final class RootPatchKeeper: Sendable {
       if state.waiting.count < Self.maximumJobs, !replica.isBelowDiskFloor {
         state.waiting.append(job)
       } else {
-        skipped.add(1)
+        counts.skipped.add(1)
       }
       // Pushes in quick succession must not fill the queue.
       if state.waiting.count > Self.maximumJobs / 2 { state.waiting[0].hurry() }
@@ -316,7 +310,7 @@ final class RootPatchKeeper: Sendable {
     let isBelowFloor = replica.isBelowDiskFloor
     let isRecovering = state.withLock { $0.lastShortage.map { .now - $0 < Self.recovery } ?? false }
     if isBelowFloor || isRecovering { pushes.removeAll() }
-    if isBelowFloor { skipped.add(state.update { exchange(&$0.waiting, with: []) }.count) }
+    if isBelowFloor { counts.skipped.add(state.update { exchange(&$0.waiting, with: []) }.count) }
   }
 
   /// - Returns: whether a job was due.
@@ -337,7 +331,7 @@ final class RootPatchKeeper: Sendable {
       let isRequeued = state.withLock {
         $0.waiting.contains { $0.wasInterrupted && $0.keyspace == job.keyspace }
       }
-      if !isRequeued { skipped.add(1) }
+      if !isRequeued { counts.skipped.add(1) }
       if !(error is CancellationError) {
         logger.warning("no patch for keyspace \(job.keyspace.name): \(error)")
       }
@@ -392,7 +386,7 @@ final class RootPatchKeeper: Sendable {
         patch = try encoder.patch(policy: policy, into: spool, report: report)
       }
     } catch is Known { return }
-    if isCounted { (patch == nil ? skipped : encoded).add(1) }
+    if isCounted { (patch == nil ? counts.skipped : counts.encoded).add(1) }
     state.update { state in
       // A receiver may have asked with a view from before a drop.
       guard store.keyspace(named: keyspace.name) == keyspace, !state.cache.knows(key) else { return }
@@ -430,23 +424,7 @@ final class RootPatchKeeper: Sendable {
   }
 
   func report(to report: inout StatusReport) {
-    report.add(.counter("patch_hits", "Pulls and mirror rounds that were given patches."), hits.value)
-    report.add(
-      .counter("patch_misses", "Pulls and mirror rounds for which there was no patch."), misses.value)
-    report.add(.counter("patch_sent_bytes", "Patches given to pulls and mirrors."), sentBytes.value)
-    report.add(.counter("patches_encoded", "Patches that were encoded."), encoded.value)
-    report.add(.counter("patches_skipped", "Encodings that did not pay, or were abandoned."), skipped.value)
-    report.add(
-      .counter("mirror_patches_decoded", "Mirror rounds that this target received as patches."),
-      mirrorRounds.decoded.value)
-    report.add(
-      .counter("mirror_patches_declined", "Mirror rounds whose patches this target could not use."),
-      mirrorRounds.declined.value)
-    report.add(
-      .counter("push_patches_decoded", "Pushes that were received as patches."), pushPatches.decoded.value)
-    report.add(
-      .counter("push_patches_declined", "Pushes whose patches could not be used."), pushPatches.declined.value
-    )
+    counts.report(to: &report)
     report.add(.gauge("patch_cache_bytes", "Memory of cached patches."), state.withLock { $0.cache.bytes })
     report.add(.gauge("patch_file_bytes", "Disk space of cached patches."), files.bytes)
   }
