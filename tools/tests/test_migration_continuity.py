@@ -43,6 +43,9 @@ def replica(store, tmp_path):
 def replicate(primary, to):
     to.everywhere("REPLICAOF", "127.0.0.1", primary.ports[0])
     wait_until(lambda: to.clients[0].info()["master_link_status"] == "up", 60, "replication", pause=0.02)
+    # After a partial resynchronization, the link is up before the backlog is applied.
+    offset = primary.clients[0].info()["master_repl_offset"]
+    wait_until(lambda: to.clients[0].info()["slave_repl_offset"] >= offset, 60, "the backlog", pause=0.02)
 
 
 def promote(server):
