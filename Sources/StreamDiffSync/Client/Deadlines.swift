@@ -49,7 +49,7 @@ extension StreamDiffClient {
   /// Changes a key's deadline only if the key still holds `value`, as the owner of a lock does to keep it.
   /// - Parameter ttl: `nil` for a key that never expires.
   /// - Throws: a failure with the reason `.conflict` if the key is absent or holds something else, and `.refused` if the
-  ///   leader runs release 0.3.0; otherwise as `put` does.
+  ///   connected member or the leader runs release 0.3.0; otherwise as `put` does.
   @discardableResult
   public func expire(
     _ key: [UInt8], after ttl: Duration?, ifValue value: [UInt8], in keyspace: KeyspaceName = .default

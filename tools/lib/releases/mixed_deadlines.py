@@ -48,7 +48,7 @@ def check_group(work: Path, old: Path) -> None:
 
 
 def check_locks(work: Path, old: Path) -> None:
-    """Members of 0.3.0 apply conditional refreshes and counts of held keys, and as leaders refuse the condition."""
+    """Members of 0.3.0 apply conditional refreshes and counts of held keys, and refuse the condition themselves."""
     with mixed_group(work, [old, BINARY, old]) as group:
         eventually("put", "lock", "value", "--ttl", "1h", server=group)
         eventually("transfer-leader", 1, server=group)
@@ -57,7 +57,8 @@ def check_locks(work: Path, old: Path) -> None:
         require("upgrade" in refusal and deadlines(group) == before, f"an unclear refusal: {refusal}")
         eventually("transfer-leader", 2, server=group)
         put_key(group, "brief", "1ms")
-        refreshed = run_json("expire", "lock", "2h", "--if-value", "value", server=group)["deadline_ms"]
+        # An old follower refuses the call too, so it goes to the new leader itself.
+        refreshed = run_json("expire", "lock", "2h", "--if-value", "value", server=group.replicas[1])["deadline_ms"]
         for member in group.replicas:
             wait_for_deadlines(member, {"lock": refreshed}, "--consistency", "local")
         eventually("transfer-leader", 3, server=group)
