@@ -8,7 +8,7 @@ package struct ClockVerdict: Hashable, Sendable {
     case outvoted(ahead: Duration)
     /// A majority has reported, but neither confirms nor refutes this clock.
     case disputed
-    /// Too few voters have reported lately.
+    /// No quorum of voters has a current clock report.
     case unknown
   }
 

@@ -72,7 +72,7 @@ package final class ReplicaStatus: Sendable {
 
   package var raft: RaftCore.Status { content.withLock { $0.raft } }
 
-  /// Who counts in majorities.
+  /// The member configuration from which Raft computes its quorums.
   var voting: Members { content.withLock { $0.voting } }
 
   /// How far this directory has promised to keep the log.

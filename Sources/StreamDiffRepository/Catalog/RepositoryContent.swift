@@ -99,7 +99,7 @@ package struct RepositoryContent: SyncSource, DeltaBase {
 
   // MARK: Values
 
-  /// The same content, which reads its values from one of `copies` if that has its root.
+  /// Returns this content with its values read from a local copy, if one of `copies` has the same root.
   func reading(from copies: [LocalCopy]) -> RepositoryContent {
     var content = self
     content.localCopy = copies.first { $0.root == tree.root }
