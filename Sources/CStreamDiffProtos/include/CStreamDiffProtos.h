@@ -14,6 +14,7 @@
 #include "streamdiff/v1/migration.pb-c.h"
 #include "streamdiff/v1/mirror.pb-c.h"
 #include "streamdiff/v1/peer.pb-c.h"
+#include "streamdiff/v1/rollout.pb-c.h"
 #include "streamdiff/v1/snapshot.pb-c.h"
 #include "streamdiff/v1/streamdiff.pb-c.h"
 #include "streamdiff/v1/tuning.pb-c.h"
