@@ -37,6 +37,7 @@ struct Pull: AsyncParsableCommand {
 
       More examples:
         streamdiff pull /srv/site --keyspace site --atomic --follow --exec 'systemctl reload nginx'
+        streamdiff pull /srv/site --keyspace site --atomic --follow --at stable
         streamdiff pull ./copy --keyspace site --dry-run
         streamdiff pull ./copy --keyspace site --exclude '*.log' --exclude /cache/
         streamdiff pull orders.ndjson --values --keyspace orders
@@ -62,7 +63,7 @@ struct Pull: AsyncParsableCommand {
     @OptionGroup var keyspace: KeyspaceOptions
     @Option(
       help: ArgumentHelp(
-        "Read a version (v12 or a tag) or a snapshot (its index); with --repo, a version or a time.",
+        "Read a version (v12 or a tag) or a snapshot (its index); with --repo, a version, a tag or a time. With --follow, a tag.",
         valueName: "version"))
     var at: String?
     @OptionGroup var output: DestinationFormatOptions
@@ -88,6 +89,9 @@ struct Pull: AsyncParsableCommand {
     @OptionGroup var exclusions: ExcludeOptions
     @Option(help: .hidden) var trace: String?
 
+    /// The tag that `--at` names, if it is one.
+    var tag: VersionTag? { at.flatMap { VersionTag($0) } }
+
     /// What `--at` means to a server.
     var snapshot: SnapshotReadOptions {
       var options = SnapshotReadOptions()
@@ -99,9 +103,12 @@ struct Pull: AsyncParsableCommand {
   func validate() throws {
     try store.validate(for: dest, hasFormat: flags.output.format != .automatic)
     guard dest.rocksDBDirectory == nil else { throw ValidationError("rocksdb:DIR can only be read") }
-    if flags.follow, flags.dryRun || flags.at != nil || dest.isStream {
+    if flags.follow, flags.dryRun || dest.isStream {
       throw ValidationError(
-        "--follow cannot be used with --dry-run, --at or standard output; see `streamdiff watch`")
+        "--follow cannot be used with --dry-run or standard output; see `streamdiff watch`")
+    }
+    if flags.follow, flags.at != nil, flags.tag == nil {
+      throw ValidationError("--follow cannot be used with --at, unless that names a tag: only a tag can move")
     }
     try flags.massDeletion.validate(
       follows: flags.follow || deployment.atomic, deletesAnyway: flags.deleteAnyway)
@@ -241,13 +248,13 @@ struct Pull: AsyncParsableCommand {
   {
     try await server.client().closing { client in
       var follower = PullFollower(
-        client, flags.keyspace.name, wait: flags.wait?.duration ?? PushWait.defaultLimit
+        client, flags.keyspace.name, at: flags.tag, wait: flags.wait?.duration ?? PushWait.defaultLimit
       ) { Output.complain($0) }
       follower.beforeRound = beforeRound
       follower.followsDeadlines = store.ttl
       if flags.waitForKeyspace { try await follower.waitForKeyspace(andPush: !flags.paths.isEmpty) }
       try await follower.run(options, onRound: { report($0, of: flags.keyspace.name) }) {
-        try await client.pull(flags.keyspace.name, to: location, options: $0, observer: observer)
+        try await $0.pull(flags.keyspace.name, to: location, options: $1, observer: observer)
       }
     }
   }

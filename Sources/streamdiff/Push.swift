@@ -44,6 +44,7 @@ struct Push: AsyncParsableCommand {
 
       More examples:
         streamdiff push orders.ndjson --key id --keyspace orders
+        streamdiff push ./site --atomic --tag canary --move
         streamdiff push ./build-42 --base ./build-41
         streamdiff push disk.img --file --keyspace disk
         streamdiff push /srv/root --archive --keyspace root
@@ -120,8 +121,9 @@ struct Push: AsyncParsableCommand {
     guard flags.settle == nil || flags.follow && source.rocksDBDirectory == nil else {
       throw ValidationError("--settle needs --follow, and a directory or --file")
     }
-    if flags.follow, versions.ifRoot != nil || versions.tag != nil {
-      throw ValidationError("--follow publishes many versions: leave out --if-root and --tag")
+    if flags.follow, versions.ifRoot != nil || versions.tag != nil && !versions.move {
+      throw ValidationError(
+        "--follow publishes many versions: leave out --if-root and --tag, or add --move to the tag")
     }
     try flags.massDeletion.validate(follows: flags.follow, deletesAnyway: flags.deleteAnyway)
     if let name = flags.fromKeyspace, KeyspaceName(name) == nil {
@@ -224,6 +226,9 @@ struct Push: AsyncParsableCommand {
       let mayHaveEnabled = versions.atomic && repository.repo == nil && version.number == 1 && !version.isNew
       Output.print(
         version.text + (mayHaveEnabled ? "; keyspace \(flags.keyspace.name) is now versioned" : ""))
+    }
+    if let version = result.version, let tag = versions.tag, versions.move {
+      Output.print("tag \(tag) names v\(version.number)")
     }
     guard result.stillDiffers else { return }
     Output.complain("others keep changing the same entries; after three rounds these still differ:")

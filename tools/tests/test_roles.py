@@ -64,6 +64,8 @@ ALLOWED = {
     "Versions/Revert": WRITERS,
     "Versions/Tag": WRITERS,
     "Versions/Discard": WRITERS,
+    "Versions/Move": OPERATORS,
+    "Versions/Rollback": OPERATORS,
     "Versions/Untag": OPERATORS,
     "Versions/Keep": OPERATORS,
     "Migration/Start": OPERATORS,

@@ -26,6 +26,7 @@
 ///                         operations have deadlines, and can a batch or a seal name `NAME@deadlines`
 ///     20                  is never written. A member that reports it applies `LastVersion.adoptionMessage` in kind 18,
 ///                         and logs refreshes on a full disk
+///     21 channel:         as 18, for exactly the commands that move a tag
 ///
 /// where name is length u8 | bytes, operations are encoded by `OperationEncoding`, and times are `LogTime` in
 /// milliseconds.
@@ -44,12 +45,13 @@ extension Command {
     case draft
     case version
     case withDeadlines
+    case channel = 21
   }
 
   /// The newest kind of command that this program can read. It can read all earlier ones.
-  public static let newestKind = kindOfContinuedNumbers
+  public static let newestKind = kindOfChannels
 
-  /// The next case of `Kind` must skip this number.
+  /// No case of `Kind` has this number.
   package static let kindOfContinuedNumbers = Kind.withDeadlines.rawValue + 1
 
   /// A member that reports this kind logs a refresh whenever it logs a deletion.
@@ -65,6 +67,7 @@ extension Command {
   static let kindOfControl = Kind.control.rawValue
   static let kindOfVersions = Kind.version.rawValue
   static let kindOfDeadlines = Kind.withDeadlines.rawValue
+  static let kindOfChannels = Kind.channel.rawValue
 
   /// The level that a payload sets; `nil` for all other commands.
   package static func level(in payload: [UInt8]) -> FeatureLevel? {
@@ -117,7 +120,8 @@ extension Command {
       bytes.reserveCapacity(Self.overheadBytes + batch.copiedBytes)
       bytes += [Self.version, Kind.draft.rawValue]
       return Self.encode(batch, after: &bytes)
-    case .version(let command): bytes = [Self.version, Kind.version.rawValue] + command.encode()
+    case .version(let command):
+      bytes = [Self.version, (command.movesTag ? Kind.channel : .version).rawValue] + command.encode()
     case .seal(let name):
       bytes = [Self.version, Kind.seal.rawValue]
       Self.append(name, to: &bytes)
@@ -198,9 +202,10 @@ extension Command {
       let batch = try reader.batch(bytes, version: version)
       guard batch.session != nil else { throw CommandError(.malformed, "a draft without a session") }
       self = .draft(batch)
-    case .version:
+    case .version, .channel:
       let rest = try reader.take(bytes.count - reader.position, of: bytes)
-      guard let command = VersionCommand(decoding: payload[rest]) else {
+      guard let command = VersionCommand(decoding: payload[rest]), command.movesTag == (kind == .channel)
+      else {
         throw CommandError(.malformed, "invalid version command")
       }
       self = .version(command)

@@ -15,6 +15,8 @@ public enum FeatureLevel: UInt8, CaseIterable, Comparable, Sendable {
   case versions = 3
   /// Keys can have deadlines.
   case deadlines = 4
+  /// Tags can move.
+  case channels = 5
 
   public static func < (left: Self, right: Self) -> Bool { left.rawValue < right.rawValue }
 
@@ -26,6 +28,7 @@ public enum FeatureLevel: UInt8, CaseIterable, Comparable, Sendable {
     case .control: newestKind >= Command.kindOfControl
     case .versions: newestKind >= Command.kindOfVersions
     case .deadlines: newestKind >= Command.kindOfDeadlines
+    case .channels: newestKind >= Command.kindOfChannels
     }
   }
 
@@ -50,6 +53,7 @@ extension Command {
     case .operations(let batch) where batch.mirrorPosition != nil: .control
     case .dropKeyspace: .drop
     case .control, .migration: .control
+    case .version(let command) where command.movesTag: .channels
     case .version, .draft: .versions
     case .noop, .createKeyspace, .operations, .openSession, .expireSessions, .leave, .seal, .members, .mark,
       .verdict, .featureLevel:

@@ -4,6 +4,8 @@ package struct PublishRequest: Hashable, Sendable {
   package var enablesVersions = false
   package var condition = RootCondition.any
   package var tag: VersionTag?
+  /// Takes `tag` from the version that has it.
+  package var movesTag = false
   package var message = ""
   /// A digest of the options that decide which entries the push leaves alone; `nil` for the defaults.
   package var filters: Digest?

@@ -101,24 +101,36 @@ extension StateMachine {
       return .published(version, isNew: false)
     }
     guard isCurrent else { return versioned.refused(.draftLost) }
-    if let reason = publication.condition.refusal(head: versions.last?.conditionRoot)
-      ?? publication.tag.flatMap({ versions.refusal(toAdd: $0, to: unchanged?.number) })
-    {
+    if let reason = publication.condition.refusal(head: versions.last?.conditionRoot) {
       return versioned.refused(reason)
+    }
+    var version =
+      unchanged
+      ?? VersionRecord(
+        number: versioned.nextNumber, position: publication.position, index: index, note: publication.note)
+    var retained = versions
+    if let tag = publication.tag, publication.movesTag {
+      guard let moved = (unchanged == nil ? versions + [version] : versions).moving(tag, to: version.number)
+      else { return versioned.refused(.tooManyTags) }
+      let move = TagMove(
+        from: versions.version(.tag(tag))?.number, to: version.number, index: index, note: publication.note,
+        isRollback: false)
+      try versioned.record(move, of: tag, from: versions, to: moved, in: &transaction, &hasher)
+      (retained, version) = (Array(moved.prefix(versions.count)), moved[moved.count - 1])
+    } else if let tag = publication.tag {
+      if let reason = versions.refusal(toAdd: tag, to: unchanged?.number) { return versioned.refused(reason) }
+      if version.add(tag), unchanged != nil { try versioned.save(version, to: &transaction, &hasher) }
     }
     try transaction.setWriter(nil, of: versioned.name)
     if let position = publication.mirrorPosition {
       transaction.advanceMirror(of: versioned.name, to: position, by: id)
     }
-    if var head = unchanged {
+    guard unchanged == nil else {
       versioned.state.draft = nil
-      if let tag = publication.tag, head.add(tag) { try versioned.save(head, to: &transaction, &hasher) }
-      return .published(head, isNew: false)
+      if publication.movesTag { try versioned.forgetExpired(of: retained, in: &transaction) }
+      return .published(version, isNew: false)
     }
-    let version = VersionRecord(
-      number: versioned.nextNumber, position: publication.position, index: index, note: publication.note,
-      tags: publication.tag.map { [$0] } ?? [])
-    try versioned.add(version, after: versions, to: &transaction, &hasher)
+    try versioned.add(version, after: retained, to: &transaction, &hasher)
     return .published(version, isNew: true)
   }
 

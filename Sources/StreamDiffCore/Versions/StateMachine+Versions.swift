@@ -31,6 +31,7 @@ extension StateMachine {
     case .tag(let selector, let tag, let moves):
       return try set(tag, on: selector, moves: moves, in: &versioned, &transaction)
     case .untag(let tag): return try set(tag, on: nil, moves: true, in: &versioned, &transaction)
+    case .move(let change): return try move(change, in: &versioned, at: index, &transaction)
     case .keep(let count):
       guard 1...VersionLimits.versions ~= count else { return versioned.refused(.keepOutOfRange(count)) }
       versioned.state.keep = count
@@ -92,12 +93,15 @@ extension StateMachine {
       return versioned.refused(.unknownVersion(selector ?? .tag(tag)))
     }
     var versions = before
-    if moves { for index in versions.indices { versions[index].tags.removeAll { $0 == tag } } }
+    if moves { for index in versions.indices { versions[index].remove(tag) } }
     if selector != nil {
       if let reason = versions.refusal(toAdd: tag, to: subject.number) { return versioned.refused(reason) }
       for index in versions.indices where versions[index].number == subject.number {
         versions[index].add(tag)
       }
+    }
+    if moves, try transaction.value(of: HistoryKey.moves(of: tag), in: versioned.history) != nil {
+      try transaction.set(HistoryKey.moves(of: tag), to: nil, in: versioned.history, &hasher)
     }
     for (old, new) in zip(before, versions) where old != new {
       try versioned.save(new, to: &transaction, &hasher)
@@ -202,5 +206,10 @@ extension VersionRecord {
     guard !tags.contains(tag) else { return false }
     tags = (tags + [tag]).sorted()
     return true
+  }
+
+  mutating func remove(_ tag: VersionTag) {
+    tags.removeAll { $0 == tag }
+    formerTags.removeAll { $0 == tag }
   }
 }

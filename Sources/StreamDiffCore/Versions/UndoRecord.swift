@@ -70,6 +70,7 @@ package enum UndoRecord: Hashable, Sendable {
 ///     3 | layer | digest of stem | tail   `UndoRecord` of a longer key
 ///     4 | layer | entry digest            a long old value
 ///     5 | layer                           the total size of the layer's keys and old values, u64 LE; absent if 0
+///     6 | tag                             the latest `TagMove`s of a tag; absent if it has never moved
 ///
 /// These keys obey `Limits.keyBytes` like all others, so the longest user keys do not fit behind a prefix. Such a key is
 /// split into a stem and a tail. The stem keeps its place in the layer's order, and its tails are in order too.
@@ -105,6 +106,8 @@ package enum HistoryKey {
   package static func value(_ digest: Digest, savedIn layer: VersionNumber) -> [UInt8] {
     prefix(4, layer) + digest.bytes
   }
+
+  package static func moves(of tag: VersionTag) -> [UInt8] { [6] + tag.description.utf8 }
 
   static func size(of layer: VersionNumber) -> [UInt8] { prefix(5, layer) }
 

@@ -12,7 +12,7 @@
 
 extension VersionRecord {
   /// `number u64 | position | index u64 | optional replaced u64 | note | adopted u8 | unfinished push u8
-  /// | optional reverted u64 | list of tag texts`
+  /// | optional reverted u64 | list of tag texts`, and then the list of former tags unless it is empty
   package func encode() -> [UInt8] {
     var writer = FieldWriter()
     writer.add(number.rawValue)
@@ -24,6 +24,7 @@ extension VersionRecord {
     writer.add(hasUnfinishedPush)
     writer.optional(reverted) { $0.add($1.rawValue) }
     writer.list(tags) { $0.add($1.description) }
+    if !formerTags.isEmpty { writer.list(formerTags) { $0.add($1.description) } }
     return writer.bytes
   }
 
@@ -38,7 +39,29 @@ extension VersionRecord {
     self.replaced = replaced
     self.isAdopted = isAdopted
     hasUnfinishedPush = isUnfinished
+    formerTags = reader.list { $0.tag() } ?? []
     guard encode() == bytes else { return nil }
+  }
+}
+
+extension [TagMove] {
+  /// A list of `optional from u64 | to u64 | index u64 | note | rollback u8`
+  package func encode() -> [UInt8] {
+    var writer = FieldWriter()
+    writer.list(self) { writer, move in
+      writer.optional(move.from) { $0.add($1.rawValue) }
+      writer.add(move.to.rawValue)
+      writer.add(move.index.rawValue)
+      writer.add(move.note)
+      writer.add(move.isRollback)
+    }
+    return writer.bytes
+  }
+
+  package init?(decoding bytes: [UInt8]) {
+    var reader = LittleEndianReader(bytes)
+    guard let moves = reader.list({ $0.move() }), moves.encode() == bytes else { return nil }
+    self = moves
   }
 }
 
@@ -100,6 +123,8 @@ extension VersionCommand {
   ///     8 discard   interrupts u8
   ///     9 step      work u8 | records u16 | bytes u32
   ///     10 finish   job u64 | position
+  ///     11 move     tag text | optional selector text | condition text ("", "none" or a version) | note
+  ///     12 publish  as 3, and the tag moves
   func encode() -> [UInt8] {
     var writer = FieldWriter()
     writer.add(keyspace.description)
@@ -117,7 +142,7 @@ extension VersionCommand {
       writer.add(opening.condition)
       writer.optional(opening.tag) { $0.add($1.description) }
     case .publish(let publication):
-      writer.bytes.append(3)
+      writer.bytes.append(publication.movesTag ? 12 : 3)
       writer.add(publication.note)
       writer.add(publication.fence.rawValue)
       writer.add(publication.lastOrdinal.rawValue)
@@ -133,6 +158,12 @@ extension VersionCommand {
     case .untag(let tag):
       writer.bytes.append(5)
       writer.add(tag.description)
+    case .move(let change):
+      writer.bytes.append(11)
+      writer.add(change.tag.description)
+      writer.optional(change.target) { $0.add($1.description) }
+      writer.add(change.condition.text)
+      writer.add(change.note)
     case .keep(let count):
       writer.bytes.append(6)
       writer.add(UInt64(truncatingIfNeeded: count))
@@ -325,6 +356,13 @@ extension LittleEndianReader {
     return publication
   }
 
+  fileprivate mutating func move() -> TagMove? {
+    guard let from = optional({ $0.version() }), let to = version(), let index = index(), let note = note(),
+      let isRollback = flag()
+    else { return nil }
+    return TagMove(from: from, to: to, index: index, note: note, isRollback: isRollback)
+  }
+
   fileprivate mutating func action() -> VersionCommand.Action? {
     switch u8() {
     case 1:
@@ -349,6 +387,15 @@ extension LittleEndianReader {
     case 10:
       guard let job = index(), let position = position() else { return nil }
       return .finish(job: job, position)
+    case 11:
+      guard let tag = tag(), let target = optional({ $0.selector() }), let condition = text(),
+        let note = note()
+      else { return nil }
+      return .move(TagChange(tag, to: target, if: TagChange.Condition(condition) ?? .any, note: note))
+    case 12:
+      guard var publication = publication(), publication.tag != nil else { return nil }
+      publication.movesTag = true
+      return .publish(publication)
     default: return nil
     }
   }

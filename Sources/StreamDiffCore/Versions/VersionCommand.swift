@@ -10,6 +10,8 @@ public struct VersionCommand: Hashable, Sendable {
     /// - Parameter moves: whether to take the tag from another version that has it.
     case tag(VersionSelector, VersionTag, moves: Bool)
     case untag(VersionTag)
+    /// Moves a tag, records the move, and retains the version that the tag leaves.
+    case move(TagChange)
     /// Sets how many of the newest versions are retained.
     case keep(Int)
     /// Starts a job that publishes the content of an old version again.
@@ -55,10 +57,20 @@ public struct VersionCommand: Hashable, Sendable {
     self.action = action
   }
 
+  /// Whether the command needs `FeatureLevel.channels`.
+  package var movesTag: Bool {
+    switch action {
+    case .move: true
+    case .publish(let publication): publication.movesTag
+    case .enable, .begin, .tag, .untag, .keep, .revert, .discard, .step, .finish: false
+    }
+  }
+
   var spaceDemand: SpaceDemand {
     switch action {
     case .enable, .begin, .revert, .step(.revert, _): .newData
-    case .publish, .tag, .untag, .keep, .discard, .step(.discard, _), .step(.forget, _), .finish: .deletion
+    case .publish, .tag, .untag, .move, .keep, .discard, .step(.discard, _), .step(.forget, _), .finish:
+      .deletion
     }
   }
 }
@@ -118,6 +130,8 @@ public struct Publication: Hashable, Sendable {
   public var position: KeyspacePosition
   public var condition: RootCondition
   public var tag: VersionTag?
+  /// Whether `tag` moves here, as in `Action.move`.
+  package var movesTag = false
   /// Stored with the version if the session is that of the keyspace's mirror.
   package var mirrorPosition: MirrorPosition?
 

@@ -20,6 +20,8 @@ public struct VersionLog: Hashable, Sendable {
     public package(set) var hasUnfinishedPush = false
     /// Whether this is the content that the keyspace had before it became versioned.
     package var isAdopted = false
+    /// The tags whose last move has left this version.
+    package var formerTags: [String] = []
 
     package init(number: UInt64, root: Digest) {
       self.number = number
@@ -43,6 +45,29 @@ public struct VersionLog: Hashable, Sendable {
     }
   }
 
+  /// One move of a tag.
+  package struct Move: Hashable, Sendable {
+    /// `nil` if the move created the tag.
+    package var from: UInt64?
+    package var to: UInt64
+    /// Seconds since 1970.
+    package var time: UInt64 = 0
+    package var writer = ""
+    package var message = ""
+    package var isRollback = false
+
+    package init(from: UInt64?, to: UInt64) {
+      self.from = from
+      self.to = to
+    }
+
+    package init(_ move: TagMove) {
+      self.init(from: move.from?.rawValue, to: move.to.rawValue)
+      (time, writer, message) = (move.note.time / 1000, move.note.writer, move.note.message)
+      isRollback = move.isRollback
+    }
+  }
+
   /// The newest first. It is empty until the first push has finished.
   public package(set) var versions: [Version] = []
   public package(set) var kind = KeyspaceKind.plain
@@ -53,6 +78,8 @@ public struct VersionLog: Hashable, Sendable {
   public package(set) var job: String?
   /// Why these numbers may name other content in the group that the keyspace was copied from, in words.
   package var ownNumbers: String?
+  /// The latest moves of the tag that the request has named, the newest first.
+  package var moves: [Move] = []
   /// The applied index at which the log was read.
   public package(set) var index = LogIndex.zero
 

@@ -7,6 +7,7 @@ package enum VersionLimits {
   /// Leaves space for one untagged version, so that tags never block a push.
   package static let taggedVersions = versions - 1
   package static let tagsPerVersion = 16
+  package static let movesPerTag = 32
   package static let messageBytes = 1024
   /// Layers of retained and of forgotten versions. Pushes wait while the leader is this far behind with forgetting.
   package static let layers = 2 * versions
@@ -46,7 +47,7 @@ public struct VersionNote: Hashable, Sendable {
   package var isByMirror: Bool { writer.hasPrefix(Self.mirrorPrefix) }
 }
 
-/// A published version of a keyspace. Only `tags` and `replaced` ever change.
+/// A published version of a keyspace. Only `tags`, `formerTags` and `replaced` ever change.
 public struct VersionRecord: Hashable, Sendable {
   public var number: VersionNumber
   /// The root and the totals of the version's entries.
@@ -64,6 +65,8 @@ public struct VersionRecord: Hashable, Sendable {
   public var reverted: VersionNumber?
   /// In ascending order.
   public var tags: [VersionTag]
+  /// The tags whose last move has left this version, in ascending order. It is retained so that they can move back.
+  package var formerTags: [VersionTag] = []
 
   public init(
     number: VersionNumber, position: KeyspacePosition, index: LogIndex, note: VersionNote,
@@ -78,6 +81,9 @@ public struct VersionRecord: Hashable, Sendable {
   }
 
   public var root: Digest { position.root }
+
+  /// Whether a tag retains this version.
+  package var isHeldByTag: Bool { !tags.isEmpty || !formerTags.isEmpty }
 
   /// The root that a `RootCondition` sees in this head. `.absent` holds for an empty ordinary keyspace, and still does
   /// after the push has made it versioned.
@@ -102,18 +108,18 @@ extension [VersionRecord] {
   /// - Parameter number: `nil` for the next version.
   package func refusal(toAdd tag: VersionTag, to number: VersionNumber?) -> VersionRefusal? {
     if let owner = version(.tag(tag)) { return owner.number == number ? nil : .tagInUse(tag, owner.number) }
-    let tags = first { $0.number == number }?.tags.count ?? 0
+    let subject = first { $0.number == number }
     let isFull =
-      tags == 0
-      ? count(where: { !$0.tags.isEmpty }) >= VersionLimits.taggedVersions
-      : tags >= VersionLimits.tagsPerVersion
+      subject?.isHeldByTag == true
+      ? subject?.tags.count ?? 0 >= VersionLimits.tagsPerVersion
+      : count(where: \.isHeldByTag) >= VersionLimits.taggedVersions
     return isFull ? .tooManyTags : nil
   }
 
   /// The versions to forget. Tagged versions stay, and so do the newest `keep`, as far as `VersionLimits.versions` allows.
   package func expired(keeping keep: Int) -> [VersionNumber] {
-    let untagged = filter(\.tags.isEmpty).map(\.number)
-    let old = dropLast(keep).count(where: \.tags.isEmpty)
+    let untagged = filter { !$0.isHeldByTag }.map(\.number)
+    let old = dropLast(keep).count { !$0.isHeldByTag }
     return [VersionNumber](untagged.prefix(Swift.max(old, count - VersionLimits.versions)))
   }
 }

@@ -1,5 +1,5 @@
 /// Why a command had no effect on a keyspace, for reasons that concern versions.
-public enum VersionRefusal: Hashable, Sendable {
+public enum VersionRefusal: Error, Hashable, Sendable {
   /// The command would change a versioned keyspace without publishing a version.
   case versioned
   case notVersioned
@@ -7,6 +7,12 @@ public enum VersionRefusal: Hashable, Sendable {
   case rootMismatch(expected: Digest?, found: Digest?)
   case unknownVersion(VersionSelector)
   case tagInUse(VersionTag, VersionNumber)
+  /// A compare-and-swap of a tag failed. `nil` stands for a missing tag.
+  case tagMismatch(VersionTag, expected: VersionNumber?, found: VersionNumber?)
+  /// A rollback found no previous version.
+  case neverMoved(VersionTag)
+  /// The last move of the tag was a rollback already.
+  case rolledBack(VersionTag, from: VersionNumber, to: VersionNumber)
   case tooManyTags
   case keepOutOfRange(Int)
   /// The leader has work to finish first. A retry will succeed.
@@ -36,10 +42,18 @@ public enum VersionRefusal: Hashable, Sendable {
     case .unknownVersion(.tag(let tag)):
       "keyspace \(name) has no tag \(tag): `streamdiff version log` lists the tags"
     case .tagInUse(let tag, let number):
-      "tag \(tag) already names \(number) of keyspace \(name): choose another, or run `streamdiff version untag \(tag)`"
+      "tag \(tag) already names \(number) of keyspace \(name): choose another, add --move, or run `streamdiff version untag \(tag)`"
+    case .tagMismatch(let tag, let expected, let found):
+      "tag \(tag) of keyspace \(name) \(found.map { "names \($0)" } ?? "does not exist"), but the condition was "
+        + "\(expected?.description ?? "none"): the tag has not moved"
+    case .neverMoved(let tag):
+      "tag \(tag) of keyspace \(name) has no previous version: name one with `streamdiff version tag VERSION \(tag) --move`"
+    case .rolledBack(let tag, let from, let to):
+      "tag \(tag) of keyspace \(name) was already rolled back from \(from) to \(to): to move it again, run "
+        + "`streamdiff version tag VERSION \(tag) --move`"
     case .tooManyTags:
       "a keyspace has at most \(VersionLimits.taggedVersions) tagged versions with \(VersionLimits.tagsPerVersion) tags "
-        + "each: remove a tag of keyspace \(name) with `streamdiff version untag`"
+        + "each, including the previous versions of moved tags: remove a tag of keyspace \(name) with `streamdiff version untag`"
     case .keepOutOfRange(let count):
       "a keyspace keeps 1 to \(VersionLimits.versions) versions, not \(count)"
     case .jobRunning: "the leader is still updating the versions of keyspace \(name): try again"

@@ -18,6 +18,8 @@ package struct ChangeBuffer: Sendable {
     var watchers = 0
     /// The entry that last dropped the keyspace. Watchers from before an earlier drop count as behind.
     var drop: LogIndex?
+    /// The keyspace's versions and tags have not changed after this entry.
+    var versionsChanged: LogIndex
 
     /// - Returns: the bytes freed.
     mutating func evictFirst() -> Int {
@@ -45,7 +47,7 @@ package struct ChangeBuffer: Sendable {
   package var isWatched: Bool { !queues.isEmpty }
 
   package mutating func addWatcher(of keyspace: KeyspaceName) {
-    let empty = Queue(start: applied)
+    let empty = Queue(start: applied, versionsChanged: applied)
     queues[keyspace, default: empty].watchers += 1
   }
 
@@ -86,6 +88,16 @@ package struct ChangeBuffer: Sendable {
       queues.values[own].start = max(queues.values[own].start, earlier)
     }
     queues.values[own].drop = index
+    queues.values[own].versionsChanged = index
+  }
+
+  package mutating func changeVersions(of keyspace: KeyspaceName, at index: LogIndex) {
+    queues[keyspace]?.versionsChanged = index
+  }
+
+  /// An entry after which the versions and tags of a keyspace have not changed.
+  package func lastVersionChange(of keyspace: KeyspaceName) -> LogIndex {
+    queues[keyspace]?.versionsChanged ?? applied
   }
 
   /// The changes before a drop are read first, and those of a new keyspace with the same name are not.

@@ -32,6 +32,8 @@ public struct WatchUpdate: Hashable, Sendable {
   public var group: GroupID?
   /// The epoch of `reachedIndex`.
   package var epoch: EpochID?
+  /// Set in a watch of a tag, unless the server's release has ignored the tag.
+  package var tagged: TagTarget?
 
   /// Save it with `index`, and pass both to a later watch.
   public var history: HistoryID? { group.map { HistoryID(group: $0, epoch: epoch) } }
@@ -46,11 +48,21 @@ public struct WatchUpdate: Hashable, Sendable {
   }
 }
 
+/// What a watched tag names.
+package enum TagTarget: Hashable, Sendable {
+  case missing
+  case version(UInt64, root: Digest)
+
+  package var number: UInt64? { if case .version(let number, _) = self { number } else { nil } }
+}
+
 /// The keys that a watch reports.
 package struct WatchFilter: Hashable, Sendable {
   package var keyspace: KeyspaceName
   package var prefix: [UInt8]
   package var keysOnly: Bool
+  /// If set, the watch reports no keys, but the version that this tag names.
+  package var tag: VersionTag?
 
   package init(keyspace: KeyspaceName, prefix: [UInt8] = [], keysOnly: Bool = false) {
     self.keyspace = keyspace

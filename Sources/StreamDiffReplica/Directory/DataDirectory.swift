@@ -6,7 +6,8 @@ public import StreamDiffStorage
 ///     LOCK     locked by the serving process; always empty
 ///     format   "streamdiff data N\n": the version of everything below. 2 is the first with a group's members, and 3 the first
 ///              whose log may name another state than the first. 4 is the first with a feature level, 5 with control records,
-///              6 with versions, and 7 with deadlines. The number rises when a directory first needs it, and never falls
+///              6 with versions, 7 with deadlines, and 8 with moved tags. The number rises when a directory first needs it,
+///              and never falls
 ///     mode     from format 4 on: "group\n" for a member of a group, else "alone\n". Before, only members had format 2 or 3
 ///     identity, members, incomplete   see DirectoryIdentity
 ///     wal/     the log, see WriteAheadLog
@@ -24,7 +25,8 @@ public struct DataDirectory: Sendable {
   private static let controlFormat = 5
   private static let versionsFormat = 6
   private static let deadlinesFormat = 7
-  private static let newestFormat = deadlinesFormat
+  private static let channelsFormat = 8
+  private static let newestFormat = channelsFormat
   private static let modeName = "mode"
   private static let formatPrefix = "streamdiff data "
   public static let tunablesName = "tunables.conf"
@@ -164,6 +166,7 @@ public struct DataDirectory: Sendable {
     case .control: try raise(to: controlFormat, path, fileSystem)
     case .versions: try raise(to: versionsFormat, path, fileSystem)
     case .deadlines: try raise(to: deadlinesFormat, path, fileSystem)
+    case .channels: try raise(to: channelsFormat, path, fileSystem)
     }
   }
 

@@ -47,6 +47,9 @@ package final class ChangeFeed: Sendable {
       buffer.applied = last
       guard buffer.isWatched else { return false }
       for (entry, outcome) in zip(entries, outcomes) {
+        if case .version(let command) = entry.command {
+          buffer.changeVersions(of: command.keyspace, at: entry.id.index)
+        }
         if let change = AppliedChange(entry.command, outcome, at: entry.id.index) {
           buffer.append(change)
         } else if case .dropKeyspace(let name, _) = entry.command,

@@ -73,7 +73,16 @@ enum MethodRoles {
     "/streamdiff.v1.Versions/Revert": versions(.writer),
     "/streamdiff.v1.Versions/Tag": versions(.writer),
     "/streamdiff.v1.Versions/Discard": versions(.writer),
-    // These two destroy published versions, so they need the same role as `drop`.
+    // These can destroy published versions, so they need the same role as `drop`.
+    "/streamdiff.v1.Versions/Move": .operatorAction {
+      let request = try VersionRequest(decoding: $0)
+      return
+        "version tag \(request.version) \(request.tag) --move --keyspace \(try KeyValueService.keyspace(request.keyspace))"
+    },
+    "/streamdiff.v1.Versions/Rollback": .operatorAction {
+      let request = try VersionRequest(decoding: $0)
+      return "version rollback \(request.tag) --keyspace \(try KeyValueService.keyspace(request.keyspace))"
+    },
     "/streamdiff.v1.Versions/Untag": .operatorAction {
       let request = try VersionRequest(decoding: $0)
       return "version untag \(request.tag) --keyspace \(try KeyValueService.keyspace(request.keyspace))"
@@ -133,8 +142,9 @@ enum MethodRoles {
     }
     let writes = hello.role == .sender && !hello.isCompareOnly
     let access = Permission(writes ? .writer : .reader, in: .keyspace(hello.governingKeyspace))
+    let moving: [Permission] = writes && hello.publish?.movesTag == true ? [Permission(.operator)] : []
     // Only a repair reads the state at a mark.
-    return hello.mark == .zero ? [access] : [Permission(.node), access]
+    return (hello.mark == .zero ? [access] : [Permission(.node), access]) + moving
   }
 
   private static func describe(memberChange message: ByteBuffer) throws -> String {

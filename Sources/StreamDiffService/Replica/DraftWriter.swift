@@ -58,11 +58,12 @@ final class DraftWriter: Sendable {
   /// - Parameter position: that of the stored entries after the last run.
   func publish(
     _ position: KeyspacePosition, note: VersionNote, condition: RootCondition = .any, tag: VersionTag? = nil,
-    mirrorPosition: MirrorPosition? = nil
+    movesTag: Bool = false, mirrorPosition: MirrorPosition? = nil
   ) async throws -> (version: VersionRecord, isNew: Bool) {
     let (fence, lastOrdinal) = state.withLock { ($0.fence, $0.lastOrdinal) }
     var publication = Publication(
       note: note, fence: fence, lastOrdinal: lastOrdinal, position: position, condition: condition, tag: tag)
+    publication.movesTag = movesTag
     publication.mirrorPosition = mirrorPosition
     let result = try await replica.publish(publication, in: keyspace)
     state.withLock { $0.isOpen = false }

@@ -88,6 +88,7 @@ extension Replica {
   }
 
   func publish(_ publication: Publication, in name: KeyspaceName) async throws -> PublishedVersion {
+    if publication.movesTag { try await require(.channels) }
     switch try await propose(.publish(publication), in: name) {
     case .published(let version, let isNew): return (version, isNew)
     case .refused(let refusal): throw VersionFailure(refusal: refusal)
@@ -132,6 +133,15 @@ extension Replica {
 
   func waitForDiscard(in name: KeyspaceName) async throws {
     try await waitForVersions(of: name) { $0.job?.goal != .discard }
+  }
+
+  /// - Returns: the version that the tag names afterwards; `nil` if the change had been applied before.
+  func move(_ change: TagChange, in name: KeyspaceName) async throws -> VersionNumber? {
+    switch try await propose(.move(change), in: name) {
+    case .published(let version, _): return version.number
+    case .refused(let refusal): throw VersionFailure(refusal: refusal)
+    default: return nil
+    }
   }
 
   /// Proposes an action that takes one entry, such as `.tag`, `.untag` or `.keep`.

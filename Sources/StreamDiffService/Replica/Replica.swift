@@ -227,8 +227,14 @@ public final class Replica: Sendable {
   /// - Throws: `MemberRefusal`, naming the members that do not support the level.
   func require(_ level: FeatureLevel) async throws {
     guard store.featureLevel < level else { return }
-    if let reason = parts.obstacle(to: level) { throw MemberRefusal(.unsafe, reason) }
+    try checkSupport(of: level)
     _ = try await propose(.featureLevel(level))
+  }
+
+  /// Throws as `require` would, but commits nothing.
+  func checkSupport(of level: FeatureLevel) throws {
+    guard store.featureLevel < level, let reason = parts.obstacle(to: level) else { return }
+    throw MemberRefusal(.unsafe, reason)
   }
 
   var canContinueNumbers: Bool { parts.canContinueNumbers }

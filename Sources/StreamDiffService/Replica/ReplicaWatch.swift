@@ -59,6 +59,7 @@ final class ReplicaWatch {
   private var lastSent = Duration.zero
   private var hasReserved = false
   private var hasSeenVersion = false
+  private var lastTagged: TagTarget?
   private var hub: WatchHub { replica.watches }
 
   init(_ replica: Replica, _ filter: WatchFilter, pool: ReadPool) {
@@ -103,6 +104,15 @@ final class ReplicaWatch {
     try checkHealth()
     subscription.publications.discard(through: cursor.index)
     let applied = hub.feed.withBuffer { $0.applied }
+    if filter.tag != nil {
+      try checkDrops()
+      cursor = WatchCursor(after: max(cursor.index, applied))
+      guard try await tagged() != lastTagged || replica.now - lastSent >= Self.progressInterval else {
+        return false
+      }
+      try await send(WatchUpdate(index: cursor.index), visit)
+      return false
+    }
     var next = cursor
     guard var update = try readBuffer(&next) else {
       try await catchUp(subscription, visit)
@@ -140,9 +150,16 @@ final class ReplicaWatch {
     update.kind = try await kind()
     update.group = group
     update.epoch = replica.store.epoch(at: update.reachedIndex)
+    update.tagged = try await tagged()
+    lastTagged = update.tagged
     try await visit(update)
     hasReserved = false
     lastSent = replica.now
+  }
+
+  private func tagged() async throws -> TagTarget? {
+    guard let tag = filter.tag else { return nil }
+    return try await hub.tags.target(of: tag, in: filter.keyspace, on: replica, pool: pool)
   }
 
   /// A versioned keyspace does not exist for watchers until its first version does.

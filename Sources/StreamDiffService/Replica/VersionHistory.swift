@@ -11,9 +11,11 @@ struct VersionHistory: Sendable {
   private let layerBytes: [VersionNumber: Int]
   private let index: LogIndex
   private let controls: ControlTable
+  /// The latest moves of the tag that `init` was given, the oldest first.
+  let moves: [TagMove]
 
   /// Blocks.
-  init(of name: KeyspaceName, in view: StateView) throws {
+  init(of name: KeyspaceName, in view: StateView, tag: VersionTag? = nil) throws {
     guard let keyspace = view.stored.keyspace(named: name) else {
       throw GRPCStatus(.notFound, "there is no keyspace \(name)")
     }
@@ -24,6 +26,7 @@ struct VersionHistory: Sendable {
     self.state = state
     self.records = records
     layerBytes = try view.layerBytes(of: name)
+    moves = try tag.map { try view.moves(of: $0, in: name) } ?? []
     index = view.index
     controls = view.controls
   }
@@ -43,6 +46,7 @@ struct VersionHistory: Sendable {
     log.kind = keyspace.kind
     log.keep = state.keep
     log.index = index
+    log.moves = moves.reversed().map(VersionLog.Move.init)
     log.ownNumbers = ownNumbers
     if state.hasUnpublishedChanges {
       log.draft = VersionLog.Draft(
@@ -81,6 +85,7 @@ struct VersionHistory: Sendable {
     version.message = record.note.message
     if version.message.isEmpty, let target = record.reverted { version.message = "revert to \(target)" }
     version.tags = record.tags.map(\.description)
+    version.formerTags = record.formerTags.map(\.description)
     version.hasUnfinishedPush = record.hasUnfinishedPush
     version.isAdopted = record.isAdopted
     // The head's layer belongs to the draft.

@@ -33,6 +33,7 @@ final class WatchHub: Sendable {
 
   let feed: ChangeFeed
   let history: LogHistory
+  let tags = WatchedTags()
   /// The id of the data directory, once a watcher has read it.
   let directoryID = Mutex<GroupID?>(nil)
   private let state = Mutex(State())

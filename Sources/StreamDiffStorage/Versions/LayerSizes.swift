@@ -10,4 +10,10 @@ extension StateView {
     }
     return sizes
   }
+
+  /// The latest moves of a tag, oldest first.
+  package func moves(of tag: VersionTag, in name: KeyspaceName) throws(StorageError) -> [TagMove] {
+    guard let versioned = try versioned(name) else { return [] }
+    return try stored.source.moves(of: tag, in: versioned.history)
+  }
 }

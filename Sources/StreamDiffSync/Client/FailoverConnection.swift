@@ -68,7 +68,8 @@ final class FailoverConnection: Sendable {
   let version: VersionPin?
   private let isPatient: Bool
   private let notify: @Sendable (ClientNotice) -> Void
-  private let state: Mutex<State>
+  /// Shared with the connections that read a version on this one's socket.
+  private let state: AsyncCondition<State>
 
   /// Nothing is connected before the first `run`.
   ///
@@ -77,15 +78,22 @@ final class FailoverConnection: Sendable {
   ///   - isPatient: whether operations are tried again after every server has failed once.
   /// - Throws: `.refused` for a server that is not allowed.
   init(
-    _ servers: [ServerAddress], dialer: Dialer, isPatient: Bool, version: VersionPin? = nil,
+    _ servers: [ServerAddress], dialer: Dialer, isPatient: Bool,
     notify: @escaping @Sendable (ClientNotice) -> Void
   ) throws(ClientFailure) {
     (self.servers, self.isPatient, self.notify) = (servers, isPatient, notify)
     race = ConnectionRace { try await Self.dial($0, with: dialer, hasAlternative: servers != [$0]) }
     self.dialer = dialer
-    self.version = version
-    state = Mutex(State(server: servers[0]))
+    version = nil
+    state = AsyncCondition(State(server: servers[0]))
     for server in servers { try dialer.check(server) }
+  }
+
+  /// Makes calls that read a version, on the socket of `owner`. Only the owner closes it.
+  init(reading version: VersionPin, on owner: FailoverConnection) {
+    (servers, isPatient, notify) = (owner.servers, owner.isPatient, owner.notify)
+    (race, dialer, state) = (owner.race, owner.dialer, owner.state)
+    self.version = version
   }
 
   /// Socket bytes of all connections so far.
@@ -102,11 +110,11 @@ final class FailoverConnection: Sendable {
   var isAtOnlyServer: Bool { servers == [state.withLock { $0.server }] }
 
   /// Another connection to the same servers.
-  func sibling(reading version: VersionPin? = nil, isPatient: Bool = true) throws(ClientFailure)
+  func sibling(isPatient: Bool = true) throws(ClientFailure)
     -> FailoverConnection
   {
     try FailoverConnection(
-      servers, dialer: dialer, isPatient: isPatient && self.isPatient, version: version, notify: notify)
+      servers, dialer: dialer, isPatient: isPatient && self.isPatient, notify: notify)
   }
 
   var snapshot: SnapshotManifest? { state.withLock { $0.pin?.snapshot } }
@@ -139,6 +147,7 @@ final class FailoverConnection: Sendable {
   }
 
   func close() async {
+    guard version == nil else { return }
     race.abandon()
     let rpc = state.withLock { $0.leave() }
     await rpc?.close()
@@ -188,7 +197,7 @@ final class FailoverConnection: Sendable {
           failover.bypassed(server)
         }
         (attempt, last, server) = (connected, connected.rpc, connected.server)
-        return try await body(connected.rpc)
+        return try await body(version.map { connected.rpc.adding($0.fields) } ?? connected.rpc)
       } catch {
         // One server with a bad certificate must not hide the others.
         guard var failure = error is TLSError ? .unreachable : classify(error) else { throw error }
@@ -240,8 +249,7 @@ final class FailoverConnection: Sendable {
   private func metadata(for server: ServerAddress, _ state: State) -> Metadata {
     // An address that the caller did not name is used only for the group that named it.
     let redirect = servers.contains(server) ? nil : state.redirect
-    let metadata = state.pin?.metadata ?? redirect?.metadata ?? Metadata(fields: [Redirect.request])
-    return Metadata(fields: metadata.fields + (version?.fields ?? []))
+    return state.pin?.metadata ?? redirect?.metadata ?? Metadata(fields: [Redirect.request])
   }
 
   /// - Parameter hasAlternative: whether another server could take over. The client then gives up on this one sooner.

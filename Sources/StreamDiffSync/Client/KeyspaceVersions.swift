@@ -91,6 +91,28 @@ public struct KeyspaceVersions: Sendable {
     return try await change("Tag", request).subject()
   }
 
+  /// Points a tag at a version in one step. The move is applied once, however often the connection breaks.
+  /// - Parameter version: `nil` moves the tag back to its previous version.
+  package func move(_ tag: String, to version: String?, if condition: TagChange.Condition, message: String)
+    async throws(ClientFailure) -> MovedTag
+  {
+    var request = VersionRequest(keyspace: keyspace.description)
+    request.version = try version.map(Self.nonEmpty) ?? ""
+    (request.tag, request.ifVersion, request.message) = (tag, condition.text, message)
+    request.writer = WriterName.current
+    let response: VersionChangeResponse = try await change(version == nil ? "Rollback" : "Move", request)
+    return MovedTag(
+      number: response.version, version: response.log.versions.first { $0.number == response.version },
+      move: response.hasChanged
+        ? response.log.moves.first { $0.to == response.version }
+          ?? VersionLog.Move(from: nil, to: response.version) : nil)
+  }
+
+  /// The version that a tag names, and the tag's latest moves.
+  package func log(ofTag tag: String) async throws(ClientFailure) -> VersionLog {
+    try await log(of: tag, movesOf: tag)
+  }
+
   /// Removes a tag. Its version is forgotten unless `keep` or another tag retains it.
   /// - Returns: the remaining history.
   @discardableResult
@@ -124,10 +146,13 @@ public struct KeyspaceVersions: Sendable {
     return version
   }
 
-  private func log(of version: String, countsFiles: Bool = false) async throws(ClientFailure) -> VersionLog {
+  func log(of version: String, countsFiles: Bool = false, movesOf tag: String = "")
+    async throws(ClientFailure) -> VersionLog
+  {
     var request = VersionRequest(keyspace: keyspace.description)
     request.version = version
     request.countsFiles = countsFiles
+    request.tag = tag
     request.isLocal = client.readsLocally
     do {
       let bytes = try await client.reads.routed().run { rpc in
@@ -193,13 +218,13 @@ public struct KeyspaceVersions: Sendable {
         if method == "Untag" { return VersionChangeResponse(try await log()) }
         if method == "Discard" { return VersionChangeResponse(VersionLog(), hasChanged: true) }
       }
-      guard ServerFailure(error) != nil else { throw Self.failure(error) }
+      guard ServerFailure(error) != nil else { throw Self.failure(error, in: method) }
       throw ClientFailure(
         .unknown,
         "the outcome of the \(method.lowercased()) is unknown; `streamdiff version log` shows it: "
           + ClientFailure(error).detail)
     } catch {
-      throw Self.failure(error)
+      throw Self.failure(error, in: method)
     }
   }
 
@@ -225,12 +250,23 @@ public struct KeyspaceVersions: Sendable {
     throw ClientFailure(.refused, "the version's name is empty: give one such as v12, or a tag")
   }
 
-  private static func failure(_ error: any Error) -> ClientFailure {
+  private static func failure(_ error: any Error, in method: String = "") -> ClientFailure {
     guard let status = (error as? RPCError)?.status, status.code == .invalidArgument else {
-      return StreamDiffClient.failure(error, of: "versions")
+      return StreamDiffClient.failure(
+        error, of: ["Move", "Rollback"].contains(method) ? "moving tags" : "versions")
     }
     return ClientFailure(.refused, printable(status.message.utf8))
   }
+}
+
+/// The result of a request to move a tag.
+package struct MovedTag: Sendable {
+  /// The version that the request has left the tag at.
+  package let number: UInt64
+  /// `nil` if later changes have forgotten it.
+  package let version: VersionLog.Version?
+  /// `nil` if the tag named that version already.
+  package let move: VersionLog.Move?
 }
 
 extension VersionChangeResponse {
@@ -267,10 +303,14 @@ extension StreamDiffClient {
     guard connection.snapshot == nil else {
       throw ClientFailure(.refused, "a snapshot shows only the version that was the newest at its index")
     }
-    let pin = VersionPin(keyspace: keyspace, version: try await versions(of: keyspace).resolve(name))
-    let reader = StreamDiffClient(
-      over: try connection.sibling(reading: pin), zone: reads.zone, readsLocally: readsLocally)
-    return try await reader.closing(after: body)
+    return try await reader(of: versions(of: keyspace).resolve(name), in: keyspace).closing(after: body)
+  }
+
+  /// A client that reads one version over this client's connection. The caller closes it.
+  func reader(of version: VersionLog.Version, in keyspace: KeyspaceName) -> StreamDiffClient {
+    let pin = VersionPin(keyspace: keyspace, version: version)
+    return StreamDiffClient(
+      over: FailoverConnection(reading: pin, on: reads.connection), readsLocally: readsLocally)
   }
 
   /// Refuses an answer from a server that has ignored the version, as an older release behind a proxy would.

@@ -96,7 +96,8 @@ extension StreamDiffClient {
   static func openWatch(_ request: WatchRequest, on rpc: RPCClient) async throws -> (
     ClientStream, WatchUpdate
   ) {
-    let stream = try await rpc.open(path("KeyValue/Watch"))
+    // A server refuses to watch an earlier version.
+    let stream = try await rpc.withoutAddedFields.open(path("KeyValue/Watch"))
     // If the call has already ended, `next` throws the reason.
     try? await stream.sendLast(request.encode())
     return (stream, try await IdleTimeout.run(on: stream) { try await nextUpdate(of: stream) })

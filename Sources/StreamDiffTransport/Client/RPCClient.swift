@@ -17,12 +17,15 @@ public final class RPCClient: Sendable {
   private let handshake: EventLoopFuture<TLSConnector.Outcome>?
   private let bytes: ByteCounters
   private let commonMetadata = Mutex(Metadata())
+  /// The client that owns the connection, unless this one does.
+  private let owner: RPCClient?
 
   private init(
     channel: any Channel, queue: EventLoopQueue, connection: NIOLoopBound<ClientConnection>,
     limits: RPCLimits, authority: String, scheme: String, handshake: EventLoopFuture<TLSConnector.Outcome>?,
-    bytes: ByteCounters
+    bytes: ByteCounters, owner: RPCClient? = nil
   ) {
+    self.owner = owner
     self.channel = channel
     self.queue = queue
     self.connection = connection
@@ -33,7 +36,7 @@ public final class RPCClient: Sendable {
     self.bytes = bytes
   }
 
-  deinit { queue.post { [connection] in connection.value.shutDown() } }
+  deinit { if owner == nil { queue.post { [connection] in connection.value.shutDown() } } }
 
   /// - Parameter connectTimeout: starts when `host` has been resolved.
   /// - Throws: `.unreachable`.
@@ -146,6 +149,18 @@ public final class RPCClient: Sendable {
 
   /// Sends `metadata` with every later call.
   package func attach(_ metadata: Metadata) { commonMetadata.withLock { $0 = metadata } }
+
+  /// A client on the same connection whose calls also carry `fields`.
+  package func adding(_ fields: [HeaderField]) -> RPCClient {
+    let client = RPCClient(
+      channel: channel, queue: queue, connection: connection, limits: limits, authority: authority,
+      scheme: scheme, handshake: handshake, bytes: bytes, owner: withoutAddedFields)
+    client.attach(Metadata(fields: commonMetadata.withLock { $0.fields } + fields))
+    return client
+  }
+
+  /// The client from which `adding` has made this one, or else this one.
+  package var withoutAddedFields: RPCClient { owner ?? self }
 
   /// Waits for the server's first bytes: the kernel also accepts connections for a process that is frozen. After
   /// `timeout` the connection closes, and calls report why. One task waits at a time.

@@ -8,9 +8,8 @@ extension PublishRequest {
     if message.condition_case == STREAMDIFF__V1__PUBLISH_REQUEST__CONDITION_EXPECTED_ROOT {
       condition = try ProtoCoding.digest(message.expected_root, "expected_root").map { .root($0) } ?? .absent
     }
-    let name = try ProtoCoding.string(message.tag, "tag")
-    tag = VersionTag(name)
-    guard name.isEmpty || tag != nil else { throw WireError(.malformed, VersionTag.rule) }
+    tag = try ProtoCoding.tag(message.tag)
+    movesTag = message.moves_tag != 0 && tag != nil
     self.message = try ProtoCoding.string(message.message, "message")
     filters = try ProtoCoding.digest(message.filters, "filters")
     isIncomplete = message.incomplete != 0
@@ -21,9 +20,20 @@ extension PublishRequest {
     if condition != .any { message.condition_case = STREAMDIFF__V1__PUBLISH_REQUEST__CONDITION_EXPECTED_ROOT }
     if case .root(let root) = condition { message.expected_root = arena.bytes(root.bytes) }
     message.tag = arena.string(tag?.description ?? "")
+    message.moves_tag = movesTag ? 1 : 0
     message.message = arena.string(self.message)
     message.filters = arena.bytes(filters?.bytes ?? [])
     message.incomplete = isIncomplete ? 1 : 0
+  }
+}
+
+extension ProtoCoding {
+  /// - Returns: `nil` for an empty field.
+  static func tag(_ field: UnsafeMutablePointer<CChar>?) throws(WireError) -> VersionTag? {
+    let name: String = try string(field, "tag")
+    guard !name.isEmpty else { return nil }
+    guard let tag = VersionTag(name) else { throw WireError(.malformed, VersionTag.rule) }
+    return tag
   }
 }
 

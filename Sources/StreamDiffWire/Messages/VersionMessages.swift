@@ -19,6 +19,7 @@ package struct VersionRequest: WireMessage {
   package var message = ""
   package var writer = ""
   package var countsFiles = false
+  package var ifVersion = ""
 
   package init(keyspace: String) { self.keyspace = keyspace }
 
@@ -31,6 +32,7 @@ package struct VersionRequest: WireMessage {
       request.tag = try ProtoCoding.string(message.tag, "tag")
       request.keep = message.keep
       request.countsFiles = message.count_files != 0
+      request.ifVersion = try ProtoCoding.string(message.if_version, "if_version")
       request.session = try ProtoCoding.session(message.session)
       request.ifRoot = try ProtoCoding.digest(message.if_root, "if_root")
       request.message = try ProtoCoding.string(message.message, "message")
@@ -48,6 +50,7 @@ package struct VersionRequest: WireMessage {
       $0.tag = $1.string(tag)
       $0.keep = keep
       $0.count_files = countsFiles ? 1 : 0
+      $0.if_version = $1.string(ifVersion)
       $0.session = $1.bytes(session?.bytes ?? [])
       $0.if_root = $1.bytes(ifRoot?.bytes ?? [])
       $0.message = $1.string(message)
@@ -197,6 +200,14 @@ extension VersionLog {
     let reason = try ProtoCoding.string(message.own_numbers, "own_numbers")
     ownNumbers = reason.isEmpty ? nil : reason
     index = try ProtoCoding.index(message.index, "index")
+    for position in 0..<message.n_moves {
+      let fields = message.moves[position]!.pointee
+      var move = Move(from: fields.from == 0 ? nil : fields.from, to: fields.to)
+      (move.time, move.isRollback) = (fields.time, fields.rollback != 0)
+      move.writer = try ProtoCoding.string(fields.writer, "writer")
+      move.message = try ProtoCoding.string(fields.message, "message")
+      moves.append(move)
+    }
   }
 
   fileprivate func fill(_ message: inout Streamdiff__V1__VersionLog, _ arena: inout MessageArena) {
@@ -213,6 +224,12 @@ extension VersionLog {
     message.job = arena.string(job ?? "")
     message.own_numbers = arena.string(ownNumbers ?? "")
     message.index = index.rawValue
+    message.n_moves = moves.count
+    message.moves = arena.messages(moves, streamdiff__v1__tag_move__init) {
+      ($0.from, $0.to, $0.time, $0.rollback) = ($1.from ?? 0, $1.to, $1.time, $1.isRollback ? 1 : 0)
+      $0.writer = $2.string($1.writer)
+      $0.message = $2.string($1.message)
+    }
   }
 }
 
@@ -232,6 +249,9 @@ extension VersionLog.Version {
     hasUnfinishedPush = version.unfinished_push != 0
     files = try ProtoCoding.files(version.files)
     isAdopted = version.adopted != 0
+    for position in 0..<version.n_former_tags {
+      formerTags.append(try ProtoCoding.string(version.former_tags[position], "former_tags"))
+    }
   }
 
   fileprivate func fill(_ version: inout Streamdiff__V1__Version, _ arena: inout MessageArena) {
@@ -245,6 +265,9 @@ extension VersionLog.Version {
     let names: [UnsafeMutablePointer<CChar>?] = tags.map { arena.string($0) }
     version.n_tags = names.count
     version.tags = arena.array(copying: names)
+    let formerNames: [UnsafeMutablePointer<CChar>?] = formerTags.map { arena.string($0) }
+    version.n_former_tags = formerNames.count
+    version.former_tags = arena.array(copying: formerNames)
     version.retained_bytes = UInt64(clamping: retainedBytes)
     version.unfinished_push = hasUnfinishedPush ? 1 : 0
     version.adopted = isAdopted ? 1 : 0

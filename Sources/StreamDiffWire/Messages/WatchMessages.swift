@@ -16,6 +16,8 @@ public struct WatchRequest: WireMessage {
   public var minimumIndex = LogIndex.zero
   /// The epoch of `reachedIndex`; `nil` accepts any.
   package var epoch: EpochID?
+  /// Watches this tag instead of keys.
+  package var tag: VersionTag?
 
   /// The highest index that the watcher has seen.
   package var reachedIndex: LogIndex { max(after, minimumIndex) }
@@ -44,6 +46,7 @@ public struct WatchRequest: WireMessage {
       request.minimumIndex = try ProtoCoding.index(message.min_index, "min_index")
       if message.group_id.len > 0 { request.group = try ProtoCoding.randomID(message.group_id, "group_id") }
       if message.epoch.len > 0 { request.epoch = try ProtoCoding.randomID(message.epoch, "epoch") }
+      request.tag = try ProtoCoding.tag(message.tag)
       return request
     }
   }
@@ -56,6 +59,7 @@ public struct WatchRequest: WireMessage {
       $0.keys_only = keysOnly ? 1 : 0
       $0.group_id = $1.bytes(group?.bytes ?? [])
       $0.min_index = minimumIndex.rawValue
+      $0.tag = $1.string(tag?.description ?? "")
       $0.epoch = $1.bytes(epoch?.bytes ?? [])
     }
   }
@@ -80,6 +84,10 @@ extension WatchUpdate: WireMessage {
       update.kind = KeyspaceKind(message.kind)
       if message.group_id.len > 0 { update.group = try ProtoCoding.randomID(message.group_id, "group_id") }
       if message.epoch.len > 0 { update.epoch = try ProtoCoding.randomID(message.epoch, "epoch") }
+      if let tagged = message.tagged?.pointee {
+        update.tagged =
+          try ProtoCoding.digest(tagged.root, "root").map { .version(tagged.version, root: $0) } ?? .missing
+      }
       return update
     }
   }
@@ -97,6 +105,13 @@ extension WatchUpdate: WireMessage {
       $0.collapsed = isCollapsed ? 1 : 0
       $0.more = hasMore ? 1 : 0
       $0.kind = .init(kind)
+      if let tagged {
+        $0.tagged = $1.message(streamdiff__v1__tagged_version__init) { message, arena in
+          guard case .version(let number, let root) = tagged else { return }
+          message.version = number
+          message.root = arena.bytes(root.bytes)
+        }
+      }
       $0.epoch = $1.bytes(epoch?.bytes ?? [])
       $0.group_id = $1.bytes(group?.bytes ?? [])
     }

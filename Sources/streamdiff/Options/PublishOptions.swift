@@ -11,6 +11,7 @@ struct PublishOptions: ParsableArguments {
       valueName: "hex|none"))
   var ifRoot: String?
   @Option(help: ArgumentHelp("Give the version this name.", valueName: "name")) var tag: String?
+  @Flag(help: "Take the --tag from the version that has it, as `version tag --move` does.") var move = false
   @Option(help: ArgumentHelp("Describe the version in `version log`.", valueName: "text"))
   var message: String?
 
@@ -20,6 +21,7 @@ struct PublishOptions: ParsableArguments {
         "--if-root \(ifRoot): give a root of 64 hexadecimal digits (see `version log --json`), or none")
     }
     if let tag, VersionTag(tag) == nil { throw ValidationError("--tag: \(VersionTag.rule)") }
+    if move, tag == nil { throw ValidationError("--move needs --tag") }
     if let message, message.utf8.count > VersionLimits.messageBytes {
       throw ValidationError("--message has at most \(VersionLimits.messageBytes) bytes")
     }
@@ -29,6 +31,7 @@ struct PublishOptions: ParsableArguments {
     options.isAtomic = atomic
     options.ifRoot = condition ?? .any
     options.tag = tag.flatMap { VersionTag($0) }
+    options.movesTag = move
     options.message = message
   }
 

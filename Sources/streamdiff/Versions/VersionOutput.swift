@@ -51,7 +51,7 @@ extension VersionLog.Version {
       ("bytes", .number(bytes)), ("retained_bytes", .number(retainedBytes)),
       ("created", .string(readable(timestamp: created))), ("writer", .string(writer)),
       ("message", .string(message)), ("tags", .array(tags.map { .string($0) })),
-      ("unfinished_push", .bool(hasUnfinishedPush)),
+      ("former_tags", .array(formerTags.map { .string($0) })), ("unfinished_push", .bool(hasUnfinishedPush)),
     ]
   }
 
@@ -65,7 +65,8 @@ extension VersionLog.Version {
     let count = EntryCount(kind, entries: entries, files: files)
     let cells = [
       name, readable(timestamp: created), String("\(root)".prefix(12)), count.cell, readable(bytes: bytes),
-      readable(bytes: retainedBytes), tags.joined(separator: ","), writer, message,
+      readable(bytes: retainedBytes), (tags + formerTags.map { "(\($0))" }).joined(separator: ","), writer,
+      message,
     ]
     return cells.map { $0.isEmpty ? "-" : printable($0.utf8) }
   }

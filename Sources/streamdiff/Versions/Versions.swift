@@ -11,17 +11,21 @@ struct Versions: AsyncParsableCommand {
         streamdiff version log --keyspace site
         streamdiff version diff v11 --keyspace site
         streamdiff version revert v11 --keyspace site
+        streamdiff version tag v12 stable --move --keyspace site
 
       Each `push --atomic` publishes a version. Name one by its number, as in v12, or by a tag; `pull`, `get`, `scan` \
       and `verify` read it with --at. Without a subcommand, this prints the version of the program.
 
       \(Exit.table)
       """,
-    subcommands: [Log.self, Diff.self, Revert.self, Tag.self, Untag.self, Discard.self, Keep.self])
+    subcommands: [
+      Log.self, Diff.self, Revert.self, Tag.self, Rollback.self, Moves.self, Untag.self, Discard.self,
+      Keep.self,
+    ])
 
   func run() { Output.print(StreamDiff.version) }
 
-  private static func command(_ name: String, _ abstract: String, _ details: String, example: String)
+  static func command(_ name: String, _ abstract: String, _ details: String, example: String)
     -> CommandConfiguration
   {
     CommandConfiguration(
@@ -33,7 +37,8 @@ struct Versions: AsyncParsableCommand {
     static let configuration = command(
       "log",
       "List the retained versions, the newest first.",
-      "RETAINED is the size of the replaced entries that are kept for a version. --json has the complete roots.",
+      "RETAINED is the size of the replaced entries that are kept for a version. A tag in parentheses marks the version "
+        + "that it named before its last move. --json has the complete roots.",
       example: "log")
 
     @OptionGroup var server: ServerOptions
@@ -111,20 +116,28 @@ struct Versions: AsyncParsableCommand {
   struct Tag: VersionSubcommand {
     static let configuration = command(
       "tag",
-      "Name a version.", "A tagged version is retained until its tags are removed.", example: "tag v12 stable"
-    )
+      "Name a version, or move a tag to it.",
+      "A tagged version is retained until its tags are removed. With --move, the version that loses the tag is retained "
+        + "until the next move, and `pull --at TAG --follow` deploys the new one. Moving needs the role operator.",
+      example: "tag v12 stable --move --if-version v11")
 
     @OptionGroup var server: ServerOptions
     @OptionGroup var keyspace: KeyspaceOptions
     @Argument(help: "A version, such as v12, or a tag.") var target: String
     @Argument(help: "The new tag. It must not look like a number or a version.") var name: String
+    @Flag(help: "Take the tag from the version that has it, in one step.") var move = false
+    @OptionGroup var moving: MoveOptions
 
     func validate() throws {
+      if !move, moving.ifVersion != nil || moving.message != nil {
+        throw ValidationError("--if-version and --message need --move")
+      }
       try check(version: target)
       try check(tag: name)
     }
 
     func execute(_ versions: KeyspaceVersions) async throws {
+      if move { return try await move(name, to: target, moving, in: versions) }
       let tagged = try await versions.tag(target, as: name)
       print(tagged.json, or: "tagged \(tagged.name) of \(keyspace.name) as \(name)")
     }
@@ -134,7 +147,7 @@ struct Versions: AsyncParsableCommand {
     static let configuration = command(
       "untag",
       "Remove a tag.",
-      "Its version is forgotten unless `keep` or another tag retains it. Works below the disk floor.",
+      "Its version, and its previous one, are forgotten unless `keep` or another tag retains them. Works below the disk floor.",
       example: "untag stable")
 
     @OptionGroup var server: ServerOptions
@@ -213,11 +226,11 @@ extension VersionSubcommand {
     if VersionSelector(name) == nil { throw ValidationError(VersionSelector.fault(of: name)) }
   }
 
-  fileprivate func check(tag name: String) throws {
+  func check(tag name: String) throws {
     if VersionTag(name) == nil { throw ValidationError(VersionTag.fault(of: name)) }
   }
 
-  fileprivate func print(_ fields: [(String, JSON)], or text: String) {
+  func print(_ fields: [(String, JSON)], or text: String) {
     Output.print(server.json ? JSON.object([("keyspace", .string("\(keyspace.name)"))] + fields).text : text)
   }
 }

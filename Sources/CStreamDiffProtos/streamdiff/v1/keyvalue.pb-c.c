@@ -637,6 +637,51 @@ void   streamdiff__v1__watch_response__free_unpacked
   assert(message->base.descriptor == &streamdiff__v1__watch_response__descriptor);
   protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
 }
+void   streamdiff__v1__tagged_version__init
+                     (Streamdiff__V1__TaggedVersion         *message)
+{
+  static const Streamdiff__V1__TaggedVersion init_value = STREAMDIFF__V1__TAGGED_VERSION__INIT;
+  *message = init_value;
+}
+size_t streamdiff__v1__tagged_version__get_packed_size
+                     (const Streamdiff__V1__TaggedVersion *message)
+{
+  assert(message->base.descriptor == &streamdiff__v1__tagged_version__descriptor);
+  return protobuf_c_message_get_packed_size ((const ProtobufCMessage*)(message));
+}
+size_t streamdiff__v1__tagged_version__pack
+                     (const Streamdiff__V1__TaggedVersion *message,
+                      uint8_t       *out)
+{
+  assert(message->base.descriptor == &streamdiff__v1__tagged_version__descriptor);
+  return protobuf_c_message_pack ((const ProtobufCMessage*)message, out);
+}
+size_t streamdiff__v1__tagged_version__pack_to_buffer
+                     (const Streamdiff__V1__TaggedVersion *message,
+                      ProtobufCBuffer *buffer)
+{
+  assert(message->base.descriptor == &streamdiff__v1__tagged_version__descriptor);
+  return protobuf_c_message_pack_to_buffer ((const ProtobufCMessage*)message, buffer);
+}
+Streamdiff__V1__TaggedVersion *
+       streamdiff__v1__tagged_version__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data)
+{
+  return (Streamdiff__V1__TaggedVersion *)
+     protobuf_c_message_unpack (&streamdiff__v1__tagged_version__descriptor,
+                                allocator, len, data);
+}
+void   streamdiff__v1__tagged_version__free_unpacked
+                     (Streamdiff__V1__TaggedVersion *message,
+                      ProtobufCAllocator *allocator)
+{
+  if(!message)
+    return;
+  assert(message->base.descriptor == &streamdiff__v1__tagged_version__descriptor);
+  protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
+}
 void   streamdiff__v1__watch_event__init
                      (Streamdiff__V1__WatchEvent         *message)
 {
@@ -1713,7 +1758,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__scan_entry__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__scan_entry__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__watch_request__field_descriptors[7] =
+static const ProtobufCFieldDescriptor streamdiff__v1__watch_request__field_descriptors[8] =
 {
   {
     "keyspace",
@@ -1799,6 +1844,18 @@ static const ProtobufCFieldDescriptor streamdiff__v1__watch_request__field_descr
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "tag",
+    8,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_STRING,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__WatchRequest, tag),
+    NULL,
+    &protobuf_c_empty_string,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__watch_request__field_indices_by_name[] = {
   2,   /* field[2] = after_index */
@@ -1808,11 +1865,12 @@ static const unsigned streamdiff__v1__watch_request__field_indices_by_name[] = {
   0,   /* field[0] = keyspace */
   5,   /* field[5] = min_index */
   1,   /* field[1] = prefix */
+  7,   /* field[7] = tag */
 };
 static const ProtobufCIntRange streamdiff__v1__watch_request__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 7 }
+  { 0, 8 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__watch_request__descriptor =
 {
@@ -1822,14 +1880,14 @@ const ProtobufCMessageDescriptor streamdiff__v1__watch_request__descriptor =
   "Streamdiff__V1__WatchRequest",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__WatchRequest),
-  7,
+  8,
   streamdiff__v1__watch_request__field_descriptors,
   streamdiff__v1__watch_request__field_indices_by_name,
   1,  streamdiff__v1__watch_request__number_ranges,
   (ProtobufCMessageInit) streamdiff__v1__watch_request__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__watch_response__field_descriptors[7] =
+static const ProtobufCFieldDescriptor streamdiff__v1__watch_response__field_descriptors[8] =
 {
   {
     "index",
@@ -1915,6 +1973,18 @@ static const ProtobufCFieldDescriptor streamdiff__v1__watch_response__field_desc
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "tagged",
+    8,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_MESSAGE,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__WatchResponse, tagged),
+    &streamdiff__v1__tagged_version__descriptor,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__watch_response__field_indices_by_name[] = {
   2,   /* field[2] = collapsed */
@@ -1924,11 +1994,12 @@ static const unsigned streamdiff__v1__watch_response__field_indices_by_name[] = 
   0,   /* field[0] = index */
   4,   /* field[4] = kind */
   3,   /* field[3] = more */
+  7,   /* field[7] = tagged */
 };
 static const ProtobufCIntRange streamdiff__v1__watch_response__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 7 }
+  { 0, 8 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__watch_response__descriptor =
 {
@@ -1938,11 +2009,62 @@ const ProtobufCMessageDescriptor streamdiff__v1__watch_response__descriptor =
   "Streamdiff__V1__WatchResponse",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__WatchResponse),
-  7,
+  8,
   streamdiff__v1__watch_response__field_descriptors,
   streamdiff__v1__watch_response__field_indices_by_name,
   1,  streamdiff__v1__watch_response__number_ranges,
   (ProtobufCMessageInit) streamdiff__v1__watch_response__init,
+  NULL,NULL,NULL    /* reserved[123] */
+};
+static const ProtobufCFieldDescriptor streamdiff__v1__tagged_version__field_descriptors[2] =
+{
+  {
+    "version",
+    1,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__TaggedVersion, version),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "root",
+    2,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BYTES,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__TaggedVersion, root),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+};
+static const unsigned streamdiff__v1__tagged_version__field_indices_by_name[] = {
+  1,   /* field[1] = root */
+  0,   /* field[0] = version */
+};
+static const ProtobufCIntRange streamdiff__v1__tagged_version__number_ranges[1 + 1] =
+{
+  { 1, 0 },
+  { 0, 2 }
+};
+const ProtobufCMessageDescriptor streamdiff__v1__tagged_version__descriptor =
+{
+  PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.TaggedVersion",
+  "TaggedVersion",
+  "Streamdiff__V1__TaggedVersion",
+  "streamdiff.v1",
+  sizeof(Streamdiff__V1__TaggedVersion),
+  2,
+  streamdiff__v1__tagged_version__field_descriptors,
+  streamdiff__v1__tagged_version__field_indices_by_name,
+  1,  streamdiff__v1__tagged_version__number_ranges,
+  (ProtobufCMessageInit) streamdiff__v1__tagged_version__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
 static const ProtobufCFieldDescriptor streamdiff__v1__watch_event__field_descriptors[4] =

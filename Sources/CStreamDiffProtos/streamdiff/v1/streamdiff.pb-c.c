@@ -2107,7 +2107,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__pull_response__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__pull_response__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__publish_request__field_descriptors[6] =
+static const ProtobufCFieldDescriptor streamdiff__v1__publish_request__field_descriptors[7] =
 {
   {
     "enables_versions",
@@ -2181,6 +2181,18 @@ static const ProtobufCFieldDescriptor streamdiff__v1__publish_request__field_des
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "moves_tag",
+    7,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PublishRequest, moves_tag),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__publish_request__field_indices_by_name[] = {
   0,   /* field[0] = enables_versions */
@@ -2188,12 +2200,13 @@ static const unsigned streamdiff__v1__publish_request__field_indices_by_name[] =
   4,   /* field[4] = filters */
   5,   /* field[5] = incomplete */
   3,   /* field[3] = message */
+  6,   /* field[6] = moves_tag */
   2,   /* field[2] = tag */
 };
 static const ProtobufCIntRange streamdiff__v1__publish_request__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 6 }
+  { 0, 7 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__publish_request__descriptor =
 {
@@ -2203,7 +2216,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__publish_request__descriptor =
   "Streamdiff__V1__PublishRequest",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__PublishRequest),
-  6,
+  7,
   streamdiff__v1__publish_request__field_descriptors,
   streamdiff__v1__publish_request__field_indices_by_name,
   1,  streamdiff__v1__publish_request__number_ranges,

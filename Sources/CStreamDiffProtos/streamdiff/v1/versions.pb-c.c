@@ -97,6 +97,51 @@ void   streamdiff__v1__version_log__free_unpacked
   assert(message->base.descriptor == &streamdiff__v1__version_log__descriptor);
   protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
 }
+void   streamdiff__v1__tag_move__init
+                     (Streamdiff__V1__TagMove         *message)
+{
+  static const Streamdiff__V1__TagMove init_value = STREAMDIFF__V1__TAG_MOVE__INIT;
+  *message = init_value;
+}
+size_t streamdiff__v1__tag_move__get_packed_size
+                     (const Streamdiff__V1__TagMove *message)
+{
+  assert(message->base.descriptor == &streamdiff__v1__tag_move__descriptor);
+  return protobuf_c_message_get_packed_size ((const ProtobufCMessage*)(message));
+}
+size_t streamdiff__v1__tag_move__pack
+                     (const Streamdiff__V1__TagMove *message,
+                      uint8_t       *out)
+{
+  assert(message->base.descriptor == &streamdiff__v1__tag_move__descriptor);
+  return protobuf_c_message_pack ((const ProtobufCMessage*)message, out);
+}
+size_t streamdiff__v1__tag_move__pack_to_buffer
+                     (const Streamdiff__V1__TagMove *message,
+                      ProtobufCBuffer *buffer)
+{
+  assert(message->base.descriptor == &streamdiff__v1__tag_move__descriptor);
+  return protobuf_c_message_pack_to_buffer ((const ProtobufCMessage*)message, buffer);
+}
+Streamdiff__V1__TagMove *
+       streamdiff__v1__tag_move__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data)
+{
+  return (Streamdiff__V1__TagMove *)
+     protobuf_c_message_unpack (&streamdiff__v1__tag_move__descriptor,
+                                allocator, len, data);
+}
+void   streamdiff__v1__tag_move__free_unpacked
+                     (Streamdiff__V1__TagMove *message,
+                      ProtobufCAllocator *allocator)
+{
+  if(!message)
+    return;
+  assert(message->base.descriptor == &streamdiff__v1__tag_move__descriptor);
+  protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
+}
 void   streamdiff__v1__version__init
                      (Streamdiff__V1__Version         *message)
 {
@@ -367,7 +412,7 @@ void   streamdiff__v1__version_difference__free_unpacked
   assert(message->base.descriptor == &streamdiff__v1__version_difference__descriptor);
   protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
 }
-static const ProtobufCFieldDescriptor streamdiff__v1__version_request__field_descriptors[10] =
+static const ProtobufCFieldDescriptor streamdiff__v1__version_request__field_descriptors[11] =
 {
   {
     "keyspace",
@@ -489,10 +534,23 @@ static const ProtobufCFieldDescriptor streamdiff__v1__version_request__field_des
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "if_version",
+    11,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_STRING,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__VersionRequest, if_version),
+    NULL,
+    &protobuf_c_empty_string,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__version_request__field_indices_by_name[] = {
   9,   /* field[9] = count_files */
   6,   /* field[6] = if_root */
+  10,   /* field[10] = if_version */
   4,   /* field[4] = keep */
   0,   /* field[0] = keyspace */
   2,   /* field[2] = local */
@@ -505,7 +563,7 @@ static const unsigned streamdiff__v1__version_request__field_indices_by_name[] =
 static const ProtobufCIntRange streamdiff__v1__version_request__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 10 }
+  { 0, 11 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__version_request__descriptor =
 {
@@ -515,14 +573,14 @@ const ProtobufCMessageDescriptor streamdiff__v1__version_request__descriptor =
   "Streamdiff__V1__VersionRequest",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__VersionRequest),
-  10,
+  11,
   streamdiff__v1__version_request__field_descriptors,
   streamdiff__v1__version_request__field_indices_by_name,
   1,  streamdiff__v1__version_request__number_ranges,
   (ProtobufCMessageInit) streamdiff__v1__version_request__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__version_log__field_descriptors[7] =
+static const ProtobufCFieldDescriptor streamdiff__v1__version_log__field_descriptors[8] =
 {
   {
     "versions",
@@ -608,6 +666,18 @@ static const ProtobufCFieldDescriptor streamdiff__v1__version_log__field_descrip
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "moves",
+    8,
+    PROTOBUF_C_LABEL_REPEATED,
+    PROTOBUF_C_TYPE_MESSAGE,
+    offsetof(Streamdiff__V1__VersionLog, n_moves),
+    offsetof(Streamdiff__V1__VersionLog, moves),
+    &streamdiff__v1__tag_move__descriptor,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__version_log__field_indices_by_name[] = {
   3,   /* field[3] = draft */
@@ -615,13 +685,14 @@ static const unsigned streamdiff__v1__version_log__field_indices_by_name[] = {
   4,   /* field[4] = job */
   2,   /* field[2] = keep */
   1,   /* field[1] = kind */
+  7,   /* field[7] = moves */
   6,   /* field[6] = own_numbers */
   0,   /* field[0] = versions */
 };
 static const ProtobufCIntRange streamdiff__v1__version_log__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 7 }
+  { 0, 8 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__version_log__descriptor =
 {
@@ -631,14 +702,117 @@ const ProtobufCMessageDescriptor streamdiff__v1__version_log__descriptor =
   "Streamdiff__V1__VersionLog",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__VersionLog),
-  7,
+  8,
   streamdiff__v1__version_log__field_descriptors,
   streamdiff__v1__version_log__field_indices_by_name,
   1,  streamdiff__v1__version_log__number_ranges,
   (ProtobufCMessageInit) streamdiff__v1__version_log__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__version__field_descriptors[12] =
+static const ProtobufCFieldDescriptor streamdiff__v1__tag_move__field_descriptors[6] =
+{
+  {
+    "from",
+    1,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__TagMove, from),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "to",
+    2,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__TagMove, to),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "time",
+    3,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__TagMove, time),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "writer",
+    4,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_STRING,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__TagMove, writer),
+    NULL,
+    &protobuf_c_empty_string,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "message",
+    5,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_STRING,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__TagMove, message),
+    NULL,
+    &protobuf_c_empty_string,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "rollback",
+    6,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__TagMove, rollback),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+};
+static const unsigned streamdiff__v1__tag_move__field_indices_by_name[] = {
+  0,   /* field[0] = from */
+  4,   /* field[4] = message */
+  5,   /* field[5] = rollback */
+  2,   /* field[2] = time */
+  1,   /* field[1] = to */
+  3,   /* field[3] = writer */
+};
+static const ProtobufCIntRange streamdiff__v1__tag_move__number_ranges[1 + 1] =
+{
+  { 1, 0 },
+  { 0, 6 }
+};
+const ProtobufCMessageDescriptor streamdiff__v1__tag_move__descriptor =
+{
+  PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.TagMove",
+  "TagMove",
+  "Streamdiff__V1__TagMove",
+  "streamdiff.v1",
+  sizeof(Streamdiff__V1__TagMove),
+  6,
+  streamdiff__v1__tag_move__field_descriptors,
+  streamdiff__v1__tag_move__field_indices_by_name,
+  1,  streamdiff__v1__tag_move__number_ranges,
+  (ProtobufCMessageInit) streamdiff__v1__tag_move__init,
+  NULL,NULL,NULL    /* reserved[123] */
+};
+static const ProtobufCFieldDescriptor streamdiff__v1__version__field_descriptors[13] =
 {
   {
     "number",
@@ -784,6 +958,18 @@ static const ProtobufCFieldDescriptor streamdiff__v1__version__field_descriptors
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "former_tags",
+    13,
+    PROTOBUF_C_LABEL_REPEATED,
+    PROTOBUF_C_TYPE_STRING,
+    offsetof(Streamdiff__V1__Version, n_former_tags),
+    offsetof(Streamdiff__V1__Version, former_tags),
+    NULL,
+    &protobuf_c_empty_string,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__version__field_indices_by_name[] = {
   11,   /* field[11] = adopted */
@@ -791,6 +977,7 @@ static const unsigned streamdiff__v1__version__field_indices_by_name[] = {
   4,   /* field[4] = created */
   2,   /* field[2] = entries */
   10,   /* field[10] = files */
+  12,   /* field[12] = former_tags */
   6,   /* field[6] = message */
   0,   /* field[0] = number */
   8,   /* field[8] = retained_bytes */
@@ -802,7 +989,7 @@ static const unsigned streamdiff__v1__version__field_indices_by_name[] = {
 static const ProtobufCIntRange streamdiff__v1__version__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 12 }
+  { 0, 13 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__version__descriptor =
 {
@@ -812,7 +999,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__version__descriptor =
   "Streamdiff__V1__Version",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__Version),
-  12,
+  13,
   streamdiff__v1__version__field_descriptors,
   streamdiff__v1__version__field_indices_by_name,
   1,  streamdiff__v1__version__number_ranges,
@@ -1184,24 +1371,28 @@ const ProtobufCMessageDescriptor streamdiff__v1__version_difference__descriptor 
   (ProtobufCMessageInit) streamdiff__v1__version_difference__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCMethodDescriptor streamdiff__v1__versions__method_descriptors[7] =
+static const ProtobufCMethodDescriptor streamdiff__v1__versions__method_descriptors[9] =
 {
   { "Log", &streamdiff__v1__version_request__descriptor, &streamdiff__v1__version_log__descriptor },
   { "Diff", &streamdiff__v1__diff_request__descriptor, &streamdiff__v1__diff_response__descriptor },
   { "Revert", &streamdiff__v1__version_request__descriptor, &streamdiff__v1__version_change__descriptor },
   { "Tag", &streamdiff__v1__version_request__descriptor, &streamdiff__v1__version_change__descriptor },
+  { "Move", &streamdiff__v1__version_request__descriptor, &streamdiff__v1__version_change__descriptor },
+  { "Rollback", &streamdiff__v1__version_request__descriptor, &streamdiff__v1__version_change__descriptor },
   { "Untag", &streamdiff__v1__version_request__descriptor, &streamdiff__v1__version_change__descriptor },
   { "Discard", &streamdiff__v1__version_request__descriptor, &streamdiff__v1__version_change__descriptor },
   { "Keep", &streamdiff__v1__version_request__descriptor, &streamdiff__v1__version_change__descriptor },
 };
 const unsigned streamdiff__v1__versions__method_indices_by_name[] = {
   1,        /* Diff */
-  5,        /* Discard */
-  6,        /* Keep */
+  7,        /* Discard */
+  8,        /* Keep */
   0,        /* Log */
+  4,        /* Move */
   2,        /* Revert */
+  5,        /* Rollback */
   3,        /* Tag */
-  4         /* Untag */
+  6         /* Untag */
 };
 const ProtobufCServiceDescriptor streamdiff__v1__versions__descriptor =
 {
@@ -1210,7 +1401,7 @@ const ProtobufCServiceDescriptor streamdiff__v1__versions__descriptor =
   "Versions",
   "Streamdiff__V1__Versions",
   "streamdiff.v1",
-  7,
+  9,
   streamdiff__v1__versions__method_descriptors,
   streamdiff__v1__versions__method_indices_by_name
 };
@@ -1246,13 +1437,29 @@ void streamdiff__v1__versions__tag(ProtobufCService *service,
   assert(service->descriptor == &streamdiff__v1__versions__descriptor);
   service->invoke(service, 3, (const ProtobufCMessage *) input, (ProtobufCClosure) closure, closure_data);
 }
+void streamdiff__v1__versions__move(ProtobufCService *service,
+                                    const Streamdiff__V1__VersionRequest *input,
+                                    Streamdiff__V1__VersionChange_Closure closure,
+                                    void *closure_data)
+{
+  assert(service->descriptor == &streamdiff__v1__versions__descriptor);
+  service->invoke(service, 4, (const ProtobufCMessage *) input, (ProtobufCClosure) closure, closure_data);
+}
+void streamdiff__v1__versions__rollback(ProtobufCService *service,
+                                        const Streamdiff__V1__VersionRequest *input,
+                                        Streamdiff__V1__VersionChange_Closure closure,
+                                        void *closure_data)
+{
+  assert(service->descriptor == &streamdiff__v1__versions__descriptor);
+  service->invoke(service, 5, (const ProtobufCMessage *) input, (ProtobufCClosure) closure, closure_data);
+}
 void streamdiff__v1__versions__untag(ProtobufCService *service,
                                      const Streamdiff__V1__VersionRequest *input,
                                      Streamdiff__V1__VersionChange_Closure closure,
                                      void *closure_data)
 {
   assert(service->descriptor == &streamdiff__v1__versions__descriptor);
-  service->invoke(service, 4, (const ProtobufCMessage *) input, (ProtobufCClosure) closure, closure_data);
+  service->invoke(service, 6, (const ProtobufCMessage *) input, (ProtobufCClosure) closure, closure_data);
 }
 void streamdiff__v1__versions__discard(ProtobufCService *service,
                                        const Streamdiff__V1__VersionRequest *input,
@@ -1260,7 +1467,7 @@ void streamdiff__v1__versions__discard(ProtobufCService *service,
                                        void *closure_data)
 {
   assert(service->descriptor == &streamdiff__v1__versions__descriptor);
-  service->invoke(service, 5, (const ProtobufCMessage *) input, (ProtobufCClosure) closure, closure_data);
+  service->invoke(service, 7, (const ProtobufCMessage *) input, (ProtobufCClosure) closure, closure_data);
 }
 void streamdiff__v1__versions__keep(ProtobufCService *service,
                                     const Streamdiff__V1__VersionRequest *input,
@@ -1268,7 +1475,7 @@ void streamdiff__v1__versions__keep(ProtobufCService *service,
                                     void *closure_data)
 {
   assert(service->descriptor == &streamdiff__v1__versions__descriptor);
-  service->invoke(service, 6, (const ProtobufCMessage *) input, (ProtobufCClosure) closure, closure_data);
+  service->invoke(service, 8, (const ProtobufCMessage *) input, (ProtobufCClosure) closure, closure_data);
 }
 void streamdiff__v1__versions__init (Streamdiff__V1__Versions_Service *service,
                                      Streamdiff__V1__Versions_ServiceDestroy destroy)

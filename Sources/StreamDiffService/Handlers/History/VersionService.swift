@@ -28,6 +28,8 @@ struct VersionService: Sendable {
       "/\(Self.name)/Diff": .stream(diff),
       "/\(Self.name)/Revert": handler(revert),
       "/\(Self.name)/Tag": handler(tag),
+      "/\(Self.name)/Move": handler { try await move($0, $1, to: VersionSelector(requested: $0.version)) },
+      "/\(Self.name)/Rollback": handler { try await move($0, $1, to: nil) },
       "/\(Self.name)/Untag": handler(untag),
       "/\(Self.name)/Discard": handler(discard),
       "/\(Self.name)/Keep": handler(keep),
@@ -38,7 +40,9 @@ struct VersionService: Sendable {
 
   private func log(_ call: UnaryCall) async throws -> VersionLogResponse {
     let request = try VersionRequest(decoding: call.request)
-    return try await reading(request.keyspace, call.metadata, isLocal: request.isLocal) { history, view in
+    let tag = VersionTag(request.tag)
+    return try await reading(request.keyspace, call.metadata, isLocal: request.isLocal, tag: tag) {
+      history, view in
       var log = try await describe(history)
       if request.countsFiles, log.kind == .directory {
         await replica.fileCounter.count(&log.versions, of: history.keyspace.name, in: view, on: pool)
@@ -102,7 +106,7 @@ struct VersionService: Sendable {
 
   /// Admits a read as a scan of the keyspace would be.
   private func reading<Value>(
-    _ keyspace: String, _ metadata: Metadata, isLocal: Bool,
+    _ keyspace: String, _ metadata: Metadata, isLocal: Bool, tag: VersionTag? = nil,
     _ body: (VersionHistory, StateView) async throws -> Value
   ) async throws -> Value {
     let name = try KeyValueService.keyspace(keyspace)
@@ -113,7 +117,7 @@ struct VersionService: Sendable {
     do {
       try await reads.admit(read)
       let view = try await pool.run { try replica.view() }
-      return try await body(pool.run { try VersionHistory(of: name, in: view) }, view)
+      return try await body(pool.run { try VersionHistory(of: name, in: view, tag: tag) }, view)
     } catch {
       throw reads.failure(error, of: read)
     }
@@ -123,12 +127,7 @@ struct VersionService: Sendable {
 
   @Sendable private func revert(_ request: VersionRequest, _ history: VersionHistory) async throws -> Outcome
   {
-    guard request.message.utf8.count <= VersionLimits.messageBytes else {
-      throw GRPCStatus(.invalidArgument, "a message has at most \(VersionLimits.messageBytes) bytes")
-    }
-    let note = VersionNote(
-      session: request.session ?? .random(), time: UnixTime.milliseconds, writer: request.writer,
-      message: request.message)
+    let note = try Self.note(of: request)
     let selector = try VersionSelector(requested: request.version)
     func propose() async throws -> Outcome {
       let result = try await replica.revert(
@@ -166,6 +165,41 @@ struct VersionService: Sendable {
         of: history.keyspace.name, .tag(.number(version.number), tag, moves: false))
     }
     return (version.number, true)
+  }
+
+  /// - Parameter target: `nil` for a rollback.
+  private func move(_ request: VersionRequest, _ history: VersionHistory, to target: VersionSelector?)
+    async throws -> Outcome
+  {
+    guard let condition = request.ifVersion.isEmpty ? .any : TagChange.Condition(request.ifVersion) else {
+      throw GRPCStatus(.invalidArgument, "if_version is a version such as v12, or none")
+    }
+    let name: KeyspaceName = history.keyspace.name
+    let change = TagChange(
+      try Self.tag(request.tag), to: target, if: condition, note: try Self.note(of: request))
+    func ownMove(in history: VersionHistory) -> TagMove? {
+      history.moves.last { $0.note.session == change.note.session }
+    }
+    if let own = ownMove(in: history) { return (own.to, true) }
+    let attempt: VersionAttempt = attempt(request, history)
+    let earlier = try await attempt.earlier {
+      if case .move(let logged) = $0 { logged.note.session == change.note.session } else { false }
+    }
+    // An earlier attempt has had no effect if the recorded moves reach back to before it.
+    if let earlier, !history.moves.contains(where: { $0.index <= earlier.start }) {
+      if let own = ownMove(in: try await self.history(of: name, tag: change.tag)) { return (own.to, true) }
+      throw attempt.overtaken("move")
+    }
+    // A request that is refused, or has nothing to do, must not raise the feature level.
+    let planned: VersionRecord
+    do { planned = try change.destination(among: history.records, after: history.moves) } catch {
+      throw VersionFailure(refusal: .version(name, error))
+    }
+    guard !planned.tags.contains(change.tag) else { return (planned.number, false) }
+    try await replica.require(.channels)
+    let named: VersionNumber? = try await attempt.run { try await replica.move(change, in: name) }
+    if let own = ownMove(in: try await self.history(of: name, tag: change.tag)) { return (own.to, true) }
+    return (named ?? planned.number, false)
   }
 
   @Sendable private func untag(_ request: VersionRequest, _ history: VersionHistory) async throws -> Outcome {
@@ -244,7 +278,8 @@ struct VersionService: Sendable {
     if SnapshotRead.isRequested(by: stream.metadata) { throw SnapshotRead.writeRefusal }
     try await replica.waitForLeader()
     try await replica.waitUntilCurrent()
-    let before = try await history(of: name)
+    let tag = VersionTag(request.tag)
+    let before = try await history(of: name, tag: tag)
     let outcome = try await withThrowingTaskGroup(of: Outcome.self) { [request] group in
       defer { group.cancelAll() }
       group.addTask { try await change(request, before) }
@@ -262,21 +297,22 @@ struct VersionService: Sendable {
       return outcome
     }
     let response = VersionChangeResponse(
-      try await currentLog(of: name), version: outcome.version?.rawValue ?? 0, hasChanged: outcome.hasChanged)
+      try await currentLog(of: name, tag: tag), version: outcome.version?.rawValue ?? 0,
+      hasChanged: outcome.hasChanged)
     try await stream.send(response.encode())
   }
 
   /// Empty if the keyspace is gone, as it is after discarding its first draft.
-  private func currentLog(of name: KeyspaceName) async throws -> VersionLog {
-    do { return try await describe(history(of: name)) } catch let status as GRPCStatus
+  private func currentLog(of name: KeyspaceName, tag: VersionTag? = nil) async throws -> VersionLog {
+    do { return try await describe(history(of: name, tag: tag)) } catch let status as GRPCStatus
       where status.code == .notFound
     {
       return VersionLog()
     }
   }
 
-  private func history(of name: KeyspaceName) async throws -> VersionHistory {
-    try await pool.run { try VersionHistory(of: name, in: replica.view()) }
+  private func history(of name: KeyspaceName, tag: VersionTag? = nil) async throws -> VersionHistory {
+    try await pool.run { try VersionHistory(of: name, in: replica.view(), tag: tag) }
   }
 
   /// A member that does not know the group's time cannot tell whether a writer has timed out, and names it.
@@ -296,6 +332,15 @@ struct VersionService: Sendable {
       throw GRPCStatus(.invalidArgument, "the stream ended without a request")
     }
     return bytes
+  }
+
+  private static func note(of request: VersionRequest) throws(GRPCStatus) -> VersionNote {
+    guard request.message.utf8.count <= VersionLimits.messageBytes else {
+      throw GRPCStatus(.invalidArgument, "a message has at most \(VersionLimits.messageBytes) bytes")
+    }
+    return VersionNote(
+      session: request.session ?? .random(), time: UnixTime.milliseconds, writer: request.writer,
+      message: request.message)
   }
 
   private static func tag(_ text: String) throws(GRPCStatus) -> VersionTag {

@@ -58,11 +58,12 @@ struct WatchService: Sendable {
           + "`streamdiff migrate status` is open")
     }
     try await checkPosition(of: request, for: read)
-    let filter = WatchFilter(keyspace: keyspace, prefix: request.prefix, keysOnly: request.keysOnly)
+    var filter = WatchFilter(keyspace: keyspace, prefix: request.prefix, keysOnly: request.keysOnly)
+    filter.tag = request.tag
     let watch = ReplicaWatch(replica, filter, pool: background)
     watch.reportsEveryIndex = false
     watch.reserve = { try await stream.reserveSpace(for: $0) }
-    try await watch.run(after: request.after == .zero ? nil : request.after) { update in
+    try await watch.run(after: request.after == .zero || request.tag != nil ? nil : request.after) { update in
       if update.events.isEmpty { try keyValue.reads.check(read) }
       counters.watchEvents.add(update.events.count)
       if update.isCollapsed, !update.hasMore { counters.watchCollapses.add(1) }

@@ -52,7 +52,7 @@ final class AtomicPush: Sendable {
     opening = DraftOpening(
       session: session, resumes: hello.resumes, kind: kind, writer: hello.writer,
       identity: DraftIdentity(root: root, options: request.filters?.bytes ?? []),
-      condition: request.condition, tag: request.tag)
+      condition: request.condition, tag: request.movesTag ? nil : request.tag)
   }
 
   func run(_ options: SyncOptions, patches: PushPatchHooks) async throws {
@@ -89,13 +89,14 @@ final class AtomicPush: Sendable {
     }
     let isVersioned = view.isVersioned(keyspace)
     guard isVersioned || request.enablesVersions else { throw PublishRequest.notVersioned(keyspace) }
+    if request.movesTag { try replica.checkSupport(of: .channels) }
     let head = try await published(in: view)
     if let record = head.keyspace, record.kind != opening.kind {
       throw SyncProtocolError(StateMachine.Refusal.wrongKind(keyspace, is: record.kind))
     }
     let version = try await pool.run { [keyspace] in try view.version(of: keyspace) }
     try await admit(replacing: head, hasVersion: version?.conditionRoot != nil)
-    if let version, version.root == hello.root, !version.hasUnfinishedPush, opening.tag == nil,
+    if let version, version.root == hello.root, !version.hasUnfinishedPush, request.tag == nil,
       try await !hasDraft(view)
     {
       state.withLock { $0.published = (version, false) }
@@ -229,7 +230,8 @@ final class AtomicPush: Sendable {
     let note = VersionNote(
       session: opening.session, time: UnixTime.milliseconds, writer: hello.writer, message: request.message)
     let result = try await writer.publish(
-      draft.tree.position, note: note, condition: opening.condition, tag: opening.tag)
+      draft.tree.position, note: note, condition: opening.condition, tag: request.tag,
+      movesTag: request.movesTag)
     state.withLock { $0.published = result }
   }
 

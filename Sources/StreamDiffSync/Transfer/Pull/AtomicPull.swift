@@ -134,6 +134,7 @@ struct AtomicPull {
     }
     try await runCheck(result, in: deployment, client)
     try await checkFilesInUse(warns: true, discardingNextOf: deployment)
+    try options.beforeSwitch()
     let tree = try await FileThreads.run {
       // The application has kept running since the first check.
       try SharedLinks.check(local.shared, in: path)

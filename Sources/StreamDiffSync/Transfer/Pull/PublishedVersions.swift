@@ -34,12 +34,7 @@ extension StreamDiffClient {
   }
 
   private func firstUpdate(of request: WatchRequest) async throws -> WatchUpdate {
-    if connection.version != nil {
-      // A server refuses to watch an earlier version.
-      let present = StreamDiffClient(over: try connection.sibling(), zone: reads.zone)
-      return try await present.closing { try await $0.firstUpdate(of: request) }
-    }
-    return try await reads.routed().run { rpc in
+    try await reads.routed().run { rpc in
       let (stream, update) = try await Self.openWatch(request, on: rpc)
       stream.cancel()
       return update

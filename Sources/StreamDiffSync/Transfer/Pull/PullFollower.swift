@@ -1,5 +1,6 @@
 public import StreamDiffCore
 import StreamDiffTransport
+import StreamDiffWire
 
 extension StreamDiffClient {
   /// Pulls now and after every change of the keyspace, until the task is cancelled. Once the first round has succeeded, it waits
@@ -16,7 +17,7 @@ extension StreamDiffClient {
     options.deletionTally = DeletionTally(stops: options.stopsOnMassDeletion, warn: onWarning)
     try await PullFollower(self, keyspace, wait: options.wait, warn: onWarning).run(options, onRound: onRound)
     {
-      try await self.pull(keyspace, to: destination, options: $0, onWarning: onWarning)
+      try await $0.pull(keyspace, to: destination, options: $1, onWarning: onWarning)
     }
   }
 }
@@ -39,15 +40,21 @@ package struct PullFollower: Sendable {
   private let destination: WatchedDestination
   private let history: FollowedHistory
   private let pushes: PushWaiter
+  private let tag: FollowedTag?
   /// Counts the reasons for a round.
   private let changes = AsyncCondition(0)
 
-  /// - Parameter wait: how long a round waits for a running directory push.
+  /// - Parameters:
+  ///   - tag: the tag to follow; `nil` for the newest content.
+  ///   - wait: how long a round waits for a running directory push.
   package init(
-    _ client: StreamDiffClient, _ keyspace: KeyspaceName, wait: Duration = PushWait.defaultLimit,
+    _ client: StreamDiffClient, _ keyspace: KeyspaceName, at tag: VersionTag? = nil,
+    wait: Duration = PushWait.defaultLimit,
     warn: @escaping @Sendable (String) -> Void
   ) {
-    pushes = PushWaiter(client, keyspace, limit: wait, warn: warn)
+    // No push changes a published version.
+    pushes = PushWaiter(client, keyspace, limit: tag == nil ? wait : .zero, warn: warn)
+    self.tag = tag.map { FollowedTag($0, of: keyspace, on: client, warn: warn) }
     self.client = client
     self.keyspace = keyspace
     destination = WatchedDestination(warn: warn)
@@ -77,10 +84,10 @@ package struct PullFollower: Sendable {
 
   /// - Parameters:
   ///   - onRound: takes the result of each round, unless it has only undone local edits.
-  ///   - round: pulls with `options`, which then hold the destination's tree.
+  ///   - round: pulls with the given client and with `options`, which then hold the destination's tree.
   package func run(
     _ options: PullOptions, onRound: @escaping @Sendable (PullResult) -> Void,
-    _ round: @escaping @Sendable (PullOptions) async throws -> PullResult
+    _ round: @escaping @Sendable (StreamDiffClient, PullOptions) async throws -> PullResult
   ) async throws(ClientFailure) {
     var options = options
     options.cache.watched = destination.tree
@@ -88,6 +95,8 @@ package struct PullFollower: Sendable {
     let selection = try options.exclusions().selection
     do {
       try await client.open()
+      // A mistyped keyspace must not look like a tag that is still to come.
+      if tag != nil { _ = try await client.kind(of: keyspace) }
       try await withThrowingTaskGroup(of: Void.self) { group in
         defer { group.cancelAll() }
         group.addTask { try await watch(selection) }
@@ -98,7 +107,8 @@ package struct PullFollower: Sendable {
             try await beforeRound()
             await deadlines?.refresh()
             await destination.roundBegins()
-            return try await round($0)
+            guard let tag else { return try await round(client, $0) }
+            return try await tag.pull($0, round)
           }
         }
         try await group.next()
@@ -114,8 +124,16 @@ package struct PullFollower: Sendable {
     try await loop.run {
       var (isFirst, hasChange) = (true, false)
       do {
-        try await client.watch(history.request, warn: warn) { update in
+        var request = history.request
+        request.tag = tag?.name
+        try await client.watch(request, warn: warn) { update in
           history.note(update)
+          if let tag {
+            if try await tag.needsRound(after: update) { changes.update { $0 += 1 } }
+            isFirst = false
+            loop.succeeded()
+            return
+          }
           // Pieces arrive before the record that makes them visible.
           let isVisible = { (key: [UInt8]) in
             update.kind != .directory
@@ -166,6 +184,8 @@ package struct PullFollower: Sendable {
         destination.roundEnded(result, options, isRepair: isRepair)
         if !isRepair { onRound(result) }
         return result.outcome
+      } catch is FollowedTag.NothingToPull {
+        return .complete
       } catch let failure as ClientFailure {
         if failure.cause == .unfinishedPush { isUnfinished = true }
         guard isOnlyEdited, failure.reason != .historyLost, loop.ends(at: failure), !Task.isCancelled else {
@@ -177,7 +197,8 @@ package struct PullFollower: Sendable {
       }
     } waitForChange: { limit in
       (pulled, isIncomplete) = (seen, limit != nil)
-      isEdited = try await waitForReason(after: pulled, atMost: limit, orEndOfPush: isUnfinished)
+      isEdited = try await waitForReason(
+        after: pulled, atMost: limit, orEndOfPush: isUnfinished && tag == nil)
     }
   }
 

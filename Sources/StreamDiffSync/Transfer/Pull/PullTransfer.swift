@@ -30,6 +30,8 @@ public struct PullOptions: Sendable {
   let deadlineWarning = FirstWarning()
   /// Returns when a continuous pull has another version to take; `nil` to ask the server for its root.
   package var waitForNewer: (@Sendable () async throws -> Void)?
+  /// Called before an atomic pull switches to a new tree. An error holds the switch.
+  var beforeSwitch: @Sendable () throws -> Void = {}
   /// Opens every session of the pull.
   var handshake = Handshake()
   /// What the pull must not delete. `inputKeeper` adds to `exclude` and `updatedInputs` for them.

@@ -23,6 +23,8 @@ public struct PushOptions: Sendable {
   public var ifRoot = RootCondition.any
   /// A name for the version.
   public var tag: VersionTag?
+  /// Takes `tag` from the version that has it.
+  package var movesTag = false
   /// The version keeps the first 1,024 bytes.
   public var message: String?
   /// The path of a copy of the keyspace's current content, in the source's format. The push is then sent as a patch. If the
@@ -142,6 +144,9 @@ struct PushTransfer {
       } catch let failure as ClientFailure where failure.reason == .busy {
         // The new scan keeps this push from replacing the other writer's release by an older one.
         try await queue.wait(after: failure, for: attempt.options)
+      } catch let failure as ClientFailure where options.movesTag && failure.isTagInUse {
+        throw ClientFailure(
+          .refused, "the server runs a release without moving tags: upgrade all members of its group")
       } catch let failure as ClientFailure where failure.kind == .refused && failure.reason == nil {
         // The keyspace remembers --archive. Asking only after a refusal saves all other pushes a round trip.
         guard format == .automatic, case .directory = attempt.local,

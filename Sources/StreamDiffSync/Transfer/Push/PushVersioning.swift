@@ -7,6 +7,7 @@ extension PushOptions {
     request.enablesVersions = isAtomic
     request.condition = ifRoot
     request.tag = tag
+    request.movesTag = movesTag
     request.message = message ?? ""
     var filters = (exclude.contains(where: Exclusions.isException) ? exclude : exclude.sorted()).map {
       [1] + Array($0.utf8)
@@ -40,7 +41,7 @@ extension PublishRequest {
     if let mismatch = condition.refusal(head: hasHead ? content.root : nil) {
       return ClientFailure(.refused, mismatch.description(for: keyspace), reason: .conflict)
     }
-    guard let tag, hasVersion else { return nil }
+    guard let tag, !movesTag, hasVersion else { return nil }
     let log = try await versions.log()
     guard let owner = log.versions.first(where: { $0.tags.contains(tag.description) }) else { return nil }
     if owner == log.head, owner.root == sourceRoot, !owner.hasUnfinishedPush { return nil }
@@ -52,6 +53,11 @@ extension PublishRequest {
 extension ClientFailure {
   /// Entries that one message names.
   private static let namedEntries = 10
+
+  /// Whether release 0.3.0 has refused a tag that another version has. It gives only this text.
+  var isTagInUse: Bool {
+    kind == .refused && detail.contains("choose another, or run `streamdiff version untag")
+  }
 
   /// The failure of an atomic push that could not read all of its source.
   init(unpublished unread: [UnreadEntry]) {

@@ -30,6 +30,7 @@ typedef struct Streamdiff__V1__ScanResponse Streamdiff__V1__ScanResponse;
 typedef struct Streamdiff__V1__ScanEntry Streamdiff__V1__ScanEntry;
 typedef struct Streamdiff__V1__WatchRequest Streamdiff__V1__WatchRequest;
 typedef struct Streamdiff__V1__WatchResponse Streamdiff__V1__WatchResponse;
+typedef struct Streamdiff__V1__TaggedVersion Streamdiff__V1__TaggedVersion;
 typedef struct Streamdiff__V1__WatchEvent Streamdiff__V1__WatchEvent;
 
 
@@ -362,10 +363,14 @@ struct  Streamdiff__V1__WatchRequest
    * of the response with the higher of the two indexes; a rolled-back group answers OUT_OF_RANGE
    */
   ProtobufCBinaryData epoch;
+  /*
+   * reports no events, but `tagged`: at the start, when it changes, and with each progress message
+   */
+  char *tag;
 };
 #define STREAMDIFF__V1__WATCH_REQUEST__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__watch_request__descriptor) \
-    , (char *)protobuf_c_empty_string, {0,NULL}, 0, 0, {0,NULL}, 0, {0,NULL} }
+    , (char *)protobuf_c_empty_string, {0,NULL}, 0, 0, {0,NULL}, 0, {0,NULL}, (char *)protobuf_c_empty_string }
 
 
 /*
@@ -397,10 +402,28 @@ struct  Streamdiff__V1__WatchResponse
    * 16 bytes that identify the leadership at the highest index in this response; may be empty
    */
   ProtobufCBinaryData epoch;
+  /*
+   * with `tag`. Absent if the server's release ignores `tag`, and reports events instead
+   */
+  Streamdiff__V1__TaggedVersion *tagged;
 };
 #define STREAMDIFF__V1__WATCH_RESPONSE__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__watch_response__descriptor) \
-    , 0, 0,NULL, 0, 0, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED, {0,NULL}, {0,NULL} }
+    , 0, 0,NULL, 0, 0, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED, {0,NULL}, {0,NULL}, NULL }
+
+
+struct  Streamdiff__V1__TaggedVersion
+{
+  ProtobufCMessage base;
+  /*
+   * 0: the tag is missing
+   */
+  uint64_t version;
+  ProtobufCBinaryData root;
+};
+#define STREAMDIFF__V1__TAGGED_VERSION__INIT \
+ { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__tagged_version__descriptor) \
+    , 0, {0,NULL} }
 
 
 struct  Streamdiff__V1__WatchEvent
@@ -688,6 +711,25 @@ Streamdiff__V1__WatchResponse *
 void   streamdiff__v1__watch_response__free_unpacked
                      (Streamdiff__V1__WatchResponse *message,
                       ProtobufCAllocator *allocator);
+/* Streamdiff__V1__TaggedVersion methods */
+void   streamdiff__v1__tagged_version__init
+                     (Streamdiff__V1__TaggedVersion         *message);
+size_t streamdiff__v1__tagged_version__get_packed_size
+                     (const Streamdiff__V1__TaggedVersion   *message);
+size_t streamdiff__v1__tagged_version__pack
+                     (const Streamdiff__V1__TaggedVersion   *message,
+                      uint8_t             *out);
+size_t streamdiff__v1__tagged_version__pack_to_buffer
+                     (const Streamdiff__V1__TaggedVersion   *message,
+                      ProtobufCBuffer     *buffer);
+Streamdiff__V1__TaggedVersion *
+       streamdiff__v1__tagged_version__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data);
+void   streamdiff__v1__tagged_version__free_unpacked
+                     (Streamdiff__V1__TaggedVersion *message,
+                      ProtobufCAllocator *allocator);
 /* Streamdiff__V1__WatchEvent methods */
 void   streamdiff__v1__watch_event__init
                      (Streamdiff__V1__WatchEvent         *message);
@@ -750,6 +792,9 @@ typedef void (*Streamdiff__V1__WatchRequest_Closure)
                   void *closure_data);
 typedef void (*Streamdiff__V1__WatchResponse_Closure)
                  (const Streamdiff__V1__WatchResponse *message,
+                  void *closure_data);
+typedef void (*Streamdiff__V1__TaggedVersion_Closure)
+                 (const Streamdiff__V1__TaggedVersion *message,
                   void *closure_data);
 typedef void (*Streamdiff__V1__WatchEvent_Closure)
                  (const Streamdiff__V1__WatchEvent *message,
@@ -858,6 +903,7 @@ extern const ProtobufCMessageDescriptor streamdiff__v1__scan_response__descripto
 extern const ProtobufCMessageDescriptor streamdiff__v1__scan_entry__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__watch_request__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__watch_response__descriptor;
+extern const ProtobufCMessageDescriptor streamdiff__v1__tagged_version__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__watch_event__descriptor;
 extern const ProtobufCServiceDescriptor streamdiff__v1__key_value__descriptor;
 

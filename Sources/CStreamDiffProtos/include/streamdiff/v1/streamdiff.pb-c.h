@@ -611,6 +611,10 @@ struct  Streamdiff__V1__PublishRequest
    * the sender could not read all of its source: a versioned keyspace refuses it
    */
   protobuf_c_boolean incomplete;
+  /*
+   * moves `tag` as Versions.Move does, and needs its role. Older releases ignore it
+   */
+  protobuf_c_boolean moves_tag;
   Streamdiff__V1__PublishRequest__ConditionCase condition_case;
   union {
     /*
@@ -621,7 +625,7 @@ struct  Streamdiff__V1__PublishRequest
 };
 #define STREAMDIFF__V1__PUBLISH_REQUEST__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__publish_request__descriptor) \
-    , 0, (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, {0,NULL}, 0, STREAMDIFF__V1__PUBLISH_REQUEST__CONDITION__NOT_SET, {0} }
+    , 0, (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, {0,NULL}, 0, 0, STREAMDIFF__V1__PUBLISH_REQUEST__CONDITION__NOT_SET, {0} }
 
 
 struct  Streamdiff__V1__PublishedVersion

@@ -18,6 +18,7 @@ PROTOBUF_C__BEGIN_DECLS
 
 typedef struct Streamdiff__V1__VersionRequest Streamdiff__V1__VersionRequest;
 typedef struct Streamdiff__V1__VersionLog Streamdiff__V1__VersionLog;
+typedef struct Streamdiff__V1__TagMove Streamdiff__V1__TagMove;
 typedef struct Streamdiff__V1__Version Streamdiff__V1__Version;
 typedef struct Streamdiff__V1__Draft Streamdiff__V1__Draft;
 typedef struct Streamdiff__V1__VersionChange Streamdiff__V1__VersionChange;
@@ -58,21 +59,25 @@ struct  Streamdiff__V1__VersionRequest
    */
   ProtobufCBinaryData if_root;
   /*
-   * Revert: describes the new version
+   * Revert: describes the new version. Move, Rollback: describes the move
    */
   char *message;
   /*
-   * Revert: as in Hello
+   * Revert, Move, Rollback: as in Hello
    */
   char *writer;
   /*
    * Log: fills Version.files; may take a second longer
    */
   protobuf_c_boolean count_files;
+  /*
+   * Move, Rollback: a version such as "v11", "none" for a missing tag, or empty for any
+   */
+  char *if_version;
 };
 #define STREAMDIFF__V1__VERSION_REQUEST__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__version_request__descriptor) \
-    , (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, 0, (char *)protobuf_c_empty_string, 0, {0,NULL}, {0,NULL}, (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, 0 }
+    , (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, 0, (char *)protobuf_c_empty_string, 0, {0,NULL}, {0,NULL}, (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, 0, (char *)protobuf_c_empty_string }
 
 
 struct  Streamdiff__V1__VersionLog
@@ -101,10 +106,36 @@ struct  Streamdiff__V1__VersionLog
    * why the numbers are not those of the group that it was copied from; else empty
    */
   char *own_numbers;
+  /*
+   * of the request's `tag`: the latest 32, the newest first
+   */
+  size_t n_moves;
+  Streamdiff__V1__TagMove **moves;
 };
 #define STREAMDIFF__V1__VERSION_LOG__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__version_log__descriptor) \
-    , 0,NULL, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED, 0, NULL, (char *)protobuf_c_empty_string, 0, (char *)protobuf_c_empty_string }
+    , 0,NULL, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED, 0, NULL, (char *)protobuf_c_empty_string, 0, (char *)protobuf_c_empty_string, 0,NULL }
+
+
+struct  Streamdiff__V1__TagMove
+{
+  ProtobufCMessage base;
+  /*
+   * 0: the move created the tag
+   */
+  uint64_t from;
+  uint64_t to;
+  /*
+   * seconds since 1970
+   */
+  uint64_t time;
+  char *writer;
+  char *message;
+  protobuf_c_boolean rollback;
+};
+#define STREAMDIFF__V1__TAG_MOVE__INIT \
+ { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__tag_move__descriptor) \
+    , 0, 0, 0, (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, 0 }
 
 
 struct  Streamdiff__V1__Version
@@ -141,10 +172,15 @@ struct  Streamdiff__V1__Version
    * its content is what the keyspace held before it became versioned
    */
   protobuf_c_boolean adopted;
+  /*
+   * whose last move has left this version
+   */
+  size_t n_former_tags;
+  char **former_tags;
 };
 #define STREAMDIFF__V1__VERSION__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__version__descriptor) \
-    , 0, {0,NULL}, 0, 0, 0, (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, 0,NULL, 0, 0, NULL, 0 }
+    , 0, {0,NULL}, 0, 0, 0, (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, 0,NULL, 0, 0, NULL, 0, 0,NULL }
 
 
 struct  Streamdiff__V1__Draft
@@ -169,7 +205,7 @@ struct  Streamdiff__V1__VersionChange
   ProtobufCMessage base;
   Streamdiff__V1__VersionLog *log;
   /*
-   * in the last message: the version that was published, tagged or untagged
+   * in the last message: the version that was published, tagged, moved to or untagged
    */
   uint64_t version;
   /*
@@ -273,6 +309,25 @@ Streamdiff__V1__VersionLog *
                       const uint8_t       *data);
 void   streamdiff__v1__version_log__free_unpacked
                      (Streamdiff__V1__VersionLog *message,
+                      ProtobufCAllocator *allocator);
+/* Streamdiff__V1__TagMove methods */
+void   streamdiff__v1__tag_move__init
+                     (Streamdiff__V1__TagMove         *message);
+size_t streamdiff__v1__tag_move__get_packed_size
+                     (const Streamdiff__V1__TagMove   *message);
+size_t streamdiff__v1__tag_move__pack
+                     (const Streamdiff__V1__TagMove   *message,
+                      uint8_t             *out);
+size_t streamdiff__v1__tag_move__pack_to_buffer
+                     (const Streamdiff__V1__TagMove   *message,
+                      ProtobufCBuffer     *buffer);
+Streamdiff__V1__TagMove *
+       streamdiff__v1__tag_move__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data);
+void   streamdiff__v1__tag_move__free_unpacked
+                     (Streamdiff__V1__TagMove *message,
                       ProtobufCAllocator *allocator);
 /* Streamdiff__V1__Version methods */
 void   streamdiff__v1__version__init
@@ -396,6 +451,9 @@ typedef void (*Streamdiff__V1__VersionRequest_Closure)
 typedef void (*Streamdiff__V1__VersionLog_Closure)
                  (const Streamdiff__V1__VersionLog *message,
                   void *closure_data);
+typedef void (*Streamdiff__V1__TagMove_Closure)
+                 (const Streamdiff__V1__TagMove *message,
+                  void *closure_data);
 typedef void (*Streamdiff__V1__Version_Closure)
                  (const Streamdiff__V1__Version *message,
                   void *closure_data);
@@ -437,6 +495,14 @@ struct Streamdiff__V1__Versions_Service
               const Streamdiff__V1__VersionRequest *input,
               Streamdiff__V1__VersionChange_Closure closure,
               void *closure_data);
+  void (*move)(Streamdiff__V1__Versions_Service *service,
+               const Streamdiff__V1__VersionRequest *input,
+               Streamdiff__V1__VersionChange_Closure closure,
+               void *closure_data);
+  void (*rollback)(Streamdiff__V1__Versions_Service *service,
+                   const Streamdiff__V1__VersionRequest *input,
+                   Streamdiff__V1__VersionChange_Closure closure,
+                   void *closure_data);
   void (*untag)(Streamdiff__V1__Versions_Service *service,
                 const Streamdiff__V1__VersionRequest *input,
                 Streamdiff__V1__VersionChange_Closure closure,
@@ -461,6 +527,8 @@ void streamdiff__v1__versions__init (Streamdiff__V1__Versions_Service *service,
       function_prefix__ ## diff,\
       function_prefix__ ## revert,\
       function_prefix__ ## tag,\
+      function_prefix__ ## move,\
+      function_prefix__ ## rollback,\
       function_prefix__ ## untag,\
       function_prefix__ ## discard,\
       function_prefix__ ## keep  }
@@ -480,6 +548,14 @@ void streamdiff__v1__versions__tag(ProtobufCService *service,
                                    const Streamdiff__V1__VersionRequest *input,
                                    Streamdiff__V1__VersionChange_Closure closure,
                                    void *closure_data);
+void streamdiff__v1__versions__move(ProtobufCService *service,
+                                    const Streamdiff__V1__VersionRequest *input,
+                                    Streamdiff__V1__VersionChange_Closure closure,
+                                    void *closure_data);
+void streamdiff__v1__versions__rollback(ProtobufCService *service,
+                                        const Streamdiff__V1__VersionRequest *input,
+                                        Streamdiff__V1__VersionChange_Closure closure,
+                                        void *closure_data);
 void streamdiff__v1__versions__untag(ProtobufCService *service,
                                      const Streamdiff__V1__VersionRequest *input,
                                      Streamdiff__V1__VersionChange_Closure closure,
@@ -497,6 +573,7 @@ void streamdiff__v1__versions__keep(ProtobufCService *service,
 
 extern const ProtobufCMessageDescriptor streamdiff__v1__version_request__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__version_log__descriptor;
+extern const ProtobufCMessageDescriptor streamdiff__v1__tag_move__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__version__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__draft__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__version_change__descriptor;

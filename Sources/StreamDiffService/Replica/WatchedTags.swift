@@ -1,0 +1,46 @@
+import StreamDiffCore
+import StreamDiffReplica
+import StreamDiffStorage
+import StreamDiffSync
+import Synchronization
+
+/// The tags of watched keyspaces. All watchers of a keyspace share one read after each change of its versions.
+final class WatchedTags: Sendable {
+  private struct Reading {
+    /// The read shows at least this log entry.
+    let index: LogIndex
+    let targets: Task<[VersionTag: TagTarget], any Error>
+  }
+
+  private let readings = Mutex<[KeyspaceName: Reading]>([:])
+
+  func target(of tag: VersionTag, in keyspace: KeyspaceName, on replica: Replica, pool: ReadPool) async throws
+    -> TagTarget
+  {
+    let store: StateStore = replica.store
+    guard store.isVersioned(keyspace) else { return .missing }
+    let changed: LogIndex = replica.watches.feed.withBuffer { $0.lastVersionChange(of: keyspace) }
+    let reading: Reading = readings.withLock { readings in
+      if let known = readings[keyspace], known.index >= changed { return known }
+      readings = readings.filter { store.isVersioned($0.key) }
+      let targets = Task { try await pool.run { try Self.targets(in: keyspace, store) } }
+      let reading = Reading(index: changed, targets: targets)
+      readings[keyspace] = reading
+      return reading
+    }
+    do { return try await reading.targets.value[tag] ?? .missing } catch {
+      readings.withLock { $0[keyspace] = nil }
+      throw error
+    }
+  }
+
+  private static func targets(in keyspace: KeyspaceName, _ store: StateStore) throws -> [VersionTag:
+    TagTarget]
+  {
+    var targets: [VersionTag: TagTarget] = [:]
+    for version in try store.storedVersions(of: keyspace)?.records() ?? [] {
+      for tag in version.tags { targets[tag] = .version(version.number.rawValue, root: version.root) }
+    }
+    return targets
+  }
+}

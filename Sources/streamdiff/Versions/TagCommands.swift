@@ -1,0 +1,120 @@
+import ArgumentParser
+import StreamDiffCore
+import StreamDiffService
+
+/// The options of the commands that move a tag.
+struct MoveOptions: ParsableArguments {
+  @Option(
+    help: ArgumentHelp(
+      "Move the tag only if it names this version, or does not exist. Exits with 5 otherwise.",
+      valueName: "v11|none"))
+  var ifVersion: String?
+  @Option(help: ArgumentHelp("Describe the move in `version moves`.", valueName: "text")) var message: String?
+
+  var condition: TagChange.Condition { ifVersion.flatMap { TagChange.Condition($0) } ?? .any }
+
+  func validate() throws {
+    if ifVersion != nil, condition == .any {
+      throw ValidationError("--if-version takes a version such as v11, or none")
+    }
+    if let message, message.utf8.count > VersionLimits.messageBytes {
+      throw ValidationError("--message has at most \(VersionLimits.messageBytes) bytes")
+    }
+  }
+}
+
+extension Versions {
+  struct Rollback: VersionSubcommand {
+    static let configuration = command(
+      "rollback",
+      "Move a tag back to the version that it named before.",
+      "A second rollback in a row exits with 5, because it would deploy the version that the first one has withdrawn. "
+        + "Needs the role operator, and works below the disk floor.",
+      example: "rollback stable --if-version v12")
+
+    @OptionGroup var server: ServerOptions
+    @OptionGroup var keyspace: KeyspaceOptions
+    @Argument(help: "The tag.") var name: String
+    @OptionGroup var moving: MoveOptions
+
+    func validate() throws { try check(tag: name) }
+
+    func execute(_ versions: KeyspaceVersions) async throws {
+      try await move(name, to: nil, moving, in: versions)
+    }
+  }
+
+  struct Moves: VersionSubcommand {
+    static let configuration = command(
+      "moves",
+      "List the latest moves of a tag, the newest first.",
+      "The group keeps \(VersionLimits.movesPerTag) moves for each tag, until the tag is removed.",
+      example: "moves stable")
+
+    @OptionGroup var server: ServerOptions
+    @OptionGroup var keyspace: KeyspaceOptions
+    @OptionGroup var reading: ConsistencyOptions
+    @Argument(help: "The tag.") var name: String
+
+    var consistency: Consistency { reading.consistency }
+
+    func validate() throws { try check(tag: name) }
+
+    func execute(_ versions: KeyspaceVersions) async throws {
+      let log: VersionLog = try await versions.log(ofTag: name)
+      let header: [String] = ["TIME", "FROM", "TO", "KIND", "WRITER", "MESSAGE"]
+      let table: [String] =
+        log.moves.isEmpty ? [] : TextTable.lines([header] + log.moves.map(\.row), right: [])
+      let summary: String =
+        "tag \(name) of \(keyspace.name) names \(log.head?.name ?? "no version")"
+        + (log.moves.isEmpty ? ", and has never moved" : "")
+      print(
+        [
+          ("tag", .string(name)), ("version", log.head.map { .number($0.number) } ?? .null),
+          ("moves", .array(log.moves.map(\.json))),
+        ], or: (table + [summary]).joined(separator: "\n"))
+    }
+  }
+}
+
+extension VersionSubcommand {
+  /// - Parameter target: `nil` for a rollback.
+  func move(_ tag: String, to target: String?, _ options: MoveOptions, in versions: KeyspaceVersions)
+    async throws
+  {
+    let moved: MovedTag = try await versions.move(
+      tag, to: target, if: options.condition, message: options.message ?? "")
+    let text: String =
+      switch moved.move.map(\.from) {
+      case nil: "tag \(tag) of \(keyspace.name) names v\(moved.number) already"
+      case .some(nil): "tagged v\(moved.number) of \(keyspace.name) as \(tag)"
+      case .some(let from?):
+        "moved tag \(tag) of \(keyspace.name) \(target == nil ? "back " : "")from v\(from) to v\(moved.number)"
+      }
+    let fields: [(String, JSON)] = [
+      ("tag", .string(tag)), ("moved", .bool(moved.move != nil)),
+      ("from", moved.move?.from.map { .number($0) } ?? .null),
+    ]
+    print((moved.version?.json ?? [("version", .number(moved.number))]) + fields, or: text)
+    if let warning = moved.version?.warning { Output.complain(warning) }
+  }
+}
+
+extension VersionLog.Move {
+  fileprivate var json: JSON {
+    .object([
+      ("from", from.map { .number($0) } ?? .null), ("to", .number(to)),
+      ("time", .string(readable(timestamp: time))), ("rollback", .bool(isRollback)),
+      ("writer", .string(writer)), ("message", .string(message)),
+    ])
+  }
+
+  fileprivate var row: [String] {
+    let cells: [String] = [
+      readable(timestamp: time), from.map { "v\($0)" } ?? "", "v\(to)", isRollback ? "rollback" : "move",
+      writer,
+      message,
+    ]
+    return cells.map { $0.isEmpty ? "-" : printable($0.utf8) }
+  }
+}
