@@ -50,6 +50,7 @@ struct Pull: AsyncParsableCommand {
 
   @OptionGroup(title: "Pull") var flags: Flags
   @OptionGroup(title: "Deployment") var deployment: DeploymentFlags
+  @OptionGroup(title: "Deployment") var reports: ReportFlags
   @OptionGroup(title: "Repository") var repository: PullRepositoryOptions
   @OptionGroup(title: "Repository") var reading: RepositoryReadFlags
   @OptionGroup(title: "Connection") var server: ServerOptions
@@ -123,6 +124,7 @@ struct Pull: AsyncParsableCommand {
     guard !(flags.noDelete && flags.deleteAnyway) else {
       throw ValidationError("--no-delete and --delete-anyway contradict each other")
     }
+    try validateReports()
     try validateRepository()
     _ = try tunables.requested()
   }
@@ -151,6 +153,7 @@ struct Pull: AsyncParsableCommand {
         showsProgress: !server.json && !flags.verbose, handlesSignals: !isCancelled)
       let stored = try repositoryPull()
       options.inputs = inputs + (stored?.repository.inputs ?? [])
+      options.reporter = makeReporter(for: location)
       let pull = { @Sendable [options] (client: StreamDiffClient) in
         try await client.pull(flags.keyspace.name, to: location, options: options, observer: observer)
       }
@@ -169,7 +172,7 @@ struct Pull: AsyncParsableCommand {
           report(result)
           return result.pulled
         }
-        let result = try await server.client().closing { client in
+        let result = try await withClient(for: options) { client in
           try await flags.snapshot.read(flags.keyspace.name, with: client, pull)
         }
         report(result, of: flags.keyspace.name)
@@ -246,7 +249,7 @@ struct Pull: AsyncParsableCommand {
   )
     async throws
   {
-    try await server.client().closing { client in
+    try await withClient(for: options) { client in
       var follower = PullFollower(
         client, flags.keyspace.name, at: flags.tag, wait: flags.wait?.duration ?? PushWait.defaultLimit
       ) { Output.complain($0) }

@@ -52,7 +52,8 @@ struct StreamDiff: AsyncParsableCommand {
       """,
     version: version,
     groupedSubcommands: [
-      CommandGroup(name: "Transfer", subcommands: [Push.self, Pull.self, Verify.self, Versions.self]),
+      CommandGroup(
+        name: "Transfer", subcommands: [Push.self, Pull.self, Verify.self, Versions.self, Rollout.self]),
       CommandGroup(
         name: "Key and file",
         subcommands: [ListFiles.self, Get.self, Put.self, Expire.self, Delete.self, Scan.self, Watch.self]),

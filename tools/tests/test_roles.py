@@ -68,6 +68,9 @@ ALLOWED = {
     "Versions/Rollback": OPERATORS,
     "Versions/Untag": OPERATORS,
     "Versions/Keep": OPERATORS,
+    "Rollout/Report": READERS | {"scoped"},  # an empty request is invalid
+    "Rollout/Status": READERS,
+    "Rollout/Collect": {"node"},
     "Migration/Start": OPERATORS,
     "Migration/StartWithOptions": OPERATORS,
     "Migration/Status": OPERATORS,

@@ -103,6 +103,8 @@ public struct Hello: Hashable, Sendable {
   package var pushState = PushState.unknown
   /// Server, in a pull or a comparison: the version that `root` belongs to; `nil` if the keyspace is not versioned.
   package var servedVersion: UInt64?
+  /// Server, if the client has left out paths: the root of all of `servedVersion`.
+  package var versionRoot: Digest?
   /// Sender: it understands versioned keyspaces.
   package var publish: PublishRequest?
   /// Receiver: the session writes a draft of a versioned keyspace.

@@ -12,6 +12,8 @@ struct HTTPEndpoints: Sendable {
   let isReady: @Sendable () -> Bool
   /// `nil` while no replica is open.
   let current: @Sendable () -> KeyspaceCache?
+  /// `nil` while no replica is open.
+  let rollouts: @Sendable () -> RolloutCache?
   /// Why no replica is open.
   let waiting: @Sendable () -> String?
 
@@ -23,15 +25,20 @@ struct HTTPEndpoints: Sendable {
     case "/readyz": return isReady() ? HTTPResponse(200, "ok\n") : HTTPResponse(503, "not ready\n")
     case "/metrics" where rights.allows(Permission(.reader)):
       var report = await snapshot(for: rights, countsFiles: false).report
+      await rollouts()?.report(to: &report)
       ProcessMetrics.report(to: &report)
       return HTTPResponse(200, PrometheusText(report).text, type: PrometheusText.contentType)
     case "/api/status" where isReader:
       return HTTPResponse(
         200, ServerStatus(await snapshot(for: rights, countsFiles: true).response).json.text + "\n",
         type: "application/json")
+    case "/api/rollout" where isReader:
+      let json = JSON.object([("rollouts", .array(await rollouts()?.json(for: rights) ?? []))])
+      return HTTPResponse(200, json.text + "\n", type: "application/json")
     case "/" where isReader: return StatusPage.response
-    case "/", "/api/status", "/metrics": return access.refusal(of: request)
-    default: return HTTPResponse(404, "not found: try /, /api/status, /metrics, /livez or /readyz\n")
+    case "/", "/api/status", "/api/rollout", "/metrics": return access.refusal(of: request)
+    default:
+      return HTTPResponse(404, "not found: try /, /api/status, /api/rollout, /metrics, /livez or /readyz\n")
     }
   }
 

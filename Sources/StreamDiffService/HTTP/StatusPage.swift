@@ -1,7 +1,7 @@
 import StreamDiffCore
 import StreamDiffTransport
 
-/// The page at `/`: one constant document, whose script polls `/api/status`.
+/// The page at `/`: one constant document, whose script polls `/api/status` and `/api/rollout`.
 enum StatusPage {
   static let response: HTTPResponse = {
     var response = HTTPResponse(200, document, type: "text/html; charset=utf-8")

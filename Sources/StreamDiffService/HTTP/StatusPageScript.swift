@@ -172,6 +172,31 @@ extension StatusPage {
           element("p.muted", capitalized(snapshots.waiting))));
     }
 
+    // Names, destinations and messages come from clients.
+    function rollout({ keyspace, total, counts, groups, machines, warnings }) {
+      const tones = { failed: "critical", behind: "warning", silent: "unknown", current: "ok", unversioned: "ok" };
+      const states = counts => Object.keys(tones).filter(state => counts[state])
+        .flatMap(state => [badge(tones[state], `${count(counts[state])} ${state}`), " "]);
+      const channel = each => each.channel ?? "(newest)";
+      const version = number => number ? `v${number}` : "–";
+      const runs = each => version(each.version) + (each.other_content ? " (other content)" : "");
+      const failure = ({ stage, version, message }) => `${stage}${version ? ` of v${version}` : ""}: ${message}`;
+      const unlisted = counts.failed + counts.behind + counts.silent - machines.length;
+      const summary = table(["Channel", "Target", "Runs", "Machines"],
+        groups.map(each => [channel(each), version(each.target), runs(each), element("span", states(each.counts))]));
+      const details = !machines.length ? [] : table(["Machine", "State", "Channel", "Runs", "Last report", "Failure"],
+        machines.map(each => [
+          element("span.prose", element("b", each.name), " ",
+            element("small", [each.destination, each.identity].filter(Boolean).join(" · "))),
+          badge(tones[each.state], each.state), channel(each), runs(each), `${duration(each.age_seconds)} ago`,
+          each.failure ? element("span.prose", failure(each.failure)) : "–",
+        ]));
+      const panel = section(`rollout-${keyspace}`, `Rollout of ${keyspace}`, `${count(total)} ${total === 1 ? "machine" : "machines"}`,
+        warnings.map(each => note(`${capitalized(each)}.`)), summary, details,
+        unlisted > 0 ? element("p.row.muted", withCommands(`${count(unlisted)} more in \`streamdiff rollout status\`.`)) : []);
+      return Object.assign(panel, { className: "rollout" });
+    }
+
     function connection(session, status) {
       const key = `${session.number}/${session.peer}`, total = session.bytes_sent + session.bytes_received;
       const member = status.members.find(each => each.address === session.peer);
@@ -225,23 +250,30 @@ extension StatusPage {
       document.title = `StreamDiff: ${level}`;
     }
 
-    function show(status) {
+    function show(status, rollouts) {
       earlier = current;
       current = new Map();
       showHealth(status.health.level, status.health.summary);
       const identity = status.node_id ? `node ${status.node_id} · ${status.role} · term ${status.term}` : status.role;
       patch(document.getElementById("identity"), [new Text(`${identity} · version ${status.version}`)]);
-      patch(main, [alarms, overview, members, keyspaces, snapshots, featureTables, connections].flatMap(part => part(status)));
+      const parts = [alarms, overview, members, keyspaces, snapshots, () => rollouts.map(rollout), featureTables, connections];
+      patch(main, parts.flatMap(part => part(status)));
       main.className = "";
     }
 
     let lastAnswer = new Date();
 
+    async function load(path) {
+      const response = await fetch(path, { signal: AbortSignal.timeout(TIMEOUT_MS) });
+      if (!response.ok) throw new Error(`HTTP ${response.status}`);
+      return response.json();
+    }
+
     async function poll() {
       try {
-        const response = await fetch("api/status", { signal: AbortSignal.timeout(TIMEOUT_MS) });
-        if (!response.ok) throw new Error(`HTTP ${response.status}`);
-        show(await response.json());
+        // A proxy may pass on only the status.
+        const [status, { rollouts }] = await Promise.all([load("api/status"), load("api/rollout").catch(() => ({ rollouts: [] }))]);
+        show(status, rollouts);
         lastAnswer = new Date();
       } catch (error) {
         showHealth("unknown", `no status from this server since ${lastAnswer.toLocaleTimeString()} (${error.message})`);

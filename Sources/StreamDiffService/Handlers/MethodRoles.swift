@@ -92,6 +92,10 @@ enum MethodRoles {
       return "version keep \(request.keep) --keyspace \(try KeyValueService.keyspace(request.keyspace))"
     },
 
+    "/streamdiff.v1.Rollout/Report": keyed(.reader) { try ReportRequest(decoding: $0).keyspace },
+    "/streamdiff.v1.Rollout/Status": keyed(.reader) { try RolloutRequest(decoding: $0).keyspace },
+    "/streamdiff.v1.Rollout/Collect": .needs(Permission(.node)),
+
     "/streamdiff.v1.Migration/Status": .needs(Permission(.operator)),
     "/streamdiff.v1.Migration/Start": migration("start"),
     "/streamdiff.v1.Migration/StartWithOptions": migration("start"),

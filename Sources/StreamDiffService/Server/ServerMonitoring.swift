@@ -12,6 +12,7 @@ final class ServerMonitoring: Sendable {
   let counters: ReplicaCounters
   private let configuration: ServerConfiguration
   private let current = Mutex<KeyspaceCache?>(nil)
+  private let rollouts: Mutex<RolloutCache?> = Mutex(nil)
   private let listening = Mutex<HTTPServer?>(nil)
 
   init(_ configuration: ServerConfiguration) {
@@ -28,7 +29,13 @@ final class ServerMonitoring: Sendable {
   var descriptors: Int { configuration.http == nil ? 0 : HTTPServer.connectionLimit + 1 }
 
   /// - Parameter group: the service of the open replica; `nil` while none is open.
-  func follow(_ group: GroupService?) { current.withLock { $0 = group.map(KeyspaceCache.init) } }
+  func follow(_ group: GroupService?) {
+    current.withLock { $0 = group.map(KeyspaceCache.init) }
+    rollouts.withLock { $0 = nil }
+  }
+
+  /// Call this after `follow(_:)`, for the same replica.
+  func follow(rollouts survey: RolloutSurvey) { rollouts.withLock { $0 = RolloutCache(survey) } }
 
   /// Opens the HTTP port, if one is configured.
   func listen(
@@ -39,7 +46,8 @@ final class ServerMonitoring: Sendable {
     rpc.latencies.enable()
     let endpoints = HTTPEndpoints(
       access: access, sources: sources, version: configuration.version, isReady: { health.isReady },
-      current: { self.current.withLock { $0 } }, waiting: { supervisor.membership?.peers.waiting })
+      current: { self.current.withLock { $0 } }, rollouts: { self.rollouts.withLock { $0 } },
+      waiting: { supervisor.membership?.peers.waiting })
     let server: HTTPServer
     do {
       server = try await HTTPServer(

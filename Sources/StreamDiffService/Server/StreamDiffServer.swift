@@ -22,6 +22,8 @@ public final class StreamDiffServer: Sendable {
   private let snapshots: SnapshotKeeper
   private let backups: BackupMonitor
   private let migrations: ServerMigrations
+  private let reports: ReportStore = ReportStore()
+  private let dialer: Dialer
   /// Runs `onSnapshotSave`; `nil` until the start has succeeded, and after the stop.
   private let replayTask = Mutex<Task<Void, Never>?>(nil)
   private let hookTask = Mutex<Task<Void, Never>?>(nil)
@@ -72,6 +74,7 @@ public final class StreamDiffServer: Sendable {
     self.monitoring = monitoring
     health = HealthMonitor(timers: configuration.replica.timers, logger: logger)
     tls = dialer.tls
+    self.dialer = dialer
     forwarding = LeaderForwarding(dialer: dialer)
     pool = ReadPool(threads: configuration.readThreads, queued: configuration.queuedReads)
     background = ReadPool(threads: configuration.readThreads, queued: 0, isBackground: true)
@@ -181,6 +184,7 @@ public final class StreamDiffServer: Sendable {
       backups.report(tuning.table.settings(for: nil).snapshots, to: &report)
     }
     statusSources.add { [migrations] report, _ in migrations.report(to: &report) }
+    statusSources.add { [reports] report, _ in reports.report(to: &report) }
     statusSources.add { [weak self, health, supervisor] report, _ in
       metrics.report(
         to: &report, rpc: self?.listening.withLock { $0 }, network: supervisor.membership?.network)
@@ -353,6 +357,10 @@ public final class StreamDiffServer: Sendable {
     router.merge(group.router)
     router.merge(ZoneService(replica: replica, zones: zones).router)
     router.merge(VersionService(replica: replica, reads: keyValue.reads, pool: pool).router)
+    let survey = RolloutSurvey(
+      replica: replica, store: reports, reads: keyValue.reads, pool: pool, dialer: dialer)
+    monitoring.follow(rollouts: survey)
+    router.merge(RolloutService(survey: survey).router)
     router.merge(ScrubService(replica: replica, pool: pool).router)
     router.merge(
       MemberService { [weak self] in

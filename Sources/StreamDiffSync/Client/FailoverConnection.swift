@@ -100,6 +100,9 @@ final class FailoverConnection: Sendable {
   var bytesSent: UInt64 { state.withLock { $0.sent + ($0.rpc?.bytesSent ?? 0) } }
   var bytesReceived: UInt64 { state.withLock { $0.received + ($0.rpc?.bytesReceived ?? 0) } }
 
+  /// The connection in use, for a call that is worth neither a new connection nor a failover.
+  var current: RPCClient? { state.withLock { $0.rpc } }
+
   /// Adds the socket bytes of a sibling that has finished its work.
   func addTraffic(of sibling: FailoverConnection) {
     let (sent, received) = (sibling.bytesSent, sibling.bytesReceived)

@@ -38,6 +38,8 @@ package struct ServerSyncTransport: SyncTransport {
   private let timeout: IdleTimeout
   /// The version that the session reads, for the server's hello.
   package var servedVersion: UInt64?
+  /// The root of that version, for the hello to a client that sees only a part of it.
+  package var versionRoot: Digest?
   /// For the server's hello.
   package var pullResponse: PullResponse?
 
@@ -50,6 +52,7 @@ package struct ServerSyncTransport: SyncTransport {
     var message = message
     if case .hello(var hello) = message {
       hello.servedVersion = servedVersion ?? hello.servedVersion
+      hello.versionRoot = versionRoot
       hello.pullResponse = pullResponse
       hello.takesPaths = true
       message = .hello(hello)

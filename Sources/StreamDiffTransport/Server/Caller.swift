@@ -13,7 +13,7 @@ package final class Caller: Sendable, CustomStringConvertible {
   /// The value of that header for a client without a certificate.
   static let anonymous = Array("cleartext".utf8)
 
-  let identity: CallerIdentity?
+  package let identity: CallerIdentity?
   package let rights: Rights
 
   private init(identity: CallerIdentity?, rights: Rights) {

@@ -36,6 +36,7 @@ extension Hello {
     takesSnappy = message.takes_snappy != 0
     pushState = UInt8(exactly: message.push_state.rawValue).flatMap(PushState.init) ?? .unknown
     servedVersion = message.served_version == 0 ? nil : message.served_version
+    versionRoot = try ProtoCoding.digest(message.version_root, "version_root")
     if let request = message.publish?.pointee { publish = try PublishRequest(request) }
     draft = UInt8(exactly: message.draft.rawValue).flatMap(DraftContent.init)
     published = PublishedVersion(message.published)
@@ -90,6 +91,7 @@ extension Hello {
     message.takes_snappy = takesSnappy ? 1 : 0
     message.push_state = .init(rawValue: UInt32(pushState.rawValue))
     message.served_version = servedVersion ?? 0
+    message.version_root = arena.bytes(versionRoot?.bytes ?? [])
     if let publish {
       message.publish = arena.message(streamdiff__v1__publish_request__init) { publish.fill(&$0, &$1) }
     }

@@ -13,7 +13,8 @@ struct ReflectionCatalogTests {
         "grpc.reflection.v1alpha.ServerReflection", "streamdiff.v1.Backups", "streamdiff.v1.Files",
         "streamdiff.v1.Group", "streamdiff.v1.KeyValue",
         "streamdiff.v1.Migration", "streamdiff.v1.Mirror",
-        "streamdiff.v1.Peer", "streamdiff.v1.Snapshots", "streamdiff.v1.StreamDiff", "streamdiff.v1.Tuning",
+        "streamdiff.v1.Peer", "streamdiff.v1.Rollout",
+        "streamdiff.v1.Snapshots", "streamdiff.v1.StreamDiff", "streamdiff.v1.Tuning",
         "streamdiff.v1.Versions", "streamdiff.v1.Zones",
       ])
   }

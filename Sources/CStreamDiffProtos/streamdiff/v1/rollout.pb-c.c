@@ -1162,7 +1162,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__rollout_response__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__rollout_response__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__rollout_summary__field_descriptors[5] =
+static const ProtobufCFieldDescriptor streamdiff__v1__rollout_summary__field_descriptors[6] =
 {
   {
     "groups",
@@ -1224,6 +1224,18 @@ static const ProtobufCFieldDescriptor streamdiff__v1__rollout_summary__field_des
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "stale_versions",
+    6,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__RolloutSummary, stale_versions),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__rollout_summary__field_indices_by_name[] = {
   4,   /* field[4] = awaited_failed */
@@ -1231,11 +1243,12 @@ static const unsigned streamdiff__v1__rollout_summary__field_indices_by_name[] =
   2,   /* field[2] = counts */
   0,   /* field[0] = groups */
   1,   /* field[1] = members */
+  5,   /* field[5] = stale_versions */
 };
 static const ProtobufCIntRange streamdiff__v1__rollout_summary__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 5 }
+  { 0, 6 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__rollout_summary__descriptor =
 {
@@ -1245,7 +1258,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__rollout_summary__descriptor =
   "Streamdiff__V1__RolloutSummary",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__RolloutSummary),
-  5,
+  6,
   streamdiff__v1__rollout_summary__field_descriptors,
   streamdiff__v1__rollout_summary__field_indices_by_name,
   1,  streamdiff__v1__rollout_summary__number_ranges,
@@ -1723,7 +1736,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__held_report__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__held_report__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__collect_request__field_descriptors[3] =
+static const ProtobufCFieldDescriptor streamdiff__v1__collect_request__field_descriptors[2] =
 {
   {
     "keyspace",
@@ -1749,28 +1762,15 @@ static const ProtobufCFieldDescriptor streamdiff__v1__collect_request__field_des
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
-  {
-    "group",
-    3,
-    PROTOBUF_C_LABEL_NONE,
-    PROTOBUF_C_TYPE_STRING,
-    0,   /* quantifier_offset */
-    offsetof(Streamdiff__V1__CollectRequest, group),
-    NULL,
-    &protobuf_c_empty_string,
-    0,             /* flags */
-    0,NULL,NULL    /* reserved1,reserved2, etc */
-  },
 };
 static const unsigned streamdiff__v1__collect_request__field_indices_by_name[] = {
   1,   /* field[1] = all_keyspaces */
-  2,   /* field[2] = group */
   0,   /* field[0] = keyspace */
 };
 static const ProtobufCIntRange streamdiff__v1__collect_request__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 3 }
+  { 0, 2 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__collect_request__descriptor =
 {
@@ -1780,7 +1780,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__collect_request__descriptor =
   "Streamdiff__V1__CollectRequest",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__CollectRequest),
-  3,
+  2,
   streamdiff__v1__collect_request__field_descriptors,
   streamdiff__v1__collect_request__field_indices_by_name,
   1,  streamdiff__v1__collect_request__number_ranges,

@@ -1354,7 +1354,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__chunk_header__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__chunk_header__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__hello__field_descriptors[36] =
+static const ProtobufCFieldDescriptor streamdiff__v1__hello__field_descriptors[37] =
 {
   {
     "role",
@@ -1753,6 +1753,18 @@ static const ProtobufCFieldDescriptor streamdiff__v1__hello__field_descriptors[3
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
   {
+    "version_root",
+    41,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BYTES,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__Hello, version_root),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
     "push_state",
     50,
     PROTOBUF_C_LABEL_NONE,
@@ -1806,13 +1818,13 @@ static const unsigned streamdiff__v1__hello__field_indices_by_name[] = {
   10,   /* field[10] = last_ordinal */
   17,   /* field[17] = mark */
   18,   /* field[18] = open_requests */
-  34,   /* field[34] = patch_offer */
+  35,   /* field[35] = patch_offer */
   27,   /* field[27] = paths */
   21,   /* field[21] = publish */
   23,   /* field[23] = published */
   25,   /* field[25] = pull_request */
   26,   /* field[26] = pull_response */
-  33,   /* field[33] = push_state */
+  34,   /* field[34] = push_state */
   13,   /* field[13] = resumes */
   0,   /* field[0] = role */
   5,   /* field[5] = root */
@@ -1821,10 +1833,11 @@ static const unsigned streamdiff__v1__hello__field_indices_by_name[] = {
   4,   /* field[4] = session */
   19,   /* field[19] = takes_deltas */
   24,   /* field[24] = takes_fine_deltas */
-  35,   /* field[35] = takes_patch */
+  36,   /* field[36] = takes_patch */
   28,   /* field[28] = takes_paths */
   20,   /* field[20] = takes_snappy */
   1,   /* field[1] = version */
+  33,   /* field[33] = version_root */
   15,   /* field[15] = writer */
 };
 static const ProtobufCIntRange streamdiff__v1__hello__number_ranges[5 + 1] =
@@ -1832,9 +1845,9 @@ static const ProtobufCIntRange streamdiff__v1__hello__number_ranges[5 + 1] =
   { 1, 0 },
   { 29, 24 },
   { 40, 32 },
-  { 50, 33 },
-  { 60, 34 },
-  { 0, 36 }
+  { 50, 34 },
+  { 60, 35 },
+  { 0, 37 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__hello__descriptor =
 {
@@ -1844,7 +1857,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__hello__descriptor =
   "Streamdiff__V1__Hello",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__Hello),
-  36,
+  37,
   streamdiff__v1__hello__field_descriptors,
   streamdiff__v1__hello__field_indices_by_name,
   5,  streamdiff__v1__hello__number_ranges,

@@ -187,6 +187,7 @@ struct SyncService: Sendable {
     }
     var transport = transport
     transport.servedVersion = served.version
+    if hello.isPartial { transport.versionRoot = served.root }
     if hello.role == .receiver {
       return try await send(hello, transport, meter, tuning, traces?.begin(peer: peer), from: view)
     }

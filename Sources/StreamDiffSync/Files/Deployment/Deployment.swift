@@ -45,12 +45,21 @@ final class Deployment: Sendable {
   static func exists(at path: String) -> Bool { PathText.exists("\(path)/\(state)") }
   static func hasSharedData(at path: String) -> Bool { PathText.exists("\(path)/\(sharingSign)") }
   static func currentPath(in path: String) -> String { "\(path)/\(currentLink)" }
+  static func statePath(in path: String) -> String { "\(path)/\(state)" }
   static func cache(in path: String) -> ScanCache { ScanCache(ofDeployment: "\(path)/\(state)") }
 
   /// The current tree, unless an earlier pull has left another to continue. It takes no lock.
   static func settledTree(at path: String) -> TreeName? {
     guard !PathText.exists("\(path)/\(next)") else { return nil }
     return PathText.resolved(currentPath(in: path)).flatMap { TreeName(PathText.split($0).name) }
+  }
+
+  /// The current tree; with `isActivated`, only if its command has succeeded. It takes no lock.
+  static func liveTree(at path: String, isActivated: Bool) -> TreeName? {
+    guard let tree = PathText.resolved(currentPath(in: path)),
+      !isActivated || PathText.resolved("\(path)/\(activatedLink)") == tree
+    else { return nil }
+    return TreeName(PathText.split(tree).name)
   }
 
   /// The deployment below the top of a directory that loses its current tree if this path is deleted.

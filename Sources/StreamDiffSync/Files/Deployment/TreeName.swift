@@ -31,5 +31,10 @@ struct TreeName: Hashable, Sendable, CustomStringConvertible {
     description = text
   }
 
+  /// `nil` for a keyspace without versions.
+  var version: UInt64? {
+    description.split(separator: "-").first { $0.hasPrefix("v") }.flatMap { UInt64($0.dropFirst()) }
+  }
+
   func matches(_ root: Digest) -> Bool { description.hasSuffix(root.description.prefix(Self.rootDigits)) }
 }

@@ -5,17 +5,25 @@ import StreamDiffCore
 ///
 /// Two files in the deployment's state hold this. They are not synced: without them the deletion guard applies as usual.
 struct TreeOrigin {
+  private static let suffix: String = ".origin"
+
   private let files: PrivateDirectory
   private let deployment: Deployment
 
   init(in deployment: Deployment) {
     self.deployment = deployment
-    files = PrivateDirectory(deployment.statePath, suffix: ".origin")
+    files = PrivateDirectory(deployment.statePath, suffix: Self.suffix)
   }
 
   /// See `PullClient.publisher`.
   func publisher(of tree: TreeName) -> String? {
-    read("publisher", of: tree).map { String(decoding: $0, as: UTF8.self) }
+    Self.publisher(of: tree, at: deployment.path)
+  }
+
+  /// The publisher of a tree of the deployment at `path`. It takes no lock.
+  static func publisher(of tree: TreeName, at path: String) -> String? {
+    let files = PrivateDirectory(Deployment.statePath(in: path), suffix: suffix)
+    return read("publisher", of: tree, in: files).map { String(decoding: $0, as: UTF8.self) }
   }
 
   func setPublisher(_ text: String?, of tree: TreeName) {
@@ -37,7 +45,7 @@ struct TreeOrigin {
 
   /// Applies the deletion guard to those of the deleted files that no pull wrote.
   func checkOtherFiles(among deleted: Set<[UInt8]>, of tree: TreeName, _ local: LocalPaths) throws {
-    let list: [UInt8] = read("files", of: tree) ?? []
+    let list: [UInt8] = Self.read("files", of: tree, in: files) ?? []
     let written = Set(stride(from: 0, to: list.count - 7, by: 8).map { list[$0..<$0 + 8] })
     var (all, others): ((files: Int, records: Int), (files: Int, records: Int)) = ((0, 0), (0, 0))
     let directory = try RootedDirectory(opening: TreeLocation(directory: deployment.path(of: tree)))
@@ -53,7 +61,7 @@ struct TreeOrigin {
     try DeletionGuard.check(others.records, of: all.records, DeletionGuard.Round.entryNoun, state)
   }
 
-  private func read(_ name: String, of tree: TreeName) -> [UInt8]? {
+  private static func read(_ name: String, of tree: TreeName, in files: PrivateDirectory) -> [UInt8]? {
     let header: [UInt8] = Array("\(tree)\n".utf8)
     guard let bytes = files.read(SHA256.digest(Array(name.utf8)), limit: 1 << 30), bytes.starts(with: header),
       bytes.count > header.count

@@ -33,6 +33,15 @@ extension StreamDiffClient {
     return log.head.map { $0.number > number } ?? false
   }
 
+  /// The version that a publisher names; `nil` for that of another keyspace or of a repository.
+  static func content(publishedBy publisher: String, in keyspace: KeyspaceName) -> MachineReport.Content? {
+    let words: [Substring] = publisher.split(separator: " ")
+    guard words.count == 5, words[0] == keyspace.description, let number = UInt64(words[3]) else {
+      return nil
+    }
+    return MachineReport.Content(version: number, root: Digest(hex: words[4]))
+  }
+
   private func firstUpdate(of request: WatchRequest) async throws -> WatchUpdate {
     try await reads.routed().run { rpc in
       let (stream, update) = try await Self.openWatch(request, on: rpc)

@@ -80,6 +80,11 @@ extension PullClient {
   ) async throws(ClientFailure) -> PullResult {
     do {
       var options = options
+      if let reporter = options.reporter.take() {
+        return try await reporter.observe(options) {
+          try await pull(keyspace, into: destination, $0, observer)
+        }
+      }
       if options.deployment != nil, case .path(let path) = destination {
         options.deployment?.shared += await FileThreads.run { SharedLinks.remembered(at: path) }
       }

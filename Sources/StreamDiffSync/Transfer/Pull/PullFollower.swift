@@ -99,7 +99,8 @@ package struct PullFollower: Sendable {
       if tag != nil { _ = try await client.kind(of: keyspace) }
       try await withThrowingTaskGroup(of: Void.self) { group in
         defer { group.cancelAll() }
-        group.addTask { try await watch(selection) }
+        let reports: Bool = options.reporter != nil
+        group.addTask { try await watch(selection, reports: reports) }
         let deadlines = followsDeadlines ? DeadlinePoll(client, keyspace) : nil
         if let deadlines { group.addTask { try await deadlines.run { changes.update { $0 += 1 } } } }
         group.addTask { [options] in
@@ -119,7 +120,8 @@ package struct PullFollower: Sendable {
   }
 
   /// The first update of each watch triggers a round, which covers everything before the watch began.
-  private func watch(_ selection: PathSelection?) async throws {
+  /// - Parameter reports: whether a version that changes only other paths needs a round, so that the report names it.
+  private func watch(_ selection: PathSelection?, reports: Bool) async throws {
     let loop = FollowLoop(.pull, warn: warn)
     try await loop.run {
       var (isFirst, hasChange) = (true, false)
@@ -140,6 +142,7 @@ package struct PullFollower: Sendable {
               || DirectoryKey.isRecord(key) && selection?.includes(key.dropLast()) != false
           }
           if isFirst || update.events.contains(where: { isVisible($0.key) }) { hasChange = true }
+          if reports, update.isCollapsed, !update.events.isEmpty { hasChange = true }
           // A version can take many messages, and needs one round.
           if hasChange, !(update.isCollapsed && update.hasMore) {
             changes.update { $0 += 1 }

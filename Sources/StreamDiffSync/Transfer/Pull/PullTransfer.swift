@@ -32,6 +32,8 @@ public struct PullOptions: Sendable {
   package var waitForNewer: (@Sendable () async throws -> Void)?
   /// Called before an atomic pull switches to a new tree. An error holds the switch.
   var beforeSwitch: @Sendable () throws -> Void = {}
+  /// Learns the outcome of each pull with these options.
+  package var reporter: PullReporter?
   /// Opens every session of the pull.
   var handshake = Handshake()
   /// What the pull must not delete. `inputKeeper` adds to `exclude` and `updatedInputs` for them.

@@ -108,7 +108,7 @@ struct  Streamdiff__V1__MachineReport__Content
    */
   uint64_t version;
   /*
-   * 32 bytes: that of the whole version, as in Versions.Log, even after a partial pull
+   * 32 bytes: that of the whole version, as in Versions.Log, even after a partial pull; none if unknown
    */
   ProtobufCBinaryData root;
 };
@@ -253,10 +253,14 @@ struct  Streamdiff__V1__RolloutSummary
    * machines that have failed at `awaited`, and are not silent
    */
   uint32_t awaited_failed;
+  /*
+   * the member could not confirm with a leader that it knows the latest versions and tags
+   */
+  protobuf_c_boolean stale_versions;
 };
 #define STREAMDIFF__V1__ROLLOUT_SUMMARY__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__rollout_summary__descriptor) \
-    , 0,NULL, 0,NULL, NULL, 0, 0 }
+    , 0,NULL, 0,NULL, NULL, 0, 0, 0 }
 
 
 /*
@@ -302,6 +306,9 @@ struct  Streamdiff__V1__RolloutCounts
 struct  Streamdiff__V1__RolloutMember
 {
   ProtobufCMessage base;
+  /*
+   * 0 for a single server
+   */
   uint64_t node_id;
   char *address;
   /*
@@ -372,14 +379,10 @@ struct  Streamdiff__V1__CollectRequest
   ProtobufCMessage base;
   char *keyspace;
   protobuf_c_boolean all_keyspaces;
-  /*
-   * FAILED_PRECONDITION if the member belongs to another group
-   */
-  char *group;
 };
 #define STREAMDIFF__V1__COLLECT_REQUEST__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__collect_request__descriptor) \
-    , (char *)protobuf_c_empty_string, 0, (char *)protobuf_c_empty_string }
+    , (char *)protobuf_c_empty_string, 0 }
 
 
 /*

@@ -446,6 +446,10 @@ struct  Streamdiff__V1__Hello
    * is not versioned. See versions.proto
    */
   /*
+   * server, if the client has left out paths: the root of all of `served_version`
+   */
+  ProtobufCBinaryData version_root;
+  /*
    * of the content that `root` covers. A sender's unfinished content leaves the receiver's
    */
   Streamdiff__V1__PushState push_state;
@@ -481,7 +485,7 @@ struct  Streamdiff__V1__Hello
 };
 #define STREAMDIFF__V1__HELLO__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__hello__descriptor) \
-    , STREAMDIFF__V1__ROLE__ROLE_UNSPECIFIED, 0, (char *)protobuf_c_empty_string, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED, {0,NULL}, {0,NULL}, 0, 0, 0, 0, 0, 0, 0, 0, 0,NULL, (char *)protobuf_c_empty_string, 0, 0, 0, 0, 0, 0, 0,NULL, 0, NULL, STREAMDIFF__V1__DRAFT_START__DRAFT_START_UNSPECIFIED, NULL, NULL, NULL, 0, STREAMDIFF__V1__PUSH_STATE__PUSH_STATE_UNSPECIFIED, NULL, 0, 0, NULL, 0 }
+    , STREAMDIFF__V1__ROLE__ROLE_UNSPECIFIED, 0, (char *)protobuf_c_empty_string, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED, {0,NULL}, {0,NULL}, 0, 0, 0, 0, 0, 0, 0, 0, 0,NULL, (char *)protobuf_c_empty_string, 0, 0, 0, 0, 0, 0, 0,NULL, 0, NULL, STREAMDIFF__V1__DRAFT_START__DRAFT_START_UNSPECIFIED, NULL, NULL, NULL, 0, {0,NULL}, STREAMDIFF__V1__PUSH_STATE__PUSH_STATE_UNSPECIFIED, NULL, 0, 0, NULL, 0 }
 
 
 /*

@@ -1,0 +1,122 @@
+/// The bounds and times of rollout reports.
+package enum RolloutLimits {
+  package static let nameBytes: Int = 128
+  package static let destinationBytes: Int = 256
+  package static let messageBytes: Int = 512
+  /// Reports that one member holds. Each takes about 400 bytes, and at most 1.5 KiB.
+  package static let reports: Int = 50_000
+  /// Reports of one certificate identity on one member. A whole fleet may share a certificate.
+  package static let reportsPerIdentity: Int = 20_000
+  /// Rows of counts in a status, so that its summary fits one message.
+  package static let groups: Int = 1000
+  /// The longest time between two reports of a follower.
+  package static let repetition: Duration = .seconds(10)
+  /// A follower is silent after it has missed three repetitions.
+  package static let silence: Duration = .seconds(30)
+  /// How long a member keeps a report that is not repeated.
+  package static let retention: Duration = .seconds(24 * 3600)
+}
+
+/// What a pull tells its server about its destination. rollout.proto describes the fields. All texts are untrusted.
+package struct MachineReport: Hashable, Sendable {
+  package struct Content: Hashable, Sendable {
+    /// 0 in a keyspace without versions.
+    package var version: UInt64
+    /// The root of the whole version, also after a partial pull; `nil` if it is unknown.
+    package var root: Digest?
+
+    package init(version: UInt64, root: Digest?) {
+      self.version = version
+      self.root = root
+    }
+
+    package init(_ version: VersionLog.Version) { self.init(version: version.number, root: version.root) }
+
+    /// Compares roots, because a keyspace that was dropped or restored may give its numbers to other content.
+    package func hasSameRoot(as other: Content?) -> Bool { root != nil && root == other?.root }
+  }
+
+  package struct Failure: Hashable, Sendable {
+    /// In the order of rollout.proto.
+    package enum Stage: String, CaseIterable, Sendable { case pull, held, check, exec }
+
+    package var stage: Stage
+    /// What the machine tried to deploy; `nil` if it failed before it knew.
+    package var content: Content?
+    package var message: String
+
+    package init(_ stage: Stage, at content: Content?, message: String) {
+      self.stage = stage
+      self.content = content
+      self.message = message
+    }
+  }
+
+  package var name: String
+  /// Tells apart the pulls of a host that did not choose their names; otherwise empty.
+  package var destination: String = ""
+  /// A tag; empty for the newest version.
+  package var channel: String = ""
+  package var process: UInt64 = 0
+  package var sequence: UInt64 = 0
+  package var follows: Bool = false
+  package var running: Content?
+  package var isPartial: Bool = false
+  package var isChecked: Bool = false
+  package var isExecuted: Bool = false
+  package var failure: Failure?
+
+  package init(name: String) { self.name = name }
+
+  /// Makes text printable, and cuts it between two characters so that it has at most `limit` bytes.
+  package static func fit(_ text: some Sequence<UInt8>, into limit: Int) -> String {
+    var fitted: String = printable(text.prefix(limit + 4))
+    while fitted.utf8.count > limit { fitted.unicodeScalars.removeLast() }
+    return fitted
+  }
+}
+
+/// The certificate identity under which a member holds a report.
+package struct ReporterIdentity: Hashable, Sendable {
+  /// All clients without a certificate.
+  package static let anonymous: ReporterIdentity = ReporterIdentity(name: "", key: nil)
+
+  /// For people. Different identities may have the same name.
+  package let name: String
+  /// A digest of all names in the certificate, which a renewal keeps.
+  package let key: Digest?
+
+  package init(name: String, key: Digest?) {
+    self.name = name
+    self.key = key
+  }
+
+  package init(_ identity: CallerIdentity) {
+    name = MachineReport.fit(identity.description.utf8, into: RolloutLimits.nameBytes)
+    key = SHA256.digest(CallerIdentity(names: identity.names, role: nil).encoded)
+  }
+}
+
+/// A report as one member holds it.
+package struct HeldReport: Hashable, Sendable {
+  package var report: MachineReport
+  package var identity: ReporterIdentity
+  /// The time since the member received it, by that member's monotonic clock.
+  package var age: Duration
+
+  package init(_ report: MachineReport, from identity: ReporterIdentity, age: Duration) {
+    self.report = report
+    self.identity = identity
+    self.age = age
+  }
+
+  package var isSilent: Bool { report.follows && age >= RolloutLimits.silence }
+
+  /// Orders two reports of one machine without its clock. Ages alone would misjudge a report that was delayed on its way.
+  func isNewer(than other: HeldReport) -> Bool {
+    guard report.process == other.report.process, report.sequence != other.report.sequence else {
+      return age < other.age
+    }
+    return report.sequence > other.report.sequence
+  }
+}

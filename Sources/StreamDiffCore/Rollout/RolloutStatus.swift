@@ -1,0 +1,222 @@
+/// Which machines a status counts and lists. rollout.proto describes the fields.
+package struct RolloutQuery: Hashable, Sendable {
+  /// `nil` for all channels; empty for the machines that pull the newest version.
+  package var channel: String?
+  package var limit: Int = .max
+  package var listsAll: Bool = false
+  package var awaited: MachineReport.Content?
+
+  package init() {}
+}
+
+/// The newest report of each machine in a keyspace, compared with the versions that their channels name.
+package struct RolloutStatus: Hashable, Sendable {
+  /// In the order in which a status lists machines.
+  package enum State: String, CaseIterable, Sendable { case failed, behind, silent, unversioned, current }
+
+  package struct Counts: Hashable, Sendable {
+    private var counts: [State: Int] = [:]
+
+    package init() {}
+
+    package subscript(state: State) -> Int {
+      get { counts[state] ?? 0 }
+      set { counts[state] = newValue == 0 ? nil : newValue }
+    }
+
+    package var total: Int { counts.values.reduce(0, +) }
+  }
+
+  /// What a machine runs, and what it should run.
+  package struct Position: Hashable, Sendable {
+    package let channel: String
+    /// The version that the channel names; 0 if it names none.
+    package let target: UInt64
+    /// 0 for nothing, and for content without a version.
+    package let version: UInt64
+    /// Whether `version` comes from before the keyspace was dropped or restored.
+    package let isOtherContent: Bool
+
+    package init(channel: String, target: UInt64, version: UInt64, isOtherContent: Bool) {
+      self.channel = channel
+      self.target = target
+      self.version = version
+      self.isOtherContent = isOtherContent
+    }
+  }
+
+  package struct Group: Hashable, Sendable {
+    package let position: Position
+    package let counts: Counts
+
+    package init(_ position: Position, _ counts: Counts) {
+      self.position = position
+      self.counts = counts
+    }
+  }
+
+  package struct Machine: Hashable, Sendable {
+    package let held: HeldReport
+    package let state: State
+    package let position: Position
+
+    package init(_ held: HeldReport, _ state: State, _ position: Position) {
+      self.held = held
+      self.state = state
+      self.position = position
+    }
+  }
+
+  package struct Member: Hashable, Sendable {
+    /// 0 for a single server.
+    package let node: UInt64
+    package let address: String
+    /// Why its reports are missing.
+    package var error: String?
+    package var isStarting: Bool = false
+    package var isRefusing: Bool = false
+    package var reports: Int = 0
+
+    package init(node: UInt64, address: String) {
+      self.node = node
+      self.address = address
+    }
+
+    /// Why machines that are connected to this member may be missing.
+    fileprivate var warning: String? {
+      let name: String = node == 0 ? "the server" : "node \(node) (\(address))"
+      if let error { return "\(name) did not answer: \(error)" }
+      if isRefusing { return "\(name) holds too many reports, and refuses those of new machines" }
+      return isStarting ? "\(name) started less than \(TimeSpan(RolloutLimits.silence)) ago" : nil
+    }
+  }
+
+  package var groups: [Group] = []
+  package var members: [Member] = []
+  package var counts: Counts = Counts()
+  package var machines: [Machine] = []
+  package var awaitedRunning: Int = 0
+  package var awaitedFailed: Int = 0
+  /// Whether the member could not confirm that it knows the latest versions and tags.
+  package var hasStaleVersions: Bool = false
+
+  package init() {}
+
+  /// - Parameters:
+  ///   - reports: those of all members. A machine that has changed members has several.
+  ///   - versions: the retained ones, the newest first; none for a keyspace without versions.
+  package init(_ reports: [HeldReport], versions: [VersionLog.Version], _ query: RolloutQuery) {
+    let history: History = History(versions)
+    var counted: [Position: Counts] = [:]
+    var listed: [State: [Machine]] = [:]
+    for held in Self.newest(of: reports) where query.channel == nil || query.channel == held.report.channel {
+      let machine: Machine = history.judge(held)
+      counts[machine.state] += 1
+      counted[machine.position, default: Counts()][machine.state] += 1
+      var isListed: Bool = query.listsAll || ![.current, .unversioned].contains(machine.state)
+      if let awaited = query.awaited { isListed = count(held, awaiting: awaited) }
+      if isListed, query.limit > 0 { listed[machine.state, default: []].append(machine) }
+    }
+    groups = counted.map(Group.init).sorted { $0.counts.total > $1.counts.total }
+      .prefix(RolloutLimits.groups).sorted { $0.order < $1.order }
+    for state in State.allCases where machines.count < query.limit {
+      machines += (listed[state] ?? []).sorted { $0.order < $1.order }.prefix(query.limit - machines.count)
+    }
+  }
+
+  /// Whether every member has answered, and has had the time and the space for the reports of its clients.
+  package var isComplete: Bool { members.allSatisfy { $0.warning == nil } }
+
+  package var warnings: [String] {
+    members.compactMap(\.warning).map { "the list may be incomplete: \($0)" }
+      + (hasStaleVersions
+        ? ["the member cannot reach a leader, so its versions and tags may be out of date"] : [])
+  }
+
+  /// - Returns: whether the machine has failed at `awaited`.
+  private mutating func count(_ held: HeldReport, awaiting awaited: MachineReport.Content) -> Bool {
+    guard !held.isSilent else { return false }
+    let failed: MachineReport.Content? = held.report.failure?.content
+    if failed == awaited {
+      awaitedFailed += 1
+    } else if awaited.hasSameRoot(as: held.report.running), !awaited.hasSameRoot(as: failed) {
+      awaitedRunning += 1
+    }
+    return failed == awaited
+  }
+
+  private static func newest(of reports: [HeldReport]) -> some Sequence<HeldReport> {
+    struct Key: Hashable {
+      let identity: Digest?
+      let name: String
+      let destination: String
+    }
+    var newest: [Key: Int] = Dictionary(minimumCapacity: reports.count)
+    for (index, held) in reports.enumerated() {
+      let key: Key = Key(
+        identity: held.identity.key, name: held.report.name, destination: held.report.destination)
+      if let other = newest.updateValue(index, forKey: key), !held.isNewer(than: reports[other]) {
+        newest[key] = other
+      }
+    }
+    return newest.values.lazy.map { reports[$0] }
+  }
+}
+
+extension RolloutStatus.Group {
+  fileprivate var order: (String, UInt64, Int) {
+    (position.channel, ~position.version, position.isOtherContent ? 1 : 0)
+  }
+}
+
+extension RolloutStatus.Machine {
+  fileprivate var order: (String, String, String) {
+    (held.report.name, held.report.destination, held.identity.name)
+  }
+}
+
+/// The versions of a keyspace, by channel and by number.
+private struct History {
+  private var targets: [String: MachineReport.Content] = [:]
+  private var roots: [UInt64: Digest] = [:]
+  private let head: UInt64
+
+  init(_ versions: [VersionLog.Version]) {
+    head = versions.first?.number ?? 0
+    targets[""] = versions.first.map(MachineReport.Content.init)
+    for version in versions {
+      roots[version.number] = version.root
+      for tag in version.tags { targets[tag] = MachineReport.Content(version) }
+    }
+  }
+
+  func judge(_ held: HeldReport) -> RolloutStatus.Machine {
+    let report: MachineReport = held.report
+    let target: MachineReport.Content? = targets[report.channel]
+    let isAtTarget: Bool = target?.hasSameRoot(as: report.running) ?? false
+    // A failure at other content is history once the machine runs what its channel names.
+    let hasFailed: Bool =
+      report.failure.map { !isAtTarget || $0.content?.hasSameRoot(as: target) ?? true } ?? false
+    let state: RolloutStatus.State =
+      if held.isSilent {
+        .silent
+      } else if hasFailed {
+        .failed
+      } else if isAtTarget {
+        .current
+      } else if head == 0, report.channel.isEmpty, report.running?.version == 0 {
+        .unversioned
+      } else {
+        .behind
+      }
+    let position: RolloutStatus.Position = .init(
+      channel: report.channel, target: target?.version ?? 0, version: report.running?.version ?? 0,
+      isOtherContent: report.running.map(isOtherContent) ?? false)
+    return RolloutStatus.Machine(held, state, position)
+  }
+
+  private func isOtherContent(_ content: MachineReport.Content) -> Bool {
+    guard let root = content.root, let own = roots[content.version] else { return content.version > head }
+    return root != own
+  }
+}

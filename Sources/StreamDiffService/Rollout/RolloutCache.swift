@@ -1,0 +1,90 @@
+import StreamDiffCore
+import StreamDiffSync
+import StreamDiffTransport
+
+/// The rollouts of the whole group, for scrapes and the page.
+///
+/// The cache limits how often the members are asked, and answers with older values while one of them hangs.
+final class RolloutCache: Sendable {
+  typealias Overview = [(keyspace: KeyspaceName, status: RolloutStatus)]
+
+  private struct State {
+    var overview: Overview = []
+    var isRefreshing: Bool = false
+    var nextRefresh: ContinuousClock.Instant = .now
+  }
+
+  private static let timeout: Duration = .milliseconds(500)
+  /// A refresh that takes longer is followed by a pause of `pauseFactor` times the excess.
+  private static let cheapRefresh: Duration = .milliseconds(10)
+  private static let pauseFactor: Int = 20
+  private static let longestPause: Duration = .seconds(5)
+  /// For each keyspace on the page.
+  private static let listedMachines: Int = 50
+  /// Stands for all channels whose tags do not exist, so that clients cannot choose labels.
+  private static let missingChannel: String = "(missing)"
+
+  private let survey: RolloutSurvey
+  private let state: AsyncCondition<State> = AsyncCondition(State())
+
+  init(_ survey: RolloutSurvey) { self.survey = survey }
+
+  /// The object of `rollout status --json` for each keyspace that the caller may read.
+  func json(for rights: Rights) async -> [JSON] {
+    await overview().filter { rights.maySee($0.keyspace.description) }.map { $0.status.json(of: $0.keyspace) }
+  }
+
+  func report(to report: inout StatusReport) async {
+    for (keyspace, status) in await overview() { Self.report(status, of: keyspace, to: &report) }
+  }
+
+  private static func report(
+    _ status: RolloutStatus, of keyspace: KeyspaceName, to report: inout StatusReport
+  ) {
+    var channels: [String: RolloutStatus.Counts] = [:]
+    for group in status.groups {
+      let isMissing: Bool = group.position.target == 0 && !group.position.channel.isEmpty
+      let channel: String = isMissing ? missingChannel : group.position.channel
+      for state in RolloutStatus.State.allCases {
+        channels[channel, default: RolloutStatus.Counts()][state] += group.counts[state]
+      }
+    }
+    for (channel, counts) in channels.sorted(by: { $0.key < $1.key }) {
+      for state in RolloutStatus.State.allCases {
+        report.add(
+          .gauge("rollout_machines", "Machines that report to any member of the group."), counts[state],
+          ["keyspace": keyspace.description, "channel": channel, "state": state.rawValue])
+      }
+    }
+    report.add(
+      .gauge("rollout_complete", "0 while rollout_machines may lack the machines of some member."),
+      status.isComplete, ["keyspace": keyspace.description])
+  }
+
+  private func overview() async -> Overview {
+    refreshIfDue()
+    _ = try? await withDeadline(.now + Self.timeout) { [state] in
+      try await state.waitUnlessCancelled { $0.isRefreshing ? nil : true }
+    }
+    return state.withLock { $0.overview }
+  }
+
+  private func refreshIfDue() {
+    let start: ContinuousClock.Instant = .now
+    guard state.withLock({ start >= $0.nextRefresh && !exchange(&$0.isRefreshing, with: true) }) else {
+      return
+    }
+    Task { [survey, state] in
+      var query: RolloutQuery = RolloutQuery()
+      query.limit = Self.listedMachines
+      // A group that deploys nothing is spared the calls between its members.
+      let overview: Overview? = try? await survey.mayHaveRollouts() ? survey.overview(query) : []
+      let excess: Duration = start.duration(to: .now) - Self.cheapRefresh
+      state.update { state in
+        state.overview = overview ?? []
+        state.isRefreshing = false
+        state.nextRefresh = .now + min(excess * Self.pauseFactor, Self.longestPause)
+      }
+    }
+  }
+}

@@ -1,0 +1,75 @@
+package import StreamDiffCore
+
+extension RolloutStatus {
+  /// The object of `rollout status --json`, and of each keyspace in `/api/rollout`.
+  package func json(of keyspace: KeyspaceName) -> JSON {
+    .object([
+      ("keyspace", .string(keyspace.description)), ("complete", .bool(isComplete)),
+      ("warnings", .array(warnings.map { .string($0) })), ("total", .number(counts.total)),
+      ("counts", counts.json),
+      ("groups", .array(groups.map { .object($0.position.members + [("counts", $0.counts.json)]) })),
+      ("machines", .array(machines.map(\.json))), ("members", .array(members.map(\.json))),
+    ])
+  }
+}
+
+extension RolloutStatus.Counts {
+  fileprivate var json: JSON {
+    .object(RolloutStatus.State.allCases.map { ($0.rawValue, .number(self[$0])) })
+  }
+}
+
+extension RolloutStatus.Position {
+  fileprivate var members: [(String, JSON)] {
+    [
+      ("channel", .nonEmpty(channel)), ("target", .version(target)), ("version", .version(version)),
+      ("other_content", .bool(isOtherContent)),
+    ]
+  }
+}
+
+extension RolloutStatus.Machine {
+  package var json: JSON {
+    let report: MachineReport = held.report
+    let names: [(String, JSON)] = [
+      ("name", .string(report.name)), ("destination", .nonEmpty(report.destination)),
+      ("identity", .nonEmpty(held.identity.name)), ("state", .string(state.rawValue)),
+    ]
+    let details: [(String, JSON)] = [
+      ("root", .nonEmpty(report.running?.root?.description)), ("partial", .bool(report.isPartial)),
+      ("follows", .bool(report.follows)), ("check", result(of: .check, hasPassed: report.isChecked)),
+      ("exec", result(of: .exec, hasPassed: report.isExecuted)), ("failure", report.failure?.json ?? .null),
+      ("age_seconds", .decimal(held.age.seconds)),
+    ]
+    return .object(names + position.members + details)
+  }
+
+  private func result(of stage: MachineReport.Failure.Stage, hasPassed: Bool) -> JSON {
+    held.report.failure?.stage == stage ? "failed" : hasPassed ? "passed" : .null
+  }
+}
+
+extension MachineReport.Failure {
+  fileprivate var json: JSON {
+    .object([
+      ("stage", .string(stage.rawValue)), ("version", .version(content?.version ?? 0)),
+      ("root", .nonEmpty(content?.root?.description)), ("message", .string(message)),
+    ])
+  }
+}
+
+extension RolloutStatus.Member {
+  fileprivate var json: JSON {
+    .object([
+      ("node_id", .number(node)), ("address", .nonEmpty(address)), ("error", .nonEmpty(error)),
+      ("starting", .bool(isStarting)), ("refusing", .bool(isRefusing)), ("reports", .number(reports)),
+    ])
+  }
+}
+
+extension JSON {
+  fileprivate static func nonEmpty(_ text: String?) -> JSON {
+    text.flatMap { $0.isEmpty ? nil : .string($0) } ?? .null
+  }
+  fileprivate static func version(_ number: UInt64) -> JSON { number == 0 ? .null : .number(number) }
+}

@@ -1,0 +1,196 @@
+import CStreamDiffProtos
+package import NIOCore
+package import StreamDiffCore
+
+/// A request of `Rollout.Report`.
+package struct ReportRequest: WireMessage {
+  package var keyspace: String
+  package var report: MachineReport
+
+  package init(keyspace: String, _ report: MachineReport) {
+    self.keyspace = keyspace
+    self.report = report
+  }
+
+  package init(decoding bytes: ByteBuffer) throws(WireError) {
+    self = try ProtoCoding.decode(bytes, streamdiff__v1__report_request__unpack) {
+      message throws(WireError) in
+      Self(keyspace: try ProtoCoding.string(message.keyspace, "keyspace"), try MachineReport(message.report))
+    }
+  }
+
+  package func encode(into buffer: inout ByteBuffer) {
+    ProtoCoding.encode(into: &buffer, Streamdiff__V1__ReportRequest(), streamdiff__v1__report_request__init) {
+      $0.keyspace = $1.string(keyspace)
+      $0.report = $1.message(streamdiff__v1__machine_report__init, report.fill)
+    }
+  }
+}
+
+package struct ReportResponse: WireMessage {
+  package var isNameShared: Bool
+
+  package init(isNameShared: Bool) { self.isNameShared = isNameShared }
+
+  package init(decoding bytes: ByteBuffer) throws(WireError) {
+    isNameShared = try ProtoCoding.decode(bytes, streamdiff__v1__report_response__unpack) {
+      message throws(WireError) in message.name_is_shared != 0
+    }
+  }
+
+  package func encode(into buffer: inout ByteBuffer) {
+    ProtoCoding.encode(into: &buffer, Streamdiff__V1__ReportResponse(), streamdiff__v1__report_response__init)
+    {
+      message, _ in message.name_is_shared = isNameShared ? 1 : 0
+    }
+  }
+}
+
+package struct CollectRequest: WireMessage {
+  /// `nil` for all keyspaces.
+  package var keyspace: String?
+
+  package init(keyspace: String?) { self.keyspace = keyspace }
+
+  package init(decoding bytes: ByteBuffer) throws(WireError) {
+    keyspace = try ProtoCoding.decode(bytes, streamdiff__v1__collect_request__unpack) {
+      message throws(WireError) in
+      message.all_keyspaces != 0 ? nil : try ProtoCoding.string(message.keyspace, "keyspace")
+    }
+  }
+
+  package func encode(into buffer: inout ByteBuffer) {
+    ProtoCoding.encode(into: &buffer, Streamdiff__V1__CollectRequest(), streamdiff__v1__collect_request__init)
+    {
+      $0.keyspace = $1.string(keyspace ?? "")
+      $0.all_keyspaces = keyspace == nil ? 1 : 0
+    }
+  }
+}
+
+package struct CollectResponse: WireMessage {
+  package var keyspace: String = ""
+  package var reports: [HeldReport] = []
+  package var isStarting: Bool = false
+  package var isRefusing: Bool = false
+
+  package init() {}
+
+  package init(decoding bytes: ByteBuffer) throws(WireError) {
+    self = try ProtoCoding.decode(
+      bytes, amplification: HeldReport.amplification, streamdiff__v1__collect_response__unpack
+    ) { message throws(WireError) in
+      var response: Self = Self()
+      response.keyspace = try ProtoCoding.string(message.keyspace, "keyspace")
+      response.reports = try Array(message.reports, count: message.n_reports).map {
+        held throws(WireError) in try HeldReport(held)
+      }
+      response.isStarting = message.starting != 0
+      response.isRefusing = message.refusing != 0
+      return response
+    }
+  }
+
+  package func encode(into buffer: inout ByteBuffer) {
+    ProtoCoding.encode(
+      into: &buffer, Streamdiff__V1__CollectResponse(), streamdiff__v1__collect_response__init
+    ) { message, arena in
+      message.keyspace = arena.string(keyspace)
+      message.n_reports = reports.count
+      message.reports = arena.messages(reports, streamdiff__v1__held_report__init) { $1.fill(&$0, &$2) }
+      message.starting = isStarting ? 1 : 0
+      message.refusing = isRefusing ? 1 : 0
+    }
+  }
+}
+
+extension HeldReport {
+  /// A short report has many empty fields, which take memory but no bytes.
+  static let amplification: Int = 64
+
+  init(_ pointer: UnsafeMutablePointer<Streamdiff__V1__HeldReport>?) throws(WireError) {
+    guard let message = pointer?.pointee else { throw WireError(.malformed, "a machine has no report") }
+    let identity: ReporterIdentity = ReporterIdentity(
+      name: try ProtoCoding.string(message.identity, "identity", limit: RolloutLimits.nameBytes),
+      key: try ProtoCoding.digest(message.identity_key, "identity_key"))
+    self.init(
+      try MachineReport(message.report), from: identity, age: .milliseconds(UInt32(clamping: message.age_ms)))
+  }
+
+  func fill(_ message: inout Streamdiff__V1__HeldReport, _ arena: inout MessageArena) {
+    message.report = arena.message(streamdiff__v1__machine_report__init, report.fill)
+    message.identity = arena.string(identity.name)
+    message.identity_key = arena.bytes(identity.key?.bytes ?? [])
+    message.age_ms = age.microseconds / 1000
+  }
+}
+
+extension MachineReport {
+  fileprivate init(_ pointer: UnsafeMutablePointer<Streamdiff__V1__MachineReport>?) throws(WireError) {
+    // Members pass these texts on, and protobuf-c would cut them at a NUL.
+    func text(_ field: UnsafeMutablePointer<CChar>?, _ name: StaticString, _ limit: Int) throws(WireError)
+      -> String
+    {
+      let text: String = try ProtoCoding.string(field, name)
+      guard text.utf8.count <= limit, !text.utf8.contains(0) else {
+        throw WireError(.malformed, "\(name) must have at most \(limit) bytes, and no NUL")
+      }
+      return text
+    }
+    guard let message = pointer?.pointee else { throw WireError(.malformed, "the report is missing") }
+    self.init(name: try text(message.name, "name", RolloutLimits.nameBytes))
+    guard !name.isEmpty else { throw WireError(.malformed, "name is empty") }
+    destination = try text(message.destination, "destination", RolloutLimits.destinationBytes)
+    channel = try text(message.channel, "channel", VersionTag.maximumBytes)
+    guard channel.isEmpty || VersionTag(channel) != nil else {
+      throw WireError(.malformed, "channel: \(VersionTag.fault(of: channel))")
+    }
+    process = message.process
+    sequence = message.sequence
+    follows = message.follows != 0
+    running = try Content(message.running)
+    isPartial = message.partial != 0
+    isChecked = message.checked != 0
+    isExecuted = message.executed != 0
+    if let failed = message.failure?.pointee {
+      // A stage of a later release is still a failure.
+      let stage: Failure.Stage = Failure.Stage.allCases.dropFirst(Int(failed.stage.rawValue)).first ?? .pull
+      failure = Failure(
+        stage, at: try Content(failed.content),
+        message: try text(failed.message, "message", RolloutLimits.messageBytes))
+    }
+  }
+
+  fileprivate func fill(_ message: inout Streamdiff__V1__MachineReport, _ arena: inout MessageArena) {
+    message.name = arena.string(name)
+    message.destination = arena.string(destination)
+    message.channel = arena.string(channel)
+    message.process = process
+    message.sequence = sequence
+    message.follows = follows ? 1 : 0
+    message.running = running?.encoded(in: &arena)
+    message.partial = isPartial ? 1 : 0
+    message.checked = isChecked ? 1 : 0
+    message.executed = isExecuted ? 1 : 0
+    guard let failure else { return }
+    message.failure = arena.message(streamdiff__v1__machine_report__failure__init) {
+      $0.stage = .init(rawValue: UInt32(Failure.Stage.allCases.firstIndex(of: failure.stage) ?? 0))
+      $0.content = failure.content?.encoded(in: &$1)
+      $0.message = $1.string(failure.message)
+    }
+  }
+}
+
+extension MachineReport.Content {
+  init?(_ pointer: UnsafeMutablePointer<Streamdiff__V1__MachineReport__Content>?) throws(WireError) {
+    guard let message = pointer?.pointee else { return nil }
+    self.init(version: message.version, root: try ProtoCoding.digest(message.root, "root"))
+  }
+
+  func encoded(in arena: inout MessageArena) -> UnsafeMutablePointer<Streamdiff__V1__MachineReport__Content> {
+    arena.message(streamdiff__v1__machine_report__content__init) {
+      $0.version = version
+      $0.root = $1.bytes(root?.bytes ?? [])
+    }
+  }
+}
