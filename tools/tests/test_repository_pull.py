@@ -309,7 +309,7 @@ def test_atomic_never_switches_to_an_unfinished_push(repo, dest, server, tmp_pat
         (["--root", "0" * 64], "--root needs --repo"),
         (["--follow", "--interval", "1s"], "--interval needs --repo"),
         (["--at", "2026-01-01T00:00"], "--at takes"),
-        (["--repo", "r", "--at", "stable"], "such as v12"),
+        (["--repo", "r", "--at", "no tag"], "such as v12"),
         (["--repo", "r", "--root", "abc"], "64 hexadecimal"),
         (["--repo", "r", "--root", "0" * 64, "--follow"], "--follow needs --trust"),
         (["--repo", "r", "--interval", "1s"], "--interval needs --follow"),

@@ -136,7 +136,7 @@ def test_follow_publishes_each_change(repo, site, tmp_path):
 
 
 @pytest.mark.parametrize(
-    "flags", [["--tag", "x"], ["--force"], ["--server", "127.0.0.1:1"], ["--level", "3"]], ids=lambda f: f[0]
+    "flags", [["--force"], ["--server", "127.0.0.1:1"], ["--level", "3"]], ids=lambda f: f[0]
 )
 def test_flags_for_a_server_are_refused(flags, tmp_path):
     assert flags[0] in run("push", tmp_path, "--repo", tmp_path / "repo", *flags, codes=(64,)).stderr

@@ -145,7 +145,7 @@ package struct Catalog: Sendable {
   /// - Throws: `.conflict` if another writer was first. A prune may then delete the new objects, so write them again.
   package func publish(
     _ keyspaces: [RepositoryManifest.Keyspace], origin: RepositoryManifest.Origin, time: UInt64,
-    message: String
+    message: String, tags: [RepositoryHead.Tag]? = nil
   ) async throws -> (catalog: Catalog, manifest: RepositoryManifest) {
     try checkWritable()
     try head.checkSpace()
@@ -153,7 +153,8 @@ package struct Catalog: Sendable {
       version: head.nextVersion, time: time, message: message, origin: origin, keyspaces: keyspaces)
     try await checkReferences(of: manifest)
     let object = try await store(manifest)
-    let catalog = try await swap(to: head.adding(object, time: time, token: .random(in: 0 ... .max)))
+    let catalog = try await swap(
+      to: head.adding(object, time: time, tags: tags, token: .random(in: 0 ... .max)))
     repository.lastManifest.withLock { $0 = (object, manifest) }
     return (catalog, manifest)
   }
@@ -161,6 +162,10 @@ package struct Catalog: Sendable {
   /// Gives listed versions other manifests, which must have the same numbers, times and content.
   func replaceManifests(_ manifests: [UInt64: ObjectReference]) async throws -> Catalog {
     try await swap(to: head.replacing(manifests, token: .random(in: 0 ... .max)))
+  }
+
+  func replaceTags(_ tags: [RepositoryHead.Tag]) async throws -> Catalog {
+    try await swap(to: head.replacing(tags: tags, token: .random(in: 0 ... .max)))
   }
 
   private func swap(to next: RepositoryHead) async throws -> Catalog {

@@ -4,6 +4,8 @@ import StreamDiffCore
 enum RepositoryFeature: String {
   /// A manifest lists the deadlines of a keyspace as `NAME@deadlines`.
   case deadlines
+  /// The head lists tags. A prune that ignored them would remove their versions.
+  case tags
 }
 
 /// Writes the fields of which all objects consist. Numbers are LEB128 varints.

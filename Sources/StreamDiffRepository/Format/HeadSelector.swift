@@ -1,4 +1,5 @@
 import Glibc
+package import StreamDiffCore
 
 extension RepositoryHead {
   /// How a user names a version.
@@ -7,6 +8,8 @@ extension RepositoryHead {
     case number(UInt64)
     /// The newest version made at or before these Unix seconds.
     case time(UInt64)
+    /// `init` never returns one, because some tags look like dates.
+    case tag(VersionTag)
 
     /// - Parameter text: `12`, `v12`, or a time as in RFC 3339. The seconds, the zone or the whole time of day may be
     ///   missing; the defaults are zero and UTC.
@@ -40,6 +43,9 @@ extension RepositoryHead {
     }
     switch selector {
     case .latest: return newest
+    case .tag(let name):
+      guard let tag = tag(named: name) else { throw RepositoryError(missingTag: name) }
+      return try version(.number(tag.version))
     case .number(let number):
       if let version = versions.first(where: { $0.number == number }) { return version }
       let fate = (1..<nextVersion).contains(number) ? "has been pruned" : "does not exist"

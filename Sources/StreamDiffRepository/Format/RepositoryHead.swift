@@ -41,6 +41,8 @@ package struct RepositoryHead: Hashable, Sendable {
   /// In ascending order.
   package private(set) var versions: [Version] = []
   package private(set) var retired: [Retired] = []
+  /// In ascending order. They name only versions in `versions`.
+  package private(set) var tags: [Tag] = []
   /// Numbers are not used again after a prune.
   package private(set) var nextVersion: UInt64 = 1
   /// The random tokens of the latest generations, this one last.
@@ -77,13 +79,15 @@ package struct RepositoryHead: Hashable, Sendable {
         + "`streamdiff repo prune` (pruned versions count until their grace period ends)")
   }
 
-  package func adding(_ manifest: ObjectReference, time: UInt64, token: UInt64) throws(RepositoryError)
+  package func adding(_ manifest: ObjectReference, time: UInt64, tags: [Tag]? = nil, token: UInt64)
+    throws(RepositoryError)
     -> RepositoryHead
   {
     try checkSpace()
     var next = successor(token)
     next.versions.append(Version(number: nextVersion, time: time, manifest: manifest))
     next.nextVersion += 1
+    next.tags = tags ?? self.tags
     return next
   }
 
@@ -94,6 +98,17 @@ package struct RepositoryHead: Hashable, Sendable {
     precondition(retired.allSatisfy { known.contains($0.version) }, "only a known version can be retired")
     var next = successor(token)
     (next.versions, next.retired) = (versions, retired)
+    let listed = Set(versions.map(\.number))
+    precondition(tags.allSatisfy { listed.contains($0.version) }, "a prune cannot remove a tagged version")
+    for index in tags.indices {
+      next.tags[index].previous = tags[index].previous.flatMap { listed.contains($0) ? $0 : nil }
+    }
+    return next
+  }
+
+  func replacing(tags: [Tag], token: UInt64) -> RepositoryHead {
+    var next = successor(token)
+    next.tags = tags
     return next
   }
 
@@ -113,11 +128,11 @@ package struct RepositoryHead: Hashable, Sendable {
   }
 }
 
-///     features | generation | single writer | tokens | next version | versions | retired
+///     features | generation | single writer | tokens | next version | versions | retired | tags, with that feature
 extension RepositoryHead {
   package var encoded: [UInt8] {
     var writer = FieldWriter()
-    writer.requiredFeatures()
+    writer.requiredFeatures(tags.isEmpty ? [] : [.tags])
     writer.number(generation)
     writer.flag(isSingleWriter)
     writer.list(tokens) { $1.number($0) }
@@ -127,12 +142,13 @@ extension RepositoryHead {
       retired.version.write(to: &writer)
       writer.number(retired.since)
     }
+    if !tags.isEmpty { writer.list(tags) { $0.write(to: &$1) } }
     return writer.bytes
   }
 
   package init(decoding body: [UInt8], id: RepositoryID) throws(RepositoryError) {
     var reader = FieldReader(body[...], of: "the head")
-    try reader.requiredFeatures()
+    let hasTags = try !reader.requiredFeatures(among: [.tags]).isEmpty
     self.id = id
     generation = UInt64(try reader.number("generation"))
     isSingleWriter = try reader.flag()
@@ -148,7 +164,12 @@ extension RepositoryHead {
       reader throws(RepositoryError) in
       Retired(version: try Version.read(from: &reader), since: UInt64(try reader.number("time")))
     }
+    if hasTags { tags = try reader.list("number of tags", atMost: RepositoryLimits.tags, Tag.read) }
     try reader.end()
+    let listed = Set(hasTags ? versions.map(\.number) : [])
+    guard hasTags != tags.isEmpty, zip(tags, tags.dropFirst()).allSatisfy({ $0.name < $1.name }),
+      tags.allSatisfy({ listed.contains($0.version) && listed.contains($0.previous ?? $0.version) })
+    else { throw reader.malformed("its tags and versions contradict each other") }
     let all = versions + retired.map(\.version)
     guard !tokens.isEmpty, tokens.count <= generation, nextVersion > 0,
       zip(versions, versions.dropFirst()).allSatisfy({ $0.number < $1.number }),

@@ -8,6 +8,7 @@ package enum RepositoryLimits {
   package static let versions = 1 << 16
   /// Holds `versions` entries of the largest size.
   package static let headBytes = 6 << 20
+  package static let tags = 1 << 10
   package static let messageBytes = 1 << 10
   package static let keyspaces = 1 << 16
   /// Layers of one keyspace. A lookup searches all of them.

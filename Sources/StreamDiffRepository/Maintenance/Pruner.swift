@@ -207,7 +207,19 @@ package actor Pruner {
     var inventory = exchange(&inventory, with: Inventory())
     defer { self.inventory = inventory }
     let candidates = try await inventory.candidates(considered, in: catalog)
-    let reasons = policy.reasons(toKeep: candidates, now: now)
+    var reasons = policy.reasons(toKeep: candidates, now: now)
+    for tag in head.tags {
+      guard !policy.forgottenVersions.contains(tag.version) else {
+        throw RepositoryError(
+          .refused,
+          "version \(tag.version) has the tag \(tag.name): move it, or run `streamdiff repo untag`, first")
+      }
+      guard policy.hasRules else { continue }
+      reasons[tag.version, default: []].append(.tag(tag.name))
+      if let previous = tag.previous, !policy.forgottenVersions.contains(previous) {
+        reasons[previous, default: []].append(.formerTag(tag.name))
+      }
+    }
 
     var result = PruneResult(catalog: catalog)
     for version in head.versions {

@@ -24,6 +24,9 @@ package struct RetentionPolicy: Hashable, Sendable {
     case afterLoss(KeyspaceName)
     /// Its date is far from that of its neighbor, or the newest version is in this machine's future.
     case clock
+    case tag(VersionTag)
+    /// The tag named this version before its last move.
+    case formerTag(VersionTag)
     /// The policy has no rules.
     case unrestricted
 
@@ -39,6 +42,8 @@ package struct RetentionPolicy: Hashable, Sendable {
       case .beforeLoss(let keyspace): "before a loss in \(keyspace)"
       case .afterLoss(let keyspace): "after a loss in \(keyspace)"
       case .clock: "doubtful clock"
+      case .tag(let name): "tag \(name)"
+      case .formerTag(let name): "previous of tag \(name)"
       case .unrestricted: "no policy"
       }
     }

@@ -40,6 +40,7 @@ package struct RepositoryFollower {
   private var counts = StorageCounts()
   /// The content of the latest round, and whether that round has made the destination equal to it.
   private var attempted: (content: Content, isSettled: Bool)?
+  private var isTagMissing = false
   private var unfinishedSince: ContinuousClock.Instant?
 
   package init(
@@ -128,7 +129,7 @@ package struct RepositoryFollower {
     }
   }
 
-  /// Reads the head, and the latest manifest if it is new.
+  /// Reads the head, and the followed manifest if it is new.
   private mutating func poll() async throws {
     let latest: Catalog
     if let catalog {
@@ -137,7 +138,18 @@ package struct RepositoryFollower {
       latest = try await pull.repository.read()
     }
     catalog = latest
-    guard choice?.catalog.head.versions.last != latest.head.versions.last || choice == nil else { return }
+    if case .tag(let name)? = pull.version, latest.head.tag(named: name) == nil {
+      if !exchange(&isTagMissing, with: true) {
+        observer.warn("the repository has no tag \(name); waiting for it, and DEST stays as it is")
+      }
+      choice = nil
+      return
+    }
+    isTagMissing = false
+    let selector: RepositoryHead.Selector = pull.version ?? .latest
+    guard
+      choice == nil || (try? choice?.catalog.head.version(selector)) != (try? latest.head.version(selector))
+    else { return }
     choice = try await pull.choose(in: latest)
     // A keyspace that is added later must not change what is followed.
     pull.keyspace = choice?.keyspace.name

@@ -50,7 +50,14 @@ package final class RepositoryPush: PushClient {
   package func awaitTurn(_ options: SyncOptions) -> Bool { true }
 
   package func refusal(ofDryRun options: SyncOptions, _ run: DryRun) async throws -> ClientFailure? {
-    Self.refusal(of: options, after: try await latest().manifest?[options.keyspace])
+    let latest = try await latest()
+    let previous = latest.manifest?[options.keyspace]
+    do {
+      _ = try Self.tags(for: options, after: latest, addsVersion: previous?.position.root != run.sourceRoot)
+    } catch {
+      return ClientFailure(error)
+    }
+    return Self.refusal(of: options, after: previous)
   }
 
   package func push(_ source: some SyncSource, options: SyncOptions) async throws(ClientFailure) -> SyncReport
@@ -87,6 +94,10 @@ package final class RepositoryPush: PushClient {
     let kind = options.kind ?? .plain
     if let previous { try await checkKind(of: source, kind, against: previous) }
     if !options.isCompareOnly, let refusal = Self.refusal(of: options, after: previous) { throw refusal }
+    if !options.isCompareOnly, Self.isExact(source, options) {
+      // Fails before the upload if the tag is taken.
+      _ = try Self.tags(for: options, after: latest, addsVersion: previous?.position.root != source.tree.root)
+    }
     let intact = try await intact(previous, of: latest, source, options)
     let update = update(from: intact, to: source, options, in: latest.catalog)
     let base = try await update.content(layers: update.layerCount)
@@ -107,12 +118,25 @@ package final class RepositoryPush: PushClient {
       let others =
         latest.manifest?.storedKeyspaces.filter { ($0.name.deadlinesOwner ?? $0.name) != entry.name } ?? []
       let manifest = try await writer.publish(
-        others + [entry], after: latest, origin: .push, message: options.publish?.message ?? "")
+        others + [entry], after: latest, origin: .push, message: options.publish?.message ?? "",
+        tags: Self.tags(for: options, after: latest, addsVersion: true))
       options.resumeState.note(PublishedVersion(number: manifest.version, isNew: true))
     } else if !options.isCompareOnly, let manifest = latest.manifest {
+      try await writer.replaceTags(
+        Self.tags(for: options, after: latest, addsVersion: false), in: latest.catalog)
       options.resumeState.note(PublishedVersion(number: manifest.version, isNew: false))
     }
     return report
+  }
+
+  /// The repository's tags after a push.
+  private static func tags(for options: SyncOptions, after latest: VersionWriter.Latest, addsVersion: Bool)
+    throws(RepositoryError) -> [RepositoryHead.Tag]
+  {
+    let head: RepositoryHead = latest.catalog.head
+    guard let request = options.publish, let name = request.tag else { return head.tags }
+    let number: UInt64 = addsVersion ? head.nextVersion : head.versions.last?.number ?? head.nextVersion
+    return try head.tags(after: RepositoryHead.Tagging(name, moves: request.movesTag), naming: number)
   }
 
   private func update(

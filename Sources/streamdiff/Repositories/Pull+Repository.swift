@@ -36,6 +36,9 @@ extension Pull {
     if let setting = tunables.firstForServers {
       throw ValidationError("--\(setting.name) is a request to a server, and has no effect with --repo")
     }
+    try refuse(
+      flags.follow && flags.at.flatMap { RepositoryHead.Selector($0) } != nil,
+      "--follow cannot be used with a time in --at: only a tag can move")
     try refuse(reading.interval != nil && !flags.follow, "--interval needs --follow")
     try refuse(reading.interval?.duration == .zero, "--interval must be above zero")
     try refuse(

@@ -1,4 +1,5 @@
 import ArgumentParser
+import StreamDiffCore
 import StreamDiffRepository
 import StreamDiffService
 
@@ -18,8 +19,10 @@ extension Push {
         "--ttl cannot be used with --repo, which carries no deadlines: push to a group, then run `repo backup`"
       )
     }
-    if versions.tag != nil {
-      throw ValidationError("--tag cannot be used with --repo: a repository has no tags, but keeps --message")
+    do {
+      _ = try versions.tag.flatMap { VersionTag($0) }.map { try RepositoryHead.Tagging($0, moves: false) }
+    } catch {
+      throw ValidationError("\(error)")
     }
     guard source.local != nil, !source.isStream else { return }
     var paths = [

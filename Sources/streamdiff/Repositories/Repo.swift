@@ -18,7 +18,8 @@ struct Repo: AsyncParsableCommand {
       \(Exit.table)
       """,
     subcommands: [
-      Keygen.self, Init.self, Backup.self, Restore.self, Log.self, Verify.self, Prune.self, Rebuild.self,
+      Keygen.self, Init.self, Backup.self, Restore.self, Log.self, Tag.self, Untag.self, Verify.self,
+      Prune.self, Rebuild.self,
     ])
 
   /// - Parameter examples: command lines without `streamdiff repo`.

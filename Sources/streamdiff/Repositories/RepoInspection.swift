@@ -28,6 +28,7 @@ extension Repo {
       if output.json {
         let own: [(String, JSON)] = [
           ("versions", .array(listed.map(Self.json))), ("in_grace", .array(retired.map { .number($0) })),
+          ("tags", .array(catalog.head.tags.map { .object($0.jsonMembers) })),
         ]
         Output.print(JSON.object(catalog.jsonMembers + own).text)
       } else {
@@ -35,7 +36,7 @@ extension Repo {
         let table =
           listed.isEmpty
           ? ["no versions yet"] : TextTable.lines([header] + listed.map(Self.row), right: [2, 3])
-        Output.print(([catalog.headline] + table).joined(separator: "\n"))
+        Output.print(([catalog.headline] + table + catalog.head.tags.map(\.text)).joined(separator: "\n"))
         if !retired.isEmpty {
           Output.print(
             "removed, but readable with --at until the grace period ends: \(Repo.ranges(of: retired))")

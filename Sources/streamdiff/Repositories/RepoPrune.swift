@@ -11,7 +11,7 @@ extension Repo {
       "Remove old versions, and delete the objects that none needs.",
       """
       A version stays if any --keep option keeps it; without one, all stay and only leftovers are deleted. The newest version \
-      always stays, and so do the last one with each keyspace, the last with entries in it, and for 7 days a backup after \
+      always stays, and so do each tag's version and its previous one, the last one with each keyspace, the last with entries in it, and for 7 days a backup after \
       which a keyspace lost more than half of its entries. Days, weeks, months and years are those of UTC.
 
       The objects of a removed version are deleted by the first prune after --grace. Prune is safe beside readers and writers, \

@@ -79,9 +79,9 @@ extension Repo {
 
 extension RepositoryHead.Selector {
   static func parse(_ text: String) throws -> Self {
-    guard let selector = Self(text) else {
+    guard let selector = Self(text) ?? VersionTag(text).map(Self.tag) else {
       throw ValidationError(
-        "a repository's version is a number such as v12, or a time such as 2026-03-01T06:00")
+        "a repository's version is a number such as v12, a tag, or a time such as 2026-03-01T06:00")
     }
     return selector
   }

@@ -87,7 +87,7 @@ extension Repo {
       """
       Stop all writers first. The new head lists each version whose manifest passes the check of the given keys and whose \
       objects exist. That may include pruned versions, and a last one whose writer was stopped just before it published. \
-      Nothing is deleted, and an intact head is never replaced. If versions are left out, the exit code is 2.
+      Tags are lost with the head: set them again before the next prune. Nothing is deleted, and an intact head is never replaced. If versions are left out, the exit code is 2.
       """,
       examples: "rebuild s3://backups/prod --sign-key sign.key --dry-run")
 
@@ -111,7 +111,9 @@ extension Repo {
       } else {
         Output.print(
           "\(dryRun ? "would write" : "wrote") a head with \(Repo.count(numbers.count, "version")) (\(Repo.ranges(of: numbers)))"
-            + (dryRun ? "" : "\ncheck them with `streamdiff repo verify`"))
+            + (dryRun
+              ? ""
+              : "\ncheck them with `streamdiff repo verify`, and set any tags again before the next prune"))
       }
       if !rebuild.omissions.isEmpty { throw Exit.partial }
     }

@@ -2,21 +2,29 @@ import ArgumentParser
 import StreamDiffCore
 import StreamDiffService
 
-/// The options of the commands that move a tag.
-struct MoveOptions: ParsableArguments {
+/// The option `--if-version`.
+struct TagConditionOption: ParsableArguments {
   @Option(
     help: ArgumentHelp(
       "Move the tag only if it names this version, or does not exist. Exits with 5 otherwise.",
       valueName: "v11|none"))
   var ifVersion: String?
-  @Option(help: ArgumentHelp("Describe the move in `version moves`.", valueName: "text")) var message: String?
 
-  var condition: TagChange.Condition { ifVersion.flatMap { TagChange.Condition($0) } ?? .any }
+  var value: TagChange.Condition { ifVersion.flatMap { TagChange.Condition($0) } ?? .any }
 
   func validate() throws {
-    if ifVersion != nil, condition == .any {
+    if ifVersion != nil, value == .any {
       throw ValidationError("--if-version takes a version such as v11, or none")
     }
+  }
+}
+
+/// The options of the commands that move a tag of a group.
+struct MoveOptions: ParsableArguments {
+  @OptionGroup var condition: TagConditionOption
+  @Option(help: ArgumentHelp("Describe the move in `version moves`.", valueName: "text")) var message: String?
+
+  func validate() throws {
     if let message, message.utf8.count > VersionLimits.messageBytes {
       throw ValidationError("--message has at most \(VersionLimits.messageBytes) bytes")
     }
@@ -83,7 +91,7 @@ extension VersionSubcommand {
     async throws
   {
     let moved: MovedTag = try await versions.move(
-      tag, to: target, if: options.condition, message: options.message ?? "")
+      tag, to: target, if: options.condition.value, message: options.message ?? "")
     let text: String =
       switch moved.move.map(\.from) {
       case nil: "tag \(tag) of \(keyspace.name) names v\(moved.number) already"

@@ -129,7 +129,7 @@ struct Versions: AsyncParsableCommand {
     @OptionGroup var moving: MoveOptions
 
     func validate() throws {
-      if !move, moving.ifVersion != nil || moving.message != nil {
+      if !move, moving.condition.ifVersion != nil || moving.message != nil {
         throw ValidationError("--if-version and --message need --move")
       }
       try check(version: target)

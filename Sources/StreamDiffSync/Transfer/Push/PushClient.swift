@@ -27,7 +27,7 @@ package protocol PushClient: TransferClient {
 package struct DryRun: Sendable {
   let content: KeyspacePosition
   let hasVersion: Bool
-  let sourceRoot: Digest
+  package let sourceRoot: Digest
 }
 
 extension StreamDiffClient: PushClient {

@@ -1,0 +1,47 @@
+package import StreamDiffCore
+
+/// Changes the tags of a repository without adding a version.
+package struct RepositoryTags: Sendable {
+  private let writer: VersionWriter
+
+  package init(of repository: Repository, warn: @escaping @Sendable (String) -> Void) {
+    writer = VersionWriter(repository, warn: warn)
+  }
+
+  /// - Returns: the tag afterwards, and whether it has changed.
+  package func tag(_ selector: RepositoryHead.Selector, _ request: RepositoryHead.Tagging) async throws
+    -> (tag: RepositoryHead.Tag, hasChanged: Bool)
+  {
+    try await writer.retryingLostSwaps {
+      let catalog: Catalog = try await writer.read { _, _ in nil }.catalog
+      let version: RepositoryHead.Version = try catalog.head.version(selector)
+      guard catalog.head.versions.contains(version) else {
+        throw RepositoryError(.notFound, "v\(version.number) has been pruned, so it cannot get a tag")
+      }
+      // Readers must not be sent to a version that they cannot open.
+      _ = try await catalog.manifest(of: version)
+      let tags: [RepositoryHead.Tag] = try catalog.head.tags(after: request, naming: version.number)
+      try await writer.replaceTags(tags, in: catalog)
+      guard let tag = tags.first(where: { $0.name == request.name }) else {
+        preconditionFailure("a request has not made its tag")
+      }
+      return (tag, tags != catalog.head.tags)
+    }
+  }
+
+  /// - Returns: the tag that was removed.
+  package func untag(_ name: VersionTag) async throws -> RepositoryHead.Tag {
+    try await writer.retryingLostSwaps {
+      let catalog: Catalog = try await writer.read { _, _ in nil }.catalog
+      guard let tag = catalog.head.tag(named: name) else { throw RepositoryError(missingTag: name) }
+      try await writer.replaceTags(catalog.head.tags.filter { $0 != tag }, in: catalog)
+      return tag
+    }
+  }
+}
+
+extension RepositoryError {
+  init(missingTag name: VersionTag) {
+    self.init(.notFound, "the repository has no tag \(name): `streamdiff repo log` lists the tags")
+  }
+}

@@ -1,0 +1,78 @@
+import ArgumentParser
+import StreamDiffCore
+import StreamDiffRepository
+import StreamDiffService
+
+extension Repo {
+  struct Tag: RepoSubcommand {
+    static let configuration = Repo.command(
+      "tag",
+      "Name a version, or move a tag to it.",
+      """
+      `pull --repo URL --at TAG --follow` deploys what the tag names. A prune keeps a tagged version, and the one that the \
+      tag named before. Release 0.3.0 cannot read a repository while it has tags.
+      """,
+      examples: "tag s3://www/site v12 stable --move --if-version v11 --sign-key sign.key")
+
+    @OptionGroup var repository: RepositoryOptions
+    @Argument(help: "A version, such as v12, a tag, or a time.", transform: RepositoryHead.Selector.parse)
+    var target: RepositoryHead.Selector
+    @Argument(help: "The tag.", transform: VersionTag.parse) var name: VersionTag
+    @Flag(help: "Take the tag from the version that has it, in one step.") var move = false
+    @OptionGroup var condition: TagConditionOption
+    @OptionGroup var output: JSONOption
+
+    func validate() throws {
+      if !move, condition.ifVersion != nil { throw ValidationError("--if-version needs --move") }
+    }
+
+    func execute() async throws {
+      let request = try RepositoryHead.Tagging(name, moves: move, if: condition.value)
+      let tags = RepositoryTags(of: try repository.openToWrite()) { Output.complain($0) }
+      let (tag, hasChanged) = try await tags.tag(target, request)
+      if output.json {
+        return Output.print(JSON.object(tag.jsonMembers + [("moved", .bool(hasChanged))]).text)
+      }
+      guard hasChanged else { return Output.print("tag \(name) names v\(tag.version) already") }
+      Output.print(
+        tag.previous.map { "moved tag \(name) from v\($0) to v\(tag.version)" }
+          ?? "tagged v\(tag.version) as \(name)")
+    }
+  }
+
+  struct Untag: RepoSubcommand {
+    static let configuration = Repo.command(
+      "untag", "Remove a tag.",
+      "Its versions stay until a prune removes them. Its followers keep their trees, and wait.",
+      examples: "untag s3://www/site canary --sign-key sign.key")
+
+    @OptionGroup var repository: RepositoryOptions
+    @Argument(help: "The tag.", transform: VersionTag.parse) var name: VersionTag
+    @OptionGroup var output: JSONOption
+
+    func execute() async throws {
+      let tags = RepositoryTags(of: try repository.openToWrite()) { Output.complain($0) }
+      let tag: RepositoryHead.Tag = try await tags.untag(name)
+      Output.print(
+        output.json ? JSON.object(tag.jsonMembers).text : "removed the tag \(name) from v\(tag.version)")
+    }
+  }
+}
+
+extension RepositoryHead.Tag {
+  var jsonMembers: [(String, JSON)] {
+    [
+      ("tag", .string("\(name)")), ("version", .number(version)),
+      ("previous", previous.map { .number($0) } ?? .null),
+    ]
+  }
+
+  var text: String { "tag \(name): v\(version)" + (previous.map { ", previously v\($0)" } ?? "") }
+}
+
+extension VersionTag {
+  fileprivate static func parse(_ text: String) throws -> VersionTag {
+    guard let tag = VersionTag(text) else { throw ValidationError(VersionTag.fault(of: text)) }
+    return tag
+  }
+}
