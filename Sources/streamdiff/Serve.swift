@@ -158,6 +158,20 @@ struct Serve: AsyncParsableCommand {
         """, valueName: "bytes"))
     var diskFloor: ByteSize?
 
+    @Option(
+      parsing: .unconditional,
+      help: ArgumentHelp(
+        "Client connections that may be open at once; fewer if open files or memory do not suffice.",
+        valueName: "n"))
+    var maxConnections = ServerConfiguration.defaultConnections
+
+    @Option(
+      parsing: .unconditional,
+      help: ArgumentHelp(
+        "Pushes and pulls that run at once; fewer if memory does not suffice. Further ones wait in a queue.",
+        valueName: "n"))
+    var maxTransfers = SessionLimits.sessions
+
     @Flag(name: .long, help: "Allow unencrypted connections from other machines.")
     var insecure = false
 
@@ -208,6 +222,12 @@ struct Serve: AsyncParsableCommand {
     }
     guard flags.scrubPeriod.duration >= .seconds(1) else {
       throw ValidationError("--scrub-period \(flags.scrubPeriod): choose at least 1s")
+    }
+    guard flags.maxConnections >= 1 else {
+      throw ValidationError("--max-connections \(flags.maxConnections): choose at least 1")
+    }
+    guard flags.maxTransfers >= 1 else {
+      throw ValidationError("--max-transfers \(flags.maxTransfers): choose at least 1")
     }
     let peers = try Self.peers(flags.peers)
     if let address = flags.advertise {
@@ -280,6 +300,8 @@ struct Serve: AsyncParsableCommand {
       server.watchHistory = flags.watchHistory.map { .bytes($0.bytes) } ?? .automatic
       if let size = flags.patchCache { server.patchCacheBytes = Int(clamping: size.bytes) }
       if let size = flags.patchDisk { server.patchDiskBytes = Int(clamping: size.bytes) }
+      server.limits.connections = flags.maxConnections
+      server.transfers = flags.maxTransfers
       server.traceDirectory = flags.trace
       if flags.probe {
         try server.probe(logger: logger)

@@ -295,7 +295,7 @@ def law():
         with open(work / "long.ndjson", "w") as out:
             for index in range(24):
                 out.write(f'{{"key":"long/{index:02d}","value":"{index:02d}{"v" * 999_998}"}}\n')
-        with Server(work / "data") as server:
+        with Server(work / "data", "--max-connections", "1024") as server:
             run("push", work / "many.ndjson", server=server)
             run("push", work / "long.ndjson", "--keyspace", "long", server=server)
             run("scan", "--keyspace", "long", server=server)

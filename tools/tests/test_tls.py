@@ -24,7 +24,7 @@ def authority(tmp_path):
 
 @pytest.fixture
 def secured(tmp_path, authority):
-    with Server(tmp_path / "secured", *authority.node().flags) as running:
+    with Server(tmp_path / "secured", "--max-connections", "1024", *authority.node().flags) as running:
         running.client_flags = authority.client("alice").flags
         yield running
 

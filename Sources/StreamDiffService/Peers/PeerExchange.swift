@@ -28,7 +28,8 @@ extension PeerNetwork {
     guard let address = ServerAddress(peer.address) else {
       throw GRPCStatus(.invalidArgument, ServerAddress.fault(of: peer.address))
     }
-    let client = try await dialer.connect(to: address, limits: Self.limits, timeout: Self.connectTimeout)
+    let client = try await dialer.connect(
+      to: address, limits: Self.limits, timeout: Self.connectTimeout, isControl: lane == .control)
     defer { withExtendedLifetime(client) {} }
     let stream = try await client.open(Self.path)
     try await withTaskExecutorPreference(client.executor) {

@@ -33,7 +33,7 @@ public final class PeerNetwork: PeerLinks {
 
   let node: NodeID
   let handlers: PeerHandlers
-  /// Carries the connections that are made here, and the timer for repeated heartbeats.
+  /// Carries the connections for entries that are made here.
   var group: any EventLoopGroup { dialer.loops }
   let dialer: Dialer
   let state = AsyncCondition(State())

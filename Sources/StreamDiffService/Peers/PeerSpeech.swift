@@ -1,5 +1,6 @@
 import NIOCore
 import StreamDiffCore
+import StreamDiffTransport
 import Synchronization
 
 // While a replica waits for its disk, its connections speak for it.
@@ -23,7 +24,7 @@ extension PeerNetwork {
   }
 
   private func repeatHeartbeats(at deadline: Duration) {
-    group.next().scheduleTask(in: TimeAmount(max(.zero, deadline - now))) { self.repeatHeartbeats() }
+    ControlLane.loop.scheduleTask(in: TimeAmount(max(.zero, deadline - now))) { self.repeatHeartbeats() }
   }
 
   private func repeatHeartbeats() {

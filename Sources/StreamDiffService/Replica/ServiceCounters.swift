@@ -16,6 +16,8 @@ public final class ServiceCounters: Sendable {
   public let copyBytes = Count()
   let received = TransferTotals(kind: "push")
   let sent = TransferTotals(kind: "pull")
+  /// Sync sessions that had to wait for a slot.
+  let queuedTransfers = Count()
   /// Events and net effects sent to watchers, and watches that ended with OUT_OF_RANGE.
   let watchEvents = Count()
   let watchCollapses = Count()
@@ -36,6 +38,7 @@ public final class ServiceCounters: Sendable {
     }
     report.add(.counter("copies_taken", "Completed repairs of this replica."), copies.value)
     report.add(.counter("copy_bytes", "Traffic of completed repairs, in both directions."), copyBytes.value)
+    report.add(.counter("transfers_queued", "Transfers that had to wait for a slot."), queuedTransfers.value)
     report.add(.counter("watch_events", "Events sent to watchers."), watchEvents.value)
     report.add(
       .counter("watch_collapses", "Net effects sent to watchers in place of single events."),

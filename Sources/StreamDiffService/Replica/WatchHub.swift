@@ -88,7 +88,9 @@ final class WatchHub: Sendable {
       }
     }
     let ticking = Task {
-      while (try? await Task.sleep(for: Self.tick)) != nil { input.yield() }
+      while (try? await Task.sleep(for: CrowdInterval.stretching(Self.tick, for: count))) != nil {
+        input.yield()
+      }
     }
     return [waking, ticking]
   }

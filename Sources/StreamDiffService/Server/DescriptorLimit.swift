@@ -22,7 +22,7 @@ extension RPCLimits {
           + "\(DescriptorBudget.requiredLimit(inUse: inUse)) (`ulimit -n`, or LimitNOFILE in a systemd unit)")
     }
     var limits = self
-    let share = budget.sockets / 8
+    let share = min(budget.sockets / 8, 512)
     limits.sockets = min(sockets, budget.sockets)
     limits.reservedConnections = min(reservedConnections, share * 2)
     limits.lingeringConnections = min(lingeringConnections, share / 2)

@@ -3,6 +3,9 @@ public import StreamDiffReplica
 public import StreamDiffTransport
 
 public struct ServerConfiguration: Sendable {
+  /// One member can carry ten thousand followers while the others are down.
+  package static let defaultConnections = 16 << 10
+
   public var replica: ReplicaConfiguration
   public var host: String
   /// 0 picks a free one.
@@ -15,10 +18,17 @@ public struct ServerConfiguration: Sendable {
   public var tls: TLSFiles?
   /// Allows unencrypted connections from other machines.
   public var isInsecure = false
-  public var limits = RPCLimits()
+  /// The server lowers `connections` to what its open files and memory allow.
+  public var limits: RPCLimits = {
+    var limits = RPCLimits()
+    limits.connections = defaultConnections
+    return limits
+  }()
+  /// Transfers that run at once; further ones wait. The server lowers it to what its memory allows.
+  public var transfers = SessionLimits.sessions
   /// Number of threads that read state and hash.
   public var readThreads = 2
-  /// Reads that may wait for these threads; more are refused.
+  /// Reads that may wait for these threads; more are refused. The server allows at least two for each connection.
   public var queuedReads = 8192
   /// Tunables from the command line, checked at the start; other settings take precedence (`TuningTable`).
   public var tunables: [Setting] = []

@@ -94,6 +94,9 @@ struct ServerMetrics: Sendable {
     report.add(.counter("requests", "Calls that have ended."), rpc.callsTotal)
     report.add(.counter("requests_ok", "Successful calls."), rpc.callsOK)
     report.add(.gauge("connections_open", "Open gRPC connections."), rpc.connectionsOpen)
+    report.add(
+      .gauge("connections_control", "Accepted connections for heartbeats, which have their own thread."),
+      server.controlConnections)
     report.add(.counter("connections_total", "Accepted gRPC connections."), rpc.connectionsTotal)
     report.add(
       .counter("connections_refused", "Connections over a limit, or without HTTP/2."), rpc.connectionsRefused)

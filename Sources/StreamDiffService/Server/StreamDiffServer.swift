@@ -15,6 +15,9 @@ public final class StreamDiffServer: Sendable {
   private let forwarding: LeaderForwarding
   private let health: HealthMonitor
   private let configuration: ServerConfiguration
+  private let limits: ClientLimits
+  /// The sync sessions of the open replica.
+  private let sessions = Mutex<SyncRegistry?>(nil)
   let pool: ReadPool
   /// For copies between members.
   private let background: ReadPool
@@ -59,11 +62,12 @@ public final class StreamDiffServer: Sendable {
   }
 
   private init(
-    _ configuration: ServerConfiguration, tuning: ServerTuning, traces: TraceDirectory?,
+    _ configuration: ServerConfiguration, limits: ClientLimits, tuning: ServerTuning, traces: TraceDirectory?,
     snapshots: SnapshotKeeper, monitoring: ServerMonitoring, membership: Membership?, dialer: Dialer,
     logger: Logger
   ) {
     (self.configuration, self.tuning, self.traces) = (configuration, tuning, traces)
+    self.limits = limits
     self.logger = logger
     self.snapshots = snapshots
     backups = BackupMonitor(
@@ -76,7 +80,7 @@ public final class StreamDiffServer: Sendable {
     tls = dialer.tls
     self.dialer = dialer
     forwarding = LeaderForwarding(dialer: dialer)
-    pool = ReadPool(threads: configuration.readThreads, queued: configuration.queuedReads)
+    pool = ReadPool(threads: configuration.readThreads, queued: limits.queuedReads)
     background = ReadPool(threads: configuration.readThreads, queued: 0, isBackground: true)
     supervisor = ReplicaSupervisor(
       membership: membership, dialer: dialer, pool: pool, background: background, logger: logger)
@@ -100,11 +104,7 @@ public final class StreamDiffServer: Sendable {
   ) async throws -> StreamDiffServer {
     try configuration.checkListener()
     let monitoring = ServerMonitoring(configuration)
-    let limits = try configuration.limits.fittingDescriptorLimit(reserving: monitoring.descriptors)
-    if limits.connections < configuration.limits.connections {
-      logger.notice(
-        "the limit of open files allows \(limits.connections) connections; raise `ulimit -n` for more")
-    }
+    let limits = try ClientLimits(configuration, reserving: monitoring.descriptors, logger: logger)
     let tls = try await NIOThreadPool.singleton.runIfActive {
       try configuration.tls.map { try TLSCredentials.load($0, isServer: true, logger: logger) }
     }
@@ -132,7 +132,8 @@ public final class StreamDiffServer: Sendable {
       return (tuning, replica, membership)
     }
     let server = StreamDiffServer(
-      configuration, tuning: tuning, traces: traces, snapshots: snapshots, monitoring: monitoring,
+      configuration, limits: limits, tuning: tuning, traces: traces, snapshots: snapshots,
+      monitoring: monitoring,
       membership: membership,
       dialer: dialer, logger: logger)
     try? await NIOThreadPool.singleton.runIfActive { server.backups.load() }
@@ -141,7 +142,7 @@ public final class StreamDiffServer: Sendable {
       let bound = try await RPCServer.bind(
         host: configuration.host, port: configuration.port, router: server.router(for: replica),
         access: tls.map { AccessControl(credentials: $0, rules: MethodRoles.table) },
-        limits: limits, logger: logger, group: group)
+        limits: limits.rpc, logger: logger, group: group)
       server.listening.withLock { $0 = bound }
       try await monitoring.listen(beside: bound, server.health, server.supervisor, dialer, logger: logger)
     } catch {
@@ -176,6 +177,13 @@ public final class StreamDiffServer: Sendable {
     }
     statusSources.add { report, replica in
       report.add(.gauge("watchers", "Open watches."), replica?.watches.count ?? 0)
+    }
+    statusSources.add { [weak self, limits] report, _ in
+      report.add(.gauge("connections_max", "Limit of client connections."), limits.rpc.connections)
+      report.add(.gauge("transfers_max", "Limit of transfers that run at once."), limits.transfers)
+      report.add(
+        .gauge("transfers_waiting", "Transfers that wait for a slot."),
+        self?.sessions.withLock { $0 }?.waiting ?? 0)
     }
     statusSources.add { report, replica in
       if let replica { MirrorStatus.report(replica, to: &report) }
@@ -335,7 +343,8 @@ public final class StreamDiffServer: Sendable {
 
   private func services(on replica: Replica) -> RPCRouter {
     let counters = supervisor.counters
-    let registry = SyncRegistry()
+    let registry = SyncRegistry(limit: limits.transfers, counters: counters)
+    sessions.withLock { $0 = registry }
     sweepTask.withLock { exchange(&$0, with: AbandonedPushes.sweep(on: replica, registry)) }?.cancel()
     let zones = supervisor.membership?.zones
     let followerReads = zones.map { FollowerReadGate(replica: replica, zones: $0, counters: counters) }

@@ -25,7 +25,7 @@ struct StatusBuilder: Sendable {
   }
 
   /// The status without counters and tables. Does not block.
-  func status(with keyspaces: [StatusResponse.KeyspaceStatus]) -> StatusResponse {
+  func status(with keyspaces: [StatusResponse.KeyspaceStatus], listsSessions: Bool = true) -> StatusResponse {
     let raft = replica.raft
     var response = StatusResponse()
     response.nodeID = raft.id
@@ -44,8 +44,8 @@ struct StatusBuilder: Sendable {
     response.alarm = replica.alarm ?? (replica.isStalled ? "the disk of the log does not respond" : "")
     response.keyspaces = keyspaces
     response.members = members(raft)
-    response.sessions = sessions()
-    if raft.role == .leader, let replication { response.sessions += replication.statuses }
+    if listsSessions { response.sessions = sessions() }
+    if listsSessions, raft.role == .leader, let replication { response.sessions += replication.statuses }
     let comparison = replica.agreement.withLock { $0 }.lastComparison
     response.comparedIndex = comparison.index
     for (index, member) in response.members.enumerated() {

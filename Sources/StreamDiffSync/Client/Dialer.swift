@@ -43,14 +43,11 @@ package struct Dialer: Sendable {
 
   /// - Throws: as `check` does, `TLSError` if one side refuses the other, or `RPCError.unreachable`.
   package func connect(
-    to server: ServerAddress, limits: RPCLimits = RPCLimits(), timeout: Duration
+    to server: ServerAddress, limits: RPCLimits = RPCLimits(), timeout: Duration, isControl: Bool = false
   ) async throws -> RPCClient {
     try check(server)
-    if let tls {
-      return try await RPCClient.connect(
-        host: server.host, port: server.port, tls: tls, limits: limits, connectTimeout: timeout, group: loops)
-    }
     return try await RPCClient.connect(
-      host: server.host, port: server.port, limits: limits, connectTimeout: timeout, group: loops)
+      host: server.host, port: server.port, tls: tls, limits: limits, connectTimeout: timeout, group: loops,
+      isControl: isControl)
   }
 }

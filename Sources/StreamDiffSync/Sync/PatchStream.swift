@@ -21,15 +21,7 @@ package enum PatchStream {
     _ patches: [RootPatch], to peer: Hello, source: some SyncContent, over transport: some SyncTransport,
     options: SyncOptions
   ) async throws {
-    try peer.check(is: .receiver, of: options.keyspace, kind: options.kind)
-    var configuration = SyncSender.Configuration(
-      keyspace: options.keyspace, kind: options.kind, session: options.session, tree: source.tree)
-    configuration.index = source.index
-    configuration.pushState = source.pushState
-    for case .send(.hello(var hello)) in SyncSender(configuration).start() {
-      hello.deadlines = source.deadlineSummary
-      try await transport.send(.hello(hello))
-    }
+    try await greet(peer, from: source, over: transport, options: options)
     let adaptation = SenderAdaptation(options)
     defer { adaptation.flow.leave() }
     // A receiver with settings asks for no single round. Without them the first megabytes would ignore its `rate-max`.
@@ -48,6 +40,21 @@ package enum PatchStream {
       try await sendParts(of: patches, over: transport, adaptation, options.meter)
     }
     if let report = await adaptation.lastReport(transport.link) { try await transport.send(.report(report)) }
+  }
+
+  /// Answers a receiver's hello as a session that sends `source` would.
+  package static func greet(
+    _ peer: Hello, from source: some SyncContent, over transport: some SyncTransport, options: SyncOptions
+  ) async throws {
+    try peer.check(is: .receiver, of: options.keyspace, kind: options.kind)
+    var configuration = SyncSender.Configuration(
+      keyspace: options.keyspace, kind: options.kind, session: options.session, tree: source.tree)
+    configuration.index = source.index
+    configuration.pushState = source.pushState
+    for case .send(.hello(var hello)) in SyncSender(configuration).start() {
+      hello.deadlines = source.deadlineSummary
+      try await transport.send(.hello(hello))
+    }
   }
 
   /// Sends the bytes of the patches, within the sender's rate limit.

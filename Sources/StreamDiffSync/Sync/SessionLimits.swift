@@ -30,7 +30,7 @@ public enum SessionLimits {
   public static let receiverMessages = 4
   /// Bytes that travel around a chunk's payload: its header, the message prefix and the frame.
   public static let chunkEnvelope = 64
-  /// Sessions of a server: each holds its buffers and a view of the state.
+  /// Sessions that a server runs at once by default: each holds its buffers and a view of the state.
   public static let sessions = 64
   /// Sessions of one connection: no client takes them all.
   public static let sessionsOfPeer = 16

@@ -42,6 +42,8 @@ package struct ServerSyncTransport: SyncTransport {
   package var versionRoot: Digest?
   /// For the server's hello.
   package var pullResponse: PullResponse?
+  /// Whether the client has the server's hello already, so that the session's own is left out.
+  package var hasGreeted = false
 
   /// - Parameter timeout: touched by each message, either way.
   package init(_ stream: ServerStream, timeout: IdleTimeout) {
@@ -51,6 +53,7 @@ package struct ServerSyncTransport: SyncTransport {
   package func send(_ message: SyncMessage) async throws {
     var message = message
     if case .hello(var hello) = message {
+      if hasGreeted { return }
       hello.servedVersion = servedVersion ?? hello.servedVersion
       hello.versionRoot = versionRoot
       hello.pullResponse = pullResponse
@@ -172,16 +175,20 @@ package enum StreamHeartbeat {
     }
   }
 
-  /// Sends heartbeats until cancelled, or until the call ends.
-  package static func begin(on stream: ServerStream) -> Task<Void, any Error> {
-    let isAccepted = isAccepted(by: stream.metadata)
-    if isAccepted { stream.sendInitialMetadata(ArchiveClaim.either.added(to: metadata)) }
-    return Task { if isAccepted { try await repeating { try await stream.send(ByteBuffer()) } } }
+  /// Sends heartbeats until cancelled, or until the call ends. The client begins its own after the server's first message.
+  /// - Parameter crowd: the number of sessions that wait, which makes heartbeats rarer.
+  package static func begin(on stream: ServerStream, crowd: @escaping @Sendable () -> Int = { 0 })
+    -> Task<Void, any Error>
+  {
+    guard isAccepted(by: stream.metadata) else { return Task {} }
+    stream.dropEmptyMessages()
+    stream.setInitialMetadata(ArchiveClaim.either.added(to: metadata))
+    return Task { try await repeating(crowd: crowd) { try await stream.send(ByteBuffer()) } }
   }
 
-  private static func repeating(_ send: () async throws -> Void) async throws {
+  private static func repeating(crowd: () -> Int = { 0 }, _ send: () async throws -> Void) async throws {
     while true {
-      try await Task.sleep(for: interval)
+      try await Task.sleep(for: CrowdInterval.stretching(interval, for: crowd()))
       try await send()
     }
   }

@@ -48,16 +48,22 @@ public final class RPCClient: Sendable {
       host: host, port: port, tls: nil, limits: limits, connectTimeout: connectTimeout, group: group)
   }
 
-  /// Connects with TLS, and returns when both sides have accepted each other.
+  /// Connects, and with TLS returns when both sides have accepted each other.
+  /// - Parameter isControl: whether the connection belongs to the `ControlLane`.
   /// - Throws: `TLSError` if one side refuses the other, or `RPCError.unreachable`.
   package static func connect(
-    host: String, port: Int, tls: TLSCredentials, limits: RPCLimits, connectTimeout: Duration,
-    group: any EventLoopGroup
+    host: String, port: Int, tls: TLSCredentials?, limits: RPCLimits, connectTimeout: Duration,
+    group: any EventLoopGroup, isControl: Bool = false
   ) async throws -> RPCClient {
+    func open(with tls: TLSCredentials?) async throws -> RPCClient {
+      try await begin(
+        host: host, port: port, tls: tls, limits: limits, connectTimeout: connectTimeout, group: group,
+        isControl: isControl)
+    }
+    guard let tls else { return try await open(with: nil) }
     while true {
       let contexts = tls.contexts
-      let client = try await begin(
-        host: host, port: port, tls: tls, limits: limits, connectTimeout: connectTimeout, group: group)
+      let client = try await open(with: tls)
       guard let handshake = client.handshake else { preconditionFailure("a TLS connection has a handshake") }
       let outcome = try await withTaskCancellationHandler {
         try await handshake.get()
@@ -73,8 +79,7 @@ public final class RPCClient: Sendable {
           tls.log.refused(.connection, reason)
           throw TLSError(reason)
         }
-        return try await connect(
-          host: host, port: port, limits: limits, connectTimeout: connectTimeout, group: group)
+        return try await open(with: nil)
       case .refused(let reason):
         // The files may have been replaced since the last poll. A server retries by itself.
         if tls.purpose == .client { await tls.reload() }
@@ -88,11 +93,11 @@ public final class RPCClient: Sendable {
   /// - Parameter prepare: adds the first handlers, for a server whose TLS is not that of a StreamDiff group.
   static func begin(
     host: String, port: Int, tls: TLSCredentials?, limits: RPCLimits, connectTimeout: Duration,
-    group: any EventLoopGroup, scheme: String = "http",
+    group: any EventLoopGroup, isControl: Bool = false, scheme: String = "http",
     prepare: (@Sendable (any Channel) throws -> Void)? = nil
   ) async throws(RPCError) -> RPCClient {
     let bytes = ByteCounters()
-    let queue = EventLoopQueue(for: group.next())
+    let queue = EventLoopQueue(for: isControl ? ControlLane.loop : group.next())
     let authority = Self.authority(host: host, port: port)
     guard UInt16(exactly: port) != nil else { throw .unreachable("\(authority): the port is out of range") }
     do {
@@ -107,10 +112,11 @@ public final class RPCClient: Sendable {
         channel.eventLoop.makeCompletedFuture {
           try prepare?(channel)
           let connection = try ClientConnection(limits: limits, queue: queue, bytes: bytes)
+          if isControl { connection.session.ping(ControlLane.ping) }
           let connector = try tls.map {
             try TLSConnector(
               on: channel, for: connection, host: host, credentials: $0,
-              timeout: Duration(limits.prefaceTimeout))
+              timeout: Duration(limits.prefaceTimeout), isControl: isControl)
           }
           try channel.pipeline.syncOperations.addHandler(connection)
           return (channel, NIOLoopBound(connection, eventLoop: channel.eventLoop), connector?.outcome)

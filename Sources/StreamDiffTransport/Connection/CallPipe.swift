@@ -113,6 +113,8 @@ final class CallPipe: Sendable {
 
   /// See `ServerStream.markResumable`.
   let isResumable = Atomic(false)
+  /// See `ServerStream.dropEmptyMessages`.
+  let dropsEmptyMessages = Atomic(false)
   /// Whether the task asked for split messages when it last read.
   private let takesSplitMessages = Atomic(false)
   private let state: Mutex<State>
@@ -254,10 +256,11 @@ final class CallPipe: Sendable {
     writer?.continuation.resume()
   }
 
-  func setInitialMetadata(_ metadata: Metadata) {
+  /// - Parameter isUrgent: whether to wake the loop for it.
+  func setInitialMetadata(_ metadata: Metadata, isUrgent: Bool = true) {
     addWork { state in
       state.work.initialMetadata = metadata
-      return true
+      return isUrgent
     }
   }
 

@@ -2,6 +2,7 @@ import CLinux
 import Glibc
 public import NIOCore
 public import StreamDiffCore
+import StreamDiffWire
 
 /// Gives tasks access to the socket of a connection: what the kernel and PINGs measured, and its congestion control.
 public final class ConnectionLink: Sendable {
@@ -42,6 +43,9 @@ public final class ConnectionLink: Sendable {
       return LinkMeter.Segments(sent: info.data_segs_out, lost: info.total_retrans &- info.dsack_dups)
     }
   }
+
+  /// Bytes of messages that the socket has not taken.
+  func unsentBytes() async -> Int { await onConnection { $0.isOpen ? $0.session.retainedBytes : 0 } }
 
   /// The reason why a congestion control is not in use.
   public enum Refusal: CustomStringConvertible {

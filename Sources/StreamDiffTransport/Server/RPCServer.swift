@@ -45,7 +45,7 @@ public final class RPCServer: Sendable {
     let shared = ServerShared(
       router: router, access: access, limits: limits, logger: logger, group: group, onConnection: connection)
     let bootstrap = ServerBootstrap(group: group)
-      .serverChannelOption(.backlog, value: 512)
+      .serverChannelOption(.backlog, value: .max)  // as many as `net.core.somaxconn` allows
       .serverChannelOption(.socketOption(.so_reuseaddr), value: 1)
       .serverChannelInitializer { channel in
         channel.eventLoop.makeCompletedFuture {
@@ -58,12 +58,10 @@ public final class RPCServer: Sendable {
       .childChannelOption(.maxMessagesPerRead, value: 1)
       .childChannelInitializer { channel in
         channel.eventLoop.makeCompletedFuture {
-          let queue = shared.queue(for: channel.eventLoop)
-          let handler = try ServerConnection(shared: shared, queue: queue)
-          if let access {
-            try channel.pipeline.syncOperations.addHandler(TLSAcceptor(access.credentials, for: handler))
+          if !shared.router.reserved.isEmpty {
+            try channel.pipeline.syncOperations.addHandler(ControlLaneAcceptor(shared))
           }
-          try channel.pipeline.syncOperations.addHandler(handler)
+          try shared.addHandlers(to: channel, isControl: false)
         }
       }
     let channel = try await ListeningSockets.shared.bind(bootstrap, name: "grpc", host: host, port: port)
@@ -76,6 +74,8 @@ public final class RPCServer: Sendable {
   public func serve(_ router: RPCRouter) { shared.replace(router) }
 
   public func counters() -> RPCCounters.Snapshot { shared.counters.snapshot() }
+  /// Accepted connections on `ControlLane.loop`.
+  package var controlConnections: Int { shared.controlConnections }
   package var latencies: CallLatencies { shared.counters.latencies }
 
   /// Stops accepting, tells every client to go elsewhere (GOAWAY) and lets open calls run to their end; after `grace`

@@ -3,6 +3,7 @@ import Logging
 import NIOCore
 import StreamDiffCore
 import StreamDiffWire
+import Synchronization
 
 /// Requests: how calls begin, and what they receive.
 extension ServerConnection {
@@ -75,7 +76,7 @@ extension ServerConnection {
     }
     let stream = ServerStream(
       path: head.path, metadata: head.metadata, deadline: deadline, peer: peer, caller: caller,
-      link: ConnectionLink(queue: queue) { [bound] in bound.value }, pipe: pipe, server: shared.open)
+      link: ConnectionLink(queue: queue) { [bound] in bound.value }, pipe: pipe, server: shared)
     let ticket = shared.open.enter("\(head.path) of \(peer)")
     let task = Task(executorPreference: executor) { [shared] in
       defer { shared.open.leave(ticket) }
@@ -110,6 +111,12 @@ extension ServerConnection {
         hold(call, partial: -count, waiting: count)
         call.messages += 1
         guard call.admission.pending == nil || authorize(message.joined(), of: call) else { return }
+        if message.byteCount == 0, case .stream(let pipe, _) = call.kind,
+          pipe.dropsEmptyMessages.load(ordering: .relaxed)
+        {
+          consumed(count, by: call)
+          continue
+        }
         guard case .unary(var unary) = call.kind else {
           arrived.append(message)
           continue

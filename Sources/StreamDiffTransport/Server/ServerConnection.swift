@@ -21,6 +21,8 @@ final class ServerConnection: HTTP2Connection {
   private(set) var isDraining = false
   /// Whether only calls of reserved methods are accepted.
   private(set) var isReserved = false
+  /// Whether it was moved to `ControlLane.loop`.
+  let isControl: Bool
   private var drainPing: UInt64?
 
   var calls: [StreamID: ServerCall] = [:]
@@ -39,8 +41,9 @@ final class ServerConnection: HTTP2Connection {
   /// The retry pacer's latest answer for this client, and when to ask it again.
   var pushback: (delay: Duration?, expiry: Duration) = (nil, .zero)
 
-  init(shared: ServerShared, queue: EventLoopQueue) throws(WireError) {
+  init(shared: ServerShared, queue: EventLoopQueue, isControl: Bool) throws(WireError) {
     self.shared = shared
+    self.isControl = isControl
     isHandshaking = shared.access != nil
     caller = shared.access == nil ? .unrestricted : .unauthenticated
     activity = ConnectionActivity(now: .now())

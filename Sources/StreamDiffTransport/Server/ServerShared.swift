@@ -18,6 +18,19 @@ final class ServerShared: Sendable {
     /// Open and not in the table: refused or evicted ones that still take their last output.
     var lingering = 0
     var isDraining = false
+    var controlConnections = 0
+    /// The connection at which the next search for one to evict begins.
+    var searchStart: ObjectIdentifier?
+
+    /// Searches a bounded part of the table, because a full server does so for every new connection.
+    mutating func evictionCandidate(idleGrace: TimeAmount) -> ObjectIdentifier? {
+      let start = searchStart.flatMap { connections.index(forKey: $0) } ?? connections.startIndex
+      let part = [connections[start...], connections[..<start]].joined().prefix(2048).map {
+        (id: $0.key, activity: $0.value.activity)
+      }
+      searchStart = part.last?.id
+      return ConnectionActivity.evictionCandidate(among: part, idleGrace: idleGrace, now: .now())
+    }
   }
 
   private let methods: Mutex<RPCRouter>
@@ -45,8 +58,8 @@ final class ServerShared: Sendable {
     self.access = access
     self.limits = limits
     self.logger = logger
-    queues = Dictionary(
-      uniqueKeysWithValues: group.makeIterator().map { (ObjectIdentifier($0), EventLoopQueue(for: $0)) })
+    let loops = Array(group.makeIterator()) + [ControlLane.loop]
+    queues = Dictionary(uniqueKeysWithValues: loops.map { (ObjectIdentifier($0), EventLoopQueue(for: $0)) })
   }
 
   var router: RPCRouter { methods.withLock { $0 } }
@@ -67,18 +80,47 @@ final class ServerShared: Sendable {
     return queue
   }
 
+  /// Makes an accepted channel a connection of this server. Call it on the channel's loop.
+  func addHandlers(to channel: any Channel, isControl: Bool) throws {
+    let handler = try ServerConnection(
+      shared: self, queue: queue(for: channel.eventLoop), isControl: isControl)
+    if let access {
+      try channel.pipeline.syncOperations.addHandler(TLSAcceptor(access.credentials, for: handler))
+    }
+    try channel.pipeline.syncOperations.addHandler(handler)
+  }
+
+  var controlConnections: Int { state.withLock { $0.controlConnections } }
+
+  /// Anybody can send the mark of a control connection, so their number is limited.
+  func reserveControlSlot() -> Bool {
+    state.withLock { state in
+      guard !state.isDraining, state.controlConnections < limits.reservedConnections else { return false }
+      state.controlConnections += 1
+      return true
+    }
+  }
+
+  func releaseControlSlot() { state.withLock { $0.controlConnections -= 1 } }
+
+  /// Whether responses wait to be read on so many connections that handlers should not add more.
+  var isSendSpaceScarce: Bool { load.total.unsent > limits.serverSendBytes / 2 }
+
   /// Admits a connection, if need be by evicting another.
   func admit(_ connection: NIOLoopBound<ServerConnection>, _ activity: ConnectionActivity) -> Admission {
     counters.connectionOpened()
     let id = ObjectIdentifier(connection.value)
+    let isControl = connection.value.isControl
     let (admission, evicted): (Admission, NIOLoopBound<ServerConnection>?) = state.withLock { state in
+      if isControl, !state.isDraining {
+        state.connections[id] = (connection, activity)
+        return (.reserved, nil)
+      }
       if state.isDraining || state.connections.count < limits.connections {
         if !state.isDraining { state.connections[id] = (connection, activity) }
         return (state.isDraining ? refuse(&state, .draining) : .admitted, nil)
       }
-      let candidate = ConnectionActivity.evictionCandidate(
-        among: state.connections.lazy.map { (id: $0.key, activity: $0.value.activity) },
-        idleGrace: limits.idleGrace, now: .now())
+      let candidate = state.evictionCandidate(idleGrace: limits.idleGrace)
       guard let candidate, let evicted = state.connections.removeValue(forKey: candidate) else {
         guard !router.reserved.isEmpty,
           state.connections.count < limits.connections + limits.reservedConnections
@@ -211,11 +253,18 @@ final class DrainGroup: Sendable {
   private struct State {
     var names: [UInt64: String] = [:]
     var lastNumber: UInt64 = 0
-    var isDraining = false
     var hasGivenUp = false
   }
 
+  private struct Drain {
+    var hasBegun = false
+    var waiters: [UInt64: CheckedContinuation<Void, Never>] = [:]
+  }
+
   private let state = AsyncCondition(State())
+  /// Nearly every streaming call waits for the drain. An `AsyncCondition` would visit all of them for each new one.
+  private let drain = Mutex(Drain())
+  private let lastWaiter = Atomic<UInt64>(0)
 
   /// Names of what is open, in the order in which it was opened.
   var names: [String] { state.withLock { $0.names.sorted { $0.key < $1.key }.map(\.value) } }
@@ -234,11 +283,16 @@ final class DrainGroup: Sendable {
       precondition(name != nil, "left more often than entered")
       return state.names.isEmpty
     }
-    // Every call leaves, and many tasks may wait for the drain: they need not look each time.
     if isLast { state.update { _ in } }
   }
 
-  func beginDraining() { state.update { $0.isDraining = true } }
+  func beginDraining() {
+    let waiters = drain.withLock { drain in
+      drain.hasBegun = true
+      return exchange(&drain.waiters, with: [:])
+    }
+    for waiter in waiters.values { waiter.resume() }
+  }
 
   /// Ends the wait for what is still open.
   func giveUp() { state.update { $0.hasGivenUp = true } }
@@ -247,7 +301,19 @@ final class DrainGroup: Sendable {
 
   /// Returns when the drain begins, or at once if it has begun.
   func untilDraining() async throws(CancellationError) {
-    try await state.waitUnlessCancelled { $0.isDraining ? () : nil }
+    let id = lastWaiter.add(1, ordering: .relaxed).newValue
+    await withTaskCancellationHandler {
+      await withCheckedContinuation { continuation in
+        let isWaiting = drain.withLock { drain in
+          guard !drain.hasBegun, !Task.isCancelled else { return false }
+          drain.waiters[id] = continuation
+          return true
+        }
+        if !isWaiting { continuation.resume() }
+      }
+    } onCancel: {
+      drain.withLock { $0.waiters.removeValue(forKey: id) }?.resume()
+    }
     if Task.isCancelled { throw CancellationError() }
   }
 }

@@ -12,13 +12,13 @@ public final class ServerStream: Sendable {
   package let caller: Caller
   public let link: ConnectionLink
   private let pipe: CallPipe
-  private let server: DrainGroup
+  private let server: ServerShared
   private let trailers = Mutex(Metadata())
 
   init(
     path: String, metadata: Metadata, deadline: NIODeadline?, peer: String, caller: Caller,
     link: ConnectionLink,
-    pipe: CallPipe, server: DrainGroup
+    pipe: CallPipe, server: ServerShared
   ) {
     self.path = path
     self.metadata = metadata
@@ -71,6 +71,19 @@ public final class ServerStream: Sendable {
     pipe.setInitialMetadata(metadata)
   }
 
+  /// Sets the response's head, which leaves with the first message.
+  package func setInitialMetadata(_ metadata: Metadata) { pipe.setInitialMetadata(metadata, isUrgent: false) }
+
+  /// Discards the empty messages that arrive from now on, so that they do not pile up while the handler does not read.
+  package func dropEmptyMessages() { pipe.dropsEmptyMessages.store(true, ordering: .relaxed) }
+
+  /// Waits while the server is short of memory for unsent responses, and this connection has some.
+  package func waitWhileSendSpaceIsScarce() async throws {
+    while server.isSendSpaceScarce, await link.unsentBytes() > 0 {
+      try await Task.sleep(for: .milliseconds(20))
+    }
+  }
+
   /// Sends `metadata` with the status when the handler ends; trailers that it throws in an `RPCError` take precedence.
   public func setTrailers(_ metadata: Metadata) {
     trailers.withLock { $0 = metadata }
@@ -84,7 +97,7 @@ public final class ServerStream: Sendable {
   package func markResumable() { pipe.isResumable.store(true, ordering: .relaxed) }
 
   /// Returns when the server drains. A handler that only waits for its client ends then.
-  public func untilDraining() async throws(CancellationError) { try await server.untilDraining() }
+  public func untilDraining() async throws(CancellationError) { try await server.open.untilDraining() }
 
   /// Runs `body`, which does nothing but respond to its client: when the server drains, `next` still returns the
   /// messages that have arrived, and then throws UNAVAILABLE.

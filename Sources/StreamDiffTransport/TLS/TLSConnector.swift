@@ -28,7 +28,7 @@ final class TLSConnector: ChannelInboundHandler {
   /// - Parameter host: the name or address that the server's certificate must have.
   init(
     on channel: any Channel, for connection: ClientConnection, host: String, credentials: TLSCredentials,
-    timeout: Duration
+    timeout: Duration, isControl: Bool
   ) throws {
     let promise = channel.eventLoop.makePromise(of: Outcome.self)
     self.promise = promise
@@ -53,7 +53,7 @@ final class TLSConnector: ChannelInboundHandler {
     // The callback replaces swift-nio-ssl's verification, which does not say why it failed, and which accepts a
     // certificate for the address to which a name resolved in place of one for the name.
     let handler = try NIOSSLClientHandler(
-      context: contexts.context, serverHostname: serverName,
+      context: (isControl ? contexts.controlContext : nil) ?? contexts.context, serverHostname: serverName,
       customVerificationCallback: { presented, result in
         do throws(TLSError) {
           monitor.chain = try contexts.authorities.verify(presented, host: host)

@@ -27,6 +27,8 @@ final class TLSContexts: Sendable {
   let context: NIOSSLContext
   /// For a server's HTTP/1.1 port. It verifies a client's certificate, but admits probes that have none.
   let httpContext: NIOSSLContext?
+  /// For the connections that a server opens on the `ControlLane`.
+  let controlContext: NIOSSLContext?
 
   init(
     _ source: Source, files: TLSFiles, purpose: Certificate.Purpose,
@@ -52,6 +54,8 @@ final class TLSContexts: Sendable {
       var configuration = try Self.configuration(chain, key, authorities)
       adjust(&configuration)
       context = try NIOSSLContext(configuration: configuration)
+      configuration.applicationProtocols.append(ControlLane.applicationProtocol)
+      controlContext = purpose == .server ? try NIOSSLContext(configuration: configuration) : nil
       configuration.applicationProtocols = ["http/1.1"]
       configuration.certificateVerification = .optionalVerification
       httpContext = purpose == .server ? try NIOSSLContext(configuration: configuration) : nil

@@ -148,10 +148,9 @@ public struct GroupService: Sendable {
     to call: UnaryCall, _ view: StateView?, _ keyspaces: [StatusResponse.KeyspaceStatus], isBrief: Bool
   ) {
     counters.status.add(1)
-    var status = builder.status(with: keyspaces)
+    var status = builder.status(with: keyspaces, listsSessions: !isBrief)
     if let view { status.applied = view.index }
     if isBrief {
-      status.sessions = []
       status.keyspaces.removeAll { !call.caller.rights.maySee($0.name) }
     } else {
       let versions = view.map(VersionStatus.init) ?? VersionStatus()

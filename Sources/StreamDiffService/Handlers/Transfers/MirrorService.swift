@@ -79,10 +79,12 @@ struct MirrorService: Sendable {
         let start = try MirrorMessage.Start(opening: try await StreamHeartbeat.next(of: call) ?? ByteBuffer())
         try await replica.waitForLeader()
         var options = SyncOptions(keyspace: start.keyspace, kind: nil, session: .random())
-        let number = try registry.add(
-          peer: call.peer, keyspace: start.keyspace, isSending: isSending, meter: options.meter,
+        let ticket = try registry.add(
+          .other, peer: call.peer, keyspace: start.keyspace, isSending: isSending, meter: options.meter,
           timeout: stream.timeout)
+        let number = ticket.number
         defer { registry.remove(number) }
+        try await registry.wait(for: ticket, on: call)
         options.tuning = tuning.begin(number, peer: call.peer, isSending: isSending)
         defer { tuning.end(number) }
         options.governor = governor

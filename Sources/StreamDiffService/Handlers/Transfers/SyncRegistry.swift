@@ -1,9 +1,24 @@
 import StreamDiffCore
+import StreamDiffTransport
 import StreamDiffWire
 import Synchronization
 
-/// Open sync sessions of a server: limits their number, and lists them for `Group.Status`.
+/// Sync sessions of a server: queues those beyond its limit, and lists the running ones for `Group.Status`.
 public final class SyncRegistry: Sendable {
+  enum Kind {
+    case pull
+    case comparison
+    /// A push, a mirror or a repair.
+    case other
+  }
+
+  /// A session's place in the queue, and then its slot.
+  struct Ticket: Sendable {
+    let number: UInt64
+    /// `nil` if the session has never had to wait.
+    fileprivate let hasStarted: AsyncCondition<Bool>?
+  }
+
   private struct Session {
     var peer: String
     var keyspace: KeyspaceName
@@ -15,41 +30,134 @@ public final class SyncRegistry: Sendable {
   }
 
   private struct State {
+    var queue: TransferQueue
     var sessions: [UInt64: Session] = [:]
+    var waiting: [UInt64: (session: Session, kind: Kind, hasStarted: AsyncCondition<Bool>)] = [:]
+    var waitingOthers = 0
+    /// The sessions of each connection that run or wait.
+    var counts: [String: Int] = [:]
     var next: UInt64 = 0
+
+    /// - Returns: the signal for the session that starts in its place.
+    mutating func remove(_ number: UInt64) -> AsyncCondition<Bool>? {
+      guard let session = sessions.removeValue(forKey: number) ?? dequeue(number)?.session else { return nil }
+      let count = counts[session.peer, default: 1] - 1
+      counts[session.peer] = count > 0 ? count : nil
+      guard let next = queue.remove(number), let started = dequeue(next) else { return nil }
+      started.session.timeout.touch()
+      sessions[next] = started.session
+      return started.hasStarted
+    }
+
+    private mutating func dequeue(_ number: UInt64) -> (session: Session, hasStarted: AsyncCondition<Bool>)? {
+      guard let waiter = waiting.removeValue(forKey: number) else { return nil }
+      if waiter.kind == .other { waitingOthers -= 1 }
+      return (waiter.session, waiter.hasStarted)
+    }
   }
 
-  private let state = Mutex(State())
+  /// The longest wait of a client that gets no signs of life. It gives up after a minute of silence.
+  static let longestSilence = Duration.seconds(45)
+  /// Pushes, mirrors and repairs that may wait. Each may have sent a window of data already.
+  private static let maximumWaitingOthers = 16
+  /// How often a waiting session looks for an idle one to end.
+  private static let checkInterval = Duration.milliseconds(500)
 
-  public init() {}
+  private let state: Mutex<State>
+  private let counters: ServiceCounters
 
-  /// Adds a session. Where too many are open, it ends the one that has been idle for the longest.
-  /// - Returns: a number to remove the session by.
-  /// - Throws: UNAVAILABLE when too many are open, and none is idle; RESOURCE_EXHAUSTED when too many are on this
-  ///   connection.
+  init(limit: Int, counters: ServiceCounters) {
+    state = Mutex(State(queue: TransferQueue(limit: limit)))
+    self.counters = counters
+  }
+
+  public convenience init() { self.init(limit: SessionLimits.sessions, counters: ServiceCounters()) }
+
+  /// The number of sessions that wait for a slot.
+  var waiting: Int { state.withLock { $0.waiting.count } }
+
+  /// Adds a session, which may run once `wait` has said so. The caller must `remove` it.
+  /// - Throws: UNAVAILABLE when too many pushes wait; RESOURCE_EXHAUSTED when too many sessions are on this connection.
   func add(
-    peer: String, keyspace: KeyspaceName, isSending: Bool, meter: SyncMeter, timeout: IdleTimeout
-  ) throws(GRPCStatus) -> UInt64 {
-    let number: UInt64? = try state.withLock { state throws(GRPCStatus) in
-      guard state.sessions.values.count(where: { $0.peer == peer }) < SessionLimits.sessionsOfPeer else {
+    _ kind: Kind, peer: String, keyspace: KeyspaceName, isSending: Bool, meter: SyncMeter,
+    timeout: IdleTimeout
+  ) throws(GRPCStatus) -> Ticket {
+    let session = Session(
+      peer: peer, keyspace: keyspace, isSending: isSending, meter: meter, timeout: timeout)
+    return try state.withLock { state throws(GRPCStatus) in
+      guard state.counts[peer, default: 0] < SessionLimits.sessionsOfPeer else {
         throw GRPCStatus(
           .resourceExhausted, "\(SessionLimits.sessionsOfPeer) sync sessions are open on this connection")
       }
-      if state.sessions.count >= SessionLimits.sessions {
-        let idle = state.sessions.lazy.map { (id: $0.key, idle: $0.value.timeout.idle) }
-        guard let candidate = Self.evictionCandidate(among: idle) else { return nil }
-        let reason = "the session was idle, and others wait: begin again"
-        state.sessions.removeValue(forKey: candidate)?.timeout.end(GRPCStatus(.unavailable, reason))
+      guard kind != .other || state.waitingOthers < Self.maximumWaitingOthers else {
+        throw Self.refusal(limit: state.queue.limit)
       }
       state.next += 1
-      state.sessions[state.next] = Session(
-        peer: peer, keyspace: keyspace, isSending: isSending, meter: meter, timeout: timeout)
-      return state.next
+      state.counts[peer, default: 0] += 1
+      if state.queue.add(state.next, kind == .pull ? .pull : .other) {
+        state.sessions[state.next] = session
+        return Ticket(number: state.next, hasStarted: nil)
+      }
+      let hasStarted = AsyncCondition(false)
+      state.waiting[state.next] = (session, kind, hasStarted)
+      if kind == .other { state.waitingOthers += 1 }
+      counters.queuedTransfers.add(1)
+      return Ticket(number: state.next, hasStarted: hasStarted)
     }
-    guard let number else {
-      throw GRPCStatus(.unavailable, "\(SessionLimits.sessions) sync sessions are open: try again later")
+  }
+
+  /// Waits for a session's slot, for as long as a client accepts silence.
+  /// - Throws: UNAVAILABLE after that time, or when the server drains.
+  func wait(for ticket: Ticket, on call: ServerStream) async throws {
+    guard try await !wait(for: ticket, on: call, atMost: Self.longestSilence) else { return }
+    throw Self.refusal(limit: state.withLock { $0.queue.limit })
+  }
+
+  /// Waits for a session's slot, and meanwhile ends sessions that hold theirs without using it.
+  /// - Parameter sign: shows the client every few seconds that its call is alive.
+  /// - Returns: whether the session may run.
+  /// - Throws: UNAVAILABLE when the server drains.
+  @discardableResult
+  func wait(
+    for ticket: Ticket, on call: ServerStream, atMost limit: Duration? = nil,
+    sign: @escaping @Sendable () async throws -> Void = {}
+  ) async throws -> Bool {
+    guard let hasStarted = ticket.hasStarted else { return true }
+    return try await withThrowingTaskGroup(of: Bool.self) { group in
+      defer { group.cancelAll() }
+      group.addTask { try await hasStarted.waitUnlessCancelled { $0 ? true : nil } }
+      group.addTask {
+        try await call.untilDraining()
+        throw ServerStream.shuttingDown
+      }
+      group.addTask {
+        let start = ContinuousClock.now
+        var lastSign = start
+        while limit.map({ .now < start + $0 }) ?? true {
+          try await Task.sleep(for: CrowdInterval.stretching(Self.checkInterval, for: self.waiting))
+          self.evictIdleSession()
+          guard .now >= lastSign + PatchStream.signInterval else { continue }
+          try await sign()
+          lastSign = .now
+        }
+        return false
+      }
+      return try await group.next() ?? false
     }
-    return number
+  }
+
+  private func evictIdleSession() {
+    let evicted: (number: UInt64, timeout: IdleTimeout?)? = state.withLock { state in
+      let idle = state.queue.blocking.map { (id: $0, idle: state.sessions[$0]?.timeout.idle ?? .zero) }
+      return Self.evictionCandidate(among: idle).map { ($0, state.sessions[$0]?.timeout) }
+    }
+    guard let evicted else { return }
+    evicted.timeout?.end(GRPCStatus(.unavailable, "the session was idle, and others wait: begin again"))
+    remove(evicted.number)
+  }
+
+  private static func refusal(limit: Int) -> GRPCStatus {
+    GRPCStatus(.unavailable, "\(limit) sync sessions are open: try again later, or raise --max-transfers")
   }
 
   /// Ends older streams of the same session: what they still bring is refused anyway.
@@ -80,9 +188,9 @@ public final class SyncRegistry: Sendable {
     }
   }
 
-  func remove(_ number: UInt64) { state.withLock { $0.sessions[number] = nil } }
+  func remove(_ number: UInt64) { state.withLock { $0.remove(number) }?.update { $0 = true } }
 
-  /// All sessions, in the order in which they were opened.
+  /// The running sessions, in the order in which they were opened.
   var statuses: [StatusResponse.SessionStatus] {
     let sessions = state.withLock { $0.sessions }
     return sessions.sorted { $0.key < $1.key }.map { number, session in

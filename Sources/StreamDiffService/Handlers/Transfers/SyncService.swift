@@ -25,7 +25,7 @@ struct SyncService: Sendable {
   @Sendable private func sync(_ stream: ServerStream) async throws {
     var currentRead: ReadCall?
     do {
-      let heartbeat = StreamHeartbeat.begin(on: stream)
+      let heartbeat = StreamHeartbeat.begin(on: stream) { registry.waiting }
       defer { heartbeat.cancel() }
       let opening = try await stream.endingWithServer { try await Self.hello(stream) }
       let snapshot = try await snapshots.read(stream.metadata, by: stream.peer, on: replica)
@@ -42,11 +42,14 @@ struct SyncService: Sendable {
       if opening.awaitsTurn { return try await awaitTurn(opening) }
       let meter = SyncMeter()
       let timeout = IdleTimeout()
-      let number = try registry.add(
-        peer: stream.peer, keyspace: opening.governingKeyspace, isSending: opening.role == .receiver,
+      let ticket = try registry.add(
+        read == nil ? .other : opening.role == .receiver ? .pull : .comparison, peer: stream.peer,
+        keyspace: opening.governingKeyspace, isSending: opening.role == .receiver,
         meter: meter,
         timeout: timeout)
+      let number = ticket.number
       defer { registry.remove(number) }
+      let queued = try await waitForSlot(ticket, for: opening, on: stream, readsSnapshot: snapshot != nil)
       let totals = opening.role == .receiver ? counters.sent : counters.received
       totals.begin(meter)
       defer { totals.end(meter) }
@@ -68,7 +71,8 @@ struct SyncService: Sendable {
           if let read, opening.role == .receiver || replica.redirect != nil || isVersioned {
             let view = try await reads.refreshedView(for: read)
             return try await serve(
-              snapshot: view, at: read.version, opening, transport, meter, tuning, peer: stream.peer)
+              snapshot: view, at: read.version, opening, transport, meter, tuning, peer: stream.peer,
+              queued: queued)
           }
           switch opening.role {
           case .sender:
@@ -79,6 +83,8 @@ struct SyncService: Sendable {
           }
         }
       }
+      // The slot also bounds what pulls leave in the send queues.
+      if opening.role == .receiver { try await stream.waitWhileSendSpaceIsScarce() }
     } catch {
       if let currentRead { throw RPCError(mapping: reads.failure(error, of: currentRead)) }
       if error is StorageError { replica.noteDamage(error) }
@@ -177,7 +183,7 @@ struct SyncService: Sendable {
   private func serve(
     snapshot view: StateView, at version: VersionRead? = nil, isFixed: Bool = false, _ hello: Hello,
     _ transport: ServerSyncTransport, _ meter: SyncMeter,
-    _ tuning: SessionTuning, peer: String
+    _ tuning: SessionTuning, peer: String, queued: QueuedPull? = nil
   ) async throws {
     let served = try await ServedView(withTree: view, of: hello.keyspace, at: version, pool: pool)
     let view = served.view
@@ -189,7 +195,8 @@ struct SyncService: Sendable {
     transport.servedVersion = served.version
     if hello.isPartial { transport.versionRoot = served.root }
     if hello.role == .receiver {
-      return try await send(hello, transport, meter, tuning, traces?.begin(peer: peer), from: view)
+      return try await send(
+        hello, transport, meter, tuning, traces?.begin(peer: peer), from: view, queued: queued)
     }
     guard hello.isCompareOnly else { throw SnapshotRead.writeRefusal }
     let content = try ReplicaContent(view, keyspace: hello.keyspace)
@@ -202,7 +209,7 @@ struct SyncService: Sendable {
   /// - Parameter snapshot: `nil` for a repair, which reads the stored entries at its mark.
   private func send(
     _ hello: Hello, _ transport: ServerSyncTransport, _ meter: SyncMeter, _ tuning: SessionTuning,
-    _ trace: TraceFile?, from snapshot: StateView? = nil
+    _ trace: TraceFile?, from snapshot: StateView? = nil, queued: QueuedPull? = nil
   ) async throws {
     let view = try snapshot ?? replica.marked(hello.mark).view
     let pool = hello.mark > .zero ? background : pool
@@ -220,6 +227,7 @@ struct SyncService: Sendable {
     options.trace = trace?.trace
     (options.governor, options.refusals) = (governor, self.tuning.refusals)
     var transport = transport
+    if let queued { try await greetAndWait(queued, hello, source, &transport, options) }
     let part: any SyncSource = try await contentWithoutExcluded(hello, of: source) ?? source
     if try await answerPullRequest(in: hello, from: source, part: part, &transport, &options) {
       return counters.pull.add(1)

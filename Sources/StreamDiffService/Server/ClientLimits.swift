@@ -1,0 +1,65 @@
+import Glibc
+import Logging
+import StreamDiffCore
+import StreamDiffTransport
+
+/// The configured limits on connections and transfers, lowered to what the process's open files and memory allow.
+struct ClientLimits {
+  /// A follower has a watch, a report and up to two requests open.
+  private static let callsPerConnection = 4
+
+  let rpc: RPCLimits
+  let transfers: Int
+  let queuedReads: Int
+
+  /// Logs each limit that it lowers.
+  /// - Parameter reserved: descriptors for another listener.
+  /// - Throws: `.refused` for a limit below 1, or if too few descriptors would remain.
+  init(_ configuration: ServerConfiguration, reserving reserved: Int, logger: Logger) throws(ClientFailure) {
+    guard configuration.limits.connections > 0, configuration.transfers > 0 else {
+      throw ClientFailure(.refused, "the limits on connections and transfers must be at least 1")
+    }
+    var rpc = try configuration.limits.fittingDescriptorLimit(reserving: reserved)
+    let bytes = Self.memory()
+    let budget = MemoryBudget(bytes: bytes)
+    let memory = "\(bytes >> 20) MiB of memory"
+    if budget.connections < rpc.connections {
+      rpc.connections = budget.connections
+      logger.notice("\(memory) allow \(rpc.connections) connections; add memory for more")
+    } else if rpc.connections < configuration.limits.connections {
+      logger.notice(
+        "the limit of open files allows \(rpc.connections) connections; raise `ulimit -n` for more")
+    }
+    if budget.transfers < configuration.transfers {
+      logger.notice("\(memory) allow \(budget.transfers) transfers at once; add memory for more")
+    }
+    rpc.serverCalls = max(rpc.serverCalls, Self.callsPerConnection * rpc.connections)
+    self.rpc = rpc
+    transfers = min(configuration.transfers, budget.transfers)
+    queuedReads = max(configuration.queuedReads, 2 * rpc.connections)
+  }
+
+  /// The machine's memory, or the lowest limit of the process's control group and its ancestors.
+  private static func memory() -> Int {
+    var files = ["/sys/fs/cgroup/memory.max", "/sys/fs/cgroup/memory/memory.limit_in_bytes"]
+    var group = "/sys/fs/cgroup"
+    for name in lines(of: "/proc/self/cgroup").first(where: { $0.hasPrefix("0::") })?.split(separator: "/")
+      .dropFirst() ?? []
+    {
+      group += "/\(name)"
+      files.append("\(group)/memory.max")
+    }
+    let physical = sysconf(Int32(_SC_PHYS_PAGES)) * sysconf(Int32(_SC_PAGESIZE))
+    return files.flatMap(lines).compactMap { Int($0) }.reduce(physical, min)
+  }
+
+  /// - Returns: nothing if the file cannot be read.
+  private static func lines(of path: String) -> [Substring] {
+    let descriptor = open(path, O_RDONLY | O_CLOEXEC)
+    guard descriptor >= 0 else { return [] }
+    defer { close(descriptor) }
+    var buffer = [UInt8](repeating: 0, count: 4096)
+    let count = buffer.withUnsafeMutableBytes { read(descriptor, $0.baseAddress, $0.count) }
+    return String(decoding: buffer.prefix(max(0, count)), as: UTF8.self).split(separator: "\n")
+  }
+}
