@@ -19,6 +19,11 @@ final class FollowedHistory: Sendable {
     return request
   }
 
+  /// The latest index that the pull has seen, and its history.
+  var position: (history: HistoryID, index: LogIndex)? {
+    seen.withLock { seen in seen.group.map { (HistoryID(group: $0, epoch: seen.epoch), seen.minimumIndex) } }
+  }
+
   func note(_ update: WatchUpdate) { seen.withLock { $0.advance(past: update) } }
 
   /// Every session of a round calls this first. The watch alone may notice too late, since it reconnects separately.

@@ -280,6 +280,14 @@ extension VersionChangeResponse {
 struct VersionPin: Sendable {
   let keyspace: KeyspaceName
   let version: VersionLog.Version
+  /// `nil` unless a follower reads the version.
+  var followed: Followed?
+
+  /// What a follower knows already. Each question that it saves is one that a whole fleet would ask at once.
+  struct Followed: Sendable {
+    let kind: KeyspaceKind
+    let history: FollowedHistory
+  }
 
   var fields: [HeaderField] {
     [HeaderField(VersionMetadata.name, version.name), HeaderField(VersionMetadata.root, "\(version.root)")]
@@ -307,8 +315,10 @@ extension StreamDiffClient {
   }
 
   /// A client that reads one version over this client's connection. The caller closes it.
-  func reader(of version: VersionLog.Version, in keyspace: KeyspaceName) -> StreamDiffClient {
-    let pin = VersionPin(keyspace: keyspace, version: version)
+  func reader(of version: VersionLog.Version, in keyspace: KeyspaceName, followed: VersionPin.Followed? = nil)
+    -> StreamDiffClient
+  {
+    let pin = VersionPin(keyspace: keyspace, version: version, followed: followed)
     return StreamDiffClient(
       over: FailoverConnection(reading: pin, on: reads.connection), readsLocally: readsLocally)
   }

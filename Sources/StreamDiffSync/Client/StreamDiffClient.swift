@@ -263,6 +263,7 @@ public final class StreamDiffClient: Sendable {
   /// Asks a member that is up to date. Its response also decides which member serves the following reads.
   /// - Throws: `.failed` where there is no such keyspace.
   public func kind(of keyspace: KeyspaceName) async throws(ClientFailure) -> KeyspaceKind {
+    if let pin = connection.version, pin.keyspace == keyspace, let kind = pin.followed?.kind { return kind }
     if let snapshot = connection.snapshot {
       if let kind = try await get([0], in: keyspace).kind { return kind }
       throw ClientFailure(.failed, "there is no keyspace \(keyspace) in snapshot \(snapshot.index.rawValue)")

@@ -44,8 +44,9 @@ extension StreamDiffClient {
     try await watch(request, warn: warn, visit)
   }
 
+  /// - Parameter spread: the watch reconnects at a random moment within this time after it has lost its server.
   nonisolated(nonsending) func watch(
-    _ start: WatchRequest, warn: (String) -> Void = { _ in },
+    _ start: WatchRequest, spread: Duration = .zero, warn: (String) -> Void = { _ in },
     _ visit: nonisolated(nonsending) (WatchUpdate) async throws -> Void
   ) async throws(ClientFailure) {
     var request = start
@@ -54,12 +55,14 @@ extension StreamDiffClient {
     var backoff = Backoff.resume
     while true {
       var isVisiting = false
+      var delay = Duration.zero
       do {
         let (stream, first) = try await openWatch(request)
         defer { stream.cancel() }
         hasBegun = true
         outages.connected(warn)
         backoff.reset()
+        delay = spread * Double.random(in: 0..<1)
         var update = first
         while true {
           isVisiting = true
@@ -76,7 +79,7 @@ extension StreamDiffClient {
         }
         outages.lost(ClientFailure(error), warn)
       }
-      do { try await backoff.wait() } catch { throw ClientFailure(error) }
+      do { try await Task.sleep(for: max(delay, backoff.next())) } catch { throw ClientFailure(error) }
     }
   }
 

@@ -291,7 +291,7 @@ struct AtomicPull {
     try await client.root(of: keyspace, without: try options.exclusions(), options.handshake)
   }
 
-  /// The root of an entire stored keyspace, if the current tree is named after it or has a patch. The keyspace then had no
+  /// The known root of an entire keyspace, if the current tree is named after it or has a patch. The keyspace then had no
   /// excluded path at that time, and `root(_:)` would fetch all indexes only to find that it probably still has none.
   private func rootAfterCurrentTree(_ client: any PullClient) async -> Digest? {
     guard options.paths.isEmpty, let root = client.knownRoot,

@@ -40,10 +40,13 @@ final class FollowedTag: Sendable {
 
   /// Runs one round with a client that reads the tagged version.
   /// - Throws: `NothingToPull`, or the error of `round`.
-  func pull(_ options: PullOptions, _ round: (StreamDiffClient, PullOptions) async throws -> PullResult)
+  func pull(
+    _ options: PullOptions, in history: FollowedHistory,
+    _ round: (StreamDiffClient, PullOptions) async throws -> PullResult
+  )
     async throws -> PullResult
   {
-    guard let version = try await resolve() else { throw NothingToPull() }
+    guard let (version, kind) = try await resolve() else { throw NothingToPull() }
     let target: TagTarget = .version(version.number, root: version.root)
     var options = options
     options.waitForNewer = { [known] in
@@ -55,7 +58,10 @@ final class FollowedTag: Sendable {
         .caused(by: .switchHeld)
     }
     do {
-      return try await client.reader(of: version, in: keyspace).closing { try await round($0, options) }
+      let followed = VersionPin.Followed(kind: kind, history: history)
+      return try await client.reader(of: version, in: keyspace, followed: followed).closing {
+        try await round($0, options)
+      }
     } catch {
       try Task.checkCancellation()
       // The version may have been forgotten, which the watch is about to report.
@@ -74,7 +80,7 @@ final class FollowedTag: Sendable {
   }
 
   /// - Returns: `nil` if the tag is missing.
-  private func resolve() async throws -> VersionLog.Version? {
+  private func resolve() async throws -> (version: VersionLog.Version, kind: KeyspaceKind)? {
     let versions: KeyspaceVersions = client.versions(of: keyspace)
     var log: VersionLog
     do { log = try await versions.log(of: name.description) } catch {
@@ -90,7 +96,7 @@ final class FollowedTag: Sendable {
     known.update { $0.observe(version.map { .version($0.number, root: $0.root) } ?? .missing, at: log.index) }
     if version == nil { warnOfAbsence("keyspace \(keyspace) has no tag \(name)") }
     if version != nil { hasWarned.withLock { $0 = false } }
-    return version
+    return version.map { ($0, log.kind) }
   }
 
   private func warnOfAbsence(_ reason: String) {

@@ -7,6 +7,11 @@ import StreamDiffWire
 ///     keyspace history index version root
 extension StreamDiffClient {
   func publisher(of keyspace: KeyspaceName, version: UInt64) async throws -> String? {
+    // The round's session has checked the history, and then the version's root.
+    if let pin = connection.version, pin.version.number == version, let seen = pin.followed?.history.position
+    {
+      return "\(keyspace) \(seen.history) \(seen.index.rawValue) \(version) \(pin.version.root)"
+    }
     let update: WatchUpdate = try await firstUpdate(
       of: WatchRequest(keyspace: keyspace.description, keysOnly: true))
     guard let history = update.history,

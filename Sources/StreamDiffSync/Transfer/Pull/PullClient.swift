@@ -112,7 +112,13 @@ extension StreamDiffClient: PullClient {
     try await withDeadlines(of: keyspace, handshake) { try await body($0, $1, $2) }
   }
 
-  var knownRoot: Digest? { nil }
+  /// Only a session refuses a version with an unfinished push, so such a root counts as unknown.
+  var knownRoot: Digest? {
+    guard let pin = connection.version, pin.followed != nil, !pin.version.hasUnfinishedPush else {
+      return nil
+    }
+    return pin.version.root
+  }
   var patchedRoots: [Digest] { [] }
 
   func compare(_ content: ComparedContent, options: SyncOptions) async throws -> SyncReport {

@@ -28,6 +28,8 @@ package struct PullFollower: Sendable {
   /// A round waits for this long a pause in the changes, so that it copies them together.
   private static let quietTime = Duration.milliseconds(50)
   private static let longestDelay = Duration.milliseconds(500)
+  /// Keeps all followers of a failed member from connecting to the next one at the same moment.
+  private static let reconnectSpread = Duration.seconds(1)
 
   /// An error ends the follower.
   package var beforeRound: @Sendable () async throws -> Void = {}
@@ -109,7 +111,7 @@ package struct PullFollower: Sendable {
             await deadlines?.refresh()
             await destination.roundBegins()
             guard let tag else { return try await round(client, $0) }
-            return try await tag.pull($0, round)
+            return try await tag.pull($0, in: history, round)
           }
         }
         try await group.next()
@@ -128,7 +130,7 @@ package struct PullFollower: Sendable {
       do {
         var request = history.request
         request.tag = tag?.name
-        try await client.watch(request, warn: warn) { update in
+        try await client.watch(request, spread: Self.reconnectSpread, warn: warn) { update in
           history.note(update)
           if let tag {
             if try await tag.needsRound(after: update) { changes.update { $0 += 1 } }
