@@ -13,6 +13,7 @@ from typing import NamedTuple
 
 sys.path += map(str, Path(__file__).resolve().parents[1].glob("lib/*/"))
 import mixed_atomic
+import mixed_channels
 import mixed_deadlines
 import mixed_features
 import mixed_files
@@ -268,6 +269,12 @@ CHECKS = [
         ("restored numbers: an old member", mixed_repositories.check_old_member, (OLD, NEW)),
         ("patches between old and new members", mixed_member_patches.check_both_directions, (OLD, NEW)),
         ("push --base with old members", mixed_member_patches.check_push_base, (OLD, NEW)),
+    ),
+    *for_releases(
+        V0_3,
+        V0_3,
+        ("channels: old client", mixed_channels.check_old_client, (OLD,)),
+        ("channels: a mixed group refuses", mixed_channels.check_mixed_group, (OLD, NEW)),
     ),
 ]
 

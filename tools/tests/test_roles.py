@@ -174,6 +174,8 @@ def test_a_sync_is_authorized_by_its_hello(secured, authority):
         (sender + field(3, b"docs@deadlines"), WRITERS),
         (sender + field(3, b"photos@deadlines"), WRITERS | {"scoped"}),
         (sender + repairs, set()),
+        (sender + field(22, field(3, b"stable")), WRITERS),
+        (sender + field(22, field(3, b"stable") + field(7, 1)), OPERATORS),
     ]:
         call = (leader, "/streamdiff.v1.StreamDiff/Sync", b"", field(6, field(2, 1) + hello))
         assert admitted(authority, *call, metadata=[("streamdiff-heartbeat", "yes")]) == allowed, hello

@@ -34,7 +34,7 @@ extension RepositoryHead {
 
   /// The tags after a request, in ascending order.
   /// - Parameter number: a listed version, or the next one.
-  func tags(after request: Tagging, naming number: UInt64) throws(RepositoryError) -> [Tag] {
+  package func tags(after request: Tagging, naming number: UInt64) throws(RepositoryError) -> [Tag] {
     let name: VersionTag = request.name
     let current: UInt64? = tag(named: name)?.version
     guard request.condition.refusal(of: name, naming: current.map { VersionNumber($0) }) == nil else {

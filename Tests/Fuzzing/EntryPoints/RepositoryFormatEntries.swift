@@ -3,7 +3,9 @@ import StreamDiffRepository
 
 extension EntryPoints {
   static let repositoryFormat = [
-    EntryPoint("repository-head", seeds: { [RepositorySamples.head.encoded] }) { input, seen in
+    EntryPoint(
+      "repository-head", seeds: { [RepositorySamples.head.encoded, RepositorySamples.tagged.encoded] }
+    ) { input, seen in
       let head = try RepositoryHead(decoding: input, id: RepositorySamples.id)
       try require(head.encoded == input, "a head has two encodings")
       seen.note(count: head.versions.count)
@@ -96,6 +98,13 @@ private enum RepositorySamples {
     }
     return head.keeping(
       Array(head.versions.dropFirst()), retired: [.init(version: head.versions[0], since: 5)], token: 9)
+  }()
+
+  static let tagged: RepositoryHead = {
+    guard let name = VersionTag("stable"), let request = try? RepositoryHead.Tagging(name, moves: true),
+      let next = try? head.adding(object, time: 6, tags: head.tags(after: request, naming: 3), token: 2)
+    else { preconditionFailure("an invalid sample") }
+    return next
   }()
 
   static let manifest = RepositoryManifest(

@@ -12,6 +12,10 @@ extension EntryPoints {
       seen.note(count: state.layers(from: .first).count)
       try require(state.encode() == input, "a state changes when it is encoded")
     }
+    if let moves = [TagMove](decoding: input) {
+      seen.note(count: moves.count)
+      try require(moves.encode() == input, "the moves of a tag change when they are encoded")
+    }
     if let record = UndoRecord(decoding: input) {
       seen.note(count: record.valueBytes ?? 0)
       try require(record.encode() == input, "an undo record changes when it is encoded")
@@ -53,7 +57,7 @@ extension EntryPoints {
 }
 
 private enum VersionSamples {
-  /// Two pushes, a revert, a discarded draft, and the forgetting of a version between two others.
+  /// Two pushes, a revert, two moves of a tag, a discarded draft, and the forgetting of a version between two others.
   static var commands: [Command] {
     guard let tag = VersionTag("stable") else { preconditionFailure("an invalid tag") }
     var commands: [Command] = []
@@ -86,6 +90,8 @@ private enum VersionSamples {
     add(.publish(write(1)), .tag(.number(.first), tag, moves: false))
     add(.publish(write(2)), .revert(to: .tag(tag), .any, note(3)))
     add(.step(.revert), .finish(job: LogIndex(UInt64(commands.count)), position(1)))
+    add(.move(TagChange(tag, to: .number(VersionNumber(2)), if: .version(.first), note: note(5))))
+    add(.move(TagChange(tag, to: nil, note: note(6))))
     _ = write(4)
     add(.discard(interrupts: true), .step(.discard), .keep(1), .step(.forget), .untag(tag), .step(.forget))
     return commands
