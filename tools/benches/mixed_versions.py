@@ -22,6 +22,7 @@ import mixed_migrations
 import mixed_mirrors
 import mixed_parts
 import mixed_patches
+import mixed_reports
 import mixed_repositories
 import snapshots
 from altered_state import Alteration
@@ -276,6 +277,7 @@ CHECKS = [
         ("channels: old client", mixed_channels.check_old_client, (OLD,)),
         ("channels: a mixed group refuses", mixed_channels.check_mixed_group, (OLD, NEW)),
     ),
+    *for_releases(V0_3, V0_3, ("reports of pulls: an old member", mixed_reports.check_old_member, (OLD, NEW))),
 ]
 
 

@@ -10,6 +10,7 @@ import subprocess
 import pytest
 from playwright.sync_api import expect, sync_playwright
 
+from file_trees import write_tree
 from monitoring import HTTP_FLAGS, http_address, page_status
 from replica_group import Group
 from streamdiff_tools import BINARY, Server, keyspace, run
@@ -112,6 +113,24 @@ def test_text_from_a_client_stays_text(browser, tmp_path):
             assert page.locator("img, i").count() == 0
             assert problems == []
         requests.put(None)
+
+
+def test_the_rollout_panel_shows_a_name_with_html_as_text(browser, tmp_path):
+    with Server(tmp_path / "data", *HTTP_FLAGS) as server, opened(browser, server) as (page, problems):
+        run("push", write_tree(tmp_path / "source", {"page": b"1"}), "--atomic", "--tag", "stable", server=server)
+        run("pull", tmp_path / "good", "--atomic", "--at", "stable", server=server)
+        pull = ("pull", tmp_path / "<i>", "--atomic", "--at", "stable", "--name", MARKUP)
+        run(*pull, "--check", "false", server=server, codes=(1,))
+        panel = page.locator("#rollout-default")
+        expect(panel.locator("h2")).to_have_text("Rollout of default2 machines")
+        expect(panel.locator(".badge")).to_have_text(["1 current", "1 failed", "failed"])
+        expect(panel.locator("td b")).to_have_text(MARKUP)
+        expect(panel.locator("td[data-label=Failure]")).to_contain_text("<i>/current stays as it is")
+        assert page.locator("img, i").count() == 0
+        assert_fits_a_phone(page)
+        run(*pull, server=server)
+        expect(panel.locator(".badge")).to_have_text(["2 current"])
+        assert problems == []
 
 
 def test_alarms_and_tables_of_features_stay_text(browser, tmp_path):

@@ -64,6 +64,26 @@ enum MessageSamples {
     ]
   }()
 
+  static let rollout: [any WireMessage] = {
+    var report: MachineReport = MachineReport(name: "web-1")
+    report.destination = "/srv"
+    report.channel = "stable"
+    report.running = MachineReport.Content(version: 1, root: digest)
+    report.failure = MachineReport.Failure(.exec, at: report.running, message: "exit 1")
+    var page: CollectResponse = CollectResponse()
+    page.reports = [HeldReport(report, from: ReporterIdentity(name: "fleet", key: digest), age: .seconds(3))]
+    var query: RolloutQuery = RolloutQuery()
+    query.channel = "stable"
+    query.awaited = report.running
+    var status: RolloutStatus = RolloutStatus(page.reports, versions: [], query)
+    status.members = [RolloutStatus.Member(node: 1, address: "h:1")]
+    return [
+      ReportRequest(keyspace: "k", report), ReportResponse(isNameShared: true), CollectRequest(keyspace: "k"),
+      page, RolloutRequest(keyspace: "k", query), RolloutResponse(summaryOf: status),
+      RolloutResponse(status.machines),
+    ]
+  }()
+
   static let group: [any WireMessage] = {
     var status = StatusResponse()
     (status.nodeID, status.leader, status.role) = (NodeID(1), NodeID(2), "follower")

@@ -7,7 +7,7 @@ extension EntryPoints {
   static let wire = [
     messages("sync-messages", MessageSamples.sync), messages("keyvalue-messages", MessageSamples.keyValue),
     messages("group-messages", MessageSamples.group), messages("tuning-messages", MessageSamples.tuning),
-    messages("file-messages", MessageSamples.files),
+    messages("file-messages", MessageSamples.files), messages("rollout-messages", MessageSamples.rollout),
     messages("reflection-messages", MessageSamples.reflection),
     messages("peer-messages", MessageSamples.peers), messages("copy-messages", MessageSamples.copies),
     messages("snapshot-messages", snapshotMessages),

@@ -13,8 +13,8 @@ FOLDERS = {
     "Sources/StreamDiffRepository": ["Storage", "Format", "Catalog", "Reading", "Maintenance", "Writing"],
     "Sources/StreamDiffService": [
         "Replica", "Peers", "Repair", "Snapshots", "Foreign", "Trace", "Mirror", "Migration", "Status", "Handlers/Common",
-        "Handlers/Keys", "Handlers/Files", "Handlers/History", "Handlers/Transfers", "Handlers/Administration", "Handlers",
-        "HTTP", "Server",
+        "Handlers/Keys", "Handlers/Files", "Handlers/History", "Handlers/Transfers", "Handlers/Administration",
+        "Handlers/Rollout", "Handlers", "HTTP", "Server",
     ],
 }
 ARCHITECTURE = "Sources/StreamDiffCore/Core.docc/Architecture.md"
