@@ -80,7 +80,7 @@ final class ModelGroup: BackupSource {
       manifest: SnapshotManifest(index: LogIndex(index), kind: .export, created: 0, keyspaces: keyspaces),
       origin: ExportOrigin(group: GroupID(high: 1, low: 1), term: Term(1), epochs: EpochHistory([:])),
       keptVersions: [:], isComplete: true)
-    return try await body(view) { [servesWrongContent] sink, options in
+    return try await body(view) { [servesWrongContent] sink, options, _ in
       var options = options
       options.deletions = .allowed
       options.order = .byKey

@@ -24,6 +24,7 @@ import mixed_parts
 import mixed_patches
 import mixed_reports
 import mixed_repositories
+import mixed_tagged_backups
 import snapshots
 from altered_state import Alteration
 from load import Load
@@ -266,6 +267,8 @@ CHECKS = [
         ("features of 0.3.0: a mixed group", mixed_features.check_group, (OLD, NEW)),
         ("locks and expiry in a mixed group", mixed_deadlines.check_locks, (OLD,)),
         ("a repacked repository with version numbers", mixed_repositories.check_repacked, (OLD, NEW)),
+        ("tagged versions in backups: old client", mixed_tagged_backups.check_old_client, (OLD,)),
+        ("tagged versions in backups: old server", mixed_tagged_backups.check_old_server, (OLD,)),
         ("restored numbers: downgrade", mixed_repositories.check_downgrade, (OLD, NEW)),
         ("restored numbers: an old member", mixed_repositories.check_old_member, (OLD, NEW)),
         ("patches between old and new members", mixed_member_patches.check_both_directions, (OLD, NEW)),

@@ -16,16 +16,16 @@ def publish(server, work, name, *flags):
 
 
 def restore(how, server, work):
-    """Returns the restored data directory, and what the backup has warned of."""
+    """Returns the restored data directory, and what the restore has warned of."""
     work.mkdir()
     if how == "export":
-        warnings = run("snapshot", "export", work / "backup", server=server).stderr
-        run("snapshot", "restore", work / "backup", "--data-dir", work / "data")
+        run("snapshot", "export", work / "backup", server=server)
+        warnings = run("snapshot", "restore", work / "backup", "--data-dir", work / "data").stderr
     else:
         run("repo", "init", work / "backup")
-        warnings = run("repo", "backup", work / "backup", "--all", server=server).stderr
+        run("repo", "backup", work / "backup", "--all", server=server)
         assert not run_json("repo", "backup", work / "backup", "--all", server=server)["new_version"]
-        run("repo", "restore", work / "backup", "--data-dir", work / "data")
+        warnings = run("repo", "restore", work / "backup", "--data-dir", work / "data").stderr
     return work / "data", warnings
 
 
@@ -39,7 +39,7 @@ def test_numbers_continue_after_two_restores(server, tmp_path, ways):
     # The second backup is of a keyspace that is not versioned again yet.
     with Server(data) as restored:
         data, warnings = restore(ways[1], restored, tmp_path / "second")
-        assert "tagged" not in warnings
+        assert "stable" not in warnings
     with Server(data) as restored:
         number = publish(restored, tmp_path, "d")
         assert number > 60_000 + lost

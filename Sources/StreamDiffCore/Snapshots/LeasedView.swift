@@ -1,6 +1,9 @@
 /// The state of a replica at one index, which it keeps readable for the holder of a lease. Unlike a snapshot, a view needs
 /// no log entry and no flush, and ends with its lease.
 package struct LeasedView: Hashable, Sendable {
+  /// The most bytes of `histories` that a server sends, so that the view fits in one message.
+  package static let historyBytes = 2 << 20
+
   package var lease: String
   /// Lists only the keyspaces that the holder may read.
   package var manifest: SnapshotManifest
@@ -9,8 +12,10 @@ package struct LeasedView: Hashable, Sendable {
   package var keptVersions: [KeyspaceName: Int]
   /// For each keyspace that is versioned, or was so before a restore. Release 0.3.0 reports none.
   package var lastVersions: [KeyspaceName: LastVersion] = [:]
-  /// For each keyspace with tags on older versions, `VersionLog.omittedTags`.
-  package var omittedTags: [KeyspaceName: String] = [:]
+  /// The versions that a pull from the view can name, for each versioned keyspace. Release 0.3.0 reports none.
+  package var histories: [KeyspaceName: TaggedHistory] = [:]
+  /// The tags of the versioned keyspaces that `histories` lacks. The client asks for them apart from the view.
+  package var omittedTags: [KeyspaceName: TagList] = [:]
   /// Whether the holder may read every keyspace, including those that do not exist yet.
   package var isComplete: Bool
 

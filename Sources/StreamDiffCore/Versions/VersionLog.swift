@@ -88,21 +88,6 @@ public struct VersionLog: Hashable, Sendable {
   /// The version that reads show by default.
   public var head: Version? { versions.first }
 
-  /// The first few tags of the older versions, such as "stable (v3)"; `nil` if there are none.
-  package var omittedTags: String? {
-    let tags: [String] = versions.dropFirst().flatMap { version in
-      version.tags.map { "\($0) (\(version.name))" }
-    }
-    guard !tags.isEmpty else { return nil }
-    return tags.prefix(5).joined(separator: ", ") + (tags.count > 5 ? " and \(tags.count - 5) more" : "")
-  }
-
-  /// The warning of a backup about `omittedTags`.
-  package static func warning(ofOmitted tags: String, in keyspace: KeyspaceName) -> String {
-    "this backup holds only the newest version of keyspace \(keyspace), and omits the tagged \(printable(tags.utf8)): "
-      + "to keep one, copy it with `pull --at`"
-  }
-
   /// The size of all replaced entries that the server keeps.
   public var retainedBytes: Int { versions.reduce(draft?.retainedBytes ?? 0) { $0 &+ $1.retainedBytes } }
 }

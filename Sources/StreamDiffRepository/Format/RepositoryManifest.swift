@@ -48,6 +48,8 @@ package struct RepositoryManifest: Hashable, Sendable {
     package var keptVersions: Int?
     /// `nil` if the keyspace has never been versioned, or release 0.3.0 took part in the backup.
     package var lastVersion: LastVersion?
+    /// `nil` unless the keyspace was versioned, and neither the backup's client nor its server was release 0.3.0.
+    package var history: StoredHistory?
     package var hasUnfinishedPush: Bool
     /// The base first. The last layer that has a key decides it.
     package var layers: [Layer]
@@ -89,6 +91,7 @@ package struct RepositoryManifest: Hashable, Sendable {
   /// The objects that the manifest names itself. The tables among them name the others.
   var references: [ObjectReference] {
     storedKeyspaces.flatMap { $0.layers.flatMap(\.table) + $0.patches.flatMap(\.parts) }
+      + storedKeyspaces.flatMap { $0.history?.objects ?? [] }
   }
 }
 
@@ -105,7 +108,7 @@ extension RepositoryManifest {
     writer.number(time)
     writer.counted(message.utf8)
     origin.write(to: &writer)
-    writer.list(storedKeyspaces) { $0.write(to: &$1) }
+    writer.list(storedKeyspaces) { $0.write(to: &$1, in: origin) }
     return writer.bytes
   }
 
@@ -123,6 +126,10 @@ extension RepositoryManifest {
     storedKeyspaces = try reader.list(
       "number of keyspaces", atMost: RepositoryLimits.keyspaces, Keyspace.read)
     try reader.end()
+    for (position, keyspace) in storedKeyspaces.enumerated() {
+      storedKeyspaces[position].history = StoredHistory(
+        taking: &storedKeyspaces[position].patches, at: keyspace.position.root, in: origin)
+    }
     guard zip(storedKeyspaces, storedKeyspaces.dropFirst()).allSatisfy({ $0.name < $1.name }) else {
       throw reader.malformed("its keyspaces are not in order")
     }
@@ -170,7 +177,7 @@ extension RepositoryManifest.Origin {
 ///     layer: table | puts | deletions | plain bytes | stored bytes
 ///     patch: from | to | parts
 extension RepositoryManifest.Keyspace {
-  fileprivate func write(to writer: inout FieldWriter) {
+  fileprivate func write(to writer: inout FieldWriter, in origin: RepositoryManifest.Origin) {
     writer.counted(name.description.utf8)
     writer.number(Int(kind.rawValue))
     writer.digest(position.root)
@@ -183,7 +190,8 @@ extension RepositoryManifest.Keyspace {
         writer.number(number)
       }
     }
-    writer.list([lastVersion?.asPatch].compactMap(\.self) + patches) { patch, writer in
+    let versions: [RepositoryManifest.Patch] = history?.asPatches(at: position.root, in: origin) ?? []
+    writer.list([lastVersion?.asPatch].compactMap(\.self) + versions + patches) { patch, writer in
       writer.digest(patch.from)
       writer.digest(patch.to)
       writer.list(patch.parts) { $0.write(to: &$1) }

@@ -60,7 +60,7 @@ package struct HeadRebuild: Sendable {
     let check = try await RepositoryCheck.run(on: catalog, isQuick: true)
     // The next prune would delete a version that is left out.
     if let denial = check.unavailable.first(where: { !$0.isInPatch })?.denial { throw denial }
-    let damages = check.damages.filter { !$0.isInPatch }
+    let damages = check.damages.filter { !$0.isInPatch && !$0.isInTaggedVersions }
     var complete: [RepositoryHead.Version] = []
     for version in draft.versions {
       if let damage = damages.first(where: { $0.versions.contains(version.number) }) {

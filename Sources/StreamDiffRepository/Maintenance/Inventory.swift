@@ -17,6 +17,7 @@ struct Inventory {
   private enum Part: Hashable {
     case layer(RepositoryManifest.Layer)
     case patch([ObjectReference])
+    case history(ObjectReference)
   }
 
   /// Manifests that are in memory at a time.
@@ -80,6 +81,7 @@ struct Inventory {
       guard numbers.first(in: range) != nil else { continue }
       switch part {
       case .patch(let parts): if withPatches { objects += parts }
+      case .history(let object): objects.append(object)
       case .layer(let layer):
         if let known = layers[layer] { objects += known } else { unread.append((layer, range)) }
       }
@@ -114,7 +116,8 @@ struct Inventory {
           withDeadlines: manifest.storedKeyspaces.compactMap(\.name.deadlinesOwner))
         contents[version.number] = last
         for keyspace in manifest.storedKeyspaces {
-          for part in keyspace.layers.map(Part.layer) + keyspace.patches.map({ .patch($0.parts) }) {
+          let history: [Part] = keyspace.history?.objects.map(Part.history) ?? []
+          for part in keyspace.layers.map(Part.layer) + keyspace.patches.map({ .patch($0.parts) }) + history {
             let range = users[part] ?? version.number...version.number
             users[part] = min(range.lowerBound, version.number)...max(range.upperBound, version.number)
           }

@@ -11,7 +11,7 @@ struct LostObjects: Sendable {
   /// Empty if only the manifest is lost.
   let keyspaces: Set<KeyspaceName>
 
-  /// Looks at the manifest of the latest version, and at the layers of these keyspaces of it.
+  /// Looks at the manifest of the latest version, and at the layers and tagged versions of these keyspaces of it.
   /// - Returns: `nil` if nothing is lost.
   /// - Throws: `.conflict` if the head has changed, since a prune may then have deleted the objects.
   static func find(in keyspaces: [RepositoryManifest.Keyspace], of catalog: Catalog) async throws -> Self? {
@@ -20,7 +20,7 @@ struct LostObjects: Sendable {
     let tables = try await CodecThreads.map(layers) { _, layer in
       try await damage { try await catalog.objects(of: layer) }
     }
-    let objects = tables.flatMap { (try? $0.get()) ?? [] }
+    let objects = tables.flatMap { (try? $0.get()) ?? [] } + keyspaces.flatMap { $0.history?.objects ?? [] }
     let symptoms = try await symptoms(of: objects + [version.manifest], in: catalog)
     var (first, damaged) = (symptoms[version.manifest], Set<KeyspaceName>())
     for ((name, _), table) in zip(layers, tables) {
@@ -30,6 +30,11 @@ struct LostObjects: Sendable {
         case .failure(let error): Optional(error.symptom)
         }
       if symptom != nil { damaged.insert(name) }
+      first = first ?? symptom
+    }
+    for keyspace in keyspaces {
+      guard let symptom = keyspace.history?.objects.compactMap({ symptoms[$0] }).first else { continue }
+      damaged.insert(keyspace.name)
       first = first ?? symptom
     }
     guard let first else { return nil }

@@ -10,6 +10,8 @@ package struct RepositoryCheck {
     package var detail: String
     /// Restores never read patches, and pulls can do without them.
     package var isInPatch = false
+    /// Only a restore with `--versions` reads the tagged versions.
+    package var isInTaggedVersions = false
     /// In ascending order.
     package var versions: [UInt64] = []
     /// Set if the storage withholds the object, which may well be intact.
@@ -51,6 +53,7 @@ package struct RepositoryCheck {
   private var layers: [RepositoryManifest.Layer: CheckedLayer] = [:]
   private var patches: [RepositoryManifest.Patch: [Damage]] = [:]
   private var contents: [KeyspaceName: RepositoryContent] = [:]
+  private var histories = HistoryCheck()
 
   /// - Parameter isQuick: read only manifests and tables, and check the size of all other objects.
   package static func run(on repository: Repository, isQuick: Bool, meter: ScanMeter = ScanMeter())
@@ -130,6 +133,21 @@ package struct RepositoryCheck {
         damages.append(try Damage(error, in: nil))
       }
     }
+    return try await damages + checkHistories(in: manifest)
+  }
+
+  private mutating func checkHistories(in manifest: RepositoryManifest) async throws -> [Damage] {
+    histories.beginBackup()
+    var damages: [Damage] = []
+    for keyspace in manifest.keyspaces {
+      guard let objects = keyspace.history?.objects else { continue }
+      count(objects)
+      damages +=
+        isQuick
+        ? try await checkSizes(of: objects)
+        : try await histories.damages(of: keyspace, over: contents[keyspace.name], in: catalog)
+    }
+    for position in damages.indices { damages[position].isInTaggedVersions = true }
     return damages
   }
 
@@ -231,7 +249,7 @@ package struct RepositoryCheck {
 
   private mutating func count(_ objects: [ObjectReference]) { counted.formUnion(objects) }
 
-  private static func damages(
+  static func damages(
     in objects: [ObjectReference], _ check: @escaping @Sendable (ObjectReference) async throws -> Void
   ) async throws -> [Damage] {
     try await CodecThreads.map(objects) { object -> Damage? in
@@ -243,7 +261,7 @@ package struct RepositoryCheck {
 
 extension RepositoryCheck.Damage {
   /// - Throws: `error` unless it concerns one object. An outage or a full local disk says nothing about the repository.
-  fileprivate init(_ error: any Error, in object: ObjectReference?) throws {
+  init(_ error: any Error, in object: ObjectReference?) throws {
     let denial = ObjectStoreError(unavailabilityIn: error)
     guard let symptom = denial?.detail ?? RepositoryError(damageIn: error)?.symptom else { throw error }
     let isNamed = object.map { symptom.contains($0.name) } ?? true

@@ -1,14 +1,20 @@
 package import StreamDiffCore
 package import StreamDiffSync
 
-/// One version of a repository, as a restore reads it. It reads layers only, and no patches.
+/// One version of a repository, as a restore reads it. It reads no patches.
 package struct RepositoryRestoreSource: RestoreSource {
   private let catalog: Catalog
   package let version: RepositoryManifest
   package let manifest: SnapshotManifest
+  private var tables: [KeyspaceName: HistoryTable] = [:]
+  /// Why the tags of a keyspace cannot be read.
+  package private(set) var unreadableTags: [KeyspaceName: String] = [:]
 
-  /// Reads the head and the version's manifest.
-  package init(_ repository: Repository, at selector: RepositoryHead.Selector) async throws {
+  /// Reads the head, the version's manifest, and the tags of its keyspaces.
+  /// - Parameter needsVersions: whether unreadable tags are an error.
+  package init(_ repository: Repository, at selector: RepositoryHead.Selector, needsVersions: Bool = false)
+    async throws
+  {
     catalog = try await repository.read()
     version = try await catalog.manifest(at: selector)
     var index = LogIndex.zero
@@ -19,6 +25,35 @@ package struct RepositoryRestoreSource: RestoreSource {
       ).with(deadlines: version[$0.name.deadlines]?.position)
     }
     manifest = SnapshotManifest(index: index, kind: .export, created: version.time, keyspaces: keyspaces)
+    let versioned: [RepositoryManifest.Keyspace] = version.keyspaces.filter { $0.history != nil }
+    let read = try await CodecThreads.map(versioned) { [catalog] keyspace -> (HistoryTable?, String?) in
+      do { return (try await catalog.historyTable(of: keyspace), nil) } catch {
+        guard !needsVersions,
+          let symptom = RepositoryError(damageIn: error)?.symptom
+            ?? ObjectStoreError(unavailabilityIn: error)?.detail
+        else { throw error }
+        return (nil, symptom)
+      }
+    }
+    for (keyspace, result) in zip(versioned, read) {
+      (tables[keyspace.name], unreadableTags[keyspace.name]) = result
+    }
+  }
+
+  package var histories: [KeyspaceName: TaggedHistory] { tables.mapValues(\.history) }
+
+  package var versionedKeyspaces: [KeyspaceName] {
+    version.keyspaces.filter { $0.keptVersions != nil }.map(\.name)
+  }
+
+  package func readChanges(
+    ofVersion offset: Int, in name: KeyspaceName,
+    _ consume: @escaping @Sendable ([VersionChange]) throws -> Void
+  ) async throws {
+    let parts: [ObjectReference] = tables[name]?.segments[offset].flatMap(\.values) ?? []
+    try await CodecThreads.pipeline(parts, { [catalog] in try await catalog.changes(in: $0) }) { changes in
+      try await FileThreads.run { () throws in try consume(changes) }
+    }
   }
 
   package var lastVersions: [KeyspaceName: LastVersion] {

@@ -39,8 +39,8 @@ package struct BackupResult: Sendable {
 
 /// Where a backup reads a group's state.
 package protocol BackupSource: Sendable {
-  /// Makes a sink equal to a keyspace of the view.
-  typealias Pull = @Sendable (any SyncSink, SyncOptions) async throws -> Void
+  /// Makes a sink equal to a keyspace of the view, or to one of its tagged versions.
+  typealias Pull = @Sendable (any SyncSink, SyncOptions, VersionNumber?) async throws -> Void
 
   /// Runs `body` with a view that has every write acknowledged before the call.
   func withView<Value>(_ body: (LeasedView, Pull) async throws -> Value) async throws -> Value
@@ -49,7 +49,9 @@ package protocol BackupSource: Sendable {
 extension ViewClient: BackupSource {
   package func withView<Value>(_ body: (LeasedView, Pull) async throws -> Value) async throws -> Value {
     try await withView { (reader: ViewReader) in
-      try await body(reader.view) { sink, options in _ = try await reader.pull(into: sink, options: options) }
+      try await body(reader.view) { sink, options, version in
+        _ = try await reader.pull(into: sink, options: options, at: version)
+      }
     }
   }
 }
@@ -190,7 +192,7 @@ package final class GroupBackup: Sendable {
     for name in selected.map(\.name) {
       guard let tags = view.omittedTags[name], state.withLock({ $0.withOmittedTags.insert(name).inserted })
       else { continue }
-      observer.warn(VersionLog.warning(ofOmitted: tags, in: name))
+      observer.warn(tags.warning(ofOmissionIn: name))
     }
   }
 
@@ -249,17 +251,25 @@ package final class GroupBackup: Sendable {
         var entries: [RepositoryManifest.Keyspace] = []
         for keyspace in selected {
           let old = lost?.keyspaces.contains(keyspace.name) == true ? nil : previous?[keyspace.name]
+          var entry: RepositoryManifest.Keyspace
           if let old, old.kind == keyspace.kind, old.position == keyspace.position {
-            entries.append(old.describing(keyspace, in: view))
-            continue
+            entry = old.describing(keyspace, in: view)
+          } else {
+            let update = KeyspaceUpdate(
+              of: keyspace.name, keyspace.kind, after: old, in: latest.catalog, cache: writer.cache)
+            let content = try await copy(keyspace, pull, with: update, meter, uploader)
+            let patches = options.writesPatches && !keyspace.name.isHidden
+            entry = try await update.entry(for: content, patches: patches, uploader: uploader).describing(
+              keyspace, in: view)
+            if keyspace.hasUnfinishedPush { observer.warn(Self.warning(ofUnfinishedPushIn: keyspace.name)) }
           }
-          let update = KeyspaceUpdate(
-            of: keyspace.name, keyspace.kind, after: old, in: latest.catalog, cache: writer.cache)
-          let content = try await copy(keyspace, pull, with: update, meter, uploader)
-          let patches = options.writesPatches && !keyspace.name.isHidden
-          let entry = try await update.entry(for: content, patches: patches, uploader: uploader)
-          entries.append(entry.describing(keyspace, in: view))
-          if keyspace.hasUnfinishedPush { observer.warn(Self.warning(ofUnfinishedPushIn: keyspace.name)) }
+          if let history = view.histories[keyspace.name] {
+            let update = HistoryUpdate(
+              history: history, keyspace: entry, catalog: latest.catalog, cache: writer.cache,
+              uploader: uploader, meter: meter)
+            entry.history = try await update.run(after: old, pull) { observer.warn($0) }
+          }
+          entries.append(entry)
           if !options.isContinuous { writer.cache.forget(keyspace.name) }
         }
         return entries
@@ -275,7 +285,7 @@ package final class GroupBackup: Sendable {
     var session = SyncOptions(keyspace: keyspace.name, kind: keyspace.kind, session: .random())
     session.meter = meter
     let base = try await update.content(layers: update.keptLayers(liveBytes: keyspace.bytes))
-    let content = try await update.write(over: base, uploader: uploader) { try await pull($0, session) }
+    let content = try await update.write(over: base, uploader: uploader) { try await pull($0, session, nil) }
       .content
     guard content.position == keyspace.position else {
       throw ClientFailure(
@@ -301,7 +311,7 @@ extension Succession.Point {
 }
 
 extension RepositoryManifest.Keyspace {
-  /// This entry's layers and patches, with everything else as the server reports it.
+  /// This entry's layers and patches, with everything else as the server reports it. It has no history.
   fileprivate func describing(_ keyspace: SnapshotManifest.Keyspace, in view: LeasedView) -> Self {
     var entry = Self(name: keyspace.name, kind: keyspace.kind, position: keyspace.position)
     entry.isArchive = isArchive
@@ -309,7 +319,7 @@ extension RepositoryManifest.Keyspace {
     entry.lastVersion = view.lastVersions[keyspace.name] ?? lastVersion
     entry.hasUnfinishedPush = keyspace.hasUnfinishedPush
     entry.layers = layers
-    entry.patches = patches
+    entry.patches = patches.filter(\.changesRoot)
     return entry
   }
 
@@ -317,6 +327,8 @@ extension RepositoryManifest.Keyspace {
   fileprivate func describes(_ keyspace: SnapshotManifest.Keyspace, in view: LeasedView) -> Bool {
     var current: Self = describing(keyspace, in: view)
     if current.lastVersion?.number == lastVersion?.number { current.lastVersion = lastVersion }
+    current.history = history
     return current == self
+      && history?.digest == view.histories[keyspace.name].map { SHA256.digest($0.encode()) }
   }
 }

@@ -21,6 +21,13 @@ struct VersionRead: Sendable {
     root = metadata[VersionMetadata.root]
   }
 
+  /// - Returns: `nil` unless a backup names a version in the view that it has leased.
+  init?(inView metadata: Metadata) {
+    guard let name = metadata[SnapshotMetadata.version] else { return nil }
+    self.name = name
+    root = nil
+  }
+
   /// Returns a view in which the keyspace shows this version. Blocks.
   func pin(_ view: StateView, of keyspace: KeyspaceName) throws -> StateView {
     let version = try VersionHistory(of: keyspace, in: view).version(named: name)

@@ -1,11 +1,18 @@
 import Glibc
-import StreamDiffCore
+package import StreamDiffCore
 import StreamDiffReplica
 import StreamDiffStorage
 
 /// Builds the data directory of a new single server from an export file or a repository. Members, ids and sessions are
 /// not restored, and the log continues at a far later index, so that no index of the former group is valid in the new one.
 public enum DirectoryRestore {
+  package struct Result: Sendable {
+    /// The number of restored keys whose deadlines have passed.
+    package var dueKeys = 0
+    /// The versions of each keyspace that is versioned again.
+    package var versions: [KeyspaceName: [VersionRecord]] = [:]
+  }
+
   /// Less than a server uses, which leaves memory for the source's buffers. A restore reads almost nothing twice.
   private static let writeBufferBytes = 32 << 20
   private static let cacheBytes = 8 << 20
@@ -16,29 +23,37 @@ public enum DirectoryRestore {
 
   /// A restore that fails removes what it wrote. If it is killed, no server accepts the directory, and the next restore
   /// starts it again.
+  /// - Parameter withVersions: whether versioned keyspaces stay versioned, with their tagged versions and tags.
   /// - Throws: `.refused` unless the directory is missing or empty; `.verification` if the file is damaged.
   @discardableResult
   public static func run(
-    _ file: String, into directory: String, meter: ScanMeter = ScanMeter()
+    _ file: String, into directory: String, withVersions: Bool = false, meter: ScanMeter = ScanMeter()
   ) async throws(ClientFailure) -> ExportSummary {
-    try await run(into: directory, meter: meter) { try ExportReader(path: file) }
+    try await run(into: directory, withVersions: withVersions, meter: meter) { try ExportReader(path: file) }
   }
 
   /// - Parameter open: may block.
   package static func run(
-    into directory: String, meter: ScanMeter, from open: @escaping @Sendable () throws -> ExportReader
+    into directory: String, withVersions: Bool, meter: ScanMeter,
+    from open: @escaping @Sendable () throws -> ExportReader
   ) async throws(ClientFailure) -> ExportSummary {
     let reader: ExportReader
     do { reader = try await FileThreads.run(open) } catch { throw ClientFailure(error) }
     var summary = ExportSummary(reader)
-    summary.dueKeys = try await run(reader, into: directory, meter: meter)
+    let result = try await run(reader, into: directory, withVersions: withVersions, meter: meter)
+    (summary.dueKeys, summary.restoredVersions) = (result.dueKeys, result.versions)
     return summary
   }
 
-  /// - Returns: the number of restored keys whose deadlines have passed.
   package static func run(
-    _ source: some RestoreSource, into path: String, meter: ScanMeter
-  ) async throws(ClientFailure) -> Int {
+    _ source: some RestoreSource, into path: String, withVersions: Bool, meter: ScanMeter
+  ) async throws(ClientFailure) -> Result {
+    if withVersions, source.histories.isEmpty, let name = source.versionedKeyspaces.first {
+      throw ClientFailure(
+        .refused,
+        "this backup holds no tags and only the newest version of keyspace \(name), because release 0.3.0 was its "
+          + "client or its server: restore it without --versions")
+    }
     let files = PosixFileSystem()
     let existed = access(path, F_OK) == 0
     var lock: (any FileLock)?
@@ -51,8 +66,9 @@ public enum DirectoryRestore {
       }
       var random = SystemRandomNumberGenerator()
       let base = EntryID(source.manifest.index.afterGap(using: &random), term: Term(1))
-      let due = try await writeState(
-        source, at: base, to: DataDirectory.statePath(stateNumber, in: path), meter)
+      let result = try await writeState(
+        source, histories: withVersions ? source.histories : [:], at: base,
+        to: DataDirectory.statePath(stateNumber, in: path), meter)
       try await FileThreads.run { () throws in
         let log = try WriteAheadLog(
           opening: path + "/wal", fileSystem: files, segmentBytes: segmentBytes, preparesSpares: false)
@@ -60,7 +76,7 @@ public enum DirectoryRestore {
         try log.begin(with: StateRecord(number: stateNumber, base: base))
         try DataDirectory.finishRestore(in: path, files)
       }
-      return due
+      return result
     } catch {
       await FileThreads.run { [isLocked = lock != nil] in
         if isLocked, (try? clear(path)) != nil {
@@ -84,8 +100,9 @@ public enum DirectoryRestore {
   }
 
   private static func writeState(
-    _ source: some RestoreSource, at base: EntryID, to path: String, _ meter: ScanMeter
-  ) async throws -> Int {
+    _ source: some RestoreSource, histories: [KeyspaceName: TaggedHistory], at base: EntryID, to path: String,
+    _ meter: ScanMeter
+  ) async throws -> Result {
     meter.expect(UInt64(clamping: source.manifest.storedBytes))
     let store = try await FileThreads.run { () throws in
       try PosixFileSystem().createDirectory(path)
@@ -96,16 +113,22 @@ public enum DirectoryRestore {
       try store.startCompaction()
       return store
     }
-    var due = 0
+    var result = Result()
     do {
       for keyspace in source.manifest.keyspaces {
-        due += try await write(keyspace, of: source, to: store, at: base, meter)
+        let history: TaggedHistory? = histories[keyspace.name]
+        result.dueKeys += try await write(
+          keyspace, isVersioned: history != nil, of: source, to: store, at: base, meter)
+        guard let history else { continue }
+        result.versions[keyspace.name] = try await HistoryRestore.run(
+          history, of: keyspace.name, from: source, into: store, at: base)
       }
       try await FileThreads.run { () throws in
         let transaction = try store.transaction()
-        if !source.lastVersions.isEmpty {
+        let unversioned = source.lastVersions.filter { histories[$0.key] == nil }
+        if !unversioned.isEmpty {
           transaction.featureLevel = max(transaction.featureLevel, .control)
-          transaction.controls[RestoredVersions.key] = RestoredVersions(source.lastVersions).encode()
+          transaction.controls[RestoredVersions.key] = RestoredVersions(unversioned).encode()
         }
         // Without keyspaces, nothing else sets the applied index.
         try store.commit(transaction, appliedIndex: base.index, term: base.term)
@@ -113,6 +136,7 @@ public enum DirectoryRestore {
         guard try view.addingDeadlines(to: view.manifestKeyspaces()) == source.manifest.keyspaces else {
           throw StorageError(.damaged, path: path, "the restored roots differ from those of the backup")
         }
+        for name in histories.keys { try view.checkVersions(of: name) }
       }
     } catch {
       // Its background threads would otherwise write while the directory is removed.
@@ -120,16 +144,18 @@ public enum DirectoryRestore {
       throw error
     }
     try await FileThreads.run { () throws in try store.close() }
-    return due
+    return result
   }
 
   /// - Returns: the number of its keys that are due.
   private static func write(
-    _ keyspace: SnapshotManifest.Keyspace, of source: some RestoreSource, to store: StateStore,
+    _ keyspace: SnapshotManifest.Keyspace, isVersioned: Bool, of source: some RestoreSource,
+    to store: StateStore,
     at base: EntryID,
     _ meter: ScanMeter
   ) async throws -> Int {
-    let restore = try await FileThreads.run { () throws in try KeyspaceRestore(keyspace, in: store, at: base)
+    let restore = try await FileThreads.run { () throws in
+      try KeyspaceRestore(keyspace, isVersioned: isVersioned, in: store, at: base)
     }
     try await source.readBatches(of: keyspace, meter: meter) { batch in
       try await FileThreads.run { () throws in try restore.write(entries: batch) }

@@ -7,6 +7,15 @@ public typealias ExportFilter = @Sendable (_ keyspace: KeyspaceName, _ key: [UIn
 
 /// Turns a view into the bytes of an export file. One thread reads the next batch while another compresses this one.
 struct ExportWriter {
+  /// A versioned keyspace whose newest version has been written.
+  private struct History {
+    let name: KeyspaceName
+    /// Its place in the manifest.
+    let position: Int
+    let versions: TaggedHistory
+    let filter: FilterDecisions?
+  }
+
   fileprivate static let messageBytes = 1 << 20
 
   let view: StateView
@@ -14,6 +23,7 @@ struct ExportWriter {
   let manifest: SnapshotManifest
   let group: GroupID?
   let filter: ExportFilter?
+  let includesVersions: Bool
   let pool: ReadPool
 
   func write(to send: (ExportResponse) async throws -> Void) async throws {
@@ -23,16 +33,26 @@ struct ExportWriter {
     let format: ExportFormat.Version = manifest.deadlineCount > 0 ? .deadlines : .plain
     var index = ExportIndex(format)
     var versions: [KeyspaceName: VersionNumber] = [:]
+    var histories: [History] = []
     var message = ExportResponse(
       data: ExportFormat.header(format), bytesRead: 0, bytesTotal: UInt64(manifest.storedBytes))
     try await send(message)
     for keyspace in manifest.keyspaces {
-      let decisions = filter.map { FilterDecisions($0, of: keyspace, in: view) }
+      var history = includesVersions ? try await pool.run { try view.taggedHistory(of: keyspace.name) } : nil
+      let decisions = filter.map {
+        FilterDecisions($0, of: keyspace, in: view, remembers: history?.older.isEmpty == false)
+      }
       let entries = try KeyspaceScan(view, keyspace, decisions?.includes)
       var exported = try await write(entries, &index, &message, to: send)
       if let deadlines = keyspace.deadlineKeyspace {
         let scan = try KeyspaceScan(view, deadlines, decisions?.includesNextDeadline)
         exported = exported.with(deadlines: try await write(scan, &index, &message, to: send).position)
+      }
+      if let newest = history?.head.number { history?.filter(newest, to: exported.position) }
+      if let history {
+        histories.append(
+          History(
+            name: keyspace.name, position: written.keyspaces.count, versions: history, filter: decisions))
       }
       written.keyspaces.append(exported)
       versions[keyspace.name] = try await pool.run { try view.version(of: keyspace.name)?.number }
@@ -41,14 +61,42 @@ struct ExportWriter {
     let restored = try await pool.run { try view.lastVersions(of: manifest) }.filter {
       versions[$0.key] == nil
     }
-    var tail = ExportFormat.tail(
-      index: index.encode(with: written, origin: origin, versions: versions, restored: restored),
-      at: index.end)[...]
-    while !tail.isEmpty {
-      message.data = Array(tail.prefix(Self.messageBytes))
-      tail = tail.dropFirst(Self.messageBytes)
+    let encoded = index.encode(with: written, origin: origin, versions: versions, restored: restored)
+    guard !histories.isEmpty else {
+      return try await write(ExportFormat.tail(index: encoded, at: index.end), &message, to: send)
+    }
+    var section = ExportVersionWriter(index: encoded, at: index.end)
+    message.versionsOffset = UInt64(section.start)
+    try await write(section.index, &message, to: send)
+    for history in histories { try await write(history, &section, &message, to: send) }
+    try await write(section.tail, &message, to: send)
+  }
+
+  /// Sends at least one message, which counts as progress even if it is empty.
+  private func write(
+    _ bytes: [UInt8], _ message: inout ExportResponse, to send: (ExportResponse) async throws -> Void
+  ) async throws {
+    for start in stride(from: 0, to: max(1, bytes.count), by: Self.messageBytes) {
+      message.data = Array(bytes[start...].prefix(Self.messageBytes))
       try await send(message)
     }
+  }
+
+  private func write(
+    _ history: History, _ section: inout ExportVersionWriter, _ message: inout ExportResponse,
+    to send: (ExportResponse) async throws -> Void
+  ) async throws {
+    var exported: TaggedHistory = history.versions
+    for (version, next) in zip(history.versions.versions, history.versions.versions.dropFirst()) {
+      let scan = VersionScan(
+        version, before: next.number, of: history.name, in: view, filter: history.filter?.includes)
+      while let block = try await pool.run({ try scan.next() }) {
+        if !block.isEmpty { section.add(block: block, of: version.number) }
+        try await write(block, &message, to: send)
+      }
+      exported.filter(version.number, to: scan.position)
+    }
+    section.add(exported, ofKeyspace: history.position)
   }
 
   /// - Returns: the keyspace as it was exported.
@@ -74,15 +122,21 @@ struct ExportWriter {
 }
 
 /// Asks a filter once about each entry of a keyspace, and gives the key's deadline the same answer. A filter that samples
-/// would otherwise separate keys from their deadlines.
+/// would otherwise separate keys from their deadlines, or show in an older version what it hides in the newest.
 private final class FilterDecisions {
   private let filter: ExportFilter
   private let keyspace: SnapshotManifest.Keyspace
   private let view: StateView
   /// One byte for each key that has a deadline, in key order.
   private var decisions: ArraySlice<Bool> = []
+  /// The answer for each key or path; `nil` unless the export has older versions of the keyspace.
+  private var answers: [[UInt8]: Bool]?
 
-  init(_ filter: @escaping ExportFilter, of keyspace: SnapshotManifest.Keyspace, in view: StateView) {
+  init(
+    _ filter: @escaping ExportFilter, of keyspace: SnapshotManifest.Keyspace, in view: StateView,
+    remembers: Bool
+  ) {
+    answers = remembers ? [:] : nil
     self.filter = filter
     self.keyspace = keyspace
     self.view = view
@@ -91,13 +145,20 @@ private final class FilterDecisions {
   func includes(_ key: [UInt8]) throws -> Bool {
     guard keyspace.kind == .plain else {
       // Without the record of its top directory, an archive would no longer be one.
-      return key == DirectoryKey.top || filter(keyspace.name, DirectoryListing.path(of: key))
+      return key == DirectoryKey.top || ask(DirectoryListing.path(of: key))
     }
-    let isIncluded = filter(keyspace.name, key)
+    let isIncluded = ask(key)
     if keyspace.deadlines != nil, try view.deadline(of: key, in: keyspace.name) != nil {
       decisions.append(isIncluded)
     }
     return isIncluded
+  }
+
+  private func ask(_ key: [UInt8]) -> Bool {
+    if let answer = answers?[key] { return answer }
+    let answer: Bool = filter(keyspace.name, key)
+    answers?[key] = answer
+    return answer
   }
 
   func includesNextDeadline(_ key: [UInt8]) throws -> Bool {

@@ -12,12 +12,15 @@ struct KeyspaceRestore: Sendable {
   private let index: DeadlineIndex?
 
   /// Creates the keyspace, and the two for its deadlines if it has any.
-  init(_ keyspace: SnapshotManifest.Keyspace, in store: StateStore, at base: EntryID) throws {
+  /// - Parameter isVersioned: whether it gets versions, which record an unfinished push themselves.
+  init(_ keyspace: SnapshotManifest.Keyspace, isVersioned: Bool, in store: StateStore, at base: EntryID)
+    throws
+  {
     self.store = store
     self.base = base
     let transaction = try store.transaction()
     record = try transaction.createKeyspace(keyspace.name, kind: keyspace.kind)
-    if keyspace.hasUnfinishedPush {
+    if keyspace.hasUnfinishedPush, !isVersioned {
       let mark = PushMark(on: keyspace.name, session: .random(), at: base.index)
       try transaction.setWriter(mark.record, of: PushMark.recordName(of: keyspace.name))
     }

@@ -11,6 +11,12 @@ extension StateView {
     }
   }
 
+  /// The versions that a backup holds; `nil` if the keyspace has none. Blocks.
+  func taggedHistory(of name: KeyspaceName) throws(StorageError) -> TaggedHistory? {
+    guard let state = try versionState(of: name), let retained = try versions(of: name) else { return nil }
+    return TaggedHistory(of: retained, keep: state.keep)
+  }
+
   /// For the keyspaces that are versioned, and those that were so before a restore. Blocks.
   func lastVersions(of manifest: SnapshotManifest) throws(StorageError) -> [KeyspaceName: LastVersion] {
     let restored = RestoredVersions(in: controls)

@@ -1,4 +1,4 @@
-import StreamDiffCore
+package import StreamDiffCore
 
 /// A versioned keyspace in a stored view. It rebuilds the entries and the Merkle tree of each retained version.
 struct VersionReader: Sendable {
@@ -62,5 +62,20 @@ struct VersionReader: Sendable {
           + "restore this state from another copy")
     }
     return tree
+  }
+}
+
+extension StateView {
+  /// Computes the root and the totals of each retained version of a keyspace.
+  /// - Throws: `.damaged` if they are not those in its record.
+  package func checkVersions(of name: KeyspaceName) throws(StorageError) {
+    guard let versioned = try versioned(name) else { return }
+    for version in try versions(of: name) ?? [] {
+      let tree: MerkleTree = try versioned.tree(of: version)
+      guard tree.count == version.position.entries, tree.bytes == version.position.bytes else {
+        throw stored.source.damage(
+          "\(version.number) of keyspace \(name) does not have the size in its record")
+      }
+    }
   }
 }

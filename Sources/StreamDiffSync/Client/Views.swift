@@ -6,11 +6,17 @@ import StreamDiffWire
 package struct ViewReader: Sendable {
   package let view: LeasedView
   let client: StreamDiffClient
+  /// Names the view in each call.
+  let metadata: Metadata
 
-  /// Makes `sink` equal to a keyspace of the view.
-  package func pull(into sink: some SyncSink, options: SyncOptions) async throws(ClientFailure) -> SyncReport
+  /// Makes `sink` equal to a keyspace of the view. One pull runs at a time.
+  /// - Parameter version: one of those in `LeasedView.histories`; `nil` for the newest.
+  package func pull(into sink: some SyncSink, options: SyncOptions, at version: VersionNumber? = nil)
+    async throws(ClientFailure) -> SyncReport
   {
-    try await client.pull(into: sink, options: options)
+    let named: [HeaderField] = version.map { [HeaderField(SnapshotMetadata.version, "\($0)")] } ?? []
+    client.connection.pin(view.manifest, Metadata(fields: metadata.fields + named))
+    return try await client.pull(into: sink, options: options)
   }
 }
 
@@ -36,13 +42,12 @@ package final class ViewClient: Sendable {
   package func withView<Value>(_ body: (ViewReader) async throws -> Value) async throws -> Value {
     try Task.checkCancellation()
     // A cancelled call could leave a lease behind whose id nobody knows.
-    let view = try await Task { try await acquire() }.value
+    var view = try await Task { try await acquire() }.value
     let lease = SnapshotRequest(index: view.manifest.index, lease: view.lease)
     var metadata = Metadata()
     try metadata.add(SnapshotMetadata.index, "\(lease.index.rawValue)")
     try metadata.add(SnapshotMetadata.lease, lease.lease)
     try metadata.add(ServerSyncTransport.fileOrder.name, ServerSyncTransport.fileOrder.value)
-    client.connection.pin(view.manifest, metadata)
     // Uploads and local work are progress that the server cannot see.
     let renewal = Task {
       while true {
@@ -50,9 +55,13 @@ package final class ViewClient: Sendable {
         try? await send("Renew", lease)
       }
     }
+    for name in view.keptVersions.keys where view.histories[name] == nil {
+      view.omittedTags[name] = (try? await client.versions(of: name).log()).flatMap { TagList($0) }
+    }
+    client.connection.pin(view.manifest, metadata)
     var outcome: Result<Value, any Error>
     do {
-      let value = try await body(ViewReader(view: view, client: client))
+      let value = try await body(ViewReader(view: view, client: client, metadata: metadata))
       outcome = .success(value)
     } catch {
       outcome = .failure(await loss(of: lease, behind: error) ?? error)

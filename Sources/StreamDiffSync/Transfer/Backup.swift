@@ -10,8 +10,12 @@ public struct ExportSummary: Sendable {
   public let fileBytes: Int
   /// The history that `manifest.index` belongs to; `nil` if the server's release does not record it.
   public let history: HistoryID?
-  /// For each keyspace that was versioned, the one version that the export holds. A restore does not make it versioned.
+  /// For each keyspace that was versioned, its newest version.
   public let versions: [KeyspaceName: VersionNumber]
+  /// The tagged versions of those keyspaces, unless release 0.3.0 took part in the export.
+  package let histories: [KeyspaceName: TaggedHistory]
+  /// After a restore with versions, those of each versioned keyspace.
+  package var restoredVersions: [KeyspaceName: [VersionRecord]] = [:]
   /// The earlier file, if the export that replaced it has kept it under another name.
   public fileprivate(set) var kept: KeptExport?
   /// After a restore, the number of keys whose deadlines had passed. They expire as soon as the new group has a leader.
@@ -25,6 +29,7 @@ public struct ExportSummary: Sendable {
     fileBytes = reader.fileBytes
     history = reader.content.history
     versions = reader.versions
+    histories = reader.histories
   }
 
   /// Reads a whole export file, and checks its checksums and roots. It needs no server.
@@ -40,10 +45,7 @@ public struct ExportSummary: Sendable {
     do {
       self = try await FileThreads.run { () throws in
         let reader = try open()
-        meter.expect(UInt64(clamping: reader.manifest.storedBytes))
-        for keyspace in reader.manifest.storedKeyspaces {
-          try reader.read(keyspace, meter: meter) { _, _, _ in }
-        }
+        try reader.verify(meter: meter)
         return ExportSummary(reader)
       }
     } catch {
@@ -113,8 +115,9 @@ extension StreamDiffClient {
     do {
       try await connection.run(classify: { hasBegun ? nil : ServerFailure($0) }) { rpc in
         export.withLock { $0 = ExportStream(path: "the server's answer") }
-        try await Self.receive(ExportRequest(isLocal: readsLocally), from: rpc, observer) { bytes, _ in
-          observer.output(try export.withLock { try $0.receive(bytes) })
+        try await Self.receive(ExportRequest(isLocal: readsLocally), from: rpc, observer) { response, _ in
+          let offset = Int(clamping: response.versionsOffset)
+          observer.output(try export.withLock { try $0.receive(response.data, versionsOffset: offset) })
         }
       }
       return try await FileThreads.run { () throws in
@@ -153,7 +156,8 @@ extension StreamDiffClient {
       try await FileThreads.run { () throws in
         guard ftruncate(file.descriptor, 0) == 0 else { throw FileError.system("truncate", path: path) }
       }
-      try await Self.receive(request, from: rpc, observer) { bytes, offset in
+      try await Self.receive(request, from: rpc, observer) { response, offset in
+        let bytes = response.data
         try bytes.withUnsafeBytes { try file.write($0, at: UInt64(offset), path: path) }
         // Starts the write-back, so that the final sync is short and does not stall other users of the disk.
         _ = posix_fadvise(file.descriptor, offset, bytes.count, POSIX_FADV_DONTNEED)
@@ -164,7 +168,7 @@ extension StreamDiffClient {
   }
 
   /// Takes the next bytes of an export. It may block.
-  private typealias ExportOutput = @Sendable (_ bytes: [UInt8], _ offset: Int) throws -> Void
+  private typealias ExportOutput = @Sendable (_ response: ExportResponse, _ offset: Int) throws -> Void
 
   private static func receive(
     _ request: ExportRequest, from rpc: RPCClient, _ observer: any TransferObserver,
@@ -189,7 +193,7 @@ extension StreamDiffClient {
         messages.add(1)
         meter.expect(response.bytesTotal &- meter.bytes.total)
         meter.advance(response.bytesRead &- meter.bytes.done)
-        try await FileThreads.run { [offset] () throws in try write(response.data, offset) }
+        try await FileThreads.run { [offset] () throws in try write(response, offset) }
         offset += response.data.count
       }
     }

@@ -6,6 +6,8 @@ package import StreamDiffCore
 package enum SnapshotMetadata {
   package static let index = "streamdiff-snapshot"
   package static let lease = "streamdiff-lease"
+  /// Makes a pull read an older version of the keyspace.
+  package static let version = "streamdiff-view-version"
 }
 
 package struct SnapshotRequest: WireMessage {
@@ -115,8 +117,11 @@ package struct ViewResponse: WireMessage {
           let name = KeyspaceName(try ProtoCoding.string(versions.keyspace, "keyspace"))
         else { throw WireError(.malformed, "a view has versions of an invalid keyspace") }
         view.lastVersions[name] = LastVersion(number: versions.last, time: versions.time)
-        let tags = try ProtoCoding.string(versions.omitted_tags, "omitted_tags")
-        view.omittedTags[name] = tags.isEmpty ? nil : tags
+        guard versions.history.len > 0 else { continue }
+        guard let history = TaggedHistory(decoding: [UInt8](versions.history)),
+          history.head.position == manifest[name]?.position
+        else { throw WireError(.malformed, "a view has invalid versions of keyspace \(name)") }
+        view.histories[name] = history
       }
       return Self(view)
     }
@@ -135,7 +140,7 @@ package struct ViewResponse: WireMessage {
       $0.versions = $1.messages(versions, streamdiff__v1__view_versions__init) { message, entry, arena in
         message.keyspace = arena.string(entry.key.description)
         (message.last, message.time) = (entry.value.number, entry.value.time)
-        message.omitted_tags = arena.string(view.omittedTags[entry.key] ?? "")
+        message.history = arena.bytes(view.histories[entry.key]?.encode() ?? [])
       }
     }
   }
@@ -280,9 +285,13 @@ package struct ExportRequest: WireMessage {
   package var isLocal: Bool
   package var rollback: String
   package var readsDeadlines: Bool
+  package var readsVersions: Bool
 
-  package init(isLocal: Bool = false, rollback: String = "", readsDeadlines: Bool = true) {
+  package init(
+    isLocal: Bool = false, rollback: String = "", readsDeadlines: Bool = true, readsVersions: Bool = true
+  ) {
     self.readsDeadlines = readsDeadlines
+    self.readsVersions = readsVersions
     self.isLocal = isLocal
     self.rollback = rollback
   }
@@ -292,7 +301,7 @@ package struct ExportRequest: WireMessage {
       message throws(WireError) in
       Self(
         isLocal: message.local != 0, rollback: try ProtoCoding.string(message.rollback, "rollback"),
-        readsDeadlines: message.reads_deadlines != 0)
+        readsDeadlines: message.reads_deadlines != 0, readsVersions: message.reads_versions != 0)
     }
   }
 
@@ -301,6 +310,7 @@ package struct ExportRequest: WireMessage {
       $0.local = isLocal ? 1 : 0
       $0.rollback = $1.string(rollback)
       $0.reads_deadlines = readsDeadlines ? 1 : 0
+      $0.reads_versions = readsVersions ? 1 : 0
     }
   }
 }
@@ -309,8 +319,11 @@ package struct ExportResponse: WireMessage {
   package var data: [UInt8]
   package var bytesRead: UInt64
   package var bytesTotal: UInt64
+  /// Where the index ends in a file with versions; 0 before the index, and in other files.
+  package var versionsOffset: UInt64
 
-  package init(data: [UInt8], bytesRead: UInt64, bytesTotal: UInt64) {
+  package init(data: [UInt8], bytesRead: UInt64, bytesTotal: UInt64, versionsOffset: UInt64 = 0) {
+    self.versionsOffset = versionsOffset
     self.data = data
     self.bytesRead = bytesRead
     self.bytesTotal = bytesTotal
@@ -318,7 +331,9 @@ package struct ExportResponse: WireMessage {
 
   package init(decoding bytes: ByteBuffer) throws(WireError) {
     self = try ProtoCoding.decode(bytes, streamdiff__v1__export_response__unpack) { message in
-      Self(data: [UInt8](message.data), bytesRead: message.bytes_read, bytesTotal: message.bytes_total)
+      Self(
+        data: [UInt8](message.data), bytesRead: message.bytes_read, bytesTotal: message.bytes_total,
+        versionsOffset: message.versions_offset)
     }
   }
 
@@ -331,6 +346,7 @@ package struct ExportResponse: WireMessage {
         message.data = data
         message.bytes_read = bytesRead
         message.bytes_total = bytesTotal
+        message.versions_offset = versionsOffset
       }
     }
   }

@@ -141,7 +141,8 @@ extension Repo {
       var lines = [result.catalog.headline]
       for damage in result.damages + result.unavailable {
         let (state, effect) = (
-          damage.denial == nil ? "damaged" : "unavailable", damage.isInPatch ? "a patch of " : ""
+          damage.denial == nil ? "damaged" : "unavailable",
+          damage.isInPatch ? "a patch of " : damage.isInTaggedVersions ? "the tagged versions in " : ""
         )
         lines.append("\(state)  \(damage.detail); affects \(effect)\(Repo.ranges(of: damage.versions))")
       }

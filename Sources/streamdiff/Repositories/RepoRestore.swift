@@ -21,13 +21,15 @@ extension Repo {
         "A version such as v12, or the last one up to a time (UTC by default). Default: the latest.",
         valueName: "version|time"), transform: RepositoryHead.Selector.parse)
     var at: RepositoryHead.Selector?
+    @OptionGroup var history: RestoreVersionsOption
     @OptionGroup var output: JSONOption
 
     func validate() throws { guard !dataDir.isEmpty else { throw ValidationError("--data-dir is empty") } }
 
     func execute() async throws {
       let opened = try repository.openToRead()
-      let source = try await RepositoryRestoreSource(opened, at: at ?? .latest)
+      let source = try await RepositoryRestoreSource(
+        opened, at: at ?? .latest, needsVersions: history.versions)
       if let (names, previous) = await source.omittedKeyspaces() {
         Output.complain(
           "v\(source.version.version) lacks \(Repo.count(names.count, "keyspace")) that v\(previous) has "
@@ -36,16 +38,24 @@ extension Repo {
       }
       Allocator.reuseLargeBlocks()
       let meter = ScanMeter()
-      let due = try await TerminalObserver(showsProgress: !output.json).show(.scan(meter)) {
-        try await DirectoryRestore.run(source, into: dataDir, meter: meter)
+      let result = try await TerminalObserver(showsProgress: !output.json).show(.scan(meter)) {
+        try await DirectoryRestore.run(source, into: dataDir, withVersions: history.versions, meter: meter)
       }
-      report(source, from: opened, due: due)
+      report(source, from: opened, result)
     }
 
-    private func report(_ source: RepositoryRestoreSource, from opened: Repository, due: Int) {
+    private func report(
+      _ source: RepositoryRestoreSource, from opened: Repository, _ result: DirectoryRestore.Result
+    ) {
+      let due = result.dueKeys
       let version = source.version
       let counts = opened.store.meter.counts
-      let unversioned = version.keyspaces.filter { $0.keptVersions != nil }.map(\.name)
+      let unversioned = source.versionedKeyspaces.filter { result.versions[$0] == nil }
+      let tags = BackupVersionsOutput(histories: source.histories, restored: result.versions)
+      tags.warnAfterRestore(of: source.versionedKeyspaces, withVersions: history.versions)
+      for (name, symptom) in source.unreadableTags.sorted(by: { $0.key < $1.key }) {
+        Output.complain("--versions cannot restore the tags of keyspace \(name), because \(symptom)")
+      }
       source.manifest.warnOfUnfinishedPushes(in: "v\(version.version)")
       guard !output.json else {
         let own: [(String, JSON)] = [
@@ -54,13 +64,14 @@ extension Repo {
           ("no_longer_versioned", .array(unversioned.map { .string($0.description) })),
         ]
         return Output.print(
-          JSON.object(source.manifest.json + own + source.manifest.json(ofDueKeys: due)).text)
+          JSON.object(source.manifest.json + own + tags.json + source.manifest.json(ofDueKeys: due)).text)
       }
       Output.print(
         source.manifest.text(
           "restored \(PathText.display(dataDir)) from v\(version.version) of \(readable(timestamp: version.time)): "
             + "fetched \(readable(bytes: counts.bytesRead)) in \(counts.requests) requests"))
       if let line = source.manifest.text(ofDueKeys: due) { Output.print(line) }
+      for line in source.versionedKeyspaces.compactMap(tags.text(ofRestored:)) { Output.print(line) }
       for name in unversioned {
         let last: LastVersion = source.lastVersions[name] ?? .unknown
         Output.print(

@@ -39,9 +39,11 @@ extension Snapshot {
       guard let at else {
         return try await server.connect(reading.consistency).closing { client in
           let summary = try await body(client)
-          for name in summary.versions.keys.sorted() {
-            guard let tags = try? await client.versions(of: name).log().omittedTags else { continue }
-            Output.complain(VersionLog.warning(ofOmitted: tags, in: name))
+          for name in summary.versions.keys.sorted() where summary.histories[name] == nil {
+            guard let log = try? await client.versions(of: name).log(), let tags = TagList(log) else {
+              continue
+            }
+            Output.complain(tags.warning(ofOmissionIn: name))
           }
           return summary
         }
@@ -106,6 +108,7 @@ extension Snapshot {
 
     @OptionGroup var export: ExportArgument
     @Option(help: ArgumentHelp("A directory that is missing or empty.", valueName: "dir")) var dataDir: String
+    @OptionGroup var history: RestoreVersionsOption
     @Flag(help: "Print the result as one JSON object.") var json = false
 
     func validate() throws { guard !dataDir.isEmpty else { throw ValidationError("--data-dir is empty") } }
@@ -114,10 +117,13 @@ extension Snapshot {
       Allocator.reuseLargeBlocks()
       let meter = ScanMeter()
       let summary = try await TerminalObserver(showsProgress: !json).show(.scan(meter)) {
-        try await DirectoryRestore.run(into: dataDir, meter: meter) { [file = export.file] in
+        try await DirectoryRestore.run(into: dataDir, withVersions: history.versions, meter: meter) {
+          [file = export.file] in
           try ExportReader(argument: file)
         }
       }
+      summary.versionsOutput.warnAfterRestore(
+        of: summary.versions.keys.sorted(), withVersions: history.versions)
       summary.print("restored \(dataDir) from \(export.name)", isJSON: json)
     }
   }

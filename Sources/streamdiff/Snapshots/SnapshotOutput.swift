@@ -108,6 +108,10 @@ extension SnapshotStatus {
 }
 
 extension ExportSummary {
+  var versionsOutput: BackupVersionsOutput {
+    BackupVersionsOutput(histories: histories, restored: restoredVersions)
+  }
+
   func print(_ action: String, isJSON: Bool, to write: (String) -> Void = Output.print) {
     let isPartial = manifest.kind == .partialExport
     if isPartial { Output.complain("this export is partial: the server's hook has filtered it") }
@@ -117,6 +121,7 @@ extension ExportSummary {
     if !versions.isEmpty {
       own.append(("versions", .object(versions.map { ($0.key.description, .number($0.value.rawValue)) })))
     }
+    own += versionsOutput.json
     if let history { own += [("group_id", .string("\(history.group)")), ("history", .string("\(history)"))] }
     if let kept {
       own.append(("kept", .object([("path", .string(kept.path)), ("reason", .string(kept.reason))])))
@@ -128,10 +133,16 @@ extension ExportSummary {
     write(manifest.text(headline))
     if let line = dueKeys.flatMap(manifest.text(ofDueKeys:)) { write(line) }
     for (name, version) in versions {
-      write(
-        "the export holds only \(version) of keyspace \(name): once restored, it is not versioned until the next "
-          + "`push --atomic`")
+      write(versionsOutput.text(ofRestored: name) ?? text(of: version, in: name))
     }
+  }
+
+  private func text(of newest: VersionNumber, in name: KeyspaceName) -> String {
+    let tags: TagList? = histories[name].flatMap { TagList($0.versions) }
+    let held: String =
+      tags.map { "\(newest) of keyspace \(name), and the tags \($0)" } ?? "only \(newest) of keyspace \(name)"
+    return "the export holds \(held): once restored\(histories[name] == nil ? "" : " without --versions"), "
+      + "it is not versioned until the next `push --atomic`"
   }
 }
 

@@ -818,27 +818,28 @@ static const ProtobufCFieldDescriptor streamdiff__v1__view_versions__field_descr
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
   {
-    "omitted_tags",
-    4,
+    "history",
+    5,
     PROTOBUF_C_LABEL_NONE,
-    PROTOBUF_C_TYPE_STRING,
+    PROTOBUF_C_TYPE_BYTES,
     0,   /* quantifier_offset */
-    offsetof(Streamdiff__V1__ViewVersions, omitted_tags),
+    offsetof(Streamdiff__V1__ViewVersions, history),
     NULL,
-    &protobuf_c_empty_string,
+    NULL,
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
 };
 static const unsigned streamdiff__v1__view_versions__field_indices_by_name[] = {
+  3,   /* field[3] = history */
   0,   /* field[0] = keyspace */
   1,   /* field[1] = last */
-  3,   /* field[3] = omitted_tags */
   2,   /* field[2] = time */
 };
-static const ProtobufCIntRange streamdiff__v1__view_versions__number_ranges[1 + 1] =
+static const ProtobufCIntRange streamdiff__v1__view_versions__number_ranges[2 + 1] =
 {
   { 1, 0 },
+  { 5, 3 },
   { 0, 4 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__view_versions__descriptor =
@@ -852,7 +853,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__view_versions__descriptor =
   4,
   streamdiff__v1__view_versions__field_descriptors,
   streamdiff__v1__view_versions__field_indices_by_name,
-  1,  streamdiff__v1__view_versions__number_ranges,
+  2,  streamdiff__v1__view_versions__number_ranges,
   (ProtobufCMessageInit) streamdiff__v1__view_versions__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
@@ -1411,7 +1412,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__proof_step__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__proof_step__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__export_request__field_descriptors[3] =
+static const ProtobufCFieldDescriptor streamdiff__v1__export_request__field_descriptors[4] =
 {
   {
     "local",
@@ -1449,16 +1450,29 @@ static const ProtobufCFieldDescriptor streamdiff__v1__export_request__field_desc
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "reads_versions",
+    4,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__ExportRequest, reads_versions),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__export_request__field_indices_by_name[] = {
   0,   /* field[0] = local */
   2,   /* field[2] = reads_deadlines */
+  3,   /* field[3] = reads_versions */
   1,   /* field[1] = rollback */
 };
 static const ProtobufCIntRange streamdiff__v1__export_request__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 3 }
+  { 0, 4 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__export_request__descriptor =
 {
@@ -1468,14 +1482,14 @@ const ProtobufCMessageDescriptor streamdiff__v1__export_request__descriptor =
   "Streamdiff__V1__ExportRequest",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__ExportRequest),
-  3,
+  4,
   streamdiff__v1__export_request__field_descriptors,
   streamdiff__v1__export_request__field_indices_by_name,
   1,  streamdiff__v1__export_request__number_ranges,
   (ProtobufCMessageInit) streamdiff__v1__export_request__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__export_response__field_descriptors[3] =
+static const ProtobufCFieldDescriptor streamdiff__v1__export_response__field_descriptors[4] =
 {
   {
     "data",
@@ -1513,16 +1527,29 @@ static const ProtobufCFieldDescriptor streamdiff__v1__export_response__field_des
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "versions_offset",
+    4,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__ExportResponse, versions_offset),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__export_response__field_indices_by_name[] = {
   1,   /* field[1] = bytes_read */
   2,   /* field[2] = bytes_total */
   0,   /* field[0] = data */
+  3,   /* field[3] = versions_offset */
 };
 static const ProtobufCIntRange streamdiff__v1__export_response__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 3 }
+  { 0, 4 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__export_response__descriptor =
 {
@@ -1532,7 +1559,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__export_response__descriptor =
   "Streamdiff__V1__ExportResponse",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__ExportResponse),
-  3,
+  4,
   streamdiff__v1__export_response__field_descriptors,
   streamdiff__v1__export_response__field_indices_by_name,
   1,  streamdiff__v1__export_response__number_ranges,

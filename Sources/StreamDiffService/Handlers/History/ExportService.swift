@@ -104,7 +104,7 @@ struct ExportService: Sendable {
     }
     let writer = ExportWriter(
       view: view, manifest: manifest, group: await replica.groupID(pool: pool), filter: chosen,
-      pool: background)
+      includesVersions: request.readsVersions && request.rollback.isEmpty, pool: background)
     try await withTaskExecutorPreference(background) {
       try await writer.write { response in
         // A view of the live state would keep the replica from reopening, after a repair or the first `member add`.

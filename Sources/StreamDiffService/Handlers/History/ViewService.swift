@@ -48,9 +48,12 @@ struct ViewService: Sendable {
         lease: "", manifest: manifest, origin: origin, keptVersions: [:],
         isComplete: rights.allows(Permission(.reader)))
       leased.lastVersions = try view.lastVersions(of: manifest)
-      for name in leased.lastVersions.keys where view.isVersioned(name) {
+      var space: Int = LeasedView.historyBytes
+      for name in leased.lastVersions.keys.sorted() where view.isVersioned(name) {
         leased.keptVersions[name] = try view.versionState(of: name)?.keep
-        leased.omittedTags[name] = try VersionHistory(of: name, in: view).log().omittedTags
+        guard let history = try view.taggedHistory(of: name) else { continue }
+        space -= history.encode().count
+        if space >= 0 { leased.histories[name] = history }
       }
       return leased
     }

@@ -63,7 +63,8 @@ struct SyncService: Sendable {
           if let snapshot {
             return try await snapshot.run(treeOf: opening.governingKeyspace, progress: timeout) { view in
               try await serve(
-                snapshot: view, isFixed: true, opening, transport, meter, tuning, peer: stream.peer)
+                snapshot: view, at: VersionRead(inView: stream.metadata), isFixed: true, opening, transport,
+                meter, tuning, peer: stream.peer)
             }
           }
           // The leader runs a comparison with an ordinary keyspace as a push that writes nothing.

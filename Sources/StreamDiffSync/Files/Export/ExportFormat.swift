@@ -11,7 +11,9 @@ package import StreamDiffCore
 ///     versions number of versioned keyspaces u32 | for each: its position in the manifest u32 | its version u64
 ///     restored number of keyspaces that were versioned before a restore u32 | for each: its position u32 | `LastVersion`:
 ///              number u64 | time u64
-///     footer   magic | offset of the index u64 | zeros | CRC32C u32
+///     [`ExportVersions`]
+///     footer   magic | offset of the index u64 | with `ExportVersions`: the offsets of its blocks and its list u64 each
+///              | zeros | CRC32C u32
 ///
 /// A frame holds consecutive entries of one keyspace: key length u16 | value length u32 | key | value. Blocks follow each
 /// other in the order of the index. Release 0.2.0 writes no origin, marks or versions, and skips them like the zeros.
@@ -53,7 +55,7 @@ package enum ExportFormat {
     part(index) + part(magic + [UInt8](littleEndian: UInt64(offset)))
   }
 
-  private static func part(_ content: consuming [UInt8]) -> [UInt8] {
+  static func part(_ content: consuming [UInt8]) -> [UInt8] {
     var bytes = consume content
     bytes += [UInt8](repeating: 0, count: -(bytes.count + checksumBytes) & (pageBytes - 1))
     bytes.append(littleEndian: CRC32C(bytes).rawValue)

@@ -22,6 +22,7 @@ package struct ExportReader: Sendable {
   package private(set) var versions: [KeyspaceName: VersionNumber] = [:]
   package private(set) var lastVersions: [KeyspaceName: LastVersion] = [:]
   private var origin: ExportOrigin?
+  private(set) var versionSection: ExportVersions?
   let path: String
   private(set) var blocks: [KeyspaceName: [Block]] = [:]
   private let bytes: any ExportBytes
@@ -70,7 +71,7 @@ package struct ExportReader: Sendable {
   }
 
   package init(_ bytes: any ExportBytes, path: String) throws {
-    let (format, index) = try Self.findIndex(in: bytes, path)
+    let (format, index, section) = try Self.findIndex(in: bytes, path)
     let malformed = ExportDamage(path: path, offset: index.lowerBound, detail: "the index is malformed")
     var reader = try Self.part(index, of: bytes, path) { LittleEndianReader(Array($0)) }
     guard var manifest = SnapshotManifest(reading: &reader),
@@ -94,6 +95,13 @@ package struct ExportReader: Sendable {
       }
     }
     guard offset == index.lowerBound else { throw malformed }
+    if let section {
+      let list = try Self.part(section.list..<section.seal, of: bytes, path) { Array($0) }
+      versionSection = ExportVersions(list: list, at: section, of: manifest)
+      guard versionSection != nil else {
+        throw ExportDamage(path: path, offset: section.list, detail: "the list of versions is malformed")
+      }
+    }
     // The entries can be restored without an origin, so a later version of it is ignored.
     guard reader.u8() == ExportOrigin.version else { return }
     origin = ExportOrigin(reading: &reader)
@@ -116,7 +124,7 @@ package struct ExportReader: Sendable {
 
   /// Checks the header and the footer.
   private static func findIndex(in bytes: any ExportBytes, _ path: String) throws -> (
-    ExportFormat.Version, Range<Int>
+    ExportFormat.Version, Range<Int>, ExportVersions.Offsets?
   ) {
     let page = ExportFormat.pageBytes
     let magic = ExportFormat.magic
@@ -136,7 +144,18 @@ package struct ExportReader: Sendable {
       throw ExportDamage(
         path: path, offset: bytes.count, detail: "the footer is missing: the file may be truncated")
     }
-    return (format, start..<footer.lowerBound)
+    let (blocks, list) = try part(footer, of: bytes, path) {
+      (
+        Int(littleEndian: $0.bytes, at: magic.count + 8) ?? 0,
+        Int(littleEndian: $0.bytes, at: magic.count + 16) ?? 0
+      )
+    }
+    guard blocks != 0 else { return (format, start..<footer.lowerBound, nil) }
+    let seal = footer.lowerBound - page
+    guard start + page <= blocks, blocks <= list, list <= seal - page else {
+      throw ExportDamage(path: path, offset: footer.lowerBound, detail: "the footer is malformed")
+    }
+    return (format, start..<blocks, .init(index: start, blocks: blocks, list: list, seal: seal))
   }
 
   private static func part<Value>(
@@ -162,6 +181,33 @@ package struct ExportReader: Sendable {
 
   func verifyChecksums() throws {
     for block in blocks.values.joined() { try Self.part(block.range, of: bytes, path) { _ in } }
+    for range in versionSection?.blocks.values.joined().flatMap(\.self) ?? [] {
+      try Self.part(range, of: bytes, path) { _ in }
+    }
+    try verifySeal()
+  }
+
+  /// Checks the checksum by which release 0.3.0 accepts a file with versions.
+  func verifySeal() throws {
+    guard let offsets = versionSection?.offsets else { return }
+    var checksum = CRC32C.empty
+    for start in stride(from: offsets.index, to: offsets.seal, by: ExportFormat.blockBytes) {
+      checksum = try bytes.lend(start..<min(start + ExportFormat.blockBytes, offsets.seal)) {
+        checksum.extended(over: $0.bytes)
+      }
+    }
+    try checkSeal(from: offsets.seal, after: checksum)
+  }
+
+  /// - Parameter checksum: covers the bytes from the index up to `start`.
+  func checkSeal(from start: Int, after checksum: CRC32C) throws {
+    guard let seal = versionSection?.offsets.seal else { return }
+    try bytes.lend(start..<seal + ExportFormat.pageBytes) { part in
+      let content = UnsafeRawBufferPointer(rebasing: part.dropLast(ExportFormat.checksumBytes))
+      guard
+        UInt32(littleEndian: part.bytes, at: content.count) == checksum.extended(over: content.bytes).rawValue
+      else { throw ExportDamage(path: path, offset: seal, detail: "the checksum of the versions is wrong") }
+    }
   }
 
   /// Reads all entries of a keyspace in key order, and then checks their root against the manifest.
@@ -213,8 +259,8 @@ package struct ExportReader: Sendable {
     return tree
   }
 
-  func entries(of block: Block) throws -> Entries {
-    let plain = try Self.part(block.range, of: bytes, path) { part -> [UInt8] in
+  func plain(of block: Block) throws -> [UInt8] {
+    try Self.part(block.range, of: bytes, path) { part -> [UInt8] in
       let rest = part.dropFirst(ExportFormat.blockHeadBytes)
       guard let frameBytes = UInt32(littleEndian: part.bytes, at: 0), Int(frameBytes) <= rest.count,
         let plainBytes = UInt32(littleEndian: part.bytes, at: 4),
@@ -224,6 +270,10 @@ package struct ExportReader: Sendable {
       else { throw malformed(block) }
       return plain
     }
+  }
+
+  func entries(of block: Block) throws -> Entries {
+    let plain = try plain(of: block)
     var entries = Entries(plain: plain)
     try plain.withUnsafeBytes { (plain: UnsafeRawBufferPointer) throws in
       var previous: UnsafeRawBufferPointer?
@@ -249,7 +299,7 @@ package struct ExportReader: Sendable {
     return entries
   }
 
-  private func malformed(_ block: Block) -> ExportDamage {
+  func malformed(_ block: Block) -> ExportDamage {
     ExportDamage(path: path, offset: block.range.lowerBound, detail: "a block is malformed")
   }
 }

@@ -8,6 +8,17 @@ package protocol RestoreSource: Sendable {
   var manifest: SnapshotManifest { get }
   /// For each keyspace that was versioned.
   var lastVersions: [KeyspaceName: LastVersion] { get }
+  /// The versions that the backup holds.
+  var histories: [KeyspaceName: TaggedHistory] { get }
+  /// The keyspaces that were versioned at the time of the backup.
+  var versionedKeyspaces: [KeyspaceName] { get }
+
+  /// Passes the changes that turn the next version into the one at this offset in `TaggedHistory.older`.
+  /// - Parameter consume: is called for one batch at a time, and may block.
+  func readChanges(
+    ofVersion offset: Int, in name: KeyspaceName,
+    _ consume: @escaping @Sendable ([VersionChange]) throws -> Void
+  ) async throws
 
   /// Passes every entry of a keyspace to `consume` once, in any order, and one batch at a time.
   /// - Parameter keyspace: one of `manifest.storedKeyspaces`.
@@ -18,6 +29,15 @@ package protocol RestoreSource: Sendable {
 }
 
 extension ExportReader: RestoreSource {
+  package var versionedKeyspaces: [KeyspaceName] { versions.keys.sorted() }
+
+  package func readChanges(
+    ofVersion offset: Int, in name: KeyspaceName,
+    _ consume: @escaping @Sendable ([VersionChange]) throws -> Void
+  ) async throws {
+    try await FileThreads.run { () throws in try visitChanges(ofVersion: offset, in: name, consume) }
+  }
+
   package func readBatches(
     of keyspace: SnapshotManifest.Keyspace, meter: ScanMeter,
     _ consume: (@escaping Batch) async throws -> Void

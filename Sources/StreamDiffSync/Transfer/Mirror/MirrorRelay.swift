@@ -11,13 +11,13 @@ final class MirrorRelay: Sendable {
   let position: LogIndex
   /// `nil` if the target, or the source, runs release 0.2.0.
   let attached: MirrorMessage.Attached?
-  let isSourceVersioned: Bool
   let sourceHasDeadlines: Bool
   private let deletions: MirrorDeletions?
   private let source: MirrorCall
   private let target: MirrorCall
   private let meter: SyncMeter
   private let isComparing = Atomic(false)
+  private let hasVersionedSource = Atomic(false)
   /// Why the source's messages stopped.
   private let failure = Mutex<(any Error)?>(nil)
 
@@ -30,10 +30,9 @@ final class MirrorRelay: Sendable {
     let source = try await MirrorCall("Send", on: from, side: "source", opening: [.start(start)])
     if case .origin(let origin) = source.greeting {
       try deletions?.check(origin)
-      isSourceVersioned = origin.isVersioned
+      hasVersionedSource.store(origin.isVersioned, ordering: .relaxed)
       sourceHasDeadlines = origin.deadlines != nil
     } else {
-      isSourceVersioned = false
       sourceHasDeadlines = false
     }
     let target = try await MirrorCall(
@@ -50,6 +49,9 @@ final class MirrorRelay: Sendable {
     self.target = target
     self.meter = meter
   }
+
+  /// As of the source's last round.
+  var isSourceVersioned: Bool { hasVersionedSource.load(ordering: .relaxed) }
 
   /// Relays until `onRound` returns a value.
   /// - Parameter onRound: gets no content for a round that a versioned target has not published.
@@ -93,6 +95,7 @@ final class MirrorRelay: Sendable {
         meter.plainBytes.add(bytes.readableBytes)
         if case .origin(let origin) = message {
           isComparing.store(origin.compares, ordering: .relaxed)
+          hasVersionedSource.store(origin.isVersioned, ordering: .relaxed)
           try deletions?.check(origin)
         }
         try await target.send(bytes)

@@ -118,6 +118,7 @@ private struct MirrorTransfer {
   private let sentBefore: UInt64
   private let receivedBefore: UInt64
   private let deletions: MirrorDeletions?
+  private let tags: MirrorTags
   private let loop: FollowLoop
   private var start: MirrorMessage.Start
   private var snapshot: LogIndex?
@@ -136,6 +137,7 @@ private struct MirrorTransfer {
     self.options = options
     self.meter = meter
     loop = FollowLoop(.mirror, pauses: .reconnect, warn: options.onWarning)
+    tags = MirrorTags(of: source.versions(of: keyspace), warn: options.onWarning)
     sentBefore = target.bytesSent
     receivedBefore = target.bytesReceived
     start = MirrorMessage.Start(keyspace, client: .random())
@@ -187,6 +189,9 @@ private struct MirrorTransfer {
     }
     if start.acceptsLoss { try await reportLoss(relay.attached) }
     if relay.isSourceVersioned, relay.attached?.isVersioned != true { warnOfOrdinaryTarget() }
+    if relay.isSourceVersioned, !options.follows { await tags.check() }
+    let watching: Task<Void, Never>? = options.follows ? Task { [tags] in await tags.watch(relay) } : nil
+    defer { watching?.cancel() }
     return try await relay.run { progress, compared in
       guard let content = progress.content else {
         try reportUnpublishedRound()

@@ -110,13 +110,14 @@ struct  Streamdiff__V1__ViewVersions
    */
   uint64_t time;
   /*
-   * the tags of older versions, which the view does not show, for people; else empty
+   * The tagged versions and the newest one, encoded as in an export file. To pull one of them from the view, add the
+   * metadata streamdiff-view-version, such as v12. Empty once the histories of a view exceed 2 MiB.
    */
-  char *omitted_tags;
+  ProtobufCBinaryData history;
 };
 #define STREAMDIFF__V1__VIEW_VERSIONS__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__view_versions__descriptor) \
-    , (char *)protobuf_c_empty_string, 0, 0, (char *)protobuf_c_empty_string }
+    , (char *)protobuf_c_empty_string, 0, 0, {0,NULL} }
 
 
 struct  Streamdiff__V1__Snapshot
@@ -261,10 +262,14 @@ struct  Streamdiff__V1__ExportRequest
    * whether the caller reads format 2; if not, keys with deadlines are FAILED_PRECONDITION
    */
   protobuf_c_boolean reads_deadlines;
+  /*
+   * adds the tagged versions to the file, unless `rollback` is set
+   */
+  protobuf_c_boolean reads_versions;
 };
 #define STREAMDIFF__V1__EXPORT_REQUEST__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__export_request__descriptor) \
-    , 0, (char *)protobuf_c_empty_string, 0 }
+    , 0, (char *)protobuf_c_empty_string, 0, 0 }
 
 
 /*
@@ -279,10 +284,14 @@ struct  Streamdiff__V1__ExportResponse
    */
   uint64_t bytes_read;
   uint64_t bytes_total;
+  /*
+   * where the index ends and the versions begin, from the first byte of the index on
+   */
+  uint64_t versions_offset;
 };
 #define STREAMDIFF__V1__EXPORT_RESPONSE__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__export_response__descriptor) \
-    , {0,NULL}, 0, 0 }
+    , {0,NULL}, 0, 0, 0 }
 
 
 /* Streamdiff__V1__SnapshotRequest methods */

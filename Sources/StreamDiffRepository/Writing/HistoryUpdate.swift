@@ -1,0 +1,188 @@
+import StreamDiffCore
+import StreamDiffSync
+import Synchronization
+
+/// Stores the tagged versions of one keyspace. It keeps the segments that the latest backup has for a version, and pulls only
+/// what they and the next version lack.
+struct HistoryUpdate {
+  let history: TaggedHistory
+  /// The keyspace in the new backup.
+  let keyspace: RepositoryManifest.Keyspace
+  let catalog: Catalog
+  let cache: ContentCache
+  let uploader: ObjectUploader
+  let meter: SyncMeter
+
+  /// - Parameter previous: the keyspace in the latest backup.
+  func run(after previous: RepositoryManifest.Keyspace?, _ pull: BackupSource.Pull, warn: (String) -> Void)
+    async throws -> StoredHistory
+  {
+    let digest: Digest = SHA256.digest(history.encode())
+    if let stored = previous?.history, stored.digest == digest { return stored }
+    var segments: [[HistoryTable.Segment]]
+    do {
+      var earlier: HistoryTable?
+      if let previous, !history.older.isEmpty { earlier = try await catalog.historyTable(of: previous) }
+      segments = try await write(reusing: earlier, pull)
+    } catch {
+      guard previous?.history != nil,
+        let symptom = RepositoryError(damageIn: error)?.symptom
+          ?? ObjectStoreError(unavailabilityIn: error)?.detail
+      else { throw error }
+      warn("this backup uploads the tagged versions of keyspace \(keyspace.name) again, because \(symptom)")
+      segments = try await write(reusing: nil, pull)
+    }
+    let table = HistoryTable(history, segments: segments)
+    let stored: ObjectReference = try await catalog.store(part: table.encode(of: keyspace.kind), uploader)
+    return StoredHistory(digest: digest, table: stored, parts: table.parts)
+  }
+
+  private func write(reusing earlier: HistoryTable?, _ pull: BackupSource.Pull) async throws -> [[HistoryTable
+    .Segment]]
+  {
+    var segments: [[HistoryTable.Segment]] = []
+    // Whether the earlier segments of each version were written over the same content.
+    var isComplete: [Bool] = []
+    for (version, next) in zip(history.versions, history.versions.dropFirst()) {
+      let offset: Int? = earlier?.history.older.firstIndex {
+        $0.number == version.number && $0.root == version.root
+      }
+      segments.append(offset.flatMap { earlier?.segments[$0] } ?? [])
+      isComplete.append(offset.map { earlier?.history.versions[$0 + 1].root == next.root } ?? false)
+    }
+    guard let oldest = isComplete.firstIndex(of: false) else { return segments }
+    var content = ChangedContent(
+      try await cache.content(of: keyspace, layers: keyspace.layers.count, in: catalog))
+    for offset in segments.indices[oldest...].reversed() {
+      let version: VersionRecord = history.versions[offset]
+      if !isComplete[offset] {
+        let kept: Int = MergePolicy.keptLayers(
+          of: segments[offset].map(\.plainBytes), liveBytes: version.position.bytes + content.position.bytes)
+        segments[offset].removeSubrange((content.position == version.position ? 0 : kept)...)
+      }
+      var changes: [DigestChange] = []
+      for segment in segments[offset] { changes += try await catalog.digests(of: segment) }
+      content = try await FileThreads.run { [content, changes] () throws in try content.applying(changes) }
+      if content.position != version.position {
+        let sink = SegmentSink(over: content, in: catalog, uploader: uploader)
+        var session = SyncOptions(keyspace: keyspace.name, kind: keyspace.kind, session: .random())
+        session.meter = meter
+        do { try await pull(sink, session, version.number) } catch { throw sink.failure ?? error }
+        segments[offset].append(try await sink.finish())
+        content = sink.sealed
+      }
+      guard content.position == version.position else {
+        throw ClientFailure(
+          .verification,
+          "\(version.number) of keyspace \(keyspace.name) arrived with root \(content.position.root) instead of "
+            + "\(version.root), so no version was written: check the server with `streamdiff verify --deep`")
+      }
+    }
+    return segments
+  }
+}
+
+/// Takes a session's operations, and writes them as one segment.
+private final class SegmentSink: SyncSink {
+  private struct State {
+    var sealed: ChangedContent
+    var unsealed: [DigestChange] = []
+    var segment = HistoryTable.Segment()
+    /// The changes that are in no part yet.
+    var index: [UInt8] = []
+    var values: [UInt8] = []
+    /// Set once an upload has failed, after which the segment lacks changes.
+    var failure: (any Error)?
+  }
+
+  private let catalog: Catalog
+  private let uploader: ObjectUploader
+  private let state: Mutex<State>
+
+  init(over base: ChangedContent, in catalog: Catalog, uploader: ObjectUploader) {
+    (self.catalog, self.uploader) = (catalog, uploader)
+    state = Mutex(State(sealed: base))
+  }
+
+  var sealed: ChangedContent { state.withLock { $0.sealed } }
+  var failure: (any Error)? { state.withLock { $0.failure } }
+
+  /// A session that starts again keeps what has arrived.
+  func content() async throws -> any SyncContent { try await seal() }
+
+  func apply(_ run: OperationRun, done: @escaping @Sendable (Result<AppliedRun, any Error>) -> Void)
+    async throws
+  {
+    try await writing {
+      let bytes: [UInt8] = run.operations.bytes
+      var hasher = SHA256()
+      for operation in run.operations {
+        let change = VersionChange(
+          key: Array(bytes[operation.key]),
+          value: operation.kind == .put ? Array(bytes[operation.value]) : nil)
+        let digest: DigestChange = change.digested(using: &hasher)
+        let isFull: Bool = state.withLock { state in
+          state.unsealed.append(digest)
+          state.segment.plainBytes += change.key.count + (change.value?.count ?? 0)
+          digest.encoded.append(to: &state.index)
+          change.append(to: &state.values)
+          return max(state.index.count, state.values.count) >= HistoryTable.partBytes
+        }
+        if isFull { try await upload(partsOf: HistoryTable.partBytes) }
+      }
+    }
+    done(.success(AppliedRun()))
+  }
+
+  func seal() async throws -> any SyncContent {
+    try await writing {
+      let (base, changes) = state.withLock { ($0.sealed, exchange(&$0.unsealed, with: [])) }
+      let content: ChangedContent = try await FileThreads.run { () throws in try base.applying(changes) }
+      state.withLock { $0.sealed = content }
+    }
+    return sealed
+  }
+
+  func finish() async throws -> HistoryTable.Segment {
+    _ = try await seal()
+    try await upload(partsOf: 1)
+    return state.withLock { $0.segment }
+  }
+
+  /// Uploads the buffers that have at least this size.
+  private func upload(partsOf size: Int) async throws {
+    if let plain = state.withLock({ $0.index.count >= size ? exchange(&$0.index, with: []) : nil }) {
+      let part: ObjectReference = try await store(plain)
+      state.withLock { $0.segment.index.append(part) }
+    }
+    if let plain = state.withLock({ $0.values.count >= size ? exchange(&$0.values, with: []) : nil }) {
+      let part: ObjectReference = try await store(plain)
+      state.withLock { $0.segment.values.append(part) }
+    }
+  }
+
+  private func store(_ plain: [UInt8]) async throws -> ObjectReference {
+    let part: [UInt8] = try await FileThreads.run { () throws in try HistoryTable.part(of: plain) }
+    return try await catalog.store(part: part, uploader)
+  }
+
+  private func writing(_ body: () async throws -> Void) async throws {
+    if let failure { throw failure }
+    do { try await FileThreads.countingAsBusy(body) } catch {
+      state.withLock { $0.failure = error }
+      throw error
+    }
+  }
+}
+
+extension Catalog {
+  /// Stores bytes as the part of a patch, which is how release 0.3.0 verifies them.
+  fileprivate func store(part bytes: [UInt8], _ uploader: ObjectUploader) async throws -> ObjectReference {
+    let root: Digest = KeyspacePosition.empty.root
+    let parts: [ObjectReference] = try await writePatch(bytes, from: root, to: root, uploader: uploader).parts
+    guard parts.count == 1 else {
+      throw RepositoryError(.refused, "the tagged versions exceed a limit of the format: remove some tags")
+    }
+    return parts[0]
+  }
+}

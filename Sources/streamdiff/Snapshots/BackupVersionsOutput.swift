@@ -1,0 +1,62 @@
+import ArgumentParser
+import StreamDiffCore
+import StreamDiffService
+
+/// The flag of `snapshot restore` and `repo restore`.
+struct RestoreVersionsOption: ParsableArguments {
+  @Flag(help: "Keep versioned keyspaces versioned, and restore their tagged versions with the tags.")
+  var versions = false
+}
+
+/// What the commands for backups say about versions and tags.
+struct BackupVersionsOutput {
+  /// What the backup holds.
+  let histories: [KeyspaceName: TaggedHistory]
+  /// The versions that a restore with `--versions` has made.
+  var restored: [KeyspaceName: [VersionRecord]] = [:]
+
+  /// The tags of the restored keyspace, or else those in the backup.
+  private var tags: [(name: KeyspaceName, list: TagList)] {
+    histories.sorted { $0.key < $1.key }.compactMap { name, history in
+      TagList(restored[name] ?? history.versions).map { (name, $0) }
+    }
+  }
+
+  var json: [(String, JSON)] {
+    let tags: [(String, JSON)] = tags.map { name, list in
+      (name.description, .object(list.numbers.sorted { $0.key < $1.key }.map { ($0.key, .number($0.value)) }))
+    }
+    let versions: [(String, JSON)] = restored.sorted { $0.key < $1.key }.map { name, records in
+      (name.description, .array(records.map { .number($0.number.rawValue) }))
+    }
+    return [("tags", tags), ("restored_versions", versions)].filter { !$0.1.isEmpty }.map {
+      ($0.0, .object($0.1))
+    }
+  }
+
+  /// - Returns: `nil` unless the restore has made the keyspace versioned.
+  func text(ofRestored name: KeyspaceName) -> String? {
+    guard let history = histories[name], let records = restored[name], let head = records.last else {
+      return nil
+    }
+    let tags: String = TagList(records).map { "the tags \($0)" } ?? "no tags"
+    return "keyspace \(name) is versioned, and has \(tags); "
+      + (history.isFiltered
+        ? "its versions have new numbers, because the export's filter has changed their content"
+        : "its newest version is \(head.number), with the content of \(history.head.number)")
+  }
+
+  /// Names the tags that a restore has left out.
+  /// - Parameter versioned: the keyspaces that were versioned when the backup was made.
+  func warnAfterRestore(of versioned: [KeyspaceName], withVersions: Bool) {
+    for (name, list) in tags where restored[name] == nil {
+      Output.complain(
+        "the tags \(list) of keyspace \(name) were not restored: to get them and their versions, restore with --versions"
+      )
+    }
+    for name in versioned where withVersions && restored[name] == nil {
+      Output.complain(
+        "the backup lacks the versions of keyspace \(name), so only its newest content was restored")
+    }
+  }
+}
