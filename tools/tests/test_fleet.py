@@ -10,7 +10,7 @@ import pytest
 import connection_storm
 import raw_http2 as h2
 from replica_group import Group
-from streamdiff_tools import BINARY, run, status, wait_until
+from streamdiff_tools import BINARY, Server, run, status, wait_until
 
 
 def fleet(*flags, code=0):
@@ -90,10 +90,11 @@ def test_a_lost_write_is_found():
 
 
 @pytest.mark.alone
-def test_ten_thousand_connections_are_served_or_refused_clearly(server):
+def test_ten_thousand_connections_are_served_or_refused_clearly(tmp_path):
     if not connection_storm.allows(10_000):
         pytest.skip("needs a higher limit of open files")
-    outcomes = connection_storm.storm(server, 10_000)
-    assert outcomes.keys() <= {"served", "refused"} and outcomes["served"] >= 1000, outcomes
-    wait_until(lambda: status(server)["counters"]["connections_open"] < 5, 30, "the connections to close", pause=0.1)
-    run("put", "after", "the storm", server=server)
+    with Server(tmp_path / "data", "--max-connections", "1024") as server:
+        outcomes = connection_storm.storm(server, 10_000)
+        assert outcomes.keys() <= {"served", "refused"} and outcomes["served"] >= 1000, outcomes
+        wait_until(lambda: status(server)["counters"]["connections_open"] < 5, 30, "the connections to end", pause=0.1)
+        run("put", "after", "the storm", server=server)

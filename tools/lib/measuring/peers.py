@@ -34,9 +34,9 @@ def cpp_peer(name, protos, libraries=(), services=False):
 
 
 def c_peer(name, *libraries):
-    """peers/NAME.c. - Returns: the program."""
+    """peers/NAME.c, which may include NAME.h. - Returns: the program."""
     source, binary = SOURCES / f"{name}.c", peers_directory() / name
-    if not binary.exists() or binary.stat().st_mtime < source.stat().st_mtime:
+    if not binary.exists() or any(binary.stat().st_mtime < each.stat().st_mtime for each in SOURCES.glob(f"{name}.[ch]")):
         flags = subprocess.run(["pkg-config", "--cflags", "--libs", *libraries], capture_output=True, text=True, check=True).stdout.split()
         subprocess.run(["cc", "-O2", "-Wall", "-Werror", str(source), "-o", str(binary), *flags], check=True)
     return binary

@@ -2,10 +2,13 @@
 
 import json
 import random
+import subprocess
+import time
 from pathlib import Path
 
+from held_slot import HeldSlot
 from local_files import wait_until_cacheable, write_tree
-from streamdiff_tools import BINARY, Server, require, run, status
+from streamdiff_tools import BINARY, Server, require, run, status, wait_until
 from versions import V0_3, release_of
 
 
@@ -40,3 +43,25 @@ def check_pulls(work: Path, client: Path, serving: Path) -> None:
         require(len(list((dest / "new").iterdir())) == 10, "a refused pull has deleted")
         if serving == BINARY:
             require(status(server)["counters"]["patch_hits"] == 0, "an old client was given a patch")
+
+
+def check_queued_pull(work: Path, client: Path) -> None:
+    """One call of an old pull waits for a slot for longer than that release accepts silence."""
+    source = write_tree(work / "source", {"file": b"content"})
+    with Server(work / "data", "--max-transfers", "2") as server:
+        run("push", source, server=server)
+        command = [client, "pull", work / "dest", "--server", server.address]
+        with HeldSlot(server) as slot, subprocess.Popen(command, stdout=subprocess.DEVNULL) as pull:
+            try:
+                wait_until(slot.waiting, 60, "the pull to queue")
+                # Release 0.2.0 is not promised signs of life.
+                end = time.monotonic() + (95 if release_of(client) >= V0_3 else 5)
+                while time.monotonic() < end:
+                    require(slot.waiting() == 1, "the pull has left the queue")
+                    time.sleep(1)
+                slot.close()
+                require(pull.wait(60) == 0, "the pull has failed")
+            finally:
+                pull.kill()
+        require(status(server)["counters"]["transfers_queued"] == 1, "the pull has called again")
+        run("verify", work / "dest", server=server)

@@ -331,7 +331,7 @@ struct  Streamdiff__V1__ScanEntry
 
 /*
  * The member that is asked serves a watch from its own state. The first response has no events and gives the
- * starting index; further ones without events report progress about once a second. A watch ends with:
+ * starting index; further ones without events report progress every 1 to 10 s, by the number of watchers. A watch ends with:
  *   UNAVAILABLE, CANCELLED,  resume on any member after the index of the last response
  *   RESOURCE_EXHAUSTED
  *   OUT_OF_RANGE             the changes are no longer known, or the index is from another history: scan, then

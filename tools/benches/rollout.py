@@ -1,0 +1,194 @@
+"""tools/bench rollout: a fleet follows a tag on a group of three; the tag moves, and then the leader is killed.
+
+usage: rollout.py [--followers N] [--real N] [--tls] [--untimed]
+
+N light followers, each with its own connection, and a few real ones run beside the members, which have default settings.
+Wanted: all have fetched the patch and reported within 10 s of the start of the push, without an election; each member stays
+under 1 GiB; and 30 s after the leader is killed, `rollout status` lists every machine again. A first step checks that a light
+follower makes the same calls as a real one.
+"""
+
+import argparse
+import contextlib
+import pathlib
+import random
+import re
+import sys
+import time
+from typing import Any
+
+sys.path += map(str, pathlib.Path(__file__).resolve().parents[1].glob("lib/*/"))
+import hpack
+
+import connection_storm
+from background_command import BackgroundCommand
+from certificates import Authority
+from light_followers import LightFollowers
+from local_files import write_tree
+from raw_http2 import HEADERS, PREFACE
+from replica_group import Group
+from streamdiff_tools import Server, main, processor_seconds, require, run, run_json, scratch, wait_until
+from tcp_proxy import Fault, Proxy, Stream
+
+FOLLOW = ("--atomic", "--follow", "--at", "stable", "--json")
+TIMEOUT = 300
+
+
+class Requests(Fault):
+    """Records what the clients of a proxy send."""
+
+    def __init__(self) -> None:
+        self.sent: dict[int, bytes] = {}
+
+    def filter(self, stream: Stream, data: bytes) -> bytes:
+        if not stream.is_reply:
+            self.sent[stream.connection.number] = self.sent.get(stream.connection.number, b"") + data
+        return data
+
+    def calls(self) -> list[tuple[str, list[str]]]:
+        """The method and the names of the headers of each call."""
+        calls = []
+        for sent in list(self.sent.values()):
+            decoder, rest = hpack.Decoder(), sent[len(PREFACE) :]
+            while len(rest) >= (end := 9 + int.from_bytes(rest[:3])):
+                if rest[3] == HEADERS:
+                    headers = dict(decoder.decode(rest[9:end]))
+                    calls.append((headers[":path"].rsplit(".", 1)[1], sorted(headers)))
+                rest = rest[end:]
+        return calls
+
+
+def publish(source: pathlib.Path, version: int, server: Any) -> None:
+    """The first version has 100 files of 4 kB, and each later one replaces one of them."""
+    contents = random.Random(version)
+    write_tree(source, {f"{number}.bin": contents.randbytes(4000) for number in range(100 if version == 1 else 1)})
+    run("push", source, "--atomic", "--tag", "stable", "--move", server=server)
+
+
+def machines_at(version: int, server: Any) -> int:
+    status = run_json("rollout", "status", server=server)
+    return sum(group["counts"]["current"] for group in status["groups"] if group["version"] == version)
+
+
+def compare_calls(work: pathlib.Path) -> None:
+    real, light = Requests(), Requests()
+    with Server(work / "alone") as server, Proxy(server.port, real) as first, Proxy(server.port, light) as second:
+        publish(work / "first", 1, server)
+        with (
+            BackgroundCommand(work, "pull", work / "copy", *FOLLOW, server=first),
+            LightFollowers(work, 1, [second.port]),
+        ):
+            wait_until(lambda: machines_at(1, server) == 2, TIMEOUT, "both followers", pause=0.2)
+            before = [len(each.calls()) for each in (real, light)]
+            publish(work / "first", 2, server)
+            wait_until(lambda: machines_at(2, server) == 2, TIMEOUT, "both followers' reports", pause=0.2)
+    rounds = []
+    for each, start in zip((real, light), before):
+        *calls, last = each.calls()[start:]
+        # A follower also repeats its report from time to time.
+        rounds.append([call for call in calls if call[0] != "Rollout/Report"] + [last])
+    require(rounds[0] == rounds[1], f"a real follower calls {rounds[0]}, but a light one {rounds[1]}")
+    print("a round of either follower:", ", ".join(method for method, _ in rounds[0]), flush=True)
+
+
+def peak_mib(member: Server) -> int:
+    return int(re.findall(r"VmHWM:\s*(\d+)", pathlib.Path(f"/proc/{member.pid}/status").read_text())[0]) >> 10
+
+
+def roll_out(source: pathlib.Path, group: Group, fleet: LightFollowers, real: list[BackgroundCommand]) -> float:
+    """Returns the seconds from the start of the push until the last follower has reported."""
+    pids = [member.pid for member in group.replicas] + [fleet.process.pid]
+    before, used = fleet.counters(), [processor_seconds(pid) for pid in pids]
+    start = time.monotonic()
+    publish(source, 2, group)
+    after = fleet.wait_for(2, TIMEOUT)
+    costs = ", ".join(f"{processor_seconds(pid) - earlier:.1f}" for pid, earlier in zip(pids, used))
+    wanted = str(fleet.count + len(real))
+    run("rollout", "wait", "v2", "--count", wanted, server=group)
+    seconds = time.monotonic() - start
+    events = {name: after[name] - before[name] for name in ("patches", "misses", "retries", "redirects", "reconnects")}
+    counters = [group.status(member)["counters"] for member in group.replicas]
+    totals = {name: sum(each[name] for each in counters) for name in ("transfers_queued", "patches_encoded")}
+    print(f"rollout: {seconds:.1f} s; processor seconds of the members and the driver: {costs}", flush=True)
+    print(", ".join(f"{name} {value}" for name, value in (events | totals).items()), flush=True)
+    require(events["patches"] == fleet.count and not events["misses"], "not every follower was given a patch")
+    require(events["retries"] + events["reconnects"] <= fleet.count // 100, "more than 1% of the followers retried")
+    require(totals["patches_encoded"] <= len(counters), "a member encoded the patch more than once")
+    for follower in real:
+        follower.wait_until(lambda: len(follower.lines()) > 1, "the second round")
+        require(follower.lines()[1]["patches"] == 1, f"a real follower took no patch: {follower.lines()[1]}")
+    return seconds
+
+
+def kill(leader: Server, group: Group, fleet: LightFollowers, machines: int) -> float:
+    """Returns the seconds until the other members list all machines."""
+    start, before = time.monotonic(), fleet.counters()
+    leader.kill()
+    fleet.wait_until(lambda seen: seen["reconnects"] > before["reconnects"], TIMEOUT, "followers to lose the leader")
+    after = fleet.wait_for(2, TIMEOUT)
+    wait_until(lambda: machines_at(2, group) == machines, TIMEOUT, "the complete list", pause=0.5)
+    seconds = time.monotonic() - start
+    moved, retries = (after[name] - before[name] for name in ("reconnects", "retries"))
+    print(f"failover: {seconds:.1f} s; {moved} followers reconnected, with {retries} failed calls", flush=True)
+    return seconds
+
+
+def measure(work: pathlib.Path, options: argparse.Namespace) -> tuple[float, float, int]:
+    authority = Authority(work / "ca") if options.tls else None
+    identity = authority.client("fleet") if authority else None
+    source, machines = work / "source", options.followers + options.real
+    with contextlib.ExitStack() as stack:
+        group = stack.enter_context(Group(work, arguments=authority.node().flags if authority else (), election=None))
+        group.client_flags = tuple(identity.flags) if identity else ()
+        publish(source, 1, group)
+        group.agreed()
+        leader = group.leader()
+        term = group.status(leader)["term"]
+        real = []
+        for name in (f"real-{number}" for number in range(options.real)):
+            arguments = ("pull", work / name, *FOLLOW, "--name", name, *group.client_flags)
+            real.append(stack.enter_context(BackgroundCommand(work, *arguments, server=group)))
+        ports = [member.port for member in group.replicas]
+        fleet = stack.enter_context(LightFollowers(work, options.followers, ports, identity))
+        fleet.wait_for(1, TIMEOUT)
+        wait_until(lambda: machines_at(1, group) == machines, TIMEOUT, "the first reports", pause=0.5)
+        used = sum(processor_seconds(member.pid) for member in group.replicas)
+        time.sleep(3)
+        idle = (sum(processor_seconds(member.pid) for member in group.replicas) - used) / 3
+        print(f"{machines} idle followers cost the members {idle:.0%} of a core", flush=True)
+
+        rollout = roll_out(source, group, fleet, real)
+        terms = [group.status(member)["term"] for member in group.replicas]
+        require(set(terms) == {term}, f"an election has happened: term {term} became {terms}")
+        for number in range(options.real):
+            run("verify", work / f"real-{number}/current", server=group)
+        peaks = {member.number: peak_mib(member) for member in group.replicas}
+        failover = kill(leader, group, fleet, machines)
+        peaks |= {member.number: peak_mib(member) for member in group.replicas if member is not leader}
+        print("peak resident memory:", ", ".join(f"{peak} MiB" for peak in peaks.values()), flush=True)
+        for follower in real:
+            require(follower.process.poll() is None, f"a real follower has ended: {follower.stderr.read_text()}")
+    return rollout, failover, max(peaks.values())
+
+
+def bench() -> str:
+    parser = argparse.ArgumentParser(prog="tools/bench rollout")
+    parser.add_argument("--followers", type=int, default=10_000, help="light followers (10000)")
+    parser.add_argument("--real", type=int, default=3, help="real followers beside them (3)")
+    parser.add_argument("--tls", action="store_true", help="use TLS for clients and members")
+    parser.add_argument("--untimed", action="store_true", help="do not check the times, as for a debug build")
+    options = parser.parse_args()
+    require(options.followers >= 3, "--followers: choose at least 3, so that each member has one")
+    # A follower that is redirected to the leader opens a second connection.
+    require(connection_storm.allows(options.followers * 17 // 10), "raise the hard limit of open files")
+    with scratch() as work:
+        compare_calls(pathlib.Path(work))
+        rollout, failover, peak = measure(pathlib.Path(work), options)
+    told = f"{options.followers} followers in {rollout:.1f} s, listed again in {failover:.1f} s, at most {peak} MiB"
+    is_quick = options.untimed or (rollout <= 10 and failover <= 30)
+    require(is_quick and peak < 1024, f"{told}; wanted 10 s, 30 s and under 1024 MiB")
+    return told
+
+
+if __name__ == "__main__":
+    main(bench)
