@@ -1,3 +1,4 @@
+import CLinux  // its headers declare timespec too, and the compiler may take either module for the origin
 import Glibc
 
 enum UnixTime {
