@@ -153,8 +153,8 @@ def measure(work: pathlib.Path, options: argparse.Namespace) -> tuple[float, flo
         fleet.wait_for(1, TIMEOUT)
         wait_until(lambda: machines_at(1, group) == machines, TIMEOUT, "the first reports", pause=0.5)
         used = sum(processor_seconds(member.pid) for member in group.replicas)
-        time.sleep(3)
-        idle = (sum(processor_seconds(member.pid) for member in group.replicas) - used) / 3
+        time.sleep(10)
+        idle = (sum(processor_seconds(member.pid) for member in group.replicas) - used) / 10
         print(f"{machines} idle followers cost the members {idle:.0%} of a core", flush=True)
 
         rollout = roll_out(source, group, fleet, real)

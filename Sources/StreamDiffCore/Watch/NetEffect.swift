@@ -23,6 +23,16 @@ package struct NetEffect: Sendable {
 
     package init(_ ascending: [[UInt8]]) { remaining = ascending[...] }
 
+    /// The size of the events that `takeEvents` returns next if all values are empty.
+    package func bytesWithoutValues(upTo maximumBytes: Int) -> Int {
+      var bytes = 0
+      for key in remaining {
+        guard bytes < maximumBytes else { break }
+        bytes += WatchEvent(key: key, value: nil, index: .zero).bytes
+      }
+      return bytes
+    }
+
     /// Takes the next operations: at least one, and no more once they reach `maximumBytes`.
     /// - Parameter value: reads the state at `index`, the end of the range.
     package mutating func takeEvents(

@@ -281,7 +281,9 @@ final class ReplicaWatch {
     var keys = keys
     repeat {
       try checkHealth()
-      try await reserveSpace(Self.longestPage)
+      // A reservation of the longest page for each follower would exceed the server's limit.
+      let bytes = filter.keysOnly ? keys.bytesWithoutValues(upTo: Self.pageBytes) : Self.longestPage
+      if bytes > Self.smallPage { try await reserveSpace(bytes) }
       let events = try await takeEvents(of: &keys, at: index, in: view)
       let hasMore = !isLast || !keys.remaining.isEmpty
       let reached = hasMore ? cursor.index : index

@@ -126,6 +126,7 @@ final class RootPatchKeeper: Sendable {
     else {
       return await find(key, atMost: RootPatchPolicy.chainLength, sign: sign)
     }
+    if let cached = state.withLock({ $0.cache.chain(key, atMost: 1) }) { return count(cached) }
     // One patch is smaller than a chain, and has nothing of the versions in between, which may be forgotten.
     add(
       Job(keyspace: keyspace, key: key, due: .now) {
@@ -184,7 +185,11 @@ final class RootPatchKeeper: Sendable {
       if state.running?.keyspace.id == key.keyspace { state.running?.givesWay = false }
     }
     bell.ring()
-    let chain = try? await wait(for: key, atMost: length, sign: sign)
+    return count(try? await wait(for: key, atMost: length, sign: sign))
+  }
+
+  /// Counts a hit or a miss.
+  private func count(_ chain: [RootPatch]?) -> [RootPatch]? {
     guard let chain, !chain.isEmpty else {
       counts.misses.add(1)
       return nil

@@ -9,7 +9,7 @@ struct VersionHistory: Sendable {
   /// The oldest first.
   let records: [VersionRecord]
   private let layerBytes: [VersionNumber: Int]
-  private let index: LogIndex
+  let index: LogIndex
   private let controls: ControlTable
   /// The latest moves of the tag that `init` was given, the oldest first.
   let moves: [TagMove]

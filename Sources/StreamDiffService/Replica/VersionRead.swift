@@ -30,6 +30,13 @@ struct VersionRead: Sendable {
 
   /// Returns a view in which the keyspace shows this version. Blocks.
   func pin(_ view: StateView, of keyspace: KeyspaceName) throws -> StateView {
+    // Clients send a number and its root, which needs no other part of the history.
+    if case .number(let number)? = VersionSelector(name), let expected = root.flatMap({ Digest(hex: $0) }),
+      let pinned = try view.pinned(to: number, of: keyspace),
+      try pinned.version(of: keyspace)?.root == expected
+    {
+      return pinned
+    }
     let version = try VersionHistory(of: keyspace, in: view).version(named: name)
     if let root, Digest(hex: root) != version.root {
       throw GRPCStatus(

@@ -6,7 +6,9 @@ extension StreamDiffClient {
   /// Whether the keyspace was created by `push --archive`.
   public func isArchive(_ keyspace: KeyspaceName) async throws(ClientFailure) -> Bool {
     let top = try await get(DirectoryKey.top, in: keyspace)
-    return top.kind == .directory && top.value != nil
+    let isArchive = top.kind == .directory && top.value != nil
+    connection.version?.followed?.wasArchive.withLock { $0 = top.kind == .directory ? isArchive : nil }
+    return isArchive
   }
 
   /// Reads the records of paths, several at a time. A path that is gone has none.

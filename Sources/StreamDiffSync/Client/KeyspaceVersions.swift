@@ -287,6 +287,8 @@ struct VersionPin: Sendable {
   struct Followed: Sendable {
     let kind: KeyspaceKind
     let history: FollowedHistory
+    /// The server's latest answer to `isArchive`, which outlives the round.
+    let wasArchive: AsyncCondition<Bool?>
   }
 
   var fields: [HeaderField] {

@@ -45,6 +45,7 @@ extension StreamDiffClient {
   }
 
   /// - Parameter spread: the watch reconnects at a random moment within this time after it has lost its server.
+  ///   It then belongs to a fleet, and also adapts its keepalive to the server's pace.
   nonisolated(nonsending) func watch(
     _ start: WatchRequest, spread: Duration = .zero, warn: (String) -> Void = { _ in },
     _ visit: nonisolated(nonsending) (WatchUpdate) async throws -> Void
@@ -64,6 +65,10 @@ extension StreamDiffClient {
         backoff.reset()
         delay = spread * Double.random(in: 0..<1)
         var update = first
+        let opened = ContinuousClock.now
+        var pace = WatchPace(now: .zero)
+        var silence: Duration?
+        defer { if silence != nil { stream.link.expectSilence(nil) } }
         while true {
           isVisiting = true
           try Task.checkCancellation()
@@ -71,6 +76,10 @@ extension StreamDiffClient {
           isVisiting = false
           request.advance(past: update)
           update = try await Self.nextUpdate(of: stream)
+          // Only a fleet makes a server slow. Other watchers would count the time that `visit` takes.
+          guard spread > .zero else { continue }
+          let expected = pace.updated(now: opened.duration(to: .now))
+          if exchange(&silence, with: expected) != expected { stream.link.expectSilence(expected) }
         }
       } catch {
         if isVisiting { throw ClientFailure(error) }

@@ -43,23 +43,26 @@ package final class IdleTimeout: Sendable {
     limit: Duration, timeout: GRPCStatus, on stream: ServerStream,
     _ body: @escaping @Sendable () async throws -> Void
   ) async throws {
-    try await withThrowingTaskGroup(of: Void.self) { group in
-      defer { group.cancelAll() }
-      group.addTask { try await body() }
-      group.addTask {
-        try await self.untilIdle(for: limit)
-        throw timeout
+    let endWhenIdle: @Sendable () -> Void = {
+      Task {
+        try? await self.untilIdle(for: SessionLimits.idleGrace)
+        self.end(ServerStream.shuttingDown)
       }
-      group.addTask {
-        try await stream.untilDraining()
-        try await self.untilIdle(for: SessionLimits.idleGrace)
-        throw ServerStream.shuttingDown
+    }
+    try await stream.whenDraining(endWhenIdle) {
+      try await withThrowingTaskGroup(of: Void.self) { group in
+        defer { group.cancelAll() }
+        group.addTask { try await body() }
+        group.addTask {
+          try await self.untilIdle(for: limit)
+          throw timeout
+        }
+        group.addTask {
+          for await reason in self.endings { throw reason }
+          throw CancellationError()
+        }
+        try await group.next()
       }
-      group.addTask {
-        for await reason in self.endings { throw reason }
-        throw CancellationError()
-      }
-      try await group.next()
     }
   }
 

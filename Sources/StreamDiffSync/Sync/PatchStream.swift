@@ -24,6 +24,10 @@ package enum PatchStream {
     try await greet(peer, from: source, over: transport, options: options)
     let adaptation = SenderAdaptation(options)
     defer { adaptation.flow.leave() }
+    // One message leaves the controller nothing to measure.
+    if peer.pullRequest?.isSingleRound == true, patches.reduce(0, { $0 + $1.byteCount }) <= messageBytes {
+      return try await sendParts(of: patches, over: transport, adaptation, options.meter)
+    }
     // A receiver with settings asks for no single round. Without them the first megabytes would ignore its `rate-max`.
     if peer.pullRequest?.isSingleRound == false {
       let first = try await withDeadline(.now + settingsWait) { try await transport.receive() }

@@ -44,6 +44,11 @@ public final class ConnectionLink: Sendable {
     }
   }
 
+  /// Sends no keepalive PING before the peer has been silent for so long; `nil` restores the usual interval.
+  package func expectSilence(_ silence: Duration?) {
+    queue.post { [connection] in connection().expectSilence(TimeAmount(silence ?? .zero)) }
+  }
+
   /// Bytes of messages that the socket has not taken.
   func unsentBytes() async -> Int { await onConnection { $0.isOpen ? $0.session.retainedBytes : 0 } }
 

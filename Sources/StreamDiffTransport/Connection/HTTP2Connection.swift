@@ -95,6 +95,11 @@ class HTTP2Connection: ChannelInboundHandler {
     rearm()
   }
 
+  func expectSilence(_ silence: TimeAmount) {
+    keepalive.expectedSilence = silence
+    rearm()
+  }
+
   func feed(_ bytes: ByteBuffer) {
     do {
       try session.receive(bytes)

@@ -25,6 +25,10 @@ public struct KeepaliveTimer: Sendable {
   private var blocked: (since: NIODeadline, bytes: Int)?
   /// The time when the last call ended, while none is open.
   private var idleSince: NIODeadline?
+  /// Delays PINGs beyond `RPCLimits.keepaliveInterval`.
+  package var expectedSilence = TimeAmount.zero
+
+  private var interval: TimeAmount { max(limits.keepaliveInterval, expectedSilence) }
 
   public init(limits: RPCLimits, pingsWithoutCalls: Bool, now: NIODeadline) {
     self.limits = limits
@@ -69,7 +73,7 @@ public struct KeepaliveTimer: Sendable {
     if let pingSent {
       due = min(due, pingSent + limits.keepaliveTimeout)
     } else if isEstablished, pingsWithoutCalls || idleSince == nil {
-      due = min(due, lastReceived + limits.keepaliveInterval)
+      due = min(due, lastReceived + interval)
     }
     return due
   }
@@ -82,7 +86,7 @@ public struct KeepaliveTimer: Sendable {
       return now >= pingSent + limits.keepaliveTimeout ? .close(.unacknowledged) : nil
     }
     guard isEstablished, pingsWithoutCalls || idleSince == nil else { return nil }
-    guard now >= lastReceived + limits.keepaliveInterval else { return nil }
+    guard now >= lastReceived + interval else { return nil }
     pingSent = now
     return .ping
   }

@@ -258,13 +258,13 @@ final class DrainGroup: Sendable {
 
   private struct Drain {
     var hasBegun = false
-    var waiters: [UInt64: CheckedContinuation<Void, Never>] = [:]
+    var listeners: [UInt64: @Sendable () -> Void] = [:]
+    var lastListener: UInt64 = 0
   }
 
   private let state = AsyncCondition(State())
-  /// Nearly every streaming call waits for the drain. An `AsyncCondition` would visit all of them for each new one.
+  /// Nearly every streaming call waits for the drain. One `AsyncCondition` would visit all of them for each new one.
   private let drain = Mutex(Drain())
-  private let lastWaiter = Atomic<UInt64>(0)
 
   /// Names of what is open, in the order in which it was opened.
   var names: [String] { state.withLock { $0.names.sorted { $0.key < $1.key }.map(\.value) } }
@@ -287,11 +287,11 @@ final class DrainGroup: Sendable {
   }
 
   func beginDraining() {
-    let waiters = drain.withLock { drain in
+    let listeners = drain.withLock { drain in
       drain.hasBegun = true
-      return exchange(&drain.waiters, with: [:])
+      return exchange(&drain.listeners, with: [:])
     }
-    for waiter in waiters.values { waiter.resume() }
+    for listener in listeners.values { listener() }
   }
 
   /// Ends the wait for what is still open.
@@ -299,21 +299,26 @@ final class DrainGroup: Sendable {
 
   func untilEmpty() async { await state.wait { $0.names.isEmpty || $0.hasGivenUp ? () : nil } }
 
+  /// Calls `body` when the drain begins, or at once if it has begun.
+  /// - Returns: the number for `removeListener`.
+  func whenDraining(_ body: @escaping @Sendable () -> Void) -> UInt64 {
+    let (number, hasBegun) = drain.withLock { drain in
+      drain.lastListener += 1
+      if !drain.hasBegun { drain.listeners[drain.lastListener] = body }
+      return (drain.lastListener, drain.hasBegun)
+    }
+    if hasBegun { body() }
+    return number
+  }
+
+  func removeListener(_ number: UInt64) { _ = drain.withLock { $0.listeners.removeValue(forKey: number) } }
+
   /// Returns when the drain begins, or at once if it has begun.
   func untilDraining() async throws(CancellationError) {
-    let id = lastWaiter.add(1, ordering: .relaxed).newValue
-    await withTaskCancellationHandler {
-      await withCheckedContinuation { continuation in
-        let isWaiting = drain.withLock { drain in
-          guard !drain.hasBegun, !Task.isCancelled else { return false }
-          drain.waiters[id] = continuation
-          return true
-        }
-        if !isWaiting { continuation.resume() }
-      }
-    } onCancel: {
-      drain.withLock { $0.waiters.removeValue(forKey: id) }?.resume()
-    }
+    let hasBegun = AsyncCondition(false)
+    let listener = whenDraining { hasBegun.update { $0 = true } }
+    defer { removeListener(listener) }
+    try await hasBegun.waitUnlessCancelled { $0 ? () : nil }
     if Task.isCancelled { throw CancellationError() }
   }
 }

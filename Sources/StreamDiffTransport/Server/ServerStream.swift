@@ -102,11 +102,17 @@ public final class ServerStream: Sendable {
   /// Runs `body`, which does nothing but respond to its client: when the server drains, `next` still returns the
   /// messages that have arrived, and then throws UNAVAILABLE.
   public func endingWithServer<Value>(_ body: () async throws -> Value) async throws -> Value {
-    let end = Task {
-      try await untilDraining()
-      pipe.stopReceiving(Self.shuttingDown)
-    }
-    defer { end.cancel() }
+    try await whenDraining({ [pipe] in pipe.stopReceiving(Self.shuttingDown) }, during: body)
+  }
+
+  /// Runs `body`, and calls `listener` on any thread if the server drains before or meanwhile.
+  package func whenDraining<Value>(
+    _ listener: @escaping @Sendable () -> Void, during body: () async throws -> Value
+  )
+    async throws -> Value
+  {
+    let number = server.open.whenDraining(listener)
+    defer { server.open.removeListener(number) }
     return try await body()
   }
 

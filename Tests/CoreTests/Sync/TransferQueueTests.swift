@@ -48,6 +48,15 @@ import Testing
     }
   }
 
+  @Test("a follower delays its PINGs only while its server reports rarely")
+  func pace() {
+    var pace = WatchPace(now: .zero)
+    let silences = [1, 2, 10, 11, 70].map { pace.updated(now: .seconds($0)) }
+    #expect(silences == [nil, nil, .seconds(10), .milliseconds(7500), .milliseconds(12_500)])
+    let later = (71...80).map { pace.updated(now: .seconds($0)) }
+    #expect(later[9] == nil)
+  }
+
   @Test(
     "memory lowers the limits, but not below their floors",
     arguments: [(64 << 20, 1024, 64), (1 << 30, 4096, 64), (16 << 30, 65_536, 512)])

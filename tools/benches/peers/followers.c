@@ -35,9 +35,10 @@ static Content content_of(Bytes message) {
 
 // MARK: Requests
 
-static void put_history(Message *request, const Follower *follower) {
+static void put_watch(Message *request, const Follower *follower) {
   put_text(request, 1, "default");
   put_number(request, 4, 1);
+  put_text(request, 8, "stable");
   if (!follower->index) return;
   put_bytes(request, 5, follower->group, 16);
   put_number(request, 6, follower->index);
@@ -80,20 +81,18 @@ static void put_report(Message *request, Follower *follower) {
 
 static void begin(Follower *follower, Method method) {
   static const char *const paths[] = {
-      [WATCH] = "/streamdiff.v1.KeyValue/Watch",   [LOG] = "/streamdiff.v1.Versions/Log",
-      [GET] = "/streamdiff.v1.KeyValue/Get",       [CHECK] = "/streamdiff.v1.KeyValue/Watch",
-      [SYNC] = "/streamdiff.v1.StreamDiff/Sync",   [REPORT] = "/streamdiff.v1.Rollout/Report"};
+      [WATCH] = "/streamdiff.v1.KeyValue/Watch", [LOG] = "/streamdiff.v1.Versions/Log",
+      [SYNC] = "/streamdiff.v1.StreamDiff/Sync", [REPORT] = "/streamdiff.v1.Rollout/Report"};
   if (!follower->current) follower->current = dial(follower, ports[follower->member]);
   Call *call = &follower->calls[method == WATCH ? WATCHING : method == REPORT ? REPORTING : PULLING];
   *call = (Call){.follower = follower, .method = method, .status = -1, .keeps_open = method == SYNC};
   Message request = {0};
   Headers headers = {0};
   add_header(&headers, ":path", paths[method]);
-  if (method == WATCH || method == CHECK) put_history(&request, follower);
-  if (method == WATCH) put_text(&request, 8, "stable");
-  if (method == LOG || method == GET) {
+  if (method == WATCH) put_watch(&request, follower);
+  if (method == LOG) {
     put_text(&request, 1, "default");
-    put_bytes(&request, 2, method == LOG ? "stable" : "", method == LOG ? 6 : 1);
+    put_text(&request, 2, "stable");
     add_header(&headers, "grpc-timeout", "30000000u");
   }
   if (method == SYNC) {
@@ -110,7 +109,7 @@ static void begin(Follower *follower, Method method) {
   }
   add_header(&headers, "streamdiff-redirect", "yes");
   char version[24], root[65];
-  if (method == GET || method == SYNC) {
+  if (method == SYNC) {
     snprintf(version, sizeof version, "v%lu", follower->pulled.version);
     for (int i = 0; i < 32; i++) sprintf(root + 2 * i, "%02x", follower->pulled.root[i]);
     add_header(&headers, "streamdiff-version", version);
@@ -156,6 +155,9 @@ static void received(Call *call, Bytes message) {
   if (call->method == WATCH) {
     note_history(follower, message);
     Content tagged = content_of(bytes_in(message, 8));
+    int64_t gap = now - follower->updated < 10 * SECOND ? now - follower->updated : 10 * SECOND;
+    follower->gap = !call->has_answer ? 0 : gap > follower->gap * 3 / 4 ? gap : follower->gap * 3 / 4;
+    follower->updated = now;
     call->has_answer = 1;
     if (!follower->running.version) follower->running = tagged;
     if (tagged.version > newest) newest = tagged.version;
@@ -164,10 +166,6 @@ static void received(Call *call, Bytes message) {
     follower->due[PULLING] = now + 50;  // `PullFollower.quietTime`
   } else if (call->method == LOG) {
     follower->pulled = content_of(bytes_in(message, 1));
-  } else if (call->method == CHECK && !call->has_answer) {
-    note_history(follower, message);
-    call->has_answer = 1;
-    cancel(call);
   } else if (call->method == SYNC) {
     receive_patch(follower, call, message);
   }
@@ -199,11 +197,10 @@ static void ended(Call *call, Connection *connection) {
     follower->reported = call->status == 0 ? follower->reporting : 0;
     follower->reported_on = connection->number;
     follower->due[REPORTING] = now + (call->status == 0 ? 10 : 3) * (800 + rand() % 100);
-  } else if (call->method == CHECK ? !call->has_answer : call->status != 0) {
-    if (call->method == SYNC) follower->step = CHECK;
+  } else if (call->status != 0) {
     retry(call, connection, &follower->due[PULLING]);
-  } else if (call->method != SYNC) {
-    follower->step++;
+  } else if (call->method == LOG) {
+    follower->step = SYNC;
   } else {
     if (follower->missing != 0) fail("a pull has ended without its whole patch");
     totals.patches++;

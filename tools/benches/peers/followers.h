@@ -20,8 +20,8 @@ typedef struct { nghttp2_nv fields[12]; size_t count; } Headers;
 typedef struct { uint64_t version; uint8_t root[32]; } Content;
 typedef struct Follower Follower;
 
-// A round makes the calls from LOG to SYNC in this order.
-typedef enum { WATCH, LOG, GET, CHECK, SYNC, REPORT } Method;
+// A round is a LOG and then a SYNC.
+typedef enum { WATCH, LOG, SYNC, REPORT } Method;
 enum { WATCHING, PULLING, REPORTING, SLOTS };
 
 typedef struct Connection {
@@ -51,6 +51,7 @@ struct Follower {
   int member;
   Call calls[SLOTS];
   int64_t due[SLOTS], heartbeat_due;
+  int64_t updated, gap;  // of the watch, as in `WatchPace`
   Method step;  // WATCH between rounds
   Content running, pulled;
   int64_t patch_bytes, missing;
@@ -301,7 +302,8 @@ static void keep_alive(void) {
       free(each);
       continue;
     }
-    if (each->is_greeted && !each->pinged && now - each->heard >= 1000) {
+    int64_t silence = follower->calls[WATCHING].connection == each && follower->gap > 2000 ? follower->gap * 5 / 4 : 1000;
+    if (each->is_greeted && !each->pinged && now - each->heard >= silence) {
       each->pinged = now;
       nghttp2_submit_ping(each->session, 0, NULL);
       flush(each);

@@ -1,3 +1,4 @@
+import DequeModule
 import NIOCore
 import StreamDiffCore
 import StreamDiffReplica
@@ -9,6 +10,11 @@ struct FollowerReadGate: Sendable {
   let replica: Replica
   let zones: ZoneMonitor
   let counters: ServiceCounters
+  private let timeouts = ReadTimeouts()
+
+  init(replica: Replica, zones: ZoneMonitor, counters: ServiceCounters) {
+    (self.replica, self.zones, self.counters) = (replica, zones, counters)
+  }
 
   /// Calls `body` once, with `true` when the local state has every write that was acknowledged before the call. On the leader it
   /// passes `false` at once.
@@ -23,15 +29,9 @@ struct FollowerReadGate: Sendable {
       zones.network.controlLink(to: replica.raft.leader)?.hello.supportsRouting == true
     else { return pending.finish(false) }
     // The node's own timeout does not fire while it waits for a hung disk.
-    let timeout = zones.network.group.any().scheduleTask(
-      in: TimeAmount(replica.configuration.timers.election * 2)
-    ) {
-      pending.finish(false)
-    }
-    replica.confirmFollowerRead { refusal in
-      timeout.cancel()
-      pending.finish(refusal == nil && canServe(read))
-    }
+    timeouts.add(
+      pending, after: TimeAmount(replica.configuration.timers.election * 2), on: zones.network.group)
+    replica.confirmFollowerRead { refusal in pending.finish(refusal == nil && canServe(read)) }
   }
 
   private func canServe(_ read: ReadCall?) -> Bool {
@@ -43,12 +43,47 @@ struct FollowerReadGate: Sendable {
 
 /// Passes on the first of a read's results: the node's or the timer's.
 private final class PendingRead: Sendable {
-  private let isFinished = Atomic(false)
-  private let body: @Sendable (Bool) -> Void
+  typealias Body = @Sendable (Bool) -> Void
 
-  init(_ body: @escaping @Sendable (Bool) -> Void) { self.body = body }
+  private let body: Mutex<Body?>
 
-  func finish(_ isAdmitted: Bool) {
-    if !isFinished.exchange(true, ordering: .relaxed) { body(isAdmitted) }
+  init(_ body: @escaping Body) { self.body = Mutex(body) }
+
+  var isFinished: Bool { body.withLock { $0 == nil } }
+
+  func finish(_ isAdmitted: Bool) { body.withLock { $0.take() }?(isAdmitted) }
+}
+
+/// One timer for all reads. To cancel a timer of its own, each read would search those of all connections, on Raft's thread.
+private final class ReadTimeouts: Sendable {
+  private struct State {
+    var reads = Deque<(deadline: NIODeadline, read: PendingRead)>()
+    var hasTimer = false
+  }
+
+  private let state = Mutex(State())
+
+  func add(_ read: PendingRead, after timeout: TimeAmount, on loops: any EventLoopGroup) {
+    let deadline = NIODeadline.now() + timeout
+    let hasTimer = state.withLock { state in
+      while state.reads.first?.read.isFinished == true { state.reads.removeFirst() }
+      state.reads.append((deadline, read))
+      return exchange(&state.hasTimer, with: true)
+    }
+    if !hasTimer { expire(at: deadline, on: loops.any()) }
+  }
+
+  private func expire(at deadline: NIODeadline, on loop: any EventLoop) {
+    loop.scheduleTask(deadline: deadline) { [self] in
+      let now = NIODeadline.now()
+      let (late, next) = state.withLock { state in
+        let late = state.reads.prefix { $0.deadline <= now }.map(\.read)
+        state.reads.removeFirst(late.count)
+        state.hasTimer = !state.reads.isEmpty
+        return (late, state.reads.first?.deadline)
+      }
+      for read in late { read.finish(false) }
+      if let next { expire(at: next, on: loop) }
+    }
   }
 }

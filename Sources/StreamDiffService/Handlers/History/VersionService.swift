@@ -21,6 +21,8 @@ struct VersionService: Sendable {
   let replica: Replica
   let reads: ReadGate
   let pool: ReadPool
+  /// After a tag has moved, all of its followers ask for the same history.
+  let lastHistory = AsyncCondition<VersionHistory?>(nil)
 
   var router: RPCRouter {
     RPCRouter([
@@ -41,18 +43,36 @@ struct VersionService: Sendable {
   private func log(_ call: UnaryCall) async throws -> VersionLogResponse {
     let request = try VersionRequest(decoding: call.request)
     let tag = VersionTag(request.tag)
-    return try await reading(request.keyspace, call.metadata, isLocal: request.isLocal, tag: tag) {
-      history, view in
+    let read = try Self.read(of: request.keyspace, call.metadata, isLocal: request.isLocal)
+    do {
+      try await reads.admit(read.call)
+      let applied = replica.store.appliedIndex
+      if tag == nil, !request.countsFiles, let known = lastHistory.withLock({ $0 }),
+        known.keyspace.name == read.name, known.index == applied
+      {
+        return try await Self.response(describe(known), to: request, known)
+      }
+      let (history, view) = try await historyAndView(of: read.name, tag: tag)
+      if tag == nil { lastHistory.withLock { $0 = history } }
       var log = try await describe(history)
       if request.countsFiles, log.kind == .directory {
         await replica.fileCounter.count(&log.versions, of: history.keyspace.name, in: view, on: pool)
       }
-      if !request.version.isEmpty {
-        let number = try history.version(named: request.version).number.rawValue
-        log.versions.removeAll { $0.number != number }
-      }
-      return VersionLogResponse(log)
+      return try Self.response(log, to: request, history)
+    } catch {
+      throw reads.failure(error, of: read.call)
     }
+  }
+
+  private static func response(_ log: VersionLog, to request: VersionRequest, _ history: VersionHistory)
+    throws
+    -> VersionLogResponse
+  {
+    guard !request.version.isEmpty else { return VersionLogResponse(log) }
+    var log = log
+    let number = try history.version(named: request.version).number.rawValue
+    log.versions.removeAll { $0.number != number }
+    return VersionLogResponse(log)
   }
 
   @Sendable private func diff(_ stream: ServerStream) async throws {
@@ -104,22 +124,38 @@ struct VersionService: Sendable {
     } while after != nil
   }
 
-  /// Admits a read as a scan of the keyspace would be.
-  private func reading<Value>(
-    _ keyspace: String, _ metadata: Metadata, isLocal: Bool, tag: VersionTag? = nil,
-    _ body: (VersionHistory, StateView) async throws -> Value
-  ) async throws -> Value {
+  /// A history is admitted as a scan of its keyspace would be.
+  private static func read(of keyspace: String, _ metadata: Metadata, isLocal: Bool) throws
+    -> (name: KeyspaceName, call: ReadCall)
+  {
     let name = try KeyValueService.keyspace(keyspace)
     let read = ReadCall(.scan, of: name, metadata, isLocal: isLocal)
     guard read.consistency != .snapshot else {
       throw GRPCStatus(.invalidArgument, "a snapshot shows no history: read it without the snapshot's index")
     }
+    return (name, read)
+  }
+
+  private func historyAndView(of name: KeyspaceName, tag: VersionTag? = nil) async throws -> (
+    VersionHistory, StateView
+  ) {
+    try await pool.run {
+      let view = try replica.view()
+      return (try VersionHistory(of: name, in: view, tag: tag), view)
+    }
+  }
+
+  private func reading(
+    _ keyspace: String, _ metadata: Metadata, isLocal: Bool,
+    _ body: (VersionHistory, StateView) async throws -> Void
+  ) async throws {
+    let read = try Self.read(of: keyspace, metadata, isLocal: isLocal)
     do {
-      try await reads.admit(read)
-      let view = try await pool.run { try replica.view() }
-      return try await body(pool.run { try VersionHistory(of: name, in: view, tag: tag) }, view)
+      try await reads.admit(read.call)
+      let (history, view) = try await historyAndView(of: read.name)
+      try await body(history, view)
     } catch {
-      throw reads.failure(error, of: read)
+      throw reads.failure(error, of: read.call)
     }
   }
 

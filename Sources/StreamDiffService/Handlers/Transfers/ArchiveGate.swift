@@ -8,6 +8,8 @@ extension SyncService {
     // A repair copies entries without interpreting them.
     guard kind == .directory, hello.role == .sender || hello.mark == .zero else { return }
     let claim = transport.archiveClaim
+    // Such a client reads both kinds.
+    if claim == .either, hello.role == .receiver || hello.isCompareOnly { return }
     try await pool.run { try ArchiveClaim.check(claim, hello, against: content) }
     // An older member would not protect the archive if it became the leader.
     if claim == .yes, hello.role == .sender, !hello.isCompareOnly { try await replica.require(.control) }

@@ -13,7 +13,7 @@ extension SyncService {
     _ options: inout SyncOptions
   ) async throws -> Bool {
     guard let request = hello.pullRequest, hello.mark == .zero else { return false }
-    let isArchive = try await pool.run { try source.keyspace?.kind == .directory && source.hasTopRecord() }
+    let isArchive = try await isArchive(source)
     // A patch would change the excluded paths, if there are any.
     let usesPatches =
       request.takesPatches && options.tuning.settings.delta != .never && part.tree.root == source.tree.root
@@ -24,6 +24,15 @@ extension SyncService {
     guard !patches.isEmpty else { return false }
     try await PatchStream.send(patches, to: hello, source: source, over: transport, options: options)
     return true
+  }
+
+  private func isArchive(_ source: ReplicaContent) async throws -> Bool {
+    guard source.keyspace?.kind == .directory else { return false }
+    let root = source.tree.root
+    if let known = lastArchiveCheck.withLock({ $0 }), known.root == root { return known.isArchive }
+    let isArchive = try await pool.run { try source.hasTopRecord() }
+    lastArchiveCheck.withLock { $0 = (root, isArchive) }
+    return isArchive
   }
 
   private func patches(for hello: Hello, to source: ReplicaContent, over transport: ServerSyncTransport) async

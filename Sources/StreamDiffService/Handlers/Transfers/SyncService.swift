@@ -19,6 +19,8 @@ struct SyncService: Sendable {
   let governor: SendGovernor
   let snapshots: SnapshotKeeper
   let reads: ReadGate
+  /// The pulls of a fleet all ask about the same root.
+  let lastArchiveCheck = AsyncCondition<(root: Digest, isArchive: Bool)?>(nil)
 
   var router: RPCRouter { RPCRouter(["/\(Self.name)/Sync": .stream(sync)]) }
 

@@ -12,6 +12,9 @@ final class FollowedTag: Sendable {
   private let known = AsyncCondition(TagFollowing())
   /// The index of the last update from a server that cannot watch tags.
   private let polled = AsyncCondition<LogIndex?>(nil)
+  /// The latest target that the watch itself has reported, and so one of the followed history.
+  private let watched = AsyncCondition<TagTarget?>(nil)
+  private let wasArchive = AsyncCondition<Bool?>(nil)
   private let hasWarned = AsyncCondition(false)
 
   init(
@@ -26,6 +29,7 @@ final class FollowedTag: Sendable {
 
   /// Takes each update of the watch.
   func needsRound(after update: WatchUpdate) async throws -> Bool {
+    watched.withLock { $0 = update.tagged }
     if let target = update.tagged { return known.update { $0.observe(target, at: update.index) } }
     // Release 0.3.0 reports only that its log has grown.
     guard polled.withLock({ exchange(&$0, with: update.index) }) != update.index else { return false }
@@ -49,6 +53,8 @@ final class FollowedTag: Sendable {
     guard let (version, kind) = try await resolve() else { throw NothingToPull() }
     let target: TagTarget = .version(version.number, root: version.root)
     var options = options
+    // The server confirms the version's root, so a member with another history cannot send other content.
+    if watched.withLock({ $0 }) == target { options.handshake.checkConnection = nil }
     options.waitForNewer = { [known] in
       try await known.waitUnlessCancelled { $0.target == target ? nil : () }
     }
@@ -58,7 +64,7 @@ final class FollowedTag: Sendable {
         .caused(by: .switchHeld)
     }
     do {
-      let followed = VersionPin.Followed(kind: kind, history: history)
+      let followed = VersionPin.Followed(kind: kind, history: history, wasArchive: wasArchive)
       return try await client.reader(of: version, in: keyspace, followed: followed).closing {
         try await round($0, options)
       }

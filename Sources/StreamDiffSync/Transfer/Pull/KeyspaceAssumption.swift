@@ -57,7 +57,7 @@ final class KeyspaceAssumption: Sendable {
     }
     // An archive has a scan cache of its own.
     let cached = [false, true].filter { isArchive in
-      if let known = options.cache.watched?.isArchive { return isArchive == known }
+      if let known = options.cache.watched?.isArchive ?? client.wasArchive { return isArchive == known }
       let scan = ScanOptions(exclusions: exclusions, isArchive: isArchive, cache: options.cache)
       return ScanCacheFile(of: dest.name, scan)?.exists == true
     }

@@ -7,7 +7,7 @@ import StreamDiffWire
 ///     keyspace history index version root
 extension StreamDiffClient {
   func publisher(of keyspace: KeyspaceName, version: UInt64) async throws -> String? {
-    // The round's session has checked the history, and then the version's root.
+    // The round has checked the history, and its session the version's root.
     if let pin = connection.version, pin.version.number == version, let seen = pin.followed?.history.position
     {
       return "\(keyspace) \(seen.history) \(seen.index.rawValue) \(version) \(pin.version.root)"

@@ -11,6 +11,8 @@ protocol PullClient: TransferClient {
   func kind(of keyspace: KeyspaceName) async throws -> KeyspaceKind
   /// The root of the keyspace, if it is known without a session.
   var knownRoot: Digest? { get }
+  /// Whether an earlier round of this pull has found an archive; `nil` if that is unknown.
+  var wasArchive: Bool? { get }
   /// Earlier roots for which patches are known to exist.
   var patchedRoots: [Digest] { get }
 
@@ -119,6 +121,7 @@ extension StreamDiffClient: PullClient {
     }
     return pin.version.root
   }
+  var wasArchive: Bool? { connection.version?.followed?.wasArchive.withLock { $0 } }
   var patchedRoots: [Digest] { [] }
 
   func compare(_ content: ComparedContent, options: SyncOptions) async throws -> SyncReport {

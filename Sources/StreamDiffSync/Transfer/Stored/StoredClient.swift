@@ -38,6 +38,7 @@ struct StoredClient: PullClient {
   func kind(of keyspace: KeyspaceName) -> KeyspaceKind { stored.kind }
   func isArchive(_ keyspace: KeyspaceName) async throws -> Bool { try await stored.isArchive() }
   var knownRoot: Digest? { stored.position.root }
+  var wasArchive: Bool? { nil }
   var patchedRoots: [Digest] { stored.patchedRoots }
 
   func publisher(of keyspace: KeyspaceName, version: UInt64) -> String? { stored.publisher }
