@@ -11,9 +11,11 @@ package enum BlockSize: Int, Sendable {
 /// For the size n, a block ends where the gear hash of `FastCDC` is below 2⁶⁴ / (3n / 4), after n / 4 bytes at least and 4n at most.
 /// Its hash is the first bytes of `SHA-256(salt u64 LE | block)`. Both sides of a session must use the same rule.
 struct BlockHasher: ~Copyable {
+  /// Blocks that are copied behind their salt and hashed together.
+  private static let batchBlocks = 256
+
   private let size: Int
   private let salt: [UInt8]
-  private var sha = SHA256()
 
   init(salt: UInt64, size: BlockSize) {
     self.salt = [UInt8](littleEndian: salt)
@@ -23,14 +25,27 @@ struct BlockHasher: ~Copyable {
   /// - Parameter hashBytes: 1 to 8.
   mutating func blocks(of value: RawSpan, hashBytes: Int) -> [(range: Range<Int>, hash: UInt64)] {
     var blocks: [(range: Range<Int>, hash: UInt64)] = []
+    var salted: [UInt8] = []
+    var inputs: [Range<Int>] = []
+    let expected = min(Self.batchBlocks, value.byteCount / size + 1)
+    salted.reserveCapacity(2 * expected * size)
+    inputs.reserveCapacity(2 * expected)
     var start = 0
     while start < value.byteCount {
-      let end = start + Self.cut(value.extracting(droppingFirst: start), size: size)
-      sha.update(salt)
-      sha.update(value.extracting(start..<end))
-      blocks.append(
-        (start..<end, sha.finish().leadingWord.byteSwapped & (UInt64.max >> (64 - 8 * hashBytes))))
-      start = end
+      let first = blocks.count
+      salted.removeAll(keepingCapacity: true)
+      inputs.removeAll(keepingCapacity: true)
+      while start < value.byteCount, inputs.count < Self.batchBlocks {
+        let end = start + Self.cut(value.extracting(droppingFirst: start), size: size)
+        inputs.append(salted.count..<salted.count + salt.count + end - start)
+        salted += salt
+        unsafe value.extracting(start..<end).withUnsafeBytes { unsafe salted.append(contentsOf: $0) }
+        blocks.append((start..<end, 0))
+        start = end
+      }
+      for (index, digest) in unsafe SHA256.digests(of: salted.span.bytes, in: inputs).enumerated() {
+        blocks[first + index].hash = digest.leadingWord.byteSwapped & (UInt64.max >> (64 - 8 * hashBytes))
+      }
     }
     return blocks
   }

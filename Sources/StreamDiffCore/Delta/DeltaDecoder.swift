@@ -261,7 +261,10 @@ package struct DeltaDecoder {
   private mutating func completeKeysAndLists() throws(SyncProtocolError) {
     var sha = SHA256()
     let lists = entries.indices.filter { !entries[$0].items.isEmpty }
-    for index in entries.indices.filter({ entries[$0].items.isEmpty }) + lists {
+    let pieces = entries.indices.filter { entries[$0].items.isEmpty && entries[$0].action == .putContent }
+    let digests = unsafe SHA256.digests(of: values.span.bytes, in: pieces.map { entries[$0].value })
+    for (index, digest) in zip(pieces, digests) { digest.append(to: &entries[index].key) }
+    for index in lists {
       for (offset, listed) in entries[index].items {
         guard entries.indices.contains(listed), entries[listed].action == .putContent,
           entries[listed].items.isEmpty
