@@ -41,7 +41,27 @@ package struct RootPatchFrameWriter: Sendable {
   }
 }
 
-/// Splits the bytes of a patch into its header and verified frames. It buffers one frame, and the input may be hostile.
+/// A decompressed frame. It gives up its content only after its SHA-256 has matched, which any thread can check.
+package struct UnverifiedFrame: Sendable {
+  package typealias Content = (plan: RootPatchPlan, data: [UInt8])
+
+  fileprivate let content: Content
+  fileprivate let encodedPlan: [UInt8]
+  /// The digests that the patch states for the frame before and for this one.
+  fileprivate let digests: (previous: Digest, own: Digest)
+
+  package var dataBytes: Int { content.data.count }
+
+  /// The result is valid only if all earlier frames have passed, too.
+  package func verified() throws(RootPatchError) -> Content {
+    guard digests.previous.chained(plan: encodedPlan, data: content.data) == digests.own else {
+      throw RootPatchError("a frame fails its SHA-256: the patch is damaged, or the base has changed")
+    }
+    return content
+  }
+}
+
+/// Splits the bytes of a patch into its header and frames. It buffers one frame, and the input may be hostile.
 package struct RootPatchFrameReader: Sendable {
   private var buffer: [UInt8] = []
   private var position = 0
@@ -72,9 +92,7 @@ package struct RootPatchFrameReader: Sendable {
 
   /// - Parameter prefix: reads the base content that a plan names.
   /// - Returns: `nil` until another frame is complete.
-  package mutating func next(prefix: (RootPatchPlan) throws -> [UInt8]) throws
-    -> (plan: RootPatchPlan, data: [UInt8])?
-  {
+  package mutating func next(prefix: (RootPatchPlan) throws -> [UInt8]) throws -> UnverifiedFrame? {
     guard header != nil, position < buffer.count else { return nil }
     guard !isComplete else { throw RootPatchError("bytes follow its last frame") }
     var reader = LittleEndianReader(buffer[position...])
@@ -96,13 +114,10 @@ package struct RootPatchFrameReader: Sendable {
     let encodedPlan = try Self.unpack(packedPlan, prefix: [], bytes: planBytes)
     let plan = try RootPatchPlan(decoding: encodedPlan)
     let data = dataBytes == 0 ? [] : try Self.unpack(packedData, prefix: prefix(plan), bytes: dataBytes)
-    digest = digest.chained(plan: encodedPlan, data: data)
-    guard digest == expected else {
-      throw RootPatchError("a frame fails its SHA-256: the patch is damaged, or the base has changed")
-    }
+    let previous = exchange(&digest, with: expected)
     isComplete = plan.isLast
     if DenseCodec.isDense(packedData) { hasDenseFrames = true }
-    return (plan, data)
+    return UnverifiedFrame(content: (plan, data), encodedPlan: encodedPlan, digests: (previous, expected))
   }
 
   private static func unpack(_ frame: ArraySlice<UInt8>, prefix: [UInt8], bytes: UInt32)

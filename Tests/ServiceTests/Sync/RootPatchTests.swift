@@ -95,6 +95,29 @@ import Testing
     }
   }
 
+  @Test("a decoder that reads ahead emits nothing of a frame that fails its SHA-256") func readingAhead()
+    throws
+  {
+    var random = SplitMix64(seed: 6)
+    let old = PatchedEntries([[0]: [0]])
+    var entries = old.entries
+    for key in UInt8(1)...5 { entries[[key]] = Self.noise(1 << 20, &random) }
+    let patch = try old.patch(to: PatchedEntries(entries), .plain)
+    func decode(_ patch: [UInt8]) -> (changes: Int, isComplete: Bool) {
+      var decoder = RootPatchDecoder(base: old, root: old.tree.root, kind: .plain, readsAhead: true)
+      var changes = 0
+      try? decoder.decode(patch) { _ in changes += 1 }
+      return (changes, decoder.isComplete)
+    }
+    #expect(decode(patch) == (5, true))
+    // A frame holds two values, and zstd stores them as they are.
+    for (offset, changes) in [(500_000, 0), (2_500_000, 2), (patch.count - 1, 4)] {
+      var damaged = patch
+      damaged[offset] ^= 1
+      #expect(decode(damaged) == (changes, false))
+    }
+  }
+
   @Test("a decoder stops when it is cancelled or out of time") func interruption() throws {
     let (old, new) = Self.versions()
     let patch = try old.patch(to: new, .directory)

@@ -19,6 +19,7 @@ package final class PatchChainDecoder: Sendable {
 
   private let kind: KeyspaceKind
   private let limit: WorkLimit
+  private let readsAhead: Bool
   private let checkKey: @Sendable ([UInt8]) throws -> Void
   private let state: Mutex<State>
 
@@ -32,12 +33,15 @@ package final class PatchChainDecoder: Sendable {
   }
 
   /// Adds to the layers that `content` has already.
-  /// - Parameter checkKey: sees each key that a patch changes. Its error ends the decoding.
+  /// - Parameters:
+  ///   - readsAhead: see `RootPatchDecoder`.
+  ///   - checkKey: sees each key that a patch changes. Its error ends the decoding.
   init(
     over content: LayeredSource, kind: KeyspaceKind, sizes: [UInt64], timeLimit: Duration? = nil,
-    checkKey: @escaping @Sendable ([UInt8]) throws -> Void
+    readsAhead: Bool = false, checkKey: @escaping @Sendable ([UInt8]) throws -> Void
   ) {
     self.kind = kind
+    self.readsAhead = readsAhead
     self.checkKey = checkKey
     limit = WorkLimit(timeLimit)
     state = Mutex(State(content: content, missing: sizes[...]))
@@ -75,7 +79,9 @@ package final class PatchChainDecoder: Sendable {
     var (decoder, writer) =
       state.open.take()
       ?? (
-        RootPatchDecoder(base: content, root: content.tree.root, kind: kind) { [limit] in try limit.check() },
+        RootPatchDecoder(base: content, root: content.tree.root, kind: kind, readsAhead: readsAhead) {
+          [limit] in try limit.check()
+        },
         ChangeLayerWriter(over: content.layer)
       )
     try decoder.decode(part) { change in

@@ -1,4 +1,6 @@
+import Dispatch
 package import StreamDiffCore
+import Synchronization
 
 /// Rebuilds the changes of a patch from its bytes and the content at its first root. Calls block.
 ///
@@ -25,9 +27,12 @@ package struct RootPatchDecoder: Sendable {
   private let kind: KeyspaceKind
   private let outputLimit: Int
   private let check: Check
+  private let readsAhead: Bool
   private var base: RootPatchContent
   private var frames = RootPatchFrameReader()
   private var totals = RootPatchTotals()
+  /// Whether the last frame has been verified and run.
+  package private(set) var isComplete = false
   private var file: OpenList?
   /// The keys that later steps may still change; `nil` if there are none.
   private var untouched: [UInt8]? = []
@@ -35,18 +40,20 @@ package struct RootPatchDecoder: Sendable {
   /// - Parameters:
   ///   - root: the root of `base`.
   ///   - outputLimit: the most bytes of keys and values that the patch may write.
+  ///   - readsAhead: verifies a frame on another thread, and meanwhile reads the base for the next one. That holds a
+  ///     second frame in memory.
   ///   - check: called before each step, and while a step searches the base.
   package init(
-    base: any DeltaBase, root: Digest, kind: KeyspaceKind, outputLimit: Int = .max,
+    base: any DeltaBase, root: Digest, kind: KeyspaceKind, outputLimit: Int = .max, readsAhead: Bool = false,
     check: @escaping Check = {}
   ) {
     self.base = RootPatchContent(base: base, check: check)
     self.check = check
+    self.readsAhead = readsAhead
     (self.root, self.kind, self.outputLimit) = (root, kind, outputLimit)
   }
 
   package var header: RootPatchHeader? { frames.header }
-  package var isComplete: Bool { frames.isComplete }
   package var hasDenseFrames: Bool { frames.hasDenseFrames }
 
   /// Takes the next bytes of the patch. Paths ascend, but the changes within one file come in no particular order.
@@ -60,13 +67,15 @@ package struct RootPatchDecoder: Sendable {
     guard header.putBytes <= outputLimit else {
       throw RootPatchError("it writes \(header.putBytes) bytes; the limit is \(outputLimit)")
     }
-    while let (plan, data) = try frames.next(prefix: { try base.prefix(of: $0) }) {
-      var reader = LittleEndianReader(data)
-      for step in plan.steps {
-        try check()
-        try run(step, &reader, emit)
-      }
-      guard reader.remaining == 0 else { throw RootPatchError("a frame has unused data") }
+    var pending: BackgroundVerification?
+    while true {
+      let next = Result { try frames.next { try base.prefix(of: $0) } }
+      let earlier = pending.take()
+      if readsAhead, case .success(let frame?) = next { pending = BackgroundVerification(of: frame) }
+      // The earlier frame's error comes first, because it may be the cause of the later one.
+      if let earlier { try run(earlier.wait(), emit) }
+      guard let frame = try next.get() else { return }
+      if pending == nil { try run(frame.verified(), emit) }
     }
   }
 
@@ -76,6 +85,16 @@ package struct RootPatchDecoder: Sendable {
     guard let header, isComplete, file == nil else { throw RootPatchError("it is truncated") }
     guard totals == header.totals else { throw RootPatchError("the rebuilt changes fail their checksum") }
     return header
+  }
+
+  private mutating func run(_ frame: UnverifiedFrame.Content, _ emit: Emit) throws {
+    var reader = LittleEndianReader(frame.data)
+    for step in frame.plan.steps {
+      try check()
+      try run(step, &reader, emit)
+    }
+    guard reader.remaining == 0 else { throw RootPatchError("a frame has unused data") }
+    isComplete = frame.plan.isLast
   }
 
   private mutating func run(_ step: RootPatchPlan.Step, _ data: inout LittleEndianReader, _ emit: Emit) throws
@@ -106,11 +125,13 @@ package struct RootPatchDecoder: Sendable {
       }
       for index in pieces { try append(source.pieces[index], .copy(of: source.key(ofPiece: index)), emit) }
     case .cut(let bytes):
-      let run = try take(bytes)
-      var start = 0
-      for length in FastCDC.lengths(of: run[...]) {
-        try append(piece: Array(run[start..<start + length]), emit)
-        start += length
+      guard var rest = data.take(bytes) else { throw RootPatchError("a frame has too little data") }
+      let pieces = FastCDC.lengths(of: rest).map { length in
+        defer { rest = rest.dropFirst(length) }
+        return rest.prefix(length)
+      }
+      for (piece, digest) in zip(pieces, SHA256.digests(of: pieces)) {
+        try append(FileList.Item(digest: digest, length: piece.count), .bytes(Array(piece)), emit)
       }
     case .piece(let bytes): try append(piece: take(bytes), emit)
     case .again(let index):
@@ -207,6 +228,32 @@ package struct RootPatchDecoder: Sendable {
   private mutating func delete(_ key: [UInt8], _ emit: Emit) throws {
     totals.add(deletionOf: key)
     try emit(RootPatchChange(key: key, put: nil))
+  }
+}
+
+/// Checks the SHA-256 of a frame on another thread.
+private final class BackgroundVerification: Sendable {
+  /// A smaller frame is hashed sooner than a thread takes it over.
+  private static let leastBytes = 256 << 10
+
+  /// A serial queue gets its own thread, however many of Swift's tasks are blocked.
+  private let queue = DispatchQueue(label: "streamdiff.verify")
+  private let result = Mutex<Result<UnverifiedFrame.Content, RootPatchError>?>(nil)
+
+  /// - Returns: `nil` for a small frame.
+  init?(of frame: UnverifiedFrame) {
+    guard frame.dataBytes >= Self.leastBytes else { return nil }
+    queue.async {
+      let result = Result { () throws(RootPatchError) in try frame.verified() }
+      self.result.withLock { $0 = result }
+    }
+  }
+
+  /// Blocks until the frame is verified.
+  func wait() throws(RootPatchError) -> UnverifiedFrame.Content {
+    queue.sync {}
+    guard let result = result.withLock({ $0 }) else { preconditionFailure("a serial queue keeps its order") }
+    return try result.get()
   }
 }
 

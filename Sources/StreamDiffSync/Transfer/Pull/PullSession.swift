@@ -185,7 +185,9 @@ final class PullSession: Sendable {
     guard state.withLock({ exchange(&$0.takesPatches, with: false) }), !gate.isOpen,
       sizes.count <= PatchStream.maximumPatches
     else { throw SyncProtocolError(.protocolViolation, "the server sent patches that were not requested") }
-    let decoder = PatchChainDecoder(over: base.content, kind: sink.kind, sizes: sizes, checkKey: base.check)
+    let decoder = PatchChainDecoder(
+      over: base.content, kind: sink.kind, sizes: sizes, readsAhead: true,
+      checkKey: base.check)
     while true {
       let part: [UInt8]?
       do { part = try await PatchStream.next(from: transport, meter: options.meter) } catch {
