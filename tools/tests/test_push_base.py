@@ -157,10 +157,25 @@ def test_a_base_that_does_not_fit_falls_back(shared, tmp_path, trees, scope):
         (old, stale, "the keyspace is empty"),
         (new, stale, "the base has root"),
         (old, tmp_path / "missing", "No such file"),
+        (new, "", "its path is empty"),
+        (old, new / "stays", "it is a file, and the source is a directory"),
     ):
         assert_fell_back(run("push", source, "--base", base, *scope, "--json", server=shared), reason)
         run("verify", source, *scope, server=shared)
     assert run("push", old, "--base", stale, *scope, server=shared).stderr == ""
+
+
+def test_a_fallback_names_its_cause(shared, tmp_path, trees, scope):
+    old, new = trees
+    run("push", old, *scope, server=shared)
+    assert_fell_back(run("push", new, "--base", old, "--exclude", "a", *scope, "--json", server=shared), "--exclude")
+    run("push", old, *scope, server=shared)
+    (tmp_path / "empty").mkdir()
+    done = run("push", tmp_path / "empty", "--base", old, "--delete-anyway", *scope, "--json", server=shared)
+    assert_fell_back(done, "the source is empty")
+    lines = write_lines(tmp_path / "lines", {"key": "value"})
+    done = run("push", lines, "--base", old, "--keyspace", f"{scope[1]}-plain", "--json", server=shared)
+    assert_fell_back(done, "it is a directory, and the source is not")
 
 
 def test_a_base_that_changes_after_its_scan_falls_back(shared, tmp_path, trees, scope):

@@ -16,14 +16,18 @@ package final class PushBase: Sendable {
   private static let maximumAttempts = 2
 
   private let scanned: Result<any SyncSource, any Error>
+  private let isFiltered: Bool
   private let warn: @Sendable (_ reason: String) -> Void
   private let stage = Mutex(Stage.offered(attempts: 0))
 
-  /// - Parameter warn: called at most once, when the push begins to compare instead.
+  /// - Parameters:
+  ///   - isFiltered: whether the base was read with exclusions.
+  ///   - warn: called at most once, when the push begins to compare instead.
   package init(
-    _ scanned: Result<any SyncSource, any Error>, warn: @escaping @Sendable (_ reason: String) -> Void
+    _ scanned: Result<any SyncSource, any Error>, isFiltered: Bool = false,
+    warn: @escaping @Sendable (_ reason: String) -> Void
   ) {
-    (self.scanned, self.warn) = (scanned, warn)
+    (self.scanned, self.isFiltered, self.warn) = (scanned, isFiltered, warn)
   }
 
   /// Whether the receiver has applied the patch.
@@ -54,7 +58,7 @@ package final class PushBase: Sendable {
     case .failure(let failure): abandon(because: "\(failure)")
     case .success where stored.entries == 0: abandon(because: "the keyspace is empty")
     case .success(let base) where base.tree.root != stored.root:
-      abandon(because: "the base has root \(base.tree.root), and the keyspace \(stored.root)")
+      abandon(because: mismatch(of: base, with: stored.root))
     case .success(let base): return base
     }
     return nil
@@ -77,12 +81,18 @@ package final class PushBase: Sendable {
     case .success where receiver.draft == .resumed: "it resumes an interrupted push"
     case .success where receiver.entries == 0: "the keyspace is empty"
     case .success(let base) where base.tree.root != receiver.root:
-      "the base has root \(base.tree.root), and the keyspace \(receiver.root?.description ?? "none")"
+      mismatch(of: base, with: receiver.root)
     case .success where receiver.deadlines != nil || source.deadlineSummary != nil:
       "some keys expire, and a patch carries no deadlines"
-    case .success where content(for: source) == nil: "the source is empty, or most of it is new"
+    case .success where source.tree.count == 0: "the source is empty"
+    case .success where content(for: source) == nil: "most of the source is new"
     case .success: "the server is older, or runs with --delta never"
     }
+  }
+
+  private func mismatch(of base: any SyncSource, with root: Digest?) -> String {
+    "the base has root \(base.tree.root), and the keyspace \(root?.description ?? "none")"
+      + (isFiltered ? "; the roots also differ if the keyspace holds paths that --exclude leaves out" : "")
   }
 
   /// Notes that the receiver has acknowledged operations of the patch, or sealed them.

@@ -196,9 +196,15 @@ struct PushTransfer {
   ) async throws -> PushBase {
     let content: Result<any SyncSource, any Error>
     do {
+      guard !path.isEmpty else { throw ClientFailure(.failed, "its path is empty") }
       var fileName: [UInt8]?
       if case .directory(let directory) = local { fileName = directory.location.file?.name }
       let opened = try await OpenedSource.open(.path(path), as: format, fileName: fileName)
+      switch (opened, local.kind) {
+      case (.lines, .directory): throw ClientFailure(.failed, "it is a file, and the source is a directory")
+      case (.tree, .plain): throw ClientFailure(.failed, "it is a directory, and the source is not")
+      default: break
+      }
       let base = try await LocalSource.scan(
         opened, keyspace: options.exportedKeyspace ?? keyspace, as: format, excluding: exclusions,
         cache: options.cache, isComplete: true, observer: observer)
@@ -207,8 +213,9 @@ struct PushTransfer {
       try Task.checkCancellation()
       content = .failure(ClientFailure(error))
     }
-    return PushBase(content) { [observer, fallback = client.baseFallback] reason in
-      observer.warn("--base \(PathText.display(path)) \(fallback): \(reason)")
+    return PushBase(content, isFiltered: !exclusions.isEmpty) {
+      [observer, fallback = client.baseFallback] reason in
+      observer.warn("--base \(path.isEmpty ? "''" : PathText.display(path)) \(fallback): \(reason)")
     }
   }
 
