@@ -5,6 +5,7 @@ import random
 
 import pytest
 
+from background_command import BackgroundCommand
 from file_trees import read_tree
 from local_files import write_tree
 from mirrors import mirror_command
@@ -137,6 +138,21 @@ def test_patch_files_yield_to_the_disk_floor(tmp_path, small_disk):
         wait_for(server, "patch_file_bytes", 0)
         wait_until(lambda: free_bytes(disk) > 100 << 20, 60, "the space of the patch")
         assert pull(write_tree(tmp_path / "dest", old), new, server=server)["patches"] == 0
+
+
+def test_a_mirror_decodes_no_patch_near_the_disk_floor(server, tmp_path, small_disk):
+    disk = small_disk(300)
+    with Server(disk / "data", "--disk-floor", "150MiB") as target:
+        push(tmp_path, model(0), server=server)
+        run(*mirror_command(server, target))
+        push(tmp_path, model(1), server=server)
+        wait_for(server, "patches_encoded", 1)
+        with open(disk / "other", "wb") as other:
+            os.posix_fallocate(other.fileno(), 0, free_bytes(disk) - (150 << 20) - 7 * MB)
+        with BackgroundCommand(tmp_path, *mirror_command(server, target), "--follow"):
+            wait_until(lambda: counter(target, "mirror_patches_declined") > 0, 60, "the patch to be declined")
+            (disk / "other").unlink()
+            wait_until(lambda: keyspace(target)["root"] == keyspace(server)["root"], 60, "the new root")
 
 
 def test_a_push_pauses_deltas_that_save_little(tmp_path):

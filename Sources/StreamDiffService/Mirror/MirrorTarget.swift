@@ -76,6 +76,7 @@ final class MirrorTarget: Sendable {
     let receiver = MirrorPatchReceiver(
       over: self, options: options, pool: pool,
       guardedCount: { self.round.withLock { $0?.origin.guardedCount } },
+      freeBytes: { self.attachment.host.replica.patches.freeBytes },
       report: { self.attachment.host.replica.patches.received(failure: $0) })
     let report = try await receiver.run(into: self)
     defer { round.withLock { $0 = nil } }

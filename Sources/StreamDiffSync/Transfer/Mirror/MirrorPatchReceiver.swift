@@ -19,6 +19,8 @@ package final class MirrorPatchReceiver<Remote: SyncTransport>: Sendable {
   private let options: SyncOptions
   private let pool: ReadPool
   private let guardedCount: @Sendable () -> Int?
+  private let freeBytes: @Sendable () -> Int
+  private let space = Mutex(LayerSpace())
   private let report: @Sendable (_ failure: (any Error)?) -> Void
   private let state = Mutex(State())
   private let decoded = BoundedChannel<(source: MirroredContent<LayeredSource>, greeting: [SyncMessage])>(
@@ -28,13 +30,15 @@ package final class MirrorPatchReceiver<Remote: SyncTransport>: Sendable {
 
   /// - Parameters:
   ///   - guardedCount: `MirrorOrigin.guardedCount` of the round; called after the source's hello.
+  ///   - freeBytes: the disk space that writes may still take. May block.
   ///   - report: called if the source sends patches, with the reason if they cannot be used.
   package init(
     over remote: Remote, options: SyncOptions, pool: ReadPool, guardedCount: @escaping @Sendable () -> Int?,
+    freeBytes: @escaping @Sendable () -> Int = { .max },
     report: @escaping @Sendable (_ failure: (any Error)?) -> Void
   ) {
     (self.remote, self.options, self.pool) = (remote, options, pool)
-    (self.guardedCount, self.report) = (guardedCount, report)
+    (self.guardedCount, self.freeBytes, self.report) = (guardedCount, freeBytes, report)
   }
 
   /// Runs the round. Call it once.
@@ -81,6 +85,10 @@ package final class MirrorPatchReceiver<Remote: SyncTransport>: Sendable {
     _ = try await SyncSession.runSender(source: source, over: transport, options: local, pool: pool)
   }
 
+  private func reserveSpace(for change: RootPatchChange) throws {
+    try space.withLock { try $0.reserve(for: change, freeBytes: freeBytes) }
+  }
+
   /// Reads all announced bytes, also after a failure, so that an ordinary session can follow on the stream.
   private func decode(_ sizes: [UInt64], leadingTo root: Digest) async throws -> Result<
     LayeredSource, any Error
@@ -100,7 +108,9 @@ package final class MirrorPatchReceiver<Remote: SyncTransport>: Sendable {
       missing -= bytes.count
       guard failure == nil else { continue }
       await withTaskCancellationHandler {
-        do { try await pool.run { try decoder.decode(bytes) } } catch { failure = error }
+        do { try await pool.run { try decoder.decode(bytes, observe: self.reserveSpace) } } catch {
+          failure = error
+        }
       } onCancel: {
         decoder.cancel()
       }

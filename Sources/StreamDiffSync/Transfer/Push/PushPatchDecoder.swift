@@ -22,13 +22,8 @@ final class PushPatchDecoder: Sendable {
     /// The patch so far; `nil` before its first part, and once it does not fit.
     var spool: PatchSpool?
     var hasBegun = false
-    /// The keys and values that the layers hold, in bytes, and their size at the last check of the disk.
-    var heldBytes = 0
-    var checkedBytes = 0
+    var space = LayerSpace()
   }
-
-  /// Output between two checks of the disk.
-  private static let checkBytes = 4 << 20
 
   private let base: LayeredSource.Base
   private let kind: KeyspaceKind
@@ -62,7 +57,7 @@ final class PushPatchDecoder: Sendable {
   private func decode(_ part: [UInt8], _ state: inout State) throws -> LayeredSource? {
     try decoder.decode(part) { change in
       tracer?.note(change)
-      try reserveSpace(for: change, &state)
+      try state.space.reserve(for: change, freeBytes: hooks.freeBytes)
     }
     if !exchange(&state.hasBegun, with: true) { state.spool = hooks.makeSpool() }
     do { try state.spool?.append(part) } catch { state.spool = nil }
@@ -71,17 +66,6 @@ final class PushPatchDecoder: Sendable {
     tracer?.finish()
     hooks.verified(try? state.spool.take().flatMap { try reusablePatch(in: $0, leadingTo: content) })
     return content
-  }
-
-  /// The layers may share a disk with the store, whose log and state must still have space for the same bytes.
-  private func reserveSpace(for change: RootPatchChange, _ state: inout State) throws {
-    state.heldBytes += change.key.count
-    if case .bytes(let value)? = change.put?.value { state.heldBytes += value.count }
-    guard state.heldBytes - state.checkedBytes >= Self.checkBytes else { return }
-    state.checkedBytes = state.heldBytes
-    guard state.heldBytes <= hooks.freeBytes() / 2 else {
-      throw RootPatchError("the disk has too little space to hold its changes before they are written")
-    }
   }
 
   /// - Returns: `nil` unless the patch pays, and its header is the one that this server would have written.
