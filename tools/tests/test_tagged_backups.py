@@ -10,7 +10,7 @@ from atomic_pushes import data_format, history, pulled, release, tree
 from background_command import BackgroundCommand
 from mirrors import mirror_command
 from proxy_faults import Hold
-from published_repository import PublishedRepository, each_fault
+from published_repository import PublishedRepository
 from streamdiff_tools import ROOT, Server, run, run_json
 from tcp_proxy import Proxy
 
@@ -123,7 +123,8 @@ def test_long_keys_large_values_and_an_empty_newest_version(server, tmp_path, ki
     run(*backup.restore, "--data-dir", tmp_path / "restored", "--versions")
     with Server(tmp_path / "restored") as restored:
         for number, content in enumerate(contents):
-            lines = run("scan", "--json", f"--at=r{number}", server=restored).stdout.splitlines()
+            run("pull", tmp_path / f"r{number}.ndjson", f"--at=r{number}", server=restored)
+            lines = (tmp_path / f"r{number}.ndjson").read_text().splitlines()
             assert {each["key"]: each["value"] for each in map(json.loads, lines)} == content
 
 
@@ -202,16 +203,17 @@ def test_damaged_tagged_versions_are_reported_and_written_again(server, tmp_path
     publish(server, tmp_path, {"file": b"new"})
     run(*backup.backup, server=server)
     affected = []
-    for fault in each_fault(backup.repo.directory):
-        if "the tagged versions in" not in run(*backup.verify, codes=(3,)).stdout:
-            continue
-        affected.append(backup.repo.directory / "objects" / fault.split()[0])
-        if "flipped" in fault:
-            run(*backup.restore, "--data-dir", tmp_path / f"newest-{len(affected)}")
+    for path in backup.objects():
+        intact = path.read_bytes()
+        path.write_bytes(intact[:-1] + bytes([intact[-1] ^ 1]))
+        if "the tagged versions in" in run(*backup.verify, codes=(3,)).stdout:
+            affected.append(path)
+        path.write_bytes(intact)
     # The table, the index and the values.
-    assert len(set(affected)) == 3
-    for path in set(affected):
+    assert len(affected) == 3
+    for path in affected:
         path.unlink()
+    assert "cannot restore the tags" in run(*backup.restore, "--data-dir", tmp_path / "newest").stderr
     run(*backup.restore, "--data-dir", tmp_path / "restored", "--versions", codes=(3,))
     assert "is missing" in run(*backup.backup, server=server).stderr
     assert run_json(*backup.restore, "--data-dir", tmp_path / "restored", "--versions")["tags"]["default"]
