@@ -86,6 +86,6 @@ extension ChangedContent: DigestReader {
   }
 
   package func disagreement(from lower: [UInt8]) -> any Error {
-    ClientFailure(.verification, "the entries of a backup contradict their tree after \(printable(lower))")
+    SyncLocalError(.sourceFailed, "the entries of a backup contradict their tree after \(printable(lower))")
   }
 }

@@ -52,9 +52,9 @@ def check_old_server(work: Path, old: Path) -> None:
     with Server(work / "data", binary=old) as server:
         publish(server, work, "a", "--tag=stable")
         publish(server, work, "b", "--tag=canary")
-        for command in (("snapshot", "export", file), ("repo", "backup", repo, "--all")):
-            warning = run(*command, server=server).stderr
-            require("omits the tags canary (v2), stable (v1)" in warning, f"{command} warned: {warning}")
+        for backup in (("snapshot", "export", file), ("repo", "backup", repo, "--all")):
+            warning = run(*backup, server=server).stderr
+            require("omits the tags canary (v2), stable (v1)" in warning, f"{backup} warned: {warning}")
     for command, source in (("snapshot", file), ("repo", repo)):
         run(command, "restore", source, "--data-dir", work / f"{command}-restored", "--versions", codes=(5,))
         run(command, "restore", source, "--data-dir", work / f"{command}-restored")
