@@ -32,7 +32,7 @@ from mixed_backups import check_backups, check_exports_with_deadlines
 from mixed_formats import check_downgrade
 from mixed_health import check_health
 from mixed_history import check_history, check_restore
-from mixed_pulls import check_pulls, check_queued_pull
+from mixed_pulls import check_pulls, check_queued_pulls
 from mixed_pushes import check_leader_without_marks, check_unfinished_pushes
 from replica_group import Group
 from retries import eventually
@@ -221,7 +221,7 @@ CHECKS = [
         ("SIGUSR2 handover of a single server", check_handover, (OLD, NEW, 1)),
         ("SIGUSR2 handover of a group", check_handover, (OLD, NEW, 3)),
         ("pulls: old client", check_pulls, (OLD, NEW)),
-        ("pulls: an old client waits for a slot", check_queued_pull, (OLD,)),
+        ("pulls: an old client waits for a slot", check_queued_pulls, (OLD,)),
         ("pulls: old server", check_pulls, (NEW, OLD)),
         ("health with old members", check_health, (OLD, NEW)),
         ("conditional puts and backup reports", mixed_files.check_conditions_and_reports, (OLD, NEW)),

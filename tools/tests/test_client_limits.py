@@ -3,6 +3,7 @@
 import contextlib
 import random
 
+import hpack
 import pytest
 
 import raw_http2 as h2
@@ -73,16 +74,21 @@ def test_a_waiting_pull_gets_signs_of_life_and_the_slot_of_an_idle_one(narrow):
 
 def test_a_pull_leaves_the_queue_when_it_is_cancelled_or_the_server_stops(narrow):
     run("put", "k", "v", server=narrow)
-    with HeldSlot(narrow) as slot, h2.Peer(narrow, timeout=60) as staying:
-        stream = staying.open(h2.SYNC, PULL, end=False)
+    with HeldSlot(narrow) as slot, h2.dial(narrow, timeout=60) as staying:
+        head = h2.frame(h2.HEADERS, h2.END_HEADERS, 1, h2.plain_block(h2.request(h2.SYNC)))
+        staying.sendall(h2.PREFACE + h2.frame(h2.SETTINGS) + head + h2.frame(h2.DATA, 0, 1, PULL))
         with h2.Peer(narrow) as leaving:
             leaving.open(h2.SYNC, PULL, end=False)
             wait_until(lambda: slot.waiting() == 2, 60, "both pulls to queue")
         wait_until(lambda: slot.waiting() == 1, 60, "the closed pull to leave")
         narrow.process.terminate()
-        while stream not in staying.ended and staying.read():
-            pass
-        assert "shutting down" in staying.heads[stream]["grpc-message"]
+        # The library h2 reads nothing behind a GOAWAY.
+        with staying.makefile("rb") as frames:
+            while (head := frames.read(9))[3] != h2.HEADERS:
+                frames.read(int.from_bytes(head[:3]))
+            assert (
+                "shutting down" in dict(hpack.Decoder().decode(frames.read(int.from_bytes(head[:3]))))["grpc-message"]
+            )
     assert narrow.process.wait(60) == 0
 
 

@@ -1,5 +1,6 @@
 """Pulls between this build and an older release, without patches."""
 
+import contextlib
 import json
 import random
 import subprocess
@@ -45,23 +46,29 @@ def check_pulls(work: Path, client: Path, serving: Path) -> None:
             require(status(server)["counters"]["patch_hits"] == 0, "an old client was given a patch")
 
 
-def check_queued_pull(work: Path, client: Path) -> None:
-    """One call of an old pull waits for a slot for longer than that release accepts silence."""
-    source = write_tree(work / "source", {"file": b"content"})
-    with Server(work / "data", "--max-transfers", "2") as server:
-        run("push", source, server=server)
-        command = [client, "pull", work / "dest", "--server", server.address]
-        with HeldSlot(server) as slot, subprocess.Popen(command, stdout=subprocess.DEVNULL) as pull:
-            try:
-                wait_until(slot.waiting, 60, "the pull to queue")
-                # Release 0.2.0 is not promised signs of life.
-                end = time.monotonic() + (95 if release_of(client) >= V0_3 else 5)
-                while time.monotonic() < end:
-                    require(slot.waiting() == 1, "the pull has left the queue")
-                    time.sleep(1)
-                slot.close()
-                require(pull.wait(60) == 0, "the pull has failed")
-            finally:
-                pull.kill()
-        require(status(server)["counters"]["transfers_queued"] == 1, "the pull has called again")
-        run("verify", work / "dest", server=server)
+def check_queued_pulls(work: Path, client: Path) -> None:
+    """A first pull and one with a patch wait for a slot for longer than their release accepts silence."""
+    contents = random.Random(1)
+    source = write_tree(work / "source", {str(number): contents.randbytes(4000) for number in range(20)})
+    with Server(work / "data", "--max-transfers", "2") as server, contextlib.ExitStack() as stack:
+        run("push", source, "--atomic", server=server)
+        run("pull", work / "patched", server=server, binary=client)
+        run("push", write_tree(source, {"0": b"changed"}), "--atomic", server=server)
+        before = status(server)["counters"]["transfers_queued"]
+        pulls = []
+        with HeldSlot(server) as slot:
+            for name in ("first", "patched"):
+                command = [client, "pull", work / name, "--json", "--server", server.address]
+                pulls.append(stack.enter_context(subprocess.Popen(command, stdout=subprocess.PIPE)))
+                stack.callback(pulls[-1].kill)
+            wait_until(lambda: slot.waiting() == 2, 60, "the pulls to queue")
+            end = time.monotonic() + 90
+            while time.monotonic() < end:
+                require(slot.waiting() == 2, "a pull has left the queue")
+                time.sleep(1)
+        outputs = [pull.communicate(timeout=60)[0] for pull in pulls]
+        require([pull.returncode for pull in pulls] == [0, 0], "a pull has failed")
+        require(release_of(client) < V0_3 or json.loads(outputs[1])["patches"] == 1, f"no patch: {outputs[1]}")
+        require(status(server)["counters"]["transfers_queued"] == before + 2, "a pull has called again")
+        for name in ("first", "patched"):
+            run("verify", work / name, server=server)

@@ -4,15 +4,15 @@ import StreamDiffStorage
 
 /// Serves clients that send a `PullRequest`.
 extension SyncService {
-  /// Prepares the response to a client's request, and sends patches if they lead from its root to `source`.
+  /// Prepares the response to a client's request.
   /// - Parameter part: what the client's exclusions leave of `source`.
-  /// - Returns: whether it has sent patches, which ends the session.
+  /// - Returns: the patches that lead from the client's root to `source`; none if the session has to compare.
   func answerPullRequest(
     in hello: Hello, from source: ReplicaContent, part: some SyncContent,
     _ transport: inout ServerSyncTransport,
     _ options: inout SyncOptions
-  ) async throws -> Bool {
-    guard let request = hello.pullRequest, hello.mark == .zero else { return false }
+  ) async throws -> [RootPatch] {
+    guard let request = hello.pullRequest, hello.mark == .zero else { return [] }
     let isArchive = try await isArchive(source)
     // A patch would change the excluded paths, if there are any.
     let usesPatches =
@@ -21,9 +21,7 @@ extension SyncService {
     transport.pullResponse = PullResponse(
       isArchive: isArchive, patchSizes: patches.map { UInt64($0.byteCount) })
     options.pullRequest = request
-    guard !patches.isEmpty else { return false }
-    try await PatchStream.send(patches, to: hello, source: source, over: transport, options: options)
-    return true
+    return patches
   }
 
   private func isArchive(_ source: ReplicaContent) async throws -> Bool {

@@ -27,7 +27,7 @@ extension SyncService {
       return nil
     }
     // The hello for a part, a snapshot or deadlines costs too much to make without a slot.
-    guard isPull, hello.pullRequest == nil, !hello.isPartial, !hello.carriesDeadlines, !readsSnapshot else {
+    guard isPull, !hello.isPartial, !hello.carriesDeadlines, !readsSnapshot else {
       try await registry.wait(for: ticket, on: call)
       return nil
     }

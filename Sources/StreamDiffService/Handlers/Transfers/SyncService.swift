@@ -230,9 +230,11 @@ struct SyncService: Sendable {
     options.trace = trace?.trace
     (options.governor, options.refusals) = (governor, self.tuning.refusals)
     var transport = transport
-    if let queued { try await greetAndWait(queued, hello, source, &transport, options) }
     let part: any SyncSource = try await contentWithoutExcluded(hello, of: source) ?? source
-    if try await answerPullRequest(in: hello, from: source, part: part, &transport, &options) {
+    let patches = try await answerPullRequest(in: hello, from: source, part: part, &transport, &options)
+    if let queued { try await greetAndWait(queued, hello, source, &transport, options) }
+    if !patches.isEmpty {
+      try await PatchStream.send(patches, to: hello, source: source, over: transport, options: options)
       return counters.pull.add(1)
     }
     _ = try await SyncSession.runSender(
