@@ -10,11 +10,11 @@ import pytest
 
 from background_command import BackgroundCommand
 from certificates import Authority
-from file_trees import write_tree
+from local_files import write_tree
 from monitoring import HTTP_FLAGS, fetch, metrics
 from replica_group import Group
 from stock_files import module
-from streamdiff_tools import Server, run, run_json, status, wait_until
+from streamdiff_tools import Server, run, run_json, wait_until
 
 CHECK = ("--check", 'test ! -e "$STREAMDIFF_TREE/bad-check"')
 EXEC = ("--exec", 'test ! -e "$STREAMDIFF_TREE/bad-exec"')
@@ -182,9 +182,10 @@ def test_the_list_covers_all_members_and_outlasts_the_leader(tmp_path):
         leader, site = group.leader(), Site(tmp_path, group)
         site.publish()
         survivor, other = group.followers()
-        for number, first in enumerate((leader, survivor, other)):
-            servers = ("--server", f"{first.address},{group.address}")
-            arguments = ("pull", tmp_path / f"m{number}", "--follow", "--name", f"m{number}", *servers)
+        # A client reads from a member that it lists by the group's address. So m1 watches one member and reports to another.
+        alias = f"localhost:{survivor.port}"
+        for number, servers in enumerate((f"{leader.address},{alias}", f"{alias},{leader.address}", survivor.address)):
+            arguments = ("pull", tmp_path / f"m{number}", "--follow", "--name", f"m{number}", "--server", servers)
             stack.enter_context(BackgroundCommand(tmp_path, *arguments))
         assert site.outcome("v1", 3) == "done"
         Site(tmp_path, leader).pull("once")
@@ -192,10 +193,11 @@ def test_the_list_covers_all_members_and_outlasts_the_leader(tmp_path):
         for member in group.replicas:
             wait_until(lambda member=member: metrics(member).get(current) == 4, 60, "the group's machines")
         assert not any("m0" in name or "once" in name for name in metrics(leader))
-        assert status(leader)["counters"]["rollout_reports"] >= 2
+        wait_until(lambda: metrics(leader)["rollout_reports"] >= 3, 60, "three reports on the leader")
 
         leader.kill()
-        wait_until(lambda: set(site.machines()) == {"m0", "m1", "m2"}, 60, "the follower to report elsewhere")
+        wait_until(lambda: site.status()["counts"]["current"] == 3, 60, "the followers to report elsewhere", 0.3)
+        assert set(site.machines()) == {"m0", "m1", "m2"}
         assert f"({leader.address}) did not answer" in run("rollout", "status", server=group).stdout
         assert not site.status()["complete"]
         site.publish()

@@ -10,7 +10,7 @@ import subprocess
 import pytest
 from playwright.sync_api import expect, sync_playwright
 
-from file_trees import write_tree
+from local_files import write_tree
 from monitoring import HTTP_FLAGS, http_address, page_status
 from replica_group import Group
 from streamdiff_tools import BINARY, Server, keyspace, run

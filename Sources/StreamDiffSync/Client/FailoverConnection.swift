@@ -100,7 +100,7 @@ final class FailoverConnection: Sendable {
   var bytesSent: UInt64 { state.withLock { $0.sent + ($0.rpc?.bytesSent ?? 0) } }
   var bytesReceived: UInt64 { state.withLock { $0.received + ($0.rpc?.bytesReceived ?? 0) } }
 
-  /// The connection in use, for a call that is worth neither a new connection nor a failover.
+  /// The connection in use, which may have broken since the last call.
   var current: RPCClient? { state.withLock { $0.rpc } }
 
   /// Adds the socket bytes of a sibling that has finished its work.

@@ -3,7 +3,8 @@
 from pathlib import Path
 
 from background_command import BackgroundCommand
-from file_trees import read_tree, write_tree
+from file_trees import read_tree
+from local_files import write_tree
 from retries import eventually
 from streamdiff_tools import require, require_data, run, run_json
 from versions import mixed_group

@@ -8,7 +8,7 @@ import Synchronization
 package final class PullReporter: Sendable {
   /// How often a follower looks whether its connection has been replaced.
   private static let pollInterval: Duration = .seconds(1)
-  private static let retryInterval: Duration = .seconds(3)
+  private static let retryInterval: Duration = .seconds(5)
   /// For a server without reports. A new connection is tried at once.
   private static let unsupportedInterval: Duration = .seconds(60)
   private static let callTimeout: Duration = .seconds(5)
@@ -75,7 +75,7 @@ package final class PullReporter: Sendable {
       }
     }
     _ = try? await withDeadline(.now + Self.lastTimeout) { [last] in
-      try await client.reads.connection.run(isPatient: false) { await self.send(last, on: $0) }
+      await self.send(last, on: client.reads.connection)
     }
     return try result.get()
   }
@@ -111,11 +111,14 @@ package final class PullReporter: Sendable {
     var isSupported: Bool = true
     while true {
       let report: MachineReport = state.withLock { $0 }
-      if let rpc = client.connection.current ?? client.reads.connection.current,
-        rpc !== used || isSupported && report != sent || .now >= due
-      {
-        let pause: Duration = await send(report, on: rpc)
-        (sent, used, due) = (report, rpc, .now + pause * Double.random(in: 0.8...0.9))
+      let rpc: RPCClient? = client.connection.current
+      let isNewConnection: Bool = rpc != nil && rpc !== used
+      // The pull makes the first connection. Later its watch may stay on another one, so a report has to replace a broken one.
+      if isNewConnection || sent != nil && (isSupported && report != sent || .now >= due) {
+        let pause: Duration = await send(report, on: client.connection)
+        sent = report
+        used = rpc
+        due = .now + pause * Double.random(in: 0.8...0.9)
         isSupported = pause != Self.unsupportedInterval
       }
       try await withDeadline(.now + Self.pollInterval) { [state] in
@@ -127,13 +130,15 @@ package final class PullReporter: Sendable {
 
   /// - Returns: the time within which to send the report again.
   @discardableResult
-  private func send(_ report: MachineReport, on rpc: RPCClient) async -> Duration {
+  private func send(_ report: MachineReport, on connection: FailoverConnection) async -> Duration {
     var request: ReportRequest = ReportRequest(keyspace: keyspace.description, report)
     sequence.add(1)
     request.report.sequence = sequence.value
     do {
-      let bytes: ByteBuffer = try await rpc.unary(
-        StreamDiffClient.path("Rollout/Report"), request.encode(), timeout: Self.callTimeout)
+      let bytes: ByteBuffer = try await connection.run(isPatient: false, classify: Self.classify) { rpc in
+        try await rpc.unary(
+          StreamDiffClient.path("Rollout/Report"), request.encode(), timeout: Self.callTimeout)
+      }
       if try ReportResponse(decoding: bytes).isNameShared {
         complain(
           "another pull reports as \(printable(report.name.utf8)), and each hides the other: give each its own --name"
@@ -152,6 +157,11 @@ package final class PullReporter: Sendable {
     } catch {
       return Self.retryInterval
     }
+  }
+
+  /// A late answer must not move the followers of a busy member to another one.
+  private static func classify(_ error: any Error) -> ServerFailure? {
+    ServerFailure(error).flatMap { $0 == .silent ? nil : $0 }
   }
 
   private func complain(_ message: String) {
