@@ -2,10 +2,10 @@
 
 usage: rollout.py [--followers N] [--real N] [--tls] [--untimed]
 
-N light followers, each with its own connection, and a few real ones run beside the members, which have default settings.
-Wanted: all have fetched the patch and reported within 10 s of the start of the push, without an election; each member stays
-under 1 GiB; and 30 s after the leader is killed, `rollout status` lists every machine again. A first step checks that a light
-follower makes the same calls as a real one.
+N light followers, each with its own connection, and a few real ones run beside the members, which have default
+settings. Wanted: all have fetched the patch and reported within 10 s of the start of the push, without an election;
+each member stays under 1 GiB; and 30 s after the leader is killed, `rollout status` lists every machine again. A first
+step checks that a light follower makes the same calls as a real one.
 """
 
 import argparse
@@ -52,7 +52,7 @@ class Requests(Fault):
             decoder, rest = hpack.Decoder(), sent[len(PREFACE) :]
             while len(rest) >= (end := 9 + int.from_bytes(rest[:3])):
                 if rest[3] == HEADERS:
-                    headers = dict(decoder.decode(rest[9:end]))
+                    headers = {name.decode(): value.decode() for name, value in decoder.decode(rest[9:end], raw=True)}
                     calls.append((headers[":path"].rsplit(".", 1)[1], sorted(headers)))
                 rest = rest[end:]
         return calls
@@ -83,7 +83,7 @@ def compare_calls(work: pathlib.Path) -> None:
             publish(work / "first", 2, server)
             wait_until(lambda: machines_at(2, server) == 2, TIMEOUT, "both followers' reports", pause=0.2)
     rounds = []
-    for each, start in zip((real, light), before):
+    for each, start in zip((real, light), before, strict=True):
         *calls, last = each.calls()[start:]
         # A follower also repeats its report from time to time.
         rounds.append([call for call in calls if call[0] != "Rollout/Report"] + [last])
@@ -95,6 +95,11 @@ def peak_mib(member: Server) -> int:
     return int(re.findall(r"VmHWM:\s*(\d+)", pathlib.Path(f"/proc/{member.pid}/status").read_text())[0]) >> 10
 
 
+def require_patch(follower: BackgroundCommand) -> None:
+    follower.wait_until(lambda: len(follower.lines()) > 1, "the second round")
+    require(follower.lines()[1]["patches"] == 1, f"a real follower took no patch: {follower.lines()[1]}")
+
+
 def roll_out(source: pathlib.Path, group: Group, fleet: LightFollowers, real: list[BackgroundCommand]) -> float:
     """Returns the seconds from the start of the push until the last follower has reported."""
     pids = [member.pid for member in group.replicas] + [fleet.process.pid]
@@ -102,7 +107,7 @@ def roll_out(source: pathlib.Path, group: Group, fleet: LightFollowers, real: li
     start = time.monotonic()
     publish(source, 2, group)
     after = fleet.wait_for(2, TIMEOUT)
-    costs = ", ".join(f"{processor_seconds(pid) - earlier:.1f}" for pid, earlier in zip(pids, used))
+    costs = ", ".join(f"{processor_seconds(pid) - earlier:.1f}" for pid, earlier in zip(pids, used, strict=True))
     wanted = str(fleet.count + len(real))
     run("rollout", "wait", "v2", "--count", wanted, server=group)
     seconds = time.monotonic() - start
@@ -115,8 +120,7 @@ def roll_out(source: pathlib.Path, group: Group, fleet: LightFollowers, real: li
     require(events["retries"] + events["reconnects"] <= fleet.count // 100, "more than 1% of the followers retried")
     require(totals["patches_encoded"] <= len(counters), "a member encoded the patch more than once")
     for follower in real:
-        follower.wait_until(lambda: len(follower.lines()) > 1, "the second round")
-        require(follower.lines()[1]["patches"] == 1, f"a real follower took no patch: {follower.lines()[1]}")
+        require_patch(follower)
     return seconds
 
 

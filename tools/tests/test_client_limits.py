@@ -46,7 +46,7 @@ def test_followers_queue_for_their_patch_and_none_fails(tmp_path, narrow):
                 wait_until(lambda: slot.waiting() == FOLLOWERS, 60, "all followers to queue")
                 assert push.process.wait(60) == 0
         for number, follower in enumerate(followers):
-            follower.wait_until(lambda: len(follower.lines()) > 1, "the second round")
+            follower.wait_until(lambda each=follower: len(each.lines()) > 1, "the second round")
             assert follower.lines()[1]["patches"] == 1 and follower.stderr.read_text() == ""
             assert (tmp_path / f"copy-{number}/current/0").read_bytes() == b"changed"
     counters = status(narrow)["counters"]

@@ -182,7 +182,8 @@ def test_the_list_covers_all_members_and_outlasts_the_leader(tmp_path):
         leader, site = group.leader(), Site(tmp_path, group)
         site.publish()
         survivor, other = group.followers()
-        # A client reads from a member that it lists by the group's address. So m1 watches one member and reports to another.
+        # A client reads from a member that it lists by the group's address.
+        # So m1 watches one member and reports to another.
         alias = f"localhost:{survivor.port}"
         for number, servers in enumerate((f"{leader.address},{alias}", f"{alias},{leader.address}", survivor.address)):
             arguments = ("pull", tmp_path / f"m{number}", "--follow", "--name", f"m{number}", "--server", servers)

@@ -223,19 +223,8 @@ public final class Replica: Sendable {
 
   // MARK: Maintenance
 
-  /// Commits a feature level unless the group has it. Call it on the leader before each use of a feature.
-  /// - Throws: `MemberRefusal`, naming the members that do not support the level.
-  func require(_ level: FeatureLevel) async throws {
-    guard store.featureLevel < level else { return }
-    try checkSupport(of: level)
-    _ = try await propose(.featureLevel(level))
-  }
-
-  /// Throws as `require` would, but commits nothing.
-  func checkSupport(of level: FeatureLevel) throws {
-    guard store.featureLevel < level, let reason = parts.obstacle(to: level) else { return }
-    throw MemberRefusal(.unsafe, reason)
-  }
+  /// Why the group cannot have a feature level; `nil` if it can.
+  func obstacle(to level: FeatureLevel) -> String? { parts.obstacle(to: level) }
 
   var canContinueNumbers: Bool { parts.canContinueNumbers }
 

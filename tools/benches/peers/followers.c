@@ -196,7 +196,7 @@ static void ended(Call *call, Connection *connection) {
     if (call->status > 0 && call->status != 14 && call->status != 4) fail("a report was refused: %s", last_error);
     follower->reported = call->status == 0 ? follower->reporting : 0;
     follower->reported_on = connection->number;
-    follower->due[REPORTING] = now + (call->status == 0 ? 10 : 3) * (800 + rand() % 100);
+    follower->due[REPORTING] = now + (call->status == 0 ? 10 : 5) * (800 + rand() % 100);
   } else if (call->status != 0) {
     retry(call, connection, &follower->due[PULLING]);
   } else if (call->method == LOG) {
@@ -212,6 +212,7 @@ static void ended(Call *call, Connection *connection) {
 // Begins the calls that are due.
 static void advance(Follower *follower) {
   Call *calls = follower->calls;
+  if (!follower->current && !may_dial()) return;
   if (!calls[WATCHING].connection && now >= follower->due[WATCHING]) begin(follower, WATCH);
   if (!calls[PULLING].connection && follower->step != WATCH && now >= follower->due[PULLING]) begin(follower, follower->step);
   if (calls[PULLING].connection && calls[PULLING].method == SYNC && now >= follower->heartbeat_due) {

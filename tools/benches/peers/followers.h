@@ -68,6 +68,7 @@ static int64_t now;  // milliseconds on CLOCK_MONOTONIC
 static char last_error[200];
 static int poller;
 static Connection *connections;
+static int ungreeted;  // open connections on which the server has sent no HTTP/2 yet
 static nghttp2_session_callbacks *callbacks;
 static SSL_CTX *tls_context;
 
@@ -147,6 +148,7 @@ static void close_connection(Connection *connection) {
   Follower *follower = connection->follower;
   if (connection->is_closed) return;
   connection->is_closed = 1;
+  ungreeted -= !connection->is_greeted;
   close(connection->socket);
   for (int slot = 0; slot < SLOTS; slot++)
     if (follower->calls[slot].connection == connection) end_call(&follower->calls[slot]);
@@ -246,6 +248,9 @@ static int on_close(nghttp2_session *session, int32_t stream, uint32_t code, voi
 
 // MARK: Connections
 
+// One thread computes the handshakes of all followers. If it began them all at once, none would end before its timeout.
+static int may_dial(void) { return !tls_context || ungreeted < 64; }
+
 static Connection *dial(Follower *follower, int port) {
   static long dialed;
   Connection *connection = malloc(sizeof *connection);
@@ -262,6 +267,7 @@ static Connection *dial(Follower *follower, int port) {
   nghttp2_settings_entry settings[] = {{NGHTTP2_SETTINGS_ENABLE_PUSH, 0}, {NGHTTP2_SETTINGS_INITIAL_WINDOW_SIZE, 4 << 20}};
   nghttp2_submit_settings(connection->session, 0, settings, 2);
   nghttp2_session_set_local_window_size(connection->session, 0, 0, 16 << 20);
+  ungreeted++;
   return connections = connection;
 }
 
@@ -280,6 +286,7 @@ static void handle(Connection *connection, uint32_t events) {
     ssize_t size = connection->tls ? SSL_read(connection->tls, input, sizeof input) : read(connection->socket, input, sizeof input);
     if (size <= 0 && errno != EAGAIN) return close_connection(connection);
     if (size > 0) {
+      ungreeted -= !connection->is_greeted;
       connection->is_greeted = 1, connection->heard = now, connection->pinged = 0;
       if (nghttp2_session_mem_recv(connection->session, input, (size_t)size) < 0) return close_connection(connection);
     }

@@ -33,7 +33,7 @@ def check_old_client(work: Path, old: Path) -> None:
 
 
 def check_mixed_group(work: Path, old: Path, new: Path) -> None:
-    """Under an old and under a new leader, a move is refused. A follower of the old member follows a tag that is set again."""
+    """Any leader refuses a move. A follower of the old member follows a tag that is set again."""
     with mixed_group(work, [old, new, new]) as group:
         eventually("push", tree(work / "source", release(1)), "--atomic", "--tag", "stable", server=group)
         publish(group, work, 2)

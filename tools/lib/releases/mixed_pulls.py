@@ -58,7 +58,7 @@ def check_queued_pulls(work: Path, client: Path) -> None:
         pulls = []
         with HeldSlot(server) as slot:
             for name in ("first", "patched"):
-                command = [client, "pull", work / name, "--json", "--server", server.address]
+                command = [str(client), "pull", str(work / name), "--json", "--server", server.address]
                 pulls.append(stack.enter_context(subprocess.Popen(command, stdout=subprocess.PIPE)))
                 stack.callback(pulls[-1].kill)
             wait_until(lambda: slot.waiting() == 2, 60, "the pulls to queue")
@@ -68,7 +68,7 @@ def check_queued_pulls(work: Path, client: Path) -> None:
                 time.sleep(1)
         outputs = [pull.communicate(timeout=60)[0] for pull in pulls]
         require([pull.returncode for pull in pulls] == [0, 0], "a pull has failed")
-        require(release_of(client) < V0_3 or json.loads(outputs[1])["patches"] == 1, f"no patch: {outputs[1]}")
+        require(release_of(client) < V0_3 or json.loads(outputs[1])["patches"] == 1, f"no patch: {outputs[1]!r}")
         require(status(server)["counters"]["transfers_queued"] == before + 2, "a pull has called again")
         for name in ("first", "patched"):
             run("verify", work / name, server=server)
