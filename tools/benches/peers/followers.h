@@ -351,6 +351,8 @@ static void set_up(void) {
   if (!getenv("FOLLOWERS_CERT")) return;
   // The driver shares the processors with the servers, so it does not verify their certificates.
   tls_context = SSL_CTX_new(TLS_client_method());
+  // The real client also offers an X25519 key share. The system's first choice may cost both sides several times as much.
+  SSL_CTX_set1_groups_list(tls_context, "X25519");
   SSL_CTX_set_mode(tls_context, SSL_MODE_RELEASE_BUFFERS);
   SSL_CTX_set_alpn_protos(tls_context, (const uint8_t *)"\2h2", 3);
   if (SSL_CTX_use_certificate_chain_file(tls_context, getenv("FOLLOWERS_CERT")) != 1 ||
