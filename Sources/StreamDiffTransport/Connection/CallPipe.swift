@@ -216,7 +216,8 @@ final class CallPipe: Sendable {
     await suspendWriter(isReserving: true) { state in
       guard state.sendEnd == nil else { return false }
       precondition(!state.writers.contains(where: \.isReserving), "two tasks reserve space")
-      state.work.requestedBytes = bytes
+      // To the connection, 0 means that nothing is requested. A message can be empty.
+      state.work.requestedBytes = max(1, bytes)
       return true
     }
     if let end = ending { throw end }
