@@ -115,6 +115,44 @@ def test_a_failed_canary_fails_only_the_wait_for_its_version(site):
         assert (brief(web), web["root"], web["exec"]) == (("current", 4, None), root, "passed")
 
 
+def test_a_wait_after_a_rollback_does_not_count_a_machine_that_is_still_deploying(site):
+    site.publish("--tag", "stable")
+    release = site.work / "release"
+    slow = ("--exec", f'while test -e "$STREAMDIFF_TREE/slow" && test ! -e {release}; do sleep 0.1; done')
+    with site.follow("web", "--atomic", "--at", "stable", "--name", "web", "--exec-grace", "5m", *slow) as follower:
+        assert site.outcome("stable", 1) == "done"
+        site.publish("--tag", "stable", "--move", extra=["slow"])
+        follower.wait_until(lambda: site.machines()["web"]["changing"], "the report of the switch")
+        assert brief(site.machines()["web"]) == ("behind", 2, None)
+        assert site.outcome("v2", 1, timeout="0s") == "timeout"
+        run("version", "rollback", "stable", server=site.server)
+        assert site.outcome("stable", 1, timeout="0s") == "timeout"
+        release.touch()
+        assert site.outcome("stable", 1) == "done"
+        assert (site.work / "web/current/page").read_bytes() == b"1"
+
+
+def test_a_follower_that_has_ended_stays_failed_after_a_rollback(site):
+    site.publish("--tag", "stable")
+    with site.follow("web", "--at", "stable", "--name", "web") as follower:
+        assert site.outcome("stable", 1) == "done"
+        (site.work / "empty").mkdir()
+        run("push", site.work / "empty", "--atomic", "--delete-anyway", "--tag", "stable", "--move", server=site.server)
+        assert follower.process.wait(60) == 5
+    assert site.outcome("stable", 1) == "failed"
+    run("version", "rollback", "stable", server=site.server)
+    web = site.machines()["web"]
+    assert (brief(web), web["stopped"], web["changing"]) == (("failed", 1, ("held", 2)), True, False)
+    assert site.outcome("stable", 1, timeout="0s") == "timeout"
+
+
+def test_a_member_without_reports_answers_once_it_has_started(site, all_stubs):
+    """Its answer is then a message of no bytes."""
+    with grpc.insecure_channel(site.server.address) as channel:
+        request, stub = module("rollout_pb2").CollectRequest(), module("rollout_pb2_grpc").RolloutStub(channel)
+        wait_until(lambda: not next(stub.Collect(request, timeout=60)).starting, 120, "the end of the start", 1)
+
+
 def test_a_single_pull_reports_what_it_leaves_running(site):
     root = site.publish()
     for name in ("checked", "guarded", "old"):
@@ -267,12 +305,13 @@ def test_reports_are_bounded_text_and_a_long_list_comes_in_pages(site, all_stubs
             send("m", running={"root": b"short"}),
         ]
         assert {each.code() for each in invalid} == {grpc.StatusCode.INVALID_ARGUMENT}
-        send("\x1b[2J", failure={"message": "two\nlines"}).result()
+        send("\x1b[2J\u202e", failure={"message": "two\nlines"}).result()
         for each in [send(f"m{number}") for number in range(600)]:
             each.result()
     assert len(site.machines()) == 601
     text = run("rollout", "status", server=site.server).stdout
-    assert "\x1b" not in text and r"\x1b[2J" in text and r"two\x0alines" in text and "and 501 more" in text
+    assert "\x1b" not in text and r"\x1b[2J\u{202e}" in text and r"two\x0alines" in text
+    assert "and 501 more" in text
     assert "m599" in run("rollout", "status", "--all", server=site.server).stdout
 
 

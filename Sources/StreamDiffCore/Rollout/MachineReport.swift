@@ -65,6 +65,8 @@ package struct MachineReport: Hashable, Sendable {
   package var isChecked: Bool = false
   package var isExecuted: Bool = false
   package var failure: Failure?
+  package var isChanging: Bool = false
+  package var hasStopped: Bool = false
 
   package init(name: String) { self.name = name }
 

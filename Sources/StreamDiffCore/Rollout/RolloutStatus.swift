@@ -139,7 +139,9 @@ package struct RolloutStatus: Hashable, Sendable {
     let failed: MachineReport.Content? = held.report.failure?.content
     if failed == awaited {
       awaitedFailed += 1
-    } else if awaited.hasSameRoot(as: held.report.running), !awaited.hasSameRoot(as: failed) {
+    } else if awaited.hasSameRoot(as: held.report.running), !awaited.hasSameRoot(as: failed),
+      !held.report.isChanging, !held.report.hasStopped
+    {
       awaitedRunning += 1
     }
     return failed == awaited
@@ -193,14 +195,14 @@ private struct History {
   func judge(_ held: HeldReport) -> RolloutStatus.Machine {
     let report: MachineReport = held.report
     let target: MachineReport.Content? = targets[report.channel]
-    let isAtTarget: Bool = target?.hasSameRoot(as: report.running) ?? false
+    let isAtTarget: Bool = !report.isChanging && target?.hasSameRoot(as: report.running) ?? false
     // A failure at other content is history once the machine runs what its channel names.
     let hasFailed: Bool =
       report.failure.map { !isAtTarget || $0.content?.hasSameRoot(as: target) ?? true } ?? false
     let state: RolloutStatus.State =
       if held.isSilent {
         .silent
-      } else if hasFailed {
+      } else if hasFailed || report.hasStopped {
         .failed
       } else if isAtTarget {
         .current

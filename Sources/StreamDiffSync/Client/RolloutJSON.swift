@@ -39,6 +39,7 @@ extension RolloutStatus.Machine {
       ("root", .nonEmpty(report.running?.root?.description)), ("partial", .bool(report.isPartial)),
       ("follows", .bool(report.follows)), ("check", result(of: .check, hasPassed: report.isChecked)),
       ("exec", result(of: .exec, hasPassed: report.isExecuted)), ("failure", report.failure?.json ?? .null),
+      ("changing", .bool(report.isChanging)), ("stopped", .bool(report.hasStopped)),
       ("age_seconds", .decimal(held.age.seconds)),
     ]
     return .object(names + position.members + details)

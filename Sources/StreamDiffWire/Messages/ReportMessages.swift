@@ -152,6 +152,8 @@ extension MachineReport {
     isPartial = message.partial != 0
     isChecked = message.checked != 0
     isExecuted = message.executed != 0
+    isChanging = message.changing != 0
+    hasStopped = message.stopped != 0
     if let failed = message.failure?.pointee {
       // A stage of a later release is still a failure.
       let stage: Failure.Stage = Failure.Stage.allCases.dropFirst(Int(failed.stage.rawValue)).first ?? .pull
@@ -172,6 +174,8 @@ extension MachineReport {
     message.partial = isPartial ? 1 : 0
     message.checked = isChecked ? 1 : 0
     message.executed = isExecuted ? 1 : 0
+    message.changing = isChanging ? 1 : 0
+    message.stopped = hasStopped ? 1 : 0
     guard let failure else { return }
     message.failure = arena.message(streamdiff__v1__machine_report__failure__init) {
       $0.stage = .init(rawValue: UInt32(Failure.Stage.allCases.firstIndex(of: failure.stage) ?? 0))

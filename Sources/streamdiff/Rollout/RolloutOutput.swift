@@ -51,7 +51,14 @@ extension RolloutStatus {
   }
 
   private func table(_ rows: [[String]], right: Set<Int> = []) -> [String] {
-    TextTable.lines(rows.map { $0.map { printable($0.utf8) } }, right: right)
+    TextTable.lines(rows.map { $0.map(Self.cell) }, right: right)
+  }
+
+  /// Unicode's direction controls would let a name reverse the rest of its row.
+  private static func cell(_ text: String) -> String {
+    printable(text.utf8).unicodeScalars.map { scalar in
+      scalar.properties.isBidiControl ? "\\u{\(String(scalar.value, radix: 16))}" : String(scalar)
+    }.joined()
   }
 }
 
@@ -78,7 +85,8 @@ extension RolloutStatus.Machine {
       parts.append("\(failure.stage)\(version > 0 ? " of v\(version)" : ""): \(failure.message)")
     }
     if report.isPartial { parts.append("partial") }
-    if !report.follows { parts.append("does not follow") }
+    if report.isChanging, report.failure == nil { parts.append("deploying") }
+    if !report.follows { parts.append(report.hasStopped ? "the follower has ended" : "does not follow") }
     return parts.isEmpty ? "-" : parts.joined(separator: "; ")
   }
 }

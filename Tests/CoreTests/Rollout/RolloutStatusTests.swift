@@ -54,6 +54,17 @@ private func failed(_ content: MachineReport.Content?) -> MachineReport.Failure 
     (held(runs: v(3), age: 9999, follows: false), .current),
   ]
 
+  @Test("A machine that is deploying, or whose follower has ended, is neither current nor awaited")
+  func unsettled() {
+    var (changing, stopped) = (
+      held("a", runs: v(3)), held("b", runs: v(3), failure: failed(v(4)), follows: false)
+    )
+    changing.report.isChanging = true
+    stopped.report.hasStopped = true
+    #expect(status([changing, stopped]).machines.map(\.state) == [.failed, .behind])
+    #expect(status([changing, stopped, held(runs: v(3))]) { $0.awaited = v(3) }.awaitedRunning == 1)
+  }
+
   @Test("A machine is judged by its content, its channel, its last failure and its age", arguments: states)
   func state(report: HeldReport, expected: RolloutStatus.State) {
     #expect(status([report]).machines.map(\.state) == [expected])

@@ -840,7 +840,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__machine_report__failure__descri
   (ProtobufCMessageInit) streamdiff__v1__machine_report__failure__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__machine_report__field_descriptors[11] =
+static const ProtobufCFieldDescriptor streamdiff__v1__machine_report__field_descriptors[13] =
 {
   {
     "name",
@@ -974,8 +974,33 @@ static const ProtobufCFieldDescriptor streamdiff__v1__machine_report__field_desc
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "changing",
+    12,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MachineReport, changing),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "stopped",
+    13,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MachineReport, stopped),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__machine_report__field_indices_by_name[] = {
+  11,   /* field[11] = changing */
   2,   /* field[2] = channel */
   8,   /* field[8] = checked */
   1,   /* field[1] = destination */
@@ -987,11 +1012,12 @@ static const unsigned streamdiff__v1__machine_report__field_indices_by_name[] = 
   3,   /* field[3] = process */
   6,   /* field[6] = running */
   4,   /* field[4] = sequence */
+  12,   /* field[12] = stopped */
 };
 static const ProtobufCIntRange streamdiff__v1__machine_report__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 11 }
+  { 0, 13 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__machine_report__descriptor =
 {
@@ -1001,7 +1027,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__machine_report__descriptor =
   "Streamdiff__V1__MachineReport",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__MachineReport),
-  11,
+  13,
   streamdiff__v1__machine_report__field_descriptors,
   streamdiff__v1__machine_report__field_indices_by_name,
   1,  streamdiff__v1__machine_report__number_ranges,

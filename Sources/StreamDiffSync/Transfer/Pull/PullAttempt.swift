@@ -10,6 +10,8 @@ final class PullAttempt: Sendable {
     var isFixed: Bool = false
     /// `nil` unless `--check` has begun.
     var hasPassedCheck: Bool?
+    /// Whether an earlier round has left DEST between two versions.
+    var wasChanging: Bool = false
   }
 
   private let state: Mutex<State> = Mutex(State())
@@ -22,13 +24,19 @@ final class PullAttempt: Sendable {
   }
 
   /// The options for the round.
-  func watching(_ options: PullOptions) -> PullOptions {
+  /// - Parameter report: learns when DEST stops being what it says, so that a wait does not count a machine that is about to change.
+  func watching(_ options: PullOptions, for report: AsyncCondition<MachineReport>) -> PullOptions {
     var options: PullOptions = options
+    state.withLock { $0.wasChanging = report.withLock(\.isChanging) }
+    let writesInPlace: Bool = options.deployment == nil
     options.handshake = options.handshake.followed { [self] hello, _ in
       state.withLock { state in
         guard !state.isFixed else { return }
         state.content = .init(version: hello.servedVersion ?? 0, root: hello.versionRoot ?? hello.root)
         state.isPartial = state.content?.root != hello.root
+      }
+      if writesInPlace, hello.servedVersion != nil, let content = state.withLock(\.content) {
+        report.update { if !content.hasSameRoot(as: $0.running) { $0.isChanging = true } }
       }
       return .accept
     }
@@ -41,7 +49,17 @@ final class PullAttempt: Sendable {
     }
     if let activate = options.deployment?.activate {
       options.deployment?.activate = { [self] tree in
-        state.withLock { $0.isFixed = true }
+        let attempt: State = state.withLock { state in
+          state.isFixed = true
+          return state
+        }
+        report.update { report in
+          report.isChecked = attempt.hasPassedCheck ?? (report.isChecked && report.running == attempt.content)
+          report.running = attempt.content
+          report.isChanging = true
+          report.isExecuted = false
+          report.failure = nil
+        }
         try await activate(tree)
       }
     }
@@ -59,6 +77,7 @@ final class PullAttempt: Sendable {
     let wasChecked: Bool = report.isChecked && report.running == attempt.content
     let failure: String? = result.deployed?.activationFailure
     report.running = attempt.content
+    report.isChanging = false
     // Without versions, the server does not say whether the pull has left anything out.
     report.isPartial =
       attempt.isPartial || attempt.content?.version == 0 && !(options.paths + options.exclude).isEmpty
@@ -80,6 +99,8 @@ final class PullAttempt: Sendable {
       } else {
         .pull
       }
+    // A safeguard refuses a version before the first write.
+    if stage == .held, !attempt.wasChanging { report.isChanging = false }
     report.failure = MachineReport.Failure(stage, at: attempt.content, message: Self.message(failure.detail))
   }
 }

@@ -61,15 +61,14 @@ package final class PullReporter: Sendable {
     guard !Task.isCancelled, hasOutcome.load(ordering: .relaxed) || sequence.value > 0 else {
       return try result.get()
     }
-    let report: MachineReport = state.withLock { report in
-      report.follows = false
-      return report
-    }
+    let report: MachineReport = state.withLock { $0 }
     var last: MachineReport = report
+    last.follows = false
     if case .failure(let error) = result {
       let failure: ClientFailure = ClientFailure(error)
       // The pull that holds the lock reports for this destination.
       guard failure.cause != .destinationLocked else { throw error }
+      last.hasStopped = report.follows
       if report.failure?.message != PullAttempt.message(failure.detail) {
         last.failure = MachineReport.Failure(.pull, at: nil, message: PullAttempt.message(failure.detail))
       }
@@ -86,7 +85,7 @@ package final class PullReporter: Sendable {
   {
     let attempt: PullAttempt = PullAttempt()
     do {
-      let result: PullResult = try await round(attempt.watching(options))
+      let result: PullResult = try await round(attempt.watching(options, for: state))
       hasOutcome.store(true, ordering: .relaxed)
       state.update { attempt.note(result, of: options, in: &$0) }
       return result

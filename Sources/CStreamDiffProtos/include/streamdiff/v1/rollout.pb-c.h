@@ -180,10 +180,18 @@ struct  Streamdiff__V1__MachineReport
    * absent if the last attempt has succeeded
    */
   Streamdiff__V1__MachineReport__Failure *failure;
+  /*
+   * --exec is running, or a pull without --atomic has begun to write another version
+   */
+  protobuf_c_boolean changing;
+  /*
+   * a follower has ended with an error, so it deploys nothing more
+   */
+  protobuf_c_boolean stopped;
 };
 #define STREAMDIFF__V1__MACHINE_REPORT__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__machine_report__descriptor) \
-    , (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, 0, 0, 0, NULL, 0, 0, 0, NULL }
+    , (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, 0, 0, 0, NULL, 0, 0, 0, NULL, 0, 0 }
 
 
 struct  Streamdiff__V1__RolloutRequest
@@ -246,7 +254,7 @@ struct  Streamdiff__V1__RolloutSummary
    */
   Streamdiff__V1__RolloutCounts *counts;
   /*
-   * machines that run `awaited`, are not silent, and have not failed at it
+   * machines that run `awaited`, have not failed at it, and are not silent, changing or stopped
    */
   uint32_t awaited_running;
   /*
