@@ -33,6 +33,7 @@ struct Serve: AsyncParsableCommand {
       """)
 
   @OptionGroup(title: "Server") var flags: Flags
+  @OptionGroup(title: "Server") var packs: PacksOption
   @OptionGroup(title: "Monitoring") var monitoring: MonitoringOptions
   @OptionGroup(title: "TLS") var security: TLSOptions
   @OptionGroup(title: "Adaptation (pulls; limits also apply to pushes)") var tunables: TunableOptions
@@ -286,6 +287,7 @@ struct Serve: AsyncParsableCommand {
       replica.rootInterval = flags.rootInterval.duration
       replica.scrubPeriod = flags.scrubPeriod.duration
       replica.sessions = SessionExpiryPolicy(lifetime: flags.sessionLifetime.duration)
+      replica.turnsOnPacks = packs.isOn
       replica.diskFloor = flags.diskFloor?.bytes
       replica.prefillsLog = try Self.prefillsLog()
       let logKeep = flags.logKeep.map { [Setting(name: Tunable.logKeep.rawValue, value: "\($0)")] } ?? []

@@ -35,7 +35,7 @@ struct HistoryTests {
     #expect(missing.isEmpty)
   }
 
-  @Test("each sync is needed: without it some run loses data, or waits", arguments: SyncPoint.allCases)
+  @Test("each sync is needed: without it some run loses data, or waits", arguments: SyncPoint.withoutPacks)
   func everySyncCounts(point: SyncPoint) throws {
     for number in 0..<3000 as Range<UInt64> {
       var history = ReplicaHistory(seed: Seed(number))
@@ -58,7 +58,7 @@ struct HistoryTests {
 
   @Test(
     "a failed sync is final: the replica stops, names file and call, and does not retry; a restart has everything",
-    arguments: SyncPoint.allCases, [StorageError.Code.io, .noSpace])
+    arguments: SyncPoint.withoutPacks, [StorageError.Code.io, .noSpace])
   func failedSync(point: SyncPoint, code: StorageError.Code) throws {
     try fail(.sync(point), with: code, times: testSize(5, debug: 1))
   }
@@ -66,7 +66,7 @@ struct HistoryTests {
   @Test(
     "a full or broken disk at any labelled write loses nothing that was acknowledged",
     // One replica alone takes no copies.
-    arguments: ChangePoint.allCases.filter { $0 != .stateCopyBatch }, [StorageError.Code.io, .noSpace])
+    arguments: ChangePoint.withoutPacks.filter { $0 != .stateCopyBatch }, [StorageError.Code.io, .noSpace])
   func failedChange(point: ChangePoint, code: StorageError.Code) throws {
     try fail(.change(point), with: code, times: testSize(5, debug: 1))
   }

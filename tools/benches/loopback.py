@@ -86,8 +86,8 @@ def written_when_idle(server: Server) -> int:
 
 
 @contextlib.contextmanager
-def fresh_server() -> Iterator[tuple[Server, Path]]:
-    with scratch() as work, Server(Path(work, "data")) as server:
+def fresh_server(flags: list[str]) -> Iterator[tuple[Server, Path]]:
+    with scratch() as work, Server(Path(work, "data"), *flags) as server:
         os.environ["STREAMDIFF_CACHE_DIR"] = str(Path(work, "scans"))
         yield server, Path(work)
 
@@ -105,7 +105,8 @@ def fresh_daemon() -> Iterator[tuple[Rsync, Path]]:
 class Table:
     """Measures the rows and prints them."""
 
-    def __init__(self, work: Path, runs: int, scale: float, has_sha: bool) -> None:
+    def __init__(self, work: Path, runs: int, scale: float, has_sha: bool, flags: list[str]) -> None:
+        self.flags = flags
         self.work = work
         self.runs = runs
         self.scale = scale
@@ -151,7 +152,7 @@ class Table:
 
         def ours() -> list[Cost]:
             warm(source)
-            with fresh_server() as (server, work):
+            with fresh_server(self.flags) as (server, work):
                 pushed = transfer(server, "push", source)
                 written.append(written_when_idle(server))
                 costs = [pushed, transfer(server, "pull", work / "copy"), transfer(server, "push", source)]
@@ -190,7 +191,7 @@ class Table:
 
         def ours() -> list[Cost]:
             warm(tree)
-            with fresh_server() as (server, _):
+            with fresh_server(self.flags) as (server, _):
                 return [transfer(server, "push", tree)]
 
         def peer() -> list[Cost]:
@@ -205,7 +206,7 @@ class Table:
         original = write_random_files(self.work / "original", 1, int(200e6 * self.scale))
 
         def ours() -> list[Cost]:
-            with fresh_server() as (server, work):
+            with fresh_server(self.flags) as (server, work):
                 source = Path(shutil.copytree(original, work / "source"))
                 run("push", source, server=server)
                 run("pull", work / "copy", server=server)
@@ -266,6 +267,7 @@ def bench() -> None:
     parser.add_argument("--runs", type=int, default=3)
     parser.add_argument("--scale", type=float, default=1, help="multiplies the sizes; the targets apply to 1")
     parser.add_argument("--without-sha", action="store_true", help="switch off the SHA instructions of x86-64")
+    parser.add_argument("--packs", action="store_true", help="give single servers this flag")
     options = parser.parse_args()
     require(set(options.parts) <= set(PARTS), f"no such part; choose from {', '.join(PARTS)}")
     name, features = processor()
@@ -276,7 +278,8 @@ def bench() -> None:
     print("| measurement | ratio | target | s | CPU s, client + server | peer's s | peer's CPU s | server MiB |")
     print("|---" * 8 + "|")
     with scratch() as work:
-        table = Table(Path(work), options.runs, options.scale, has_sha=bool({"sha_ni", "sha2"} & set(features)))
+        has_sha = bool({"sha_ni", "sha2"} & set(features))
+        table = Table(Path(work), options.runs, options.scale, has_sha, ["--packs"] if options.packs else [])
         for part in options.parts or PARTS:
             PARTS[part](table)
     require(not table.missed, f"targets missed: {'; '.join(table.missed)}")

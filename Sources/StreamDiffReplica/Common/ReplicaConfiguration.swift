@@ -31,7 +31,11 @@ public struct ReplicaConfiguration: Sendable {
   /// Opens the state in a directory, or creates it if the log allows that.
   public var openState:
     @Sendable (_ directory: String, _ bounds: LogBounds) throws(StorageError) -> StateStore = {
-      (directory, bounds) throws(StorageError) in try StateStore.open(directory, for: bounds)
+      (directory, bounds) throws(StorageError) in
+      var options: StateStore.Options = StateStore.Options()
+      let parent: String = String(directory[..<(directory.lastIndex(of: "/") ?? directory.startIndex)])
+      options.turnsOnPacks = try DataDirectory.usesPacks(in: parent, PosixFileSystem())
+      return try StateStore.open(directory, options: options, for: bounds)
     }
   /// Removes a state that another one has replaced.
   public var removeState: @Sendable (_ directory: String) throws(StorageError) -> Void = {
@@ -41,6 +45,8 @@ public struct ReplicaConfiguration: Sendable {
   public var diskFloor: UInt64?
   /// Whether an idle replica writes zeros to its next log segments, which makes their syncs quicker.
   package var prefillsLog = true
+  /// Has the directory store new pieces in packs, from now on.
+  package var turnsOnPacks: Bool = false
   /// Whether this replica begins each of its terms with an `Epoch`, whose id it draws from `seed`. A server sets it.
   package var recordsEpochs = false
   /// Memory for patches between roots, in bytes; 0 turns them off. A server sets it.

@@ -6,8 +6,9 @@ public import StreamDiffStorage
 ///     LOCK     locked by the serving process; always empty
 ///     format   "streamdiff data N\n": the version of everything below. 2 is the first with a group's members, and 3 the first
 ///              whose log may name another state than the first. 4 is the first with a feature level, 5 with control records,
-///              6 with versions, 7 with deadlines, and 8 with moved tags. The number rises when a directory first needs it,
-///              and never falls
+///              6 with versions, 7 with deadlines, 8 with moved tags, and 9 with packs. The number rises when a directory
+///              first needs it, and never falls
+///     layout   only if new pieces go to packs: "packs\n"
 ///     mode     from format 4 on: "group\n" for a member of a group, else "alone\n". Before, only members had format 2 or 3
 ///     identity, members, incomplete   see DirectoryIdentity
 ///     wal/     the log, see WriteAheadLog
@@ -26,7 +27,8 @@ public struct DataDirectory: Sendable {
   private static let versionsFormat = 6
   private static let deadlinesFormat = 7
   private static let channelsFormat = 8
-  private static let newestFormat = channelsFormat
+  private static let packsFormat: Int = 9
+  private static let newestFormat = packsFormat
   private static let modeName = "mode"
   private static let formatPrefix = "streamdiff data "
   public static let tunablesName = "tunables.conf"
@@ -47,16 +49,24 @@ public struct DataDirectory: Sendable {
 
   /// The numbers of all states in the directory, with unfinished copies.
   private func states(_ fileSystem: any FileSystem) throws(StorageError) -> [UInt64] {
-    try fileSystem.names(in: path).compactMap { name in
+    Self.states(among: try fileSystem.names(in: path))
+  }
+
+  private static func states(among names: [String]) -> [UInt64] {
+    names.compactMap { name in
       name == "state" ? 0 : name.hasPrefix("state-") ? UInt64(name.dropFirst(6)) : nil
     }
   }
 
   /// Removes the states that neither the log names nor a copy goes on with.
   func removeStates(besides state: StateRecord, _ configuration: ReplicaConfiguration) throws(StorageError) {
-    for number in try states(configuration.fileSystem)
+    let entries: [String] = try configuration.fileSystem.names(in: path)
+    for number in Self.states(among: entries)
     where number != state.number && !(state.needsCopy && number == state.number + 1) {
       try configuration.removeState(statePath(number))
+    }
+    for name in entries where name.hasPrefix("state-") && name.contains(PackedEngine.unfinishedSuffix) {
+      try configuration.removeState(path + "/" + name)
     }
   }
 
@@ -157,6 +167,10 @@ public struct DataDirectory: Sendable {
     try raise(to: copyFormat, path, fileSystem)
   }
 
+  static func allowPacks(in path: String, _ fileSystem: any FileSystem) throws(StorageError) {
+    try raise(to: packsFormat, path, fileSystem)
+  }
+
   /// Notes that the log and the state may use a feature level. Releases without it refuse the directory from then on.
   static func allow(_ level: FeatureLevel, in path: String, _ fileSystem: any FileSystem) throws(StorageError)
   {
@@ -243,12 +257,15 @@ extension DataDirectory {
     return lock
   }
 
-  package static func beginRestore(in path: String, withDeadlines: Bool, _ fileSystem: any FileSystem)
+  package static func beginRestore(
+    in path: String, withDeadlines: Bool, withPacks: Bool, _ fileSystem: any FileSystem
+  )
     throws(StorageError)
   {
     // `dropFormat` is the first in which a single server's log may name another state than the first.
-    let format = withDeadlines ? deadlinesFormat : dropFormat
+    let format = withPacks ? packsFormat : withDeadlines ? deadlinesFormat : dropFormat
     try fileSystem.replaceFile(path + "/" + restoreMarker, with: Array("\(formatPrefix)\(format)\n".utf8))
+    if withPacks { try notePacks(in: path, fileSystem) }
   }
 
   package static func finishRestore(in path: String, _ fileSystem: any FileSystem) throws(StorageError) {

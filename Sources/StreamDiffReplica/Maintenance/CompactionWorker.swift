@@ -42,6 +42,7 @@ final class CompactionWorker {
   private let logger: Logger
   private let mailbox: Mailbox<Content>
 
+  private var packs: PackMaintenance
   private var plan: Plan?
   private var nextCheck = Duration.zero
   private var pauseEnd = Duration.zero
@@ -63,6 +64,7 @@ final class CompactionWorker {
     self.marked = marked
     self.status = status
     self.logger = logger
+    packs = PackMaintenance(store: store, disk: disk, status: status, logger: logger)
     mailbox = Mailbox(Content(), call: call)
   }
 
@@ -110,7 +112,12 @@ final class CompactionWorker {
 
   private func check(_ files: StateFiles, _ now: Duration) {
     let isBelowFloor = disk.refusal != nil
-    if wasBelowFloor == nil || isBelowFloor && wasBelowFloor == false { findGarbage(files) }
+    if wasBelowFloor == nil || isBelowFloor && wasBelowFloor == false {
+      findGarbage(files)
+      packs.needsSurvey = true
+    }
+    if packs.waitsForReaders { releaseMarks(now) }
+    packs.check()
     wasBelowFloor = isBelowFloor
     let expiredBefore = exchange(&expiredKeys, with: status.counters.expiredKeys.value)
     let isExpiring = expiredKeys - expiredBefore > Self.massExpiry
@@ -119,6 +126,7 @@ final class CompactionWorker {
     guard let earlier = plan, !latest.garbage.isEmpty else {
       plan = latest.garbage.isEmpty ? nil : latest
       if plan == nil { checkBlobs(files, isBelowFloor: isBelowFloor, now) }
+      if plan == nil, packs.isSurveyDue { collectPacks(files, now) }
       return
     }
     releaseMarks(now)
@@ -135,6 +143,32 @@ final class CompactionWorker {
     else { return }
     lastStart = now
     report(shortage(toCollect: first, files) ?? compact([], files, reclaiming: []))
+  }
+
+  private func collectPacks(_ files: StateFiles, _ now: Duration) {
+    lastStart = now
+    if let shortage = shortage(of: files.bufferedBytes) { return report(shortage) }
+    releaseMarks(now)
+    do throws(StorageError) {
+      report(try rewrite(packs.removeDead(), files, isThorough: disk.refusal != nil))
+    } catch {
+      report(Self.failure(error))
+    }
+  }
+
+  private func rewrite(_ surveyed: [PackUsage], _ files: StateFiles, isThorough: Bool) throws(StorageError)
+    -> ReplicaError?
+  {
+    // Rewriting a pack that a manual snapshot shares frees nothing.
+    let retained: UInt64 = files.retainedBytes
+    return try packs.rewrite(
+      surveyed, isThorough: isThorough, obstacle: { shortage(of: $0 + retained + files.bufferedBytes) },
+      isCancelled: { obstacle != nil })
+  }
+
+  /// If the state cannot be written any more, the flush worker halts the replica.
+  private static func failure(_ error: StorageError) -> ReplicaError {
+    error.code == .noSpace ? ReplicaError(.readOnly, "\(error)") : ReplicaError(reading: error)
   }
 
   private func report(_ failure: ReplicaError?) {
@@ -175,6 +209,11 @@ final class CompactionWorker {
       status.counters.flushes.add(1)
       node.flushed(through: covered)
       let before = files.totalBytes
+      let surveyed: [PackUsage] = try packs.removeDead()
+      // Without room for packs, the tables may still be compacted.
+      let packShortage: ReplicaError? = try rewrite(
+        surveyed, files, isThorough: keyspaces == nil || disk.refusal != nil)
+      if let obstacle { return obstacle }
       let tables = files.tableBytes
       let reclaimed = garbage.reduce(UInt64(0)) { $0 + min($1.garbage, $1.stored) }
       if let shortage = shortage(
@@ -196,10 +235,9 @@ final class CompactionWorker {
       logger.info("compacted the state from \(disk.readable(before)) to \(disk.readable(files.totalBytes))")
       disk.reserve(forCompaction: files.compactionReserve)
       disk.sample()
-      return nil
+      return packShortage
     } catch {
-      // If the state cannot be written any more, the flush worker halts the replica.
-      return error.code == .noSpace ? ReplicaError(.readOnly, "\(error)") : ReplicaError(reading: error)
+      return Self.failure(error)
     }
   }
 

@@ -38,6 +38,7 @@ struct ReplicaRecovery {
       try DataDirectory.allowCopies(in: directory.path, configuration.fileSystem)
       try log.begin(with: copy)
     }
+    if configuration.turnsOnPacks { try directory.turnOnPacks(configuration.fileSystem) }
     let store = try Self.openState(beside: log, directory, configuration, logger)
     // A repair can bring a level whose entry this log never had.
     try DataDirectory.allow(store.featureLevel, in: directory.path, configuration.fileSystem)

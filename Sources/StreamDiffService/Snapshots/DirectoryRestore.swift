@@ -34,19 +34,21 @@ public enum DirectoryRestore {
 
   /// - Parameter open: may block.
   package static func run(
-    into directory: String, withVersions: Bool, meter: ScanMeter,
+    into directory: String, withVersions: Bool, withPacks: Bool = false, meter: ScanMeter,
     from open: @escaping @Sendable () throws -> ExportReader
   ) async throws(ClientFailure) -> ExportSummary {
     let reader: ExportReader
     do { reader = try await FileThreads.run(open) } catch { throw ClientFailure(error) }
     var summary = ExportSummary(reader)
-    let result = try await run(reader, into: directory, withVersions: withVersions, meter: meter)
+    let result = try await run(
+      reader, into: directory, withVersions: withVersions, withPacks: withPacks, meter: meter)
     (summary.dueKeys, summary.restoredVersions) = (result.dueKeys, result.versions)
     return summary
   }
 
   package static func run(
-    _ source: some RestoreSource, into path: String, withVersions: Bool, meter: ScanMeter
+    _ source: some RestoreSource, into path: String, withVersions: Bool, withPacks: Bool = false,
+    meter: ScanMeter
   ) async throws(ClientFailure) -> Result {
     if withVersions, source.histories.isEmpty, let name = source.versionedKeyspaces.first {
       throw ClientFailure(
@@ -62,13 +64,14 @@ public enum DirectoryRestore {
       lock = try await FileThreads.run { () throws in try DataDirectory.lockForRestore(path, files) }
       try await FileThreads.run { () throws in
         try clear(path)
-        try DataDirectory.beginRestore(in: path, withDeadlines: source.manifest.deadlineCount > 0, files)
+        try DataDirectory.beginRestore(
+          in: path, withDeadlines: source.manifest.deadlineCount > 0, withPacks: withPacks, files)
       }
       var random = SystemRandomNumberGenerator()
       let base = EntryID(source.manifest.index.afterGap(using: &random), term: Term(1))
       let result = try await writeState(
         source, histories: withVersions ? source.histories : [:], at: base,
-        to: DataDirectory.statePath(stateNumber, in: path), meter)
+        to: DataDirectory.statePath(stateNumber, in: path), withPacks: withPacks, meter)
       try await FileThreads.run { () throws in
         let log = try WriteAheadLog(
           opening: path + "/wal", fileSystem: files, segmentBytes: segmentBytes, preparesSpares: false)
@@ -92,7 +95,10 @@ public enum DirectoryRestore {
   }
 
   private static func clear(_ path: String) throws(StorageError) {
-    for name in ["format", "mode", "mode.new", DataDirectory.restoreMarker + ".new"] {
+    for name in [
+      "format", "mode", "mode.new", DataDirectory.restoreMarker + ".new", DataDirectory.layoutName,
+      DataDirectory.layoutName + ".new",
+    ] {
       unlink(path + "/" + name)
     }
     try StateStore.remove(path + "/wal")
@@ -101,7 +107,7 @@ public enum DirectoryRestore {
 
   private static func writeState(
     _ source: some RestoreSource, histories: [KeyspaceName: TaggedHistory], at base: EntryID, to path: String,
-    _ meter: ScanMeter
+    withPacks: Bool, _ meter: ScanMeter
   ) async throws -> Result {
     meter.expect(UInt64(clamping: source.manifest.storedBytes))
     let store = try await FileThreads.run { () throws in
@@ -109,6 +115,7 @@ public enum DirectoryRestore {
       var options = StateStore.Options()
       (options.writeBufferBytes, options.cacheBytes) = (writeBufferBytes, cacheBytes)
       options.isBulkLoad = true
+      options.turnsOnPacks = withPacks
       let store = try StateStore.open(path, options: options)
       try store.startCompaction()
       return store

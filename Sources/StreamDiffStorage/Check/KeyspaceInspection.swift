@@ -134,6 +134,13 @@ struct KeyspaceInspection: ~Copyable {
   private mutating func checkEntry() {
     let stored = entries.value
     guard let record = StoredDigest(digests.value) else { return }  // `nextDigest` reports it
+    guard record.place == nil || reads is PackedReads else {
+      return damage(entries.key, "its digest record names a pack, and the state has none")
+    }
+    if stored.isEmpty, let failure = entries.failure {
+      checkQueuedEntries()
+      return findings.addOnce(failure)
+    }
     guard stored.count >= StoredEntry.checkBytes else {
       return damage(entries.key, "its record has \(stored.count) bytes, too few for its checksum")
     }
@@ -315,6 +322,12 @@ private final class AreaReader {
 
   /// The record's value; invalid after the next move.
   var value: UnsafeRawBufferPointer { iterator.value }
+
+  /// Why the value is empty, if a pack could not supply it.
+  var failure: StorageError? {
+    do throws(StorageError) { try iterator.check() } catch { return error }
+    return nil
+  }
 
   func seek(_ key: [UInt8]) {
     key.withBytes { buffer.with($0) { iterator.seek($0) } }

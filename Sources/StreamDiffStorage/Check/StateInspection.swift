@@ -16,7 +16,7 @@ public enum StateInspection {
     /// Whether all system records could be read.
     public var isSystemComplete = true
     public var keyspaces: [Keyspace] = []
-    /// Number of table and blob files.
+    /// Number of tables, blob files and packs.
     public var files = 0
     /// Bytes in these files.
     public var fileBytes: UInt64 = 0
@@ -65,7 +65,17 @@ public enum StateInspection {
     summary.files += blobs.count
     summary.fileBytes += blobs.reduce(0) { $0 + $1.bytes }
     files.inspect(blobs: blobs)
-    try run(on: database, &summary, findings: findings, meter: meter, visitor: visitor)
+    let packs: [String] = try files.fileSystem.list(directory).filter { $0.hasSuffix(PackFiles.suffix) }
+    summary.files += packs.count
+    for name in packs {
+      summary.fileBytes += (try? files.fileSystem.open(directory + "/" + name, .read).size()) ?? 0
+    }
+    var engine: any StateEngine = database
+    // Either the packs or the record of the format may be lost.
+    if !packs.isEmpty || (try? StateStore.readFormat(of: database)) == StoreKey.packedFormat {
+      engine = try PackedEngine(over: database, on: files.fileSystem, isWritable: false)
+    }
+    try run(on: engine, &summary, findings: findings, meter: meter, visitor: visitor)
     return summary
   }
 
@@ -111,7 +121,7 @@ public enum StateInspection {
       switch read {
       case .format(let format):
         hasFormat = true
-        guard format <= StoreKey.currentFormat else { throw StateStore.newerFormat(format, reads.path) }
+        guard format <= StoreKey.packedFormat else { throw StateStore.newerFormat(format, reads.path) }
         if format == 0 { damage("the record of the state's format says 0") }
       case .applied(let index, let term): (summary.applied, summary.appliedTerm) = (index, term)
       case .keyspace(let record):

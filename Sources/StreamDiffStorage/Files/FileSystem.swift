@@ -27,6 +27,10 @@ public enum SyncPoint: String, CaseIterable, Hashable, Sendable {
   case createdDirectory
   /// The state's files, before the log that they cover is dropped.
   case stateFlush
+  /// Pieces that were appended to a pack, before a record names them.
+  case packData
+  /// The directory of a new pack, before a record names it.
+  case packName
 }
 
 /// Every call that changes files, by name. Each name is used in one call only. Tests fail each call, also for lack of
@@ -61,6 +65,11 @@ public enum ChangePoint: String, CaseIterable, Hashable, Sendable {
   case stateLeaves
   /// The record of a new state's format.
   case stateFormat
+  case packCreate
+  case packWrite
+  /// The digest records of pieces that a collection has moved.
+  case packMove
+  case packRemove
 }
 
 public enum FileMode: Hashable, Sendable {

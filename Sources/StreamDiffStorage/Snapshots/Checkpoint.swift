@@ -9,6 +9,7 @@ package final class Checkpoint: Sendable {
   private static let flushTimeout = Duration.seconds(60)
 
   private let store: StateStore
+  private let engine: any StateEngine
   private let database: Database
   private let refresh: TreeRefresh
   private let ticket: ContinuousClock.Instant
@@ -18,11 +19,12 @@ package final class Checkpoint: Sendable {
   /// Call it on the thread that commits, between two commits.
   package init(of store: StateStore) throws(StorageError) {
     if let damage = store.damagedTable { throw damage }
-    guard let database = try store.current().0 as? Database else {
+    guard let database = try store.current().0.database else {
       throw StorageError(.unwritable, "a state in memory has no files to link")
     }
     self.store = store
     self.database = database
+    engine = try store.current().0
     refresh = try store.beginRefresh()
     ticket = database.gate.close()
     try database.switchBuffer()
@@ -44,7 +46,7 @@ package final class Checkpoint: Sendable {
       }
       usleep(500)
     }
-    try database.clone(to: directory, flushes: false)
+    try engine.cloneFiles(to: directory, flushes: false)
     database.gate.open(ticket)
     let found = try StateStore.readApplied(Database(snapshot: directory).latest).0
     guard found == index else {

@@ -4,7 +4,7 @@ package import StreamDiffCore
 
 /// The folder `snapshots` of a data directory.
 ///
-///     INDEX/            a RocksDB checkpoint, whose tables are hard links
+///     INDEX/            a RocksDB checkpoint, whose tables and packs are hard links
 ///     INDEX/SNAPSHOT    `SnapshotManifest.encode` | its CRC32C u32 LE
 ///     INDEX/UNFINISHED  `SnapshotManifest.encodePushMarks` | its CRC32C u32 LE; only if there are any
 ///     INDEX.partial*/   being created or deleted; removed at the next start
@@ -106,7 +106,7 @@ package struct SnapshotDirectory: Sendable {
 
   /// Opens a snapshot for reading. Its files close with the view.
   package func view(of index: LogIndex) throws(StorageError) -> StateView {
-    let view = try StateStore.open(on: Database(snapshot: path(of: index))).view()
+    let view = try StateStore.open(on: Database(snapshot: path(of: index)).engine()).view()
     guard view.index == index else {
       throw StorageError(
         .damaged, path: path(of: index), "the files hold the state at entry \(view.index.rawValue)")
@@ -114,11 +114,11 @@ package struct SnapshotDirectory: Sendable {
     return view
   }
 
-  /// The sizes of the table and blob files in a snapshot or a state, by inode.
+  /// The sizes of the tables, blob files and packs in a snapshot or a state, by inode.
   package static func tables(in directory: String) throws(StorageError) -> [UInt64: UInt64] {
     var sizes: [UInt64: UInt64] = [:]
-    for name in try PosixFileSystem().list(directory) where name.hasSuffix(".sst") || name.hasSuffix(".blob")
-    {
+    for name in try PosixFileSystem().list(directory)
+    where [".sst", ".blob", PackFiles.suffix].contains(where: name.hasSuffix) {
       var status = stat()
       if stat(directory + "/" + name, &status) == 0 { sizes[UInt64(status.st_ino)] = UInt64(status.st_size) }
     }

@@ -222,5 +222,5 @@ extension Database {
 
 extension StateStore {
   /// The memory of write buffers and cached blocks.
-  package var cacheBytes: Int { ((try? current().0) as? Database)?.cacheBytes ?? 0 }
+  package var cacheBytes: Int { (try? current().0.database)?.cacheBytes ?? 0 }
 }

@@ -46,10 +46,14 @@ public final class StateCopy: @unchecked Sendable {  // one thread at a time use
   /// - Parameters:
   ///   - directory: where the copy grows; its parent exists.
   ///   - former: the state to begin with if there is no copy yet; `nil` where nothing of it can be used.
-  public convenience init(in directory: String, beginningWith former: StateStore?) throws(StorageError) {
+  ///   - usesPacks: also if `former` does not.
+  public convenience init(in directory: String, beginningWith former: StateStore?, usesPacks: Bool = false)
+    throws(StorageError)
+  {
     if try PosixFileSystem().names(in: directory).isEmpty, let former { try former.clone(to: directory) }
     let configuration = Database.Configuration(writeBufferBytes: Self.unflushedBytes, cacheBytes: 16 << 20)
-    self.init(on: try Database(opening: directory, configuration, .creating))
+    let database: Database = try Database(opening: directory, configuration, .creating)
+    self.init(on: try database.engine(turningOnPacks: usesPacks || former?.usesPacks == true))
   }
 
   /// - Parameter engine: has what the copy begins with.
@@ -199,8 +203,7 @@ extension StateStore {
   /// Makes a state with the same files in another directory, by hard links. An engine in memory has none: then nothing is made.
   func clone(to directory: String) throws(StorageError) {
     if let damagedTable { throw damagedTable }
-    guard let database = try current().0 as? Database else { return }
-    try database.clone(to: directory)
+    try current().0.cloneFiles(to: directory)
   }
 
   /// Removes a state that no engine needs any more.

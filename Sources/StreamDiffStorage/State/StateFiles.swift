@@ -10,7 +10,7 @@ package struct StateFiles {
 
   /// - Returns: `nil` if the state is closed, or its engine has no files.
   package init?(of store: StateStore) {
-    guard let engine = try? store.current().0, let database = engine as? Database else { return nil }
+    guard let engine = try? store.current().0, let database = engine.database else { return nil }
     self.store = store
     self.database = database
   }
@@ -25,7 +25,8 @@ package struct StateFiles {
   // MARK: Sizes
 
   package var tableBytes: UInt64 { database.property("live-sst-files-size") }
-  package var totalBytes: UInt64 { tableBytes + database.property("live-blob-file-size") }
+  package var totalBytes: UInt64 { tableBytes + database.property("live-blob-file-size") + packBytes }
+  package var packBytes: UInt64 { PackCollector(of: store)?.totalBytes ?? 0 }
   package var blobGarbage: UInt64 { database.property("live-blob-file-garbage-size") }
   /// Bytes of blob files to which tables refer, which includes deleted values until those tables are compacted.
   private var referencedBlobBytes: UInt64 {
@@ -89,7 +90,7 @@ package struct StateFiles {
   // MARK: Garbage
 
   /// The keyspaces with deleted entries, by ascending id. All that is stored of a dropped keyspace is garbage. Its
-  /// share of the blob files is unknown, so all of them count.
+  /// share of the blob files and packs is unknown, so all of them count.
   package var garbage: [CompactionPolicy.Candidate] {
     let deleted = store.garbage.withLock { $0 }
     guard !deleted.isEmpty else { return [] }
@@ -97,7 +98,8 @@ package struct StateFiles {
     return deleted.sorted { $0.key < $1.key }.map { id, bytes in
       let stored = storedBytes(of: id)
       return CompactionPolicy.Candidate(
-        keyspace: id, garbage: live.contains(id) ? bytes : max(bytes, stored + referencedBlobBytes),
+        keyspace: id,
+        garbage: live.contains(id) ? bytes : max(bytes, stored + referencedBlobBytes + packBytes),
         stored: stored)
     }
   }

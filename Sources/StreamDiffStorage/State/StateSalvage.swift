@@ -12,6 +12,8 @@ package final class StateSalvage: @unchecked Sendable {  // one thread at a time
   private let engine: any StateEngine
   /// For each unfinished keyspace, the first key that is still to be read.
   private var remaining: [(keyspace: UInt32, key: [UInt8])]
+  /// The keyspaces whose pieces go to packs.
+  private let packed: [UInt32: KeyspaceKind]
 
   /// - Parameter copy: must be empty.
   package init(from damaged: StateStore, into copy: StateCopy) throws(StorageError) {
@@ -19,6 +21,8 @@ package final class StateSalvage: @unchecked Sendable {  // one thread at a time
     reads = view.reads
     engine = copy.engine
     remaining = view.keyspaces.map { ($0.id, []) }
+    packed =
+      engine.packs == nil ? [:] : Dictionary(uniqueKeysWithValues: view.keyspaces.map { ($0.id, $0.kind) })
     let batch = engine.makeBatch()
     let unread = MerkleTree.unread.leaf(covering: [UInt8]().span).encode()
     for keyspace in view.keyspaces { batch.put(StoreKey.prefix(.leaves, keyspace.id), unread) }
@@ -41,12 +45,21 @@ package final class StateSalvage: @unchecked Sendable {  // one thread at a time
     var hash = SHA256()
     var next = start
     var count = 0
-    while batch.byteCount < Self.stepBytes, entries.isValid,
+    var pieces: PieceBuffer = PieceBuffer()
+    var placed: [(key: [UInt8], record: StoredDigest)] = []
+    while batch.byteCount + pieces.plainBytes < Self.stepBytes, entries.isValid,
       let key = entries.key.withinArea(.entries, keyspace)
     {
       if let record = Self.verify(entries.value, key: key, using: &hash) {
-        batch.put(entries.key, entries.value)
-        digestKey.with(key) { key in record.withBytes { batch.put(key, $0) } }
+        if let kind = packed[keyspace],
+          PackPolicy.packs(key: key.bytes, valueBytes: record.valueBytes, in: kind)
+        {
+          let value: UnsafeRawBufferPointer = .init(rebasing: entries.value[StoredEntry.checkBytes...])
+          placed.append((digestKey.with(key) { Array($0) }, pieces.add(value, record)))
+        } else {
+          batch.put(entries.key, entries.value)
+          digestKey.with(key) { key in record.withBytes { batch.put(key, $0) } }
+        }
         count += 1
       }
       next = Array(key) + [0]
@@ -54,11 +67,21 @@ package final class StateSalvage: @unchecked Sendable {  // one thread at a time
     }
     if entries.hasFailed {
       if let key = readableKey(from: next, in: keyspace) { remaining.append((keyspace, key)) }
-    } else if batch.byteCount >= Self.stepBytes {
+    } else if batch.byteCount + pieces.plainBytes >= Self.stepBytes {
       remaining.append((keyspace, next))
     }
-    try engine.writeForRepair(batch)
+    try write(batch, with: pieces, placed)
     return count
+  }
+
+  private func write(
+    _ batch: any EngineBatch, with pieces: PieceBuffer, _ placed: [(key: [UInt8], record: StoredDigest)]
+  ) throws(StorageError) {
+    guard let packs = engine.packs else { return try engine.writeForRepair(batch) }
+    try packs.store(pieces) { (start) throws(StorageError) in
+      for (key, record) in placed { key.withBytes { pieces.put(record, at: $0, in: batch, from: start) } }
+      try engine.writeForRepair(batch)
+    }
   }
 
   /// Finds a key behind an unreadable range of entries. Digest records have the same keys and lie in other blocks. The

@@ -24,6 +24,8 @@ public final class StateStore: Sendable {
     public var compresses = true
     /// Whether files are merged less often, since a restore does not read the state that it writes.
     package var isBulkLoad = false
+    /// Gives the state the format with packs, which it then keeps.
+    package var turnsOnPacks: Bool = false
 
     public init() {}
   }
@@ -53,12 +55,14 @@ public final class StateStore: Sendable {
     var versioned: Set<KeyspaceName> = []
     /// The keyspaces that have a `DeadlineIndex`.
     var expiring: Set<KeyspaceName> = []
+    var usesPacks: Bool = false
     let versionTrees = VersionTrees()
     let writtenKeys = WrittenKeys()
 
     mutating func findVersioned() {
       versioned = Set(keyspaces.keys.compactMap(\.historyOwner))
       expiring = Set(keyspaces.keys.compactMap(\.deadlinesOwner))
+      engine?.packs?.note(keyspaces.values)
     }
   }
 
@@ -93,11 +97,13 @@ public final class StateStore: Sendable {
     (self.damagedTable, self.damagedLeaves, self.replaced) = (damagedTable, damagedLeaves, replaced)
     (recoveredIndex, recoveredTerm) = (state.applied, state.term)
     var state = state
+    state.usesPacks = engine.packs != nil
     state.findVersioned()
     published = Mutex(state)
     self.trees = Mutex(trees)
   }
 
+  package var usesPacks: Bool { published.withLock { $0.usesPacks } }
   public var appliedIndex: LogIndex { published.withLock { $0.applied } }
   public var appliedTerm: Term { published.withLock { $0.term } }
 
@@ -159,7 +165,19 @@ public final class StateStore: Sendable {
   public func commit(
     _ transaction: StateStoreTransaction, appliedIndex index: LogIndex, term: Term
   ) throws(StorageError) {
-    let batch = transaction.seal(appliedIndex: index, term: term)
+    guard let pieces = transaction.pieces, !pieces.bytes.isEmpty, let packs = transaction.engine.packs else {
+      return try commit(transaction, appliedIndex: index, term: term, piecesAt: nil)
+    }
+    try packs.store(pieces) { (start) throws(StorageError) in
+      try commit(transaction, appliedIndex: index, term: term, piecesAt: start)
+    }
+  }
+
+  private func commit(
+    _ transaction: StateStoreTransaction, appliedIndex index: LogIndex, term: Term,
+    piecesAt start: PackWriter.Start?
+  ) throws(StorageError) {
+    let batch = transaction.seal(appliedIndex: index, term: term, piecesAt: start)
     let epochs = transaction.hasNewWriters ? EpochHistory(transaction.writers) : nil
     defer { transaction.finish() }
     do throws(StorageError) {

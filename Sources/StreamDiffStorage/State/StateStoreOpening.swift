@@ -29,6 +29,10 @@ public struct ReplacedState: Sendable {
   public let path: String
 }
 
+extension StateEngine {
+  func writeFormat(_ batch: any EngineBatch) throws(StorageError) { try write(batch, .stateFormat) }
+}
+
 extension StateStore {
   /// Opens the state in `directory`, whose parent must exist. Creates the state if there is none and the log can
   /// rebuild it. If table files are damaged and everything else is intact, the log rebuilds the state if it can;
@@ -62,9 +66,9 @@ extension StateStore {
       }
     }
     return try open(
-      on: try Database(opening: directory, configuration, opening), damagedTable: damagedTable,
-      replaced: replaced
-    )
+      on: try Database(opening: directory, configuration, opening).engine(
+        turningOnPacks: options.turnsOnPacks),
+      damagedTable: damagedTable, replaced: replaced)
   }
 
   private enum Condition {
@@ -140,7 +144,12 @@ extension StateStore {
     on engine: any StateEngine, damagedTable: StorageError? = nil, replaced: ReplacedState? = nil
   ) throws(StorageError) -> StateStore {
     let batch = engine.makeBatch()
-    if try readFormat(of: engine) != StoreKey.currentFormat {
+    let format: UInt32 = try readFormat(of: engine) ?? 0
+    guard format < StoreKey.packedFormat || engine.packs != nil else {
+      throw StorageError(
+        .newerFormat, path: engine.path, "this state has packs, and its engine cannot read them")
+    }
+    if format < StoreKey.currentFormat {
       batch.put(StoreKey.format, [UInt8](littleEndian: StoreKey.currentFormat))
     }
     let reads = engine.latest
@@ -166,8 +175,8 @@ extension StateStore {
     }
     let sessions = try reads.sessionTable()
     let writers = try readWriters(reads)
-    let isWritable = (engine as? Database)?.configuration.isSnapshot != true
-    if isWritable, batch.byteCount > engine.makeBatch().byteCount { try engine.write(batch, .stateFormat) }
+    let isWritable = engine.database?.configuration.isSnapshot != true
+    if isWritable, batch.byteCount > engine.makeBatch().byteCount { try engine.writeFormat(batch) }
     return StateStore(
       engine,
       Published(
@@ -180,14 +189,14 @@ extension StateStore {
   }
 
   /// - Returns: a format that this release knows; `nil` in a new state.
-  private static func readFormat(of engine: any StateEngine) throws(StorageError) -> UInt32? {
+  static func readFormat(of engine: any StateEngine) throws(StorageError) -> UInt32? {
     let format: UInt32? = try engine.latest.systemRecord(StoreKey.format).map { record in
       UInt32(littleEndian: record.span.bytes, at: 0) ?? 0
     }
     switch format {
     case nil: return nil
-    case let format? where 1...StoreKey.currentFormat ~= format: return format
-    case let format? where format > StoreKey.currentFormat:
+    case let format? where 1...StoreKey.packedFormat ~= format: return format
+    case let format? where format > StoreKey.packedFormat:
       throw newerFormat(format, engine.path)
     default: throw StorageError(.damaged, path: engine.path, "the record of the state's format")
     }
@@ -196,7 +205,7 @@ extension StateStore {
   static func newerFormat(_ format: UInt32, _ path: String) -> StorageError {
     StorageError(
       .newerFormat, path: path,
-      "state format \(format) is newer than \(StoreKey.currentFormat), which this release knows: use the one "
+      "state format \(format) is newer than \(StoreKey.packedFormat), which this release knows: use the one "
         + "that wrote it")
   }
 

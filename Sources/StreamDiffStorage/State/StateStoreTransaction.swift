@@ -12,6 +12,8 @@ public final class StateStoreTransaction: StateTransaction {
   /// `nil` after the commit, so that a finished transaction does not keep the engine open.
   private var open: (engine: any StateEngine, reads: any EngineReads)?
   private let batch: any EngineBatch
+  /// `nil` in a state without packs.
+  private(set) var pieces: PieceBuffer?
   private(set) var keyspaces: [KeyspaceName: KeyspaceRecord]
   private(set) var sessions: SessionOverlay
   private(set) var writers: [KeyspaceName: KeyspaceWriter]
@@ -47,11 +49,14 @@ public final class StateStoreTransaction: StateTransaction {
   package private(set) var earliestDeadlines: [KeyspaceName: KeyDeadline] = [:]
   package private(set) var expiredKeys = 0
   /// Approximate memory of the transaction.
-  public var byteCount: Int { batch.byteCount + overlay.keptBytes + 128 * (overlay.count + sessions.count) }
+  public var byteCount: Int {
+    batch.byteCount + (pieces?.plainBytes ?? 0) + overlay.keptBytes + 128 * (overlay.count + sessions.count)
+  }
 
   init(_ engine: any StateEngine, _ state: StateStore.Published) {
     open = (engine, engine.latest)
     batch = engine.makeBatch()
+    pieces = state.usesPacks ? PieceBuffer() : nil
     (keyspaces, writers, needsCopies) = (state.keyspaces, state.writers, state.needsCopies)
     (writtenKeys, versioned) = (state.writtenKeys, state.versioned)
     expiring = state.expiring
@@ -169,6 +174,10 @@ public final class StateStoreTransaction: StateTransaction {
       value.withRawBytes { value in
         if value.count <= TransactionOverlay.keptValueBytes {
           overlay.set(key, in: keyspace.id, hash: hash, to: record, keeping: value)
+        } else if PackPolicy.packs(key: key.bytes, valueBytes: value.count, in: keyspace.kind),
+          let placed = pieces?.add(value, record)
+        {
+          overlay.set(key, in: keyspace.id, hash: hash, to: placed)
         } else {
           overlay.set(key, in: keyspace.id, hash: hash, to: record)
           write(key, in: keyspace.id, (record, value))
@@ -257,14 +266,17 @@ public final class StateStoreTransaction: StateTransaction {
 
   /// Completes the batch. The records of each area follow one another, so that RocksDB inserts a record next to the
   /// previous one without a search (4 µs of CPU a put instead of 9 if keys ascend).
-  func seal(appliedIndex index: LogIndex, term: Term) -> any EngineBatch {
+  /// - Parameter start: where a pack has `pieces`.
+  func seal(appliedIndex index: LogIndex, term: Term, piecesAt start: PackWriter.Start?) -> any EngineBatch {
     // Each change of a deadline alternates between three keyspaces.
     if expiredKeys > 0 || !earliestDeadlines.isEmpty { overlay.groupByKeyspace() }
     overlay.forEachKept { write($0, in: $1, $2) }
     overlay.forEach { key, keyspace, record in
       digestKey.set(.digests, keyspace)
       digestKey.with(key) { stored in
-        if let record { record.withBytes { batch.put(stored, $0) } } else { batch.delete(stored) }
+        guard let record else { return batch.delete(stored) }
+        guard record.place != nil, let pieces else { return record.withBytes { batch.put(stored, $0) } }
+        pieces.put(record, at: stored, in: batch, from: start)
       }
     }
     sessions.write(to: batch)
@@ -277,7 +289,8 @@ public final class StateStoreTransaction: StateTransaction {
 
   private func writeCopies() {
     if needsCopies {
-      batch.put(SystemCopies.key(of: StoreKey.format), [UInt8](littleEndian: StoreKey.currentFormat))
+      let format: UInt32 = pieces == nil ? StoreKey.currentFormat : StoreKey.packedFormat
+      batch.put(SystemCopies.key(of: StoreKey.format), [UInt8](littleEndian: format))
     }
     if needsCopies || sessions.tableChanged {
       let table = StoredSession.value(sessions.table)

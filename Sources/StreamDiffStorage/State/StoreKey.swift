@@ -6,6 +6,7 @@ import StreamDiffCore
 /// 0 | 0 to 3, 0 | 6 to 10               copies of the records with the same second byte in area 4 (SystemCopies)
 /// 1 | keyspace id u32 BE | key          an entry: first 8 bytes of its entry digest | its value
 /// 2 | keyspace id u32 BE | key          its digest record: entry digest, 32 bytes | value length u32 LE
+///                                       | a `PackPlace`, only if a pack holds the entry instead of area 1
 /// 3 | keyspace id u32 BE | lower bound  a Merkle leaf (MerkleTree.LeafRecord); if the first one is a zero byte,
 ///                                       some were damaged, and all of the keyspace's are invalid
 /// 4 | 0                                 format of the state u32 LE
@@ -57,6 +58,8 @@ enum StoreKey {
   /// accepted unchanged: they just lack these records. The record of members has no format of its own here: the data
   /// directory's format announces it, since it is in the log before it is in the state. So it is with feature levels.
   static let currentFormat: UInt32 = 3
+  /// The format of a state whose digest records may have places. It never falls.
+  static let packedFormat: UInt32 = 4
 
   /// Size of the area and keyspace id before a client's key.
   static let prefixBytes = 5
@@ -71,6 +74,13 @@ enum StoreKey {
     while key.last == .max { key.removeLast() }
     key[key.count - 1] += 1
     return key
+  }
+
+  /// The same key of the same keyspace in another area.
+  static func moving(_ key: UnsafeRawBufferPointer, to area: Area) -> [UInt8] {
+    var moved: [UInt8] = Array(key)
+    moved[0] = area.rawValue
+    return moved
   }
 
   static func session(_ id: SessionID) -> [UInt8] { sessions + id.bytes }
@@ -123,6 +133,10 @@ struct StoredDigest {
 
   var digest: Digest
   var valueBytes: Int
+  var place: PackPlace?
+
+  /// The size of the entry with its check.
+  var entryBytes: Int { StoredEntry.checkBytes + valueBytes }
 
   init(digest: Digest, valueBytes: Int) {
     self.digest = digest
@@ -131,15 +145,23 @@ struct StoredDigest {
 
   /// - Returns: `nil` if the bytes are no digest record.
   init?(_ bytes: UnsafeRawBufferPointer) {
-    guard bytes.count == Self.byteCount else { return nil }
+    guard bytes.count == Self.byteCount || bytes.count == Self.byteCount + PackPlace.byteCount else {
+      return nil
+    }
     digest = Digest(copying: UnsafeRawBufferPointer(rebasing: bytes[..<Digest.byteCount]).bytes)
     valueBytes = Int(
       UInt32(littleEndian: bytes.loadUnaligned(fromByteOffset: Digest.byteCount, as: UInt32.self)))
+    guard bytes.count > Self.byteCount else { return }
+    let place: PackPlace = PackPlace(UnsafeRawBufferPointer(rebasing: bytes[Self.byteCount...]))
+    guard valueBytes <= Limits.valueBytes, place.length > 0, place.length <= entryBytes else { return nil }
+    self.place = place
   }
 
   /// Lends the encoded form.
   func withBytes<R>(_ body: (UnsafeRawBufferPointer) -> R) -> R {
-    withUnsafeTemporaryAllocation(byteCount: Self.byteCount, alignment: 8) { buffer in
+    let count: Int = Self.byteCount + (place == nil ? 0 : PackPlace.byteCount)
+    return withUnsafeTemporaryAllocation(byteCount: count, alignment: 8) { buffer in
+      place?.store(in: UnsafeMutableRawBufferPointer(rebasing: buffer[Self.byteCount...]))
       digest.withBytes { $0.withUnsafeBytes { buffer.copyMemory(from: $0) } }
       buffer.storeBytes(of: UInt32(valueBytes).littleEndian, toByteOffset: Digest.byteCount, as: UInt32.self)
       return body(UnsafeRawBufferPointer(buffer))

@@ -153,7 +153,7 @@ private final class LayeredIterator: EngineIterator {
 }
 
 /// Bytes whose address stays valid until they are replaced.
-private struct StableBytes: ~Copyable {
+struct StableBytes: ~Copyable {
   private var memory = UnsafeMutableRawBufferPointer.allocate(byteCount: 256, alignment: 8)
   private var count = 0
 

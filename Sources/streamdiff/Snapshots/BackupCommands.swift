@@ -109,6 +109,7 @@ extension Snapshot {
     @OptionGroup var export: ExportArgument
     @Option(help: ArgumentHelp("A directory that is missing or empty.", valueName: "dir")) var dataDir: String
     @OptionGroup var history: RestoreVersionsOption
+    @OptionGroup var packs: PacksOption
     @Flag(help: "Print the result as one JSON object.") var json = false
 
     func validate() throws { guard !dataDir.isEmpty else { throw ValidationError("--data-dir is empty") } }
@@ -117,7 +118,9 @@ extension Snapshot {
       Allocator.reuseLargeBlocks()
       let meter = ScanMeter()
       let summary = try await TerminalObserver(showsProgress: !json).show(.scan(meter)) {
-        try await DirectoryRestore.run(into: dataDir, withVersions: history.versions, meter: meter) {
+        try await DirectoryRestore.run(
+          into: dataDir, withVersions: history.versions, withPacks: packs.isOn, meter: meter
+        ) {
           [file = export.file] in
           try ExportReader(argument: file)
         }

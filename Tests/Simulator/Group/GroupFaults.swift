@@ -95,7 +95,8 @@ extension VirtualGroup {
 
   private mutating func failSync(of position: Int) {
     guard members[position].isWhole else { return }
-    let point = random.oneIn(3) ? SyncPoint.allCases[random.below(SyncPoint.allCases.count)] : .logRecord
+    let point =
+      random.oneIn(3) ? SyncPoint.withoutPacks[random.below(SyncPoint.withoutPacks.count)] : .logRecord
     if point == .logRecord { count(members[position].leads ? .failedSyncOfLeader : .failedSyncOfFollower) }
     members[position].disk.fail(.sync(point))
   }

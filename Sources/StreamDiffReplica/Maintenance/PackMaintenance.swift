@@ -1,0 +1,95 @@
+import Glibc
+import Logging
+import StreamDiffCore
+import StreamDiffStorage
+
+/// The part of `CompactionWorker` that collects packs. In a state without packs it does nothing.
+struct PackMaintenance {
+  /// How long a collection waits for the readers of the packs that it has emptied, before it stops.
+  private static let readerTimeout: Duration = .seconds(2)
+
+  private let store: StateStore
+  private let disk: DiskSpaceMonitor
+  private let status: ReplicaStatus
+  private let logger: Logger
+  /// Whether there may be garbage that no deletion will announce: a crash leaves packs that no record names.
+  var needsSurvey: Bool = true
+  private var hasWarned: Bool = false
+
+  init(store: StateStore, disk: DiskSpaceMonitor, status: ReplicaStatus, logger: Logger) {
+    self.store = store
+    self.disk = disk
+    self.status = status
+    self.logger = logger
+  }
+
+  var waitsForReaders: Bool { PackCollector(of: store)?.hasRetired ?? false }
+
+  var isSurveyDue: Bool {
+    guard let packs = PackCollector(of: store), !packs.hasRetired else { return false }
+    return needsSurvey
+      || PackPolicy.isSurveyDue(
+        appended: packs.appendedBytes, total: packs.totalBytes, packBytes: packs.packBytes)
+  }
+
+  /// Removes the packs whose last readers have ended, and reports packs that could not be written.
+  mutating func check() {
+    guard let packs = PackCollector(of: store) else { return }
+    var warning: String? = packs.takeWriteFailure().map {
+      "a pack could not be written, so RocksDB stores its pieces: \($0)"
+    }
+    do { try packs.removeRetired() } catch { warning = "a pack could not be removed: \(error)" }
+    if let warning, !hasWarned { logger.warning("\(warning)") }
+    hasWarned = warning != nil
+  }
+
+  /// Removes the packs without live pieces. That takes no disk space beyond a flush.
+  /// - Returns: the other packs.
+  mutating func removeDead() throws(StorageError) -> [PackUsage] {
+    guard let packs = PackCollector(of: store) else { return [] }
+    needsSurvey = false
+    let survey: PackCollector.Survey = try notingDamage { () throws(StorageError) in try packs.survey() }
+    if let damage = survey.damage { status.noteDamage(damage) }
+    try removeRetired(of: packs)
+    return survey.packs
+  }
+
+  /// Rewrites those of the surveyed packs that hold too much garbage.
+  /// - Parameter obstacle: why a step that writes so many bytes must not run.
+  /// - Returns: the obstacle that has stopped it.
+  mutating func rewrite(
+    _ surveyed: [PackUsage], isThorough: Bool, obstacle: (UInt64) -> ReplicaError?, isCancelled: () -> Bool
+  ) throws(StorageError) -> ReplicaError? {
+    guard let packs = PackCollector(of: store) else { return nil }
+    let policy: PackPolicy = PackPolicy(
+      isThorough: isThorough, packBytes: packs.packBytes, spareBytes: disk.spareBytes)
+    for step in policy.steps(for: surveyed) where !isCancelled() {
+      // A long reader would also keep this step's packs, so the step would only take more space.
+      guard !packs.hasRetired else {
+        needsSurvey = true
+        return nil
+      }
+      if let obstacle = obstacle(step.reduce(0) { $0 + $1.liveBytes }) { return obstacle }
+      try notingDamage { () throws(StorageError) in try packs.rewrite(step, isCancelled: isCancelled) }
+      try removeRetired(of: packs)
+    }
+    return nil
+  }
+
+  private func removeRetired(of packs: PackCollector) throws(StorageError) {
+    let deadline: ContinuousClock.Instant = .now + Self.readerTimeout
+    try packs.removeRetired()
+    while packs.hasRetired, .now < deadline {
+      usleep(10_000)
+      try packs.removeRetired()
+    }
+    disk.sample()
+  }
+
+  private func notingDamage<Value>(_ body: () throws(StorageError) -> Value) throws(StorageError) -> Value {
+    do throws(StorageError) { return try body() } catch {
+      status.noteDamage(error)
+      throw error
+    }
+  }
+}

@@ -1,0 +1,119 @@
+import StreamDiffCore
+import Synchronization
+
+/// The packs in the directory of one state: `000001.pack` and so on, which hold nothing but pieces.
+///
+/// A snapshot or a copy shares packs by hard links. Each directory therefore decides alone when it needs a pack no more.
+final class PackFiles: Sendable {
+  static let suffix: String = ".pack"
+
+  private struct State {
+    /// Empty in a state that is only read.
+    var sizes: [UInt32: UInt64] = [:]
+    var lastNumber: UInt32 = 0
+    /// The least recently used first.
+    var opened: [(pack: UInt32, file: any File)] = []
+    var damage: StorageError?
+  }
+
+  let directory: String
+  let fileSystem: any FileSystem
+  private let descriptors: Int
+  private let state: Mutex<State>
+
+  init(in directory: String, on fileSystem: any FileSystem, isWritable: Bool) throws(StorageError) {
+    self.directory = directory
+    self.fileSystem = fileSystem
+    descriptors = isWritable ? 16 : 2
+    var found: State = State()
+    for name in isWritable ? try fileSystem.list(directory) : [] {
+      guard let pack = UInt32(name.dropLast(Self.suffix.count)), name == Self.name(of: pack) else { continue }
+      // A pack that cannot be opened counts as damaged once a record names it.
+      found.sizes[pack] = (try? fileSystem.open(directory + "/" + name, .read).size()) ?? 0
+      found.lastNumber = max(found.lastNumber, pack)
+    }
+    state = Mutex(found)
+  }
+
+  static func name(of pack: UInt32) -> String {
+    let digits: String = String(pack)
+    return String(repeating: "0", count: max(0, 6 - digits.count)) + digits + suffix
+  }
+
+  func path(of pack: UInt32) -> String { directory + "/" + Self.name(of: pack) }
+
+  var sizes: [UInt32: UInt64] { state.withLock { $0.sizes } }
+
+  /// The first damage that a read has met.
+  var damage: StorageError? { state.withLock { $0.damage } }
+
+  func noteDamage(in pack: UInt32, at offset: UInt64? = nil, _ detail: String) -> StorageError {
+    let error: StorageError = StorageError(.damaged, path: path(of: pack), offset: offset, detail)
+    state.withLock { $0.damage = $0.damage ?? error }
+    return error
+  }
+
+  // MARK: Reading
+
+  func read(_ pack: UInt32, at offset: UInt64, into buffer: UnsafeMutableRawBufferPointer)
+    throws(StorageError)
+  {
+    let count: Int
+    do throws(StorageError) {
+      count = try file(pack).read(into: buffer, at: offset)
+    } catch  where error.code == .notFound {
+      throw noteDamage(in: pack, "this file is missing: put it back")
+    } catch  where error.code == .damaged {
+      throw noteDamage(in: pack, at: error.offset, error.detail)
+    }
+    guard count == buffer.count else { throw noteDamage(in: pack, "this file is too short: put it back") }
+  }
+
+  private func file(_ pack: UInt32) throws(StorageError) -> any File {
+    let known: (any File)? = state.withLock { state in
+      guard let index = state.opened.lastIndex(where: { $0.pack == pack }) else { return nil }
+      state.opened.append(state.opened.remove(at: index))
+      return state.opened.last?.file
+    }
+    if let known { return known }
+    let file: any File = try fileSystem.open(path(of: pack), .read)
+    state.withLock { state in
+      state.opened.append((pack, file))
+      if state.opened.count > descriptors { state.opened.removeFirst() }
+    }
+    return file
+  }
+
+  // MARK: Changes
+
+  /// Its number is above all others, so it never truncates a file that another directory shares.
+  func create() throws(StorageError) -> (pack: UInt32, file: any File) {
+    let pack: UInt32? = state.withLock { state in
+      guard state.lastNumber < .max else { return nil }
+      state.lastNumber += 1
+      return state.lastNumber
+    }
+    guard let pack else { throw StorageError(.tooLarge, path: directory, "no number is left for a pack") }
+    let file: any File = try fileSystem.open(path(of: pack), .replace(.packCreate))
+    setSize(0, of: pack)
+    return (pack, file)
+  }
+
+  func setSize(_ bytes: UInt64, of pack: UInt32) { state.withLock { $0.sizes[pack] = bytes } }
+
+  /// Makes the names of the packs in a directory durable.
+  func syncNames(in directory: String) throws(StorageError) {
+    try fileSystem.syncDirectory(directory, .packName)
+  }
+
+  /// A pack that returns after a power cut is only garbage, so nothing is synced.
+  func remove(_ pack: UInt32) throws(StorageError) {
+    do throws(StorageError) {
+      try fileSystem.remove(path(of: pack), .packRemove)
+    } catch  where error.code == .notFound {}
+    state.withLock { state in
+      state.sizes[pack] = nil
+      state.opened.removeAll { $0.pack == pack }
+    }
+  }
+}

@@ -1,0 +1,190 @@
+import StreamDiffCore
+
+/// Presents the pieces in packs as entry records. A place takes precedence over an entry record with the same key.
+struct PackedReads: EngineReads {
+  enum Kind { case latest, cached, view }
+
+  let engine: PackedEngine
+  let records: any EngineReads
+  let kind: Kind
+  let lease: PackLeases.Lease
+
+  var path: String { records.path }
+
+  func read(
+    _ key: UnsafeRawBufferPointer, _ body: (UnsafeRawBufferPointer) throws(StorageError) -> Void
+  ) throws(StorageError) -> Bool {
+    guard Self.mayBePacked(key) else { return try records.read(key, body) }
+    let found: StoredDigest?? = try StoreKey.moving(key, to: .digests).withBytes {
+      (key) throws(StorageError) in
+      try records.get(key) { StoredDigest($0) }
+    }
+    guard case let record?? = found, let place = record.place else { return try records.read(key, body) }
+    let pieces: LoadedPieces = try load([place])
+    defer { withExtendedLifetime(pieces) {} }
+    try body(pieces.entry(0, bytes: record.entryBytes))
+    return true
+  }
+
+  func read(batch keys: [[UInt8]], _ body: ([UnsafeRawBufferPointer?]) throws -> Void) throws {
+    let candidates: [Int] = keys.indices.filter { keys[$0].withBytes(Self.mayBePacked) }
+    guard !candidates.isEmpty else { return try records.read(batch: keys, body) }
+    var packed: [(index: Int, place: PackPlace, bytes: Int)] = []
+    try records.read(batch: candidates.map { keys[$0].withBytes { StoreKey.moving($0, to: .digests) } }) {
+      for case (let index, let value?) in zip(candidates, $0) {
+        if let record = StoredDigest(value), let place = record.place {
+          packed.append((index, place, record.entryBytes))
+        }
+      }
+    }
+    let pieces: LoadedPieces = try load(packed.map(\.place))
+    defer { withExtendedLifetime(pieces) {} }
+    var entries: [UnsafeRawBufferPointer?] = Array(repeating: nil, count: keys.count)
+    for (position, piece) in packed.enumerated() {
+      entries[piece.index] = try pieces.entry(position, bytes: piece.bytes)
+    }
+    let others: [Int] = keys.indices.filter { entries[$0] == nil }
+    try records.read(batch: others.map { keys[$0] }) { values in
+      for (index, value) in zip(others, values) { entries[index] = value }
+      try body(entries)
+    }
+  }
+
+  /// An iterator with a bound among the digest records, or beyond them, is not for entries: it skips those in packs.
+  func iterator(below upper: [UInt8]?) -> any EngineIterator {
+    if let upper, upper.first != StoreKey.Area.entries.rawValue, upper != [StoreKey.Area.digests.rawValue] {
+      return records.iterator(below: upper)
+    }
+    // Entries and digest records have to be read at the same moment.
+    return PackedIterator(self, records: kind == .latest ? engine.base.readView() : records, below: upper)
+  }
+
+  fileprivate func load(_ places: [PackPlace]) throws(StorageError) -> LoadedPieces {
+    guard kind != .cached || places.isEmpty else {
+      throw StorageError(.notCached, path: path, "it is in a pack")
+    }
+    defer { withExtendedLifetime(lease) {} }
+    return try LoadedPieces(places, from: engine.files)
+  }
+
+  private static func mayBePacked(_ key: UnsafeRawBufferPointer) -> Bool {
+    key.first == StoreKey.Area.entries.rawValue && PackPolicy.isPiece(key.bytes)
+  }
+}
+
+/// Walks the entry records and the digest records side by side, and yields an entry for each place.
+private final class PackedIterator: EngineIterator {
+  private let reads: PackedReads
+  private let records: any EngineReads
+  private let upper: [UInt8]?
+  private let stored: any EngineIterator
+  private lazy var digests: any EngineIterator = records.iterator(below: digestsEnd)
+  private var isMerging: Bool = false
+  /// The digest record of the current entry if that is in a pack, and whether it hides the current entry record.
+  private var packed: (record: StoredDigest, place: PackPlace, hides: Bool)?
+  private var packedKey: StableBytes = StableBytes()
+  private var loaded: (pieces: LoadedPieces, entry: UnsafeRawBufferPointer)?
+  /// Why the digest records, or the current value, cannot be read.
+  private var failure: StorageError?
+
+  init(_ reads: PackedReads, records: any EngineReads, below upper: [UInt8]?) {
+    self.reads = reads
+    self.records = records
+    self.upper = upper
+    stored = records.iterator(below: upper)
+  }
+
+  var isValid: Bool { packed != nil || failure == nil && stored.isValid }
+
+  var key: UnsafeRawBufferPointer { packed == nil ? stored.key : packedKey.bytes }
+
+  /// Reads a piece only when it is needed. If that fails, the value is empty, and `check` throws until the next move.
+  var value: UnsafeRawBufferPointer {
+    guard let packed else { return stored.value }
+    if loaded == nil, failure == nil {
+      do throws(StorageError) {
+        let pieces: LoadedPieces = try reads.load([packed.place])
+        loaded = (pieces, try pieces.entry(0, bytes: packed.record.entryBytes))
+      } catch {
+        failure = error
+      }
+    }
+    return loaded?.entry ?? UnsafeRawBufferPointer(start: nil, count: 0)
+  }
+
+  func check() throws(StorageError) {
+    if let failure { throw failure }
+    try stored.check()
+  }
+
+  func seek(_ key: UnsafeRawBufferPointer) {
+    stored.seek(key)
+    let area: UInt8 = key.first ?? 0
+    isMerging = area <= StoreKey.Area.entries.rawValue && !staysInPlainKeyspace(from: key)
+    if isMerging {
+      let isEntry: Bool = area == StoreKey.Area.entries.rawValue
+      (isEntry ? StoreKey.moving(key, to: .digests) : [StoreKey.Area.digests.rawValue]).withBytes(
+        digests.seek)
+    }
+    settle()
+  }
+
+  func next() {
+    if packed != nil { digests.next() }
+    if packed?.hides ?? true { stored.next() }
+    settle()
+  }
+
+  private var digestsEnd: [UInt8] {
+    guard let upper, upper.first == StoreKey.Area.entries.rawValue else {
+      return [StoreKey.Area.leaves.rawValue]
+    }
+    return upper.withBytes { StoreKey.moving($0, to: .digests) }
+  }
+
+  private func staysInPlainKeyspace(from key: UnsafeRawBufferPointer) -> Bool {
+    guard let upper, key.count >= StoreKey.prefixBytes, key[0] == StoreKey.Area.entries.rawValue else {
+      return false
+    }
+    let keyspace: UInt32 = UInt32(bigEndian: key.loadUnaligned(fromByteOffset: 1, as: UInt32.self))
+    return reads.engine.isPlain(keyspace)
+      && !KeyOrder.precedes(StoreKey.end(of: StoreKey.prefix(.entries, keyspace)), upper)
+  }
+
+  private func settle() {
+    packed = nil
+    loaded = nil
+    failure = nil
+    guard isMerging else { return }
+    do throws(StorageError) { try findPlace() } catch { failure = error }
+  }
+
+  /// Passes the digest records without a place, up to the current entry record.
+  private func findPlace() throws(StorageError) {
+    if !stored.isValid { try stored.check() }
+    while digests.isValid {
+      let order: Int = orderOfStored()
+      if order < 0 { return }
+      if let record = StoredDigest(digests.value), let place = record.place {
+        packedKey.set(StoreKey.moving(digests.key, to: .entries))
+        packed = (record, place, order == 0)
+        return
+      }
+      digests.next()
+      if order == 0 { return }
+    }
+    try digests.check()
+  }
+
+  /// Compares the key of the stored record with that of the digest record's entry.
+  private func orderOfStored() -> Int {
+    guard stored.isValid else { return 1 }
+    let key: UnsafeRawBufferPointer = stored.key
+    let area: UInt8 = key.first ?? 0
+    guard area == StoreKey.Area.entries.rawValue else {
+      return area < StoreKey.Area.entries.rawValue ? -1 : 1
+    }
+    return KeyOrder.compare(
+      UnsafeRawBufferPointer(rebasing: key[1...]), UnsafeRawBufferPointer(rebasing: digests.key[1...]))
+  }
+}
