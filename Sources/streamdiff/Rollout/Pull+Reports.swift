@@ -12,7 +12,9 @@ struct ReportFlags: ParsableArguments {
 
   func validate() throws {
     guard let name else { return }
-    guard 1...RolloutLimits.nameBytes ~= name.utf8.count, printable(PathText.bytes(name)) == name else {
+    guard 1...RolloutLimits.nameBytes ~= name.utf8.count, printable(PathText.bytes(name)) == name,
+      !name.allSatisfy(\.isWhitespace)
+    else {
       throw ValidationError("--name: a name has 1 to \(RolloutLimits.nameBytes) bytes of printable text")
     }
   }

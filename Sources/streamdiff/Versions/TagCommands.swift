@@ -75,7 +75,7 @@ extension Versions {
         log.moves.isEmpty ? [] : TextTable.lines([header] + log.moves.map(\.row), right: [])
       let summary: String =
         "tag \(name) of \(keyspace.name) names \(log.head?.name ?? "no version")"
-        + (log.moves.isEmpty ? ", and has never moved" : "")
+        + (log.moves.isEmpty ? ", and has no recorded moves" : "")
       print(
         [
           ("tag", .string(name)), ("version", log.head.map { .number($0.number) } ?? .null),

@@ -147,6 +147,9 @@ struct PushTransfer {
       } catch let failure as ClientFailure where options.movesTag && failure.isTagInUse {
         throw ClientFailure(
           .refused, "the server runs a release without moving tags: upgrade all members of its group")
+      } catch let failure as ClientFailure where options.movesTag && failure.lacksOperatorRole {
+        throw ClientFailure(
+          .refused, "\(failure.detail), because --move moves a tag: omit it, or grant that role")
       } catch let failure as ClientFailure where failure.kind == .refused && failure.reason == nil {
         // The keyspace remembers --archive. Asking only after a refusal saves all other pushes a round trip.
         guard format == .automatic, case .directory = attempt.local,

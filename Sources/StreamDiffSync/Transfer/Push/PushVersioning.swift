@@ -54,6 +54,8 @@ extension ClientFailure {
   /// Entries that one message names.
   private static let namedEntries = 10
 
+  var lacksOperatorRole: Bool { kind == .refused && detail.contains("needs the role operator") }
+
   /// Whether release 0.3.0 has refused a tag that another version has. It gives only this text.
   var isTagInUse: Bool {
     kind == .refused && detail.contains("choose another, or run `streamdiff version untag")
