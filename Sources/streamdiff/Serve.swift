@@ -287,7 +287,8 @@ struct Serve: AsyncParsableCommand {
       replica.rootInterval = flags.rootInterval.duration
       replica.scrubPeriod = flags.scrubPeriod.duration
       replica.sessions = SessionExpiryPolicy(lifetime: flags.sessionLifetime.duration)
-      replica.turnsOnPacks = packs.isOn
+      replica.turnsOnPacks = packs.packs == true
+      replica.createsPacks = packs.appliesToNewDirectory
       replica.diskFloor = flags.diskFloor?.bytes
       replica.prefillsLog = try Self.prefillsLog()
       let logKeep = flags.logKeep.map { [Setting(name: Tunable.logKeep.rawValue, value: "\($0)")] } ?? []

@@ -10,14 +10,30 @@ public struct EncodedCommand: Hashable, Sendable {
   @usableFromInline
   enum Parts: Sendable {
     case whole([UInt8])
-    indirect case split(head: [UInt8], operations: [UInt8])
+    indirect case split(head: [UInt8], operations: [UInt8], places: PlacedPieces?)
   }
 
   @usableFromInline let parts: Parts
 
   public init(_ bytes: [UInt8]) { parts = .whole(bytes) }
 
-  init(head: [UInt8], operations: [UInt8]) { parts = .split(head: head, operations: operations) }
+  package init(head: [UInt8], operations: [UInt8], places: PlacedPieces? = nil) {
+    parts = .split(head: head, operations: operations, places: places)
+  }
+
+  /// Where this member's log has the pieces of a batch.
+  package var places: PlacedPieces? { if case .split(_, _, let places) = parts { places } else { nil } }
+
+  /// The same bytes, with the places of the batch that ends them.
+  package func with(_ places: PlacedPieces) -> EncodedCommand {
+    let count: Int = places.operationBytes
+    if let operations {
+      precondition(operations.count == count, "places of \(count) bytes for \(operations.count)")
+      return EncodedCommand(head: head, operations: operations, places: places)
+    }
+    return EncodedCommand(
+      head: Array(head.dropLast(count)), operations: Array(head.suffix(count)), places: places)
+  }
 
   /// Copies a payload, which need not be valid.
   package init(copying bytes: Span<UInt8>) {
@@ -33,19 +49,19 @@ public struct EncodedCommand: Hashable, Sendable {
   /// The bytes before `operations`.
   @inlinable public var head: [UInt8] {
     switch parts {
-    case .whole(let head), .split(let head, _): head
+    case .whole(let head), .split(let head, _, _): head
     }
   }
 
   /// The end of a batch's payload; `nil` if `head` is the whole payload.
   @inlinable public var operations: [UInt8]? {
-    if case .split(_, let operations) = parts { operations } else { nil }
+    if case .split(_, let operations, _) = parts { operations } else { nil }
   }
 
   @inlinable public var count: Int {
     switch parts {
     case .whole(let bytes): bytes.count
-    case .split(let head, let operations): head.count + operations.count
+    case .split(let head, let operations, _): head.count + operations.count
     }
   }
 

@@ -12,11 +12,14 @@ final class CommittedEntry: Sendable {
   let completion: ProposalCompletion?
   /// Whether it changes entries outside a push or a mirror. Only the state machine and watchers look into such a command.
   let isPlainWrite: Bool
+  /// Where the log has the command's pieces.
+  let places: PlacedPieces?
 
-  init(id: EntryID, command: consuming Command, bytes: Int, completion: ProposalCompletion?) {
+  init(id: EntryID, command: consuming Command, encoded: EncodedCommand, completion: ProposalCompletion?) {
     self.id = id
     self.command = command
-    self.bytes = bytes
+    bytes = encoded.count
+    places = encoded.places
     self.completion = completion
     if case .operations(let batch) = self.command {
       isPlainWrite = batch.fence == .zero && batch.operations.count > 0 && batch.mirrorPosition == nil

@@ -6,6 +6,7 @@ import Synchronization
 /// completions.
 final class ApplyWorker {
   private let store: StateStore
+  private let logPacks: LogPacks
   private var machine = StateMachine()
   private let queue: ApplyQueue
   private let node: NodeInbox
@@ -32,11 +33,13 @@ final class ApplyWorker {
   var onDeadlines: (([KeyspaceName: KeyDeadline]) -> Void)?
 
   init(
-    store: StateStore, queue: ApplyQueue, node: NodeInbox, trees: TreeWorker, roots: RootNews,
+    store: StateStore, logPacks: LogPacks, queue: ApplyQueue, node: NodeInbox, trees: TreeWorker,
+    roots: RootNews,
     marked: MarkedViews,
     flush: FlushWorker, status: ReplicaStatus, unapplied: UnappliedChanges, replayEnd: LogIndex
   ) {
     (self.store, self.queue, self.node, self.trees) = (store, queue, node, trees)
+    self.logPacks = logPacks
     (self.roots, self.marked, self.flush) = (roots, marked, flush)
     (self.status, self.unapplied, self.replayEnd) = (status, unapplied, replayEnd)
     (applied, settled) = (store.recoveredIndex, store.recoveredIndex)
@@ -47,7 +50,9 @@ final class ApplyWorker {
     if !hasReplayed, settled >= replayEnd { replayed() }
     switch queue.take() {
     case .entries(let entries): apply(entries)
-    case .obstacle(let error): status.halt("the log is ahead of this release", error)
+    case .obstacle(let error):
+      status.halt(
+        error.isPackDamage ? "the log cannot be replayed" : "the log is ahead of this release", error)
     case .finished:
       trees.close(status.failure ?? ReplicaError(.unavailable, "the replica has stopped"))
       return .ended
@@ -175,6 +180,9 @@ final class ApplyWorker {
           transaction.mustCommit(between: entries[position - 1].command, and: entry.command)
         {
           break
+        }
+        if let places = entry.places, let batch = entry.command.placeableBatch {
+          transaction.offer(places, in: batch.operations, of: logPacks)
         }
         outcomes.append(try machine.apply(entry.command, at: entry.id.index, to: &transaction))
       }

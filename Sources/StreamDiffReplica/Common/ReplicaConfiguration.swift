@@ -47,6 +47,8 @@ public struct ReplicaConfiguration: Sendable {
   package var prefillsLog = true
   /// Has the directory store new pieces in packs, from now on.
   package var turnsOnPacks: Bool = false
+  /// Whether a new directory uses packs. A server sets it.
+  package var createsPacks: Bool = false
   /// Whether this replica begins each of its terms with an `Epoch`, whose id it draws from `seed`. A server sets it.
   package var recordsEpochs = false
   /// Memory for patches between roots, in bytes; 0 turns them off. A server sets it.

@@ -1,11 +1,11 @@
-import StreamDiffStorage
+package import StreamDiffStorage
 
 extension DataDirectory {
   package static let layoutName: String = "layout"
   private static let packedLayout: [UInt8] = Array("packs\n".utf8)
 
   /// Whether the states of the directory store new pieces in packs.
-  static func usesPacks(in path: String, _ fileSystem: any FileSystem) throws(StorageError) -> Bool {
+  package static func usesPacks(in path: String, _ fileSystem: any FileSystem) throws(StorageError) -> Bool {
     let file: String = path + "/" + layoutName
     guard let layout = try fileSystem.readFile(file, limit: 4096) else { return false }
     guard layout == packedLayout else {
@@ -15,7 +15,7 @@ extension DataDirectory {
   }
 
   /// Earlier releases refuse the directory from then on.
-  func turnOnPacks(_ fileSystem: any FileSystem) throws(StorageError) {
+  package func turnOnPacks(_ fileSystem: any FileSystem) throws(StorageError) {
     try Self.allowPacks(in: path, fileSystem)
     if try !Self.usesPacks(in: path, fileSystem) { try Self.notePacks(in: path, fileSystem) }
   }

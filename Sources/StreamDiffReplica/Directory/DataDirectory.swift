@@ -37,6 +37,8 @@ public struct DataDirectory: Sendable {
   private static let preparations: Set = ["LOCK", "format.new", tunablesName, Volume.lostAndFound]
 
   package let path: String
+  /// Whether it was created by this value.
+  package let isNew: Bool
   /// `nil` in an inspected directory that was never served.
   private let lock: (any FileLock)?
 
@@ -80,7 +82,8 @@ public struct DataDirectory: Sendable {
     // Checked first, so that no lock file is left in a foreign directory.
     _ = try Self.format(of: path, fileSystem)
     lock = try fileSystem.lock(path + "/LOCK")
-    if try Self.format(of: path, fileSystem) == nil { try Self.set(Self.aloneFormat, path, fileSystem) }
+    isNew = try Self.format(of: path, fileSystem) == nil
+    if isNew { try Self.set(Self.aloneFormat, path, fileSystem) }
   }
 
   /// Opens a directory for inspection and changes nothing.
@@ -88,6 +91,7 @@ public struct DataDirectory: Sendable {
   public init(inspecting path: String) throws(StorageError) {
     let files = PosixFileSystem()
     self.path = Self.withoutSlash(path)
+    isNew = false
     _ = try files.list(self.path)
     _ = try Self.format(of: self.path, files)
     lock = try files.lockExisting(self.path + "/LOCK")

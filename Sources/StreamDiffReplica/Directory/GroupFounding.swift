@@ -65,7 +65,7 @@ package enum GroupFounding {
     var history = MemberHistory(members)
     var next = first
     while next <= log.lastIndex {
-      let entries = try log.entries(next..<log.lastIndex + 1, maximumBytes: 4 << 20)
+      let entries = try log.entries(next..<log.lastIndex + 1, maximumBytes: 4 << 20, readsPacks: false)
       for entry in entries { history.append(entry.payload, at: entry.index) }
       guard let last = entries.last else { break }
       next = last.index + 1

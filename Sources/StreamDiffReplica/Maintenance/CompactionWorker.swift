@@ -54,7 +54,8 @@ final class CompactionWorker {
   private var expiredKeys: UInt64 = 0
 
   init(
-    store: StateStore, node: NodeInbox, flush: FlushWorker, disk: DiskSpaceMonitor, marked: MarkedViews,
+    store: StateStore, logPacks: LogPacks, node: NodeInbox, flush: FlushWorker, disk: DiskSpaceMonitor,
+    marked: MarkedViews,
     status: ReplicaStatus, logger: Logger, call: @escaping @Sendable () -> Void
   ) {
     self.store = store
@@ -64,7 +65,7 @@ final class CompactionWorker {
     self.marked = marked
     self.status = status
     self.logger = logger
-    packs = PackMaintenance(store: store, disk: disk, status: status, logger: logger)
+    packs = PackMaintenance(store: store, logPacks: logPacks, disk: disk, status: status, logger: logger)
     mailbox = Mailbox(Content(), call: call)
   }
 
@@ -115,6 +116,7 @@ final class CompactionWorker {
     if wasBelowFloor == nil || isBelowFloor && wasBelowFloor == false {
       findGarbage(files)
       packs.needsSurvey = true
+      if isBelowFloor { endPacksOfLog() }
     }
     if packs.waitsForReaders { releaseMarks(now) }
     packs.check()
@@ -125,6 +127,7 @@ final class CompactionWorker {
     let latest = Plan(CompactionPolicy(isBelowFloor: isBelowFloor).select(from: files.garbage), files)
     guard let earlier = plan, !latest.garbage.isEmpty else {
       plan = latest.garbage.isEmpty ? nil : latest
+      if plan != nil { endPacksOfLog() }
       if plan == nil { checkBlobs(files, isBelowFloor: isBelowFloor, now) }
       if plan == nil, packs.isSurveyDue { collectPacks(files, now) }
       return
@@ -145,11 +148,15 @@ final class CompactionWorker {
     report(shortage(toCollect: first, files) ?? compact([], files, reclaiming: []))
   }
 
+  /// The log shares packs with the state. It drops them at the flush that begins a compaction, if it has ended them by then.
+  private func endPacksOfLog() { if store.usesPacks { node.endPacks() } }
+
   private func collectPacks(_ files: StateFiles, _ now: Duration) {
     lastStart = now
     if let shortage = shortage(of: files.bufferedBytes) { return report(shortage) }
     releaseMarks(now)
     do throws(StorageError) {
+      if disk.refusal != nil { node.flushed(through: try store.flush()) }
       report(try rewrite(packs.removeDead(), files, isThorough: disk.refusal != nil))
     } catch {
       report(Self.failure(error))
@@ -181,6 +188,7 @@ final class CompactionWorker {
     guard flush.hasReplayed else {
       return ReplicaError(.unavailable, "this replica is replaying its log: try again")
     }
+    endPacksOfLog()
     releaseMarks(now)
     findGarbage(files)
     let all = Plan(files.garbage, files)

@@ -1,4 +1,3 @@
-import Glibc
 import Logging
 import StreamDiffCore
 import StreamDiffStorage
@@ -9,6 +8,7 @@ struct PackMaintenance {
   private static let readerTimeout: Duration = .seconds(2)
 
   private let store: StateStore
+  private let logPacks: LogPacks
   private let disk: DiskSpaceMonitor
   private let status: ReplicaStatus
   private let logger: Logger
@@ -16,8 +16,9 @@ struct PackMaintenance {
   var needsSurvey: Bool = true
   private var hasWarned: Bool = false
 
-  init(store: StateStore, disk: DiskSpaceMonitor, status: ReplicaStatus, logger: Logger) {
+  init(store: StateStore, logPacks: LogPacks, disk: DiskSpaceMonitor, status: ReplicaStatus, logger: Logger) {
     self.store = store
+    self.logPacks = logPacks
     self.disk = disk
     self.status = status
     self.logger = logger
@@ -35,8 +36,8 @@ struct PackMaintenance {
   /// Removes the packs whose last readers have ended, and reports packs that could not be written.
   mutating func check() {
     guard let packs = PackCollector(of: store) else { return }
-    var warning: String? = packs.takeWriteFailure().map {
-      "a pack could not be written, so RocksDB stores its pieces: \($0)"
+    var warning: String? = (packs.takeWriteFailure() ?? logPacks.takeWriteFailure()).map {
+      "a pack could not be written, so its pieces are stored without one: \($0)"
     }
     do { try packs.removeRetired() } catch { warning = "a pack could not be removed: \(error)" }
     if let warning, !hasWarned { logger.warning("\(warning)") }
@@ -77,12 +78,7 @@ struct PackMaintenance {
   }
 
   private func removeRetired(of packs: PackCollector) throws(StorageError) {
-    let deadline: ContinuousClock.Instant = .now + Self.readerTimeout
-    try packs.removeRetired()
-    while packs.hasRetired, .now < deadline {
-      usleep(10_000)
-      try packs.removeRetired()
-    }
+    try packs.removeRetired(waitingFor: Self.readerTimeout)
     disk.sample()
   }
 

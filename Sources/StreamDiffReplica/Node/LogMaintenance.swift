@@ -21,6 +21,7 @@ struct LogMaintenance {
   /// The last entry before the watch history, as of the last flush.
   private var expired = LogIndex.zero
   private var unsampledBytes = 0
+  private var isEndOfPacksDue: Bool = false
   /// When spares are due, unless the log is written before; `nil` once they are prepared.
   private(set) var spareTime: Duration?
   private var latestSpareTime: Duration
@@ -53,6 +54,14 @@ struct LogMaintenance {
     if let first = members?.firstRead { last = min(last, LogIndex(first.rawValue - 1)) }
     try log.drop(through: last)
     if let members { members.write(log.takeMaps(through: flushed)) }
+  }
+
+  /// Ends the log's packs, as soon as the new segment leaves room for a flush.
+  mutating func endPacks(isRequested: Bool) throws(StorageError) {
+    guard isRequested || isEndOfPacksDue else { return }
+    if isRequested { disk.sample() }
+    isEndOfPacksDue = disk.spareBytes < 2 * log.bytesToEndPacks
+    if !isEndOfPacksDue { try log.endPacks() }
   }
 
   func answerWatchers() { history.answerRequests(from: log) }

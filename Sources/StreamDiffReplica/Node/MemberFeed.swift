@@ -88,8 +88,8 @@ final class MemberFeed {
       case .success(let entries):
         if let message = Self.message(result.append, entries, &raft) { messages.append(message) }
       case .failure(let error):
-        // Nothing else needs this part of the log: the member gets a copy of the state instead.
-        status.noteDamage(error, isInState: false)
+        // The member gets a copy of the state instead. Nothing else needs this part of the log, but the state shares its packs.
+        status.noteDamage(error, isInState: error.isPackDamage)
         raft.dropped(result.append, now: now)
       }
     }

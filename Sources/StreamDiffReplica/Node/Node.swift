@@ -28,6 +28,8 @@ final class Node {
     var isJudgedWhole = false
     /// A flush of the state covers the log up to this entry.
     var flushed: LogIndex?
+    /// Whether a collection wants the log to end its packs.
+    var endsPacks: Bool = false
     /// Whether nothing will follow: the node ends with this step.
     var isLast = false
   }
@@ -127,6 +129,7 @@ final class Node {
         try hear(events.messages, now)
       }
       try maintenance.trim(flushed: events.flushed, raft, members)
+      try maintenance.endPacks(isRequested: events.endsPacks)
       propose(&events.proposals, now)
       ask(&events.reads)
       followerReads.ask(

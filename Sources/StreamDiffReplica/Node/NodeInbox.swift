@@ -159,6 +159,9 @@ final class NodeInbox: Sendable {
     mailbox.add { $0.events.flushed = max(index, $0.events.flushed ?? .zero) }
   }
 
+  /// Has the log end its packs, so that it can drop them after the next flush.
+  func endPacks() { mailbox.add { $0.events.endsPacks = true } }
+
   /// Refuses further proposals with `reason`; those that wait are still taken.
   func close(_ reason: ReplicaError) { mailbox.add { if $0.closed == nil { $0.closed = reason } } }
 
@@ -176,7 +179,7 @@ final class NodeInbox: Sendable {
         || content.events.transfer != nil || content.events.withdrawal != nil || content.events.isJudgedWhole
       let isLast = content.closed != nil && (takes || content.events.proposals.isEmpty)
       guard
-        takes || isLast || hasCalls || content.events.flushed != nil
+        takes || isLast || hasCalls || content.events.flushed != nil || content.events.endsPacks
           || awaitsProgress && content.events.progress != nil
       else { return nil }
       var events = Node.Events()

@@ -22,7 +22,7 @@ struct StateFeed {
     (self.queue, self.limits, next, committed) = (queue, limits, applied + 1, applied)
   }
 
-  /// Why nothing more is handed over: the next entry was written by a newer release. It stays in the log.
+  /// Why nothing more is handed over: the next entry was written by a newer release, or its pack is damaged. It stays in the log.
   private(set) var obstacle: StorageError?
 
   /// Whether the state keeps up. Otherwise new proposals wait, which bounds memory.
@@ -70,7 +70,7 @@ struct StateFeed {
       let proposal = pending.removeFirst()
       entries.append(
         CommittedEntry(
-          id: firstPending, command: proposal.command, bytes: proposal.payload.count,
+          id: firstPending, command: proposal.command, encoded: proposal.payload,
           completion: proposal.completion))
       firstPending.index = firstPending.index + 1
     }
@@ -80,7 +80,13 @@ struct StateFeed {
   /// Reads some entries from the log and hands them over.
   private mutating func replay(_ log: NodeLog) throws(StorageError) {
     let last = pending.isEmpty ? committed : min(committed, LogIndex(firstPending.index.rawValue - 1))
-    let entries = try log.entries(from: next, through: last, maximumBytes: limits.replayBytes)
+    let entries: [LogEntry]
+    do throws(StorageError) {
+      entries = try log.entries(from: next, through: last, maximumBytes: limits.replayBytes)
+    } catch  where error.isPackDamage {
+      obstacle = error
+      return queue.stop(at: error)
+    }
     guard !entries.isEmpty else {
       throw StorageError(.damaged, "the log lacks entry \(next.rawValue), which is committed")
     }
@@ -90,7 +96,7 @@ struct StateFeed {
       do throws(StorageError) {
         committed.append(
           CommittedEntry(
-            id: entry.id, command: try Self.decode(entry), bytes: entry.encoded.count, completion: nil))
+            id: entry.id, command: try Self.decode(entry), encoded: entry.encoded, completion: nil))
       } catch {
         guard error.code == .newerFormat else { throw error }
         obstacle = error

@@ -40,6 +40,7 @@ struct ReplicaRecovery {
     }
     if configuration.turnsOnPacks { try directory.turnOnPacks(configuration.fileSystem) }
     let store = try Self.openState(beside: log, directory, configuration, logger)
+    try Self.checkPacks(of: log, after: store.recoveredIndex, directory, configuration, logger)
     // A repair can bring a level whose entry this log never had.
     try DataDirectory.allow(store.featureLevel, in: directory.path, configuration.fileSystem)
     Self.report(log.tornTail, store.replaced, logger)
@@ -88,6 +89,24 @@ struct ReplicaRecovery {
     try empty.commit(transaction, appliedIndex: before, term: term)
     try empty.close()
     return try open()
+  }
+
+  /// Finds damaged pieces in the entries that the state lacks. A member then needs a repair, and lets the others lead: it could
+  /// not send them those entries.
+  private static func checkPacks(
+    of log: WriteAheadLog, after applied: LogIndex, _ directory: DataDirectory,
+    _ configuration: ReplicaConfiguration, _ logger: Logger
+  ) throws(StorageError) {
+    do throws(StorageError) { try log.checkPacks(after: applied) } catch {
+      guard error.isPackDamage, try directory.notedMembers(configuration.fileSystem) != nil else {
+        throw error
+      }
+      logger.critical("the log cannot be replayed, so this member needs a repair: \(error)")
+      var record: StateRecord = log.state
+      record.condition = .damaged
+      try DataDirectory.allowCopies(in: directory.path, configuration.fileSystem)
+      if record != log.state { try log.begin(with: record) }
+    }
   }
 
   private static func report(_ tail: TornTail?, _ replaced: ReplacedState?, _ logger: Logger) {

@@ -71,6 +71,7 @@ package final class SteppedReplica: @unchecked Sendable {  // each part is used 
   let disk: DiskSpaceMonitor
   package let status: ReplicaStatus
   package let store: StateStore
+  let logPacks: LogPacks
   /// Where a copy grows that is to take the place of the state.
   package let copyPath: String
   /// The torn record that was cut off when the log was opened.
@@ -126,6 +127,7 @@ package final class SteppedReplica: @unchecked Sendable {  // each part is used 
     self.directory = Mutex(directory)
     fileSystem = configuration.fileSystem
     (self.store, tornTail) = (store, log.tornTail)
+    logPacks = log.packs
     copyPath = directory.statePath(log.state.number + 1)
     (self.status, self.disk, self.inbox, self.applying) = (status, disk, inbox, applying)
     (self.clock, self.unapplied) = (clock, unapplied)
@@ -135,7 +137,8 @@ package final class SteppedReplica: @unchecked Sendable {  // each part is used 
     // A stop flushes the state but does not trim the log, so short runs would let the log grow without bound.
     if log.retainedBytes > UInt64(limits.unflushedBytes + 2 * limits.segmentBytes) { flush.hurry() }
     compaction = CompactionWorker(
-      store: store, node: inbox, flush: flush, disk: disk, marked: marked, status: status, logger: logger
+      store: store, logPacks: log.packs, node: inbox, flush: flush, disk: disk, marked: marked,
+      status: status, logger: logger
     ) { call(.compaction) }
     trees = TreeWorker(store: store, status: status, unapplied: unapplied) {
       call(.trees)
@@ -171,7 +174,8 @@ package final class SteppedReplica: @unchecked Sendable {  // each part is used 
     ) { call(.scrub) }
     if links != nil { status.whenDamaged(scrub.damageListener) }
     apply = ApplyWorker(
-      store: store, queue: applying, node: inbox, trees: trees, roots: rootNews, marked: marked, flush: flush,
+      store: store, logPacks: log.packs, queue: applying, node: inbox, trees: trees, roots: rootNews,
+      marked: marked, flush: flush,
       status: status,
       unapplied: unapplied, replayEnd: log.lastIndex)
     let lagReader = LagReader(node: inbox, log: directory.logPath, configuration.fileSystem) { call(.lag) }
@@ -246,13 +250,15 @@ package final class SteppedReplica: @unchecked Sendable {  // each part is used 
   /// Queues a command, or throws at once why it cannot. `completion` runs exactly once if this returns, and never if
   /// it throws. Commands of one caller are applied in the order of the calls.
   package func submit(
-    _ command: Command, now: Duration, completion: @escaping ProposalCompletion
+    _ command: Command, at places: PlacedPieces? = nil, now: Duration,
+    completion: @escaping ProposalCompletion
   ) throws(ReplicaError) {
     do throws(ReplicaError) {
       try admit(command, now)
       guard let time = clock.time(at: now) else { throw status.noLeader }
       let command = command.stamped(at: time)
-      let payload = command.encodeSharing()
+      var payload = command.encodeSharing()
+      if let places { payload = payload.with(places) }
       guard payload.count <= Limits.commandBytes else {
         throw ReplicaError(
           .tooLarge, "a command of \(payload.count) bytes; the limit is \(Limits.commandBytes)")

@@ -126,6 +126,7 @@ final class GroupPeers: Sendable {
       if let replica = self.replica { replica.clocks.heard(time, from: member, now: replica.now) }
     }
     handlers.patches = patches
+    handlers.placing = { self.replica?.placing($0) }
     handlers.storedEntries = { name in
       try self.replica.flatMap { StoredEntries(try $0.view().stored, keyspace: name) }
     }

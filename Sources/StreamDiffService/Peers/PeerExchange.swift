@@ -197,6 +197,7 @@ extension PeerNetwork {
   {
     let sender = link.key.node
     var chunks = MessageChunkReader()
+    var deliveries: PlacingDeliveries = PlacingDeliveries(from: sender, to: handlers)
     while let bytes = try await stream.next() {
       link.heard(now: now)
       var received = try PeerMessage(known: bytes)
@@ -229,7 +230,7 @@ extension PeerNetwork {
       case .raft(let message):
         if case .heartbeat(let heartbeat) = message { answer(heartbeat, from: sender) }
         if case .appendAnswer(let answer) = message { appends?.receive(answer) }
-        if link.isMember || !message.isAnswer { handlers.deliver(message, sender) }
+        if link.isMember || !message.isAnswer { await deliveries.deliver(message) }
       }
       if link.key.lane == .bulk { await handlers.waitForRoom() }
     }

@@ -30,6 +30,8 @@ public struct PeerHandlers: Sendable {
   /// The traces to send with these entries.
   var traces: @Sendable ([LogEntry]) -> [EntryTrace] = { _ in [] }
   var patches = MemberPatches()
+  /// The work that writes the pieces of an append to a pack before it is delivered; `nil` if there is none.
+  var placing: @Sendable (Append) -> (@Sendable () async -> Append)? = { _ in nil }
   /// The current entries of a keyspace, from which patches are rebuilt; `nil` if there are none. It may block.
   var storedEntries: @Sendable (KeyspaceName) throws -> StoredEntries? = { _ in nil }
   /// Reports a caller's hello before this replica answers with its own.

@@ -76,8 +76,25 @@ private struct DirectoryReading {
     } catch  where error.code != .newerFormat {
       findings.add(Finding(error))
     }
+    reportPacksOfLog()
     if log.isComplete, log.segments > 0, let state, state.isSystemComplete {
       compare(state, directory)
+    }
+  }
+
+  /// One finding for each pack. If the state has an entry, the check of the state tells whether its pieces are whole.
+  private func reportPacksOfLog() {
+    let applied: LogIndex = state?.applied ?? .zero
+    var reported: Set<String?> = []
+    for (index, damage) in log.unreadable.reversed() where reported.insert(damage.path).inserted {
+      guard index <= applied else {
+        findings.add(Finding(damage))
+        continue
+      }
+      findings.add(
+        Finding(
+          .note, path: damage.path, offset: damage.offset,
+          "entry \(index.rawValue) of the log cannot be read from this pack; no restart needs that entry"))
     }
   }
 

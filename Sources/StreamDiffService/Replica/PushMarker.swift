@@ -54,7 +54,10 @@ final class PushMarker: Sendable {
   }
 
   /// Proposes a batch of operations, behind the mark.
-  func submit(_ batch: Command, fence: LogIndex, completion: @escaping ProposalCompletion) async throws {
+  func submit(
+    _ batch: Command, at places: PlacedPieces? = nil, fence: LogIndex,
+    completion: @escaping ProposalCompletion
+  ) async throws {
     let isFirst = state.withLock { state in
       state.hasChanged = true
       return !state.hasMarked
@@ -64,7 +67,7 @@ final class PushMarker: Sendable {
       let isNearLimit = replica.store.sessions.records > Limits.sessionRecords - Self.sessionReserve
       try await set(fence: fence, waits: isNearLimit)
     }
-    do { try await replica.submitWaiting(batch, completion: completion) } catch {
+    do { try await replica.submitWaiting(batch, at: places, completion: completion) } catch {
       // The batch was refused, for example by a full disk, so the content is unchanged. The seal waits for the mark.
       if wasUnmarked, (try? await replica.propose(.seal(keyspace))) != nil {
         try? await complete(as: .finished, fence: fence)

@@ -66,7 +66,8 @@ extension Replica {
   /// Queues operations of a draft as `submitWaiting` does, in as many entries as the values that they replace require.
   /// `completion` gets one result for all of them.
   func submitDraft(
-    _ batch: OperationBatch, willSubmit: (OperationBatch) async -> Void = { _ in },
+    _ batch: OperationBatch, at places: PlacedPieces? = nil,
+    willSubmit: (OperationBatch) async -> Void = { _ in },
     completion: @escaping ProposalCompletion
   ) async throws {
     let entries = try store.latestEntries()
@@ -77,13 +78,17 @@ extension Replica {
       }
     }
     let results = PartResults(count: parts.count, completion: completion)
+    var range: Range<Int> = 0..<0
     for (number, part) in parts.enumerated() {
+      range = range.upperBound..<range.upperBound + part.operations.bytes.count
       await willSubmit(part)
       guard number < parts.count - 1 else {
-        return try await submitWaiting(.draft(part)) { results.set($0, ofPart: number) }
+        return try await submitWaiting(.draft(part), at: places?.part(range)) {
+          results.set($0, ofPart: number)
+        }
       }
       // The parts are small entries that write much. Queued together, they would all pass the check of the disk floor.
-      results.set(.success(try await propose(.draft(part))), ofPart: number)
+      results.set(.success(try await propose(.draft(part), at: places?.part(range))), ofPart: number)
     }
   }
 

@@ -19,7 +19,7 @@ import Synchronization
 /// needs it, the replica becomes read-only.
 public final class Replica: Sendable {
   public let configuration: ReplicaConfiguration
-  private let parts: SteppedReplica
+  let parts: SteppedReplica
   let watches: WatchHub
   let patches: RootPatchKeeper
   let fileCounter = FileCounter()
@@ -313,18 +313,31 @@ public final class Replica: Sendable {
   /// Queues a command, or throws at once why it cannot. `completion` runs exactly once if this returns, and never if
   /// it throws. Commands of one caller are applied in the order of the calls.
   public func submit(_ command: Command, completion: @escaping ProposalCompletion) throws(ReplicaError) {
+    try submit(command, at: nil, completion: completion)
+  }
+
+  /// - Parameter places: what `place` has returned for the command's batch.
+  func submit(_ command: Command, at places: PlacedPieces?, completion: @escaping ProposalCompletion)
+    throws(ReplicaError)
+  {
     if let stallRefusal { throw stallRefusal }
     let now = ContinuousClock.now
     let completion = counters.latencies?.timing(completion, since: now) ?? completion
-    try parts.submit(command, now: start.duration(to: now), completion: completion)
+    try parts.submit(command, at: places, now: start.duration(to: now), completion: completion)
   }
 
   /// Queues a command as `submit` does, but waits for a leader, and while too many are queued.
   public func submitWaiting(_ command: Command, completion: @escaping ProposalCompletion) async throws {
+    try await submitWaiting(command, at: nil, completion: completion)
+  }
+
+  func submitWaiting(_ command: Command, at places: PlacedPieces?, completion: @escaping ProposalCompletion)
+    async throws
+  {
     try await waitForLeader()
     while true {
       do throws(ReplicaError) {
-        return try submit(command, completion: completion)
+        return try submit(command, at: places, completion: completion)
       } catch  where error.code == .overloaded {
         await waitForRoom()
       }
@@ -332,13 +345,15 @@ public final class Replica: Sendable {
   }
 
   /// Proposes a command and waits until it is applied.
-  public func propose(_ command: Command) async throws -> Applied {
+  public func propose(_ command: Command) async throws -> Applied { try await propose(command, at: nil) }
+
+  func propose(_ command: Command, at places: PlacedPieces?) async throws -> Applied {
     try await waitForLeader()
     while true {
       do {
         return try await withCheckedThrowingContinuation { continuation in
           do throws(ReplicaError) {
-            try submit(command) { continuation.resume(with: $0) }
+            try submit(command, at: places) { continuation.resume(with: $0) }
           } catch {
             continuation.resume(throwing: error)
           }

@@ -11,11 +11,12 @@ public final class ReplicaSink: SyncSink {
 
   /// Operation bytes in one command.
   private static let commandBytes = 1 << 20
-  /// Commands in flight: one being synced, one being applied, two that wait so that neither idles.
-  private static let commandsInFlight = 4
+  /// Commands in flight: one being synced, one being applied, two that wait so that neither idles. With packs, the pieces of
+  /// further ones are being written.
+  private var commandsInFlight: Int { placesPieces ? 8 : 4 }
   /// Operation bytes accepted and not yet applied, above which `apply` waits: those of all commands in flight. The
   /// receiver's credit may let its sender have more on the way.
-  private static let acceptedBytes = commandsInFlight * commandBytes
+  private var acceptedBytes: Int { commandsInFlight * Self.commandBytes }
 
   private struct Run: Sendable {
     let operations: OperationRun
@@ -23,8 +24,17 @@ public final class ReplicaSink: SyncSink {
     var bytes: Int { operations.operations.bytes.count }
   }
 
+  /// The runs of one command.
+  private struct Gathered: Sendable {
+    let runs: [Run]
+    /// Writes their pieces to a pack; `nil` without packs.
+    var placing: Task<(OperationBatch, PlacedPieces?), Never>?
+  }
+
   private struct State {
     var waiting: Deque<Run> = []
+    /// Commands in flight whose turn to be proposed has not come.
+    var gathered: Deque<Gathered> = []
     var acceptedBytes = 0
     var commandsInFlight = 0
     /// Whether a command has left `waiting` and is not in the log yet.
@@ -43,6 +53,7 @@ public final class ReplicaSink: SyncSink {
   private let keyspace: KeyspaceName
   private let kind: KeyspaceKind
   private let session: SessionID?
+  private let placesPieces: Bool
   let marker: PushMarker
   let patches = SinkPatches()
   /// The session's receiving task waits here for room.
@@ -50,6 +61,7 @@ public final class ReplicaSink: SyncSink {
 
   public init(replica: Replica, keyspace: KeyspaceName, kind: KeyspaceKind, session: SessionID?) {
     (self.replica, self.keyspace, self.kind, self.session) = (replica, keyspace, kind, session)
+    placesPieces = kind == .directory && replica.store.usesPacks
     marker = PushMarker(replica: replica, keyspace: keyspace, kind: kind, session: session)
   }
 
@@ -120,13 +132,16 @@ public final class ReplicaSink: SyncSink {
       state.waiting.append(Run(operations: run, done: done))
       state.acceptedBytes += run.operations.bytes.count
     }
-    await proposeWaiting()
-    await state.wait { $0.acceptedBytes <= Self.acceptedBytes ? () : nil }
+    // The session goes on receiving while a pack is synced.
+    if placesPieces { Task { await proposeWaiting() } } else { await proposeWaiting() }
+    await state.wait { [acceptedBytes] in $0.acceptedBytes <= acceptedBytes ? () : nil }
   }
 
   public func seal() async throws -> any SyncContent {
     await proposeWaiting()
-    await state.wait { $0.failure != nil || $0.waiting.isEmpty && !$0.isProposing ? () : nil }
+    await state.wait {
+      $0.failure != nil || $0.waiting.isEmpty && $0.gathered.isEmpty && !$0.isProposing ? () : nil
+    }
     if let failure = state.withLock({ $0.failure }) { throw failure }
     if keyspace.isHidden { try await replica.require(.deadlines) }
     try await marker.willSeal(fence: state.withLock { $0.fence })
@@ -189,18 +204,19 @@ public final class ReplicaSink: SyncSink {
 
   /// Proposes waiting runs, as far as the commands in flight allow: one command at a time, in order.
   private func proposeWaiting() async {
-    while let runs = nextCommand() {
+    while let next = nextCommand() {
+      let runs: [Run] = next.runs
       let bytes = runs.reduce(0) { $0 + $1.bytes }
       do {
-        let batch = batch(of: runs)
+        let (batch, places) = await next.placing?.value ?? (batch(of: runs), nil)
         if batch.usesDeadlines { try await replica.require(.deadlines) }
         let completion: ProposalCompletion = { self.finished(runs, bytes: bytes, $0) }
         if state.withLock({ $0.writesDraft }) {
           try await replica.submitDraft(
-            batch, willSubmit: { await patches.patcher?.prepare($0) }, completion: completion)
+            batch, at: places, willSubmit: { await patches.patcher?.prepare($0) }, completion: completion)
         } else {
           if !batch.usesDeadlines { await patches.patcher?.prepare(batch) }
-          try await marker.submit(.operations(batch), fence: batch.fence, completion: completion)
+          try await marker.submit(.operations(batch), at: places, fence: batch.fence, completion: completion)
         }
       } catch {
         settle(runs, bytes: bytes, .failure(error))
@@ -209,25 +225,41 @@ public final class ReplicaSink: SyncSink {
     }
   }
 
-  private func nextCommand() -> [Run]? {
+  /// Starts to write the pieces of all commands that may be in flight.
+  /// - Returns: the first command, unless another caller is proposing.
+  private func nextCommand() -> Gathered? {
     state.withLock { state in
-      guard !state.isProposing, !state.waiting.isEmpty, state.commandsInFlight < Self.commandsInFlight,
-        state.failure == nil
-      else { return nil }
-      var runs: [Run] = []
-      var bytes = 0
-      var count = 0
-      while let next = state.waiting.first {
-        bytes += next.bytes
-        count += next.operations.count
-        guard runs.isEmpty || bytes <= Self.commandBytes && count <= ChunkReader.runOperations else { break }
-        runs.append(next)
-        state.waiting.removeFirst()
+      while placesPieces, let runs = gather(&state) {
+        let placing: Task<(OperationBatch, PlacedPieces?), Never> = Task {
+          let batch: OperationBatch = batch(of: runs)
+          return (batch, await replica.place(batch))
+        }
+        state.gathered.append(Gathered(runs: runs, placing: placing))
       }
-      state.commandsInFlight += 1
+      guard !state.isProposing,
+        let next = state.gathered.popFirst() ?? gather(&state).map({ Gathered(runs: $0) })
+      else { return nil }
       state.isProposing = true
-      return runs
+      return next
     }
+  }
+
+  private func gather(_ state: inout State) -> [Run]? {
+    guard !state.waiting.isEmpty, state.commandsInFlight < commandsInFlight, state.failure == nil else {
+      return nil
+    }
+    var runs: [Run] = []
+    var bytes = 0
+    var count = 0
+    while let next = state.waiting.first {
+      bytes += next.bytes
+      count += next.operations.count
+      guard runs.isEmpty || bytes <= Self.commandBytes && count <= ChunkReader.runOperations else { break }
+      runs.append(next)
+      state.waiting.removeFirst()
+    }
+    state.commandsInFlight += 1
+    return runs
   }
 
   private func batch(of runs: [Run]) -> OperationBatch {
@@ -257,7 +289,7 @@ public final class ReplicaSink: SyncSink {
       }
     case .failure(let error): settle(runs, bytes: bytes, .failure(error))
     }
-    let isMore = state.withLock { !$0.waiting.isEmpty && !$0.isProposing }
+    let isMore = state.withLock { !$0.waiting.isEmpty && (placesPieces || !$0.isProposing) }
     if isMore { Task { await proposeWaiting() } }
   }
 
@@ -281,7 +313,9 @@ public final class ReplicaSink: SyncSink {
       var failed = runs
       state.update { state in
         if state.failure == nil { state.failure = error }
-        failed += state.waiting
+        failed += state.gathered.flatMap(\.runs) + state.waiting
+        state.commandsInFlight -= state.gathered.count
+        state.gathered.removeAll()
         state.waiting.removeAll()
         state.acceptedBytes -= failed.reduce(0) { $0 + $1.bytes }
         state.commandsInFlight -= 1

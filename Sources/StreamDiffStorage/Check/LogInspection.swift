@@ -17,6 +17,8 @@ public struct LogInspection {
     public var entries: UInt64 = 0
     /// Whether the summary covers the complete log: no damage hid a part of it.
     public var isComplete = true
+    /// The entries whose pieces cannot be read from their packs. They matter only until the state has them.
+    package var unreadable: [(index: LogIndex, damage: StorageError)] = []
     fileprivate var map = LogMap()
 
     public init() {}
@@ -30,12 +32,14 @@ public struct LogInspection {
   private let findings: Findings
   private let meter: InspectionMeter
   private let scratch = ScratchBuffer()
+  private let packs: PackFiles
   private var fold = LogFold()
   private var summary = Summary()
 
   private init(
     _ directory: String, fileSystem: any FileSystem, findings: Findings, meter: InspectionMeter
-  ) {
+  ) throws(StorageError) {
+    packs = try PackFiles(in: directory, on: fileSystem, isWritable: false, descriptors: 2)
     self.directory = directory
     self.fileSystem = fileSystem
     self.findings = findings
@@ -47,7 +51,7 @@ public struct LogInspection {
     _ directory: String, fileSystem: any FileSystem = PosixFileSystem(), findings: Findings,
     meter: InspectionMeter
   ) throws(StorageError) -> Summary {
-    var inspection = LogInspection(directory, fileSystem: fileSystem, findings: findings, meter: meter)
+    var inspection = try LogInspection(directory, fileSystem: fileSystem, findings: findings, meter: meter)
     try inspection.run()
     return inspection.summary
   }
@@ -81,7 +85,7 @@ public struct LogInspection {
           findings.add(
             Finding(.note, path: path, "not what was written; the next start reads the segment instead"))
         }
-      } else {
+      } else if !name.hasSuffix(PackFiles.suffix) {
         findings.add(Finding(.note, path: path, "not a file of the log; it is ignored"))
       }
     }
@@ -123,11 +127,7 @@ public struct LogInspection {
       do throws(StorageError) {
         var items: [(RecordItem, payload: [UInt8])] = []
         try segment.forEachItem(of: extent, scratch: scratch) { (item, body) throws(StorageError) in
-          if case .entry(_, _, let payload) = item {
-            items.append((item, Array(body[payload])))
-          } else {
-            items.append((item, []))
-          }
+          items.append((item, item.entry.map { Array(body[$0.payload]) } ?? []))
         }
         for (item, payload) in items { take(item, payload, at: extent, in: segment) }
       } catch {
@@ -152,14 +152,23 @@ public struct LogInspection {
     do throws(StorageError) {
       try fold.take(item, at: extent, in: segment)
     } catch {
-      guard case .entry(let index, let term, _) = item, fold.seal == nil else { return damage(error) }
+      guard let (index, term, _) = item.entry, fold.seal == nil else { return damage(error) }
       if summary.isComplete { damage(error) }
       fold.skip(to: index, term: term, at: extent, in: segment)
     }
-    guard case .entry(let index, _, _) = item else { return }
+    guard let index = item.entry?.index else { return }
     summary.entries += 1
+    var encoded: EncodedCommand = EncodedCommand(payload)
+    if case .placedEntry(_, _, let pack, _, _) = item {
+      guard let entry = PlacedEntry(decoding: payload, pack: pack) else {
+        return damage(segment.damaged(extent.sector, "entry \(index.rawValue) has invalid places"))
+      }
+      do { encoded = try entry.load(from: packs, owner: PlacedPieces.Owner()) } catch {
+        return summary.unreadable.append((index, error))
+      }
+    }
     do {
-      _ = try Command(decoding: payload)
+      _ = try Command(decoding: encoded)
     } catch {
       damage(segment.damaged(extent.sector, "entry \(index.rawValue) holds no command: \(error.detail)"))
     }

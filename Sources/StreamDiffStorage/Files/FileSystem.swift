@@ -67,6 +67,8 @@ public enum ChangePoint: String, CaseIterable, Hashable, Sendable {
   case stateFormat
   case packCreate
   case packWrite
+  /// The state's name for a pack of the log.
+  case packLink
   /// The digest records of pieces that a collection has moved.
   case packMove
   case packRemove
@@ -126,6 +128,8 @@ public protocol FileSystem: Sendable {
   func target(of path: String) throws(StorageError) -> String
   /// Gives `path` the mode of the file at `old`, and its owner as far as the system permits.
   func copyPermissions(of old: String, to path: String) throws(StorageError)
+  /// Gives a file a second name, by a hard link. Durable after `syncDirectory`.
+  func link(_ path: String, to new: String, _ point: ChangePoint) throws(StorageError)
   func remove(_ path: String, _ point: ChangePoint) throws(StorageError)
   func syncDirectory(_ path: String, _ point: SyncPoint) throws(StorageError)
   /// Takes the lock at `path`, creating the file. Fails at once with `.locked` when another holds it.
@@ -136,6 +140,11 @@ public protocol FileSystem: Sendable {
 extension FileSystem {
   /// The default for file systems without links.
   public func target(of path: String) throws(StorageError) -> String { path }
+
+  /// The default for file systems without hard links.
+  public func link(_ path: String, to new: String, _ point: ChangePoint) throws(StorageError) {
+    throw StorageError(.unwritable, path: new, "this file system has no hard links")
+  }
 
   /// The default for file systems without modes.
   public func copyPermissions(of old: String, to path: String) throws(StorageError) {}

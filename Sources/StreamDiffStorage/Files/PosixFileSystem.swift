@@ -41,6 +41,12 @@ public struct PosixFileSystem: FileSystem {
     }
   }
 
+  public func link(_ path: String, to new: String, _ point: ChangePoint) throws(StorageError) {
+    guard Glibc.link(path, new) == 0 else {
+      throw StorageError(errno: errno, path: path, "link to \(new) (\(point.rawValue))")
+    }
+  }
+
   public func target(of path: String) throws(StorageError) -> String {
     var current = path
     // As many links as the kernel follows.

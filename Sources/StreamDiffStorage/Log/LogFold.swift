@@ -4,6 +4,7 @@ import StreamDiffCore
 struct LogFold {
   private(set) var map = LogMap()
   private(set) var head = LogHead()
+  private(set) var pieces: SegmentPieces = SegmentPieces()
   /// The successor's generation, once the current segment is sealed.
   private(set) var seal: UInt64?
 
@@ -40,8 +41,11 @@ struct LogFold {
     _ item: RecordItem, at extent: RecordExtent, in segment: SegmentFile
   ) throws(StorageError) {
     guard seal == nil else { throw segment.damaged(extent.sector, "record after the seal") }
+    if case .placedEntry(_, _, let pack, let bytes, _) = item {
+      pieces.add(bytes: bytes, in: pack, at: extent, of: segment.generation)
+    }
     switch item {
-    case .entry(let index, let term, _):
+    case .entry(let index, let term, _), .placedEntry(let index, let term, _, _, _):
       guard index == map.endIndex, term >= map.lastTerm else {
         throw segment.damaged(
           extent.sector, "entry \(index.rawValue) found where \(map.endIndex.rawValue) was expected")

@@ -19,6 +19,7 @@ struct LogRecovery {
 
   var map: LogMap { fold.map }
   var head: LogHead { fold.head }
+  var pieces: SegmentPieces { fold.pieces }
 
   init(directory: String, fileSystem: any FileSystem, scratch: ScratchBuffer, maximumSectors: UInt32) {
     self.directory = directory

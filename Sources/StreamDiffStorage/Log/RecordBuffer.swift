@@ -36,8 +36,18 @@ struct RecordBuffer: ~Copyable {
     items += 1
   }
 
-  mutating func append(_ entries: [LogEntry]) {
-    for entry in entries { append(entry) }
+  /// The item is smaller than that of the whole entry, since a piece is far larger than its place.
+  mutating func append(_ entry: LogEntry, at places: PlacedPieces) {
+    let payload: [UInt8] = PlacedEntry.encode(
+      places, head: entry.encoded.head, operations: entry.encoded.operations ?? [])
+    append(UInt8(7))
+    append(entry.index.rawValue)
+    append(entry.term.rawValue)
+    append(places.pack)
+    append(UInt32(places.valueBytes))
+    append(UInt32(payload.count))
+    payload.withUnsafeBytes { append($0) }
+    items += 1
   }
 
   mutating func append(_ state: HardState) {

@@ -13,17 +13,28 @@ import StreamDiffCore
 ///                  | term of the entry before it u64; the first item of a segment, in record 0
 ///   6 state        number u64 | its base: index u64, term u64 | condition u8 | unjudged u8; in record 0, unless all
 ///                  of them are 0
+///   7 placed entry index u64 | term u64 | pack u32 | bytes of its pieces u32 | payload length u32 | a `PlacedEntry`
 /// ```
 ///
 /// All integers are little-endian. A record starts at the beginning of a sector and fills the payloads of as many
 /// consecutive sectors as it needs; the rest of the last one is zero.
 enum RecordItem: Hashable {
   case entry(index: LogIndex, term: Term, payload: Range<Int>)
+  case placedEntry(index: LogIndex, term: Term, pack: UInt32, pieceBytes: Int, payload: Range<Int>)
   case hardState(HardState)
   case truncation(from: LogIndex, previousTerm: Term)
   case seal(next: UInt64)
   case header(SegmentHeader)
   case state(StateRecord)
+
+  /// For both kinds of entry.
+  var entry: (index: LogIndex, term: Term, payload: Range<Int>)? {
+    switch self {
+    case .entry(let index, let term, let payload), .placedEntry(let index, let term, _, _, let payload):
+      (index, term, payload)
+    case .hardState, .truncation, .seal, .header, .state: nil
+    }
+  }
 
   static let recordHeadBytes = 8
   static let entryHeadBytes = 21
@@ -67,10 +78,7 @@ struct RecordParser {
     case 1:
       let index = try index()
       let term = try term()
-      let length = Int(try integer(UInt32.self))
-      guard length <= body.count - position else { throw Malformed() }
-      defer { position += length }
-      return .entry(index: index, term: term, payload: position..<position + length)
+      return .entry(index: index, term: term, payload: try payload())
     case 2:
       let term = try term()
       let vote = NodeID(try integer())
@@ -81,8 +89,19 @@ struct RecordParser {
     case 4: return .seal(next: try integer())
     case 5: return try header()
     case 6: return try state()
+    case 7:
+      return .placedEntry(
+        index: try index(), term: try term(), pack: try integer(UInt32.self),
+        pieceBytes: Int(try integer(UInt32.self)), payload: try payload())
     default: throw Malformed()
     }
+  }
+
+  private mutating func payload() throws(Malformed) -> Range<Int> {
+    let length: Int = Int(try integer(UInt32.self))
+    guard length <= body.count - position else { throw Malformed() }
+    defer { position += length }
+    return position..<position + length
   }
 
   private mutating func header() throws(Malformed) -> RecordItem {

@@ -3,32 +3,44 @@ public import StreamDiffCore
 /// Reads entries from the records of a log. It keeps the record that it read last, since the log is read in small steps.
 final class RecordReader {
   private let scratch = ScratchBuffer()
-  private var last: (extent: RecordExtent, generation: UInt64, entries: [LogEntry])?
+  private var last: (extent: RecordExtent, generation: UInt64)?
+  private var entries: [LogEntry] = []
+  /// The entries whose pieces are not read yet, with their positions. `entries` has only their heads.
+  private var unloaded: [(position: Int, entry: PlacedEntry)] = []
 
+  /// - Parameter packs: `nil` if the head of a command is enough where a pack holds its pieces.
   /// - Returns: the entries of a record from `index` on, checked against their checksums.
   func entries(
-    from index: LogIndex, at location: LogMap.Location, in segment: SegmentFile
+    from index: LogIndex, at location: LogMap.Location, in segment: SegmentFile, packs: LogPacks?
   ) throws(StorageError) -> ArraySlice<LogEntry> {
-    let entries: [LogEntry]
-    if let last, last.extent == location.extent, last.generation == location.generation {
-      entries = last.entries
-    } else {
-      entries = try read(location, in: segment)
-      last = (location.extent, location.generation, entries)
+    if last?.extent != location.extent || last?.generation != location.generation {
+      try read(location, in: segment)
     }
-    return entries[Int(index - location.first)..<Int(location.count)]
+    let wanted: Range<Int> = Int(index - location.first)..<Int(location.count)
+    while let packs, let next = unloaded.firstIndex(where: { wanted.contains($0.position) }) {
+      entries[unloaded[next].position].encoded = try packs.load(unloaded[next].entry)
+      unloaded.remove(at: next)
+    }
+    return entries[wanted]
   }
 
-  private func read(_ location: LogMap.Location, in segment: SegmentFile) throws(StorageError) -> [LogEntry] {
-    var entries: [LogEntry] = []
+  private func read(_ location: LogMap.Location, in segment: SegmentFile) throws(StorageError) {
+    (last, entries, unloaded) = (nil, [], [])
     try segment.forEachItem(of: location.extent, scratch: scratch) { (item, body) throws(StorageError) in
-      guard case .entry(let index, let term, let payload) = item else { return }
-      entries.append(LogEntry(index: index, term: term, payload: Array(body[payload])))
+      if case .entry(let index, let term, let payload) = item {
+        entries.append(LogEntry(index: index, term: term, payload: Array(body[payload])))
+      } else if case .placedEntry(let index, let term, let pack, _, let payload) = item {
+        guard let entry = PlacedEntry(decoding: Array(body[payload]), pack: pack) else {
+          throw segment.damaged(location.extent.sector, "entry \(index.rawValue) has invalid places")
+        }
+        unloaded.append((entries.count, entry))
+        entries.append(LogEntry(index: index, term: term, payload: entry.head))
+      }
     }
     guard entries.first?.index == location.first, entries.count >= location.count else {
       throw segment.damaged(location.extent.sector, "record \(location.extent.number) holds other entries")
     }
-    return entries
+    last = (location.extent, location.generation)
   }
 }
 
@@ -38,11 +50,15 @@ public struct LogSection: Sendable {
   public let first: LogIndex
   public var end: LogIndex { records.last?.location.end ?? first }
   /// A section of all entries in these records, without a limit of payload bytes.
-  public var whole: LogSection { LogSection(from: first, maximumBytes: .max, records) }
+  public var whole: LogSection { LogSection(from: first, maximumBytes: .max, records, packs) }
   fileprivate let maximumBytes: Int
   fileprivate let records: [(location: LogMap.Location, segment: SegmentFile)]
+  fileprivate let packs: LogPacks
 
-  init(from first: LogIndex, maximumBytes: Int, _ records: [(LogMap.Location, SegmentFile)]) {
+  init(
+    from first: LogIndex, maximumBytes: Int, _ records: [(LogMap.Location, SegmentFile)], _ packs: LogPacks
+  ) {
+    self.packs = packs
     (self.first, self.maximumBytes, self.records) = (first, maximumBytes, records)
   }
 }
@@ -58,8 +74,8 @@ public final class LogSectionReader {
     var (entries, bytes): ([LogEntry], Int) = ([], 0)
     for (location, segment) in section.records {
       let index = max(section.first, location.first)
-      for entry in try reader.entries(from: index, at: location, in: segment) {
-        bytes += entry.payload.count
+      for entry in try reader.entries(from: index, at: location, in: segment, packs: section.packs) {
+        bytes += entry.encoded.count
         guard entries.isEmpty || bytes <= section.maximumBytes else { return entries }
         entries.append(entry)
       }

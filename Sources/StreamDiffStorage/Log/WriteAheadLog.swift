@@ -32,9 +32,10 @@ public final class WriteAheadLog: RaftLog, @unchecked Sendable {
   private var durable: LogHead
   /// The torn record that opening cut off, if there was one.
   public let tornTail: TornTail?
-  /// Bytes that the log occupies, without the unwritten part of the last segment.
+  package let packs: LogPacks
+  /// Bytes that the log occupies, without the unwritten part of the last segment. Pieces in packs count before compression.
   public var retainedBytes: UInt64 {
-    segments.dropLast().reduce(UInt64(tail.sector) * UInt64(Sector.bytes)) {
+    segments.dropLast().reduce(UInt64(tail.sector) * UInt64(Sector.bytes) + pieces.totalBytes) {
       $0 + UInt64($1.header.sectors) * UInt64(Sector.bytes)
     }
   }
@@ -42,6 +43,8 @@ public final class WriteAheadLog: RaftLog, @unchecked Sendable {
   private let directory: String
   private let fileSystem: any FileSystem
   private let segmentBytes: Int
+  /// The size of the first segment, and of one that follows a segment full of places.
+  private let smallSegmentBytes: Int
   private let spares: SpareSegments
   private let scratch = ScratchBuffer()
   private let itemLimit: Int
@@ -51,6 +54,7 @@ public final class WriteAheadLog: RaftLog, @unchecked Sendable {
   /// Oldest first; new records go to the last one. Never empty.
   private var segments: [SegmentFile]
   private var map: LogMap
+  private var pieces: SegmentPieces = SegmentPieces()
   /// Position of the next record in the last segment.
   private var tail: RecordExtent
 
@@ -77,12 +81,14 @@ public final class WriteAheadLog: RaftLog, @unchecked Sendable {
     self.fileSystem = fileSystem
     self.segmentBytes = segmentBytes
     let firstSegmentBytes = min(segmentBytes, Self.defaultSegmentBytes / 8)
+    smallSegmentBytes = firstSegmentBytes
     // The sectors of an empty segment, without the header page and the seal.
     let sectors = firstSegmentBytes / Sector.bytes - Sector.perPage - 1
     itemLimit = min(Self.recordBytes, sectors * Sector.payloadBytes - RecordItem.recordHeadBytes)
     buffer = RecordBuffer(bodyBytes: itemLimit)
 
     try fileSystem.createDirectory(directory)
+    packs = try LogPacks(in: directory, on: fileSystem, segmentBytes: segmentBytes)
     let names = try fileSystem.list(directory)
     let found = names.compactMap { SegmentFile.generation(ofName: $0) }.sorted()
     spares = try SpareSegments(
@@ -109,7 +115,9 @@ public final class WriteAheadLog: RaftLog, @unchecked Sendable {
       (segments, map) = (recovery.segments, recovery.map)
       (head, durable) = (recovery.head, recovery.head)
       (tail, tornTail, mapped) = (recovery.tail, recovery.tornTail, recovery.mapped)
+      pieces = recovery.pieces
     }
+    packs.remove(through: .max, except: pieces.packs)
     for name in names where SegmentMap.generation(ofName: name).map({ $0 < segments[0].generation }) == true {
       try SpareSegments.discard(directory + "/" + name, in: fileSystem)
     }
@@ -208,6 +216,8 @@ public final class WriteAheadLog: RaftLog, @unchecked Sendable {
         try spares.recycle(oldest.path, size: UInt64(oldest.header.sectors) * UInt64(Sector.bytes))
         // Synced one by one: after a crash, a gap in the generations would count as a missing segment.
         try fileSystem.syncDirectory(directory, .logSegmentDropped)
+        pieces.drop(oldest.generation)
+        packs.remove(through: pieces.lastPack, except: pieces.packs)
         if oldest.generation <= mapped {
           // The next start removes what is left.
           try? SpareSegments.discard(directory + "/" + SegmentMap.name(of: oldest.generation), in: fileSystem)
@@ -218,6 +228,20 @@ public final class WriteAheadLog: RaftLog, @unchecked Sendable {
     }
   }
 
+  /// The disk space that `endPacks` takes.
+  package var bytesToEndPacks: UInt64 {
+    pieces.bytes(in: active.generation) > 0 ? UInt64(smallSegmentBytes) : 0
+  }
+
+  /// Ends the current pack, and the current segment if it names packs, so that `drop` can free them.
+  package func endPacks() throws(StorageError) {
+    try sync()
+    packs.end()
+    packs.remove(through: .max, except: pieces.packs)
+    guard bytesToEndPacks > 0 else { return }
+    do { try startSegment(isSmall: true) } catch { throw stopped(by: error) }
+  }
+
   /// Maps of segments that are kept although they hold only entries up to `index`. With their files beside them, the next
   /// start reads only what it needs.
   /// - Parameter index: an entry up to which the state is durable.
@@ -225,7 +249,8 @@ public final class WriteAheadLog: RaftLog, @unchecked Sendable {
     guard pendingTruncation == nil else { return [] }
     var maps: [SegmentMap] = []
     for (segment, next) in zip(segments, segments.dropFirst().dropLast()) where segment.generation > mapped {
-      guard map.canDrop(segment.generation, through: index),
+      // A start has to read a segment that names packs.
+      guard map.canDrop(segment.generation, through: index), pieces.bytes(in: segment.generation) == 0,
         let part = map.part(segment.generation, end: next.header.firstIndex)
       else { break }
       maps.append(part)
@@ -274,22 +299,34 @@ public final class WriteAheadLog: RaftLog, @unchecked Sendable {
     if let truncation = pendingTruncation {
       buffer.append(truncationFrom: truncation.from, previousTerm: truncation.previousTerm)
     }
-    buffer.append(pending)
+    var placed: [PlacedPieces] = []
+    for entry in pending {
+      guard let places = entry.encoded.places, packs.holds(places) else {
+        buffer.append(entry)
+        continue
+      }
+      buffer.append(entry, at: places)
+      placed.append(places)
+    }
     // A full record, which `append` writes at once, may end before the committed entry.
     var state = hardState
     state.commit = min(state.commit, lastIndex)
     if state != durable.hardState { buffer.append(state) }
 
     let sectors = UInt32(buffer.sectors)
-    if tail.sector + sectors >= active.header.sectors {
+    let isFullOfPlaces: Bool = pieces.bytes(in: active.generation) >= segmentBytes
+    if isFullOfPlaces || tail.sector + sectors >= active.header.sectors {
       // The new segment's head shows a truncation before the record does: the term that caused it must be in it, too.
       durable.hardState = HardState(term: state.term, vote: state.vote, commit: durable.hardState.commit)
-      try startSegment()
+      try startSegment(isSmall: isFullOfPlaces)
     }
     let segment = active
     let extent = RecordExtent(number: tail.number, sector: tail.sector, sectors: sectors)
     try write(extent, to: segment)
     map.append(pending, generation: segment.generation, extent: extent)
+    for places in placed {
+      pieces.add(bytes: places.valueBytes, in: places.pack, at: extent, of: segment.generation)
+    }
     pending.removeAll(keepingCapacity: true)
     (pendingBytes, pendingTruncation, durable.hardState) = (0, nil, state)
   }
@@ -307,17 +344,18 @@ public final class WriteAheadLog: RaftLog, @unchecked Sendable {
   }
 
   /// Starts a new segment. It is durable before the seal that names it.
-  private func startSegment() throws(StorageError) {
+  private func startSegment(isSmall: Bool = false) throws(StorageError) {
     let generation = active.generation + 1
-    var path = spares.take()
+    let bytes: Int = isSmall ? smallSegmentBytes : segmentBytes
+    var path = bytes == segmentBytes ? spares.take() : nil
     if path == nil {
       let allocated = directory + "/filling-" + String(generation, radix: 16) + "-now"
       try fileSystem.open(allocated, .replace(.logSegmentCreate)).allocate(
-        UInt64(segmentBytes), .logSegmentAllocate)
+        UInt64(bytes), .logSegmentAllocate)
       path = allocated
     }
     let header = SegmentHeader(
-      sectors: UInt32(segmentBytes / Sector.bytes), firstIndex: map.endIndex, previousTerm: map.lastTerm)
+      sectors: UInt32(bytes / Sector.bytes), firstIndex: map.endIndex, previousTerm: map.lastTerm)
     var small = RecordBuffer(bodyBytes: 256)
     let next = try SegmentFile.activate(
       path ?? "", generation: generation, header: header, head: durable, in: directory, of: fileSystem,
@@ -345,6 +383,13 @@ extension WriteAheadLog {
   ///   - maximumBytes: limit on the payload bytes; the first entry is returned even if it is larger.
   /// - Returns: a prefix of the range; empty only if the range is.
   public func entries(_ range: Range<LogIndex>, maximumBytes: Int) throws(StorageError) -> [LogEntry] {
+    try entries(range, maximumBytes: maximumBytes, readsPacks: true)
+  }
+
+  /// - Parameter readsPacks: if not, a batch whose pieces are in a pack may come without its operations.
+  package func entries(_ range: Range<LogIndex>, maximumBytes: Int, readsPacks: Bool) throws(StorageError)
+    -> [LogEntry]
+  {
     precondition(
       range.isEmpty || (range.lowerBound >= firstIndex && range.upperBound <= endIndex),
       "entries \(range) of a log with \(firstIndex.rawValue) to \(lastIndex.rawValue)")
@@ -353,7 +398,7 @@ extension WriteAheadLog {
     var bytes = 0
     var next = range.lowerBound
     while next < range.upperBound {
-      let run = try run(from: next)
+      let run = try run(from: next, readsPacks: readsPacks)
       for entry in run {
         guard entry.index < range.upperBound else { return result }
         guard result.isEmpty || bytes + entry.encoded.count <= maximumBytes else { return result }
@@ -366,10 +411,19 @@ extension WriteAheadLog {
   }
 
   /// The entries from `index` to the end of its record, or to the end of those not yet written.
-  private func run(from index: LogIndex) throws(StorageError) -> ArraySlice<LogEntry> {
+  private func run(from index: LogIndex, readsPacks: Bool) throws(StorageError) -> ArraySlice<LogEntry> {
     guard index < map.endIndex else { return pending[Int(index - map.endIndex)...] }
     let location = map.location(of: index)
-    return try reader.entries(from: index, at: location, in: segment(location.generation))
+    return try reader.entries(
+      from: index, at: location, in: segment(location.generation), packs: readsPacks ? packs : nil)
+  }
+
+  /// Reads the pieces that the entries after `index` have in packs. Opening does not check those.
+  package func checkPacks(after index: LogIndex) throws(StorageError) {
+    for location in map.locations
+    where location.end > index + 1 && pieces.bytes(of: location.extent, in: location.generation) > 0 {
+      _ = try run(from: max(location.first, index + 1), readsPacks: true)
+    }
   }
 
   private func segment(_ generation: UInt64) -> SegmentFile {
@@ -387,6 +441,7 @@ extension WriteAheadLog {
       $0 + UInt64($1.header.sectors)
     }
     return retainedBytes - (before + UInt64(location.extent.sector)) * UInt64(Sector.bytes)
+      - pieces.bytes(before: location.extent.sector, in: location.generation)
   }
 
   /// Names what holds entries from `first` on, for a `LogSectionReader`.
@@ -402,8 +457,9 @@ extension WriteAheadLog {
       let location = map.location(of: next)
       records.append((location, segment(location.generation)))
       bytes += Int(location.extent.sectors) * Sector.bytes
+      bytes += Int(pieces.bytes(of: location.extent, in: location.generation))
       next = location.end
     }
-    return records.isEmpty ? nil : LogSection(from: first, maximumBytes: maximumBytes, records)
+    return records.isEmpty ? nil : LogSection(from: first, maximumBytes: maximumBytes, records, packs)
   }
 }

@@ -27,20 +27,33 @@ final class LoadedPieces {
   }
 
   /// A piece as its pack holds it.
-  func packed(_ index: Int) -> UnsafeRawBufferPointer {
-    UnsafeRawBufferPointer(rebasing: memory[starts[index]..<starts[index] + Int(places[index].length)])
+  func packed(_ index: Int) -> UnsafeRawBufferPointer { UnsafeRawBufferPointer(bytes(of: index)) }
+
+  /// A piece as the engine would store it. `packed` is invalid for it afterwards.
+  func entry(_ index: Int, of record: StoredDigest) throws(StorageError) -> UnsafeRawBufferPointer {
+    let entry: UnsafeMutableRawBufferPointer = try expand(index, to: record.entryBytes)
+    StoredEntry.withCheck(of: record.digest, entry.copyMemory)
+    return UnsafeRawBufferPointer(entry)
   }
 
-  /// A piece as the engine would store it, in `count` bytes.
-  func entry(_ index: Int, bytes count: Int) throws(StorageError) -> UnsafeRawBufferPointer {
-    let packed: UnsafeRawBufferPointer = packed(index)
+  func value(_ index: Int, bytes count: Int) throws(StorageError) -> UnsafeRawBufferPointer {
+    let entry: UnsafeMutableRawBufferPointer = try expand(index, to: StoredEntry.checkBytes + count)
+    return UnsafeRawBufferPointer(rebasing: entry[StoredEntry.checkBytes...])
+  }
+
+  private func bytes(of index: Int) -> UnsafeMutableRawBufferPointer {
+    UnsafeMutableRawBufferPointer(rebasing: memory[starts[index]..<starts[index] + Int(places[index].length)])
+  }
+
+  private func expand(_ index: Int, to count: Int) throws(StorageError) -> UnsafeMutableRawBufferPointer {
+    let packed: UnsafeMutableRawBufferPointer = bytes(of: index)
     guard packed.count < count else { return packed }
     let buffer: UnsafeMutableRawBufferPointer = .allocate(byteCount: count, alignment: 8)
     expanded.append(buffer)
-    guard Snappy.decompress(packed.bytes, into: buffer) else {
+    guard Snappy.decompress(UnsafeRawBufferPointer(packed).bytes, into: buffer) else {
       throw damage(at: places[index], "a piece cannot be decompressed")
     }
-    return UnsafeRawBufferPointer(buffer)
+    return buffer
   }
 
   private func readRuns() throws(StorageError) {

@@ -1,3 +1,4 @@
+import Glibc
 package import StreamDiffCore
 import Synchronization
 
@@ -41,6 +42,7 @@ package struct PackCollector {
   package func survey() throws(StorageError) -> Survey {
     let candidates: Set<UInt32> = Set(engine.files.sizes.keys).subtracting(engine.leases.retired)
     engine.arrivals.close()
+    for pack in engine.adopted.beginSurvey() { engine.files.measure(pack) }
     engine.appendedBytes.store(0, ordering: .relaxed)
     let (reads, generation): (any EngineReads, UInt64) = store.trees.withLock { _ in
       (engine.base.readView(), engine.leases.generation)
@@ -50,7 +52,7 @@ package struct PackCollector {
       let known: (bytes: UInt64, end: UInt64) = live[place.pack] ?? (0, 0)
       live[place.pack] = (known.bytes + UInt64(place.length), max(known.end, place.end))
     }
-    try retire(candidates.subtracting(live.keys).sorted(), from: generation)
+    try retire(engine.adopted.release(Array(candidates.subtracting(live.keys))), from: generation)
     let sizes: [UInt32: UInt64] = engine.files.sizes
     var survey: Survey = Survey()
     for (pack, found) in live.sorted(by: { $0.key < $1.key }) {
@@ -68,14 +70,15 @@ package struct PackCollector {
   /// Moves the live pieces of surveyed packs to new ones, and retires the old ones.
   /// - Throws: `.damaged` for a pack that cannot be read, after the others are retired.
   package func rewrite(_ packs: [PackUsage], isCancelled: () -> Bool = { false }) throws(StorageError) {
-    var pieces: [UInt32: [Piece]] = Dictionary(uniqueKeysWithValues: packs.map { ($0.number, []) })
+    let packs: [UInt32] = engine.adopted.release(packs.map(\.number))
+    var pieces: [UInt32: [Piece]] = Dictionary(uniqueKeysWithValues: packs.map { ($0, []) })
     try Self.forEachPlace(in: engine.base.readView()) { key, record, place in
       pieces[place.pack]?.append((Array(key), record, place))
     }
     defer { engine.survivors.close() }
     var emptied: [UInt32] = []
     var failure: StorageError?
-    for pack in packs.map(\.number).sorted() where !isCancelled() {
+    for pack in packs where !isCancelled() {
       do throws(StorageError) {
         try move((pieces.removeValue(forKey: pack) ?? []).sorted { $0.place.precedes($1.place) })
         emptied.append(pack)
@@ -93,6 +96,16 @@ package struct PackCollector {
     for pack in engine.leases.removable {
       try engine.files.remove(pack)
       engine.leases.forget(pack)
+    }
+  }
+
+  /// Does the same, but waits some time for the readers.
+  package func removeRetired(waitingFor timeout: Duration) throws(StorageError) {
+    let deadline: ContinuousClock.Instant = .now + timeout
+    try removeRetired()
+    while hasRetired, .now < deadline {
+      usleep(10_000)
+      try removeRetired()
     }
   }
 

@@ -1,7 +1,7 @@
 import StreamDiffCore
 import Synchronization
 
-/// The packs in the directory of one state: `000001.pack` and so on, which hold nothing but pieces.
+/// The packs in the directory of a log or a state: `000001.pack` and so on, which hold nothing but pieces.
 ///
 /// A snapshot or a copy shares packs by hard links. Each directory therefore decides alone when it needs a pack no more.
 final class PackFiles: Sendable {
@@ -21,10 +21,13 @@ final class PackFiles: Sendable {
   private let descriptors: Int
   private let state: Mutex<State>
 
-  init(in directory: String, on fileSystem: any FileSystem, isWritable: Bool) throws(StorageError) {
+  /// - Parameter descriptors: how many packs stay open for reads.
+  init(in directory: String, on fileSystem: any FileSystem, isWritable: Bool, descriptors: Int)
+    throws(StorageError)
+  {
     self.directory = directory
     self.fileSystem = fileSystem
-    descriptors = isWritable ? 16 : 2
+    self.descriptors = descriptors
     var found: State = State()
     for name in isWritable ? try fileSystem.list(directory) : [] {
       guard let pack = UInt32(name.dropLast(Self.suffix.count)), name == Self.name(of: pack) else { continue }
@@ -43,6 +46,8 @@ final class PackFiles: Sendable {
   func path(of pack: UInt32) -> String { directory + "/" + Self.name(of: pack) }
 
   var sizes: [UInt32: UInt64] { state.withLock { $0.sizes } }
+
+  func contains(_ pack: UInt32) -> Bool { state.withLock { $0.sizes[pack] != nil } }
 
   /// The first damage that a read has met.
   var damage: StorageError? { state.withLock { $0.damage } }
@@ -86,20 +91,38 @@ final class PackFiles: Sendable {
 
   // MARK: Changes
 
-  /// Its number is above all others, so it never truncates a file that another directory shares.
-  func create() throws(StorageError) -> (pack: UInt32, file: any File) {
+  /// Makes an empty pack with a durable name.
+  func create() throws(StorageError) -> UInt32 {
+    try add { (path) throws(StorageError) in _ = try fileSystem.open(path, .replace(.packCreate)) }
+  }
+
+  /// Gives a pack of another directory a durable name in this one.
+  func link(_ other: String) throws(StorageError) -> UInt32 {
+    try add { (path) throws(StorageError) in try fileSystem.link(other, to: path, .packLink) }
+  }
+
+  /// The number is above all others, so no file that another directory shares is ever truncated.
+  private func add(_ make: (_ path: String) throws(StorageError) -> Void) throws(StorageError) -> UInt32 {
     let pack: UInt32? = state.withLock { state in
       guard state.lastNumber < .max else { return nil }
       state.lastNumber += 1
       return state.lastNumber
     }
     guard let pack else { throw StorageError(.tooLarge, path: directory, "no number is left for a pack") }
-    let file: any File = try fileSystem.open(path(of: pack), .replace(.packCreate))
-    setSize(0, of: pack)
-    return (pack, file)
+    try make(path(of: pack))
+    state.withLock { $0.sizes[pack] = 0 }
+    try syncNames(in: directory)
+    return pack
   }
 
-  func setSize(_ bytes: UInt64, of pack: UInt32) { state.withLock { $0.sizes[pack] = bytes } }
+  func grow(_ pack: UInt32, to bytes: UInt64) {
+    state.withLock { $0.sizes[pack] = $0.sizes[pack].map { max($0, bytes) } }
+  }
+
+  /// Takes note of what another directory's writer has appended.
+  func measure(_ pack: UInt32) {
+    if let bytes = try? fileSystem.open(path(of: pack), .read).size() { grow(pack, to: bytes) }
+  }
 
   /// Makes the names of the packs in a directory durable.
   func syncNames(in directory: String) throws(StorageError) {

@@ -4,7 +4,8 @@ import StreamDiffCore
 ///
 ///     pack u32 LE | offset u32 LE | length u32 LE | CRC32C of these bytes of the pack u32 LE
 ///
-/// The bytes are the entry as the engine would store it (`StoredEntry`). If they are fewer, Snappy has compressed them.
+/// The bytes are eight zeros and the value. A reader puts the check of a `StoredEntry` over the zeros: the digest is not yet known
+/// when the log's pack is written. If the bytes are fewer, Snappy has compressed them.
 struct PackPlace: Hashable, Sendable {
   static let byteCount: Int = 16
 
@@ -15,10 +16,17 @@ struct PackPlace: Hashable, Sendable {
 
   var end: UInt64 { UInt64(offset) + UInt64(length) }
 
+  /// Whether it counts from the start of a `PieceBuffer`. No pack has the number 0.
+  var isPreliminary: Bool { pack == 0 }
+
   func precedes(_ other: PackPlace) -> Bool { (pack, offset) < (other.pack, other.offset) }
 }
 
 extension PackPlace {
+  init(_ piece: PlacedPieces.Piece, in pack: UInt32) {
+    self.init(pack: pack, offset: piece.offset, length: piece.length, checksum: piece.checksum)
+  }
+
   /// - Parameter bytes: `byteCount` of them.
   init(_ bytes: UnsafeRawBufferPointer) {
     func field(_ index: Int) -> UInt32 {

@@ -9,19 +9,15 @@ final class PackWriter: Sendable {
     let offset: UInt32
   }
 
-  private struct Current {
-    let pack: UInt32
-    let file: any File
-    var end: UInt64 = 0
-  }
-
   /// Each append begins a new sector, so that a torn write cannot reach bytes that are durable.
   private static let alignment: UInt64 = 4096
 
   private let files: PackFiles
   private let packBytes: UInt64
   private let reserve: UInt64
-  private let current: Mutex<Current?> = Mutex(nil)
+  /// Where the next append goes; `nil` if it begins a new pack.
+  private let next: Mutex<Start?> = Mutex(nil)
+  private let commits: Mutex<Void> = Mutex(())
 
   /// - Parameters:
   ///   - packBytes: the size from which a pack takes no further append.
@@ -32,46 +28,49 @@ final class PackWriter: Sendable {
     self.reserve = reserve
   }
 
-  /// Makes the bytes and the name of their pack durable, and then lets `commit` write the records that name them.
-  func append(
-    _ bytes: [UInt8], thenCommit commit: (Result<Start, StorageError>) throws(StorageError) -> Void
-  ) throws(StorageError) {
-    try current.withLock { (current) throws(StorageError) in
-      let start: Result<Start, StorageError>
-      do throws(StorageError) { start = .success(try write(bytes, to: &current)) } catch {
-        start = .failure(error)
-      }
-      try commit(start)
-    }
-  }
+  var currentPack: UInt32? { next.withLock { $0?.pack } }
 
-  /// Ends the current pack. Once this returns, no further record will name a pack that this writer had created.
-  func close() { current.withLock { $0 = nil } }
-
-  private func write(_ bytes: [UInt8], to current: inout Current?) throws(StorageError) -> Start {
+  /// Makes the bytes and the name of their pack durable. Several appends may run at once.
+  func append(_ bytes: [UInt8]) throws(StorageError) -> Start {
     let space: DiskSpace = try files.fileSystem.space(at: files.directory)
     guard space.total == 0 || space.available >= reserve + UInt64(bytes.count) else {
       throw StorageError(.noSpace, path: files.directory, "the remaining disk space is reserved for the log")
     }
-    var pack: Current = if let open = current.take() { open } else { try create() }
-    let offset: UInt64 = (pack.end + Self.alignment - 1) / Self.alignment * Self.alignment
-    pack.end = offset + UInt64(bytes.count)
-    files.setSize(pack.end, of: pack.pack)
+    let start: Start = try claim(bytes.count)
     do throws(StorageError) {
-      try bytes.withBytes { (bytes) throws(StorageError) in try pack.file.write(bytes, at: offset, .packWrite)
+      // The kernel reports a failed write once for each descriptor. With a shared one, another append could get the error.
+      let file: any File = try files.fileSystem.open(files.path(of: start.pack), .write)
+      try bytes.withBytes { (bytes) throws(StorageError) in
+        try file.write(bytes, at: UInt64(start.offset), .packWrite)
       }
-      try pack.file.sync(.packData)
-      if offset == 0 { try files.syncNames(in: files.directory) }
+      try file.sync(.packData)
     } catch {
-      if offset == 0 { try? files.remove(pack.pack) }
+      next.withLock { if $0?.pack == start.pack { $0 = nil } }
       throw error
     }
-    if pack.end < packBytes { current = pack }
-    return Start(pack: pack.pack, offset: UInt32(offset))
+    return start
   }
 
-  private func create() throws(StorageError) -> Current {
-    let (pack, file): (UInt32, any File) = try files.create()
-    return Current(pack: pack, file: file)
+  /// Appends, and then lets `commit` write the records that name the bytes.
+  func append(
+    _ bytes: [UInt8], thenCommit commit: (Result<Start, StorageError>) throws(StorageError) -> Void
+  ) throws(StorageError) {
+    try commits.withLock { (_) throws(StorageError) in
+      try commit(Result { () throws(StorageError) in try append(bytes) })
+    }
+  }
+
+  /// Ends the current pack, after a commit that is in progress.
+  func close() { commits.withLock { _ in next.withLock { $0 = nil } } }
+
+  private func claim(_ count: Int) throws(StorageError) -> Start {
+    try next.withLock { (next) throws(StorageError) in
+      let start: Start = if let open = next { open } else { Start(pack: try files.create(), offset: 0) }
+      let end: UInt64 = UInt64(start.offset) + UInt64(count)
+      files.grow(start.pack, to: end)
+      let aligned: UInt64 = (end + Self.alignment - 1) / Self.alignment * Self.alignment
+      next = end < packBytes ? Start(pack: start.pack, offset: UInt32(aligned)) : nil
+      return start
+    }
   }
 }

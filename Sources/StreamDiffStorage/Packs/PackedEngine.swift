@@ -1,4 +1,3 @@
-import Glibc
 import StreamDiffCore
 import Synchronization
 
@@ -12,7 +11,8 @@ package final class PackedEngine: StateEngine {
   let files: PackFiles
   let leases: PackLeases = PackLeases()
   let packBytes: UInt64
-  /// For new pieces.
+  let adopted: AdoptedPacks
+  /// For new pieces that the log has not placed.
   let arrivals: PackWriter
   /// For pieces that a collection moves. They tend to live long, so they get packs of their own.
   let survivors: PackWriter
@@ -31,7 +31,9 @@ package final class PackedEngine: StateEngine {
     packBytes: UInt64? = nil
   ) throws(StorageError) {
     self.base = base
-    files = try PackFiles(in: base.path, on: fileSystem, isWritable: isWritable)
+    files = try PackFiles(
+      in: base.path, on: fileSystem, isWritable: isWritable, descriptors: isWritable ? 16 : 2)
+    adopted = AdoptedPacks(files)
     let bytes: UInt64 = packBytes ?? TableSizes(disk: (try? fileSystem.space(at: base.path))?.total ?? 0).file
     self.packBytes = bytes
     minimumAppend = PackPolicy.minimumAppend(packBytes: bytes)
@@ -78,7 +80,7 @@ package final class PackedEngine: StateEngine {
   func store(_ pieces: PieceBuffer, thenCommit commit: (PackWriter.Start?) throws(StorageError) -> Void)
     throws(StorageError)
   {
-    guard pieces.bytes.count >= minimumAppend else { return try commit(nil) }
+    guard pieces.plainBytes >= minimumAppend else { return try commit(nil) }
     appendedBytes.add(UInt64(pieces.bytes.count), ordering: .relaxed)
     try arrivals.append(pieces.bytes) { (start) throws(StorageError) in
       if case .failure(let error) = start { writeFailure.withLock { $0 = error } }
@@ -107,12 +109,14 @@ package final class PackedEngine: StateEngine {
   }
 
   private func link(_ pack: UInt32, into directory: String) throws(StorageError) {
-    if Glibc.link(files.path(of: pack), directory + "/" + PackFiles.name(of: pack)) == 0 { return }
-    let code: CInt = errno
-    // A collection has just removed it.
-    if code == ENOENT, leases.retired.contains(pack) || files.sizes[pack] == nil { return }
-    guard code != ENOENT else { throw files.noteDamage(in: pack, "this file is missing: put it back") }
-    throw StorageError(errno: code, path: files.path(of: pack), "make a hard link in \(directory)")
+    do throws(StorageError) {
+      try files.fileSystem.link(
+        files.path(of: pack), to: directory + "/" + PackFiles.name(of: pack), .packLink)
+    } catch  where error.code == .notFound {
+      // A collection may just have removed it.
+      guard !leases.retired.contains(pack), files.contains(pack) else { return }
+      throw files.noteDamage(in: pack, "this file is missing: put it back")
+    }
   }
 }
 

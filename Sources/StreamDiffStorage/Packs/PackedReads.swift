@@ -22,18 +22,26 @@ struct PackedReads: EngineReads {
     guard case let record?? = found, let place = record.place else { return try records.read(key, body) }
     let pieces: LoadedPieces = try load([place])
     defer { withExtendedLifetime(pieces) {} }
-    try body(pieces.entry(0, bytes: record.entryBytes))
+    try body(pieces.entry(0, of: record))
     return true
   }
 
   func read(batch keys: [[UInt8]], _ body: ([UnsafeRawBufferPointer?]) throws -> Void) throws {
+    try read(tellingPacked: keys) { entries, _ in try body(entries) }
+  }
+
+  /// Also tells for each entry whether a pack held it. Such an entry has matched its CRC32C.
+  func read(tellingPacked keys: [[UInt8]], _ body: ([UnsafeRawBufferPointer?], [Bool]) throws -> Void) throws
+  {
     let candidates: [Int] = keys.indices.filter { keys[$0].withBytes(Self.mayBePacked) }
-    guard !candidates.isEmpty else { return try records.read(batch: keys, body) }
-    var packed: [(index: Int, place: PackPlace, bytes: Int)] = []
+    guard !candidates.isEmpty else {
+      return try records.read(batch: keys) { try body($0, Array(repeating: false, count: keys.count)) }
+    }
+    var packed: [(index: Int, place: PackPlace, record: StoredDigest)] = []
     try records.read(batch: candidates.map { keys[$0].withBytes { StoreKey.moving($0, to: .digests) } }) {
       for case (let index, let value?) in zip(candidates, $0) {
         if let record = StoredDigest(value), let place = record.place {
-          packed.append((index, place, record.entryBytes))
+          packed.append((index, place, record))
         }
       }
     }
@@ -41,12 +49,13 @@ struct PackedReads: EngineReads {
     defer { withExtendedLifetime(pieces) {} }
     var entries: [UnsafeRawBufferPointer?] = Array(repeating: nil, count: keys.count)
     for (position, piece) in packed.enumerated() {
-      entries[piece.index] = try pieces.entry(position, bytes: piece.bytes)
+      entries[piece.index] = try pieces.entry(position, of: piece.record)
     }
-    let others: [Int] = keys.indices.filter { entries[$0] == nil }
+    let isPacked: [Bool] = entries.map { $0 != nil }
+    let others: [Int] = keys.indices.filter { !isPacked[$0] }
     try records.read(batch: others.map { keys[$0] }) { values in
       for (index, value) in zip(others, values) { entries[index] = value }
-      try body(entries)
+      try body(entries, isPacked)
     }
   }
 
@@ -104,7 +113,7 @@ private final class PackedIterator: EngineIterator {
     if loaded == nil, failure == nil {
       do throws(StorageError) {
         let pieces: LoadedPieces = try reads.load([packed.place])
-        loaded = (pieces, try pieces.entry(0, bytes: packed.record.entryBytes))
+        loaded = (pieces, try pieces.entry(0, of: packed.record))
       } catch {
         failure = error
       }

@@ -6,18 +6,28 @@ struct PieceBuffer {
   /// The size of the entries before compression.
   private(set) var plainBytes: Int = 0
 
+  private let capacity: Int
+
+  /// - Parameter capacity: the bytes to expect if there is a piece at all.
+  init(capacity: Int = 2 << 20) { self.capacity = capacity }
+
   /// - Returns: the record with its preliminary place.
   mutating func add(_ value: UnsafeRawBufferPointer, _ record: StoredDigest) -> StoredDigest {
-    if bytes.isEmpty { bytes.reserveCapacity(2 << 20) }
+    record.with(add(value))
+  }
+
+  mutating func add(_ value: UnsafeRawBufferPointer) -> PackPlace {
+    if bytes.isEmpty { bytes.reserveCapacity(capacity) }
     let start: Int = bytes.count
-    StoredEntry.withCheck(of: record.digest) { bytes.append(contentsOf: $0) }
+    let count: Int = StoredEntry.checkBytes + value.count
+    bytes.append(contentsOf: repeatElement(0, count: StoredEntry.checkBytes))
     bytes.append(contentsOf: value)
-    plainBytes += record.entryBytes
+    plainBytes += count
     let compressed: [UInt8] = withBytes(from: start) { Snappy.compress($0.bytes) }
-    if compressed.count <= record.entryBytes - record.entryBytes / 16 {
+    if compressed.count <= count - count / 16 {
       bytes.replaceSubrange(start..., with: compressed)
     }
-    return placed(record, from: start, checksum: withBytes(from: start) { CRC32C($0.bytes) })
+    return place(from: start, checksum: withBytes(from: start) { CRC32C($0.bytes) })
   }
 
   /// Adds the bytes that another pack holds.
@@ -25,7 +35,7 @@ struct PieceBuffer {
   {
     let start: Int = bytes.count
     bytes.append(contentsOf: packed)
-    return placed(record, from: start, checksum: checksum)
+    return record.with(place(from: start, checksum: checksum))
   }
 
   /// Writes a digest record, with its final place if it has a preliminary one.
@@ -35,12 +45,14 @@ struct PieceBuffer {
     from start: PackWriter.Start?
   ) {
     var settled: StoredDigest = record
-    if var place = record.place, let start {
+    if var place = record.place, place.isPreliminary, let start {
       place.pack = start.pack
       place.offset += start.offset
       settled.place = place
-    } else if let place = record.place {
-      batch.put(StoreKey.moving(key, to: .entries), entry(at: place, bytes: record.entryBytes))
+    } else if let place = record.place, place.isPreliminary {
+      var entry: [UInt8] = entry(at: place, bytes: record.entryBytes)
+      entry.withMutableBytes { entry in StoredEntry.withCheck(of: record.digest, entry.copyMemory) }
+      batch.put(StoreKey.moving(key, to: .entries), entry)
       settled.place = nil
     }
     settled.withBytes { batch.put(key, $0) }
@@ -55,11 +67,8 @@ struct PieceBuffer {
     return plain
   }
 
-  private func placed(_ record: StoredDigest, from start: Int, checksum: CRC32C) -> StoredDigest {
-    var record: StoredDigest = record
-    record.place = PackPlace(
-      pack: 0, offset: UInt32(start), length: UInt32(bytes.count - start), checksum: checksum)
-    return record
+  private func place(from start: Int, checksum: CRC32C) -> PackPlace {
+    PackPlace(pack: 0, offset: UInt32(start), length: UInt32(bytes.count - start), checksum: checksum)
   }
 
   private func withBytes<Value>(from start: Int, _ body: (UnsafeRawBufferPointer) -> Value) -> Value {

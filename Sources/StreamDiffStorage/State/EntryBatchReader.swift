@@ -17,12 +17,17 @@ struct EntryBatchReader {
   private var next = 0
 
   /// Lends the value of each key in turn, or `nil` for an absent key.
+  /// - Parameter hashesPacked: if not, the CRC32C of a piece in a pack is its only check.
   static func read(
-    _ keys: [[UInt8]], in keyspace: KeyspaceRecord, from reads: any EngineReads, _ visit: Visit
+    _ keys: [[UInt8]], in keyspace: KeyspaceRecord, from reads: any EngineReads, hashesPacked: Bool,
+    _ visit: Visit
   )
     throws
   {
     var reader = Self(reads: reads, keyspace: keyspace, keys: keys)
+    if keyspace.kind == .directory, let packed = reads as? PackedReads {
+      return try reader.lookUp(in: packed, hashesPacked: hashesPacked, visit)
+    }
     let ascends = keys.indices.dropFirst().allSatisfy { KeyOrder.precedes(keys[$0 - 1], keys[$0]) }
     try ascends ? reader.scan(visit) : reader.lookUp(visit)
   }
@@ -33,6 +38,15 @@ struct EntryBatchReader {
     while next < keys.count {
       let stored = keys[next...].prefix(Self.scatteredKeys).map { prefix + $0 }
       try reads.read(batch: stored) { try check($0, visit) }
+    }
+  }
+
+  /// Reads adjacent pieces together, which an iterator cannot.
+  private mutating func lookUp(in reads: PackedReads, hashesPacked: Bool, _ visit: Visit) throws {
+    let prefix: [UInt8] = StoreKey.prefix(.entries, keyspace.id)
+    while next < keys.count {
+      let stored: [[UInt8]] = keys[next...].prefix(Self.scatteredKeys).map { prefix + $0 }
+      try reads.read(tellingPacked: stored) { try check($0, except: hashesPacked ? nil : $1, visit) }
     }
   }
 
@@ -56,16 +70,22 @@ struct EntryBatchReader {
   }
 
   /// Checks and visits the stored entries of the next keys.
-  private mutating func check(_ entries: [UnsafeRawBufferPointer?], _ visit: Visit) throws {
+  /// - Parameter trusted: for each entry, whether it needs no check.
+  private mutating func check(
+    _ entries: [UnsafeRawBufferPointer?], except trusted: [Bool]? = nil, _ visit: Visit
+  ) throws {
     func value(in entry: UnsafeRawBufferPointer) -> UnsafeRawBufferPointer {
       UnsafeRawBufferPointer(rebasing: entry.dropFirst(StoredEntry.checkBytes))
     }
-    for (key, entry) in zip(keys[next...], entries) {
+    for (position, (key, entry)) in zip(keys[next...], entries).enumerated() where trusted?[position] != true
+    {
       if let entry { digests.add(key: key.span.bytes, value: value(in: entry)) }
     }
     var computed = digests.finish()[...]
-    for entry in entries {
-      if let entry, !StoredEntry.begins(entry, withCheckOf: computed.removeFirst()) {
+    for (position, entry) in entries.enumerated() {
+      if let entry, trusted?[position] != true,
+        !StoredEntry.begins(entry, withCheckOf: computed.removeFirst())
+      {
         throw keys[next].withBytes { StorageError.mismatch($0, in: keyspace, path: reads.path) }
       }
       try visit(next, entry.map(value))

@@ -54,12 +54,15 @@ extension EntryView {
   }
 
   /// Lends the value of each key in turn, checked against its digest; `nil` for an absent key.
-  /// - Parameter keys: in any order.
+  /// - Parameters:
+  ///   - keys: in any order.
+  ///   - hashesPacked: may be false if the receiver checks SHA-256. A piece in a pack then has only its CRC32C checked.
   package func visitValues(
-    of keys: [[UInt8]], in keyspace: KeyspaceRecord,
+    of keys: [[UInt8]], in keyspace: KeyspaceRecord, hashesPacked: Bool = true,
     _ visit: (_ index: Int, UnsafeRawBufferPointer?) throws -> Void
   ) throws {
-    try EntryBatchReader.read(keys, in: keyspace, from: reads(of: keyspace), visit)
+    try EntryBatchReader.read(
+      keys, in: keyspace, from: reads(of: keyspace), hashesPacked: hashesPacked, visit)
   }
 
   /// A page of entries in key order, values checked.

@@ -1,4 +1,5 @@
 public import StreamDiffCore
+import Synchronization
 
 /// Changes that `StateStore.commit` makes visible together. A transaction that is released without it changes nothing.
 /// One thread uses it, and there is one at a time.
@@ -14,6 +15,8 @@ public final class StateStoreTransaction: StateTransaction {
   private let batch: any EngineBatch
   /// `nil` in a state without packs.
   private(set) var pieces: PieceBuffer?
+  private var offered: OfferedPieces?
+  private var adopted: [AdoptedPacks.Use] = []
   private(set) var keyspaces: [KeyspaceName: KeyspaceRecord]
   private(set) var sessions: SessionOverlay
   private(set) var writers: [KeyspaceName: KeyspaceWriter]
@@ -78,7 +81,16 @@ public final class StateStoreTransaction: StateTransaction {
     return open.reads
   }
 
-  func finish() { open = nil }
+  func finish() { (open, adopted) = (nil, []) }
+
+  /// Lets the next puts refer to the log's pack instead of writing their pieces again.
+  /// - Parameter operations: the array from which the puts take their values.
+  package func offer(_ places: PlacedPieces, in operations: EncodedOperations, of log: LogPacks) {
+    guard let packs = engine.packs, let use = packs.adopted.adopt(places, from: log) else { return }
+    adopted.append(use)
+    offered = OfferedPieces(places, in: operations.bytes, pack: use.pack)
+    packs.appendedBytes.add(places.pieces.reduce(0) { $0 + UInt64($1.length) }, ordering: .relaxed)
+  }
 
   public func keyspace(named name: KeyspaceName) throws(StorageError) -> KeyspaceRecord? { keyspaces[name] }
 
@@ -175,7 +187,7 @@ public final class StateStoreTransaction: StateTransaction {
         if value.count <= TransactionOverlay.keptValueBytes {
           overlay.set(key, in: keyspace.id, hash: hash, to: record, keeping: value)
         } else if PackPolicy.packs(key: key.bytes, valueBytes: value.count, in: keyspace.kind),
-          let placed = pieces?.add(value, record)
+          let placed = offered?.place(of: value).map(record.with) ?? pieces?.add(value, record)
         {
           overlay.set(key, in: keyspace.id, hash: hash, to: placed)
         } else {

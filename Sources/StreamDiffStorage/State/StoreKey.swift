@@ -157,6 +157,12 @@ struct StoredDigest {
     self.place = place
   }
 
+  func with(_ place: PackPlace) -> StoredDigest {
+    var record: StoredDigest = self
+    record.place = place
+    return record
+  }
+
   /// Lends the encoded form.
   func withBytes<R>(_ body: (UnsafeRawBufferPointer) -> R) -> R {
     let count: Int = Self.byteCount + (place == nil ? 0 : PackPlace.byteCount)

@@ -61,11 +61,15 @@ public struct SyncClient: Sendable {
     let state = options.resumeState
     var (failures, progress) = (0, state.progress)
     while true {
+      let before: UInt64 = state.progress
       do {
         return try await attempt(options, claim, run)
       } catch {
         let isExpired = (error as? RPCError)?.sessionEnd == .expired
         guard isExpired || Self.isDamage(error) else { throw error }
+        if (error as? RPCError)?.status.message.hasPrefix("damaged: ") == true {
+          state.metStoredDamage(progressBefore: before)
+        }
         if state.progress > progress { (failures, progress) = (0, state.progress) }
         failures += 1
         guard failures < Self.attempts else { throw error }

@@ -10,6 +10,7 @@ public final class ResumeState: Sendable {
     var acknowledged = Ordinal.zero
     var progress: UInt64 = 0
     var chunkSize = ChunkSizeBackoff()
+    var hasMetStoredDamage: Bool = false
     var writesDraft = false
     var published: PublishedVersion?
   }
@@ -44,6 +45,12 @@ public final class ResumeState: Sendable {
   }
 
   func applied(_ operations: Int) { state.withLock { $0.progress += UInt64(operations) } }
+
+  /// Notes that an attempt has ended at damage on the server's disk. Each further attempt sends the start of the same file again,
+  /// which is no progress.
+  func metStoredDamage(progressBefore earlier: UInt64) {
+    state.withLock { if exchange(&$0.hasMetStoredDamage, with: true) { $0.progress = earlier } }
+  }
 
   /// Begins a new session in place of one that the receiver no longer knows.
   public func restart(as id: SessionID) {

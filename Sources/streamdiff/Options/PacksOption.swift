@@ -3,10 +3,12 @@ import ArgumentParser
 /// The flag of the commands that create or open a data directory.
 struct PacksOption: ParsableArguments {
   @Flag(
-    name: .customLong("packs"),
+    inversion: .prefixedNo,
     help: """
-      Store the content of files in packs beside RocksDB, which makes large pulls cheaper. The directory keeps this \
-      setting, and release 0.3.0 cannot open it.
+      Whether to store the content of files in packs beside RocksDB. By default a new data directory does, and an \
+      existing one keeps its format. Release 0.3.0 cannot open a directory that has ever used packs.
       """)
-  var isOn: Bool = false
+  var packs: Bool?
+
+  var appliesToNewDirectory: Bool { packs ?? true }
 }

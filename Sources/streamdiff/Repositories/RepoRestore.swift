@@ -41,7 +41,8 @@ extension Repo {
       let meter = ScanMeter()
       let result = try await TerminalObserver(showsProgress: !output.json).show(.scan(meter)) {
         try await DirectoryRestore.run(
-          source, into: dataDir, withVersions: history.versions, withPacks: packs.isOn, meter: meter)
+          source, into: dataDir, withVersions: history.versions, withPacks: packs.appliesToNewDirectory,
+          meter: meter)
       }
       report(source, from: opened, result)
     }

@@ -224,13 +224,15 @@ struct SyncService: Sendable {
     var options = SyncOptions(keyspace: hello.keyspace, kind: source.keyspace?.kind, session: .random())
     options.deletions = .allowed  // the client has its own limit
     options.order = .byKey
-    options.keepsFileOrder = snapshot != nil
+    options.keepsFileOrder = snapshot != nil || replica.store.usesPacks
     options.carriesDeadlines = hello.carriesDeadlines
     (options.meter, options.tuning) = (meter, tuning)
     options.trace = trace?.trace
     (options.governor, options.refusals) = (governor, self.tuning.refusals)
     var transport = transport
-    let part: any SyncSource = try await contentWithoutExcluded(hello, of: source) ?? source
+    var sent: ReplicaContent = source
+    sent.hashesPacked = hello.pullRequest == nil
+    let part: any SyncSource = try await contentWithoutExcluded(hello, of: sent) ?? sent
     let patches = try await answerPullRequest(in: hello, from: source, part: part, &transport, &options)
     if let queued { try await greetAndWait(queued, hello, source, &transport, options) }
     if !patches.isEmpty {

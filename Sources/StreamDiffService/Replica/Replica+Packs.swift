@@ -1,0 +1,21 @@
+import StreamDiffCore
+import StreamDiffReplica
+import StreamDiffSync
+
+/// Writes pieces to the log's packs before Raft gets their entries, so that the log's thread syncs only places.
+extension Replica {
+  /// A disk is faster with several syncs in flight.
+  private static let packWriters: ReadPool = ReadPool(threads: 4, queued: 0)
+
+  /// - Returns: what `submit` takes with the batch; `nil` if the log has to store all of it.
+  func place(_ batch: OperationBatch) async -> PlacedPieces? {
+    guard parts.mayPlace(bytes: batch.operations.bytes.count) else { return nil }
+    return try? await Self.packWriters.run { [parts] in parts.place(batch) }
+  }
+
+  /// - Returns: the work that gives a leader's entries their places; `nil` if all of them are too small.
+  func placing(_ append: Append) -> (@Sendable () async -> Append)? {
+    guard append.entries.contains(where: { parts.mayPlace(bytes: $0.encoded.count) }) else { return nil }
+    return { [parts] in (try? await Self.packWriters.run { parts.placingPieces(of: append) }) ?? append }
+  }
+}
