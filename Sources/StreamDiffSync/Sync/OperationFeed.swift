@@ -4,7 +4,8 @@ import StreamDiffCore
 struct OperationFeed: Sendable {
   /// Called before each hello. An error ends the session.
   let willConnect: @Sendable () throws -> Void
-  /// Waits for the next operations, in key order; `nil` seals the session. It is first called when the receiver has
-  /// turned out to be empty.
+  /// Waits for the next operations, with paths in key order and pieces in file order; `nil` seals the session. It is first
+  /// called when the receiver has turned out to be empty. It may wait until the values of earlier pieces have been read,
+  /// so the session must not hold those back.
   let next: @Sendable () async throws -> [PlannedOperation]?
 }

@@ -24,6 +24,10 @@ public enum SessionLimits {
   /// Received operations that a pull into a directory has not written yet. It accepts one more run while they are fewer,
   /// which is enough for receiving and writing to overlap.
   static let unwrittenBytes = 2 << 20
+  /// Buffers of 1 MiB in which the scan of a first push is ahead of its session: enough to keep a dozen threads busy.
+  static let scanBuffers: Int = 16
+  /// How long that scan waits for its session, which needs about four round trips. It then proceeds alone.
+  static let scanWait: Duration = .seconds(2)
   /// Batches that wait to be sent: one is enough for reading, compressing and sending to overlap.
   public static let waitingBatches = 1
   /// Messages of a receiver that wait to be sent; of acknowledgements only the newest waits.

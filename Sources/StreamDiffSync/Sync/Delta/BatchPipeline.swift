@@ -34,7 +34,7 @@ struct BatchPipeline {
       case .byKey:
         ChangedFiles(memory: SessionLimits.pulledChangesBytes, buffered: SessionLimits.unsyncedFiles)
       }
-    if context.adaptation.deltaEffort == .off { files.close() }
+    if context.adaptation.deltaEffort == .off || options.feed != nil { files.close() }
     planner = DeltaPlanner(
       files: options.kind == .directory ? files : nil, salt: .random(in: .min ... .max),
       overwrites: options.overwrites, hashBytes: options.blockHashBytes)
@@ -58,7 +58,7 @@ struct BatchPipeline {
     // Between replicas key order is faster to read and store, so it stays where neither a codec nor a delta would gain.
     let gains =
       adaptation.decision.settings.encoding != .plain || planner != nil && adaptation.deltaEffort > .renames
-    guard options.kind == .directory, gains || options.keepsFileOrder || !order.withLock({ $0.isEmpty })
+    guard options.kind == .directory, options.feed == nil, gains || options.keepsFileOrder || !order.withLock({ $0.isEmpty })
     else {
       return try await makeBatches(operations, dequeues: dequeues)
     }

@@ -5,6 +5,8 @@ import StreamDiffCore
 /// The session has no root and no comparison: it puts each entry in key order, and is sealed only when the scan is
 /// complete. If anything intervenes, such as a changed file or a lost connection, `PushAttempt` continues the same
 /// session with an ordinary comparison.
+///
+/// It sends the bytes that the scan has read (`ScanBlocks`), so the scan keeps pace with the session.
 final class EarlyPush: Sendable {
   private enum Verdict {
     /// The scan has read every entry, and the push sends its result.
@@ -51,7 +53,11 @@ final class EarlyPush: Sendable {
   /// Takes a scan that is about to read files.
   func scanBegins(_ source: GrowingSource) {
     guard source.files.bytesToRead >= Self.minimumBytes else { return }
-    state.update { if $0.verdict == nil { ($0.hasScan, $0.source) = (true, source) } }
+    state.update { state in
+      guard state.verdict == nil else { return }
+      source.files.blocks.request()
+      (state.hasScan, state.source) = (true, source)
+    }
   }
 
   /// Ends the session without a seal, because the scan's result is not going to be pushed.
@@ -108,6 +114,7 @@ final class EarlyPush: Sendable {
       $0.source != nil || $0.verdict != nil ? .some($0.source.take()) : nil
     }
     guard let source else { return nil }
+    defer { source.files.blocks.close() }
     do { try await client.open() } catch {
       // A server that was down during a long scan may be back at its end.
       state.update { $0.connection = $0.verdict == nil ? .success(()) : .failure(error) }
@@ -137,11 +144,8 @@ final class EarlyPush: Sendable {
   }
 
   private func nextOperations(of source: GrowingSource) async throws -> [PlannedOperation]? {
-    var cursor = state.withLock { state in
-      let cursor = state.cursor ?? GrowingSource.Cursor()
-      state.cursor = cursor
-      return cursor
-    }
+    // Taken out, so that its set of pieces is not copied.
+    var cursor = state.withLock { exchange(&$0.cursor, with: GrowingSource.Cursor()) ?? GrowingSource.Cursor() }
     let operations = try await source.nextOperations(from: &cursor)
     state.withLock { $0.cursor = cursor }
     // The seal removes the mark of an unfinished push.

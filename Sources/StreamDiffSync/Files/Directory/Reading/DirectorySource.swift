@@ -155,7 +155,7 @@ public struct DirectorySource: SyncSource {
 }
 
 extension DirectoryContent {
-  var values: FileValues { FileValues { entry($0) } }
+  var values: FileValues { FileValues(entry: { entry($0) }) }
 }
 
 extension DirectorySource {

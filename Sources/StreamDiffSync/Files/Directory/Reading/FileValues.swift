@@ -9,6 +9,8 @@ struct FileValues {
 
   /// Finds the scanned entry of a path.
   let entry: ([UInt8]) -> DirectoryEntry?
+  /// Holds pieces that need not be read again.
+  var blocks: ScanBlocks?
 
   /// Reads values from the files below `tree`.
   /// - Parameter onChange: called with the path of a file that differs from its entry, before the error is thrown.
@@ -18,6 +20,10 @@ struct FileValues {
     var index = 0
     while index < keys.count {
       let key = try Self.decode(keys[index])
+      if let blocks, case .piece(let digest) = key.tail, try blocks.takeValue(digest, { try visit(index, $0) }) {
+        index += 1
+        continue
+      }
       if last?.path != key.path { last = entry(key.path) }
       guard let entry = last else { throw Self.foreign(key) }
       guard case .piece(let digest) = key.tail else {

@@ -13,11 +13,13 @@ final class LargeFile: Sendable {
     var isOver = false
   }
 
-  private struct Block {
+  struct Block: Sendable {
     let number: Int
     /// Only the last block has it.
     let entry: DirectoryEntry?
     var pieces: [FileContent.Piece] = []
+
+    var isEnd: Bool { entry != nil }
   }
 
   private struct Hashed {
@@ -40,12 +42,17 @@ final class LargeFile: Sendable {
   /// Scans blocks until none is left. Of all calls, exactly one returns the entry or throws.
   /// - Parameter hasher: must be empty.
   func scan(with reader: inout FileReader, _ hasher: inout PieceHasher) throws(FileError) -> DirectoryEntry? {
-    while var block = try cursor.withLock({ cursor throws(FileError) in try cut(&cursor, &reader, &hasher) })
-    {
+    while var block = try cutBlock(with: &reader, &hasher) {
       block.pieces = hasher.finish()
       if let (entry, pieces) = collect(block) { return try reader.complete(entry, with: pieces) }
     }
     return nil
+  }
+
+  /// Reads the next block into `hasher`. The caller hashes it, and passes it to `collect` with its pieces.
+  /// - Returns: `nil` if no block is left.
+  func cutBlock(with reader: inout FileReader, _ hasher: inout PieceHasher) throws(FileError) -> Block? {
+    try cursor.withLock { cursor throws(FileError) in try cut(&cursor, &reader, &hasher) }
   }
 
   private func cut(_ cursor: inout Cursor, _ reader: inout FileReader, _ hasher: inout PieceHasher)
@@ -74,7 +81,7 @@ final class LargeFile: Sendable {
   }
 
   /// - Returns: the file's entry and all its pieces if no other block is missing.
-  private func collect(_ block: Block) -> (DirectoryEntry, [FileContent.Piece])? {
+  func collect(_ block: Block) -> (DirectoryEntry, [FileContent.Piece])? {
     hashed.withLock { hashed in
       hashed.waiting[block.number] = block
       while let block = hashed.waiting.removeValue(forKey: hashed.next) {

@@ -1,15 +1,24 @@
 import StreamDiffCore
 
+/// The memory of a `PieceHasher`. One thread uses it at a time, and a lock or a task's start orders their accesses.
+final class PieceBuffer: @unchecked Sendable {
+  let bytes: UnsafeMutableRawBufferPointer = .allocate(byteCount: PieceHasher.capacity, alignment: 64)
+
+  deinit { bytes.deallocate() }
+}
+
 /// Collects the pieces of one or several files in a buffer, and hashes them in one batch. Not thread-safe.
-struct PieceHasher: ~Copyable {
+struct PieceHasher: Sendable {
   static let capacity = SHA256.batchBytes
 
-  private let buffer = UnsafeMutableRawBufferPointer.allocate(byteCount: Self.capacity, alignment: 64)
+  /// Keeps the bytes of the pieces after `finish`, until the next `add`.
+  let storage: PieceBuffer
+  private var buffer: UnsafeMutableRawBufferPointer { storage.bytes }
   /// Where each piece is in the buffer, and in its file.
   private var ranges: [Range<Int>] = []
   private var offsets: [UInt64] = []
 
-  deinit { buffer.deallocate() }
+  init(_ storage: PieceBuffer = PieceBuffer()) { self.storage = storage }
 
   /// The number of pieces that wait for `finish`.
   var count: Int { ranges.count }
@@ -37,6 +46,14 @@ struct PieceHasher: ~Copyable {
       start += length
     }
     return Array(UnsafeRawBufferPointer(rebasing: buffer[start..<end]))
+  }
+
+  /// Adds the pieces of a whole file, which must fit `room`.
+  mutating func add(_ opened: OpenedEntry, from reader: borrowing FileReader) throws(FileError) {
+    _ = try add(bytes: Int(opened.bytes), at: 0, isEnd: true) { buffer throws(FileError) in
+      try reader.read(opened, into: buffer, at: 0)
+      try reader.checkUnchanged(opened)
+    }
   }
 
   /// Hashes the pieces and empties the buffer.

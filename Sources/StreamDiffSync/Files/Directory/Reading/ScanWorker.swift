@@ -6,7 +6,7 @@ struct ScanWorker: ~Copyable {
   typealias Outcome = (index: Int, entry: Result<DirectoryEntry, FileError>)
 
   /// Entries that end a batch, however few bytes they have.
-  private static let batchEntries = 512
+  static let batchEntries = 512
 
   private var reader: FileReader
   private var hasher = PieceHasher()
@@ -26,10 +26,7 @@ struct ScanWorker: ~Copyable {
     if opened.bytes > hasher.room || waiting.count == Self.batchEntries { flush() }
     let first = hasher.count
     do throws(FileError) {
-      _ = try hasher.add(bytes: Int(opened.bytes), at: 0, isEnd: true) { buffer throws(FileError) in
-        try reader.read(opened, into: buffer, at: 0)
-        try reader.checkUnchanged(opened)
-      }
+      try hasher.add(opened, from: reader)
       waiting.append((index, opened.entry, first..<hasher.count))
     } catch {
       try fail(index, error)

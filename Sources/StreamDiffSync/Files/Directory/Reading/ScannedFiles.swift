@@ -39,6 +39,8 @@ final class ScannedFiles: Sendable {
     /// By index of `found`.
     var entries: [DirectoryEntry?]
     var errors: [Int: FileError] = [:]
+    /// Bytes of incomplete files that the meter has counted.
+    var counted: [Int: UInt64] = [:]
   }
 
   private let found: [FoundEntry]
@@ -46,6 +48,8 @@ final class ScannedFiles: Sendable {
   private let state: AsyncCondition<State>
   /// The size of the files that no earlier scan knows.
   let bytesToRead: UInt64
+  /// The bytes of the files, for a session that requests them.
+  let blocks: ScanBlocks = ScanBlocks()
 
   private init(_ found: [FoundEntry], _ earlier: CachedScan?) {
     let known = earlier?.knownEntries(among: found) ?? Array(repeating: nil, count: found.count)
@@ -62,9 +66,10 @@ final class ScannedFiles: Sendable {
     _ meter: ScanMeter = ScanMeter(), willRead: (ScannedFiles) -> Void = { _ in }
   ) async throws -> ScannedFiles {
     let files = ScannedFiles(found, earlier)
-    let unknown = files.state.withLock { state in found.indices.filter { state.entries[$0] == nil } }
     meter.expect(files.bytesToRead)
     willRead(files)
+    try await files.readBlocks(in: location, meter)
+    let unknown = files.state.withLock { state in found.indices.filter { state.entries[$0] == nil } }
     try await files.read(unknown, in: location, meter)
     for pause in pausesWhileChanging {
       let changing = files.changing
@@ -73,6 +78,20 @@ final class ScannedFiles: Sendable {
       try await files.read(changing, in: location, nil)
     }
     return files
+  }
+
+  /// Reads entries for as long as a session takes their bytes.
+  private func readBlocks(in location: TreeLocation, _ meter: ScanMeter) async throws {
+    // A tree with cached files has probably been pushed before, so its scan does not wait for the server.
+    guard blocks.isRequested, bytesToRead == found.reduce(0, { $0 + $1.bytes }), await blocks.waitForSession()
+    else { return blocks.close() }
+    let scan: BlockScan = BlockScan(found: found, location: location, blocks: blocks) {
+      self.store($0, meter)
+    } advance: { index, bytes in
+      self.state.withLock { $0.counted[index, default: 0] += bytes }
+      meter.advance(bytes)
+    }
+    try await scan.run()
   }
 
   /// Each thread takes files of its own. When none is left, it helps with the large ones that others still read.
@@ -110,15 +129,18 @@ final class ScannedFiles: Sendable {
   }
 
   private func store(_ outcomes: [ScanWorker.Outcome], _ meter: ScanMeter?) {
-    state.update { state in
+    let bytes: UInt64 = state.update { state in
+      var bytes: UInt64 = 0
       for (index, outcome) in outcomes {
+        bytes += found[index].bytes - min(found[index].bytes, state.counted.removeValue(forKey: index) ?? 0)
         switch outcome {
         case .success(let entry): (state.entries[index], state.errors[index]) = (entry, nil)
         case .failure(let error): state.errors[index] = error
         }
       }
+      return bytes
     }
-    meter?.advance(outcomes.reduce(0) { $0 + found[$1.index].bytes })
+    meter?.advance(bytes)
   }
 
   /// The number of entries, read or not.
