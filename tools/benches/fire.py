@@ -44,6 +44,7 @@ def fuzz(executions):
 LAWS = {
     "exactly_once": program("exactly_once", "--cuts", "500", "--kills", "50"),
     "kill9": program("kill9", "--kills", "100", "--entries", "200000"),
+    "kill9_tree": program("kill9", "--kills", "100", "--entries", "40000", "--tree"),
     "simulation": suite("SimulationTests|LabelTests", STREAMDIFF_SEEDS=4000),
     "histories": suite(r"\.(HistoryTests|LogCrashTests|OverlappingPushTests)/", STREAMDIFF_SEEDS=2000),
     "two_writers": program("two_writers", "--rounds", "20", "--entries", "100000"),

@@ -29,7 +29,7 @@ import snapshots
 from altered_state import Alteration
 from load import Load
 from mixed_backups import check_backups, check_exports_with_deadlines
-from mixed_formats import check_downgrade
+from mixed_formats import check_downgrade, check_packs
 from mixed_health import check_health
 from mixed_history import check_history, check_restore
 from mixed_pulls import check_pulls, check_queued_pulls
@@ -281,6 +281,7 @@ CHECKS = [
         ("channels: old client", mixed_channels.check_old_client, (OLD,)),
         ("channels: a mixed group refuses", mixed_channels.check_mixed_group, (OLD, NEW)),
     ),
+    *for_releases(V0_2, V0_3, ("downgrade from packs by an export", check_packs, (OLD,))),
     *for_releases(V0_3, V0_3, ("reports of pulls: an old member", mixed_reports.check_old_member, (OLD, NEW))),
 ]
 

@@ -18,6 +18,7 @@ import sys
 
 sys.path += map(str, pathlib.Path(__file__).resolve().parents[1].glob("lib/*/"))
 from broken_disk_shim import shim
+from snapshots import WHOLE_CHUNKS, write_tree
 from streamdiff_tools import Failure, Server, main, ndjson, require, require_data, run, scratch
 
 # Which call, on which files, and how many of them may succeed before at most.
@@ -27,6 +28,7 @@ TABLE = [
     ("fdatasync", ".sst", 1), ("write", ".sst", 2), ("open", ".sst", 2), ("write", "/state/MANIFEST", 4),
     ("fdatasync", "/state/MANIFEST", 4), ("open", "/state/MANIFEST", 2), ("rename", "/state/CURRENT", 2),
     ("fsync", "/state", 4), ("write", "/format", 1), ("rename", "/format", 1),
+    ("fdatasync", ".pack", 1), ("write", ".pack", 1), ("open", ".pack", 1), ("write", "/layout", 0), ("rename", "/layout", 0),
 ]  # fmt: skip
 WORDS = {errno.EIO: ("Input/output error", "IO error"), errno.ENOSPC: ("No space left", "no space", "noSpace")}
 
@@ -47,8 +49,9 @@ class Case:
         self.where = f"{call} of {path} after {after} with {errno.errorcode[code]}, times {times or 'all'}"
         self.data, self.log = work / "data", work / "calls"
         self.source, self.code = source, code
+        self.tree = write_tree(work / "tree", 12, 100_000)
         self.acknowledged = {}
-        self.pushed = False
+        self.pushed = self.pushed_tree = False
         self.environment = {
             "LD_PRELOAD": library, "BREAK_CALL": call, "BREAK_PATH": path, "BREAK_AFTER": after, "BREAK_ERRNO": code,
             "BREAK_TIMES": times, "BREAK_LOG": self.log,
@@ -72,6 +75,10 @@ class Case:
         if done.returncode:
             return self.told(done)
         self.pushed = True
+        done = run("push", self.tree, "--keyspace", "tree", *WHOLE_CHUNKS, server=server, codes=None)
+        if done.returncode:
+            return self.told(done)
+        self.pushed_tree = True
 
     def reads_on(self, server):
         """- Returns: whether the state alone failed: all that was acknowledged is then read as before."""
@@ -97,7 +104,7 @@ class Case:
             require(any(word in said for word in WORDS[self.code]), f"{self.where}: the reason is not told: {said}")
         else:
             self.work(server)
-            isDone = len(self.acknowledged) == 6 and self.pushed
+            isDone = len(self.acknowledged) == 6 and self.pushed_tree
             if server.process.poll() is None and (isDone or self.reads_on(server)):
                 code = server.stop()
             else:
@@ -120,6 +127,9 @@ class Case:
                 require_data(got.stdout == value, f"{self.where}: {key} was acknowledged and reads {got.stdout!r} {got.stderr}")
             if self.pushed:
                 run("verify", self.source, server=healed)
+            if self.pushed_tree:
+                run("verify", self.tree, "--keyspace", "tree", server=healed)
+            run("verify", "--deep", server=healed)
             run("put", "after", "it", server=healed)
             require(healed.stop() == 0, f"{self.where}: the healed server did not stop cleanly")
         return code == 1

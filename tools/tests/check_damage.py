@@ -1,9 +1,9 @@
 #!/usr/bin/env python3
-"""`streamdiff check` on a real data directory of several log segments and table files: a directory that was
+"""`streamdiff check` on a real data directory of several log segments, table files and packs: a directory that was
 killed is sound, nothing in it is changed, and one flipped bit anywhere is named with its file, or is shown to be
 without meaning: everything served from it is then right, root and content. Of no meaning are RocksDB's diary
-(LOG*), its record of options (OPTIONS-*), its IDENTITY, filters, which RocksDB does without when damaged, and spare
-segments of the log, which hold nothing: a damaged one is a note.
+(LOG*), its record of options (OPTIONS-*), its IDENTITY, filters, which RocksDB does without when damaged, bytes of
+packs that nothing names, and spare segments of the log, which hold nothing: a damaged one is a note.
 
 usage: check_damage.py [--flips N] [--seed S]
 """
@@ -19,9 +19,12 @@ import subprocess
 import sys
 
 sys.path += map(str, pathlib.Path(__file__).resolve().parents[1].glob("lib/*/"))
+from snapshots import WHOLE_CHUNKS, write_tree
 from streamdiff_tools import BINARY, Server, keyspace, main, require, require_data, run, run_json, scratch
 
 MEANINGLESS = ("LOG", "OPTIONS-", "IDENTITY", "spare-")
+# The directories that `fill` pushes, by turn.
+TREES = {5: "flushed", 6: "logged"}
 
 
 def check(directory, codes=(0, 3)):
@@ -51,6 +54,9 @@ def fill(work, data, numbers):
         with Server(data) as server:
             run("push", source, "--delete-anyway", "--force", server=server)
             run("put", f"turn-{turn}", "a value", "--keyspace", "single", server=server)
+            if turn in TREES:
+                shutil.rmtree(work / TREES[turn], ignore_errors=True)
+                run("push", write_tree(work / TREES[turn], 4, 100_000), "--keyspace", TREES[turn], *WHOLE_CHUNKS, server=server)
             if turn == 6:
                 root = keyspace(server)["root"]
                 server.kill()
@@ -70,6 +76,8 @@ def random_offsets(path, count, numbers):
         tail = [size - 1 - numbers.randrange(min(size, 20_000)) for _ in range(count)]
         footer = numbers.sample(range(size - 53, size), min(53, count))
         return [numbers.randrange(size) for _ in range(count)] + tail + footer
+    if path.suffix == ".pack" and size:
+        return [numbers.randrange(size) for _ in range(count)] + [0, size - 1]
     if path.parent.name == "wal":
         used = len(path.read_bytes().rstrip(b"\0")) or size
         return [numbers.randrange(used) for _ in range(max(2, count // 3))] + [numbers.randrange(size), size - 1]
@@ -89,6 +97,9 @@ def prove_meaningless(work, data, source, root, where):
     with Server(copy) as server:
         require_data(keyspace(server)["root"] == root, f"{where}: check says sound, and the root differs")
         run("verify", source, server=server)
+        run("verify", "--deep", server=server)
+        for name in TREES.values():
+            run("verify", work / name, "--keyspace", name, server=server)
         require(run("get", "absent", server=server, codes=(1,)).returncode == 1, f"{where}: an absent key is found")
         server.stop()
     shutil.rmtree(copy)
@@ -115,6 +126,7 @@ def law():
         require_data(image(data) == before, "check changed the directory")
         tables = [path for path in data.rglob("*.sst")]
         require(len(tables) > 1 and report["log"]["segments"] > 1, f"too little to look at: {report}")
+        require(any(data.glob("state/*.pack")), "the state has no pack")
 
         named, meaningless = 0, {}
         for path in sorted(path for path in data.rglob("*") if path.is_file()):
@@ -136,9 +148,9 @@ def law():
                     require(any(path.name in each for each in words), f"{where}: the file is not named: {words}")
                 else:
                     kind = next((each for each in MEANINGLESS if path.name.startswith(each)), path.suffix)
-                    require_data(kind in (*MEANINGLESS, ".sst"), f"{where}: not found")
+                    require_data(kind in (*MEANINGLESS, ".sst", ".pack"), f"{where}: not found")
                     meaningless[kind] = meaningless.get(kind, 0) + 1
-                    if meaningless[kind] <= options.flips:
+                    if meaningless[kind] <= options.flips or kind == ".pack":
                         prove_meaningless(work, data, source, root, where)
                 flip(path, offset, bit)
         code, report = check(data)

@@ -17,16 +17,22 @@ os.environ["STREAMDIFF_LOG_PREFILL"] = "off"
 
 
 @pytest.fixture
-def server(tmp_path):
+def layout(request):
+    """The flags that choose the layout of a new data directory. The marker `no_packs` selects the former one."""
+    return ("--no-packs",) if request.node.get_closest_marker("no_packs") else ()
+
+
+@pytest.fixture
+def server(tmp_path, layout):
     """A running single server with an empty data directory."""
-    with Server(tmp_path / "data") as running:
+    with Server(tmp_path / "data", *layout) as running:
         yield running
 
 
 @pytest.fixture
-def group(tmp_path):
+def group(tmp_path, layout):
     """A running group of three that has elected a leader."""
-    with Group(tmp_path) as running:
+    with Group(tmp_path, arguments=layout) as running:
         running.leader()
         yield running
 

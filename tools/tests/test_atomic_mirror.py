@@ -29,8 +29,8 @@ COUNT, HELD_AFTER = 10, 350_000
 
 
 @pytest.fixture
-def target(tmp_path):
-    with Server(tmp_path / "target") as running:
+def target(tmp_path, layout):
+    with Server(tmp_path / "target", *layout) as running:
         yield running
 
 
@@ -70,6 +70,7 @@ def held_round(source, target, work, delta):
 
 
 @pytest.mark.quick
+@pytest.mark.no_packs
 def test_an_ordinary_target_stays_ordinary_until_atomic_is_given(server, target, tmp_path):
     first = push(server, tmp_path, {"a": "1"}, "--atomic")["root"]
     assert "--atomic" in run(*mirror_command(server, target), codes=(0,)).stderr

@@ -56,7 +56,7 @@ def test_a_restore_keeps_deadlines_and_reports_the_keys_that_are_due(work, kind)
     run(source[0], "verify", *source[1:])
     restore = (source[0], "restore", *source[1:], "--data-dir")
     assert "20 of 22 have passed: those keys expire as soon as" in run(*restore, work / "other").stdout
-    restored = run_json(*restore, work / "data")
+    restored = run_json(*restore, work / "data", "--no-packs")
     assert restored["due_keys"] == len(DUE)
     assert {each["name"]: each.get("deadlines") for each in restored["keyspaces"]} == {"default": 22, "plain": None}
     assert data_format(work / "data") == 7
@@ -67,7 +67,8 @@ def test_a_restore_keeps_deadlines_and_reports_the_keys_that_are_due(work, kind)
 
 def test_a_restored_server_grows_into_a_group_that_expires_keys(work):
     run("snapshot", "restore", work / "backup.sdx", "--data-dir", work / "first")
-    with Server(work / "first") as first, Server(work / "second", "--node-id", "2", "--join") as second:
+    joining = ("--node-id", "2", "--join", "--no-packs")
+    with Server(work / "first") as first, Server(work / "second", *joining) as second:
         run("member", "add", f"2={second.address}", "--promote", server=first)
         run("expire", "late", "1ms", server=first)
         wait_for_deadlines(second, {key: deadline for key, deadline in LIVE.items() if key != "late"})
@@ -82,7 +83,7 @@ def test_an_export_has_format_2_only_while_a_key_has_a_deadline(server, tmp_path
     run("expire", "k", "never", server=server)
     assert "deadlines" not in run_json("snapshot", "export", file, server=server)["keyspaces"][0]
     assert format_of(file) == 1
-    assert "due_keys" not in run_json("snapshot", "restore", file, "--data-dir", tmp_path / "plain")
+    assert "due_keys" not in run_json("snapshot", "restore", file, "--data-dir", tmp_path / "plain", "--no-packs")
     assert data_format(tmp_path / "plain") == 4
 
     file.write_bytes(run("snapshot", "export", "-", "--at", snapshot, server=server, text=False).stdout)

@@ -1,16 +1,20 @@
-"""How senders read pieces: in runs from files, and once and ahead from blob files."""
+"""How senders read pieces: in runs from files, and once and ahead from packs and blob files."""
 
 import os
 import random
 import re
 import subprocess
 
+import pytest
+
 from file_trees import read_tree
 from local_files import write_tree
+from snapshots import WHOLE_CHUNKS
 from streamdiff_tools import BINARY, Server, run, run_json
 
 MIB = 1 << 20
 PLAIN = ("--policy", "fixed", "--codec", "none")
+each_suffix = pytest.mark.parametrize("suffix", [".pack", ".blob"])
 
 
 def tracer(directory):
@@ -26,10 +30,10 @@ def results(directory, call, suffix):
     return [int(result) for log in directory.iterdir() for result in re.findall(pattern, log.read_text(), re.MULTILINE)]
 
 
-def stored(tmp_path, files):
-    """A data directory that has the files in a blob file."""
-    with Server(tmp_path / "data") as server:
-        run("push", write_tree(tmp_path / "source", files), server=server)
+def stored(tmp_path, files, suffix):
+    """A data directory that has the files in a pack or in a blob file."""
+    with Server(tmp_path / "data", *(["--no-packs"] if suffix == ".blob" else [])) as server:
+        run("push", write_tree(tmp_path / "source", files), *WHOLE_CHUNKS, server=server)
         run("compact", server=server)
     return tmp_path / "data"
 
@@ -53,39 +57,43 @@ def test_repeated_pieces_and_equal_files_arrive(server, tmp_path):
     assert read_tree(tmp_path / "copy") == files
 
 
-def test_a_pull_reads_each_piece_once_and_ahead(tmp_path):
+@each_suffix
+def test_a_pull_reads_each_piece_once_and_ahead(suffix, tmp_path):
     files = {"large": random.Random(3).randbytes(8 * MIB)}
-    with Server(stored(tmp_path, files), prefix=tracer(tmp_path / "trace")) as server:
+    with Server(stored(tmp_path, files, suffix), prefix=tracer(tmp_path / "trace")) as server:
         run("pull", tmp_path / "copy", server=server)
     assert read_tree(tmp_path / "copy") == files
-    assert 8 * MIB <= sum(results(tmp_path / "trace", "pread64", ".blob")) < 9 * MIB
-    assert 32 <= len(results(tmp_path / "trace", "readahead", ".blob"))
+    assert 8 * MIB <= sum(results(tmp_path / "trace", "pread64", suffix)) < 9 * MIB
+    assert 32 <= len(results(tmp_path / "trace", "readahead", suffix))
 
 
-def test_a_pull_reads_neighbouring_small_files_together(tmp_path):
+@each_suffix
+def test_a_pull_reads_neighbouring_small_files_together(suffix, tmp_path):
     files = {f"{number:03}": random.Random(number).randbytes(30_000) for number in range(200)}
-    with Server(stored(tmp_path, files), prefix=tracer(tmp_path / "trace")) as server:
+    with Server(stored(tmp_path, files, suffix), prefix=tracer(tmp_path / "trace")) as server:
         run("pull", tmp_path / "copy", server=server)
     assert read_tree(tmp_path / "copy") == files
-    reads = results(tmp_path / "trace", "pread64", ".blob")
+    reads = results(tmp_path / "trace", "pread64", suffix)
     assert sum(reads) > 5_000_000 and len(reads) < len(files)
 
 
-def test_a_blob_file_that_is_cut_while_it_is_open_fails_the_pull(tmp_path):
+@each_suffix
+def test_a_file_that_is_cut_while_it_is_open_fails_the_pull(suffix, tmp_path):
     files = {f"{number:03}": random.Random(number).randbytes(30_000) for number in range(50)}
-    with Server(stored(tmp_path, files)) as server:
+    with Server(stored(tmp_path, files, suffix)) as server:
         run("pull", tmp_path / "first", server=server)
-        (blob,) = server.data_dir.glob("state/*.blob")
-        os.truncate(blob, blob.stat().st_size // 2)
+        (file,) = server.data_dir.glob(f"state/*{suffix}")
+        os.truncate(file, file.stat().st_size // 2)
         failure = run("pull", tmp_path / "second", server=server, codes=(3,))
-        assert "blob" in failure.stderr
+        assert suffix[1:] in failure.stderr
     arrived = read_tree(tmp_path / "second") if (tmp_path / "second").exists() else {}
     assert all(arrived[name] == files[name] for name in arrived.keys() & files.keys())
 
 
-def test_a_snapshot_is_read_from_its_own_blob_files(tmp_path):
+@each_suffix
+def test_a_snapshot_is_read_from_its_own_files(suffix, tmp_path):
     files = {name: random.Random(name).randbytes(500_000) for name in "ab"}
-    with Server(stored(tmp_path, files)) as server:
+    with Server(stored(tmp_path, files, suffix)) as server:
         index = run_json("snapshot", "create", server=server)["index"]
         run("push", write_tree(tmp_path / "later", dict.fromkeys(files, b"later")), server=server)
         run("compact", server=server)

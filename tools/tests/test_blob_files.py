@@ -1,4 +1,4 @@
-"""Large values are stored in blob files, which check, scrub, repair and compaction cover."""
+"""Blob files hold large values, and pieces without packs. Check, scrub, repair and compaction cover them."""
 
 import json
 import random
@@ -8,6 +8,8 @@ import pytest
 from memory import MIB, text
 from streamdiff_tools import run, run_json, wait_until
 from versions import repair
+
+pytestmark = pytest.mark.no_packs
 
 
 def tree(path, files=4, size=300_000):

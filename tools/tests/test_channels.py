@@ -102,6 +102,7 @@ def test_a_follower_stops_at_a_server_that_was_put_back(tmp_path):
             assert follower.activated() == [2]
 
 
+@pytest.mark.no_packs
 def test_only_a_move_that_happens_raises_the_feature_level(server, tmp_path):
     publish(server, tmp_path, 1, "--tag", "stable")
     publish(server, tmp_path, 2)

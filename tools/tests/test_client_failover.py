@@ -15,6 +15,7 @@ from group_client import GroupClient
 from load import Load
 from peer_network import PeerNetwork
 from replica_group import Group
+from snapshots import write_entries
 from streamdiff_tools import run, wait_until
 from tcp_proxy import Proxy
 
@@ -60,9 +61,9 @@ def test_a_halted_member_is_bypassed(tmp_path):
         group.agreed()
         (tmp_path / "broken").touch()
         # More than a memtable holds, so that the member has to flush.
-        (tmp_path / "bulk").mkdir()
-        (tmp_path / "bulk/file").write_bytes(random.Random(1).randbytes(4 << 20))
-        run("push", tmp_path / "bulk", "--keyspace", "bulk", server=group)
+        numbers = random.Random(1)
+        values = {f"key-{number}": numbers.randbytes(32 << 10).hex() for number in range(64)}
+        run("push", write_entries(tmp_path / "bulk.ndjson", values), "--keyspace", "bulk", server=group)
         wait_until(lambda: "read-only" in halted.log_text(), 60, "the member to halt")
         run_leader_commands(group.address, tmp_path)
 

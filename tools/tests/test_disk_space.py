@@ -52,8 +52,8 @@ def leave_free(server, mebibytes):
     wait_until(is_noticed, 30, "the disk floor", pause=0.1)
 
 
-def group_on(small_disk, tmp_path, mebibytes):
-    group = Group(tmp_path)
+def group_on(small_disk, tmp_path, mebibytes, flags=()):
+    group = Group(tmp_path, arguments=flags)
     for member in group.replicas:
         member.data_dir = small_disk(mebibytes) / "data"
     return group
@@ -93,10 +93,10 @@ def test_compact_reclaims_overwritten_values_on_each_listed_replica(group, tmp_p
     run("verify", tmp_path / "second", server=group)
 
 
-@pytest.mark.parametrize("way_out", ["drop", "push"])
-def test_a_group_that_filled_its_disks_recovers(way_out, small_disk, tmp_path):
+@pytest.mark.parametrize("way_out", ["drop", "push", pytest.param("drop", marks=pytest.mark.no_packs, id="no_packs")])
+def test_a_group_that_filled_its_disks_recovers(way_out, layout, small_disk, tmp_path):
     kept, large = tree(tmp_path / "kept", 6), tree(tmp_path / "large", 55)
-    with group_on(small_disk, tmp_path, 64) as group:
+    with group_on(small_disk, tmp_path, 64, layout) as group:
         group.leader()
         run("push", kept, "--keyspace", "kept", server=group)
         run("push", large, server=group, codes=(4, 5))

@@ -61,6 +61,7 @@ def answering(server, answer, exit_code):
 
 
 @pytest.mark.quick
+@pytest.mark.no_packs
 def test_drop_needs_a_name_and_consent(server):
     run("put", "key", "value", server=server)
     run("drop", "", "--yes", server=server, codes=(64,))
@@ -109,6 +110,7 @@ def test_drop_ends_a_running_push(kind, reconnects, server, tmp_path):
     run("verify", source, server=server)
 
 
+@pytest.mark.no_packs
 def test_ids_are_not_reused_after_restarts_or_a_repair(group, tmp_path):
     run("put", "key", "value", server=group)
     run("put", "key", "value", "--keyspace", "old", server=group)
@@ -135,7 +137,8 @@ def test_recorded_format_4_opens_alone_and_can_found_a_group(tmp_path):
     with tarfile.open(FIXTURE) as archive:
         archive.extractall(tmp_path, filter="data")
     assert run_json("check", "--data-dir", tmp_path / "data")["sound"]
-    with Server(tmp_path / "data") as server, Server(tmp_path / "new", "--join", "--node-id", "2") as new:
+    joining = ("--join", "--node-id", "2", "--no-packs")
+    with Server(tmp_path / "data") as server, Server(tmp_path / "new", *joining) as new:
         assert run("get", "key", server=server).stdout == "kept"
         assert names(server) == ["default"]
         run("member", "add", f"2={new.address}", server=server)
@@ -151,7 +154,7 @@ def test_recorded_format_4_opens_alone_and_can_found_a_group(tmp_path):
 def record():
     """One drop is in the state, and one only in the log."""
     with scratch() as work:
-        with Server(Path(work, "data")) as server:
+        with Server(Path(work, "data"), "--no-packs") as server:
             run("put", "key", "kept", server=server)
             create_and_drop(server, "flushed")
             server.stop()

@@ -32,7 +32,7 @@ def test_recorded_format_5_opens(tmp_path):
 
 def record(work):
     """One mirror and the start of the migration are in the state. The other mirror and the cutover are in the log."""
-    with Server(work / "data") as server, Server(work / "source") as source, Etcd(work / "etcd") as etcd:
+    with Server(work / "data", "--no-packs") as server, Server(work / "source") as source, Etcd(work / "etcd") as etcd:
 
         def mirror(name):
             run("put", "key", VALUE, "--keyspace", name, server=source)

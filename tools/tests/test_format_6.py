@@ -42,7 +42,7 @@ def test_recorded_format_6_opens(tmp_path):
 
 def record(work):
     """Each keyspace has a tag, a forgotten version, a revert and a draft. One is in the state, one in the log."""
-    with Server(work / "data") as server:
+    with Server(work / "data", "--no-packs") as server:
         for name in NAMES:
             flags = ("--keyspace", name)
             for number, note in ((1, ("--tag", "first", "--message", "the beginning")), (2, ()), (3, ())):

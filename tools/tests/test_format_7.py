@@ -55,7 +55,7 @@ def fill(server, name):
 
 def record(work):
     """One keyspace is in the state, and one in the log. Each has short and long keys that are due."""
-    with Server(work / "data") as server:
+    with Server(work / "data", "--no-packs") as server:
         expected = {"flushed": fill(server, "flushed")}
         server.stop()
         server.start()

@@ -54,7 +54,7 @@ def fill(server, work, name):
 
 def record(work):
     """One keyspace is in the state, and one in the log."""
-    with Server(work / "data") as server:
+    with Server(work / "data", "--no-packs") as server:
         fill(server, work, "flushed")
         server.stop()
         server.start()

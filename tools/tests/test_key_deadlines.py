@@ -110,6 +110,7 @@ def test_a_bad_ttl_is_a_usage_error(server):
     assert run("scan", "--deadlines", server=server).stdout == '{"key":"k","value":"v"}\n'
 
 
+@pytest.mark.no_packs
 def test_calls_that_set_no_deadline_leave_a_downgrade_possible(server, stub, modules, tmp_path):
     messages = modules[0]
     (tmp_path / "tree").mkdir()
@@ -174,6 +175,7 @@ def test_a_repeated_call_is_applied_once(stub, modules):
     assert [stub.Get(messages.GetRequest(key=key)).deadline_ms for key in (b"k", b"later")] == [0, 0]
 
 
+@pytest.mark.no_packs
 def test_a_call_from_before_the_first_deadline_is_repeated_with_its_answer(server, stub, modules, tmp_path):
     messages = modules[0]
     run("put", "present", "v", server=server)
@@ -191,6 +193,7 @@ def test_a_call_from_before_the_first_deadline_is_repeated_with_its_answer(serve
     assert deadline("present", server) == kept
 
 
+@pytest.mark.no_packs
 def test_a_full_disk_expires_keys_and_takes_no_new_deadline(server, tmp_path):
     def restart(*flags, **environment):
         server.stop()

@@ -17,6 +17,7 @@ from mirrors import mirror_command
 from monitoring import HTTP_FLAGS, fetch, http_address, metrics, page_status
 from replica_group import Group
 from stores import Redis
+from snapshots import WHOLE_CHUNKS
 from streamdiff_tools import ROOT, Server, free_port, ndjson, run, status, wait_until
 from test_health import connect
 from test_repair import flip
@@ -99,12 +100,11 @@ def test_dead_member_has_unknown_and_then_growing_lag(group):
 def test_counters_survive_a_repair(group, tmp_path):
     (tmp_path / "tree").mkdir()
     (tmp_path / "tree/file").write_bytes(random.Random(1).randbytes(1 << 20))
-    run("push", tmp_path / "tree", "--keyspace", "tree", server=group)
+    run("push", tmp_path / "tree", "--keyspace", "tree", *WHOLE_CHUNKS, server=group)
     group.agreed()
     member = group.followers()[0]
     member.stop()
-    files = [*member.data_dir.glob("state/*.sst"), *member.data_dir.glob("state/*.blob")]
-    flip(max(files, key=lambda path: path.stat().st_size), 500_000)
+    flip(max(member.data_dir.glob("state/*.pack"), key=lambda path: path.stat().st_size), 500_000)
     group.rejoin(member)
     run("put", "k", "w", server=group)
     seen = metrics(member)

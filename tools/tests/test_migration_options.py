@@ -67,6 +67,7 @@ def load_applications(client):
     pipeline.execute()
 
 
+@pytest.mark.no_packs
 def test_a_dry_run_counts_keys_by_kind_and_names_the_remedies(server, store, client):
     def counts(*flags):
         status = migrate(server, *dry_run, *flags)
@@ -92,6 +93,7 @@ def test_a_dry_run_counts_keys_by_kind_and_names_the_remedies(server, store, cli
     assert store.writes() == writes and data_format(server) < CONTROL_FORMAT
 
 
+@pytest.mark.no_packs
 def test_a_repeated_start_adds_options_and_removes_none(server, store, client):
     client.set("plain", "value")
     client.set("session", "value", px=HOUR_MS)
@@ -121,6 +123,7 @@ def test_a_repeated_start_adds_options_and_removes_none(server, store, client):
     assert client.hget("user:1:token", "field") == b"value"
 
 
+@pytest.mark.no_packs
 def test_unusable_options_are_refused_before_anything_starts(server, store):
     start = ("migrate", "start", "--from", store.url)
     for flags, words in [
@@ -154,6 +157,7 @@ def test_deadlines_need_ttl_and_redis(server, store, tmp_path):
         assert etcd.dump() == {b"session": b"value", b"s1:token": b"value"}
 
 
+@pytest.mark.no_packs
 def test_databases_of_one_server_migrate_side_by_side(server, store, client):
     client.set("key", "zero")
     with redis.Redis("127.0.0.1", store.ports[0], db=2, protocol=2) as second:

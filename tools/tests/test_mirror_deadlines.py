@@ -24,8 +24,8 @@ STOP = "--stop-on-mass-deletion"
 
 
 @pytest.fixture
-def target(tmp_path):
-    with Server(tmp_path / "target") as running:
+def target(tmp_path, layout):
+    with Server(tmp_path / "target", *layout) as running:
         yield running
 
 
@@ -110,11 +110,12 @@ def test_each_kind_of_round_copies_deadlines(put, server, group):
     run("verify", "--group", server=group)
 
 
+@pytest.mark.no_packs
 def test_a_chain_follows_deadlines_and_raises_the_format_only_for_them(put, tmp_path, server, target):
     put(server, names("key", 50))
     generator = random.Random(1)
     with (
-        Server(tmp_path / "last") as last,
+        Server(tmp_path / "last", "--no-packs") as last,
         FollowingMirror(tmp_path, server, target) as near,
         FollowingMirror(tmp_path, target, last) as far,
     ):

@@ -8,7 +8,7 @@ import sys
 
 import pytest
 
-from selection import TIMED, programs
+from selection import TIMED, VARIANTS, programs
 from verdicts import REPEATABLE_STATUS, DataVerdict, Unsettled
 
 # Fewer rounds and fixed seeds, with every kind of fault. `tools/bench fire` runs the full sizes.
@@ -79,6 +79,11 @@ def run_program(name, arguments, capfd):
 @pytest.mark.parametrize("name", list(cases()))
 def test_program(name, capfd):
     run_program(name, ARGUMENTS.get(name, ""), capfd)
+
+
+@pytest.mark.parametrize(("name", "number"), [(name, n) for name in VARIANTS for n in range(len(VARIANTS[name]))])
+def test_variant(name, number, capfd):
+    run_program(name, f"{ARGUMENTS[name]} {VARIANTS[name][number]}", capfd)
 
 
 @pytest.mark.alone

@@ -29,7 +29,7 @@ def test_recorded_histories_still_protect_their_data(tmp_path):
 
 
 def record(work):
-    with Server(work / "source") as source, Server(work / "target") as target:
+    with Server(work / "source", "--no-packs") as source, Server(work / "target", "--no-packs") as target:
         run("put", "key", "mirrored", server=source)
         run(*mirror_command(source, target))
         run("mirror", "--detach", "--to", target.address)

@@ -14,7 +14,7 @@ import pytest
 
 from background_command import held_command
 from broken_disk_shim import shim
-from snapshots import create, kept, roots, write_entries, write_tree, writing
+from snapshots import WHOLE_CHUNKS, create, kept, roots, write_entries, write_tree, writing
 from streamdiff_tools import BINARY, Server, run, run_json, status, wait_until
 from versions import repair
 
@@ -206,9 +206,9 @@ def test_a_hanging_snapshot_blocks_no_write_and_a_kill_leaves_none_of_it(path, t
         assert run("get", "k", "--at", good, server=server).stdout == "old"
 
 
-@pytest.mark.parametrize("pattern", ["*.blob", "SNAPSHOT"])
+@pytest.mark.parametrize("pattern", ["*.pack", pytest.param("*.blob", marks=pytest.mark.no_packs), "SNAPSHOT"])
 def test_a_damaged_snapshot_is_reported_and_spares_the_live_state(pattern, server, tmp_path):
-    run("push", write_tree(tmp_path / "site", 4, 50_000), server=server)
+    run("push", write_tree(tmp_path / "site", 4, 50_000), *WHOLE_CHUNKS, server=server)
     index = create(server)
     server.stop()
     (file,) = (server.data_dir / "snapshots" / str(index)).glob(pattern)
@@ -225,6 +225,7 @@ def test_a_damaged_snapshot_is_reported_and_spares_the_live_state(pattern, serve
     assert folders(server) == []
 
 
+@pytest.mark.no_packs
 def test_tune_changes_the_policy_and_manual_snapshots_stay(server):
     manual = create(server)
     wait_until(lambda: "of 10000 entries" in status(server)["snapshots"]["waiting"], 30, "the reason")
@@ -238,7 +239,7 @@ def test_tune_changes_the_policy_and_manual_snapshots_stay(server):
 
 def test_automatic_snapshots_do_not_keep_deleted_data(tmp_path):
     def table_bytes():
-        find = ["find", server.data_dir, "-regex", r".*\.\(sst\|blob\)", "-printf", "%s "]
+        find = ["find", server.data_dir, "-regex", r".*\.\(sst\|blob\|pack\)", "-printf", "%s "]
         return sum(map(int, subprocess.run(find, capture_output=True).stdout.split()))
 
     with Server(tmp_path / "data", *EAGER) as server:

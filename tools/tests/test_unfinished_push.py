@@ -300,7 +300,7 @@ def test_a_push_that_comes_back_late_still_resumes(site, new):
 def record(work):
     (work / "source").mkdir()
     (work / "source/a").write_text("a\n")
-    with Server(work / "data") as server:
+    with Server(work / "data", "--no-packs") as server:
         push_with_unreadable_file(work / "source", server)
         run("snapshot", "create", server=server)
         run("snapshot", "export", work / "export", server=server)

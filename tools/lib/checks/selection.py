@@ -17,6 +17,8 @@ IMPORT = re.compile(r"^(?:from|import) (\w+)", re.MULTILINE)
 PRODUCT = re.compile(r'BINARY\.(?:parent / |with_name\()"([\w-]+)"')
 # The arguments that select the part of a program that measures time. `test_program` runs the other parts.
 TIMED = {"drain": "--timed", "hostile_peers": "--only silent_crowd", "linklab": "--timed", "proxies": "--timed"}
+# Further runs of a program, each with these arguments added.
+VARIANTS = {"kill9": ["--tree", "--tree --no-packs"]}
 
 
 def programs() -> dict[str, Path]:
@@ -44,7 +46,9 @@ def pytest_arguments(source: Path) -> list[str]:
     if source.match("test_*"):
         return [str(source)]
     tests = ["test_program", *(["test_timed_part"] if source.stem in TIMED else [])]
-    return [f"{TOOLS}/tests/test_programs.py::{test}[{source.stem}]" for test in tests]
+    cases = [f"{test}[{source.stem}]" for test in tests]
+    cases += [f"test_variant[{source.stem}-{number}]" for number in range(len(VARIANTS.get(source.stem, [])))]
+    return [f"{TOOLS}/tests/test_programs.py::{case}" for case in cases]
 
 
 def products(paths: list[Path]) -> list[str]:

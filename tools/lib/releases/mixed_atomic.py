@@ -12,7 +12,7 @@ from versions import mixed_group
 def check_old_client(work: Path, old: Path) -> None:
     """An old client reads and mirrors the newest version, and cannot change it."""
     source = work / "source"
-    with Server(work / "data") as server, Server(work / "target") as target:
+    with Server(work / "data") as server, Server(work / "target", "--no-packs") as target:
         for content in (b"first", b"second"):
             root = run_json("push", tree(source, {"file": content}), "--atomic", server=server)["root"]
         run("pull", work / "copy", server=server, binary=old)
@@ -34,7 +34,7 @@ def check_old_client(work: Path, old: Path) -> None:
 
 def check_mixed_group(work: Path, old: Path, new: Path) -> None:
     """Under an old and under a new leader, `--atomic` is refused and changes nothing."""
-    with mixed_group(work, [old, new, new]) as group, Server(work / "origin") as origin:
+    with mixed_group(work, [old, new, new], packs=False) as group, Server(work / "origin") as origin:
         eventually("push", tree(work / "source", {"file": b"before"}), server=group)
         before = group.agreed()
         source = tree(work / "source", {"file": b"after"})

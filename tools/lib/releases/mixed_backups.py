@@ -42,7 +42,7 @@ def check_exports_with_deadlines(work: Path, old: Path) -> None:
         require(file.read_bytes() == before, "a refused export changed the earlier one")
         refused("push", file, words="export format 2", server=server)
         refused("snapshot", "restore", file, "--data-dir", restored, words="export format 2")
-        run("snapshot", "restore", file, "--data-dir", restored)
+        run("snapshot", "restore", file, "--data-dir", restored, "--no-packs")
         refused("serve", "--data-dir", restored, "--listen", "127.0.0.1:0", words="data format 7")
         run("expire", "key", "never", server=server)
         run("snapshot", "export", file, server=server, binary=old)

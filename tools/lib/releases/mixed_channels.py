@@ -13,7 +13,7 @@ from versions import mixed_group
 
 def check_old_client(work: Path, old: Path) -> None:
     """An old client pulls by a moved tag. It refuses a repository only while that has tags."""
-    with Server(work / "data") as server:
+    with Server(work / "data", "--no-packs") as server:
         for number in (1, 2):
             publish(server, work, number, "--tag", "stable", "--move")
         run("version", "rollback", "stable", server=server)
@@ -34,7 +34,7 @@ def check_old_client(work: Path, old: Path) -> None:
 
 def check_mixed_group(work: Path, old: Path, new: Path) -> None:
     """Any leader refuses a move. A follower of the old member follows a tag that is set again."""
-    with mixed_group(work, [old, new, new]) as group:
+    with mixed_group(work, [old, new, new], packs=False) as group:
         eventually("push", tree(work / "source", release(1)), "--atomic", "--tag", "stable", server=group)
         publish(group, work, 2)
         push = ("push", tree(work / "next", release(3)), "--tag", "stable", "--move")

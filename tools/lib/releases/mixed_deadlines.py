@@ -14,7 +14,7 @@ from versions import mixed_group
 def check_directory(work: Path, old: Path) -> None:
     """It opens a directory until the first deadline, and refuses it afterwards."""
     data = work / "data"
-    with Server(data) as server:
+    with Server(data, "--no-packs") as server:
         run("put", "key", "value", server=server)
         server.stop()
     with Server(data, binary=old) as server:

@@ -46,7 +46,7 @@ def check_restore(work: Path, old: Path) -> None:
         first = _position(server)
         run("snapshot", "export", work / "export", server=server)
     run("snapshot", "verify", work / "export", binary=old)
-    run("snapshot", "restore", work / "export", "--data-dir", work / "restored")
+    run("snapshot", "restore", work / "export", "--data-dir", work / "restored", "--no-packs")
     with Server(work / "restored", binary=old) as server:
         require(run("get", "key", server=server).stdout == "value", "the old release cannot serve a new restore")
         run("watch", *first[:2], server=server, binary=old, codes=(1,), timeout=60)

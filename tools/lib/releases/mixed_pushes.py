@@ -20,7 +20,8 @@ def check_unfinished_pushes(work: Path, old: Path) -> None:
 
 def _check_downgrade(work: Path, old: Path) -> None:
     """The old client's pushes set and remove the mark, and the old server keeps it."""
-    with Server(work / "single") as server:
+    with Server(work / "single", "--no-packs") as server:
+        server.arguments = ()  # the old release lacks the flag
         for how in (signal.SIGTERM, signal.SIGKILL):
             release = write_release(work / how.name, how.value)
             interrupt_push(release, server, how, binary=old)

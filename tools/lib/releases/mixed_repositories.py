@@ -18,7 +18,7 @@ def _restored(work: Path, new: Path) -> Path:
     with Server(work / "data") as server:
         _publish(work, "a", server, new)
         run("snapshot", "export", work / "backup.sdx", server=server)
-    run("snapshot", "restore", work / "backup.sdx", "--data-dir", work / "restored")
+    run("snapshot", "restore", work / "backup.sdx", "--data-dir", work / "restored", "--no-packs")
     return work / "restored"
 
 

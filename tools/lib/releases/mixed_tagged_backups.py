@@ -32,7 +32,7 @@ def check_old_client(work: Path, old: Path) -> None:
             run(command, "restore", *source, "--data-dir", work / f"{command}-newest", binary=old)
             with Server(work / f"{command}-newest", binary=old) as restored:
                 require(pulled(restored, work) == release("c", 8), f"an old {command} restore has other content")
-            run(command, "restore", *source, "--data-dir", work / f"{command}-all", "--versions")
+            run(command, "restore", *source, "--data-dir", work / f"{command}-all", "--versions", "--no-packs")
             with Server(work / f"{command}-all", binary=old) as restored:
                 publish(restored, work, "d")
                 for name in "abc":

@@ -58,11 +58,17 @@ def binary_of(revision: str) -> Path:
     return binary
 
 
-def mixed_group(directory: Path, binaries: Sequence[Path]) -> Group:
+def without_packs(binary: Path) -> tuple[str, ...]:
+    """The flags with which `binary` creates a data directory that earlier releases open. Those lack the flag."""
+    return ("--no-packs",) if "--no-packs" in run("serve", "--help", binary=binary).stdout else ()
+
+
+def mixed_group(directory: Path, binaries: Sequence[Path], packs: bool = True) -> Group:
     """A group with one member per binary. A `with` block starts it."""
     group = Group(directory, count=len(binaries))
     for replica, binary in zip(group.replicas, binaries, strict=True):
         replica.binary = binary
+        replica.arguments += () if packs else without_packs(binary)
     return group
 
 
