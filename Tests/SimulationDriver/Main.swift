@@ -26,13 +26,14 @@ struct Histories: ParsableCommand {
   @Option(help: "The first seed.") var first: UInt64 = 0
   @Option(help: "The number of seeds.") var seeds: UInt64 = 1000
   @Option(help: "Processes in one history.") var lives = 5
+  @Flag(help: "Also push pieces, and collect their packs.") var packs = false
   @Flag(help: "Print the digest of each seed.") var each = false
 
   func run() throws {
     var all = RunDigest()
     var (acknowledged, truncations) = (0, 0)
     for number in first..<first + seeds {
-      var history = ReplicaHistory(seed: Seed(number))
+      var history = ReplicaHistory(seed: Seed(number), usesPacks: packs)
       do { try history.run(lives: lives) } catch {
         print("seed \(number): \(error)")
         throw ExitCode(3)

@@ -19,6 +19,7 @@ package struct ReplicaHistory {
   private var random: SeededRandom
   private let configuration: ReplicaConfiguration
   private var proposals: RandomCommands
+  private var packs: PackWorkload?
   private let clock = VirtualClock()
   private var simulation: Simulation<Void>
 
@@ -42,6 +43,7 @@ package struct ReplicaHistory {
     digest.fold(disk.digest)
     return digest
   }
+  package var packEvents: Set<String> { packs?.events ?? [] }
   /// Virtual time since the start.
   package var time: Duration { simulation.now }
 
@@ -56,7 +58,7 @@ package struct ReplicaHistory {
     }
   }
 
-  package init(seed: Seed) {
+  package init(seed: Seed, usesPacks: Bool = false) {
     disk = VirtualDisk(seed: seed.number)
     random = SeededRandom(seed: seed.number &+ 0x5eed)
     disk.run(on: clock)
@@ -67,6 +69,11 @@ package struct ReplicaHistory {
     configuration.limits.replayBytes = .random(in: 0...2000, using: &random)
     configuration.limits.queuedApplyBytes = .random(in: 1...4000, using: &random)
     configuration.scrubPeriod = .seconds(1)
+    if usesPacks {
+      PackWorkload.configure(&configuration, on: disk)
+      configuration.limits.unflushedBytes *= 10
+      packs = PackWorkload()
+    }
     self.configuration = configuration
     proposals = RandomCommands()
     simulation = Simulation(seed: seed.number &+ 0x71e)
@@ -93,7 +100,7 @@ package struct ReplicaHistory {
       process = try VirtualProcess(opening: configuration, on: clock, number: lives)
     } catch {
       if disk.isDead { return }
-      guard let failed = disk.failed.first else { throw Broken("cannot be opened: \(error)") }
+      guard let failed = disk.fatalFailures.first else { throw Broken("cannot be opened: \(error)") }
       return try checkReason("\(error)", of: failed)
     }
     defer { process.kill() }
@@ -156,7 +163,7 @@ package struct ReplicaHistory {
   }
 
   private var hasFailedSync: Bool {
-    disk.failed.contains { if case .sync = $0.call { true } else { false } }
+    disk.fatalFailures.contains { if case .sync = $0.call { true } else { false } }
   }
 
   private func checkReason(_ reason: String, of failed: FailedCall) throws {
@@ -168,12 +175,16 @@ package struct ReplicaHistory {
   private mutating func submit(to replica: SteppedReplica) throws {
     // Before it leads, and once its log is closed, it takes nothing.
     guard let time = replica.groupTime(at: simulation.now) else { return }
-    let command = try proposals.next(
-      after: models[models.count - 1], count: entries.count, time: time, level: replica.store.featureLevel,
-      using: &random)
+    let (model, disk) = (models[models.count - 1], disk)
+    let placed = try packs?.next(for: replica, on: disk, after: model, using: &random)
+    let command =
+      try placed?.command
+      ?? proposals.next(
+        after: model, count: entries.count, time: time, level: replica.store.featureLevel, using: &random)
     let results = results
     do {
-      try replica.submit(command, now: simulation.now) { result in results.list.withLock { $0.append(result) }
+      try replica.submit(command, at: placed?.places, now: simulation.now) { result in
+        results.list.withLock { $0.append(result) }
       }
       append(command.stamped(at: time))
     } catch  where replica.end == nil {
@@ -211,7 +222,9 @@ package struct ReplicaHistory {
       try submit(to: replica)
       simulation.schedule(process)
       try run(for: .seconds(2), replica)
-      guard replica.end != nil else { throw Broken("\(disk.failed) failed and the replica still serves") }
+      guard replica.end != nil else {
+        throw Broken("\(disk.fatalFailures) failed and the replica still serves")
+      }
     }
     let before = disk.calls.count
     do {
@@ -220,7 +233,7 @@ package struct ReplicaHistory {
     } catch is ReplicaError {}
     simulation.schedule(process)
     try run(for: .seconds(2), replica)
-    guard !disk.isDead, let failed = disk.failed.first else { return }
+    guard !disk.isDead, let failed = disk.fatalFailures.first else { return }
     try checkReason(replica.end?.detail ?? "", of: failed)
     if replica.status.failure == nil { try check(replica.store.view(), at: replica.status.applied) }
     try? replica.close()
@@ -239,7 +252,7 @@ package struct ReplicaHistory {
     replica.finish(ReplicaError(.unavailable, "the replica is going down"))
     simulation.schedule(process)
     try run(for: .seconds(5), replica)
-    do { try replica.close() } catch  where disk.isDead || !disk.failed.isEmpty { return }
+    do { try replica.close() } catch  where disk.isDead || !disk.fatalFailures.isEmpty { return }
     guard !served || promised == LogIndex(UInt64(entries.count)) else {
       throw Broken("stopped with entries not applied")
     }
@@ -248,6 +261,8 @@ package struct ReplicaHistory {
   /// Ends the process or the machine, and checks the state alone.
   private mutating func crash() throws {
     _ = results.take()
+    let calls = disk.calls
+    packs?.note(calls)
     let losesPower = !Bool.random(using: &random)
     if losesPower { disk.losePower() } else { disk.kill() }
     let waited = disk.largestSync(of: .logSegmentHeader)
@@ -271,6 +286,7 @@ package struct ReplicaHistory {
   /// The state as it is on disk, without the log; `nil` if there is none.
   private func stateAlone() throws -> StateStore? {
     guard let names = try? disk.list("data/state"), !names.isEmpty else { return nil }
+    if packs != nil { return try PackWorkload.open("data/state", on: disk.copy()) }
     return try StateStore.open(on: disk.copy().engine("data/state"))
   }
 
@@ -320,6 +336,7 @@ package struct ReplicaHistory {
     copy.erase(last)
     var configuration = ReplicaConfiguration(directory: "data", on: copy)
     configuration.limits = self.configuration.limits
+    if packs != nil { PackWorkload.configure(&configuration, on: copy) }
     guard let process = try? VirtualProcess(opening: configuration, on: VirtualClock(), number: 0) else {
       return
     }
@@ -338,7 +355,7 @@ package struct ReplicaHistory {
     }
     let log: WriteAheadLog
     do { log = try openLog(on: disk) } catch {
-      guard !disk.failed.isEmpty else { throw Broken("the log cannot be opened: \(error)") }
+      guard !disk.fatalFailures.isEmpty else { throw Broken("the log cannot be opened: \(error)") }
       return disk.kill()
     }
     truncate(to: Int(log.lastIndex.rawValue))
@@ -359,11 +376,11 @@ package struct ReplicaHistory {
       log.close()
       truncations += 1
     } catch {
-      guard disk.isDead || !disk.failed.isEmpty else {
+      guard disk.isDead || !disk.fatalFailures.isEmpty else {
         throw Broken("the end of the log cannot be replaced: \(error)")
       }
     }
-    if disk.isDead || !disk.failed.isEmpty || random.oneIn(2) {
+    if disk.isDead || !disk.fatalFailures.isEmpty || random.oneIn(2) {
       if random.oneIn(2) { disk.kill() } else { disk.losePower() }
     }
     disk.die(after: .max)
@@ -371,7 +388,7 @@ package struct ReplicaHistory {
     let left =
       try (try? openLog(on: disk))
       ?? {
-        guard !disk.failed.isEmpty else {
+        guard !disk.fatalFailures.isEmpty else {
           throw Broken("the log cannot be opened after its end was replaced")
         }
         disk.kill()

@@ -270,6 +270,13 @@ extension VirtualDisk {
     }
   }
 
+  public func link(_ path: String, to new: String, _ point: ChangePoint) throws(StorageError) {
+    try call(.change(point), path) { state throws(StorageError) in
+      guard let file = state.file(path) else { throw StorageError(.notFound, path: path, "link") }
+      try state.parent(of: new).set(.file(file), for: new.lastName)
+    }
+  }
+
   public func remove(_ path: String, _ point: ChangePoint) throws(StorageError) {
     try call(.change(point), path) { state throws(StorageError) in
       guard state.file(path) != nil else { throw StorageError(.notFound, path: path, "remove") }

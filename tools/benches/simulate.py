@@ -1,6 +1,6 @@
 """tools/bench simulate: what virtual time costs, and histories of one replica and of groups at full size.
 
-usage: simulate.py [--histories N] [--groups N] [--versions N] [--first N] [--runs N]
+usage: simulate.py [--histories N] [--packs N] [--groups N] [--versions N] [--first N] [--runs N]
 
 Fails when a put costs over 100 µs of CPU, a second of CPU covers fewer virtual seconds than wanted, or a run breaks a rule. Groups
 run on all processors; what happened to them is summed up.
@@ -65,6 +65,7 @@ def workload(name: str, first: int, count: int, result: str) -> None:
 def law():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--histories", type=int, default=20_000)
+    parser.add_argument("--packs", type=int, default=2000, help="further histories, whose log and state share packs")
     parser.add_argument("--groups", type=int, default=20_000, help="of 60 virtual seconds, with 3 and 5 replicas")
     parser.add_argument("--versions", type=int, default=2000, help="further groups, with atomic pushes and reverts")
     parser.add_argument("--expiry", type=int, default=1000, help="further groups, with keys that expire")
@@ -79,6 +80,7 @@ def law():
         require(seconds >= wanted, f"{seconds} virtual seconds in a second of CPU; wanted {wanted}")
         require(rate == 1 or cost <= 100, f"{cost} µs of CPU a put; wanted 100")
     print(simulate("histories", "--seeds", options.histories))
+    print("with packs:", simulate("histories", "--packs", "--seeds", options.packs))
     workload("versions", options.first, options.versions, "a versioned keyspace: readers saw only published versions")
     workload("expiry", options.first, options.expiry, "skewed clocks: no key went before its last deadline")
     return groups(options.first, options.groups)

@@ -93,10 +93,15 @@ def law():
                     require_data(got.returncode == 0, f"{where}: {key} was acknowledged and is gone")
                     require_data(got.stdout == f"value of {key}", f"{where}: {key} reads {got.stdout!r}")
             kept.append(keyspace(server, name)["entries"])
+            kept_bytes = keyspace(server, name)["bytes"]
             again = run_json("push", source, "--keyspace", name, server=server)
             require_data(again["root"] == whole["root"], f"{where}: root {again['root']}, undisturbed {whole['root']}")
             missing = whole["entries_total"] - kept[-1]
-            require(again["entries_changed"] == missing, f"{where}: {missing} missing, {again['entries_changed']} sent")
+            if options.tree:  # its entries are files, and the keyspace's are pieces
+                missing = whole["bytes_logical"] - kept_bytes
+                require(again["bytes_sent"] < 1.05 * missing + 200_000, f"{where}: {missing} bytes missing, {again}")
+            else:
+                require(again["entries_changed"] == missing, f"{where}: {missing} missing, {again['entries_changed']} sent")
             require_data(keyspace(server, name)["root"] == whole["root"], f"{where}: the server's root differs")
             if options.tree:
                 run("verify", "--deep", server=server)  # a root covers digests, and says nothing of the packs

@@ -1,4 +1,4 @@
-"""How senders read pieces: in runs from files, and once and ahead from packs and blob files."""
+"""How senders read pieces: in runs from files, and once from packs and blob files."""
 
 import os
 import random
@@ -58,13 +58,16 @@ def test_repeated_pieces_and_equal_files_arrive(server, tmp_path):
 
 
 @each_suffix
-def test_a_pull_reads_each_piece_once_and_ahead(suffix, tmp_path):
+def test_a_pull_reads_each_piece_once_and_ahead_or_in_runs(suffix, tmp_path):
     files = {"large": random.Random(3).randbytes(8 * MIB)}
     with Server(stored(tmp_path, files, suffix), prefix=tracer(tmp_path / "trace")) as server:
         run("pull", tmp_path / "copy", server=server)
     assert read_tree(tmp_path / "copy") == files
     assert 8 * MIB <= sum(results(tmp_path / "trace", "pread64", suffix)) < 9 * MIB
-    assert 32 <= len(results(tmp_path / "trace", "readahead", suffix))
+    if suffix == ".blob":
+        assert 32 <= len(results(tmp_path / "trace", "readahead", suffix))
+    else:
+        assert len(results(tmp_path / "trace", "pread64", suffix)) < 100  # for about 500 pieces
 
 
 @each_suffix

@@ -124,6 +124,7 @@ extension DataDirectory {
   /// - Throws: `.damaged`, naming the file, also for a directory that lacks what it has promised.
   public func checkIdentity(_ fileSystem: any FileSystem) throws(StorageError) {
     _ = try isGroups(fileSystem)
+    _ = try Self.usesPacks(in: path, fileSystem)
     _ = try knownID(fileSystem)
     _ = try addressOverride(fileSystem)
     guard let reason = try missingPromise(fileSystem) else { return }

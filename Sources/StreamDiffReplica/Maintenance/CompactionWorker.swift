@@ -184,11 +184,11 @@ final class CompactionWorker {
   }
 
   private func compactAll(_ now: Duration) -> ReplicaError? {
+    endPacksOfLog()
     guard let files = StateFiles(of: store) else { return nil }
     guard flush.hasReplayed else {
       return ReplicaError(.unavailable, "this replica is replaying its log: try again")
     }
-    endPacksOfLog()
     releaseMarks(now)
     findGarbage(files)
     let all = Plan(files.garbage, files)

@@ -1,5 +1,6 @@
 import StreamDiffCore
 import StreamDiffReplica
+import StreamDiffStorage
 import StreamDiffSync
 
 /// Writes pieces to the log's packs before Raft gets their entries, so that the log's thread syncs only places.
@@ -17,5 +18,12 @@ extension Replica {
   func placing(_ append: Append) -> (@Sendable () async -> Append)? {
     guard append.entries.contains(where: { parts.mayPlace(bytes: $0.encoded.count) }) else { return nil }
     return { [parts] in (try? await Self.packWriters.run { parts.placingPieces(of: append) }) ?? append }
+  }
+}
+
+extension ServerConfiguration {
+  /// Whether a data directory exists and uses packs.
+  package static func usesPacks(in directory: String) -> Bool {
+    (try? DataDirectory.usesPacks(in: directory, PosixFileSystem())) ?? false
   }
 }

@@ -18,6 +18,8 @@ public enum StateInspection {
     public var keyspaces: [Keyspace] = []
     /// Number of tables, blob files and packs.
     public var files = 0
+    /// How many of them are packs, which exist before the first flush.
+    var packs: Int = 0
     /// Bytes in these files.
     public var fileBytes: UInt64 = 0
 
@@ -67,6 +69,7 @@ public enum StateInspection {
     files.inspect(blobs: blobs)
     let packs: [String] = try files.fileSystem.list(directory).filter { $0.hasSuffix(PackFiles.suffix) }
     summary.files += packs.count
+    summary.packs = packs.count
     for name in packs {
       summary.fileBytes += (try? files.fileSystem.open(directory + "/" + name, .read).size()) ?? 0
     }
@@ -145,7 +148,7 @@ public enum StateInspection {
             + "\(uses.intersection(sessions).count) of the same sessions")
       }
       // A state that was never flushed is empty.
-      let isEmpty = summary.files == 0 && summary.applied == nil && summary.keyspaces.isEmpty
+      let isEmpty = summary.files == summary.packs && summary.applied == nil && summary.keyspaces.isEmpty
       if !hasFormat, !isEmpty { damage("there is no record of the state's format") }
       if summary.applied == nil, !summary.keyspaces.isEmpty {
         damage("there is no record of the applied index")

@@ -1,18 +1,18 @@
-import StreamDiffCore
+package import StreamDiffCore
 
 /// An entry as the log stores it when a pack holds its pieces. Integers are little-endian:
 ///
 ///     head bytes u32 | pieces u32
 ///     a piece:  its start in the operations u32 | its bytes u32 | offset in the pack u32 | length there u32 | CRC32C u32
 ///     the head of the command | its operations without the values of the pieces
-struct PlacedEntry {
+package struct PlacedEntry {
   let pack: UInt32
   /// The command's bytes before its operations.
   let head: [UInt8]
   private let pieces: [PlacedPieces.Piece]
   private let rest: ArraySlice<UInt8>
 
-  static func encode(_ places: PlacedPieces, head: [UInt8], operations: [UInt8]) -> [UInt8] {
+  package static func encode(_ places: PlacedPieces, head: [UInt8], operations: [UInt8]) -> [UInt8] {
     var bytes: [UInt8] = [UInt8](littleEndian: UInt32(head.count))
     bytes.append(littleEndian: UInt32(places.pieces.count))
     for piece in places.pieces {
@@ -32,7 +32,7 @@ struct PlacedEntry {
   }
 
   /// - Returns: `nil` unless the pieces ascend, fit between the other bytes, and make a command within its limit.
-  init?(decoding bytes: [UInt8], pack: UInt32) {
+  package init?(decoding bytes: [UInt8], pack: UInt32) {
     var reader: LittleEndianReader = LittleEndianReader(bytes)
     guard let headBytes = reader.u32(), let count = reader.u32(), count > 0 else { return nil }
     var pieces: [PlacedPieces.Piece] = []

@@ -48,7 +48,7 @@ package final class LogPacks: Sendable {
   /// Whether the places are this log's, and their pack still exists.
   func holds(_ places: PlacedPieces) -> Bool { places.owner === owner && files.contains(places.pack) }
 
-  func load(_ entry: PlacedEntry) throws(StorageError) -> EncodedCommand {
+  package func load(_ entry: PlacedEntry) throws(StorageError) -> EncodedCommand {
     try entry.load(from: files, owner: owner)
   }
 

@@ -1,4 +1,6 @@
 import ArgumentParser
+import Logging
+import StreamDiffService
 
 /// The flag of the commands that create or open a data directory.
 struct PacksOption: ParsableArguments {
@@ -11,4 +13,14 @@ struct PacksOption: ParsableArguments {
   var packs: Bool?
 
   var appliesToNewDirectory: Bool { packs ?? true }
+
+  /// The server starts all the same, so that a group's members can get the flag before they are replaced one by one.
+  func warnIfIneffective(in directory: String, logger: Logger) {
+    guard packs == false, ServerConfiguration.usesPacks(in: directory) else { return }
+    logger.warning(
+      """
+      --no-packs has no effect, because \(directory) already uses packs; to go back, replace this member, or restore \
+      an export with --no-packs
+      """)
+  }
 }
