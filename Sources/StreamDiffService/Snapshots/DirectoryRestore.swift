@@ -164,8 +164,12 @@ public enum DirectoryRestore {
     let restore = try await FileThreads.run { () throws in
       try KeyspaceRestore(keyspace, isVersioned: isVersioned, in: store, at: base)
     }
+    let reorders: Bool = store.usesPacks && keyspace.kind == .directory && source.isInKeyOrder
     try await source.readBatches(of: keyspace, meter: meter) { batch in
-      try await FileThreads.run { () throws in try restore.write(entries: batch) }
+      try await FileThreads.run { () throws in
+        guard reorders else { return try restore.write(entries: batch) }
+        try restore.write { try FileOrderedEntries.visit(batch, spillingInto: store.path, $0) }
+      }
     }
     guard let deadlines = keyspace.deadlineKeyspace else { return 0 }
     var due = 0

@@ -6,6 +6,9 @@ struct KeyspaceRestore: Sendable {
   /// Small enough for the allocator to reuse a batch's memory.
   private static let batchBytes = 1 << 20
 
+  /// With packs, each batch takes a sync.
+  private var batchBytes: Int { store.usesPacks ? 4 * Self.batchBytes : Self.batchBytes }
+
   private let store: StateStore
   private let base: EntryID
   private let record: KeyspaceRecord
@@ -67,9 +70,10 @@ struct KeyspaceRestore: Sendable {
     with put: (_ key: Span<UInt8>, _ value: Span<UInt8>, Digest, StateStoreTransaction) throws -> Void
   ) throws {
     var transaction = try store.transaction()
+    let batchBytes: Int = batchBytes
     try batch { key, value, digest in
       try put(key, value, digest, transaction)
-      guard transaction.byteCount >= Self.batchBytes else { return }
+      guard transaction.byteCount >= batchBytes else { return }
       try store.commit(transaction, appliedIndex: base.index, term: base.term)
       transaction = try store.transaction()
     }

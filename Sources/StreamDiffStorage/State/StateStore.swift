@@ -75,7 +75,7 @@ public final class StateStore: Sendable {
   public let damagedLeaves: [StorageError]
   /// The damaged state that this one replaced when it was opened.
   public let replaced: ReplacedState?
-  private let path: String
+  package let path: String
   private let published: Mutex<Published>
   /// Locked from the write of a batch until it is published, so that a view sees the content, its index and its trees
   /// together.

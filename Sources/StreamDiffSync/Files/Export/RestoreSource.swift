@@ -12,6 +12,8 @@ package protocol RestoreSource: Sendable {
   var histories: [KeyspaceName: TaggedHistory] { get }
   /// The keyspaces that were versioned at the time of the backup.
   var versionedKeyspaces: [KeyspaceName] { get }
+  /// Whether `readBatches` passes one batch in key order. Otherwise pieces come as they were stored, in file order.
+  var isInKeyOrder: Bool { get }
 
   /// Passes the changes that turn the next version into the one at this offset in `TaggedHistory.older`.
   /// - Parameter consume: is called for one batch at a time, and may block.
@@ -28,7 +30,12 @@ package protocol RestoreSource: Sendable {
   ) async throws
 }
 
+extension RestoreSource {
+  package var isInKeyOrder: Bool { false }
+}
+
 extension ExportReader: RestoreSource {
+  package var isInKeyOrder: Bool { true }
   package var versionedKeyspaces: [KeyspaceName] { versions.keys.sorted() }
 
   package func readChanges(
