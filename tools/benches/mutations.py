@@ -2,7 +2,7 @@
 a simulation of 2000 seeds find it. A rule that it does not miss is a rule that nothing checks.
 
 The rules of the Raft core are broken in the core's own simulation (CoreTests/Raft/Simulation), which builds in seconds; those of
-the replica around it in the simulation of groups; those of cutovers, mirrors and deltas in a debug build of their unit tests.
+the replica around it in the simulation of groups; those of cutovers, mirrors, deltas and packs in a debug build of their unit tests.
 Words choose the mutations whose names contain one of them. The sources are copied to .build/mutations, where later runs build
 incrementally; nothing in the tree changes.
 """
@@ -462,7 +462,53 @@ let package = Package(
         return re.search(r"Test .* recorded an issue.*", line)
 
 
-SIMULATIONS = (CoreSimulation, GroupSimulation, UnitTests)
+PACKS = "Sources/StreamDiffStorage/Packs"
+
+# One or more for each invariant in Packs.md.
+PACK_MUTATIONS = [
+    (
+        "packs: a log takes the places of another",
+        f"{PACKS}/LogPacks.swift", "places.owner === owner && ", "", "LogPackTests",
+    ),
+    ("packs: a record names bytes that are not synced", f"{PACKS}/PackWriter.swift", "try file.sync(.packData)", "", "PackedHistoryTests/crashes"),
+    ("packs: a record names a pack whose name is not synced", f"{PACKS}/PackFiles.swift", "try syncNames(in: directory)", "", "PackedHistoryTests/crashes"),
+    (
+        "packs: a restart writes over a pack",
+        f"{PACKS}/PackFiles.swift", "found.lastNumber = max(found.lastNumber, pack)", "", "PackedHistoryTests/crashes",
+    ),
+    ("packs: one goes although the flushed state names it", f"{PACKS}/PackCollector.swift", "_ = try store.flush()", "", "PackHistoryTests/crashes"),
+    ("packs: one goes although a view can read it", f"{PACKS}/PackLeases.swift", "$0.value <= oldest", "$0.value <= oldest || true", "PackHistoryTests/crashes"),
+    (
+        "packs: one goes although the log names it",
+        f"{PACKS}/LogPacks.swift", " && !named.contains($0)", "", "PackedHistoryTests/crashes",
+    ),
+    (
+        "packs: one goes although a transaction is about to name it",
+        f"{PACKS}/AdoptedPacks.swift", ".subtracting(state.recent)", "", "LogPackTests",
+    ),
+    (
+        "packs: one goes without a look at the digest records",
+        f"{PACKS}/PackCollector.swift", "candidates.subtracting(live.keys)", "candidates", "PackHistoryTests/crashes",
+    ),
+    (
+        "packs: a move brings back a deleted piece",
+        f"{PACKS}/PackCollector.swift", " where try place(of: piece.key) == piece.place", "", "PackHistoryTests/crashes",
+    ),
+]  # fmt: skip
+
+
+class PackTests(UnitTests):
+    mutations = PACK_MUTATIONS
+    package = GroupSimulation.package.split("    .executableTarget(")[0] + """\
+    .testTarget(name: "StorageTests", dependencies: ["Simulator"]),
+    .testTarget(name: "ReplicaTests", dependencies: ["Simulator"]),
+  ])
+"""
+    generated = {"Package.swift": package}
+    copied = [*GroupSimulation.copied[:-1], "Tests/StorageTests", "Tests/ReplicaTests/PackedHistoryTests.swift"]
+
+
+SIMULATIONS = (CoreSimulation, GroupSimulation, UnitTests, PackTests)
 
 
 def stale_patterns(mutations: list[tuple[str, ...]]) -> list[str]:
