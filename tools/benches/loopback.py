@@ -30,6 +30,7 @@ from transfer_cost import Cost, measure, median_cost, rsync_transfer, transfer
 WITHOUT_SHA = {"OPENSSL_ia32cap": ":~0x20000000"}
 SERVER_MEMORY = 300 * MIB
 EDIT_BYTES = 4096
+UPDATES = 200
 
 Steps = Callable[[], list[Cost]]
 # With SHA instructions, and without them.
@@ -72,6 +73,11 @@ def edit(path: Path) -> None:
 
 def require_equal(source: Path, copy: Path) -> None:
     require(subprocess.run(["diff", "-rq", source, copy]).returncode == 0, f"{copy} differs from {source}")
+
+
+def disk_bytes(path: Path) -> int:
+    """Counts a file with several names once. Files that vanish meanwhile are left out."""
+    return int(subprocess.run(["du", "-sB1", path], capture_output=True, text=True).stdout.split()[0])
 
 
 def written_when_idle(server: Server) -> int:
@@ -153,8 +159,10 @@ class Table:
         def ours() -> list[Cost]:
             warm(source)
             with fresh_server(self.flags) as (server, work):
+                time.sleep(1)  # an idle server fills its spare log segments once, whatever is pushed
+                before = written_when_idle(server)
                 pushed = transfer(server, "push", source)
-                written.append(written_when_idle(server))
+                written.append(written_when_idle(server) - before)
                 costs = [pushed, transfer(server, "pull", work / "copy"), transfer(server, "push", source)]
                 require_equal(source, work / "copy")
                 return costs
@@ -178,7 +186,9 @@ class Table:
 
     def large(self) -> None:
         size = int(50e6 * self.scale)
-        full = self.first_copy(20, size, push=(1.3, 1.8), pull=(1.2, 1.7), writes=(2.3, 2.3))
+        full = self.first_copy(20, size, push=(1.4, 1.8), pull=(1.3, 1.7), writes=(1.15, 1.15))
+        self.row("server CPU s for each GB pushed", full[0].server_cpu / (20 * size / 1e9), (4.2, None))
+        self.row("server CPU s for each GB pulled", full[1].server_cpu / (20 * size / 1e9), (2.5, None))
         tenth = self.first_copy(20, size // 10)
         for name, larger, smaller in zip(("push", "pull"), full, tenth, strict=True):
             self.row(f"time to {name} ten times the data", larger.seconds / smaller.seconds, (11, 11))
@@ -188,11 +198,15 @@ class Table:
 
     def json(self) -> None:
         _, tree, name = trees()
+        stored = []
 
         def ours() -> list[Cost]:
             warm(tree)
             with fresh_server(self.flags) as (server, _):
-                return [transfer(server, "push", tree)]
+                cost = transfer(server, "push", tree)
+                run("compact", server=server)
+                stored.append(disk_bytes(server.data_dir / "state"))
+                return [cost]
 
         def peer() -> list[Cost]:
             warm(tree)
@@ -201,6 +215,38 @@ class Table:
 
         ((own, other),) = self.alternate(ours, peer)
         self.row(f"first push of the {name} tree", own.seconds / other.seconds, (1.0, 0.8), (own, other))
+        self.row("its state on disk, MB", statistics.median(stored) / 1e6, NO_TARGETS)
+
+    def updates(self) -> None:
+        """Each update replaces a tenth of the files, chosen at random, so that every pack gets garbage."""
+        count, size = int(1000 * self.scale), 1_000_000
+        source, numbers = write_random_files(self.work / "files", count, size), random.Random(3)
+        paths = sorted(source.glob("*/*"))
+        with fresh_server([*self.flags, "--snapshot-profile", "off"]) as (server, work):
+
+            def pull_seconds() -> float:
+                times = []
+                for _ in range(self.runs):
+                    shutil.rmtree(work / "copy", ignore_errors=True)
+                    times.append(transfer(server, "pull", work / "copy").seconds)
+                require_equal(source, work / "copy")
+                return statistics.median(times)
+
+            run("push", source, server=server)
+            first, largest = pull_seconds(), 0
+            for _ in range(UPDATES):
+                for path in numbers.sample(paths, count // 10):
+                    path.write_bytes(numbers.randbytes(size))
+                run("push", source, "--delta", "never", server=server)
+                largest = max(largest, disk_bytes(server.data_dir))
+            written_when_idle(server)
+            log = sum(disk_bytes(path) for path in server.data_dir.glob("wal/*") if path.stat().st_nlink == 1)
+            state = disk_bytes(server.data_dir) - log
+            self.row(f"directory without its log after {UPDATES} updates / live data", state / (count * size), (1.5, 1.5))
+            self.row("its log, MB", log / 1e6, NO_TARGETS)
+            self.row("the whole directory at its largest / live data", largest / (count * size), NO_TARGETS)
+            self.row("time of a pull / that of the first", pull_seconds() / first, (1.3, 1.3))
+        shutil.rmtree(source)
 
     def edit(self) -> None:
         original = write_random_files(self.work / "original", 1, int(200e6 * self.scale))
@@ -259,17 +305,19 @@ class Table:
 
 
 PARTS = {"large": Table.large, "small": Table.small, "json": Table.json, "edit": Table.edit, "puts": Table.puts}
+# Too long to run unless it is named.
+EXTRA_PARTS = {"updates": Table.updates}
 
 
 def bench() -> None:
     parser = argparse.ArgumentParser(prog="tools/bench loopback", description=__doc__)
-    parser.add_argument("parts", nargs="*", metavar="PART", help=f"of {', '.join(PARTS)} (default: all)")
+    parser.add_argument("parts", nargs="*", metavar="PART", help=f"of {', '.join(PARTS)} (the default), or updates")
     parser.add_argument("--runs", type=int, default=3)
     parser.add_argument("--scale", type=float, default=1, help="multiplies the sizes; the targets apply to 1")
     parser.add_argument("--without-sha", action="store_true", help="switch off the SHA instructions of x86-64")
-    parser.add_argument("--packs", action="store_true", help="give single servers this flag")
-    options = parser.parse_args()
-    require(set(options.parts) <= set(PARTS), f"no such part; choose from {', '.join(PARTS)}")
+    parser.add_argument("--no-packs", action="store_true", help="give single servers this flag")
+    options, parts = parser.parse_args(), PARTS | EXTRA_PARTS
+    require(set(options.parts) <= set(parts), f"no such part; choose from {', '.join(parts)}")
     name, features = processor()
     if options.without_sha:
         os.environ.update(WITHOUT_SHA, STREAMDIFF_SHA256="avx512" if "avx512f" in features else "avx2")
@@ -279,9 +327,9 @@ def bench() -> None:
     print("|---" * 8 + "|")
     with scratch() as work:
         has_sha = bool({"sha_ni", "sha2"} & set(features))
-        table = Table(Path(work), options.runs, options.scale, has_sha, ["--packs"] if options.packs else [])
+        table = Table(Path(work), options.runs, options.scale, has_sha, ["--no-packs"] if options.no_packs else [])
         for part in options.parts or PARTS:
-            PARTS[part](table)
+            parts[part](table)
     require(not table.missed, f"targets missed: {'; '.join(table.missed)}")
 
 

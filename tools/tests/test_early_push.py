@@ -6,6 +6,7 @@ import fcntl
 import json
 import random
 import signal
+import subprocess
 from pathlib import Path
 
 import pytest
@@ -13,8 +14,9 @@ import pytest
 from background_command import BackgroundCommand
 from broken_disk_shim import shim
 from proxy_faults import Hold
-from streamdiff_tools import run, run_json
+from streamdiff_tools import BINARY, run, run_json
 from tcp_proxy import Proxy
+from test_batched_reads import results, tracer
 from unfinished_pushes import described, is_marked, write_release
 
 LARGE_FILES = 6
@@ -82,6 +84,19 @@ def held(tmp_path, library, server):
     return start
 
 
+@pytest.fixture
+def late(held, server):
+    """A push whose session begins only after the scan has given up waiting for it. The session then reads the files itself."""
+
+    @contextlib.contextmanager
+    def start(source):
+        hold = Hold(0)
+        with Proxy(server.address, hold) as proxy, held(source, through=proxy) as push:
+            yield push, hold
+
+    return start
+
+
 def assert_complete(source, server, *flags):
     run("verify", source, *flags, server=server)
     assert not is_marked(server)
@@ -135,12 +150,30 @@ def test_a_killed_push_leaves_whole_files_and_the_mark(held, source, server, tmp
     assert all(file.read_bytes() == (source / file.name).read_bytes() for file in pulled)
 
 
-def test_a_file_that_changes_before_it_is_sent_is_read_again(held, source, server):
+def test_each_byte_is_read_once(source, server, tmp_path):
+    subprocess.run([*tracer(tmp_path / "trace"), BINARY, "push", source, "--server", server.address], check=True)
+    reads = sum(sum(results(tmp_path / "trace", "pread64", f"large-{number}")) for number in range(LARGE_FILES))
+    assert 1 <= reads / (LARGE_FILES * 1_500_000) < 1.05
+    assert_complete(source, server)
+
+
+def test_a_file_that_changes_while_it_is_read_is_read_again(held, source, server):
+    (source / "z-held").write_bytes(random.Random(2).randbytes(3_000_000))
     with held(source) as push:
         push.wait_for_entries()
-        # The last file before the held one is sent only after that one is scanned.
-        push.command.wait_until(lambda: described(server)["bytes"] > 6_000_000, "four files")
-        (source / f"large-{LARGE_FILES - 1}").write_bytes(b"another content")
+        with (source / "z-held").open("r+b") as opened:
+            opened.write(b"another start")
+            opened.truncate(2_500_000)
+        assert push.finish() == 0, push.errors
+    assert push.summary["entries_changed"] == FILES
+    assert_complete(source, server)
+
+
+def test_a_file_that_changes_before_it_is_sent_is_read_again(late, source, server):
+    with late(source) as (push, hold):
+        (source / "large-2").write_bytes(b"another content")
+        hold.resume()
+        push.wait_for_entries()
         assert push.finish() == 0, push.errors
     assert push.summary["entries_changed"] == FILES
     assert_complete(source, server)
@@ -227,15 +260,15 @@ def test_a_push_does_not_continue_across_a_drop(held, source, server):
     assert not described(server).get("entries")
 
 
-def test_a_seal_with_another_root_leaves_the_mark(held, source, server):
+def test_a_seal_with_another_root_leaves_the_mark(late, source, server):
     """Adding the polynomial of CRC32C to a piece changes it behind the check of the sender."""
-    with held(source) as push:
-        # A file is sent when the next one is scanned, so the last large file is scanned and not yet sent.
-        push.command.wait_until(lambda: described(server).get("bytes", 0) > 6_200_000, "a part of the fifth file")
-        file = source / f"large-{LARGE_FILES - 1}"
+    with late(source) as (push, hold):
+        file = source / "large-0"
         start = file.read_bytes()[:5]
         with file.open("r+b") as opened:
             opened.write(bytes(a ^ b for a, b in zip(start, bytes.fromhex("f176ec0501"), strict=True)))
+        hold.resume()
+        push.wait_for_entries()
         assert push.finish() != 0
     assert is_marked(server)
 

@@ -1,9 +1,10 @@
-"""`serve --packs` stores pieces in packs, which kills, damage, full disks, snapshots and restores leave correct.
+"""Servers store pieces in packs, which kills, damage, full disks, snapshots and restores leave correct.
 
 Running this file records the fixture of data format 9.
 """
 
 import random
+import shutil
 import tarfile
 from pathlib import Path
 
@@ -14,26 +15,19 @@ from file_trees import read_tree
 from local_files import write_tree
 from replica_group import Group
 from retries import eventually
-from snapshots import create
+from snapshots import WHOLE_CHUNKS, create
 from streamdiff_tools import ROOT, Server, run, run_json, scratch, wait_until
+from test_batched_reads import results, tracer
 from test_blob_files import FAULTS
 from test_disk_space import MIB, leave_free, state_bytes, tree, wait_for_size
 from test_tagged_backups import Export, Repository
 from versions import repair
 
-# The controller may otherwise choose chunks that are too small for a pack.
-CHUNKS = ("--policy", "fixed", "--chunk", "1MiB")
 FIXTURE = ROOT / "Tests/Fixtures/format-9/data.tar.xz"
 
 
-@pytest.fixture
-def server(tmp_path):
-    with Server(tmp_path / "data", "--packs") as running:
-        yield running
-
-
 def push(source, *flags, **options):
-    return run("push", source, *CHUNKS, *flags, **options)
+    return run("push", source, *WHOLE_CHUNKS, *flags, **options)
 
 
 def packs(server):
@@ -44,6 +38,14 @@ def pack_bytes(server):
     return sum(path.stat().st_size for path in packs(server))
 
 
+def log_packs(server):
+    return sorted(server.data_dir.glob("wal/*.pack"))
+
+
+def written_bytes(server):
+    return int(Path(f"/proc/{server.pid}/io").read_text().split("wchar: ")[1].split()[0])
+
+
 def pulled(server, dest, *flags):
     run("pull", dest, *flags, server=server)
     return read_tree(dest)
@@ -51,8 +53,10 @@ def pulled(server, dest, *flags):
 
 def test_a_directory_keeps_its_format_until_the_flag_and_then_keeps_packs(tmp_path):
     data, trees = tmp_path / "data", {}
-    for name, flags, number in (("before", (), 1), ("with", ("--packs",), 9), ("after", (), 9)):
+    starts = [("created", ["--no-packs"], 1), ("kept", [], 1), ("with", ["--packs"], 9), ("after", ["--no-packs"], 9)]
+    for name, flags, number in starts:
         with Server(data, *flags) as server:
+            assert ("--no-packs has no effect" in server.log_text()) == (name == "after")
             trees[name] = tree(tmp_path / name, 2)
             earlier = pack_bytes(server)
             push(trees[name], "--keyspace", name, server=server)
@@ -64,17 +68,97 @@ def test_a_directory_keeps_its_format_until_the_flag_and_then_keeps_packs(tmp_pa
     run("check", "--data-dir", data)
 
 
+@pytest.mark.parametrize("flags", [(), ("--atomic",)], ids=["plain", "atomic"])
+def test_each_member_writes_a_piece_once(flags, group, tmp_path):
+    source, leader = tree(tmp_path / "source", 12), group.leader()
+    before = [written_bytes(member) for member in group.replicas]
+    eventually("push", source, *WHOLE_CHUNKS, *flags, server=group)
+    group.agreed()
+    for member, earlier in zip(group.replicas, before, strict=True):
+        run("compact", server=member)
+        # `wchar` also counts what the leader sends.
+        assert member is leader or written_bytes(member) - earlier < 1.3 * 12 * MIB
+        assert pack_bytes(member) > 11 * MIB
+        assert all(any(pack.samefile(other) for other in packs(member)) for pack in log_packs(member)) and log_packs(member)
+        assert pulled(member, tmp_path / f"copy-{member.number}", "--local") == read_tree(source)
+
+
+def test_a_log_on_another_file_system_keeps_packs_of_its_own(small_disk, tmp_path):
+    with Server(tmp_path / "data") as server:
+        server.stop()
+        log = shutil.move(server.data_dir / "wal", small_disk(256))
+        (server.data_dir / "wal").symlink_to(log)
+        server.start()
+        push(tree(tmp_path / "source", 3), server=server)
+        server.kill()
+        server.start()
+        assert pulled(server, tmp_path / "copy") == read_tree(tmp_path / "source")
+        assert log_packs(server) and packs(server) and all(pack.stat().st_nlink == 1 for pack in packs(server))
+
+
+def test_a_member_that_was_down_gets_its_entries_from_packs(group, tmp_path):
+    member = group.followers()[0]
+    member.stop()
+    eventually("push", tree(tmp_path / "source", 6), *WHOLE_CHUNKS, server=group)
+    # After a restart, the others have none of these entries in memory.
+    for other in group.replicas:
+        if other is not member:
+            assert log_packs(other)
+            other.kill()
+            other.start()
+    group.rejoin(member)
+    group.agreed()
+    assert group.status(member)["counters"]["copies_taken"] == 0
+    assert pulled(member, tmp_path / "copy", "--local") == read_tree(tmp_path / "source")
+
+
+@pytest.mark.parametrize("fault", ["value", "missing"])
+def test_a_member_that_cannot_replay_its_log_is_repaired(fault, group, tmp_path):
+    eventually("push", tree(tmp_path / "source", 3), *WHOLE_CHUNKS, server=group)
+    group.agreed()
+    member = group.leader()
+    member.kill()
+    FAULTS[fault](log_packs(member)[0])
+    run("check", "--data-dir", member.data_dir, codes=(3,))
+    member.start()
+    wait_until(lambda: (group.status(member) or {}).get("counters", {}).get("copies_taken"), 120, "a repair", pause=0.2)
+    assert "the log cannot be replayed" in member.log_text()
+    eventually("verify", "--group", server=group)
+    assert pulled(member, tmp_path / "copy", "--local") == read_tree(tmp_path / "source")
+    member.stop()
+    run("check", "--data-dir", member.data_dir)
+
+
+def test_a_single_server_that_cannot_replay_its_log_starts_when_the_pack_is_back(server, tmp_path):
+    push(tree(tmp_path / "source", 2), server=server)
+    server.kill()
+    [pack] = log_packs(server)
+    aside = pack.rename(tmp_path / "aside")
+    assert str(pack) in run("serve", "--data-dir", server.data_dir, "--listen", "127.0.0.1:0", codes=(3,)).stderr
+    aside.rename(pack)
+    server.start()
+    assert pulled(server, tmp_path / "copy") == read_tree(tmp_path / "source")
+
+
+def test_the_log_lets_go_of_dropped_pieces(tmp_path):
+    with Server(tmp_path / "data", "--watch-history", "0") as server:
+        push(tree(tmp_path / "source", 12), server=server)
+        assert log_packs(server)
+        run("drop", "default", "--yes", server=server)
+        wait_until(lambda: not log_packs(server) + packs(server), 60, "the removal of all packs")
+
+
 def test_a_kill_loses_no_acknowledged_push_and_leaves_no_orphans(server, tmp_path):
     done, cut = tree(tmp_path / "done", 6), tree(tmp_path / "cut", 24)
     push(done, "--keyspace", "done", server=server)
-    with BackgroundCommand(tmp_path, "push", cut, *CHUNKS, "--rate-max", "8MB", server=server) as second:
+    with BackgroundCommand(tmp_path, "push", cut, *WHOLE_CHUNKS, "--rate-max", "8MB", server=server) as second:
         second.wait_until(lambda: pack_bytes(server) > 8 * MIB, "pieces of the second push")
         server.kill()
         assert second.process.poll() is None
     orphans = packs(server)
     server.start()
     assert pulled(server, tmp_path / "copy", "--keyspace", "done") == read_tree(done)
-    # The replay has written their pieces again.
+    # The replay has linked the log's pack again, under another number.
     wait_until(lambda: not orphans[0].exists(), 60, "the removal of a pack that no record names")
     push(cut, server=server)
     run("verify", "--deep", server=server)
@@ -101,7 +185,7 @@ def test_deleted_pieces_free_their_space_and_a_snapshot_keeps_its_own(server, tm
 
 def test_a_drop_frees_a_full_disk(small_disk, tmp_path):
     kept = tree(tmp_path / "kept", 6)
-    with Server(small_disk(64) / "data", "--packs") as server:
+    with Server(small_disk(64) / "data") as server:
         push(kept, "--keyspace", "kept", server=server)
         push(tree(tmp_path / "large", 55), server=server, codes=(4, 5))
         assert pack_bytes(server) > 16 * MIB
@@ -129,11 +213,12 @@ def test_check_and_a_pull_name_a_damaged_pack(fault, server, tmp_path):
 @pytest.mark.parametrize("fault", ["value", "missing"])
 def test_a_member_with_packs_is_repaired_by_members_without(fault, tmp_path):
     source = tree(tmp_path / "source", 3)
-    group = Group(tmp_path, arguments=CHUNKS)
+    group = Group(tmp_path, arguments=WHOLE_CHUNKS)
     member = group.replicas[2]
-    member.arguments = (*member.arguments, "--packs")
+    for other in group.replicas[:2]:
+        other.arguments = (*other.arguments, "--no-packs")
     with group:
-        eventually("push", source, *CHUNKS, server=group)
+        eventually("push", source, *WHOLE_CHUNKS, server=group)
         repair(group, member, lambda replica: FAULTS[fault](packs(replica)[0]))
         if fault == "value":
             assert group.status(member)["counters"]["copy_bytes"] < 200_000
@@ -143,7 +228,7 @@ def test_a_member_with_packs_is_repaired_by_members_without(fault, tmp_path):
 
 
 @pytest.mark.parametrize("kind", [Export, Repository])
-@pytest.mark.parametrize("flags", [(), ("--packs",)])
+@pytest.mark.parametrize("flags", [(), ("--no-packs",)])
 def test_a_restore_chooses_the_layout(kind, flags, server, tmp_path):
     backup, trees = kind(tmp_path), [tree(tmp_path / name, 2) for name in ("old", "new")]
     push(trees[0], "--atomic", "--tag", "old", server=server)
@@ -151,10 +236,21 @@ def test_a_restore_chooses_the_layout(kind, flags, server, tmp_path):
     run(*backup.backup, server=server)
     run(*backup.restore, "--data-dir", tmp_path / "restored", "--versions", *flags)
     with Server(tmp_path / "restored") as restored:
-        assert (pack_bytes(restored) > MIB) == bool(flags) and state_bytes(restored) > 3 * MIB
-        assert ((restored.data_dir / "format").read_text() == "streamdiff data 9\n") == bool(flags)
+        assert (pack_bytes(restored) > MIB) == (not flags) and state_bytes(restored) > 3 * MIB
+        assert ((restored.data_dir / "format").read_text() == "streamdiff data 9\n") == (not flags)
         assert pulled(restored, tmp_path / "head") == read_tree(trees[1])
         assert pulled(restored, tmp_path / "tagged", "--at", "old") == read_tree(trees[0])
+
+
+def test_a_restore_writes_a_large_file_in_the_order_in_which_a_pull_reads_it(server, tmp_path):
+    files = {"large": random.Random(1).randbytes(20 * MIB), "small": random.Random(2).randbytes(MIB)}
+    push(write_tree(tmp_path / "source", files), server=server)
+    run("snapshot", "export", tmp_path / "export", server=server)
+    run("snapshot", "restore", tmp_path / "export", "--data-dir", tmp_path / "restored")
+    with Server(tmp_path / "restored", prefix=tracer(tmp_path / "trace")) as restored:
+        assert pulled(restored, tmp_path / "copy", *WHOLE_CHUNKS) == files
+    reads = results(tmp_path / "trace", "pread64", ".pack")
+    assert sum(reads) > 20 * MIB and len(reads) < 100  # for about 1,300 pieces
 
 
 def recorded_files(name):
@@ -171,19 +267,23 @@ def test_recorded_format_9_opens(tmp_path):
         archive.extractall(tmp_path, filter="data")
     data = tmp_path / "data"
     assert (data / "format").read_text() == "streamdiff data 9\n" and list(data.glob("state/*.pack"))
-    run("check", "--data-dir", data)
+    report = run_json("check", "--data-dir", data)
+    assert report["state"]["applied"] < report["log"]["last_index"]
     with Server(data) as server:
-        assert pulled(server, tmp_path / "copy") == recorded_files("packed")
+        for name in ("flushed", "logged"):
+            assert pulled(server, tmp_path / name, "--keyspace", name) == recorded_files(name)
         run("verify", "--deep", server=server)
 
 
 def record(work):
-    with Server(work / "data", "--packs") as server:
-        push(write_tree(work / "source", recorded_files("packed")), server=server)
-        server.stop()
+    """One keyspace is in the state, and one in the log."""
+    for name, end in (("flushed", Server.stop), ("logged", Server.kill)):
+        with Server(work / "data") as server:
+            push(write_tree(work / name, recorded_files(name)), "--keyspace", name, server=server)
+            end(server)
     FIXTURE.parent.mkdir(exist_ok=True)
     with tarfile.open(FIXTURE, "w:xz") as archive:
-        logs = (f"wal/{log.name}" for log in work.glob("data/wal/log-*"))
+        logs = (f"wal/{log.name}" for pattern in ("log-*", "*.pack") for log in work.glob(f"data/wal/{pattern}"))
         for name in ("format", "mode", "layout", "identity", "state", *logs):
             if (work / "data" / name).exists():
                 archive.add(work / "data" / name, f"data/{name}")
