@@ -268,7 +268,7 @@ def test_recorded_format_9_opens(tmp_path):
     data = tmp_path / "data"
     assert (data / "format").read_text() == "streamdiff data 9\n" and list(data.glob("state/*.pack"))
     report = run_json("check", "--data-dir", data)
-    assert report["state"]["applied"] < report["log"]["last_index"]
+    assert report["state"]["applied"] < report["log"]["last"]
     with Server(data) as server:
         for name in ("flushed", "logged"):
             assert pulled(server, tmp_path / name, "--keyspace", name) == recorded_files(name)

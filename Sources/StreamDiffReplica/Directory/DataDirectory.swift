@@ -11,7 +11,7 @@ public import StreamDiffStorage
 ///     layout   only if new pieces go to packs: "packs\n"
 ///     mode     from format 4 on: "group\n" for a member of a group, else "alone\n". Before, only members had format 2 or 3
 ///     identity, members, incomplete   see DirectoryIdentity
-///     wal/     the log, see WriteAheadLog
+///     wal/     the log and its packs, see WriteAheadLog
 ///     state/   the state, see StateStore; state-N/ after copies of other members' states have taken its place N times
 ///     snapshots/   see SnapshotDirectory; earlier releases ignore it
 ///     last-backup   optional, see BackupMonitor; earlier releases ignore it
