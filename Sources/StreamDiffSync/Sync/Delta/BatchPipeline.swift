@@ -58,7 +58,8 @@ struct BatchPipeline {
     // Between replicas key order is faster to read and store, so it stays where neither a codec nor a delta would gain.
     let gains =
       adaptation.decision.settings.encoding != .plain || planner != nil && adaptation.deltaEffort > .renames
-    guard options.kind == .directory, options.feed == nil, gains || options.keepsFileOrder || !order.withLock({ $0.isEmpty })
+    guard options.kind == .directory, options.feed == nil,
+      gains || options.keepsFileOrder || !order.withLock({ $0.isEmpty })
     else {
       return try await makeBatches(operations, dequeues: dequeues)
     }

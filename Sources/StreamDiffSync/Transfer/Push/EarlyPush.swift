@@ -145,7 +145,9 @@ final class EarlyPush: Sendable {
 
   private func nextOperations(of source: GrowingSource) async throws -> [PlannedOperation]? {
     // Taken out, so that its set of pieces is not copied.
-    var cursor = state.withLock { exchange(&$0.cursor, with: GrowingSource.Cursor()) ?? GrowingSource.Cursor() }
+    var cursor = state.withLock {
+      exchange(&$0.cursor, with: GrowingSource.Cursor()) ?? GrowingSource.Cursor()
+    }
     let operations = try await source.nextOperations(from: &cursor)
     state.withLock { $0.cursor = cursor }
     // The seal removes the mark of an unfinished push.

@@ -65,7 +65,9 @@ struct BlockScan: Sendable {
     var outcomes: [ScanWorker.Outcome] = []
     var parts: [ScanBlocks.Part] = []
     for (index, (entry, range)) in zip(indices, entries) {
-      guard let complete: DirectoryEntry = try? reader.complete(entry, with: Array(pieces[range])) else { break }
+      guard let complete: DirectoryEntry = try? reader.complete(entry, with: Array(pieces[range])) else {
+        break
+      }
       outcomes.append((index, .success(complete)))
       parts.append(ScanBlocks.Part(path: entry.path, pieces: pieces[range], isEnd: true))
     }
@@ -94,7 +96,9 @@ struct BlockScan: Sendable {
     block.pieces = hasher.finish()
     advance(index, block.pieces.reduce(0) { $0 + UInt64($1.length) })
     if let (entry, pieces) = file.collect(block) {
-      guard let complete: DirectoryEntry = try? makeReader()?.complete(entry, with: pieces) else { return nil }
+      guard let complete: DirectoryEntry = try? makeReader()?.complete(entry, with: pieces) else {
+        return nil
+      }
       report([(index, .success(complete))])
     }
     let part: ScanBlocks.Part = .init(path: found[index].path, pieces: block.pieces[...], isEnd: block.isEnd)

@@ -20,7 +20,9 @@ struct FileValues {
     var index = 0
     while index < keys.count {
       let key = try Self.decode(keys[index])
-      if let blocks, case .piece(let digest) = key.tail, try blocks.takeValue(digest, { try visit(index, $0) }) {
+      if let blocks, case .piece(let digest) = key.tail,
+        try blocks.takeValue(digest, { try visit(index, $0) })
+      {
         index += 1
         continue
       }

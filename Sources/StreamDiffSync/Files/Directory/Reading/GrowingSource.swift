@@ -36,7 +36,9 @@ struct GrowingSource: SyncSource {
 
   /// Plans pieces whose bytes are still in the scan's buffer. The record of a file follows only when the scan has found
   /// the file unchanged after its last byte.
-  private func plan(_ block: ScanBlocks.Block, _ cursor: inout Cursor, into operations: inout [PlannedOperation])
+  private func plan(
+    _ block: ScanBlocks.Block, _ cursor: inout Cursor, into operations: inout [PlannedOperation]
+  )
     async throws
   {
     var values: [ScanBlocks.Value] = []
@@ -55,7 +57,9 @@ struct GrowingSource: SyncSource {
   }
 
   /// Plans pieces that the session reads from their files.
-  private func planScannedEntries(_ cursor: inout Cursor, into operations: inout [PlannedOperation]) async throws {
+  private func planScannedEntries(_ cursor: inout Cursor, into operations: inout [PlannedOperation])
+    async throws
+  {
     for entry in try await files.entries(from: cursor.entry, limit: SessionLimits.batchOperations) {
       for piece in (entry.file?.pieces ?? [])[cursor.pieces...] {
         guard operations.count < SessionLimits.batchOperations else { return }
@@ -92,9 +96,12 @@ extension GrowingSource.Cursor {
   }
 
   /// Plans the pages and the record of an entry that must list exactly the planned pieces, and moves to the next entry.
-  fileprivate mutating func finish(_ scanned: DirectoryEntry, into operations: inout [PlannedOperation]) throws {
+  fileprivate mutating func finish(_ scanned: DirectoryEntry, into operations: inout [PlannedOperation])
+    throws
+  {
     let file: FileContent? = scanned.file
-    guard planned.count == file?.order.count ?? 0, (file?.pieces ?? []).allSatisfy({ planned.contains($0.digest) })
+    guard planned.count == file?.order.count ?? 0,
+      (file?.pieces ?? []).allSatisfy({ planned.contains($0.digest) })
     else { throw SyncLocalError(.sourceChanged, "\(printable(scanned.path)) changed while it was sent") }
     for page in file?.pagesInKeyOrder ?? [] {
       let bytes: Int = page.pieces.count * DirectoryRecord.itemBytes
