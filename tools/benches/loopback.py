@@ -242,7 +242,7 @@ class Table:
             written_when_idle(server)
             log = sum(disk_bytes(path) for path in server.data_dir.glob("wal/*") if path.stat().st_nlink == 1)
             state = disk_bytes(server.data_dir) - log
-            self.row(f"directory without its log after {UPDATES} updates / live data", state / (count * size), (1.5, 1.5))
+            self.row(f"state after {UPDATES} updates / live data", state / (count * size), (1.5, 1.5))
             self.row("its log, MB", log / 1e6, NO_TARGETS)
             self.row("the whole directory at its largest / live data", largest / (count * size), NO_TARGETS)
             self.row("time of a pull / that of the first", pull_seconds() / first, (1.3, 1.3))

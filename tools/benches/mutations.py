@@ -325,7 +325,7 @@ class Simulation:
 
 class CoreSimulation(Simulation):
     mutations = [(name, f"{CORE}/Raft/{file}.swift", line, broken) for name, file, line, broken in CORE_MUTATIONS]
-    # Of the rest of StreamDiffCore, the Raft core needs a few files, two payloads, and two types that it only passes on.
+    # Of the rest of StreamDiffCore, the Raft core needs a few files, two payloads, and three types that it only passes on.
     package = """// swift-tools-version: 6.2
 import PackageDescription
 let package = Package(name: "mutant", targets: [
@@ -343,6 +343,7 @@ let package = Package(name: "mutant", targets: [
     command_source = """
 package struct EntryTrace: Hashable, Sendable {}
 public struct ZoneName: Hashable, Sendable {}
+@usableFromInline package final class PlacedPieces: Sendable { let operationBytes = 0 }
 public enum Command {
   case noop, members(GroupMembers)
   public static let newestKind: UInt8 = 0

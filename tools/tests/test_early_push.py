@@ -86,7 +86,7 @@ def held(tmp_path, library, server):
 
 @pytest.fixture
 def late(held, server):
-    """A push whose session begins only after the scan has given up waiting for it. The session then reads the files itself."""
+    """A push whose session begins after the scan has stopped waiting for it, and so reads the files itself."""
 
     @contextlib.contextmanager
     def start(source):

@@ -16,8 +16,8 @@ from migration_workload import migrate
 from mirrors import mirror_command
 from monitoring import HTTP_FLAGS, fetch, http_address, metrics, page_status
 from replica_group import Group
-from stores import Redis
 from snapshots import WHOLE_CHUNKS
+from stores import Redis
 from streamdiff_tools import ROOT, Server, free_port, ndjson, run, status, wait_until
 from test_health import connect
 from test_repair import flip

@@ -79,8 +79,8 @@ def test_each_member_writes_a_piece_once(flags, group, tmp_path):
         # `wchar` also counts what the leader sends.
         assert member is leader or written_bytes(member) - earlier < 1.3 * 12 * MIB
         assert pack_bytes(member) > 11 * MIB
-        assert all(any(pack.samefile(other) for other in packs(member)) for pack in log_packs(member)) and log_packs(member)
-        assert pulled(member, tmp_path / f"copy-{member.number}", "--local") == read_tree(source)
+        assert log_packs(member) and all(any(map(pack.samefile, packs(member))) for pack in log_packs(member))
+        run("verify", "--deep", server=member)
 
 
 def test_a_log_on_another_file_system_keeps_packs_of_its_own(small_disk, tmp_path):
@@ -109,7 +109,7 @@ def test_a_member_that_was_down_gets_its_entries_from_packs(group, tmp_path):
     group.rejoin(member)
     group.agreed()
     assert group.status(member)["counters"]["copies_taken"] == 0
-    assert pulled(member, tmp_path / "copy", "--local") == read_tree(tmp_path / "source")
+    run("verify", "--deep", server=member)
 
 
 @pytest.mark.parametrize("fault", ["value", "missing"])
@@ -124,7 +124,7 @@ def test_a_member_that_cannot_replay_its_log_is_repaired(fault, group, tmp_path)
     wait_until(lambda: (group.status(member) or {}).get("counters", {}).get("copies_taken"), 120, "a repair", pause=0.2)
     assert "the log cannot be replayed" in member.log_text()
     eventually("verify", "--group", server=group)
-    assert pulled(member, tmp_path / "copy", "--local") == read_tree(tmp_path / "source")
+    run("verify", "--deep", server=member)
     member.stop()
     run("check", "--data-dir", member.data_dir)
 

@@ -19,9 +19,7 @@ extension Replica {
     guard append.entries.contains(where: { parts.mayPlace(bytes: $0.encoded.count) }) else { return nil }
     return { [parts] in (try? await Self.packWriters.run { parts.placingPieces(of: append) }) ?? append }
   }
-}
 
-extension ServerConfiguration {
   /// Whether a data directory exists and uses packs.
   package static func usesPacks(in directory: String) -> Bool {
     (try? DataDirectory.usesPacks(in: directory, PosixFileSystem())) ?? false

@@ -16,7 +16,7 @@ struct PacksOption: ParsableArguments {
 
   /// The server starts all the same, so that a group's members can get the flag before they are replaced one by one.
   func warnIfIneffective(in directory: String, logger: Logger) {
-    guard packs == false, ServerConfiguration.usesPacks(in: directory) else { return }
+    guard packs == false, Replica.usesPacks(in: directory) else { return }
     logger.warning(
       """
       --no-packs has no effect, because \(directory) already uses packs; to go back, replace this member, or restore \
