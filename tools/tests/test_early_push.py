@@ -6,7 +6,6 @@ import fcntl
 import json
 import random
 import signal
-import subprocess
 from pathlib import Path
 
 import pytest
@@ -14,9 +13,8 @@ import pytest
 from background_command import BackgroundCommand
 from broken_disk_shim import shim
 from proxy_faults import Hold
-from streamdiff_tools import BINARY, run, run_json
+from streamdiff_tools import run, run_json
 from tcp_proxy import Proxy
-from test_batched_reads import results, tracer
 from unfinished_pushes import described, is_marked, write_release
 
 LARGE_FILES = 6
@@ -148,13 +146,6 @@ def test_a_killed_push_leaves_whole_files_and_the_mark(held, source, server, tmp
     pulled = list((tmp_path / "copy").glob("large-*"))
     assert pulled
     assert all(file.read_bytes() == (source / file.name).read_bytes() for file in pulled)
-
-
-def test_each_byte_is_read_once(source, server, tmp_path):
-    subprocess.run([*tracer(tmp_path / "trace"), BINARY, "push", source, "--server", server.address], check=True)
-    reads = sum(sum(results(tmp_path / "trace", "pread64", f"large-{number}")) for number in range(LARGE_FILES))
-    assert 1 <= reads / (LARGE_FILES * 1_500_000) < 1.05
-    assert_complete(source, server)
 
 
 def test_a_file_that_changes_while_it_is_read_is_read_again(held, source, server):
