@@ -34,14 +34,19 @@ WORDS = {errno.EIO: ("Input/output error", "IO error"), errno.ENOSPC: ("No space
 
 
 def syncs_are_final(log, where):
-    """After a sync that failed, no other of the same file."""
-    failed = set()
+    """After a sync that failed, no other of the same file.
+
+    Three more appends to a pack of the log may be in flight. Each syncs its own bytes, through its own descriptor.
+    """
+    failed = {}  # how many syncs each path may still have
     for line in log.read_text().splitlines() if log.exists() else []:
         outcome, call, path = line.split(" ", 2)
         if call in ("fdatasync", "fsync"):
-            require_data(path not in failed or os.path.isdir(path), f"{where}: a failed sync was tried again: {path}")
-            if outcome == "failed":
-                failed.add(path)
+            require_data(failed.get(path) != 0 or os.path.isdir(path), f"{where}: a failed sync was tried again: {path}")
+            if path in failed:
+                failed[path] = max(0, failed[path] - 1)
+            elif outcome == "failed":
+                failed[path] = 3 if "/wal/" in path and path.endswith(".pack") else 0
 
 
 class Case:

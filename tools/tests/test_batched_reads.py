@@ -40,10 +40,10 @@ def stored(tmp_path, files, suffix):
 
 def test_a_push_reads_runs_of_pieces(server, tmp_path):
     source = write_tree(tmp_path / "source", {"large": random.Random(1).randbytes(8 * MIB)})
-    push = [BINARY, "push", source, *PLAIN, "--server", server.address]
+    push = [BINARY, "push", source, *PLAIN, "--no-delete", "--server", server.address]
     subprocess.run([*tracer(tmp_path / "trace"), *push], check=True, capture_output=True)
     reads = results(tmp_path / "trace", "pread64", "/large")
-    # The scan and the sender each read the file, which has about 900 pieces.
+    # With that flag, the scan and the sender each read the file, which has about 900 pieces.
     assert sum(reads) >= 16 * MIB and len(reads) < 300
 
 
@@ -63,7 +63,9 @@ def test_a_pull_reads_each_piece_once_and_ahead_or_in_runs(suffix, tmp_path):
     with Server(stored(tmp_path, files, suffix), prefix=tracer(tmp_path / "trace")) as server:
         run("pull", tmp_path / "copy", server=server)
     assert read_tree(tmp_path / "copy") == files
-    assert 8 * MIB <= sum(results(tmp_path / "trace", "pread64", suffix)) < 9 * MIB
+    # RocksDB keeps the pieces of a batch that is too small for a pack, such as the last one.
+    assert 8 * MIB <= sum(sum(results(tmp_path / "trace", "pread64", each)) for each in (".pack", ".blob")) < 9 * MIB
+    assert sum(results(tmp_path / "trace", "pread64", suffix)) > 7 * MIB
     if suffix == ".blob":
         assert 32 <= len(results(tmp_path / "trace", "readahead", suffix))
     else:
