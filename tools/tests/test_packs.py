@@ -129,6 +129,15 @@ def test_a_member_that_cannot_replay_its_log_is_repaired(fault, group, tmp_path)
     run("check", "--data-dir", member.data_dir)
 
 
+def test_a_pull_survives_a_damaged_pack_on_the_follower_that_serves_it(group, tmp_path):
+    eventually("push", tree(tmp_path / "source", 2), *WHOLE_CHUNKS, server=group)
+    group.agreed()
+    member = group.followers()[0]
+    FAULTS["value"](packs(member)[0])
+    assert pulled(member, tmp_path / "copy") == read_tree(tmp_path / "source")
+    assert "a piece does not match its checksum" in member.log_text()
+
+
 def test_a_single_server_that_cannot_replay_its_log_starts_when_the_pack_is_back(server, tmp_path):
     push(tree(tmp_path / "source", 2), server=server)
     server.kill()
