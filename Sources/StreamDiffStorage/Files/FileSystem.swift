@@ -67,7 +67,7 @@ public enum ChangePoint: String, CaseIterable, Hashable, Sendable {
   case stateFormat
   case packCreate
   case packWrite
-  /// The state's name for a pack of the log.
+  /// A further name of a pack: for the state, a snapshot or a copy.
   case packLink
   /// The digest records of pieces that a collection has moved.
   case packMove

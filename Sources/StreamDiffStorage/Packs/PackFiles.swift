@@ -98,7 +98,16 @@ final class PackFiles: Sendable {
 
   /// Gives a pack of another directory a durable name in this one.
   func link(_ other: String) throws(StorageError) -> UInt32 {
-    try add { (path) throws(StorageError) in try fileSystem.link(other, to: path, .packLink) }
+    try add { (path) throws(StorageError) in try link(other, to: path) }
+  }
+
+  /// Gives a pack the same name in another directory. Durable after `syncNames`.
+  func share(_ pack: UInt32, with directory: String) throws(StorageError) {
+    try link(path(of: pack), to: directory + "/" + Self.name(of: pack))
+  }
+
+  private func link(_ path: String, to new: String) throws(StorageError) {
+    try fileSystem.link(path, to: new, .packLink)
   }
 
   /// The number is above all others, so no file that another directory shares is ever truncated.

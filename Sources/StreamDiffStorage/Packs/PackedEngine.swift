@@ -110,8 +110,7 @@ package final class PackedEngine: StateEngine {
 
   private func link(_ pack: UInt32, into directory: String) throws(StorageError) {
     do throws(StorageError) {
-      try files.fileSystem.link(
-        files.path(of: pack), to: directory + "/" + PackFiles.name(of: pack), .packLink)
+      try files.share(pack, with: directory)
     } catch  where error.code == .notFound {
       // A collection may just have removed it.
       guard !leases.retired.contains(pack), files.contains(pack) else { return }
