@@ -242,7 +242,8 @@ def test_automatic_snapshots_do_not_keep_deleted_data(tmp_path):
         find = ["find", server.data_dir, "-regex", r".*\.\(sst\|blob\|pack\)", "-printf", "%s "]
         return sum(map(int, subprocess.run(find, capture_output=True).stdout.split()))
 
-    with Server(tmp_path / "data", *EAGER) as server:
+    # The log would otherwise keep its packs for watchers.
+    with Server(tmp_path / "data", *EAGER, "--watch-history", "0") as server:
         run("push", write_tree(tmp_path / "site", 24, MIB), "--keyspace", "site", server=server)
         index = wait_for_automatic(server)
         run("drop", "site", "--yes", server=server)
