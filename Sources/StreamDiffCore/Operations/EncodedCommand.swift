@@ -24,7 +24,7 @@ public struct EncodedCommand: Hashable, Sendable {
   /// Where this member's log has the pieces of a batch.
   package var places: PlacedPieces? { if case .split(_, _, let places) = parts { places } else { nil } }
 
-  /// The same bytes, with the places of the batch that ends them.
+  /// Attaches the places of the batch. The encoded bytes do not change.
   package func with(_ places: PlacedPieces) -> EncodedCommand {
     let count: Int = places.operationBytes
     if let operations {

@@ -76,7 +76,7 @@ enum StoreKey {
     return key
   }
 
-  /// The same key of the same keyspace in another area.
+  /// Returns the store key with its area replaced.
   static func moving(_ key: UnsafeRawBufferPointer, to area: Area) -> [UInt8] {
     var moved: [UInt8] = Array(key)
     moved[0] = area.rawValue
