@@ -64,13 +64,15 @@ def test_commands_are_grouped_and_start_with_an_example(commands):
         ("transfer", "transfer-leader"),
         ("rm key", "delete"),
         ("prune", "repo prune"),
+        ("deploy ./site", "pull DEST --atomic"),
+        ("publish ./site", "push SOURCE --atomic"),
         ("frobnicate", None),
     ],
 )
 def test_a_mistyped_command_gets_a_suggestion(typed, meant):
     said = run(*typed.split(), codes=(64,)).stderr
     assert "is not a command" in said
-    assert re.findall(r"Did you mean `streamdiff ([a-z -]+)`\?", said) == ([meant] if meant else [])
+    assert re.findall(r"Did you mean `streamdiff ([A-Za-z -]+)`\?", said) == ([meant] if meant else [])
 
 
 @pytest.mark.parametrize(

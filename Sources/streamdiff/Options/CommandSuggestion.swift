@@ -9,6 +9,11 @@ enum CommandSuggestion {
     "rm": "delete", "del": "delete", "list": "ls", "ls": "list", "remove": "delete", "start": "serve",
   ]
 
+  /// Jobs that take a command with options.
+  private static let jobs: [String: String] = [
+    "publish": "push SOURCE --atomic", "deploy": "pull DEST --atomic",
+  ]
+
   /// - Returns: `nil` unless the leading words of `arguments` name a command that does not exist.
   static func message(for arguments: [String]) -> String? {
     var parent: any ParsableCommand.Type = StreamDiff.self
@@ -33,6 +38,7 @@ enum CommandSuggestion {
     let names = commands.map { $0._commandName }
     if names.contains(word) { return [word] }
     if ["ttl", "pttl"].contains(word), names.contains("get") { return ["get KEY --deadline"] }
+    if let job = jobs[word], names.contains("pull") { return [job] }
     if let synonym = synonyms[word], names.contains(synonym) { return [synonym] }
     let parents = commands.filter { $0.configuration.subcommands.contains { $0._commandName == word } }
     if !parents.isEmpty { return parents.map { "\($0._commandName) \(word)" } }

@@ -84,8 +84,8 @@ extension Push: ShortHelpCommand {
 
 extension Pull: ShortHelpCommand {
   static let commonOptions = [
-    "--keyspace", "--path", "--at", "--dry-run", "--verbose", "--follow", "--atomic", "--exclude",
-    "--exclude-from", "--no-delete", "--delete-anyway", "--server", "--remote", "--repo", "--trust", "--json",
+    "--keyspace", "--path", "--at", "--dry-run", "--verbose", "--follow", "--atomic", "--exec", "--keep",
+    "--exclude", "--no-delete", "--delete-anyway", "--server", "--remote", "--repo", "--trust", "--json",
   ]
 }
 
