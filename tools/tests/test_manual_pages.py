@@ -1,37 +1,101 @@
-"""The manual that the Debian package installs is complete."""
+"""Every reference to the documentation leads somewhere: links between pages, and what messages and packages quote."""
 
 import os
 import re
 from pathlib import Path
 
-from manual_pages import manual_pages
+import pytest
+
+from manual_pages import MANUAL, manual_pages
+from streamdiff_tools import ROOT
+
+# Where help texts, errors, comments and packaged files may name a page or quote a heading.
+QUOTING = ["Sources/**/*.swift", "Protos/**/*.proto", "tools/packaging/**/*", "tools/monitoring/*", "tools/package"]
+QUOTING += ["tools/lib/packaging/*.py"]
+PAGE_NAME = re.compile(r"\b([A-Z]\w+\.md)\b(?:#([\w-]+))?")
+# A capitalized phrase in quotes, in one sentence with "the manual" or the name of a page.
+SOURCE = r"(?:\b[Tt]he manual\b|\b[A-Z]\w+\.md\b)"
+HEADING = r'"([A-Z][\w ,\'-]+)"'
+QUOTED_HEADING = re.compile(rf'{HEADING}[^".\n]*{SOURCE}|{SOURCE}[^".\n]*{HEADING}')
+
+
+@pytest.fixture(scope="module")
+def installed():
+    return manual_pages()
+
+
+@pytest.fixture(scope="module")
+def quoting():
+    """The files' texts, with strings and comments that continue on the next line joined."""
+    paths = [path for pattern in QUOTING for path in ROOT.glob(pattern) if path.is_file()]
+    continuation = re.compile(r'"\n\s*\+ "|\\\n\s*|\n\s*(?:///?|#)')
+    return {
+        path.relative_to(ROOT): continuation.sub("", path.read_text(errors="replace")).replace('\\"', '"')
+        for path in paths
+    }
+
+
+def prose(content):
+    return re.sub(r"```.*?```", "", content.decode(), flags=re.DOTALL)
+
+
+def headings(content):
+    return re.findall(r"^#+ (.*)", prose(content), flags=re.MULTILINE)
 
 
 def anchors(content):
-    prose = re.sub(r"```.*?```", "", content.decode(), flags=re.DOTALL)
-    headings = re.findall(r"^#+ (.*)", prose, flags=re.MULTILINE)
-    return {re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-") for heading in headings}
+    return {re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-") for heading in headings(content)}
 
 
-def test_every_anchor_names_a_heading():
-    files = manual_pages()
-    links = {
-        (path, Path(os.path.normpath(path.parent / target)) if target else path, anchor)
-        for path, content in files.items()
-        if path.suffix == ".md"
-        for target, anchor in re.findall(r"\]\((?!https?://)([^)#\s]*)#([^)]+)\)", content.decode())
-    }
-    assert links
-    assert sorted(f"{page}: {to}#{anchor}" for page, to, anchor in links if anchor not in anchors(files[to])) == []
+def links(page, content):
+    """The file and the anchor of each relative link."""
+    found = re.findall(r"\]\((?!https?://)([^)#\s]*)#?([^)\s]*)\)", prose(content))
+    return {(Path(os.path.normpath(page.parent / target)) if target else page, anchor) for target, anchor in found}
 
 
-def test_every_link_leads_to_an_installed_file():
-    files = manual_pages()
-    links = {
-        (path, Path(os.path.normpath(path.parent / target)))
-        for path, content in files.items()
-        if path.suffix == ".md"
-        for target in re.findall(r"\]\((?!https?://)([^)#\s]+)[^)]*\)", content.decode())
-    }
-    assert {Path("manual/status-page.png"), Path("design/Repair.md")} <= {target for _, target in links}
-    assert sorted(f"{page}: {target}" for page, target in links if target not in files) == []
+def test_every_link_leads_to_an_installed_file_and_a_heading(installed):
+    found = {(page, *link) for page in installed if page.suffix == ".md" for link in links(page, installed[page])}
+    assert {Path("manual/status-page.png"), Path("design/Repair.md")} <= {target for _, target, _ in found}
+    assert any(anchor for _, _, anchor in found)
+    broken = [
+        f"{page}: {target}#{anchor}"
+        for page, target, anchor in sorted(found)
+        if target not in installed or (anchor and anchor not in anchors(installed[target]))
+    ]
+    assert not broken, "\n".join(broken)
+
+
+@pytest.mark.parametrize("name", ["README.md", "CHANGELOG.md", "tools/README.md"])
+def test_every_link_outside_the_manual_leads_to_a_file_and_a_heading(name):
+    broken = [
+        f"{target}#{anchor}"
+        for target, anchor in sorted(links(ROOT / name, (ROOT / name).read_bytes()))
+        if not target.exists() or (anchor and anchor not in anchors(target.read_bytes()))
+    ]
+    assert not broken, "\n".join(broken)
+
+
+def test_the_index_links_every_page():
+    index = MANUAL / "CommandLine.md"
+    linked = {target for target, _ in links(index, index.read_bytes())}
+    assert sorted(page.name for page in set(MANUAL.glob("*.md")) - linked - {index}) == []
+
+
+def test_every_page_that_a_message_or_a_package_names_exists(installed, quoting):
+    pages = {path.name: path.read_bytes() for path in ROOT.glob("*.md")}
+    pages |= {path.name: content for path, content in installed.items()}
+    named = {(path, *found) for path, text in quoting.items() for found in PAGE_NAME.findall(text)}
+    assert named
+    broken = [
+        f"{path}: {name}#{anchor}"
+        for path, name, anchor in sorted(named)
+        if name not in pages or (anchor and anchor not in anchors(pages[name]))
+    ]
+    assert not broken, "\n".join(broken)
+
+
+def test_every_section_that_a_message_or_a_package_quotes_exists(installed, quoting):
+    known = {heading for path, content in installed.items() if path.suffix == ".md" for heading in headings(content)}
+    quoted = {(path, "".join(found)) for path, text in quoting.items() for found in QUOTED_HEADING.findall(text)}
+    assert quoted
+    assert sorted(f"{path}: {heading}" for path, heading in quoted if heading not in known) == []

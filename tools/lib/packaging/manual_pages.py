@@ -1,4 +1,4 @@
-"""Lays out the manual and the design pages as the Debian package installs them."""
+"""Reads the manual and the design pages, and lays them out as the packages install them."""
 
 import re
 from pathlib import Path
@@ -7,6 +7,7 @@ from streamdiff_tools import ROOT
 
 # Installed folder -> catalog under Sources.
 CATALOGS = {"manual": "streamdiff/CommandLine.docc", "design": "StreamDiffCore/Core.docc"}
+MANUAL = ROOT / "Sources" / CATALOGS["manual"]
 
 
 def manual_pages() -> dict[Path, bytes]:
@@ -17,6 +18,11 @@ def manual_pages() -> dict[Path, bytes]:
             content = _relink(path.read_text()).encode() if path.suffix == ".md" else path.read_bytes()
             files[Path(folder, path.name)] = content
     return files
+
+
+def section(page: str, heading: str) -> str:
+    """The text between a heading of the second level and the next one."""
+    return page.split(f"\n## {heading}\n")[1].split("\n## ")[0]
 
 
 def _relink(page: str) -> str:
