@@ -6,29 +6,30 @@ from pathlib import Path
 
 from streamdiff_tools import Failure
 
-# Every Linux system with glibc has these, and their ABI only grows.
+# Every Debian system has these, and their ABI only grows.
 BASE_SYSTEM = ("ld-linux", "libc.", "libm.", "libpthread.", "libdl.", "librt.", "libresolv.", "libstdc++.", "libgcc_s.")
 # These keep their ABI between Debian releases. The package depends on them, so they get Debian's security updates.
 STABLE = ("libcrypto.", "libnghttp2.", "libz.", "libbz2.", "liblz4.", "libzstd.")
+SOURCES_INTRODUCTION = """\
+These libraries in lib/streamdiff come from Debian. Each package's license is in the file of its name, and the license
+texts are in the directory common. The program links the libraries dynamically, so you can replace them.
+`apt-get source NAME=VERSION` fetches the source, and https://snapshot.debian.org/package/NAME/ keeps old versions.
+
+"""
 
 
-def needed_libraries(binary: Path) -> dict[str, Path]:
-    """The libraries that the program loads, directly or not, except those of the base system. The key is the soname."""
+def loaded_libraries(binary: Path) -> dict[str, Path]:
+    """The libraries that a program or library loads, directly or not, without the loader. The key is the soname."""
     listing = subprocess.check_output(["ldd", binary], text=True)
     if missing := re.findall(r"(\S+) => not found", listing):
         raise Failure(f"{binary} needs {', '.join(missing)}; package it on the machine that built it")
-    found = re.findall(r"(\S+) => (/.*) \(0x", listing)
-    return {name: Path(path) for name, path in found if not name.startswith(BASE_SYSTEM)}
+    return {name: Path(path) for name, path in re.findall(r"(\S+) => (/.*) \(0x", listing)}
 
 
-def curl_libraries() -> dict[str, Path]:
-    """libcurl, which the program loads on first use, and the libraries that it needs.
-
-    The tarball contains them, because a newer system's libcurl cannot use the tarball's older libcrypto.
-    """
+def curl_library() -> dict[str, Path]:
+    """libcurl, which the program loads on first use."""
     folder = subprocess.check_output(["pkg-config", "--variable=libdir", "libcurl"], text=True).strip()
-    curl = Path(folder, "libcurl.so.4")
-    return {curl.name: curl} | needed_libraries(curl)
+    return {"libcurl.so.4": Path(folder, "libcurl.so.4")}
 
 
 def hashing_library() -> dict[str, Path]:
@@ -66,3 +67,14 @@ def library_licenses(libraries: list[Path]) -> dict[str, str]:
         for path in map(Path, re.findall(r"/usr/share/common-licenses/[\w.-]*\w", text)):
             licenses[f"common/{path.name}"] = path.read_text()
     return licenses
+
+
+def library_sources(libraries: dict[str, Path]) -> str:
+    """Says where the source code of each library is, as the LGPL requires."""
+    lines = []
+    for name, library in sorted(libraries.items()):
+        if not is_swift_runtime(library):
+            fields = "--showformat=package ${Package}, source ${source:Package}=${source:Version}"
+            origin = subprocess.check_output(["dpkg-query", "--show", fields, debian_package(library)], text=True)
+            lines.append(f"{name}: {origin}\n")
+    return SOURCES_INTRODUCTION + "".join(lines)

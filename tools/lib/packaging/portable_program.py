@@ -1,0 +1,67 @@
+"""Lays out the program of the tarball and the wheel, which uses none of the host's libraries.
+
+bin/streamdiff is the launcher. lib/streamdiff holds the program, the loader and all libraries.
+"""
+
+import shutil
+import subprocess
+from pathlib import Path
+
+from bundled_libraries import is_swift_runtime, loaded_libraries
+from streamdiff_tools import ROOT, Failure
+
+SOURCES = ROOT / "tools/packaging"
+LOADER = Path("/lib64/ld-linux-x86-64.so.2")
+ISOLATION = "libstreamdiff-isolation.so"
+# At -O2, GCC puts pointers into the static data of the launcher.
+COMPILE = ["cc", "-O1", "-s", "-Wall", "-Wextra", "-Werror", "-Wl,-z,relro,-z,now,-z,noexecstack"]
+HOST_PRELOADS = b"/etc/ld.so.preload\0"
+LOADER_NOTICE = f"""\
+tools/package changed one byte of {LOADER.name}: it replaced the first character of the string
+/etc/ld.so.preload by a zero byte, so that the loader does not read that file of the host.
+"""
+
+
+def install_portable_program(prefix: Path, program: Path, libraries: dict[str, Path]) -> dict[str, Path]:
+    """Installs the program under the prefix with these libraries, by soname, and with all that they need.
+
+    Returns the origin of each library that was copied.
+    """
+    private = prefix / "lib/streamdiff"
+    private.mkdir(parents=True)
+    _build_launcher(prefix / "bin/streamdiff")
+    sources = [SOURCES / "isolation.c", SOURCES / "arguments.c"]
+    subprocess.run([*COMPILE, "-shared", "-fPIC", *sources, "-lcrypto", "-o", private / ISOLATION], check=True)
+    (private / ISOLATION).chmod(0o644)
+
+    origins = {LOADER.name: LOADER}
+    for user in (private / ISOLATION, *libraries.values()):
+        origins |= loaded_libraries(user)
+    origins |= libraries
+    for name, source in origins.items():
+        shutil.copyfile(source, private / name)
+        if is_swift_runtime(source):
+            subprocess.run(["strip", "--strip-unneeded", private / name], check=True)
+    _ignore_host_preloads(private / LOADER.name)
+
+    # It is not executable, because the kernel would start it with the host's loader.
+    shutil.copyfile(program, private / "streamdiff")
+    for change in (["--remove-rpath"], ["--add-needed", ISOLATION]):
+        subprocess.run(["patchelf", *change, private / "streamdiff"], check=True)
+    return origins
+
+
+def _build_launcher(launcher: Path) -> None:
+    launcher.parent.mkdir(exist_ok=True)
+    flags = ["-static-pie", "-fPIE", "-nostdlib", "-ffreestanding", "-fno-stack-protector"]
+    subprocess.run([*COMPILE, *flags, SOURCES / "launcher.c", "-o", launcher], check=True)
+    if "R_X86_64" in subprocess.check_output(["readelf", "--relocs", launcher], text=True):
+        raise Failure("launcher.c has static data that contains a pointer, which nothing would relocate")
+
+
+def _ignore_host_preloads(loader: Path) -> None:
+    """The loader has no option for this, and it exits if a preloaded library needs a newer C library."""
+    content = loader.read_bytes()
+    if content.count(HOST_PRELOADS) != 1:
+        raise Failure(f"{LOADER} does not name /etc/ld.so.preload exactly once; packaging needs Debian 12's loader")
+    loader.write_bytes(content.replace(HOST_PRELOADS, b"\0" + HOST_PRELOADS[1:]))
