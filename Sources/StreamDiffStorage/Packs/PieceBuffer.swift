@@ -23,9 +23,9 @@ struct PieceBuffer {
     bytes.append(contentsOf: repeatElement(0, count: StoredEntry.checkBytes))
     bytes.append(contentsOf: value)
     plainBytes += count
-    let compressed: [UInt8] = withBytes(from: start) { Snappy.compress($0.bytes) }
-    if compressed.count <= count - count / 16 {
-      bytes.replaceSubrange(start..., with: compressed)
+    if !Self.looksRandom(value) {
+      let compressed: [UInt8] = withBytes(from: start) { Snappy.compress($0.bytes) }
+      if compressed.count <= count - count / 16 { bytes.replaceSubrange(start..., with: compressed) }
     }
     return place(from: start, checksum: withBytes(from: start) { CRC32C($0.bytes) })
   }
@@ -56,6 +56,21 @@ struct PieceBuffer {
       settled.place = nil
     }
     settled.withBytes { batch.put(key, $0) }
+  }
+
+  /// Whether a sample has as many different bytes as compressed or encrypted data. 256 random bytes have about 162, and text has
+  /// fewer than 100.
+  private static func looksRandom(_ value: UnsafeRawBufferPointer) -> Bool {
+    let (runs, runBytes): (Int, Int) = (16, 16)
+    guard value.count >= runs * runBytes else { return false }
+    return withUnsafeTemporaryAllocation(of: UInt8.self, capacity: 256) { seen in
+      seen.initialize(repeating: 0)
+      for run in 0..<runs {
+        let start: Int = run * (value.count - runBytes) / (runs - 1)
+        for offset in start..<start + runBytes { seen[Int(value[offset])] = 1 }
+      }
+      return seen.reduce(0) { $0 &+ Int($1) } >= 150
+    }
   }
 
   private func entry(at place: PackPlace, bytes count: Int) -> [UInt8] {
