@@ -15,6 +15,8 @@ public struct ReplicaContent: SyncSource {
   var patcher: EntryPatcher?
   /// May be false for a client's pull: the client checks the SHA-256 of each piece.
   var hashesPacked: Bool = true
+  /// For a reader that takes whole files in file order.
+  var places: FilePlaces?
 
   /// The published content. Blocks while it updates the keyspace's tree, unless the view has done so.
   public init(_ view: StateView, keyspace name: KeyspaceName) throws {
@@ -50,7 +52,8 @@ public struct ReplicaContent: SyncSource {
 
   public func readValues(of keys: [[UInt8]], _ visit: (_ index: Int, _ value: RawSpan) throws -> Void) throws
   {
-    try view.visitValues(of: keys, in: existingKeyspace(), hashesPacked: hashesPacked) { index, value in
+    try view.visitValues(of: keys, in: existingKeyspace(), hashesPacked: hashesPacked, using: places) {
+      index, value in
       guard let value else { throw Self.missingValue }
       try visit(index, value.bytes)
     }

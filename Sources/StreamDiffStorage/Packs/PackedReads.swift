@@ -31,19 +31,19 @@ struct PackedReads: EngineReads {
   }
 
   /// Also tells for each entry whether a pack held it. Such an entry has matched its CRC32C.
-  func read(tellingPacked keys: [[UInt8]], _ body: ([UnsafeRawBufferPointer?], [Bool]) throws -> Void) throws
-  {
+  func read(
+    tellingPacked keys: [[UInt8]], using places: FilePlaces? = nil,
+    _ body: ([UnsafeRawBufferPointer?], [Bool]) throws -> Void
+  ) throws {
     let candidates: [Int] = keys.indices.filter { keys[$0].withBytes(Self.mayBePacked) }
     guard !candidates.isEmpty else {
       return try records.read(batch: keys) { try body($0, Array(repeating: false, count: keys.count)) }
     }
+    let found: [StoredDigest?] = try digestRecords(
+      at: candidates.map { keys[$0].withBytes { StoreKey.moving($0, to: .digests) } }, using: places)
     var packed: [(index: Int, place: PackPlace, record: StoredDigest)] = []
-    try records.read(batch: candidates.map { keys[$0].withBytes { StoreKey.moving($0, to: .digests) } }) {
-      for case (let index, let value?) in zip(candidates, $0) {
-        if let record = StoredDigest(value), let place = record.place {
-          packed.append((index, place, record))
-        }
-      }
+    for case (let index, let record?) in zip(candidates, found) {
+      if let place = record.place { packed.append((index, place, record)) }
     }
     let pieces: LoadedPieces = try load(packed.map(\.place))
     defer { withExtendedLifetime(pieces) {} }
@@ -57,6 +57,18 @@ struct PackedReads: EngineReads {
       for (index, value) in zip(others, values) { entries[index] = value }
       try body(entries, isPacked)
     }
+  }
+
+  private func digestRecords(at keys: [[UInt8]], using places: FilePlaces?) throws -> [StoredDigest?] {
+    // Only in a view do places stay valid.
+    var found: [StoredDigest?] =
+      (kind == .view ? places : nil)?.records(at: keys, in: records) ?? keys.map { _ in nil }
+    let missing: [Int] = keys.indices.filter { found[$0] == nil }
+    guard !missing.isEmpty else { return found }
+    try records.read(batch: missing.map { keys[$0] }) {
+      for case (let index, let value?) in zip(missing, $0) { found[index] = StoredDigest(value) }
+    }
+    return found
   }
 
   /// An iterator with a bound among the digest records, or beyond them, is not for entries: it skips those in packs.

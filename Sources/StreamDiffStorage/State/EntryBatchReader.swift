@@ -20,13 +20,13 @@ struct EntryBatchReader {
   /// - Parameter hashesPacked: if not, the CRC32C of a piece in a pack is its only check.
   static func read(
     _ keys: [[UInt8]], in keyspace: KeyspaceRecord, from reads: any EngineReads, hashesPacked: Bool,
-    _ visit: Visit
+    using places: FilePlaces?, _ visit: Visit
   )
     throws
   {
     var reader = Self(reads: reads, keyspace: keyspace, keys: keys)
     if keyspace.kind == .directory, let packed = reads as? PackedReads {
-      return try reader.lookUp(in: packed, hashesPacked: hashesPacked, visit)
+      return try reader.lookUp(in: packed, hashesPacked: hashesPacked, using: places, visit)
     }
     let ascends = keys.indices.dropFirst().allSatisfy { KeyOrder.precedes(keys[$0 - 1], keys[$0]) }
     try ascends ? reader.scan(visit) : reader.lookUp(visit)
@@ -42,11 +42,15 @@ struct EntryBatchReader {
   }
 
   /// Reads adjacent pieces together, which an iterator cannot.
-  private mutating func lookUp(in reads: PackedReads, hashesPacked: Bool, _ visit: Visit) throws {
+  private mutating func lookUp(
+    in reads: PackedReads, hashesPacked: Bool, using places: FilePlaces?, _ visit: Visit
+  ) throws {
     let prefix: [UInt8] = StoreKey.prefix(.entries, keyspace.id)
     while next < keys.count {
       let stored: [[UInt8]] = keys[next...].prefix(Self.scatteredKeys).map { prefix + $0 }
-      try reads.read(tellingPacked: stored) { try check($0, except: hashesPacked ? nil : $1, visit) }
+      try reads.read(tellingPacked: stored, using: places) {
+        try check($0, except: hashesPacked ? nil : $1, visit)
+      }
     }
   }
 

@@ -57,12 +57,13 @@ extension EntryView {
   /// - Parameters:
   ///   - keys: in any order.
   ///   - hashesPacked: may be false if the receiver checks SHA-256. A piece in a pack then has only its CRC32C checked.
+  ///   - places: speeds up later calls on this view for the same file. It must not be used with another view.
   package func visitValues(
     of keys: [[UInt8]], in keyspace: KeyspaceRecord, hashesPacked: Bool = true,
-    _ visit: (_ index: Int, UnsafeRawBufferPointer?) throws -> Void
+    using places: FilePlaces? = nil, _ visit: (_ index: Int, UnsafeRawBufferPointer?) throws -> Void
   ) throws {
     try EntryBatchReader.read(
-      keys, in: keyspace, from: reads(of: keyspace), hashesPacked: hashesPacked, visit)
+      keys, in: keyspace, from: reads(of: keyspace), hashesPacked: hashesPacked, using: places, visit)
   }
 
   /// A page of entries in key order, values checked.

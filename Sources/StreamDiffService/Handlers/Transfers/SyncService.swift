@@ -232,6 +232,7 @@ struct SyncService: Sendable {
     var transport = transport
     var sent: ReplicaContent = source
     sent.hashesPacked = hello.pullRequest == nil
+    sent.places = replica.store.usesPacks ? FilePlaces() : nil
     let part: any SyncSource = try await contentWithoutExcluded(hello, of: sent) ?? sent
     let patches = try await answerPullRequest(in: hello, from: source, part: part, &transport, &options)
     if let queued { try await greetAndWait(queued, hello, source, &transport, options) }
