@@ -18,6 +18,9 @@ public enum DirectoryRestore {
   private static let cacheBytes = 8 << 20
   /// The log starts without entries, and the server sizes its later segments itself.
   private static let segmentBytes = 4 << 20
+  /// Batches whose pieces are being written to packs.
+  private static let batchesInFlight: Int = 4
+  private static let packThreads: ReadPool = ReadPool(threads: batchesInFlight, queued: 0)
   /// As after a repair, the state starts at an index that the log never held.
   private static let stateNumber: UInt64 = 1
 
@@ -164,11 +167,15 @@ public enum DirectoryRestore {
     let restore = try await FileThreads.run { () throws in
       try KeyspaceRestore(keyspace, isVersioned: isVersioned, in: store, at: base)
     }
-    let reorders: Bool = store.usesPacks && keyspace.kind == .directory && source.isInKeyOrder
-    try await source.readBatches(of: keyspace, meter: meter) { batch in
-      try await FileThreads.run { () throws in
-        guard reorders else { return try restore.write(entries: batch) }
-        try restore.write { try FileOrderedEntries.visit(batch, spillingInto: store.path, $0) }
+    let hasPieces: Bool = store.usesPacks && keyspace.kind == .directory
+    if hasPieces, !source.isInKeyOrder {
+      try await packConcurrently(keyspace, of: source, with: restore, meter)
+    } else {
+      try await source.readBatches(of: keyspace, meter: meter) { batch in
+        try await FileThreads.run { () throws in
+          guard hasPieces else { return try restore.write(entries: batch) }
+          try restore.write { try FileOrderedEntries.visit(batch, spillingInto: store.path, $0) }
+        }
       }
     }
     guard let deadlines = keyspace.deadlineKeyspace else { return 0 }
@@ -178,5 +185,25 @@ public enum DirectoryRestore {
       }
     }
     return due
+  }
+
+  /// Compresses and syncs the pieces of several batches at once. Their commits run one at a time, in any order.
+  private static func packConcurrently(
+    _ keyspace: SnapshotManifest.Keyspace, of source: some RestoreSource, with restore: KeyspaceRestore,
+    _ meter: ScanMeter
+  ) async throws {
+    try await withThrowingTaskGroup(of: PackedEntries.self) { group in
+      var running: Int = 0
+      try await source.readBatches(of: keyspace, meter: meter) { batch in
+        group.addTask { try await packThreads.run { try restore.pack(batch) } }
+        running += 1
+        guard running == batchesInFlight, let entries = try await group.next() else { return }
+        running -= 1
+        try await FileThreads.run { () throws in try restore.commit(entries) }
+      }
+      for try await entries in group {
+        try await FileThreads.run { () throws in try restore.commit(entries) }
+      }
+    }
   }
 }

@@ -45,6 +45,16 @@ struct KeyspaceRestore: Sendable {
     }
   }
 
+  /// Writes the pieces of a batch to a pack. Several calls may run at once, also during a `commit`.
+  func pack(_ batch: RestoreSource.Batch) throws -> PackedEntries {
+    var entries: PackedEntries = PackedEntries(of: record)
+    try batch { key, value, digest in entries.add(key: key, value: value, digest: digest) }
+    try entries.write(to: store)
+    return entries
+  }
+
+  func commit(_ entries: PackedEntries) throws { try entries.commit(to: store, at: base) }
+
   /// Writes entries of `NAME@deadlines`, and derives those of `NAME@expiries`.
   /// - Returns: how many of the deadlines are at most `time`.
   func write(deadlines batch: @escaping RestoreSource.Batch, countingUntil time: KeyDeadline) throws -> Int {

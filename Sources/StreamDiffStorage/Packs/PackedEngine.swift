@@ -88,6 +88,13 @@ package final class PackedEngine: StateEngine {
     }
   }
 
+  /// Like `store`, but several calls can run at once, and a collection does not wait for the commit.
+  func append(_ pieces: PieceBuffer) -> PackWriter.Start? {
+    guard pieces.plainBytes >= minimumAppend else { return nil }
+    do { return try arrivals.append(pieces.bytes) } catch { writeFailure.withLock { $0 = error } }
+    return nil
+  }
+
   /// Like `Database.clone`, with hard links to the packs. Without a flush, the caller holds a view of the flushed state.
   fileprivate func clone(_ database: Database, to directory: String, flushes: Bool) throws(StorageError) {
     if let damage = files.damage { throw damage }

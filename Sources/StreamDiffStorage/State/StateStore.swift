@@ -173,7 +173,7 @@ public final class StateStore: Sendable {
     }
   }
 
-  private func commit(
+  func commit(
     _ transaction: StateStoreTransaction, appliedIndex index: LogIndex, term: Term,
     piecesAt start: PackWriter.Start?
   ) throws(StorageError) {

@@ -198,6 +198,22 @@ public final class StateStoreTransaction: StateTransaction {
     }
   }
 
+  /// Puts entries whose records have preliminary places in `buffer`. The transaction must have no other pieces.
+  func put(
+    _ placed: [(key: [UInt8], record: StoredDigest)], of buffer: PieceBuffer, in keyspace: KeyspaceRecord
+  ) {
+    precondition(pieces?.bytes.isEmpty == true, "a transaction has one buffer of pieces")
+    pieces = buffer
+    operations += placed.count
+    for (key, record) in placed {
+      key.withBytes { key in
+        let hash: Int = TransactionOverlay.hash(key, keyspace.id)
+        writtenKeys.insert(hash: hash, in: keyspace.id)
+        overlay.set(key, in: keyspace.id, hash: hash, to: record)
+      }
+    }
+  }
+
   public func delete(key: Span<UInt8>, in keyspace: KeyspaceRecord) throws(StorageError) {
     // The size is only an estimate: an entry whose record is damaged can be deleted too.
     remove(key, valueBytes: (try? digestRecord(of: key, in: keyspace))?.valueBytes, from: keyspace)
