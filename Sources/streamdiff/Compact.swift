@@ -11,7 +11,7 @@ struct Compact: AsyncParsableCommand {
         streamdiff compact --server 127.0.0.1:7401,127.0.0.1:7402,127.0.0.1:7403
 
       Compacts each replica in --server, one after another. Reads and writes continue meanwhile. Replicas also compact by \
-      themselves after large deletions.
+      themselves after large deletions. The sizes exclude the log, which keeps recent writes within --watch-history and --log-keep.
 
       \(Exit.table)
       """)

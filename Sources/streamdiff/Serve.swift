@@ -310,6 +310,7 @@ struct Serve: AsyncParsableCommand {
         try server.probe(logger: logger)
         return Output.print(InPlaceUpgrade.probeAnswer + StreamDiff.version)
       }
+      packs.noteIfTurningOn(in: replica.directory, logger: logger)
       packs.warnIfIneffective(in: replica.directory, logger: logger)
       let upgrade = InPlaceUpgrade()
       Tracing.start(service: "streamdiff", version: StreamDiff.version) { logger.warning("\($0)") }

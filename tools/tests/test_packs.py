@@ -57,6 +57,7 @@ def test_a_directory_keeps_its_format_until_the_flag_and_then_keeps_packs(tmp_pa
     for name, flags, number in starts:
         with Server(data, *flags) as server:
             assert ("--no-packs has no effect" in server.log_text()) == (name == "after")
+            assert server.log_text().count("turning packs on") == (number == 9)
             trees[name] = tree(tmp_path / name, 2)
             earlier = pack_bytes(server)
             push(trees[name], "--keyspace", name, server=server)
@@ -220,6 +221,26 @@ def test_check_and_a_pull_name_a_damaged_pack(fault, server, tmp_path):
 
 
 @pytest.mark.parametrize("fault", ["value", "missing"])
+def test_a_single_server_names_the_files_of_a_damaged_pack_and_two_pushes_repair_them(fault, server, tmp_path):
+    source = tree(tmp_path / "source", 3)
+    push(source, server=server)
+    server.stop()
+    [pack] = packs(server)
+    FAULTS[fault](pack)
+    server.start()
+    [reading] = run_json("verify", "--deep", server=server, codes=(3,))["replicas"]
+    assert {each["keyspace"] for each in reading["damages"]} == {"default"}
+    names = [each["key"] for each in reading["damages"]]
+    assert len(names) == len(set(names)) == {"value": 1, "missing": 3}[fault]
+    for old, new in ((source, tmp_path), (tmp_path, source)):
+        for name in names:
+            (old / name).rename(new / name)
+        push(source, "--delete-anyway", server=server)
+    run("verify", "--deep", server=server)
+    assert pulled(server, tmp_path / "copy") == read_tree(source)
+
+
+@pytest.mark.parametrize("fault", ["value", "missing"])
 def test_a_member_with_packs_is_repaired_by_members_without(fault, tmp_path):
     source = tree(tmp_path / "source", 3)
     group = Group(tmp_path, arguments=WHOLE_CHUNKS)
@@ -251,15 +272,27 @@ def test_a_restore_chooses_the_layout(kind, flags, server, tmp_path):
         assert pulled(restored, tmp_path / "tagged", "--at", "old") == read_tree(trees[0])
 
 
-def test_a_restore_writes_a_large_file_in_the_order_in_which_a_pull_reads_it(server, tmp_path):
+@pytest.mark.parametrize("kind", [Export, Repository])
+def test_a_restore_writes_a_large_file_in_the_order_in_which_a_pull_reads_it(kind, server, tmp_path):
     files = {"large": random.Random(1).randbytes(20 * MIB), "small": random.Random(2).randbytes(MIB)}
     push(write_tree(tmp_path / "source", files), server=server)
-    run("snapshot", "export", tmp_path / "export", server=server)
-    run("snapshot", "restore", tmp_path / "export", "--data-dir", tmp_path / "restored")
+    backup = kind(tmp_path)
+    run(*backup.backup, server=server)
+    run(*backup.restore, "--data-dir", tmp_path / "restored")
+    run("check", "--data-dir", tmp_path / "restored")
     with Server(tmp_path / "restored", prefix=tracer(tmp_path / "trace")) as restored:
         assert pulled(restored, tmp_path / "copy", *WHOLE_CHUNKS) == files
     reads = results(tmp_path / "trace", "pread64", ".pack")
     assert sum(reads) > 20 * MIB and len(reads) < 100  # for about 1,300 pieces
+
+
+def test_a_restore_that_fills_the_disk_leaves_nothing_behind(server, small_disk, tmp_path):
+    push(tree(tmp_path / "source", 24), server=server)
+    backup = Repository(tmp_path)
+    run(*backup.backup, server=server)
+    restored = small_disk(20) / "restored"
+    failed = run(*backup.restore, "--data-dir", restored, codes=(1, 5))
+    assert "space" in failed.stderr and not restored.exists()
 
 
 def recorded_files(name):

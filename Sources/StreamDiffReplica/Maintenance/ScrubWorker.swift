@@ -171,7 +171,7 @@ final class ScrubWorker {
 
   private static func alarm(_ damage: StorageError, hasPeers: Bool) -> String {
     "the state is damaged, and \(hasPeers ? "no other replica can repair it now" : "there is no other replica"): \(damage.detail); "
-      + "`streamdiff verify --deep` lists all damage; write those entries again, and push the rest from its source"
+      + "`streamdiff verify --deep` lists all damage; follow \"Repair a single server\" in the manual"
   }
 }
 

@@ -158,7 +158,7 @@ private final class KeyspaceAudit {
       findings.add(
         StreamDiffStorage.Finding(
           .damage, path: path, keyspace: keyspace.description, key: fault.path,
-          "\(fault.detail); a push mends it, a pull leaves it out"))
+          "\(fault.detail); push it again, as \"Repair a single server\" in the manual describes"))
     }
   }
 }

@@ -1,3 +1,4 @@
+import StreamDiffCore
 import Synchronization
 
 /// One result of an inspection.
@@ -73,10 +74,20 @@ public final class Findings: Sendable {
 
   /// Adds an error unless the same one was added before.
   func addOnce(_ error: StorageError) {
-    let isNew = state.withLock { state in
-      state.messages.count < Self.kept && state.messages.insert(error.description).inserted
-    }
-    if isNew { add(error) }
+    if isNew(error.description) { add(error) }
+  }
+
+  /// Adds the damage of a pack once for each file that has pieces in it.
+  /// - Parameter piece: a key that begins with the file's path and a zero byte.
+  func addOnce(_ error: StorageError, toFileOf piece: UnsafeRawBufferPointer, in keyspace: KeyspaceName) {
+    var finding: Finding = Finding(error)
+    let file: [UInt8] = Array(piece.prefix { $0 != 0 })
+    (finding.keyspace, finding.key) = (keyspace.description, file)
+    if isNew("\(error.path ?? "") \(keyspace) \(file)") { add(finding) }
+  }
+
+  private func isNew(_ message: String) -> Bool {
+    state.withLock { $0.messages.count < Self.kept && $0.messages.insert(message).inserted }
   }
 }
 

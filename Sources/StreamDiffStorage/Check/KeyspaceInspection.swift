@@ -139,7 +139,8 @@ struct KeyspaceInspection: ~Copyable {
     }
     if stored.isEmpty, let failure = entries.failure {
       checkQueuedEntries()
-      return findings.addOnce(failure)
+      guard failure.isPackDamage else { return findings.addOnce(failure) }
+      return findings.addOnce(failure, toFileOf: entries.key, in: self.record.name)
     }
     guard stored.count >= StoredEntry.checkBytes else {
       return damage(entries.key, "its record has \(stored.count) bytes, too few for its checksum")

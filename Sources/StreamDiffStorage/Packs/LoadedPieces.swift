@@ -75,6 +75,6 @@ final class LoadedPieces {
   }
 
   private func damage(at place: PackPlace, _ detail: String) -> StorageError {
-    files.noteDamage(in: place.pack, at: UInt64(place.offset), "\(detail); restore it from another copy")
+    files.noteDamage(in: place.pack, at: UInt64(place.offset), detail)
   }
 }

@@ -1,4 +1,5 @@
 import ArgumentParser
+import Glibc
 import Logging
 import StreamDiffService
 
@@ -13,6 +14,14 @@ struct PacksOption: ParsableArguments {
   var packs: Bool?
 
   var appliesToNewDirectory: Bool { packs ?? true }
+
+  /// Logs the one change of format that an operator cannot undo by restarting.
+  func noteIfTurningOn(in directory: String, logger: Logger) {
+    guard packs == true, access(directory + "/format", F_OK) == 0, !Replica.usesPacks(in: directory) else {
+      return
+    }
+    logger.notice("turning packs on in \(directory); release 0.3.0 cannot open it afterwards")
+  }
 
   /// The server starts all the same, so that a group's members can get the flag before they are replaced one by one.
   func warnIfIneffective(in directory: String, logger: Logger) {

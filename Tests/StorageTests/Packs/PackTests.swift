@@ -79,6 +79,47 @@ struct PackTests {
     #expect(try packs(in: path).isEmpty)
   }
 
+  @Test("a piece is compressed unless all of it looks random", arguments: [0, 2000, 6000])
+  func compression(start: Int) throws {
+    let store = try open()
+    let transaction = try store.transaction()
+    let keyspace = try transaction.createKeyspace(.default, kind: .directory)
+    for number in 0..<100 {
+      var value = Self.value(number)
+      value.replaceSubrange(start..<start + 2000, with: repeatElement(7, count: 2000))
+      try transaction.put(pieceKey(number), value, in: keyspace)
+    }
+    try store.commit(transaction, appliedIndex: LogIndex(1), term: Term(1))
+    #expect(try #require(PackCollector(of: store)).totalBytes < 100 * Self.pieceBytes * 9 / 10)
+  }
+
+  @Test("a pull that remembers places reads what its view holds", arguments: 0..<4 as Range<UInt64>)
+  func rememberedPlaces(seed: UInt64) throws {
+    let unpacked = try open(turningOnPacks: false)
+    try commit(to: unpacked, adding: 0..<100)
+    try unpacked.close()
+    let store = try open()
+    try commit(to: store, adding: 100..<1500)
+    let view = try store.view()
+    try commit(to: store, adding: 1500..<1600, deleting: Array(100..<1000))
+    try collect(store, isThorough: true)
+
+    var random = SeededRandom(seed: seed)
+    let keyspace = try #require(view.keyspace(named: .default))
+    let places = FilePlaces()
+    // Each of the three files in turn, with its pieces in any order.
+    var waiting = (0..<3).flatMap { stride(from: $0, to: 1600, by: 3).shuffled(using: &random) }[...]
+    while !waiting.isEmpty {
+      let numbers = Array(waiting.prefix(1 + random.below(150)))
+      waiting.removeFirst(numbers.count)
+      var values: [[UInt8]?] = []
+      try view.visitValues(of: numbers.map(pieceKey), in: keyspace, using: places) {
+        values.append($1.map(Array.init))
+      }
+      #expect(values == numbers.map { $0 < 1500 ? Self.value($0) : nil })
+    }
+  }
+
   @Test("garbage stays within its bound while random pieces are replaced")
   func boundedGarbage() throws {
     let store = try open()
@@ -145,7 +186,9 @@ struct PackTests {
     try FileManager.default.removeItem(atPath: pack)
     if harm == .flippedBit { data[data.count - 1] ^= 1 } else { data.removeLast() }
     if harm != .missing { try data.write(to: URL(filePath: pack)) }
-    #expect(try damages(in: path).map(\.path) == [pack])
+    let files = (harm == .missing ? [0, 1, 2] : [1]).map { bytes("file \($0)") }
+    let findings = try damages(in: path)
+    #expect(findings.map(\.key) == files && findings.allSatisfy { $0.path == pack })
 
     let store = try open()
     let error = #expect(throws: StorageError.self) { try store.get(pieceKey(199), in: .default) }
