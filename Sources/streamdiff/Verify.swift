@@ -1,4 +1,5 @@
 import ArgumentParser
+import Glibc
 import StreamDiffCore
 import StreamDiffService
 
@@ -118,11 +119,20 @@ struct Verify: AsyncParsableCommand {
         let (one, many) = result.countsFiles ? ("path", "paths") : ("entry", "entries")
         Output.complain(
           result.differenceCount == 1 ? "1 \(one) differs" : "\(result.differenceCount) \(many) differ")
+        Self.noteIfDeployment(path)
       }
       if !result.isEqual { throw Exit.verification }
       if result.unsupported.count > 0 { throw Exit.partial }
     } catch {
       throw Exit.because(of: error)
     }
+  }
+
+  private static func noteIfDeployment(_ location: LocationArgument) {
+    guard case .path(let path)? = location.local,
+      ["/current/.", "/trees/."].allSatisfy({ access(PathText.cString(path + $0), F_OK) == 0 })
+    else { return }
+    let shown: String = printable(PathText.bytes(path))
+    Output.complain("\(shown) looks like a deployment: verify \(shown)/current instead")
   }
 }

@@ -85,3 +85,16 @@ def test_a_mistyped_command_gets_a_suggestion(typed, meant):
 def test_a_url_in_place_of_an_address_gets_advice(url, advice):
     said = run("status", "--server", url, codes=(64,)).stderr
     assert advice in said and "IPv6" not in said and "secret" not in said
+
+
+def test_the_mistakes_of_a_first_deployment_get_advice(server, tmp_path):
+    site, web = tmp_path / "site", tmp_path / "web"
+    site.mkdir()
+    (site / "index.html").write_text("Hello")
+    run("push", site, "--atomic", "--keyspace=site", server=server)
+    for command in (["pull", web, "--atomic"], ["version", "log"], ["rollout", "status"]):
+        assert "pass --keyspace" in run(*command, server=server, codes=(1,)).stderr
+    run("pull", web, "--atomic", "--keyspace=site", server=server)
+    assert f"verify {web}/current" in run("verify", web, "--keyspace=site", server=server, codes=(3,)).stderr
+    assert "version revert v1" in run("version", "rollback", "v1", codes=(64,)).stderr
+    assert "version tag VERSION TAG --move" in run("promote", codes=(64,)).stderr

@@ -10,8 +10,9 @@ enum CommandSuggestion {
   ]
 
   /// Jobs that take a command with options.
-  private static let jobs: [String: String] = [
-    "publish": "push SOURCE --atomic", "deploy": "pull DEST --atomic",
+  private static let jobs: [String: [String]] = [
+    "publish": ["push SOURCE --atomic"], "deploy": ["pull DEST --atomic"],
+    "promote": ["version tag VERSION TAG --move", "member promote"],
   ]
 
   /// - Returns: `nil` unless the leading words of `arguments` name a command that does not exist.
@@ -38,7 +39,7 @@ enum CommandSuggestion {
     let names = commands.map { $0._commandName }
     if names.contains(word) { return [word] }
     if ["ttl", "pttl"].contains(word), names.contains("get") { return ["get KEY --deadline"] }
-    if let job = jobs[word], names.contains("pull") { return [job] }
+    if let job = jobs[word], names.contains("pull") { return job }
     if let synonym = synonyms[word], names.contains(synonym) { return [synonym] }
     let parents = commands.filter { $0.configuration.subcommands.contains { $0._commandName == word } }
     if !parents.isEmpty { return parents.map { "\($0._commandName) \(word)" } }

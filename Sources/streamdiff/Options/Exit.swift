@@ -31,8 +31,19 @@ enum Exit {
   static func because(of error: any Error) -> ExitCode {
     if let code = error as? ExitCode { return code }
     let failure = ClientFailure(error)
-    Output.complain(failure.detail)
+    Output.complain(failure.detail + advice(for: failure))
     return code(of: failure)
+  }
+
+  /// Explains a failure that a default causes. Servers and the library do not know the flags that override it.
+  private static func advice(for failure: ClientFailure) -> String {
+    if failure.detail.hasSuffix("there is no keyspace default") {
+      return "; pass --keyspace with a name that `streamdiff ls --keyspaces` lists"
+    }
+    if failure.kind == .unreachable, failure.detail.hasSuffix("127.0.0.1:7400: Connection refused") {
+      return "; start `streamdiff serve`, or pass --server"
+    }
+    return ""
   }
 
   static func code(of failure: ClientFailure) -> ExitCode {

@@ -116,6 +116,8 @@ extension KeyspaceRollout.Outcome {
     case .done:
       let verb: String = status.awaitedRunning == 1 ? "runs" : "run"
       Output.print("\(machineCount(status.awaitedRunning))\(channelPhrase(channel)) \(verb) \(version.name)")
+      // Missing reports cannot lower the count.
+      return
     case .failed:
       Output.complain("\(version.name) has failed on \(machineCount(status.awaitedFailed)); \(progress)")
       let unlisted: Int = status.awaitedFailed - status.machines.count

@@ -45,7 +45,14 @@ extension Versions {
     @Argument(help: "The tag.") var name: String
     @OptionGroup var moving: MoveOptions
 
-    func validate() throws { try check(tag: name) }
+    func validate() throws {
+      if case .number? = VersionSelector(name) {
+        throw ValidationError(
+          "\(name) is a version, and rollback takes a tag; `streamdiff version revert \(name)` publishes its content again"
+        )
+      }
+      try check(tag: name)
+    }
 
     func execute(_ versions: KeyspaceVersions) async throws {
       try await move(name, to: nil, moving, in: versions)
