@@ -80,15 +80,15 @@ def disk_bytes(path: Path) -> int:
     return int(subprocess.run(["du", "-sB1", path], capture_output=True, text=True).stdout.split()[0])
 
 
-def written_when_idle(server: Server) -> int:
-    """Waits until the server has stopped writing, and returns how many bytes it has written."""
+def written_when_idle(server: Server, seconds: float = 1) -> int:
+    """Waits until the server has not written for so many seconds, and returns how many bytes it has written."""
     written = -1
     while True:
         counters = dict(line.split(": ") for line in Path(f"/proc/{server.pid}/io").read_text().splitlines())
         previous, written = written, int(counters["wchar"])
         if 0 <= written - previous < MIB:
             return written
-        time.sleep(1)
+        time.sleep(seconds)
 
 
 @contextlib.contextmanager
@@ -239,7 +239,7 @@ class Table:
                     path.write_bytes(numbers.randbytes(size))
                 run("push", source, "--delta", "never", server=server)
                 largest = max(largest, disk_bytes(server.data_dir))
-            written_when_idle(server)
+            written_when_idle(server, seconds=5)  # the server looks for garbage every 2 s
             log = sum(disk_bytes(path) for path in server.data_dir.glob("wal/*") if path.stat().st_nlink == 1)
             state = disk_bytes(server.data_dir) - log
             self.row(f"state after {UPDATES} updates / live data", state / (count * size), (1.5, 1.5))
@@ -292,7 +292,7 @@ class Table:
             return [burst(8, 16), burst(16, 64)]
 
         with contextlib.ExitStack() as stack:
-            group = raft.Ours(self.work)
+            group = raft.Ours(self.work, self.flags)
             stack.callback(group.stop)
             etcd = Etcd(self.work)
             stack.callback(etcd.stop)
@@ -315,7 +315,7 @@ def bench() -> None:
     parser.add_argument("--runs", type=int, default=3)
     parser.add_argument("--scale", type=float, default=1, help="multiplies the sizes; the targets apply to 1")
     parser.add_argument("--without-sha", action="store_true", help="switch off the SHA instructions of x86-64")
-    parser.add_argument("--no-packs", action="store_true", help="give single servers this flag")
+    parser.add_argument("--no-packs", action="store_true", help="give all servers this flag")
     options, parts = parser.parse_args(), PARTS | EXTRA_PARTS
     require(set(options.parts) <= set(parts), f"no such part; choose from {', '.join(parts)}")
     name, features = processor()

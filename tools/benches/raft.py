@@ -34,8 +34,8 @@ class Ours:
     path = "/streamdiff.v1.KeyValue/Put"
     key_field = 2
 
-    def __init__(self, directory):
-        self.group = Group(directory, election=None).__enter__()
+    def __init__(self, directory, flags=()):
+        self.group = Group(directory, arguments=flags, election=None).__enter__()
         self.first = self.group.leader()
         self.leader = self.first.address
 

@@ -123,7 +123,11 @@ final class CompactionWorker {
     wasBelowFloor = isBelowFloor
     let expiredBefore = exchange(&expiredKeys, with: status.counters.expiredKeys.value)
     let isExpiring = expiredKeys - expiredBefore > Self.massExpiry
-    guard isBelowFloor || (now >= pauseEnd && !isExpiring) else { return }
+    guard isBelowFloor || (now >= pauseEnd && !isExpiring) else {
+      // If packs waited for the pause too, their garbage would grow with the rate of updates.
+      if packs.isSurveyDue { collectPacks(files, now) }
+      return
+    }
     let latest = Plan(CompactionPolicy(isBelowFloor: isBelowFloor).select(from: files.garbage), files)
     guard let earlier = plan, !latest.garbage.isEmpty else {
       plan = latest.garbage.isEmpty ? nil : latest
@@ -152,7 +156,6 @@ final class CompactionWorker {
   private func endPacksOfLog() { if store.usesPacks { node.endPacks() } }
 
   private func collectPacks(_ files: StateFiles, _ now: Duration) {
-    lastStart = now
     if let shortage = shortage(of: files.bufferedBytes) { return report(shortage) }
     releaseMarks(now)
     do throws(StorageError) {
