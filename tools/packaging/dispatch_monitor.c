@@ -1,0 +1,20 @@
+// Once a second, libdispatch reads /proc/TID/stat of the workers of each queue that has a backlog, and crashes if it cannot.
+// Without /proc, workers therefore do not register with that monitor. It only adds threads when all workers block, and
+// StreamDiff blocks on threads of its own. tools/package links this file into the program, with --wrap for both functions.
+
+#include <stdbool.h>
+#include <unistd.h>
+
+void __real__dispatch_workq_worker_register(void *queue);
+void __real__dispatch_workq_worker_unregister(void *queue);
+
+static _Thread_local bool is_registered;
+
+void __wrap__dispatch_workq_worker_register(void *queue) {
+  is_registered = access("/proc/self/stat", R_OK) == 0;
+  if (is_registered) __real__dispatch_workq_worker_register(queue);
+}
+
+void __wrap__dispatch_workq_worker_unregister(void *queue) {
+  if (is_registered) __real__dispatch_workq_worker_unregister(queue);
+}
