@@ -15,6 +15,7 @@ import sys
 import time
 
 sys.path += map(str, pathlib.Path(__file__).resolve().parents[1].glob("lib/*/"))
+from selection import modules, programs
 from streamdiff_tools import BINARY, ROOT, cache_directory
 
 PYTHON = [sys.executable, "-B"]
@@ -22,7 +23,7 @@ PYTHON = [sys.executable, "-B"]
 
 def program(name, *flags):
     """A program of tools/tests with the flags of its full size."""
-    return [[*PYTHON, str(ROOT / "tools/tests" / f"{name}.py"), *flags]]
+    return [[*PYTHON, str(programs()[name]), *flags]]
 
 
 def suite(name, **environment):
@@ -33,7 +34,7 @@ def suite(name, **environment):
 
 def module(name: str, **environment: int) -> list[list[str]]:
     """A pytest file of tools/tests, with the size that the environment sets."""
-    pytest = [*PYTHON, "-m", "pytest", "-q", str(ROOT / f"tools/tests/test_{name}.py")]
+    pytest = [*PYTHON, "-m", "pytest", "-q", str(modules()[name])]
     return [["env", *(f"{key}={value}" for key, value in environment.items()), *pytest]]
 
 

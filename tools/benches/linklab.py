@@ -1,4 +1,4 @@
-"""tools/bench linklab: what tools/tests/linklab.py checks, at full size, with iperf3 and ping.
+"""tools/bench linklab: what tools/tests/harness/linklab.py checks, at full size, with iperf3 and ping.
 
 usage: linklab.py [PART...] [--seconds N]     PART: ping, rate, loss, beside, busy
 

@@ -2,6 +2,8 @@
 
 import os
 import subprocess
+import sys
+from pathlib import Path
 
 import pytest
 
@@ -11,6 +13,9 @@ from replica_group import Group
 from stock_files import generate
 from streamdiff_grpc import stubs
 from streamdiff_tools import Server
+
+# A test module may import one from another folder.
+sys.path += map(str, Path(__file__).parent.glob("*/"))
 
 # Otherwise each server writes 128 MiB of zeros in its first idle second. `test_programs.PREFILLED` keeps that.
 os.environ["STREAMDIFF_LOG_PREFILL"] = "off"

@@ -1,4 +1,4 @@
-"""Runs each executable program in this folder as one test."""
+"""Runs each executable program in the folders of tools/tests as one test."""
 
 import contextlib
 import os

@@ -11,7 +11,7 @@ import sys
 from pathlib import Path
 
 TOOLS = Path(__file__).resolve().parents[2]
-IMPORT_PATH = [TOOLS / "tests", *TOOLS.glob("lib/*/")]
+IMPORT_PATH = [*TOOLS.glob("tests/*/"), *TOOLS.glob("lib/*/")]
 IMPORT = re.compile(r"^(?:from|import) (\w+)", re.MULTILINE)
 # Scripts find other products next to the streamdiff binary.
 PRODUCT = re.compile(r'BINARY\.(?:parent / |with_name\()"([\w-]+)"')
@@ -23,13 +23,13 @@ VARIANTS = {"kill9": ["--tree", "--tree --no-packs"]}
 
 def programs() -> dict[str, Path]:
     """The stand-alone test programs by name."""
-    paths = sorted(TOOLS.glob("tests/*.py"))
+    paths = sorted(TOOLS.glob("tests/*/*.py"))
     return {path.stem: path for path in paths if os.access(path, os.X_OK) and not path.match("test_*")}
 
 
 def modules() -> dict[str, Path]:
     """The pytest modules by name, without the `test_` prefix."""
-    return {path.stem.removeprefix("test_"): path for path in sorted(TOOLS.glob("tests/test_*.py"))}
+    return {path.stem.removeprefix("test_"): path for path in sorted(TOOLS.glob("tests/**/test_*.py"))}
 
 
 def sources(name: str) -> list[Path]:

@@ -6,7 +6,7 @@ import subprocess
 
 from streamdiff_tools import ROOT
 
-SOURCE = ROOT / "tools/tests/alter_state.c"
+SOURCE = ROOT / "tools/tests/shims/alter_state.c"
 ENTRIES, DIGESTS, LEAVES = 1, 2, 3
 
 

@@ -1,11 +1,11 @@
-"""Builds tools/tests/broken_disk.c (calls of a process on files of a kind fail, or take their time), or another like it."""
+"""Builds tools/tests/shims/broken_disk.c (calls of a process on files of a kind fail, or take their time), or another like it."""
 
 import pathlib
 import subprocess
 
 from streamdiff_tools import Server
 
-SOURCE = pathlib.Path(__file__).resolve().parents[2] / "tests/broken_disk.c"
+SOURCE = pathlib.Path(__file__).resolve().parents[2] / "tests/shims/broken_disk.c"
 SMALL_DISK = """
 #define _GNU_SOURCE
 #include <dlfcn.h>

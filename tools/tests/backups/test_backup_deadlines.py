@@ -235,7 +235,7 @@ def record(work):
     run("repo", "keygen", work / "sign.key")
     run("repo", "keygen", "--encryption", work / "encrypt.key")
     run("repo", "init", work / "repo", *keys(work, writes=True))
-    clock = {"LD_PRELOAD": shim(work, ROOT / "tools/tests/stopped_clock.c"), "STOPPED_CLOCK": RECORDED_MS // 1000}
+    clock = {"LD_PRELOAD": shim(work, ROOT / "tools/tests/shims/stopped_clock.c"), "STOPPED_CLOCK": RECORDED_MS // 1000}
     with Server(work / "data", environment=clock) as server:
         run("push", write_entries(work / "entries", dict.fromkeys(DUE | LIVE, "v")), server=server)
         run("put", "k", "v", "--keyspace", "plain", server=server)

@@ -12,7 +12,7 @@ import shutil
 import sys
 import time
 
-sys.path += map(str, pathlib.Path(__file__).resolve().parents[1].glob("lib/*/"))
+sys.path += map(str, pathlib.Path(__file__).resolve().parents[2].glob("lib/*/"))
 from broken_disk_shim import use_small_disks
 from lagging_member import ENTRY_BYTES, Churn, LaggingMember, SmallChurn
 from replica_group import Group

@@ -8,7 +8,7 @@ usage: chaos.py [--rounds N] [--clients N] [--replicas N] [--pause SECONDS] [--s
 import pathlib
 import sys
 
-sys.path += map(str, pathlib.Path(__file__).resolve().parents[1].glob("lib/*/"))
+sys.path += map(str, pathlib.Path(__file__).resolve().parents[2].glob("lib/*/"))
 from group_chaos import law
 from streamdiff_tools import main
 

@@ -9,7 +9,7 @@ import shutil
 import sys
 import threading
 
-sys.path += map(str, pathlib.Path(__file__).resolve().parents[1].glob("lib/*/"))
+sys.path += map(str, pathlib.Path(__file__).resolve().parents[2].glob("lib/*/"))
 from broken_disk_shim import shim
 from group_client import GroupClient
 from replica_group import Group, refused

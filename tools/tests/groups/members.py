@@ -7,7 +7,7 @@ import random
 import shutil
 import sys
 
-sys.path += map(str, pathlib.Path(__file__).resolve().parents[1].glob("lib/*/"))
+sys.path += map(str, pathlib.Path(__file__).resolve().parents[2].glob("lib/*/"))
 from group_chaos import Client, History
 from group_client import GroupClient
 from replica_group import Group, refused

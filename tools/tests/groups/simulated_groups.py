@@ -14,7 +14,7 @@ import random
 import subprocess
 import sys
 
-sys.path += map(str, pathlib.Path(__file__).resolve().parents[1].glob("lib/*/"))
+sys.path += map(str, pathlib.Path(__file__).resolve().parents[2].glob("lib/*/"))
 from streamdiff_tools import BINARY, main, require_data
 
 SEEDS = 200

@@ -16,7 +16,7 @@ def publish(tmp_path, monkeypatch):
     """Sets what NAME.test resolves to in processes started from now on. An address of None removes the name."""
     zone = tmp_path / "zone"
     zone.mkdir()
-    monkeypatch.setenv("LD_PRELOAD", str(shim(tmp_path, pathlib.Path(__file__).with_name("fake_dns.c"))))
+    monkeypatch.setenv("LD_PRELOAD", str(shim(tmp_path, pathlib.Path(__file__).parents[1] / "shims/fake_dns.c")))
     monkeypatch.setenv("FAKE_DNS", str(zone))
 
     def publish(name, address="127.0.0.1", seconds=0):

@@ -14,7 +14,7 @@ import statistics
 import subprocess
 import sys
 
-sys.path += map(str, pathlib.Path(__file__).resolve().parents[1].glob("lib/*/"))
+sys.path += map(str, pathlib.Path(__file__).resolve().parents[2].glob("lib/*/"))
 from lab import LINKLAB, Lab, transfer, why_not
 from streamdiff_tools import Failure, main, require, wait_until
 

@@ -9,7 +9,7 @@ import subprocess
 import sys
 import zipfile
 
-sys.path += map(str, pathlib.Path(__file__).resolve().parents[1].glob("lib/*/"))
+sys.path += map(str, pathlib.Path(__file__).resolve().parents[2].glob("lib/*/"))
 from streamdiff_tools import ROOT, main, require, scratch
 
 NAME = "streamdiff_probe"

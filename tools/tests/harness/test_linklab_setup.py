@@ -14,7 +14,8 @@ from lab import CANNOT_RUN_HERE, LINKLAB, Lab, why_not
 def limited_kernel(tmp_path, monkeypatch):
     if reason := why_not():
         pytest.skip(reason)
-    monkeypatch.setenv("LD_PRELOAD", str(shim(tmp_path, pathlib.Path(__file__).with_name("limited_interface.c"))))
+    source = pathlib.Path(__file__).parents[1] / "shims/limited_interface.c"
+    monkeypatch.setenv("LD_PRELOAD", str(shim(tmp_path, source)))
 
 
 @pytest.mark.parametrize(("limit", "expected"), [(1000, 781), (0, 500)])

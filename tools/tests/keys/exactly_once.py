@@ -11,7 +11,7 @@ import random
 import sys
 import threading
 
-sys.path += map(str, pathlib.Path(__file__).resolve().parents[1].glob("lib/*/"))
+sys.path += map(str, pathlib.Path(__file__).resolve().parents[2].glob("lib/*/"))
 from proxy_faults import RandomCuts
 from streamdiff_tools import Server, keyspace, main, require, require_data, run, run_json, scratch, status
 from sync_client import Counters, SyncClient, generate_stubs, root_of

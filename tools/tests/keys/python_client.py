@@ -5,7 +5,7 @@ Its stubs are generated from Protos/ when it starts, and what it computes (diges
 the encoding of operations) it computes from the comments of Protos/ alone: it stands for any client
 in another language. Runs in the environment that tools/setup makes:
 
-  .venv-tools/bin/python tools/tests/python_client.py
+  .venv-tools/bin/python tools/tests/keys/python_client.py
 """
 
 import importlib
@@ -22,7 +22,7 @@ from grpc_health.v1 import health_pb2, health_pb2_grpc
 from grpc_reflection.v1alpha import reflection_pb2
 from grpc_reflection.v1alpha.proto_reflection_descriptor_database import ProtoReflectionDescriptorDatabase
 
-sys.path += map(str, pathlib.Path(__file__).resolve().parents[1].glob("lib/*/"))
+sys.path += map(str, pathlib.Path(__file__).resolve().parents[2].glob("lib/*/"))
 from streamdiff_tools import Server
 from sync_client import chunk, entry_digest, generate_stubs, put_if_absent, root, root_of
 

@@ -1,6 +1,6 @@
 """`streamdiff drop`, and the data format that comes with it.
 
-To record the fixture: tools/python tools/tests/test_drop.py
+To record the fixture: tools/python tools/tests/keys/test_drop.py
 """
 
 import contextlib

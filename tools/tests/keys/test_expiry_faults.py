@@ -15,7 +15,7 @@ DAY = 86_400
 
 
 def give_clocks(tmp_path, *servers):
-    library = shim(tmp_path, ROOT / "tools/tests/shifted_clock.c")
+    library = shim(tmp_path, ROOT / "tools/tests/shims/shifted_clock.c")
     for number, server in enumerate(servers):
         shift = tmp_path / f"shift-{number}"
         shift.write_bytes(bytes(8))

@@ -58,7 +58,7 @@ def test_a_repair_restores_deadlines_and_the_repaired_member_expires_keys(group,
 def test_members_warn_of_a_wrong_clock_once_keys_have_deadlines(tmp_path):
     group = Group(tmp_path)
     first, _, fast = group.replicas
-    clock = shim(tmp_path, ROOT / "tools/tests/stopped_clock.c")
+    clock = shim(tmp_path, ROOT / "tools/tests/shims/stopped_clock.c")
     fast.environment |= {"LD_PRELOAD": str(clock), "STOPPED_CLOCK": str(int(time.time()) + 3600)}
 
     def warnings(member):

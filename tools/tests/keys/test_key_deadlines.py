@@ -215,7 +215,7 @@ def test_a_full_disk_expires_keys_and_takes_no_new_deadline(server, tmp_path):
     restart()
     run("put", "due", "v", "--ttl=1h", server=server)
     run("expire", "kept", "7d", server=server)
-    clock = shim(tmp_path, ROOT / "tools/tests/stopped_clock.c")
+    clock = shim(tmp_path, ROOT / "tools/tests/shims/stopped_clock.c")
     restart(*full, LD_PRELOAD=str(clock), STOPPED_CLOCK=str((now_ms() + 2 * HOUR_MS) // 1000))
     wait_until(lambda: run("get", "due", server=server, codes=(0, 1)).returncode, 60, "the expiry")
     run("expire", "kept", "never", server=server)

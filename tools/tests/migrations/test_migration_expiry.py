@@ -294,7 +294,7 @@ class FastRedis(Redis):
     def __init__(self, directory):
         super().__init__(directory)
         self.ahead = directory / "ahead"
-        self.library = shim(directory, Path(__file__).with_name("fast_clock.c"))
+        self.library = shim(directory, Path(__file__).parents[1] / "shims/fast_clock.c")
 
     def _command(self, node):
         return ["env", f"LD_PRELOAD={self.library}", f"CLOCK_AHEAD={self.ahead}", *super()._command(node)]

@@ -254,7 +254,7 @@ def test_a_following_mirror_counts_deletions_but_not_expiry(put, tmp_path, serve
 
 def test_keys_that_a_jump_of_the_sources_clock_expires_count_as_deleted(put, tmp_path, target):
     jumped = tmp_path / "jumped"
-    clock = {"LD_PRELOAD": shim(tmp_path, Path(__file__).with_name("jumping_clock.c")), "CLOCK_JUMPED": jumped}
+    clock = {"LD_PRELOAD": shim(tmp_path, Path(__file__).parents[1] / "shims/jumping_clock.c"), "CLOCK_JUMPED": jumped}
     keys = names("key", 12)
     with Server(tmp_path / "source", environment=clock) as source:
         put(source, keys, ttl=HOUR_MS)

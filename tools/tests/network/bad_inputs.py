@@ -8,7 +8,7 @@ import socket
 import subprocess
 import sys
 
-sys.path += map(str, pathlib.Path(__file__).resolve().parents[1].glob("lib/*/"))
+sys.path += map(str, pathlib.Path(__file__).resolve().parents[2].glob("lib/*/"))
 from streamdiff_tools import BINARY, Server, main, require, require_data, run, scratch, status
 
 import h2.config

@@ -12,7 +12,7 @@ import pathlib
 import random
 import sys
 
-sys.path += map(str, pathlib.Path(__file__).resolve().parents[1].glob("lib/*/"))
+sys.path += map(str, pathlib.Path(__file__).resolve().parents[2].glob("lib/*/"))
 from proxy_faults import RandomCuts
 from streamdiff_tools import Server, keyspace, main, require, require_data, run_json, scratch
 from tcp_proxy import Proxy

@@ -15,7 +15,7 @@ import sys
 import threading
 import time
 
-sys.path += map(str, pathlib.Path(__file__).resolve().parents[1].glob("lib/*/"))
+sys.path += map(str, pathlib.Path(__file__).resolve().parents[2].glob("lib/*/"))
 from proxy_faults import Hold
 from raw_http2 import GET, SCAN, SYNC, Peer, field, hello, message
 from streamdiff_tools import BINARY, Server, main, ndjson, require, run, scratch

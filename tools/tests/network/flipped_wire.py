@@ -9,7 +9,7 @@ import pathlib
 import random
 import sys
 
-sys.path += map(str, pathlib.Path(__file__).resolve().parents[1].glob("lib/*/"))
+sys.path += map(str, pathlib.Path(__file__).resolve().parents[2].glob("lib/*/"))
 from streamdiff_tools import Server, keyspace, main, ndjson, require, require_data, run_json, scratch, status
 from tcp_proxy import Fault, Proxy
 

@@ -11,7 +11,7 @@ import sys
 import threading
 import time
 
-sys.path += map(str, pathlib.Path(__file__).resolve().parents[1].glob("lib/*/"))
+sys.path += map(str, pathlib.Path(__file__).resolve().parents[2].glob("lib/*/"))
 from streamdiff_tools import Server, main, require, require_data, rss_anon, run, scratch, status, wait_until
 from raw_http2 import (
     CONTINUATION, DATA, EMPTY_ROOT, END_HEADERS, END_STREAM, ENHANCE_YOUR_CALM, GET, HEADERS, PING, PREFACE, PRIORITY,

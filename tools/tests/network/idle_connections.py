@@ -9,7 +9,7 @@ import pathlib
 import resource
 import sys
 
-sys.path += map(str, pathlib.Path(__file__).resolve().parents[1].glob("lib/*/"))
+sys.path += map(str, pathlib.Path(__file__).resolve().parents[2].glob("lib/*/"))
 from streamdiff_tools import Server, main, require, rss_anon, run, scratch, status, wait_until
 from raw_http2 import GET, PUT, Peer, field, message
 

@@ -13,7 +13,7 @@ import subprocess
 import sys
 import threading
 
-sys.path += map(str, pathlib.Path(__file__).resolve().parents[1].glob("lib/*/"))
+sys.path += map(str, pathlib.Path(__file__).resolve().parents[2].glob("lib/*/"))
 from proxy_faults import OnConnect, Rewrite
 from streamdiff_tools import Server, free_port, main, require, require_data, run, run_json, scratch, status, wait_until
 from tcp_proxy import Fault, Proxy

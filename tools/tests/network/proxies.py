@@ -21,7 +21,7 @@ import sys
 import threading
 import time
 
-sys.path += map(str, pathlib.Path(__file__).resolve().parents[1].glob("lib/*/"))
+sys.path += map(str, pathlib.Path(__file__).resolve().parents[2].glob("lib/*/"))
 import tcp_proxy
 from broken_disk_shim import shim
 from file_trees import read_tree

@@ -11,7 +11,7 @@ import sys
 import threading
 import time
 
-sys.path += map(str, pathlib.Path(__file__).resolve().parents[1].glob("lib/*/"))
+sys.path += map(str, pathlib.Path(__file__).resolve().parents[2].glob("lib/*/"))
 from streamdiff_tools import BINARY, Server, main, require, require_data, run, run_json, scratch, status, wait_until
 
 arguments = argparse.ArgumentParser()

@@ -6,11 +6,11 @@ import pathlib
 import subprocess
 import sys
 
-sys.path += map(str, pathlib.Path(__file__).resolve().parents[1].glob("lib/*/"))
+sys.path += map(str, pathlib.Path(__file__).resolve().parents[2].glob("lib/*/"))
 from broken_disk_shim import shim
 from streamdiff_tools import BINARY, Server, main, require, run, scratch
 
-SOURCE = pathlib.Path(__file__).with_suffix(".c")
+SOURCE = pathlib.Path(__file__).resolve().parents[1] / "shims/refused_congestion.c"
 REASON = "Operation not permitted"
 LOGGED = "the system refuses a congestion control"
 

@@ -13,7 +13,7 @@ import signal
 import subprocess
 import sys
 
-sys.path += map(str, pathlib.Path(__file__).resolve().parents[1].glob("lib/*/"))
+sys.path += map(str, pathlib.Path(__file__).resolve().parents[2].glob("lib/*/"))
 from broken_disk_shim import shim
 from streamdiff_tools import BINARY, Failure, Server, main, require, run, run_json, scratch, wait_until
 

@@ -9,7 +9,7 @@ import os
 import pathlib
 import sys
 
-sys.path += map(str, pathlib.Path(__file__).resolve().parents[1].glob("lib/*/"))
+sys.path += map(str, pathlib.Path(__file__).resolve().parents[2].glob("lib/*/"))
 from streamdiff_tools import Server, main, require, run, scratch
 
 # As `serve --help` says.

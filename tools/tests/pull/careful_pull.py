@@ -17,7 +17,8 @@ import sys
 
 import grpc
 
-sys.path += map(str, pathlib.Path(__file__).resolve().parents[1].glob("lib/*/"))
+sys.path += map(str, pathlib.Path(__file__).resolve().parents[2].glob("lib/*/"))
+sys.path.append(str(pathlib.Path(__file__).resolve().parents[1] / "push"))
 from careful_push import EXCLUDE, NEW, OLD, excluded, write
 from file_trees import read_tree
 from streamdiff_tools import BINARY, Server, keyspace, main, require, require_data, run, scratch

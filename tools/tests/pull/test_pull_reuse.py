@@ -22,7 +22,7 @@ server = own_keyspace
 
 @pytest.fixture(scope="module")
 def library(tmp_path_factory):
-    return shim(tmp_path_factory.mktemp("shim"), pathlib.Path(__file__).with_name("pull_races.c"))
+    return shim(tmp_path_factory.mktemp("shim"), pathlib.Path(__file__).parents[1] / "shims/pull_races.c")
 
 
 class Copy:

@@ -14,7 +14,7 @@ import shutil
 import sys
 import time
 
-sys.path += map(str, pathlib.Path(__file__).resolve().parents[1].glob("lib/*/"))
+sys.path += map(str, pathlib.Path(__file__).resolve().parents[2].glob("lib/*/"))
 from memory import MIB, change_files, measured, restarted, write_files, write_lines
 from streamdiff_tools import Server, main, require, run, scratch
 

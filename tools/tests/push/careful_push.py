@@ -9,7 +9,7 @@ import os
 import pathlib
 import sys
 
-sys.path += map(str, pathlib.Path(__file__).resolve().parents[1].glob("lib/*/"))
+sys.path += map(str, pathlib.Path(__file__).resolve().parents[2].glob("lib/*/"))
 from file_trees import read_tree
 from proxy_faults import RandomCuts
 from streamdiff_tools import Server, keyspace, main, require, require_data, run, scratch, status

@@ -17,7 +17,7 @@ import subprocess
 import sys
 import time
 
-sys.path += map(str, pathlib.Path(__file__).resolve().parents[1].glob("lib/*/"))
+sys.path += map(str, pathlib.Path(__file__).resolve().parents[2].glob("lib/*/"))
 from file_trees import read_entries
 from proxy_faults import Hold
 from streamdiff_tools import BINARY, Server, main, require, require_data, run, run_json, scratch, wait_until

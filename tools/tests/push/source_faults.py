@@ -13,7 +13,7 @@ import signal
 import subprocess
 import sys
 
-sys.path += map(str, pathlib.Path(__file__).resolve().parents[1].glob("lib/*/"))
+sys.path += map(str, pathlib.Path(__file__).resolve().parents[2].glob("lib/*/"))
 from file_trees import read_tree
 from proxy_faults import Hold, OnConnect
 from streamdiff_tools import BINARY, Server, keyspace, main, require, require_data, run, run_json, scratch, wait_until

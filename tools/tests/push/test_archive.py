@@ -1,6 +1,6 @@
 """`push --archive` and `pull --archive`, with rsync as the judge.
 
-To record the fixture: tools/python tools/tests/test_archive.py
+To record the fixture: tools/python tools/tests/push/test_archive.py
 """
 
 import importlib

@@ -23,7 +23,7 @@ FILES = LARGE_FILES + 4
 
 @pytest.fixture(scope="module")
 def library(tmp_path_factory):
-    return shim(tmp_path_factory.mktemp("shim"), Path(__file__).with_name("held_read.c"))
+    return shim(tmp_path_factory.mktemp("shim"), Path(__file__).parents[1] / "shims/held_read.c")
 
 
 @pytest.fixture

@@ -38,7 +38,7 @@ def test_an_impossible_method_is_refused(monkeypatch, method):
 @pytest.mark.skipif("avx2" not in FLAGS, reason="needs lanes")
 def test_a_library_that_computes_a_wrong_digest_is_not_used(tmp_path, monkeypatch):
     monkeypatch.delenv("STREAMDIFF_SHA256", raising=False)
-    shutil.copy(shim(tmp_path, Path(__file__).with_name("wrong_lanes.c")), tmp_path / "libIPSec_MB.so.1")
+    shutil.copy(shim(tmp_path, Path(__file__).parents[1] / "shims/wrong_lanes.c"), tmp_path / "libIPSec_MB.so.1")
     (tmp_path / "source").mkdir()
     (tmp_path / "source/file").write_bytes(random.Random(2).randbytes(1 << 20))
     with Server(tmp_path / "data", environment={"LD_LIBRARY_PATH": tmp_path}) as server:

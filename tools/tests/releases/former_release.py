@@ -14,7 +14,7 @@ import tarfile
 
 import hpack
 
-sys.path += map(str, pathlib.Path(__file__).resolve().parents[1].glob("lib/*/"))
+sys.path += map(str, pathlib.Path(__file__).resolve().parents[2].glob("lib/*/"))
 from file_trees import read_entries
 from proxy_faults import Rewrite
 from raw_http2 import DATA, END_STREAM, HEADERS, PREFACE, SYNC, Peer

@@ -1,7 +1,7 @@
 """Each release's commands, JSON fields, metrics and protos still exist, and its groups' data directories still work.
 
 To record a release, run this file in its checkout, or set STREAMDIFF_BIN to its binary while Protos is unchanged:
-  tools/python tools/tests/test_compatibility.py Tests/Fixtures/VERSION
+  tools/python tools/tests/releases/test_compatibility.py Tests/Fixtures/VERSION
 """
 
 import contextlib

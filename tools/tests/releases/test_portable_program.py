@@ -33,7 +33,7 @@ FIPS_ONLY = "openssl_conf = main\n[main]\nalg_section = algorithms\n[algorithms]
 @pytest.fixture(scope="module")
 def probe(tmp_path_factory):
     program = tmp_path_factory.mktemp("probe") / "probe"
-    subprocess.run(["cc", Path(__file__).with_name("portable_probe.c"), "-lcrypto", "-o", program], check=True)
+    subprocess.run(["cc", Path(__file__).parents[1] / "shims/portable_probe.c", "-lcrypto", "-o", program], check=True)
     return program
 
 

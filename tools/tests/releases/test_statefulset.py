@@ -39,7 +39,7 @@ class Cluster:
         self.environment = {
             **os.environ,
             "PATH": f"{pathlib.Path(BINARY).parent}:{os.environ['PATH']}",
-            "LD_PRELOAD": str(shim(work, pathlib.Path(__file__).with_name("fake_dns.c"))),
+            "LD_PRELOAD": str(shim(work, pathlib.Path(__file__).parents[1] / "shims/fake_dns.c")),
             "FAKE_DNS": str(work / "zone"),
         }
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""RocksDB's files and our own on a disk that fails: tools/tests/broken_disk.c makes the n-th call of a kind on
+"""RocksDB's files and our own on a disk that fails: tools/tests/shims/broken_disk.c makes the n-th call of a kind on
 files of a kind fail with EIO or ENOSPC, once or from then on. The server carries on rightly, or says why it does not:
 where the log fails it ends, where the state fails it reads on and takes no writes. Nothing acknowledged is missing when
 it starts again on a healed disk; a sync that failed is never tried again; clients are told the reason.
@@ -16,7 +16,7 @@ import random
 import subprocess
 import sys
 
-sys.path += map(str, pathlib.Path(__file__).resolve().parents[1].glob("lib/*/"))
+sys.path += map(str, pathlib.Path(__file__).resolve().parents[2].glob("lib/*/"))
 from broken_disk_shim import shim
 from snapshots import WHOLE_CHUNKS, write_tree
 from streamdiff_tools import Failure, Server, main, ndjson, require, require_data, run, scratch

@@ -18,7 +18,7 @@ import shutil
 import subprocess
 import sys
 
-sys.path += map(str, pathlib.Path(__file__).resolve().parents[1].glob("lib/*/"))
+sys.path += map(str, pathlib.Path(__file__).resolve().parents[2].glob("lib/*/"))
 from snapshots import WHOLE_CHUNKS, write_tree
 from streamdiff_tools import BINARY, Server, keyspace, main, require, require_data, run, run_json, scratch
 

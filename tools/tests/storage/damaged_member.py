@@ -11,7 +11,7 @@ import pathlib
 import struct
 import sys
 
-sys.path += map(str, pathlib.Path(__file__).resolve().parents[1].glob("lib/*/"))
+sys.path += map(str, pathlib.Path(__file__).resolve().parents[2].glob("lib/*/"))
 from altered_state import Alteration, record
 from replica_group import Group
 from retries import eventually

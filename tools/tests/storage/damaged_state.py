@@ -18,7 +18,7 @@ import subprocess
 import sys
 import time
 
-sys.path += map(str, pathlib.Path(__file__).resolve().parents[1].glob("lib/*/"))
+sys.path += map(str, pathlib.Path(__file__).resolve().parents[2].glob("lib/*/"))
 from broken_disk_shim import use_small_disks
 from streamdiff_tools import BINARY, Failure, Server, main, require, require_data, run, run_json, scratch, status, wait_until
 

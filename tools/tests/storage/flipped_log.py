@@ -12,7 +12,7 @@ import re
 import shutil
 import sys
 
-sys.path += map(str, pathlib.Path(__file__).resolve().parents[1].glob("lib/*/"))
+sys.path += map(str, pathlib.Path(__file__).resolve().parents[2].glob("lib/*/"))
 from streamdiff_tools import Failure, Server, main, require, require_data, run, scratch, status
 
 

@@ -21,7 +21,7 @@ import threading
 
 import grpc
 
-sys.path += map(str, pathlib.Path(__file__).resolve().parents[1].glob("lib/*/"))
+sys.path += map(str, pathlib.Path(__file__).resolve().parents[2].glob("lib/*/"))
 from streamdiff_grpc import entry_digest, stubs
 from streamdiff_tools import Failure, Server, main, require, require_data, run, run_json, scratch, status
 

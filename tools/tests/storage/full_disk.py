@@ -13,7 +13,7 @@ import subprocess
 import sys
 import time
 
-sys.path += map(str, pathlib.Path(__file__).resolve().parents[1].glob("lib/*/"))
+sys.path += map(str, pathlib.Path(__file__).resolve().parents[2].glob("lib/*/"))
 from broken_disk_shim import use_small_disks
 from lagging_member import trimming_logs
 from replica_group import Group

@@ -12,7 +12,7 @@ import sys
 import threading
 import time
 
-sys.path += map(str, pathlib.Path(__file__).resolve().parents[1].glob("lib/*/"))
+sys.path += map(str, pathlib.Path(__file__).resolve().parents[2].glob("lib/*/"))
 from proxy_faults import Hold
 from snapshots import write_tree
 from streamdiff_tools import BINARY, Server, keyspace, main, ndjson, require, require_data, run, run_json, scratch, wait_until

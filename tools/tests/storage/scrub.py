@@ -6,7 +6,7 @@ written again; a member of a group becomes equal to the others by a copy of what
 import pathlib
 import sys
 
-sys.path += map(str, pathlib.Path(__file__).resolve().parents[1].glob("lib/*/"))
+sys.path += map(str, pathlib.Path(__file__).resolve().parents[2].glob("lib/*/"))
 from altered_state import Alteration
 from replica_group import Group
 from retries import eventually

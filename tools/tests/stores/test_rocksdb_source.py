@@ -71,7 +71,7 @@ class Writer:
 def program(tmp_path_factory):
     path = tmp_path_factory.mktemp("writer") / "rocksdb_writer"
     subprocess.run(
-        ["cc", "-Wall", "-Werror", "-o", path, ROOT / "tools/tests/rocksdb_writer.c", "-lrocksdb"], check=True
+        ["cc", "-Wall", "-Werror", "-o", path, ROOT / "tools/tests/shims/rocksdb_writer.c", "-lrocksdb"], check=True
     )
     return path
 

@@ -11,7 +11,7 @@ import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
 
-sys.path += map(str, pathlib.Path(__file__).resolve().parents[1].glob("lib/*/"))
+sys.path += map(str, pathlib.Path(__file__).resolve().parents[2].glob("lib/*/"))
 from proxy_faults import Hold
 from streamdiff_tools import BINARY, Server, free_port, main, ndjson, require, run, scratch, wait_until
 from tcp_proxy import Proxy
