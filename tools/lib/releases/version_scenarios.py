@@ -1,6 +1,7 @@
 """Like `output_scenarios`, for the commands and metrics of versions, files and repositories."""
 
 import re
+import shutil
 from pathlib import Path
 
 from local_files import write_tree
@@ -14,6 +15,7 @@ def collect(outputs: Outputs, work: Path) -> None:
     (site / "link").symlink_to("page")
     with Server(work / "data", *HTTP_FLAGS) as server:
         _versions(outputs, server, site, work)
+        _channels(outputs, server, site, work)
         _files(outputs, server)
         _backups(outputs, server, work)
     _published_repository(outputs, site, work)
@@ -40,6 +42,19 @@ def _versions(outputs: Outputs, server: Server, site: Path, work: Path) -> None:
         outputs.run("mirror", "--atomic", "--from", server.address, "--to", target.address)
 
 
+def _channels(outputs: Outputs, server: Server, site: Path, work: Path) -> None:
+    outputs.run("push", site, "--atomic", "--tag=stable", "--move", server=server)
+    base = shutil.copytree(site, work / "base", symlinks=True)
+    write_tree(site, {"page": b"first" * 1000 + b"patched"})
+    outputs.run("push", site, "--atomic", "--base", base, "--tag=canary", server=server)
+    outputs.run("version tag", "canary", "stable", "--move", "--message=promote", server=server)
+    outputs.run("version rollback", "stable", server=server)
+    outputs.run("version moves", "stable", server=server)
+    outputs.run("pull", work / "web", "--atomic", "--at=stable", "--shared=uploads/", "--name=web-1", server=server)
+    outputs.run("rollout wait", "stable", "--count=1", server=server)
+    outputs.run("rollout status", "--all", server=server)
+
+
 def _files(outputs: Outputs, server: Server) -> None:
     outputs.run("ls", server=server)
     outputs.run("ls --keyspaces", server=server)
@@ -57,6 +72,7 @@ def _backups(outputs: Outputs, server: Server, work: Path) -> None:
     outputs.run("snapshot export", work / "backup.sdx", server=server)
     outputs.run("snapshot verify", work / "backup.sdx")
     outputs.run("snapshot restore", work / "backup.sdx", "--data-dir", work / "from-export")
+    outputs.run("snapshot restore", work / "backup.sdx", "--versions", "--data-dir", work / "with-versions")
 
 
 def _scrape(outputs: Outputs, server: Server) -> None:
@@ -64,7 +80,7 @@ def _scrape(outputs: Outputs, server: Server) -> None:
     scraped = Outputs()
     scraped.scrape(server, "version_head", "repository_backup_age_seconds")
     for line in scraped.metrics:
-        if line.startswith(("streamdiff_version", "streamdiff_repository")):
+        if line.startswith(("streamdiff_version", "streamdiff_repository", "streamdiff_rollout")):
             outputs.metrics.add(re.sub(r"\{repository=.*\}", "{repository}", line))
 
 
@@ -78,7 +94,10 @@ def _published_repository(outputs: Outputs, site: Path, work: Path) -> None:
         write_tree(site, {"page": b"first" * 1000 + edition})
         outputs.run("push --repo", repo, site, *signed)
         outputs.run("pull --repo", repo, work / "deployed", *trusted)
+    outputs.run("repo tag", repo, "v1", "stable", *signed)
+    outputs.run("repo tag", repo, "v2", "stable", "--move", *signed)
     outputs.run("repo log", repo, *trusted)
+    outputs.run("repo untag", repo, "stable", *signed)
     outputs.run("repo verify", repo, *trusted)
     (repo / "head").unlink()
     outputs.run("repo rebuild", repo, *signed)

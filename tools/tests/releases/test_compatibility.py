@@ -18,6 +18,7 @@ import pytest
 import former_release
 import output_scenarios
 import public_interface
+import recorded_channel
 import snapshots
 import version_scenarios
 from altered_state import Alteration
@@ -155,6 +156,14 @@ def test_released_snapshots_mirror_drain_and_migration_continue(release, tmp_pat
         run("verify", "--deep", server=group)
         repairs = [status(member)["counters"]["copies_taken"] for member in group.replicas]
         assert repairs == [0, 0, 0], "a repair hid an unreadable state"
+
+
+@pytest.mark.parametrize("release", releases_with(recorded_channel.ARCHIVE))
+@pytest.mark.parametrize("part", recorded_channel.PARTS)
+def test_released_channel_continues(release, part, tmp_path):
+    archive = FIXTURES / release / recorded_channel.ARCHIVE
+    subprocess.run(["tar", "--no-same-owner", "-xpf", archive, "-C", tmp_path], check=True)
+    part(tmp_path)
 
 
 def versions_and_deadline(member):
@@ -306,7 +315,7 @@ def record_group(folder, work):
 
 def record(folder):
     former_release.record(folder)
-    for record_data in (record_group, record_deployment):
+    for record_data in (record_group, record_deployment, recorded_channel.record):
         with scratch() as work:
             record_data(folder, Path(work))
     record_interfaces(folder)
