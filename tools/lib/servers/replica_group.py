@@ -1,10 +1,12 @@
 """Groups of replicas for scripts: real processes on loopback, each with a data directory of its own."""
 
+import contextlib
 import json
 import pathlib
 import subprocess
 import time
 
+from status_connection import StatusConnection
 from streamdiff_tools import BINARY, DataVerdict, Failure, Server, TimedOut, free_port, require, wait_until
 
 
@@ -28,7 +30,7 @@ class Group:
         self.address = ",".join(f"127.0.0.1:{port}" for port in ports)
         self.network = network
         self.replicas = []
-        # Each poll for a leader starts a process for each replica, and a long election takes seconds.
+        # A long election takes seconds, and with TLS each poll starts a process for each replica.
         self.election_pause = 0.5 if election else 0.05
         arguments = [*(["--election", election] if election else []), *arguments]
         for number, port in enumerate(ports, 1):
@@ -55,16 +57,33 @@ class Group:
         done = subprocess.run(command, capture_output=True, text=True, timeout=60)
         return json.loads(done.stdout) if done.returncode == 0 else None
 
+    @contextlib.contextmanager
+    def _polling(self):
+        """Yields a function that returns a replica's `RaftStatus`, or None where only `status` can tell.
+
+        A wait starts the program only when these polls no longer rule its condition out.
+        """
+        with contextlib.ExitStack() as stack:
+            connections = {
+                replica: stack.enter_context(StatusConnection(replica.port))
+                for replica in self.replicas
+                if not self.client_flags and replica.address == f"127.0.0.1:{replica.port}"
+            }
+            yield lambda replica: connections[replica].poll() if replica in connections else None
+
     def leader(self, seconds=60):
         """The replica that leads now."""
         end = time.monotonic() + seconds
-        while time.monotonic() < end:
-            for replica in self.replicas:
-                if replica.process and replica.process.poll() is None:
-                    status = self.status(replica)
-                    if status and status["role"] == "leader":
-                        return replica
-            time.sleep(self.election_pause)
+        with self._polling() as poll:
+            while time.monotonic() < end:
+                for replica in self.replicas:
+                    if replica.process and replica.process.poll() is None:
+                        if (polled := poll(replica)) and polled.role != "leader":
+                            continue
+                        status = self.status(replica)
+                        if status and status["role"] == "leader":
+                            return replica
+                time.sleep(self.election_pause)
         raise Failure(f"no leader within {seconds} s: " + "".join(replica.messages() for replica in self.replicas))
 
     def followers(self) -> list[Server]:
@@ -75,11 +94,20 @@ class Group:
     def rejoin(self, replica, seconds=30):
         """Starts a replica again, and waits until it hears its leader: then the others have told it what they know."""
         replica.start()
-        wait_until(lambda: (self.status(replica) or {"leader": 0})["leader"], seconds, f"a leader of node {replica.number}")
+
+        def has_leader():
+            polled = poll(replica)
+            return (not polled or polled.leader) and (self.status(replica) or {"leader": 0})["leader"]
+
+        with self._polling() as poll:
+            wait_until(has_leader, seconds, f"a leader of node {replica.number}")
 
     def agreed(self, seconds=30):
         """Waits until all replicas have the same roots at the same index, and returns the keyspaces."""
         end = time.monotonic() + seconds
+        with self._polling() as poll:
+            while len({each.applied for each in map(poll, self.replicas) if each}) > 1 and time.monotonic() < end:
+                time.sleep(0.05)
         while True:
             statuses, is_level = [self.status(replica) for replica in self.replicas], False
             if all(statuses):

@@ -271,16 +271,20 @@ def free_port():
     return holder.getsockname()[1]
 
 
-def wait_until(condition, seconds, what, pause=0.05):
+def wait_until(condition, seconds, what, pause=None):
     """Polls for an event that another process brings about, and returns the condition's first true value.
 
-    Only a condition that starts no process may take a shorter `pause`: the polls would compete with the event.
+    The default pause is 50 ms. Only a condition that starts no process may take a shorter one: the polls would compete
+    with the event. If it does start one, a test's default grows to 0.3 s during a long wait. Benchmarks keep 50 ms.
     """
-    end = time.monotonic() + seconds
+    start, children = time.monotonic(), os.times().children_user
+    end = start + seconds
     while not (value := condition()):
         if time.monotonic() > end:
             raise TimedOut(f"waited {seconds} s for {what}")
-        time.sleep(pause)
+        backs_off = "PYTEST_CURRENT_TEST" in os.environ and os.times().children_user > children
+        default = min(0.05 + (time.monotonic() - start) / 5, 0.3) if backs_off else 0.05
+        time.sleep(default if pause is None else pause)
     return value
 
 

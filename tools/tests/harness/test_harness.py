@@ -1,11 +1,13 @@
-"""Test selection and port reservation."""
+"""Test selection, port reservation and polling."""
 
 import socket
 
 import pytest
 
-from selection import products, sources
-from streamdiff_tools import Server, run
+from selection import TOOLS, products, sources
+from status_connection import StatusConnection
+from streamdiff_tools import Server, run, status
+from tcp_proxy import Proxy
 
 
 @pytest.mark.parametrize(
@@ -19,6 +21,24 @@ def test_a_name_selects_only_the_products_it_runs(name, expected):
 def test_an_unknown_name_lists_the_choices():
     with pytest.raises(LookupError, match="kill9"):
         sources("kill10")
+
+
+def test_file_names_are_unique_across_folders():
+    names = [path.name for top in ("tests", "lib") for path in TOOLS.glob(f"{top}/*/*.py")]
+    assert names and not {name for name in names if names.count(name) > 1}
+
+
+def test_polls_share_a_connection_and_agree_with_the_command(server):
+    run("put", "key", "value", server=server)
+    with Proxy(server.address) as proxy, StatusConnection(int(proxy.address.split(":")[1]), timeout=60) as connection:
+        before, printed, after = connection.poll(), status(server), connection.poll()
+        assert (after.role, after.leader) == (printed["role"], printed["leader"])
+        assert 0 < before.applied <= printed["applied"] <= after.applied
+        assert proxy.connections == 1
+        server.kill()
+        assert connection.poll() is None
+        server.start()
+        assert connection.poll()
 
 
 def test_a_stopped_server_keeps_its_port(server):
