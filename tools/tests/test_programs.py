@@ -60,7 +60,7 @@ def stop(process):
 
 
 def run_program(name, arguments, capfd):
-    command = [sys.executable, "-B", str(programs()[name]), *arguments.split()]
+    command = [sys.executable, str(programs()[name]), *arguments.split()]
     # A shell's background job ignores SIGINT, and the programs that test signals must not inherit that.
     launcher = ["env", "--default-signal", *(["--unset=STREAMDIFF_LOG_PREFILL"] if name in PREFILLED else [])]
     process = subprocess.Popen([*launcher, *command], stdin=subprocess.DEVNULL, process_group=0)
