@@ -49,7 +49,8 @@ def check_pulls(work: Path, client: Path, serving: Path) -> None:
 def check_queued_pulls(work: Path, client: Path) -> None:
     """A first pull and one with a patch wait for a slot for longer than their release accepts silence."""
     contents = random.Random(1)
-    source = write_tree(work / "source", {str(number): contents.randbytes(4000) for number in range(20)})
+    # It must fit the held pull's HTTP/2 window of 64 KiB, because the server resets a stream that stalls for a minute.
+    source = write_tree(work / "source", {str(number): contents.randbytes(2000) for number in range(20)})
     with Server(work / "data", "--max-transfers", "2") as server, contextlib.ExitStack() as stack:
         run("push", source, "--atomic", server=server)
         run("pull", work / "patched", server=server, binary=client)
