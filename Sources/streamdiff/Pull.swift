@@ -7,7 +7,7 @@ import StreamDiffStores
 struct Pull: AsyncParsableCommand {
   static let configuration = CommandConfiguration(
     commandName: "pull",
-    abstract: "Make a directory, a file of NDJSON, etcd or Redis equal to a keyspace, deletions included.",
+    abstract: "Deploy a version, or make a directory, a file, etcd or Redis equal to a keyspace.",
     discussion: """
       Examples:
         streamdiff pull ./copy --keyspace site

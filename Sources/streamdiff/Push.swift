@@ -6,7 +6,7 @@ import StreamDiffStores
 struct Push: AsyncParsableCommand {
   static let configuration = CommandConfiguration(
     commandName: "push",
-    abstract: "Make a keyspace equal to a directory, a file of NDJSON, etcd or Redis, deletions included.",
+    abstract: "Publish a version, or make a keyspace equal to a directory, a file, etcd or Redis.",
     discussion: """
       Examples:
         streamdiff push ./site

@@ -11,7 +11,7 @@ import UnixSignals
 struct Serve: AsyncParsableCommand {
   static let configuration = CommandConfiguration(
     commandName: "serve",
-    abstract: "Serve a data directory.",
+    abstract: "Run a server, alone or as a member of a group.",
     discussion: """
       Examples:
         streamdiff serve --data-dir /var/lib/streamdiff

@@ -41,19 +41,27 @@ struct StreamDiff: AsyncParsableCommand {
 
   static let configuration = CommandConfiguration(
     commandName: "streamdiff",
-    abstract: "Keeps key-value state and directories in step across machines by sending only what differs.",
+    abstract: "Ships versions of a directory or a model to many machines, and keeps keys replicated.",
     discussion: """
-      Start a server, make a keyspace equal to ./site, and make ./copy equal to the keyspace:
+      Start a server, and publish ./site as a version with the tag stable:
         streamdiff serve --data-dir ./data
-        streamdiff push ./site
-        streamdiff pull ./copy
+        streamdiff push ./site --atomic --tag stable --move
+
+      On each machine, deploy every version that the tag names to ./web/current:
+        streamdiff pull ./web --atomic --follow --at stable
+
+      See which machine runs which version, and go back to the previous one:
+        streamdiff rollout status
+        streamdiff version rollback stable
+
+      Give --server to reach a server on another machine. Without --atomic, push and pull copy file by file.
 
       \(Exit.table)
       """,
     version: version,
     groupedSubcommands: [
       CommandGroup(
-        name: "Transfer", subcommands: [Push.self, Pull.self, Verify.self, Versions.self, Rollout.self]),
+        name: "Shipping", subcommands: [Push.self, Pull.self, Verify.self, Versions.self, Rollout.self]),
       CommandGroup(
         name: "Key and file",
         subcommands: [ListFiles.self, Get.self, Put.self, Expire.self, Delete.self, Scan.self, Watch.self]),

@@ -3,7 +3,7 @@ import ArgumentParser
 struct Repo: AsyncParsableCommand {
   static let configuration = CommandConfiguration(
     commandName: "repo",
-    abstract: "Keep backups and releases in S3 or a directory.",
+    abstract: "Keep backups or published versions in S3 or a directory.",
     discussion: """
       Examples:
         streamdiff repo keygen sign.key

@@ -5,7 +5,7 @@ import StreamDiffService
 struct Snapshot: AsyncParsableCommand {
   static let configuration = CommandConfiguration(
     commandName: "snapshot",
-    abstract: "Keep earlier versions, and back up and restore a group.",
+    abstract: "Take snapshots of a group's state, export them to files, and restore them.",
     discussion: """
       Examples:
         streamdiff snapshot create

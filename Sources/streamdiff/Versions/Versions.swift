@@ -5,7 +5,7 @@ import StreamDiffService
 struct Versions: AsyncParsableCommand {
   static let configuration = CommandConfiguration(
     commandName: "version",
-    abstract: "List, compare and revert the versions of a keyspace.",
+    abstract: "List, compare, tag and roll back the versions of a keyspace.",
     discussion: """
       Examples:
         streamdiff version log --keyspace site

@@ -46,6 +46,16 @@ def test_man_pages_and_completions_have_the_flags_that_the_short_help_omits(comm
     assert everything <= mentioned(script.split("_streamdiff_push()")[1].split("\n}\n")[0])
 
 
+def test_the_overview_begins_with_shipping_a_version(commands):
+    overview = run("--help").stdout
+    assert overview.startswith("OVERVIEW: Ships versions")
+    shown = re.findall(r"^  streamdiff (push|pull) (.*)", overview, re.MULTILINE)
+    assert [name for name, _ in shown] == ["push", "pull"]
+    for name, arguments in shown:
+        assert {"--atomic"} <= mentioned(arguments) <= flags(commands[name])[1]
+    assert "version" not in commands["snapshot"]["abstract"]
+
+
 def test_commands_are_grouped_and_start_with_an_example(commands):
     overview = run("--help").stdout
     assert len(re.findall(r"^[A-Z ]+ SUBCOMMANDS:$", overview, re.MULTILINE)) >= 4
