@@ -95,3 +95,10 @@ extension MirrorCommand: ShortHelpCommand {
     "--delete-anyway", "--accept-loss", "--json",
   ]
 }
+
+extension Serve: ShortHelpCommand {
+  static let commonOptions = [
+    "--data-dir", "--listen", "--tls-cert", "--tls-key", "--tls-ca", "--insecure", "--node-id", "--peers",
+    "--join", "--http",
+  ]
+}

@@ -79,8 +79,8 @@ def wrong_flags(work):
         run("tune", *arguments, codes=(64,))
     require(not (work / "none").exists(), "a server with wrong flags made its directory")
     for command in ("push", "pull", "serve"):
-        helped = " ".join(run(command, "--help" if command == "serve" else "--help-hidden").stdout.split())
-        require("It takes -7 to 19, and not 0. (default: 12)" in helped, f"{command} --help tells no range")
+        helped = " ".join(run(command, "--help-hidden").stdout.split())
+        require("It takes -7 to 19, and not 0. (default: 12)" in helped, f"{command} --help-hidden tells no range")
     return len(WRONG) + len(CONTRADICTIONS)
 
 

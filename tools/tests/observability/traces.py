@@ -12,7 +12,7 @@ import sys
 sys.path += map(str, pathlib.Path(__file__).resolve().parents[2].glob("lib/*/"))
 from streamdiff_tools import Server, main, require, run, scratch
 
-# As `serve --help` says.
+# As `serve --help-hidden` says.
 MOST, MOST_OF_ONE = 1 << 30, 64 << 20
 
 

@@ -27,7 +27,12 @@ def mentioned(text):
     return set(re.findall(r"--[a-z-]+", text))
 
 
-@pytest.mark.parametrize("name", ["push", "pull", "mirror"])
+KEYSPACE_ENTRY = r"--keyspace <name> +The keyspace"
+# For each command with a short help, one flag that it describes and does not merely name.
+DESCRIBED = dict.fromkeys(["push", "pull", "mirror"], KEYSPACE_ENTRY) | {"serve": r"--data-dir <dir> +Directory of"}
+
+
+@pytest.mark.parametrize("name", DESCRIBED)
 def test_the_short_help_fits_a_screen_and_names_every_flag(commands, name):
     settings, others = flags(commands[name])
     short = run(name, "--help").stdout
@@ -35,7 +40,7 @@ def test_the_short_help_fits_a_screen_and_names_every_flag(commands, name):
     assert run("help", name).stdout == run(name, "-h").stdout == short
     assert len(settings) == 17 and not settings & mentioned(short)
     assert others | {"--help-hidden"} <= mentioned(short)
-    assert re.search(r"^  --keyspace <name> +The keyspace", short, re.MULTILINE)
+    assert re.search(rf"^  {DESCRIBED[name]}", short, re.MULTILINE)
     assert settings | others <= mentioned(run(name, "--help-hidden").stdout)
 
 
