@@ -54,7 +54,8 @@ struct StreamDiff: AsyncParsableCommand {
         streamdiff rollout status
         streamdiff version rollback stable
 
-      Give --server to reach a server on another machine. Without --atomic, push and pull copy file by file.
+      Give --server to reach a server on another machine. Push and pull delete what the source lacks. Without \
+      --atomic, they apply the changes file by file.
 
       \(Exit.table)
       """,
