@@ -57,11 +57,13 @@ struct LogMaintenance {
   }
 
   /// Ends the log's packs, as soon as the new segment leaves room for a flush.
-  mutating func endPacks(isRequested: Bool) throws(StorageError) {
-    guard isRequested || isEndOfPacksDue else { return }
+  /// - Returns: whether it did.
+  mutating func endPacks(isRequested: Bool) throws(StorageError) -> Bool {
+    guard isRequested || isEndOfPacksDue else { return false }
     if isRequested { disk.sample() }
     isEndOfPacksDue = disk.spareBytes < 2 * log.bytesToEndPacks
     if !isEndOfPacksDue { try log.endPacks() }
+    return !isEndOfPacksDue
   }
 
   func answerWatchers() { history.answerRequests(from: log) }

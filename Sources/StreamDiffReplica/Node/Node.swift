@@ -129,7 +129,10 @@ final class Node {
         try hear(events.messages, now)
       }
       try maintenance.trim(flushed: events.flushed, raft, members)
-      try maintenance.endPacks(isRequested: events.endsPacks)
+      // The flush that was to follow may have come first.
+      if try maintenance.endPacks(isRequested: events.endsPacks) {
+        try maintenance.trim(flushed: .zero, raft, members)
+      }
       propose(&events.proposals, now)
       ask(&events.reads)
       followerReads.ask(
