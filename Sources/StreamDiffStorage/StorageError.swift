@@ -32,6 +32,8 @@ public struct StorageError: Error, Hashable, Sendable, CustomStringConvertible {
   public var offset: UInt64?
   /// One line: what was found, and what to do if the code does not tell.
   public var detail: String
+  /// The user's file that has lost content, if that is known.
+  package var file: DamagedFile?
 
   public init(_ code: Code, path: String? = nil, offset: UInt64? = nil, _ detail: String) {
     self.code = code
@@ -44,6 +46,6 @@ public struct StorageError: Error, Hashable, Sendable, CustomStringConvertible {
     var text = code.rawValue
     if let path { text += ": \(path)" }
     if let offset { text += " at offset \(offset)" }
-    return "\(text): \(detail)"
+    return "\(text): \(detail)" + (file.map { "; this affects \($0); \($0.remedy)" } ?? "")
   }
 }

@@ -67,3 +67,7 @@ extension Members {
       learners: nodes(.learner))
   }
 }
+
+extension GroupMembers {
+  package var hasOneMember: Bool { members.count == 1 }
+}

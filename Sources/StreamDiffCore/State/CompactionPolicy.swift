@@ -45,6 +45,13 @@ package struct CompactionPolicy: Hashable, Sendable {
     maximumCost = isBelowFloor ? 1000 : 20
   }
 
+  /// Whether to compact although a reader's view keeps some of the garbage. The view cannot hold what was written after it
+  /// opened, so a compaction pays once the files have grown by a quarter.
+  /// - Parameter earlier: the size of the tables and blob files when the wait began, or after the last such compaction.
+  package func isDueBesideReader(stored: UInt64, earlier: UInt64) -> Bool {
+    stored >= earlier + max(minimumGarbage, earlier / 4)
+  }
+
   package func select(from candidates: [Candidate]) -> [Candidate] {
     let selected = candidates.filter { $0.garbage >= $0.stored / maximumCost }
     return selected.reduce(0) { $0 + $1.garbage } >= minimumGarbage ? selected : []

@@ -66,6 +66,14 @@ public protocol StateTransaction: EntrySource {
     key: Span<UInt8>, value: Span<UInt8>, digest: Digest, in keyspace: KeyspaceRecord
   ) throws(StoreError)
 
+  /// The size of a key's value, even if that cannot be read; `nil` when it is absent.
+  func valueBytes(of key: [UInt8], in keyspace: KeyspaceRecord) throws(StoreError) -> Int?
+
+  /// Stores an entry under its true digest although its value could not be read. Reads of it then fail as damaged.
+  /// - Throws: `cause`, unless that is damage and no other member could repair it.
+  mutating func putLost(_ entry: DigestRecord, in keyspace: KeyspaceRecord, cause: StoreError)
+    throws(StoreError)
+
   /// Has no effect if the key is absent.
   mutating func delete(key: Span<UInt8>, in keyspace: KeyspaceRecord) throws(StoreError)
 
@@ -107,6 +115,16 @@ extension StateTransaction {
     throws(StoreError)
   {
     try delete(key: key, in: keyspace)
+  }
+
+  public func valueBytes(of key: [UInt8], in keyspace: KeyspaceRecord) throws(StoreError) -> Int? {
+    try value(of: key, in: keyspace)?.count
+  }
+
+  public mutating func putLost(_ entry: DigestRecord, in keyspace: KeyspaceRecord, cause: StoreError)
+    throws(StoreError)
+  {
+    throw cause
   }
 
   public mutating func didSet(_ deadline: KeyDeadline, in keyspace: KeyspaceName) {}

@@ -33,6 +33,17 @@ package enum UndoRecord: Hashable, Sendable {
     }
   }
 
+  /// The SHA-256 of a long piece or page, which its key contains. Such an entry can be saved without its bytes.
+  /// - Returns: `nil` for all other entries.
+  package static func valueDigest(inKeyOf entry: DigestRecord, using hasher: inout SHA256) -> Digest? {
+    let key = entry.key
+    guard entry.valueBytes > inlineBytes, key.count > Digest.byteCount else { return nil }
+    let named = unsafe Digest(copying: key.span.extracting(last: Digest.byteCount).bytes)
+    let digest = unsafe EntryDigest.of(
+      key: key.span.bytes, valueDigest: named, valueBytes: entry.valueBytes, using: &hasher)
+    return digest == entry.digest ? named : nil
+  }
+
   package func encode() -> [UInt8] {
     switch self {
     case .absent: return [0]
@@ -105,6 +116,13 @@ package enum HistoryKey {
 
   package static func value(_ digest: Digest, savedIn layer: VersionNumber) -> [UInt8] {
     prefix(4, layer) + digest.bytes
+  }
+
+  /// The entry digest in a key that `value` has made; `nil` for all other keys.
+  package static func digest(ofValueAt key: [UInt8]) -> Digest? {
+    guard key.first == 4, key.count == prefixBytes + Digest.byteCount else { return nil }
+    var reader = LittleEndianReader(Array(key[prefixBytes...]))
+    return reader.digest()
   }
 
   package static func moves(of tag: VersionTag) -> [UInt8] { [6] + tag.description.utf8 }

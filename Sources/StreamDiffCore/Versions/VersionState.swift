@@ -92,6 +92,25 @@ package struct VersionState: Hashable, Sendable {
     (retained + forgotten).filter { $0 >= version }.sorted()
   }
 
+  /// The layers that have records, in ascending order.
+  package var allLayers: [VersionNumber] { (retained + forgotten).sorted() }
+
+  /// Where the next step of some work reads its undo records; `nil` if there is no such work.
+  package func nextRecords(of work: VersionCommand.Work) -> (layers: [VersionNumber], cursor: [UInt8])? {
+    guard let head else { return nil }
+    switch (work, job?.goal, job?.cursor) {
+    case (.discard, .discard?, let cursor?): return ([head], cursor)
+    case (.revert, .revert(let target, _)?, let cursor?):
+      return (layers(from: target).filter { $0 < head }, cursor)
+    case (.forget, _, _):
+      // A forgotten layer gains no records, so nothing is left before the cursor.
+      return forgotten.first.map { layer in
+        ([layer], sweep.flatMap { $0.layer == layer ? $0.cursor : nil } ?? [])
+      }
+    case (.discard, _, _), (.revert, _, _): return nil
+    }
+  }
+
   /// What the leader has to do next, apart from finishing a job. A job comes first, since a client may wait for it.
   package var pendingWork: VersionCommand.Work? {
     switch job?.goal {

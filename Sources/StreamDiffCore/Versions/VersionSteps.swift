@@ -4,18 +4,16 @@ extension VersionedKeyspace {
     _ work: VersionCommand.Work, size: VersionCommand.StepSize, in transaction: inout T,
     _ hasher: inout SHA256
   ) throws(T.StoreError) {
-    guard let head = state.head else { return }
-    switch (work, state.job?.goal, state.job?.cursor) {
-    case (.discard, .discard?, let cursor?):
-      let next = try discard(layer: head, from: cursor, size: size, in: &transaction, &hasher)
+    guard let (layers, cursor) = state.nextRecords(of: work) else { return }
+    switch work {
+    case .discard:
+      let next = try discard(layer: layers[0], from: cursor, size: size, in: &transaction, &hasher)
       state.job?.cursor = next
       if next == nil { state.job = nil }
-    case (.revert, .revert(let target, _)?, let cursor?):
-      let layers = state.layers(from: target).filter { $0 < head }
+    case .revert:
       let next = try revert(layers: layers, from: cursor, size: size, in: &transaction, &hasher)
       state.job?.cursor = next
-    case (.forget, _, _): try forget(size: size, in: &transaction, &hasher)
-    case (.discard, _, _), (.revert, _, _): return
+    case .forget: try forget(layer: layers[0], from: cursor, size: size, in: &transaction, &hasher)
     }
   }
 
@@ -29,11 +27,9 @@ extension VersionedKeyspace {
     var copied = 0
     for (key, record) in page.records {
       guard copied < size.bytes else { return key }
-      let value = try transaction.oldValue(of: record, in: history)
-      try transaction.set(key, to: value, in: keyspace, &hasher)
+      copied += try restore(record, of: key, in: &transaction, &hasher)
       try remove(record, of: key, from: layer, in: &transaction, &hasher)
       try removeValue(of: record, in: &transaction)
-      copied += value?.count ?? 0
     }
     return page.next
   }
@@ -51,9 +47,7 @@ extension VersionedKeyspace {
       let current = try transaction.digest(of: key.span, in: keyspace)
       guard current != record.digest(of: key, using: &hasher) else { continue }
       copied += try preserve(key, digest: current, in: &transaction, &hasher)
-      let value = try transaction.oldValue(of: record, in: history)
-      try transaction.set(key, to: value, in: keyspace, &hasher)
-      copied += value?.count ?? 0
+      copied += try restore(record, of: key, in: &transaction, &hasher)
     }
     return page.next
   }
@@ -61,15 +55,11 @@ extension VersionedKeyspace {
   /// Empties the oldest forgotten layer. Only the retained version before it, if any, still needs some of its records. No
   /// long value is read or copied, so this works on a full disk.
   private mutating func forget<T: StateTransaction>(
-    size: VersionCommand.StepSize, in transaction: inout T, _ hasher: inout SHA256
-  )
-    throws(T.StoreError)
-  {
-    guard let layer = state.forgotten.first else { return }
+    layer: VersionNumber, from cursor: [UInt8], size: VersionCommand.StepSize, in transaction: inout T,
+    _ hasher: inout SHA256
+  ) throws(T.StoreError) {
     let previous = state.retained.last { $0 < layer }
     let later = state.layers(from: layer.next)
-    // A forgotten layer gains no records, so nothing is left before the cursor.
-    let cursor = state.sweep.flatMap { $0.layer == layer ? $0.cursor : nil } ?? []
     let page = try page(of: [layer], from: cursor, size: size, in: transaction)
     for (key, record) in page.records {
       try remove(record, of: key, from: layer, in: &transaction, &hasher)

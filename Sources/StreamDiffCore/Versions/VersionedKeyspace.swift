@@ -64,7 +64,7 @@ struct VersionedKeyspace {
   /// Saves a stored entry in the head's layer before it changes, unless it has changed since the head was published.
   /// - Parameter digest: the digest of the stored entry; `nil` if the key is absent.
   /// - Returns: the size of the value that was copied.
-  /// - Throws: if the value is damaged. Going on without it would make this replica differ from the others.
+  /// - Throws: if the value is damaged and cannot be recorded as lost. Going on would change the history's root.
   @discardableResult
   mutating func preserve<T: StateTransaction>(
     _ key: [UInt8], digest: Digest?, in transaction: inout T, _ hasher: inout SHA256
@@ -76,7 +76,10 @@ struct VersionedKeyspace {
       try add(.absent, of: key, to: head, in: &transaction, &hasher)
       return 0
     }
-    let stored = try transaction.value(of: key, in: keyspace)
+    let stored: [UInt8]?
+    do throws(T.StoreError) { stored = try transaction.value(of: key, in: keyspace) } catch {
+      return try preserveLost(key, digest: digest, in: head, cause: error, &transaction, &hasher)
+    }
     let value = stored ?? []
     unsafe hasher.update(value.span.bytes)
     let valueDigest = hasher.finish()
@@ -96,6 +99,42 @@ struct VersionedKeyspace {
     }
     try add(record, of: key, to: head, in: &transaction, &hasher)
     return value.count
+  }
+
+  /// Saves a piece that cannot be read. All records and digests are those that the intact piece would give.
+  /// - Returns: its size, so that a step ends where it would have.
+  private mutating func preserveLost<T: StateTransaction>(
+    _ key: [UInt8], digest: Digest, in layer: VersionNumber, cause: T.StoreError, _ transaction: inout T,
+    _ hasher: inout SHA256
+  ) throws(T.StoreError) -> Int {
+    guard let valueBytes = try transaction.valueBytes(of: key, in: keyspace),
+      let valueDigest = UndoRecord.valueDigest(
+        inKeyOf: DigestRecord(key: key, digest: digest, valueBytes: valueBytes), using: &hasher)
+    else { throw cause }
+    let valueKey = HistoryKey.value(digest, savedIn: layer)
+    let saved = unsafe EntryDigest.of(
+      key: valueKey.span.bytes, valueDigest: valueDigest, valueBytes: valueBytes, using: &hasher)
+    try transaction.putLost(
+      DigestRecord(key: valueKey, digest: saved, valueBytes: valueBytes), in: history, cause: cause)
+    try add(
+      .separate(digest, valueBytes: valueBytes, layer: layer), of: key, to: layer, in: &transaction, &hasher)
+    return valueBytes
+  }
+
+  /// Gives a key the entry that an undo record has saved. A lost value stays lost.
+  /// - Returns: the size of the value.
+  func restore<T: StateTransaction>(
+    _ record: UndoRecord, of key: [UInt8], in transaction: inout T, _ hasher: inout SHA256
+  ) throws(T.StoreError) -> Int {
+    let value: [UInt8]?
+    do throws(T.StoreError) { value = try transaction.oldValue(of: record, in: history) } catch {
+      guard case .separate(let digest, let valueBytes, _) = record else { throw error }
+      try transaction.putLost(
+        DigestRecord(key: key, digest: digest, valueBytes: valueBytes), in: keyspace, cause: error)
+      return valueBytes
+    }
+    try transaction.set(key, to: value, in: keyspace, &hasher)
+    return value?.count ?? 0
   }
 
   /// Adds a record to a layer that has none for the key.

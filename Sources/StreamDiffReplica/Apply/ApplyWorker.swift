@@ -75,6 +75,8 @@ final class ApplyWorker {
     let applicable: Int
     let doing: String
     let cause: StorageError
+    /// The versioned keyspace whose damage is the cause.
+    var keyspace: KeyspaceName?
   }
 
   /// Applies entries up to the first that cannot be applied. The same log must give the same state everywhere, so that
@@ -92,7 +94,7 @@ final class ApplyWorker {
       }
     }
     if let obstacle {
-      status.halt(obstacle.doing, obstacle.cause)
+      status.halt(obstacle.doing, obstacle.cause, stuck: store.members == nil ? obstacle.keyspace : nil)
       // So that the next start replays nothing before the obstacle. If the state cannot be written, the flush fails.
       flush.hurry()
     }
@@ -120,6 +122,7 @@ final class ApplyWorker {
       throw Obstacle(applicable: 0, doing: "the state cannot be written", cause: error)
     }
     flush.copied(bytes: copied)
+    for loss in transaction.losses { status.noteDamage(loss) }
     count(outcomes)
     if transaction.expiredKeys > 0 { status.counters.expiredKeys.add(transaction.expiredKeys) }
     if !transaction.earliestDeadlines.isEmpty { onDeadlines?(transaction.earliestDeadlines) }
@@ -189,11 +192,10 @@ final class ApplyWorker {
       return (transaction, outcomes)
     } catch {
       // The transaction holds a part of the failed entry: the entries before it are applied again in another one.
-      let index = entries[entries.startIndex + outcomes.count].id.index
+      let failed = entries[entries.startIndex + outcomes.count]
       throw Obstacle(
-        applicable: outcomes.count, doing: "entry \(index.rawValue) of the log cannot be applied",
-        cause: error
-      )
+        applicable: outcomes.count, doing: "entry \(failed.id.index.rawValue) of the log cannot be applied",
+        cause: error, keyspace: error.code == .damaged ? failed.command.versionedKeyspace : nil)
     }
   }
 

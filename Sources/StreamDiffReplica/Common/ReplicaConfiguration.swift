@@ -61,7 +61,10 @@ public struct ReplicaConfiguration: Sendable {
   /// Counters that outlive the replica; `nil` for new ones.
   package var counters: ReplicaCounters?
   /// Called on the apply thread at each snapshot mark, with the reason if this replica cannot take a snapshot.
-  package var onSnapshotMark: (@Sendable (SnapshotMark, StateStore, ReplicaError?) -> Void)?
+  package var onSnapshotMark:
+    (@Sendable (SnapshotMark, StateStore, ReplicaError?, _ diskFloor: UInt64) -> Void)?
+  /// See `StuckKeyspace`.
+  package var dropsBeforeReplay: KeyspaceRecord?
 
   public init(directory: String) { self.directory = directory }
 

@@ -44,6 +44,10 @@ final class CompactionWorker {
 
   private var packs: PackMaintenance
   private var plan: Plan?
+  /// While a view holds back the plan: its garbage at the last collection of packs, and the size of the other files.
+  private var blocked: (garbage: UInt64, stored: UInt64)?
+  /// Called when known damage has ended.
+  var onHealed: (() -> Void)?
   private var nextCheck = Duration.zero
   private var pauseEnd = Duration.zero
   /// When the automatic compaction of the previous step began.
@@ -103,6 +107,10 @@ final class CompactionWorker {
     guard let files = StateFiles(of: store) else { return .idle(until: nil) }
     guard now >= nextCheck else { return .idle(until: nextCheck) }
     nextCheck = now + Self.period
+    if (try? store.recheckDamage()) == true {
+      packs.needsSurvey = true
+      onHealed?()
+    }
     if flush.allowsCompaction, obstacle == nil { check(files, now) }
     return .again
   }
@@ -130,7 +138,7 @@ final class CompactionWorker {
     }
     let latest = Plan(CompactionPolicy(isBelowFloor: isBelowFloor).select(from: files.garbage), files)
     guard let earlier = plan, !latest.garbage.isEmpty else {
-      plan = latest.garbage.isEmpty ? nil : latest
+      (plan, blocked) = (latest.garbage.isEmpty ? nil : latest, nil)
       if plan != nil { endPacksOfLog() }
       if plan == nil { checkBlobs(files, isBelowFloor: isBelowFloor, now) }
       if plan == nil, packs.isSurveyDue { collectPacks(files, now) }
@@ -138,9 +146,30 @@ final class CompactionWorker {
     }
     releaseMarks(now)
     // Under constant reads some view is always older than the latest plan, but not older than the earlier one.
-    guard let due = [latest, earlier].first(where: { !files.hasView(before: $0.sequence) }) else { return }
+    guard let due = [latest, earlier].first(where: { !files.hasView(before: $0.sequence) }) else {
+      return checkBesideReader(latest, files, isBelowFloor: isBelowFloor, now)
+    }
     lastStart = now
     report(compact(due.garbage.map(\.keyspace), files, reclaiming: due.garbage))
+  }
+
+  /// Reclaims what was written and deleted after a slow reader's view opened. The plan itself waits for that reader.
+  private func checkBesideReader(_ latest: Plan, _ files: StateFiles, isBelowFloor: Bool, _ now: Duration) {
+    let policy = CompactionPolicy(isBelowFloor: isBelowFloor)
+    let garbage = latest.garbage.reduce(0) { $0 + $1.garbage }
+    let earlier = blocked ?? (0, files.databaseBytes)
+    blocked = earlier
+    if policy.isDueBesideReader(stored: files.databaseBytes, earlier: earlier.stored) {
+      lastStart = now
+      let waiting = plan
+      report(compact(latest.garbage.map(\.keyspace), files, reclaiming: []))
+      (plan, blocked) = (waiting, (garbage, files.databaseBytes))
+    } else if store.usesPacks, garbage >= earlier.garbage + policy.minimumGarbage {
+      (lastStart, blocked) = (now, (garbage, earlier.stored))
+      collectPacks(files, now)
+    } else if packs.isSurveyDue {
+      collectPacks(files, now)
+    }
   }
 
   /// The engine's own compactions turn overwritten values into garbage of blob files.

@@ -12,6 +12,8 @@ final class ScrubWorker {
     var isRefreshed = false
     /// What a read has found.
     var damage: StorageError?
+    /// Whether a new pass is to find out at once if damage has ended.
+    var restarts = false
     var isClosed = false
   }
 
@@ -42,6 +44,8 @@ final class ScrubWorker {
   private var nextRefresh = Duration.zero
   private let refreshPeriod: Duration
   private var isRefreshing = false
+  /// Whether this pass reads without pauses.
+  private var isUrgent = false
   /// How many findings of this pass were reported.
   private var reported = 0
   /// The first that was found, until a pass finds none.
@@ -73,20 +77,27 @@ final class ScrubWorker {
     { [mailbox] damage in mailbox.add { $0.damage = $0.damage ?? damage } }
   }
 
+  /// Call it when values were healed. Damage that only a complete pass can clear starts one.
+  func recheck() { mailbox.add { $0.restarts = true } }
+
   func close() { mailbox.add { $0.isClosed = true } }
 
   func step(now: Duration) -> Step {
     let content: Content? = mailbox.take { content in
-      guard content.isClosed || content.isRefreshed || !content.passes.isEmpty || content.damage != nil else {
-        return nil
-      }
-      defer { (content.passes, content.isRefreshed, content.damage) = ([], false, nil) }
+      guard
+        content.isClosed || content.isRefreshed || !content.passes.isEmpty || content.damage != nil
+          || content.restarts
+      else { return nil }
+      defer { content = Content(isClosed: content.isClosed) }
       return content
     }
     if let content {
       if content.isClosed { return .ended }
       if content.isRefreshed { isRefreshing = false }
-      damage = damage ?? content.damage
+      if let found = content.damage { keep(found) }
+      if content.restarts, damage != nil || store.hasMetDamagedTable {
+        (scrub, reported, lastPart, due, isUrgent) = (StateScrub(), 0, nil, now, true)
+      }
       for pass in content.passes {
         report(pass.findings.damages)
         if pass.isComplete { end(pass, now) }
@@ -101,7 +112,9 @@ final class ScrubWorker {
       reported = scrub.findings.damages.count
       let part = ScrubPace.Part(bytes: scrub.bytes - lastPart.bytes, time: now - lastPart.began)
       due = pace.next(after: part, done: scrub.bytes, of: size, now: now)
+      if isUrgent { due = now }
       if scrub.isComplete {
+        isUrgent = false
         end(scrub, now)
         (scrub, reported, due) = (StateScrub(), 0, pace.endPass(now: now))
       }
@@ -144,6 +157,7 @@ final class ScrubWorker {
     guard pass.findings.damageCount == 0 else { return }
     (damage, damagedSince) = (nil, nil)
     status.alarm(ofDamage: nil)
+    store.forgetDamagedTables()
   }
 
   // MARK: Damage
@@ -151,8 +165,13 @@ final class ScrubWorker {
   private func report(_ findings: some Sequence<Finding>) {
     for finding in findings {
       status.noteDamage(finding.error)
-      damage = damage ?? finding.error
+      keep(finding.error)
     }
+  }
+
+  /// Without another member, damaged files have an alarm of their own, which ends with the damage.
+  private func keep(_ found: StorageError) {
+    if damage == nil, !(found.isTrackedDamage && store.isOnlyCopy) { damage = found }
   }
 
   /// Whether another member can be expected to have what is damaged here. A leader that hands over needs a successor.
@@ -178,6 +197,13 @@ final class ScrubWorker {
 extension SteppedReplica {
   /// Reads nothing by itself while `isBusy` returns true.
   package func pauseScrub(while isBusy: @escaping @Sendable () -> Bool) { scrub.makeWay(while: isBusy) }
+
+  /// Makes what `StateStore.heal` has stored durable, and forgets the damage that it has ended. Blocks.
+  package func didHeal() throws(StorageError) {
+    _ = try store.flush()
+    try store.recheckDamage()
+    scrub.recheck()
+  }
 
   /// Takes what a pass over all of the state has found, for what follows from damage.
   package func take(_ pass: StateScrub) { scrub.take(pass) }

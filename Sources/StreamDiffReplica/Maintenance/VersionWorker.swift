@@ -111,8 +111,10 @@ final class VersionWorker {
   }
 
   private func work(on name: KeyspaceName, now: Duration, _ propose: Propose) throws {
-    guard let state = try store.storedVersions(of: name)?.state, state.job != nil || state.pendingWork != nil
+    guard let versions = try store.storedVersions(of: name),
+      versions.state.job != nil || versions.state.pendingWork != nil
     else { return report(nil, for: name) }
+    let state = versions.state
     guard clock.isRunning else { return delay(name, after: nil, now: now) }
     if let job = state.job, job.cursor == nil {
       // The entries cannot change while the job waits for their root, so any later view has the right one.
@@ -124,6 +126,9 @@ final class VersionWorker {
         }
       }
     } else if let work = state.pendingWork {
+      if store.isOnlyCopy, let keyspace = store.keyspace(named: name) {
+        try versions.check(work, size: stepSize, in: keyspace)
+      }
       do {
         try submit(.step(work, stepSize), for: name, propose)
       } catch  where work == .revert && !state.forgotten.isEmpty {

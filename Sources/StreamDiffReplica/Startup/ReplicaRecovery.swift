@@ -41,6 +41,7 @@ struct ReplicaRecovery {
     if configuration.turnsOnPacks { try directory.turnOnPacks(configuration.fileSystem) }
     let store = try Self.openState(beside: log, directory, configuration, logger)
     try Self.checkPacks(of: log, after: store.recoveredIndex, directory, configuration, logger)
+    if let stuck = configuration.dropsBeforeReplay { try StuckKeyspace.drop(stuck, from: store, log) }
     // A repair can bring a level whose entry this log never had.
     try DataDirectory.allow(store.featureLevel, in: directory.path, configuration.fileSystem)
     Self.report(log.tornTail, store.replaced, logger)

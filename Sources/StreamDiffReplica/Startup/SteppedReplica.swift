@@ -72,6 +72,7 @@ package final class SteppedReplica: @unchecked Sendable {  // each part is used 
   package let status: ReplicaStatus
   package let store: StateStore
   let logPacks: LogPacks
+  package let logPath: String
   /// Where a copy grows that is to take the place of the state.
   package let copyPath: String
   /// The torn record that was cut off when the log was opened.
@@ -115,7 +116,7 @@ package final class SteppedReplica: @unchecked Sendable {  // each part is used 
     let status = ReplicaStatus(
       raft: raft.status, lastTerm: log.lastTerm, members: members, links: links, applied: applied,
       keptLogBytes: limits.keptLogBytes, state: log.state,
-      counters: configuration.counters ?? ReplicaCounters(), logger: logger)
+      counters: configuration.counters ?? ReplicaCounters(), damagedFiles: store.damagedFiles, logger: logger)
     let (clock, unapplied) = (GroupClock(status: status), UnappliedChanges())
     let disk = DiskSpaceMonitor(
       directory.path, floor: configuration.diskFloor, limits: limits, fileSystem: configuration.fileSystem,
@@ -128,6 +129,7 @@ package final class SteppedReplica: @unchecked Sendable {  // each part is used 
     fileSystem = configuration.fileSystem
     (self.store, tornTail) = (store, log.tornTail)
     logPacks = log.packs
+    logPath = directory.logPath
     copyPath = directory.statePath(log.state.number + 1)
     (self.status, self.disk, self.inbox, self.applying) = (status, disk, inbox, applying)
     (self.clock, self.unapplied) = (clock, unapplied)
@@ -189,7 +191,10 @@ package final class SteppedReplica: @unchecked Sendable {  // each part is used 
       holds: logHolds, history: logHistory,
       followerReads: FollowerReads(timers: configuration.timers, seed: configuration.seed),
       now: now)
-    apply.onSnapshotMark = { configuration.onSnapshotMark?($0, store, status.withdrawal ?? disk.refusal) }
+    apply.onSnapshotMark = {
+      configuration.onSnapshotMark?($0, store, status.withdrawal ?? disk.refusal, disk.usage?.floor ?? 0)
+    }
+    compaction.onHealed = scrub.recheck
     apply.onVersionCommand = versions.applied
     apply.onDeadlines = expiry.scheduled
     for damage in store.damagedLeaves { status.noteDamage(damage) }

@@ -65,6 +65,10 @@ package struct CopyAttempt: Sendable {
         _ = try await pool.run { try store.flush() }
         prepared()
       }
+      try await pool.run {
+        try PackCollector(of: store)?.salvageDamaged { (try? checkSpace()) == nil }
+        try checkSpace()
+      }
       if let group, let found = store.members?.group, found != group {
         throw ClientFailure(.refused, "\(leader.address) belongs to group \(found), not to \(group)")
       }
@@ -97,7 +101,9 @@ package struct CopyAttempt: Sendable {
   private func reuseFiles() async throws -> StateCopy? {
     guard preparation != .salvage else { return nil }
     do {
-      return try await pool.run { try StateCopy(in: path, beginningWith: former) }
+      return try await pool.run {
+        try StateCopy(in: path, beginningWith: former, isTrusted: preparation == .reuse)
+      }
     } catch let error as StorageError where error.code != .locked {
       return nil
     }

@@ -158,7 +158,8 @@ private final class KeyspaceAudit {
       findings.add(
         StreamDiffStorage.Finding(
           .damage, path: path, keyspace: keyspace.description, key: fault.path,
-          "\(fault.detail); push it again, as \"Repair a single server\" in the manual describes"))
+          "\(fault.detail); \(DamagedFile.remedy(in: keyspace)), or else push once without the file and once with it"
+        ))
     }
   }
 }
@@ -222,7 +223,7 @@ public struct CheckReport: Sendable {
     func copy(_ finding: StreamDiffStorage.Finding) -> Finding {
       Finding(
         path: finding.path, offset: finding.offset, keyspace: finding.keyspace, key: finding.key,
-        detail: finding.detail)
+        detail: finding.advice)
     }
     let findings = reading.findings
     damages = findings.damages.map(copy)

@@ -72,8 +72,11 @@ extension Replica {
   ) async throws {
     let entries = try store.latestEntries()
     let keyspace = store.keyspace(named: batch.keyspace)
-    let parts = try await Self.historyReads.run {
-      try batch.splitByReplacedBytes { key in
+    let parts = try await Self.historyReads.run { [store] in
+      if store.isOnlyCopy, let keyspace {
+        try store.storedVersions(of: keyspace.name)?.checkReplacing(batch.operations, in: keyspace)
+      }
+      return try batch.splitByReplacedBytes { key in
         try keyspace.flatMap { try entries.valueBytes(of: key, in: $0) } ?? 0
       }
     }

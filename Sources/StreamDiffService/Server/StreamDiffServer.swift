@@ -126,7 +126,7 @@ public final class StreamDiffServer: Sendable {
       settings.patchCacheBytes = configuration.patchCacheBytes
       settings.patchDiskBytes = configuration.patchDiskBytes
       settings.recordsEpochs = true
-      settings.onSnapshotMark = { snapshots.reached($0, $1, obstacle: $2) }
+      settings.onSnapshotMark = { snapshots.reached($0, $1, obstacle: $2, diskFloor: $3) }
       let (replica, membership) = try Membership.open(settings, dialer: dialer, logger: logger)
       snapshots.load()
       return (tuning, replica, membership)

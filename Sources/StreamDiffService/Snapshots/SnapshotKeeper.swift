@@ -113,7 +113,7 @@ final class SnapshotKeeper: Sendable {
   func resetBreaker() { state.withLock { $0.breaker = SnapshotBreaker() } }
 
   /// Runs on the apply thread, with the state at exactly the mark.
-  func reached(_ mark: SnapshotMark, _ store: StateStore, obstacle: ReplicaError?) {
+  func reached(_ mark: SnapshotMark, _ store: StateStore, obstacle: ReplicaError?, diskFloor: UInt64) {
     if case .delete(let index) = mark { return delete(index) }
     replay.reached(store.appliedIndex)
     let isBusy = state.withLock { $0.isStopping || $0.jobs.count >= Self.maximumPending }
@@ -122,7 +122,10 @@ final class SnapshotKeeper: Sendable {
     {
       return fail(store.appliedIndex, .failedPrecondition, "was skipped: \(reason)")
     }
-    do { enqueue(.create(try Checkpoint(of: store), mark == .manual ? .manual : .automatic)) } catch {
+    do {
+      enqueue(
+        .create(try Checkpoint(of: store, diskFloor: diskFloor), mark == .manual ? .manual : .automatic))
+    } catch {
       failCreation(store.appliedIndex, error)
     }
   }

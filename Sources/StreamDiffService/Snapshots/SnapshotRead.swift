@@ -51,6 +51,7 @@ final class SnapshotRead: Sendable {
       // The files of a deleted snapshot disappear under its readers.
       try catalog.renew(lease, on: index)
       guard error.code == .damaged else { throw error }
+      let error = error.withoutRemedy
       catalog.setDamage("\(error)", of: index)
       throw GRPCStatus(
         .dataLoss, "snapshot \(index.rawValue) is damaged on this replica; try another member: \(error)")

@@ -18,6 +18,14 @@ public struct Finding: Hashable, Sendable {
   public var keyspace: String?
   public var key: [UInt8]?
   public var detail: String
+  /// The user's file that has lost content, if that is known.
+  package var file: DamagedFile?
+
+  /// `detail`, and the remedy for a damaged file.
+  package var advice: String {
+    guard let file else { return detail }
+    return detail + (keyspace == nil ? "; this affects \(file)" : "") + "; " + file.remedy
+  }
 
   public init(
     _ kind: Kind, path: String?, offset: UInt64? = nil, keyspace: String? = nil, key: [UInt8]? = nil,
@@ -31,6 +39,7 @@ public struct Finding: Hashable, Sendable {
   public init(_ error: StorageError) {
     let detail = error.code == .damaged ? error.detail : "\(error.code.rawValue): \(error.detail)"
     self.init(.damage, path: error.path, offset: error.offset, detail)
+    file = error.file
   }
 }
 
@@ -77,12 +86,13 @@ public final class Findings: Sendable {
     if isNew(error.description) { add(error) }
   }
 
-  /// Adds the damage of a pack once for each file that has pieces in it.
+  /// Adds the damage of a stored file once for each user's file that has pieces in it.
   /// - Parameter piece: a key that begins with the file's path and a zero byte.
-  func addOnce(_ error: StorageError, toFileOf piece: UnsafeRawBufferPointer, in keyspace: KeyspaceName) {
+  func addOnce(_ error: StorageError, toFileOf piece: some Collection<UInt8>, in keyspace: KeyspaceName) {
     var finding: Finding = Finding(error)
     let file: [UInt8] = Array(piece.prefix { $0 != 0 })
     (finding.keyspace, finding.key) = (keyspace.description, file)
+    finding.file = DamagedFile(keyspace: keyspace, key: Array(piece))
     if isNew("\(error.path ?? "") \(keyspace) \(file)") { add(finding) }
   }
 

@@ -15,6 +15,8 @@ struct KeyspaceInspection: ~Copyable {
   private var entryCount = 0
 
   private var unchecked = EntryDigestQueue<StoredDigest>()
+  /// The findings about long old values in a history, by their entry digests. Only undo records know their files.
+  private var oldValues: [Digest: Finding] = [:]
   private var builder = MerkleTreeBuilder()
   /// Whether every digest record of the keyspace is read, so that the tree built from them is valid.
   private var hasAllDigests = true
@@ -80,7 +82,10 @@ struct KeyspaceInspection: ~Copyable {
   // MARK: Entries and digest records
 
   private mutating func compare() {
-    defer { checkQueuedEntries() }
+    defer {
+      checkQueuedEntries()
+      findings.add(oldValues: oldValues, in: record, reads)
+    }
     entries.seek(range.lower)
     digests.seek(range.lower)
     var nextLeaf = 0
@@ -150,10 +155,16 @@ struct KeyspaceInspection: ~Copyable {
   }
 
   private mutating func checkQueuedEntries() {
-    unchecked.drain { [findings, visitor, path = reads.path, keyspace = record.name] entry in
+    var old: [(Digest, Finding)] = []
+    defer { oldValues.merge(old) { first, _ in first } }
+    let keepsOld = record.name.historyOwner != nil && oldValues.count < Findings.kept
+    unchecked.drain { [findings, visitor, path = reads.path, record] entry in
       if let detail = entry.damage {
-        findings.add(
-          Finding(.damage, path: path, keyspace: keyspace.description, key: Array(entry.key), detail))
+        let key = Array(entry.key)
+        var finding = Finding(.damage, path: path, keyspace: record.name.description, key: key, detail)
+        if record.kind == .directory { finding.file = DamagedFile(keyspace: record.name, key: key) }
+        if keepsOld, let digest = HistoryKey.digest(ofValueAt: key) { return old.append((digest, finding)) }
+        findings.add(finding)
       } else if let visitor {
         entry.key.withSpan { key in entry.value.withSpan { visitor(key, $0) } }
       }

@@ -83,6 +83,11 @@ extension StoredView {
 extension Finding {
   /// The error of a read that meets this damage.
   public var error: StorageError {
+    if let file {
+      var error = StorageError(.damaged, path: path, offset: offset, detail)
+      error.file = file
+      return error
+    }
     let place = keyspace.map { keyspace in
       "keyspace \(keyspace)" + (key.map { ", key \"\(printable($0.prefix(64)))\": " } ?? ": ")
     }

@@ -40,13 +40,37 @@ struct VersionInspection {
   private func checkValues(in layers: UndoLayers) throws(StorageError) {
     var hash = SHA256()
     try layers.forEach { (key, record) throws(StorageError) in
-      guard case .separate(let digest, _, _) = record, let value = try layers.value(of: record),
+      let value: [UInt8]?
+      do throws(StorageError) { value = try layers.value(of: record) } catch {
+        throw error.affecting(key, in: versioned.keyspace)
+      }
+      guard case .separate(let digest, _, _) = record, let value,
         EntryDigest.of(key: key, value: value, using: &hash) != digest
       else { return }
       throw key.withBytes {
         StorageError.mismatch($0, in: versioned.keyspace, path: layers.stored.reads.path)
       }
     }
+  }
+}
+
+extension Findings {
+  /// Adds findings about the long values of a history. Those about pieces are reported once for each file.
+  /// - Parameter oldValues: by the entry digest that their undo records have.
+  func add(oldValues: [Digest: Finding], in history: KeyspaceRecord, _ reads: any EngineReads) {
+    guard let owner = history.name.historyOwner, !oldValues.isEmpty else { return }
+    var unnamed = oldValues
+    let stored = StoredView(reads, [:], [:])
+    for layer in (try? stored.source.versionState(in: history))?.allLayers ?? [] {
+      try? UndoLayers(stored: stored, history: history, numbers: [layer]).forEach { key, record in
+        guard case .separate(let digest, _, _) = record, ContentID(key: key) != nil,
+          unnamed.removeValue(forKey: digest) != nil
+        else { return }
+        let error = StorageError(.damaged, path: reads.path, "a piece of an old version is lost")
+        addOnce(error, toFileOf: key, in: owner)
+      }
+    }
+    for (_, finding) in unnamed.sorted(by: { $0.key < $1.key }) { add(finding) }
   }
 }
 

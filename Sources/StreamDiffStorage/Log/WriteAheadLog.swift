@@ -117,6 +117,7 @@ public final class WriteAheadLog: RaftLog, @unchecked Sendable {
       (tail, tornTail, mapped) = (recovery.tail, recovery.tornTail, recovery.mapped)
       pieces = recovery.pieces
     }
+    packs.files.reserve(through: pieces.lastPack)
     packs.remove(through: .max, except: pieces.packs)
     for name in names where SegmentMap.generation(ofName: name).map({ $0 < segments[0].generation }) == true {
       try SpareSegments.discard(directory + "/" + name, in: fileSystem)

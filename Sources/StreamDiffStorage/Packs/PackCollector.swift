@@ -35,6 +35,8 @@ package struct PackCollector {
   /// Whether packs wait for their last readers.
   package var hasRetired: Bool { !engine.leases.retired.isEmpty }
 
+  package var retired: Set<UInt32> { engine.leases.retired }
+
   /// Why pieces have gone to the database instead of a pack since the last call.
   package func takeWriteFailure() -> StorageError? { engine.writeFailure.withLock { $0.take() } }
 
@@ -44,35 +46,51 @@ package struct PackCollector {
     engine.arrivals.close()
     for pack in engine.adopted.beginSurvey() { engine.files.measure(pack) }
     engine.appendedBytes.store(0, ordering: .relaxed)
-    let (reads, generation): (any EngineReads, UInt64) = store.trees.withLock { _ in
-      (engine.base.readView(), engine.leases.generation)
+    let (reads, generation, counted) = store.trees.withLock { _ in
+      (engine.base.readView(), engine.leases.generation, engine.liveSize.withLock { $0 })
     }
-    var live: [UInt32: (bytes: UInt64, end: UInt64)] = [:]
-    try Self.forEachPlace(in: reads) { _, _, place in
-      let known: (bytes: UInt64, end: UInt64) = live[place.pack] ?? (0, 0)
-      live[place.pack] = (known.bytes + UInt64(place.length), max(known.end, place.end))
+    let census = try PackCensus(of: reads)
+    engine.liveSize.withLock { size in
+      size.add(counted, times: -1)
+      size.add(census.size)
     }
-    try retire(engine.adopted.release(Array(candidates.subtracting(live.keys))), from: generation)
-    let sizes: [UInt32: UInt64] = engine.files.sizes
+    let dead = engine.adopted.release(Array(candidates.subtracting(census.live.keys)))
+    try retire(dead, from: generation, wasRewritten: false)
     var survey: Survey = Survey()
-    for (pack, found) in live.sorted(by: { $0.key < $1.key }) {
-      if let bytes = sizes[pack], bytes >= found.end {
-        guard candidates.contains(pack) else { continue }
-        survey.packs.append(PackUsage(number: pack, bytes: bytes, liveBytes: found.bytes))
-      } else {
-        let fault: String = sizes[pack] == nil ? "missing" : "too short"
-        survey.damage = engine.files.noteDamage(in: pack, "this file is \(fault): put it back")
-      }
+    survey.damage = census.checkSizes(of: engine.files)
+    let sizes: [UInt32: UInt64] = engine.files.sizes
+    for (pack, found) in census.live.sorted(by: { $0.key < $1.key }) where candidates.contains(pack) {
+      guard let bytes = sizes[pack], bytes >= found.end else { continue }
+      survey.packs.append(PackUsage(number: pack, bytes: bytes, liveBytes: found.bytes))
     }
     return survey
+  }
+
+  /// The packs whose rewriting can free space. A damaged pack cannot be emptied, and a slow reader would keep its packs beside
+  /// the new ones.
+  package func rewritable(_ packs: [PackUsage]) -> [PackUsage] {
+    let (lastHeld, damage) = (engine.leases.lastPackOfSlowReaders, engine.files.damage)
+    return packs.filter { $0.number > lastHeld && damage[$0.number] == nil }
+  }
+
+  /// Replaces the damaged packs of a copy, in which no record names a damaged piece any more.
+  package func salvageDamaged(isCancelled: () -> Bool = { false }) throws(StorageError) {
+    let damaged = engine.files.damage.keys.sorted()
+    guard !damaged.isEmpty else { return }
+    try rewrite(numbers: damaged, isCancelled: isCancelled)
+    try removeRetired()
   }
 
   /// Moves the live pieces of surveyed packs to new ones, and retires the old ones.
   /// - Throws: `.damaged` for a pack that cannot be read, after the others are retired.
   package func rewrite(_ packs: [PackUsage], isCancelled: () -> Bool = { false }) throws(StorageError) {
-    let packs: [UInt32] = engine.adopted.release(packs.map(\.number))
+    try rewrite(numbers: packs.map(\.number), isCancelled: isCancelled)
+  }
+
+  private func rewrite(numbers: [UInt32], isCancelled: () -> Bool) throws(StorageError) {
+    let packs: [UInt32] = engine.adopted.release(numbers)
     var pieces: [UInt32: [Piece]] = Dictionary(uniqueKeysWithValues: packs.map { ($0, []) })
-    try Self.forEachPlace(in: engine.base.readView()) { key, record, place in
+    try engine.base.readView().forEachPlace { key, record, place in
       pieces[place.pack]?.append((Array(key), record, place))
     }
     defer { engine.survivors.close() }
@@ -87,7 +105,7 @@ package struct PackCollector {
         if error.code != .damaged { break }
       }
     }
-    try retire(emptied, from: engine.leases.generation)
+    try retire(emptied, from: engine.leases.generation, wasRewritten: true)
     if let failure { throw failure }
   }
 
@@ -100,20 +118,21 @@ package struct PackCollector {
   }
 
   /// Does the same, but waits some time for the readers.
-  package func removeRetired(waitingFor timeout: Duration) throws(StorageError) {
+  /// - Parameter earlier: retired packs that it does not wait for.
+  package func removeRetired(waitingFor timeout: Duration, except earlier: Set<UInt32>) throws(StorageError) {
     let deadline: ContinuousClock.Instant = .now + timeout
     try removeRetired()
-    while hasRetired, .now < deadline {
+    while !retired.isSubset(of: earlier), .now < deadline {
       usleep(10_000)
       try removeRetired()
     }
   }
 
   /// The engine has no log of its own. Without the flush, a restart could find records that name these packs.
-  private func retire(_ packs: [UInt32], from generation: UInt64) throws(StorageError) {
+  private func retire(_ packs: [UInt32], from generation: UInt64, wasRewritten: Bool) throws(StorageError) {
     guard !packs.isEmpty else { return }
     _ = try store.flush()
-    engine.leases.retire(packs, from: generation)
+    engine.leases.retire(packs, from: generation, wasRewritten: wasRewritten)
   }
 
   private func move(_ pieces: [Piece]) throws(StorageError) {
@@ -150,21 +169,6 @@ package struct PackCollector {
   }
 
   private func place(of key: [UInt8]) throws(StorageError) -> PackPlace? {
-    try engine.base.latest.value(of: key)?.withBytes { StoredDigest($0)?.place }
-  }
-
-  private static func forEachPlace(
-    in reads: any EngineReads, _ body: (_ key: UnsafeRawBufferPointer, StoredDigest, PackPlace) -> Void
-  ) throws(StorageError) {
-    let iterator: any EngineIterator = reads.iterator(below: [StoreKey.Area.leaves.rawValue])
-    [StoreKey.Area.digests.rawValue].withBytes(iterator.seek)
-    while iterator.isValid {
-      guard let record = StoredDigest(iterator.value) else {
-        throw StorageError(.damaged, path: reads.path, "digest record of \(iterator.value.count) bytes")
-      }
-      if let place = record.place { body(iterator.key, record, place) }
-      iterator.next()
-    }
-    try iterator.check()
+    try engine.base.latest.digestRecord(at: key)?.place
   }
 }

@@ -7,13 +7,22 @@ import Synchronization
 final class PackFiles: Sendable {
   static let suffix: String = ".pack"
 
+  /// The bytes that `copy` holds in memory.
+  private static let copyBytes: Int = 8 << 20
+
+  struct Damage: Sendable {
+    var error: StorageError
+    /// The key of a digest record whose piece could not be read from the pack.
+    var witness: [UInt8]?
+  }
+
   private struct State {
     /// Empty in a state that is only read.
     var sizes: [UInt32: UInt64] = [:]
     var lastNumber: UInt32 = 0
     /// The least recently used first.
     var opened: [(pack: UInt32, file: any File)] = []
-    var damage: StorageError?
+    var damage: [UInt32: Damage] = [:]
   }
 
   let directory: String
@@ -49,14 +58,28 @@ final class PackFiles: Sendable {
 
   func contains(_ pack: UInt32) -> Bool { state.withLock { $0.sizes[pack] != nil } }
 
-  /// The first damage that a read has met.
-  var damage: StorageError? { state.withLock { $0.damage } }
+  /// No record names a pack with a higher number.
+  var lastNumber: UInt32 { state.withLock { $0.lastNumber } }
+
+  /// Keeps new packs from taking numbers that records may name.
+  func reserve(through pack: UInt32) { state.withLock { $0.lastNumber = max($0.lastNumber, pack) } }
+
+  // MARK: Damage
+
+  /// The packs in which a read has failed, until they are removed or found intact.
+  var damage: [UInt32: Damage] { state.withLock { $0.damage } }
 
   func noteDamage(in pack: UInt32, at offset: UInt64? = nil, _ detail: String) -> StorageError {
     let error: StorageError = StorageError(.damaged, path: path(of: pack), offset: offset, detail)
-    state.withLock { $0.damage = $0.damage ?? error }
+    state.withLock { state in
+      if state.damage[pack] == nil { state.damage[pack] = Damage(error: error) }
+      // The next read finds an intact file that has replaced this one.
+      state.opened.removeAll { $0.pack == pack }
+    }
     return error
   }
+
+  func setDamage(_ damage: Damage?, of pack: UInt32) { state.withLock { $0.damage[pack] = damage } }
 
   // MARK: Reading
 
@@ -93,7 +116,35 @@ final class PackFiles: Sendable {
 
   /// Makes an empty pack with a durable name.
   func create() throws(StorageError) -> UInt32 {
-    try add { (path) throws(StorageError) in _ = try fileSystem.open(path, .replace(.packCreate)) }
+    try add(create)
+  }
+
+  private func create(_ path: String) throws(StorageError) {
+    _ = try fileSystem.open(path, .replace(.packCreate))
+  }
+
+  /// Writes to a pack, and syncs it.
+  func write(_ bytes: [UInt8], at offset: UInt64, to path: String) throws(StorageError) {
+    // The kernel reports a failed write once for each descriptor. With a shared one, another append could get the error.
+    let file: any File = try fileSystem.open(path, .write)
+    try bytes.withBytes { (bytes) throws(StorageError) in try file.write(bytes, at: offset, .packWrite) }
+    try file.sync(.packData)
+  }
+
+  /// Like `share`, for a directory that takes no link.
+  func copy(_ pack: UInt32, to directory: String) throws(StorageError) {
+    let source = try fileSystem.open(path(of: pack), .read)
+    let target = directory + "/" + Self.name(of: pack)
+    let size = try source.size()
+    try create(target)
+    for offset in stride(from: 0, to: size, by: Self.copyBytes) {
+      var bytes = [UInt8](repeating: 0, count: min(Self.copyBytes, Int(size - offset)))
+      let count = try bytes.withMutableBytes { (buffer) throws(StorageError) in
+        try source.read(into: buffer, at: offset)
+      }
+      guard count == bytes.count else { throw noteDamage(in: pack, "this file is too short: put it back") }
+      try write(bytes, at: offset, to: target)
+    }
   }
 
   /// Gives a pack of another directory a durable name in this one.
@@ -128,9 +179,13 @@ final class PackFiles: Sendable {
     state.withLock { $0.sizes[pack] = $0.sizes[pack].map { max($0, bytes) } }
   }
 
-  /// Takes note of what another directory's writer has appended.
-  func measure(_ pack: UInt32) {
-    if let bytes = try? fileSystem.open(path(of: pack), .read).size() { grow(pack, to: bytes) }
+  /// Takes note of what another directory's writer has appended, and of a file that has appeared.
+  /// - Returns: its size; `nil` if it cannot be opened.
+  @discardableResult
+  func measure(_ pack: UInt32) -> UInt64? {
+    guard let bytes = try? fileSystem.open(path(of: pack), .read).size() else { return nil }
+    state.withLock { $0.sizes[pack] = max($0.sizes[pack] ?? 0, bytes) }
+    return bytes
   }
 
   /// Makes the names of the packs in a directory durable.
@@ -145,6 +200,7 @@ final class PackFiles: Sendable {
     } catch  where error.code == .notFound {}
     state.withLock { state in
       state.sizes[pack] = nil
+      state.damage[pack] = nil
       state.opened.removeAll { $0.pack == pack }
     }
   }

@@ -38,12 +38,7 @@ final class PackWriter: Sendable {
     }
     let start: Start = try claim(bytes.count)
     do throws(StorageError) {
-      // The kernel reports a failed write once for each descriptor. With a shared one, another append could get the error.
-      let file: any File = try files.fileSystem.open(files.path(of: start.pack), .write)
-      try bytes.withBytes { (bytes) throws(StorageError) in
-        try file.write(bytes, at: UInt64(start.offset), .packWrite)
-      }
-      try file.sync(.packData)
+      try files.write(bytes, at: UInt64(start.offset), to: files.path(of: start.pack))
     } catch {
       next.withLock { if $0?.pack == start.pack { $0 = nil } }
       throw error

@@ -6,6 +6,8 @@ import Synchronization
 package final class PackedEngine: StateEngine {
   /// Added to the name of a clone until it has all its packs.
   package static let unfinishedSuffix: String = ".linking"
+  /// The pack numbers that are skipped if damaged records may name some of them.
+  private static let uncertainNumbers: UInt32 = 1 << 16
 
   let base: any StateEngine
   let files: PackFiles
@@ -18,6 +20,8 @@ package final class PackedEngine: StateEngine {
   let survivors: PackWriter
   /// Bytes of new pieces since the last survey.
   let appendedBytes: Atomic<UInt64> = Atomic(0)
+  /// The size of the pieces that records name. Commits keep it up to date, and a survey corrects it after a drop.
+  let liveSize: Mutex<PackedSize> = Mutex(PackedSize())
   /// Why pieces last went to the base instead of a pack.
   let writeFailure: Mutex<StorageError?> = Mutex(nil)
   private let plainKeyspaces: Mutex<Set<UInt32>> = Mutex([])
@@ -39,7 +43,11 @@ package final class PackedEngine: StateEngine {
     minimumAppend = PackPolicy.minimumAppend(packBytes: bytes)
     arrivals = PackWriter(files, packBytes: bytes, reserve: 2 * bytes)
     survivors = PackWriter(files, packBytes: bytes, reserve: 0)
-    guard isWritable, try StateStore.readFormat(of: base) != StoreKey.packedFormat else { return }
+    guard isWritable else { return }
+    guard try StateStore.readFormat(of: base) != StoreKey.packedFormat else {
+      takeCensus()
+      return
+    }
     // A crash keeps a prefix of the batches, so no state has a place without this format.
     let batch: any EngineBatch = base.makeBatch()
     for key in [StoreKey.format, SystemCopies.key(of: StoreKey.format)] {
@@ -51,15 +59,33 @@ package final class PackedEngine: StateEngine {
   package var path: String { base.path }
   package var latest: any EngineReads { reads(.latest) { base.latest } }
   package var cached: any EngineReads { reads(.cached) { base.cached } }
-  package func readView() -> any EngineReads { reads(.view) { base.readView() } }
   package func makeBatch() -> any EngineBatch { base.makeBatch() }
   package func flush(_ point: SyncPoint) throws(StorageError) { try base.flush(point) }
   package func startCompaction() throws(StorageError) { try base.startCompaction() }
   package func checkBackground() throws(StorageError) { try base.checkBackground() }
 
+  package func readView() -> any EngineReads {
+    let lease = leases.take()
+    let records = base.readView()
+    // Only now: a commit could still name a new pack before the view opened.
+    return PackedReads(
+      engine: self, records: records, kind: .view, lease: lease.bounded(by: files.lastNumber))
+  }
+
   package func write(_ batch: any EngineBatch, _ point: ChangePoint) throws(StorageError) {
     try base.write(batch, point)
     leases.advance()
+  }
+
+  /// Finds the packs that records name. If one of them is missing, no new pack may take its number: it may be put back.
+  private func takeCensus() {
+    let plain = ((try? StateStore.readKeyspaces(base.latest)) ?? [:]).values.filter { $0.kind != .directory }
+    guard let census = try? PackCensus(of: base.latest, skipping: Set(plain.map(\.id))) else {
+      return files.reserve(through: files.lastNumber + min(Self.uncertainNumbers, .max - files.lastNumber))
+    }
+    files.reserve(through: census.lastPack)
+    liveSize.withLock { $0 = census.size }
+    census.checkSizes(of: files)
   }
 
   private func reads(_ kind: PackedReads.Kind, _ records: () -> any EngineReads) -> PackedReads {
@@ -94,36 +120,6 @@ package final class PackedEngine: StateEngine {
     do { return try arrivals.append(pieces.bytes) } catch { writeFailure.withLock { $0 = error } }
     return nil
   }
-
-  /// Like `Database.clone`, with hard links to the packs. Without a flush, the caller holds a view of the flushed state.
-  fileprivate func clone(_ database: Database, to directory: String, flushes: Bool) throws(StorageError) {
-    if let damage = files.damage { throw damage }
-    let lease: PackLeases.Lease = leases.take()
-    defer { withExtendedLifetime(lease) {} }
-    let unfinished: String = directory + Self.unfinishedSuffix
-    try StateStore.remove(unfinished)
-    do throws(StorageError) {
-      try database.clone(to: unfinished, flushes: flushes)
-      // Otherwise the clone would also hold the disk space of later pieces.
-      arrivals.close()
-      for pack in files.sizes.keys { try link(pack, into: unfinished) }
-      try files.syncNames(in: unfinished)
-      try files.fileSystem.renameDurably(unfinished, to: directory)
-    } catch {
-      try? StateStore.remove(unfinished)
-      throw error
-    }
-  }
-
-  private func link(_ pack: UInt32, into directory: String) throws(StorageError) {
-    do throws(StorageError) {
-      try files.share(pack, with: directory)
-    } catch  where error.code == .notFound {
-      // A collection may just have removed it.
-      guard !leases.retired.contains(pack), files.contains(pack) else { return }
-      throw files.noteDamage(in: pack, "this file is missing: put it back")
-    }
-  }
 }
 
 extension Database {
@@ -139,11 +135,4 @@ extension StateEngine {
   var packs: PackedEngine? { self as? PackedEngine }
   /// `nil` for an engine in memory.
   var database: Database? { packs?.base as? Database ?? self as? Database }
-
-  /// Makes a state with the same files in another directory, by hard links. An engine in memory makes nothing.
-  func cloneFiles(to directory: String, flushes: Bool = true) throws(StorageError) {
-    guard let database else { return }
-    guard let packs else { return try database.clone(to: directory, flushes: flushes) }
-    try packs.clone(database, to: directory, flushes: flushes)
-  }
 }

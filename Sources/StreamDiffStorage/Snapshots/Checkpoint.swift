@@ -9,7 +9,7 @@ package final class Checkpoint: Sendable {
   private static let flushTimeout = Duration.seconds(60)
 
   private let store: StateStore
-  private let engine: any StateEngine
+  private let clone: StateClone
   private let database: Database
   private let refresh: TreeRefresh
   private let ticket: ContinuousClock.Instant
@@ -17,14 +17,17 @@ package final class Checkpoint: Sendable {
   package var index: LogIndex { refresh.view.index }
 
   /// Call it on the thread that commits, between two commits.
-  package init(of store: StateStore) throws(StorageError) {
+  /// - Parameter diskFloor: the free disk space to leave if packs have to be copied.
+  package init(of store: StateStore, diskFloor: UInt64 = 0) throws(StorageError) {
     if let damage = store.damagedTable { throw damage }
     guard let database = try store.current().0.database else {
       throw StorageError(.unwritable, "a state in memory has no files to link")
     }
     self.store = store
     self.database = database
-    engine = try store.current().0
+    var clone = StateClone(of: try store.current().0)
+    (clone.flushes, clone.diskFloor) = (false, diskFloor)
+    self.clone = clone
     refresh = try store.beginRefresh()
     ticket = database.gate.close()
     try database.switchBuffer()
@@ -46,7 +49,7 @@ package final class Checkpoint: Sendable {
       }
       usleep(500)
     }
-    try engine.cloneFiles(to: directory, flushes: false)
+    try clone.make(in: directory) { database.gate.open(ticket) }
     database.gate.open(ticket)
     let found = try StateStore.readApplied(Database(snapshot: directory).latest).0
     guard found == index else {

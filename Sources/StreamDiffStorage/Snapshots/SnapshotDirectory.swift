@@ -15,7 +15,7 @@ package struct SnapshotDirectory: Sendable {
   private static let marksName = "/UNFINISHED"
   private static let partialSuffix = ".partial"
 
-  private let root: String
+  let root: String
   private let files = PosixFileSystem()
 
   package init(in dataDirectory: String) { root = dataDirectory + "/snapshots" }
@@ -142,6 +142,7 @@ package struct SnapshotDirectory: Sendable {
       }
       guard var first = own.damages.first else { continue }
       first.kind = severity
+      first.file = nil
       first.detail += "; `streamdiff snapshot delete \(index.rawValue) --local` removes this snapshot"
       findings.add(first)
     }

@@ -38,7 +38,7 @@ package final class Database: StateEngine, @unchecked Sendable {
   private let cachedReadOptions: OpaquePointer
   private let isCompacting = Atomic(false)
   private let spares = SpareBatch()
-  private let hasMetDamage = Atomic(false)
+  let hasMetDamage = Atomic(false)
 
   package enum Opening: Sendable {
     /// Creates the database if there is none.

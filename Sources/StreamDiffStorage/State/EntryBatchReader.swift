@@ -25,11 +25,19 @@ struct EntryBatchReader {
     throws
   {
     var reader = Self(reads: reads, keyspace: keyspace, keys: keys)
-    if keyspace.kind == .directory, let packed = reads as? PackedReads {
-      return try reader.lookUp(in: packed, hashesPacked: hashesPacked, using: places, visit)
+    do {
+      if keyspace.kind == .directory, let packed = reads as? PackedReads {
+        return try reader.lookUp(in: packed, hashesPacked: hashesPacked, using: places, visit)
+      }
+      let ascends = keys.indices.dropFirst().allSatisfy { KeyOrder.precedes(keys[$0 - 1], keys[$0]) }
+      try ascends ? reader.scan(visit) : reader.lookUp(visit)
+    } catch let error as StorageError
+      where error.code == .damaged && error.file == nil && keyspace.kind == .directory
+    {
+      // A batch does not tell which of its keys has failed. The error of a single read names the file.
+      for key in keys[reader.next...].prefix(scatteredKeys) { _ = try EntryReader(reads, keyspace).get(key) }
+      throw error
     }
-    let ascends = keys.indices.dropFirst().allSatisfy { KeyOrder.precedes(keys[$0 - 1], keys[$0]) }
-    try ascends ? reader.scan(visit) : reader.lookUp(visit)
   }
 
   /// Reads with point lookups. An iterator would also read the values that it steps over, and search every table for each key.

@@ -11,6 +11,10 @@ struct EntryReader {
   }
 
   func get(_ key: [UInt8]) throws(StorageError) -> [UInt8]? {
+    do { return try read(key) } catch { throw error.affecting(key, in: keyspace) }
+  }
+
+  private func read(_ key: [UInt8]) throws(StorageError) -> [UInt8]? {
     var buffer = StoreKeyBuffer(.entries, keyspace.id)
     return try key.withBytes { (key) throws(StorageError) in
       let value = try buffer.with(key) { (stored) throws(StorageError) in
@@ -39,6 +43,14 @@ extension StorageError {
   static func mismatch(_ key: UnsafeRawBufferPointer, in keyspace: KeyspaceRecord, path: String)
     -> StorageError
   {
+    if keyspace.kind == .directory {
+      return StorageError(.damaged, path: path, "a value is not what its digest says").affecting(
+        key, in: keyspace)
+    }
+    if let owner = keyspace.name.historyOwner, HistoryKey.digest(ofValueAt: Array(key)) != nil {
+      return StorageError(
+        .damaged, path: path, "a value in an old version of keyspace \(owner) is not what its digest says")
+    }
     let digits = Array("0123456789abcdef".utf8)
     let hex = key.prefix(64).flatMap { [digits[Int($0 >> 4)], digits[Int($0 & 15)]] }
     return StorageError(
@@ -87,7 +99,7 @@ struct EntryScanner: ~Copyable {
     guard let key else { preconditionFailure("no entry here") }
     guard let value = StoredEntry.value(in: iterator.value, of: key, using: &hash) else {
       // The value of an old version is read only now, and that can fail.
-      try iterator.check()
+      try checkValue()
       throw .mismatch(key, in: keyspace, path: path)
     }
     return value
@@ -97,8 +109,12 @@ struct EntryScanner: ~Copyable {
   func uncheckedEntry() throws(StorageError) -> UnsafeRawBufferPointer {
     let entry = iterator.value
     // The value of an old version is read only now, and that can fail.
-    if entry.isEmpty { try iterator.check() }
+    if entry.isEmpty { try checkValue() }
     return entry
+  }
+
+  private func checkValue() throws(StorageError) {
+    do { try iterator.check() } catch { throw key.map { error.affecting($0, in: keyspace) } ?? error }
   }
 
   /// Moves to the first entry at or after `key`.

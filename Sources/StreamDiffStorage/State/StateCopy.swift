@@ -47,10 +47,13 @@ public final class StateCopy: @unchecked Sendable {  // one thread at a time use
   ///   - directory: where the copy grows; its parent exists.
   ///   - former: the state to begin with if there is no copy yet; `nil` where nothing of it can be used.
   ///   - usesPacks: also if `former` does not.
-  public convenience init(in directory: String, beginningWith former: StateStore?, usesPacks: Bool = false)
-    throws(StorageError)
-  {
-    if try PosixFileSystem().names(in: directory).isEmpty, let former { try former.clone(to: directory) }
+  ///   - isTrusted: as for `open`. A copy that is not trusted can begin with damaged packs.
+  public convenience init(
+    in directory: String, beginningWith former: StateStore?, usesPacks: Bool = false, isTrusted: Bool = true
+  ) throws(StorageError) {
+    if try PosixFileSystem().names(in: directory).isEmpty, let former {
+      try former.clone(to: directory, acceptsDamagedPacks: !isTrusted)
+    }
     let configuration = Database.Configuration(writeBufferBytes: Self.unflushedBytes, cacheBytes: 16 << 20)
     let database: Database = try Database(opening: directory, configuration, .creating)
     self.init(on: try database.engine(turningOnPacks: usesPacks || former?.usesPacks == true))
@@ -201,9 +204,11 @@ extension StateStore {
   }
 
   /// Makes a state with the same files in another directory, by hard links. An engine in memory has none: then nothing is made.
-  func clone(to directory: String) throws(StorageError) {
+  func clone(to directory: String, acceptsDamagedPacks: Bool) throws(StorageError) {
     if let damagedTable { throw damagedTable }
-    try current().0.cloneFiles(to: directory)
+    var clone = StateClone(of: try current().0)
+    clone.acceptsDamagedPacks = acceptsDamagedPacks
+    try clone.make(in: directory)
   }
 
   /// Removes a state that no engine needs any more.

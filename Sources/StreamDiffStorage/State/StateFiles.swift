@@ -25,7 +25,8 @@ package struct StateFiles {
   // MARK: Sizes
 
   package var tableBytes: UInt64 { database.property("live-sst-files-size") }
-  package var totalBytes: UInt64 { tableBytes + database.property("live-blob-file-size") + packBytes }
+  package var databaseBytes: UInt64 { tableBytes + database.property("live-blob-file-size") }
+  package var totalBytes: UInt64 { databaseBytes + packBytes }
   package var packBytes: UInt64 { PackCollector(of: store)?.totalBytes ?? 0 }
   package var blobGarbage: UInt64 { database.property("live-blob-file-garbage-size") }
   /// Bytes of blob files to which tables refer, which includes deleted values until those tables are compacted.

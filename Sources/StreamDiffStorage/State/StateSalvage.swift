@@ -5,6 +5,8 @@ import StreamDiffCore
 /// RocksDB can neither read past a bad block nor compact it away, so a state that shares the file by a hard link is damaged
 /// too. Salvage leaves out what it cannot read or verify, and the repair fetches that like any other difference. The new
 /// state is consistent after each step.
+///
+/// Packs are linked, and a verified piece keeps its place. `PackCollector.salvageDamaged` then replaces the damaged packs.
 package final class StateSalvage: @unchecked Sendable {  // one thread at a time uses it
   private static let stepBytes = 4 << 20
 
@@ -14,6 +16,8 @@ package final class StateSalvage: @unchecked Sendable {  // one thread at a time
   private var remaining: [(keyspace: UInt32, key: [UInt8])]
   /// The keyspaces whose pieces go to packs.
   private let packed: [UInt32: KeyspaceKind]
+  /// The packs of the damaged state that the new one has under the same numbers.
+  private var linked: Set<UInt32> = []
 
   /// - Parameter copy: must be empty.
   package init(from damaged: StateStore, into copy: StateCopy) throws(StorageError) {
@@ -29,6 +33,24 @@ package final class StateSalvage: @unchecked Sendable {  // one thread at a time
     try engine.writeForRepair(batch)
     // Flushed tables are not compressed.
     try engine.startCompaction()
+    try linkPacks()
+  }
+
+  /// The pieces of a pack that cannot be linked are copied.
+  private func linkPacks() throws(StorageError) {
+    guard let former = (reads as? PackedReads)?.engine.files, let files = engine.packs?.files else { return }
+    files.reserve(through: former.lastNumber)
+    for pack in former.sizes.keys.sorted() where (try? former.share(pack, with: files.directory)) != nil {
+      if files.measure(pack) != nil { linked.insert(pack) }
+    }
+    try files.syncNames(in: files.directory)
+  }
+
+  /// The digest record of a verified piece, if a linked pack holds it.
+  private func linkedRecord(at key: [UInt8], digest: Digest) -> StoredDigest? {
+    guard let record = try? reads.digestRecord(at: key), record.digest == digest, let place = record.place
+    else { return nil }
+    return linked.contains(place.pack) ? record : nil
   }
 
   /// Salvages a few megabytes.
@@ -36,6 +58,9 @@ package final class StateSalvage: @unchecked Sendable {  // one thread at a time
   /// - Throws: errors of the new state only.
   package func step() throws(StorageError) -> Int? {
     guard let (keyspace, start) = remaining.popLast() else {
+      for (pack, damage) in (reads as? PackedReads)?.engine.files.damage ?? [:] where linked.contains(pack) {
+        engine.packs?.files.setDamage(damage, of: pack)
+      }
       _ = try StateStore.open(on: engine).flush()
       return nil
     }
@@ -45,9 +70,10 @@ package final class StateSalvage: @unchecked Sendable {  // one thread at a time
     var hash = SHA256()
     var next = start
     var count = 0
+    var linkedBytes = 0
     var pieces: PieceBuffer = PieceBuffer()
     var placed: [(key: [UInt8], record: StoredDigest)] = []
-    while batch.byteCount + pieces.plainBytes < Self.stepBytes, entries.isValid,
+    while batch.byteCount + pieces.plainBytes + linkedBytes < Self.stepBytes, entries.isValid,
       let key = entries.key.withinArea(.entries, keyspace)
     {
       if let record = Self.verify(entries.value, key: key, using: &hash) {
@@ -55,7 +81,10 @@ package final class StateSalvage: @unchecked Sendable {  // one thread at a time
           PackPolicy.packs(key: key.bytes, valueBytes: record.valueBytes, in: kind)
         {
           let value: UnsafeRawBufferPointer = .init(rebasing: entries.value[StoredEntry.checkBytes...])
-          placed.append((digestKey.with(key) { Array($0) }, pieces.add(value, record)))
+          let stored = digestKey.with(key) { Array($0) }
+          let kept = linkedRecord(at: stored, digest: record.digest)
+          if kept != nil { linkedBytes += value.count }
+          placed.append((stored, kept ?? pieces.add(value, record)))
         } else {
           batch.put(entries.key, entries.value)
           digestKey.with(key) { key in record.withBytes { batch.put(key, $0) } }
@@ -67,7 +96,7 @@ package final class StateSalvage: @unchecked Sendable {  // one thread at a time
     }
     if entries.hasFailed {
       if let key = readableKey(from: next, in: keyspace) { remaining.append((keyspace, key)) }
-    } else if batch.byteCount + pieces.plainBytes >= Self.stepBytes {
+    } else if batch.byteCount + pieces.plainBytes + linkedBytes >= Self.stepBytes {
       remaining.append((keyspace, next))
     }
     try write(batch, with: pieces, placed)

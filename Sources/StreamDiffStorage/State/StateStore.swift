@@ -86,6 +86,7 @@ public final class StateStore: Sendable {
   package let compactions = Count()
   /// See `StateFiles.retainedBytes`.
   let retainedBytes = Atomic<UInt64>(0)
+  package let damagedFiles: DamagedFiles = DamagedFiles()
   /// Commits that created or removed a keyspace.
   private let keyspaceChanges = Atomic<UInt64>(0)
 
@@ -132,6 +133,9 @@ public final class StateStore: Sendable {
 
   /// The group's members as of the last entry applied; `nil` in a group of one that was never formed.
   public var members: GroupMembers? { published.withLock { $0.members } }
+
+  /// Whether no other member has a copy of this state.
+  package var isOnlyCopy: Bool { members?.hasOneMember ?? true }
 
   public var featureLevel: FeatureLevel { published.withLock { $0.featureLevel } }
   package var drops: DropHistory { published.withLock { $0.drops } }
@@ -192,6 +196,7 @@ public final class StateStore: Sendable {
           published.withLock { $0.expiring.formUnion(expiring) }
         }
         try transaction.engine.write(batch, .stateBatch)
+        transaction.engine.packs?.liveSize.withLock { $0.add(transaction.packedGrowth) }
         for id in transaction.removedKeyspaces { trees.remove(id) }
         published.withLock { state in
           precondition(index >= state.applied, "applied moved back: \(state.applied) to \(index)")

@@ -27,6 +27,10 @@ public final class StateStoreTransaction: StateTransaction {
   private(set) var removedKeyspaces: [UInt32] = []
   /// The disk space that a compaction can reclaim after the commit, by keyspace id.
   private(set) var deletedBytes: [UInt32: UInt64] = [:]
+  /// By how much the live pieces in packs grow, without those of dropped keyspaces.
+  private(set) var packedGrowth: PackedSize = PackedSize()
+  /// Why values were recorded as lost, once for each file in turn.
+  package private(set) var losses: [StorageError] = []
   /// The least garbage that a drop counts as, so that the range deletions of many small keyspaces are compacted too.
   private static let dropGarbage: UInt64 = 256 << 10
   /// Whether copies of unchanged system records are written too.
@@ -198,6 +202,27 @@ public final class StateStoreTransaction: StateTransaction {
     }
   }
 
+  public func valueBytes(of key: [UInt8], in keyspace: KeyspaceRecord) throws(StorageError) -> Int? {
+    try digestRecord(of: key.span, in: keyspace)?.valueBytes
+  }
+
+  /// The entry gets its check and no value, so every reader of every release finds it damaged.
+  public func putLost(_ entry: DigestRecord, in keyspace: KeyspaceRecord, cause: StorageError)
+    throws(StorageError)
+  {
+    guard cause.code == .damaged, members?.hasOneMember ?? true else { throw cause }
+    operations += 1
+    let record = StoredDigest(digest: entry.digest, valueBytes: entry.valueBytes)
+    entry.key.withBytes { key in
+      let hash = TransactionOverlay.hash(key, keyspace.id)
+      writtenKeys.insert(hash: hash, in: keyspace.id)
+      overlay.set(key, in: keyspace.id, hash: hash, to: record)
+      write(key, in: keyspace.id, (record, UnsafeRawBufferPointer(rebasing: key[..<0])))
+    }
+    let loss = cause.affecting(entry.key, in: keyspace)
+    if losses.isEmpty || losses.last?.file?.path != loss.file?.path { losses.append(loss) }
+  }
+
   /// Puts entries whose records have preliminary places in `buffer`. The transaction must have no other pieces.
   func put(
     _ placed: [(key: [UInt8], record: StoredDigest)], of buffer: PieceBuffer, in keyspace: KeyspaceRecord
@@ -216,7 +241,9 @@ public final class StateStoreTransaction: StateTransaction {
 
   public func delete(key: Span<UInt8>, in keyspace: KeyspaceRecord) throws(StorageError) {
     // The size is only an estimate: an entry whose record is damaged can be deleted too.
-    remove(key, valueBytes: (try? digestRecord(of: key, in: keyspace))?.valueBytes, from: keyspace)
+    let record = try? digestRecord(of: key, in: keyspace)
+    if let record { packedGrowth.add(record, times: -1) }
+    remove(key, valueBytes: record?.valueBytes, from: keyspace)
   }
 
   public func delete(key: Span<UInt8>, valueBytes: Int, in keyspace: KeyspaceRecord) throws(StorageError) {
@@ -305,6 +332,7 @@ public final class StateStoreTransaction: StateTransaction {
         guard let record else { return batch.delete(stored) }
         guard record.place != nil, let pieces else { return record.withBytes { batch.put(stored, $0) } }
         pieces.put(record, at: stored, in: batch, from: start)
+        if start != nil || record.place?.isPreliminary == false { packedGrowth.add(record) }
       }
     }
     sessions.write(to: batch)

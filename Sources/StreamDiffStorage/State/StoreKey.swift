@@ -76,6 +76,11 @@ enum StoreKey {
     return key
   }
 
+  /// The keyspace id in the key of an entry, a digest record or a leaf.
+  static func keyspace(in key: UnsafeRawBufferPointer) -> UInt32? {
+    key.count < prefixBytes ? nil : UInt32(bigEndian: key.loadUnaligned(fromByteOffset: 1, as: UInt32.self))
+  }
+
   /// Returns the store key with its area replaced.
   static func moving(_ key: UnsafeRawBufferPointer, to area: Area) -> [UInt8] {
     var moved: [UInt8] = Array(key)

@@ -209,6 +209,10 @@ struct PackTests {
     let salvaged = try copy.open(at: EntryID(LogIndex(2), term: Term(1)), isTrusted: false)
     let intact = harm == .missing ? 100 : 199
     #expect(try salvaged.view().agreedContent(candidates: keys) == content(0..<intact))
-    #expect(try !packs(in: directory.path + "/copy").isEmpty)
+    try PackCollector(of: salvaged)?.salvageDamaged()
+    #expect(try salvaged.view().agreedContent(candidates: keys) == content(0..<intact))
+    #expect(FileManager.default.fileExists(atPath: directory.path + "/copy/000002.pack") == false)
+    let first = try FileManager.default.attributesOfItem(atPath: directory.path + "/copy/000001.pack")
+    #expect(first[.referenceCount] as? Int == 2)
   }
 }

@@ -76,7 +76,7 @@ struct ScrubService: Sendable {
     response.damages = pass.findings.damages.prefix(Self.listed).map { finding in
       ScrubResponse.Damage(
         keyspace: finding.keyspace ?? "", key: finding.key ?? [],
-        detail: finding.keyspace == nil ? finding.error.description : finding.detail)
+        detail: finding.keyspace == nil ? finding.error.description : finding.advice)
     }
     try await stream.send(response.encode())
   }

@@ -1,0 +1,110 @@
+import StreamDiffCore
+import Synchronization
+
+/// The files in which reads have found damage, each with one value that failed.
+package final class DamagedFiles: Sendable {
+  /// The most files that are remembered. Each costs some reads at every check.
+  private static let limit: Int = 256
+
+  private struct Name: Hashable {
+    let keyspace: KeyspaceName
+    let path: [UInt8]
+
+    init(_ file: DamagedFile) { (keyspace, path) = (file.keyspace, file.path) }
+  }
+
+  private let files: Mutex<[Name: DamagedFile]> = Mutex([:])
+
+  var all: [DamagedFile] {
+    files.withLock { Array($0.values) }.sorted {
+      $0.keyspace == $1.keyspace ? KeyOrder.precedes($0.key, $1.key) : $0.keyspace < $1.keyspace
+    }
+  }
+
+  package func add(_ file: DamagedFile) {
+    files.withLock { if $0.count < Self.limit || $0[Name(file)] != nil { $0[Name(file)] = file } }
+  }
+
+  func remove(_ file: DamagedFile) { files.withLock { if $0[Name(file)] == file { $0[Name(file)] = nil } } }
+}
+
+/// The damage that this process has found in a state, and that has not ended since.
+package struct KnownDamage: Sendable {
+  /// Sorted by keyspace and path.
+  package let files: [DamagedFile]
+  /// One error for each damaged pack.
+  package let packs: [StorageError]
+}
+
+extension StateStore {
+  /// Reads nothing.
+  package var knownDamage: KnownDamage {
+    let packs = (try? current().0.packs?.files.damage) ?? [:]
+    return KnownDamage(files: damagedFiles.all, packs: packs.sorted { $0.key < $1.key }.map(\.value.error))
+  }
+
+  /// Whether a read has met a damaged table or blob file. The state then gives no snapshot.
+  package var hasMetDamagedTable: Bool {
+    (try? current().0.database?.hasMetDamage.load(ordering: .relaxed)) ?? false
+  }
+
+  /// Call it when a pass over the whole state has found no damage.
+  package func forgetDamagedTables() {
+    try? current().0.database?.hasMetDamage.store(false, ordering: .relaxed)
+  }
+
+  /// Reads the damaged values again, and forgets those that were healed, deleted or put back. Blocks.
+  /// - Returns: whether some damage has ended.
+  @discardableResult
+  package func recheckDamage() throws(StorageError) -> Bool {
+    let known = knownDamage
+    guard !known.files.isEmpty || !known.packs.isEmpty else { return false }
+    let view = try view().stored
+    let intact = known.files.filter { (try? view.read(allVersionsOf: $0)) != nil }
+    for file in intact { damagedFiles.remove(file) }
+    return try recheckPacks(in: view) || !intact.isEmpty
+  }
+
+  /// A pack stays damaged while its witness fails. Otherwise all of its live pieces are read.
+  private func recheckPacks(in view: StoredView) throws(StorageError) -> Bool {
+    guard let reads = view.reads as? PackedReads else { return false }
+    let files = reads.engine.files
+    let doubtful = files.damage.filter { pack, damage in
+      guard let key = damage.witness, let place = try? reads.digestRecord(at: key)?.place else { return true }
+      return place.pack != pack || (try? LoadedPieces([place], from: files)) != nil
+    }
+    guard !doubtful.isEmpty else { return false }
+    let keyspaces = Dictionary(uniqueKeysWithValues: view.keyspaces.map { ($0.id, $0) })
+    var found: [UInt32: PackFiles.Damage] = [:]
+    var failure: StorageError?
+    try reads.forEachPlace { key, _, place in
+      guard doubtful[place.pack] != nil, let keyspace = StoreKey.keyspace(in: key).flatMap({ keyspaces[$0] })
+      else { return }
+      do throws(StorageError) { _ = try LoadedPieces([place], from: files) } catch {
+        let error = error.affecting(key.dropFirst(StoreKey.prefixBytes), in: keyspace)
+        guard let file = error.file else { return failure = error }
+        damagedFiles.add(file)
+        found[place.pack] = PackFiles.Damage(error: error, witness: Array(key))
+      }
+    }
+    if let failure { throw failure }
+    for pack in doubtful.keys {
+      // A snapshot links only the packs that are known to exist.
+      if found[pack] == nil, !files.contains(pack) { files.measure(pack) }
+      files.setDamage(found[pack], of: pack)
+    }
+    return found.count < doubtful.count
+  }
+}
+
+extension StoredView {
+  /// Reads the file's damaged key in the stored entries and in every layer.
+  fileprivate func read(allVersionsOf file: DamagedFile) throws(StorageError) {
+    guard let keyspace = keyspace(named: file.keyspace) else { return }
+    _ = try get(file.key, in: keyspace)
+    guard let versioned = try VersionReader(keyspace, in: self) else { return }
+    for layer in versioned.state.allLayers.map({ versioned.layers([$0]) }) {
+      if let record = try layer.record(of: file.key) { _ = try layer.value(of: record) }
+    }
+  }
+}
