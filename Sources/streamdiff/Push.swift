@@ -33,6 +33,9 @@ struct Push: AsyncParsableCommand {
 
       A new keyspace remembers --archive, so later pushes need not repeat it.
 
+      --repair makes each server in --server read the keyspace and its retained versions, and sends only the pieces \
+      that are damaged there. SOURCE may be any old copy. If damage remains, the exit code is 3.
+
       --repo publishes SOURCE as a new version of a repository, without a server and with the rules of --atomic. Its \
       other keyspaces stay. See `streamdiff help repo`.
 
@@ -53,6 +56,7 @@ struct Push: AsyncParsableCommand {
         streamdiff push rocksdb:/var/lib/app/db --follow --keyspace app
         streamdiff push ./site --repo s3://www/site --sign-key sign.key
         streamdiff push ./site --dry-run
+        streamdiff push ./site --repair
         streamdiff push ./site --exclude '*.log' --exclude /cache/
 
       \(Exit.table)
@@ -81,6 +85,8 @@ struct Push: AsyncParsableCommand {
         valueName: "old"))
     var base: String?
     @Flag(help: "Read every file, even if the scan cache shows it unchanged.") var checksum = false
+    @Flag(help: "Only heal damaged content on the server from SOURCE. Publishes and deletes nothing.")
+    var repair: Bool = false
     @Flag(help: "Keep what only the keyspace has.") var noDelete = false
     @Flag(help: "Allow deletion of more than half of the keyspace.") var deleteAnyway = false
     @Flag(help: "Read a Redis replica that has lost its primary, or a Redis that is evicting keys.")
@@ -108,6 +114,7 @@ struct Push: AsyncParsableCommand {
   }
 
   func validate() throws {
+    try validateRepair()
     try store.validate(for: source, hasFormat: flags.input.format != .automatic)
     if flags.follow, flags.base != nil {
       throw ValidationError(
@@ -156,6 +163,7 @@ struct Push: AsyncParsableCommand {
     MisplacedPatterns.warn(of: patterns, in: source)
     tunables.warnWithoutEffect()
     do {
+      if flags.repair { return try await repair(excluding: patterns, observer: observer) }
       let file = try flags.trace.map { path throws(ClientFailure) in
         try TraceFile(path) { Output.complain($0) }
       }

@@ -64,6 +64,7 @@ final class KeyspaceCache: Sendable {
       let versions = view.map(VersionStatus.init) ?? VersionStatus()
       let expiry = view.map(ExpiryStatus.init) ?? ExpiryStatus()
       let pause = min((start.duration(to: .now) - Self.cheapRefresh) * Self.pauseFactor, Self.longestPause)
+      if let view { group.replica.space.measureIfDue(group.replica, view) }
       if countsFiles, let view, let keyspaces { countIfDue(keyspaces, of: view) }
       state.update { state in
         state.keyspaces = keyspaces

@@ -41,6 +41,7 @@ enum MethodRoles {
     "/streamdiff.v1.Group/Verify": .operatorAction { _ in "verify --group" },
     "/streamdiff.v1.Group/Scrub": .operatorAction { _ in "verify --deep" },
     "/streamdiff.v1.Group/Compact": .operatorAction { _ in "compact" },
+    "/streamdiff.v1.Group/Heal": keyed(.writer) { try HealRequest(decoding: $0).keyspace },
     "/streamdiff.v1.Group/DropKeyspace": .operatorAction {
       let request = try DropKeyspaceRequest(decoding: $0)
       return "drop \(try KeyValueService.keyspace(request.keyspace))\(request.isDryRun ? " --dry-run" : "")"

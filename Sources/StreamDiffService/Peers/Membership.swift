@@ -192,6 +192,17 @@ struct Membership: Sendable {
     return (next, membership)
   }
 
+  /// Opens a replica that was never in a group again.
+  static func reopenAlone(_ replica: Replica, dropping stuck: KeyspaceRecord?, logger: Logger) async throws
+    -> Replica
+  {
+    var configuration = replica.configuration
+    configuration.dropsBeforeReplay = stuck
+    // The error is the reason for which it has halted.
+    try await NIOThreadPool.singleton.runIfActive { try? replica.stop() }
+    return try await whenReleased { [configuration] in try Replica(opening: configuration, logger: logger) }
+  }
+
   private static let releasePatience = Duration.seconds(10)
 
   /// Opens a directory as soon as whoever has read the state last releases it.

@@ -18,11 +18,15 @@ import Synchronization
 /// replica reports why and accepts nothing more. When the state cannot be written, or cannot be read where an entry
 /// needs it, the replica becomes read-only.
 public final class Replica: Sendable {
+  /// Has the server open its halted replica again, and returns the new one. It may drop a keyspace before the replay.
+  typealias Reopening = @Sendable (_ dropping: KeyspaceRecord?) async throws -> Replica
+
   public let configuration: ReplicaConfiguration
   let parts: SteppedReplica
   let watches: WatchHub
   let patches: RootPatchKeeper
   let fileCounter = FileCounter()
+  let space: SpaceMeter = SpaceMeter()
   /// `nil` without other members.
   let memberPatches = Mutex<MemberPatches?>(nil)
   private let threads: Mutex<[WorkerThread]>
@@ -243,6 +247,8 @@ public final class Replica: Sendable {
   public func pauseScrub(while isBusy: @escaping @Sendable () -> Bool) { parts.pauseScrub(while: isBusy) }
   /// Takes what a pass over all of the state has found, for what follows from damage.
   func take(_ pass: StateScrub) { parts.take(pass) }
+  func didHeal() throws(StorageError) { try parts.didHeal() }
+  var stuckKeyspace: KeyspaceName? { status.stuckKeyspace }
   /// Time since the end of the last pass over all of the state; `nil`: there was none since the start.
   var sinceScrub: Duration? { status.lastScrub.map { now - $0 } }
 

@@ -2,6 +2,7 @@ import Logging
 import StreamDiffCore
 import StreamDiffReplica
 import StreamDiffStorage
+import StreamDiffTransport
 import StreamDiffWire
 import Synchronization
 
@@ -13,6 +14,7 @@ final class ReplicaSupervisor: Sendable {
     var membership: Membership?
     /// Whether a single server is becoming a group that others can join.
     var isFounding = false
+    var isReopening = false
     var failure: (any Error)?
     var onFailure: [@Sendable (any Error) -> Void] = []
     var onChange: (@Sendable (Replica?) -> Void)?
@@ -123,6 +125,30 @@ final class ReplicaSupervisor: Sendable {
       membership.connect(listeningOn: address)
       keepOpen(next, membership)
       return (next, membership.network)
+    } catch {
+      fail(error)
+      throw error
+    }
+  }
+
+  /// Opens a single server's replica again, so that it replays the log entry at which it has halted.
+  /// - Parameter stuck: a keyspace to drop before the replay.
+  func reopen(_ halted: Replica, dropping stuck: KeyspaceRecord?) async throws -> Replica {
+    guard state.withLock({ $0.replica === halted && !Swift.exchange(&$0.isReopening, with: true) }) else {
+      throw GRPCStatus(.unavailable, "this replica opens: try again")
+    }
+    defer { state.withLock { $0.isReopening = false } }
+    announce(nil)
+    do {
+      // In a new task, because the caller may hang up.
+      let next = try await Task { [logger] in
+        try await Membership.reopenAlone(halted, dropping: stuck, logger: logger)
+      }
+      .value
+      if let stuck { logger.notice("dropped keyspace \(stuck.name), whose damage had stopped all writes") }
+      announce(next)
+      take(next)
+      return next
     } catch {
       fail(error)
       throw error

@@ -21,7 +21,7 @@ enum UpgradeTreatment {
     switch call.path.split(separator: "/").last {
     case "Sync": self = SnapshotRead.isRequested(by: call.metadata) ? .finishFirst : .interrupt
     case "Watch", "Copy": self = .interrupt
-    case "Scan", "List", "Read", "Export", "Scrub", "Compact": self = .finishFirst
+    case "Scan", "List", "Read", "Export", "Scrub", "Compact", "Heal": self = .finishFirst
     default: self = .drain
     }
   }

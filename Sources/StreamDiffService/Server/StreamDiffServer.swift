@@ -352,8 +352,9 @@ public final class StreamDiffServer: Sendable {
       replica: replica, pool: pool, counters: counters, sessions: registry,
       replication: supervisor.membership?.network.replication, snapshots: snapshots,
       followerReads: followerReads,
-      version: configuration.version, sources: statusSources, lagClock: LagClock(replica)
-    ) { [weak self] in self?.address.description ?? "" }
+      version: configuration.version, sources: statusSources, lagClock: LagClock(replica),
+      reopen: { [supervisor] in try await supervisor.reopen(replica, dropping: $0) },
+      address: { [weak self] in self?.address.description ?? "" })
     monitoring.follow(group)
     let migrationHost = migrations.host(for: replica, pool: pool, sessions: registry, zones: zones)
     let keyValue = KeyValueService(

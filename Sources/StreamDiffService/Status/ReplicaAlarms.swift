@@ -1,17 +1,20 @@
 import StreamDiffCore
 import StreamDiffReplica
+import StreamDiffStorage
 import StreamDiffWire
 
 /// Finds what is wrong with a replica and its group, and says what to do about it.
 struct ReplicaAlarms {
   /// A smaller lag is normal during bulk writes.
   private static let toleratedLag = Duration.seconds(10)
+  private static let listedFiles: Int = 5
 
   let replica: Replica
   let status: StatusResponse
 
   func report(to report: inout StatusReport) {
     addOwn(to: &report)
+    if replica.store.isOnlyCopy { add(replica.store.knownDamage, to: &report) }
     if status.leader == .none {
       report.alarm(
         .critical, "node \(status.nodeID.rawValue) has no leader and cannot accept writes",
@@ -49,10 +52,32 @@ struct ReplicaAlarms {
         remedy: "Keep the other members running until the repair ends.")
     } else if let reason = health.problem {
       report.alarm(
-        .critical, reason.detail, remedy: "Stop the server and run `streamdiff check` on its data directory.")
+        .critical, reason.detail,
+        remedy: replica.stuckKeyspace.map {
+          "Heal keyspace \($0) with `streamdiff push --repair`, or drop it."
+        }
+          ?? "Stop the server and run `streamdiff check` on its data directory.")
     } else if let reason = replica.readOnly {
       report.alarm(
         .critical, reason.detail, remedy: "Add disk space, or delete data and run `streamdiff compact`.")
+    }
+  }
+
+  /// A member of a group repairs itself instead, and has the alarms of that.
+  private func add(_ damage: KnownDamage, to report: inout StatusReport) {
+    for (keyspace, files) in Dictionary(grouping: damage.files, by: \.keyspace).sorted(by: { $0.key < $1.key }
+    ) {
+      let names = files.prefix(Self.listedFiles).map { "\"\(printable($0.path))\"" }.joined(separator: ", ")
+      let more = files.count > Self.listedFiles ? " and \(files.count - Self.listedFiles) more" : ""
+      report.alarm(
+        .critical, "keyspace \(keyspace) has damaged content in \(names)\(more)",
+        remedy: "To heal it, \(DamagedFile.remedy(in: keyspace)).", keyspace: keyspace.description)
+    }
+    if damage.files.isEmpty, let pack = damage.packs.first {
+      report.alarm(
+        .critical, "a pack is damaged: \(StorageError(pack.code, path: pack.path, pack.detail))",
+        remedy:
+          "List the files with `streamdiff verify --deep`, and heal them with `streamdiff push --repair`.")
     }
   }
 

@@ -27,6 +27,7 @@ struct StatusSnapshot {
       ReplicaMetrics(replica: replica, status: response).report(to: &report)
       expiry.report(to: &report, of: replica, for: rights)
       replica.patches.report(to: &report)
+      replica.space.report(to: &report)
       ReplicaAlarms(replica: replica, status: response).report(to: &report)
     }
     let critical = visible(report.alarms).filter { $0.health == .critical }

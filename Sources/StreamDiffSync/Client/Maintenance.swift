@@ -18,6 +18,8 @@ public struct CompactionReport: Hashable, Sendable {
   public let nodeID: UInt64
   public let bytesBefore: Int
   public let bytesAfter: Int
+  /// What the data directory holds afterwards; `nil` from servers before 0.5.0.
+  package let space: DirectorySpace?
 }
 
 extension StreamDiffClient {
@@ -70,7 +72,8 @@ extension StreamDiffClient {
       }
       guard let last else { throw ClientFailure(.failed, "the server ended the call without a result") }
       return CompactionReport(
-        nodeID: last.nodeID.rawValue, bytesBefore: last.bytesBefore, bytesAfter: last.bytesNow)
+        nodeID: last.nodeID.rawValue, bytesBefore: last.bytesBefore, bytesAfter: last.bytesNow,
+        space: last.space)
     } catch {
       throw Self.failure(error, of: "compact")
     }

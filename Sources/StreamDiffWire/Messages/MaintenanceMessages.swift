@@ -91,6 +91,8 @@ public struct CompactResponse: WireMessage {
   public var nodeID = NodeID.none
   public var bytesBefore = 0
   public var bytesNow = 0
+  /// Only in the last message.
+  package var space: DirectorySpace?
 
   public init() {}
 
@@ -101,6 +103,7 @@ public struct CompactResponse: WireMessage {
       response.nodeID = NodeID(message.node_id)
       response.bytesBefore = try ProtoCoding.count(message.bytes_before, "bytes_before")
       response.bytesNow = try ProtoCoding.count(message.bytes_now, "bytes_now")
+      response.space = message.space.map { DirectorySpace($0.pointee) }
       return response
     }
   }
@@ -109,10 +112,25 @@ public struct CompactResponse: WireMessage {
     ProtoCoding.encode(
       into: &buffer, Streamdiff__V1__CompactResponse(), streamdiff__v1__compact_response__init
     ) {
-      message, _ in
+      message, arena in
       message.node_id = nodeID.rawValue
       message.bytes_before = UInt64(bytesBefore)
       message.bytes_now = UInt64(bytesNow)
+      guard let space else { return }
+      message.space = arena.message(streamdiff__v1__directory_space__init) { message, _ in
+        (message.content, message.history, message.garbage) = (space.content, space.history, space.garbage)
+        (message.log, message.snapshots, message.other) = (space.log, space.snapshots, space.other)
+        message.held_by_readers = space.heldByReaders
+      }
     }
+  }
+}
+
+extension DirectorySpace {
+  fileprivate init(_ message: Streamdiff__V1__DirectorySpace) {
+    self.init()
+    (content, history, garbage) = (message.content, message.history, message.garbage)
+    (log, snapshots, other) = (message.log, message.snapshots, message.other)
+    heldByReaders = message.held_by_readers
   }
 }

@@ -109,11 +109,13 @@ enum MessageSamples {
     var scrub = ScrubResponse()
     (scrub.nodeID, scrub.entries, scrub.bytes, scrub.damageCount) = (NodeID(1), 2, 3, 4)
     scrub.damages = [.init(keyspace: "k", key: [5], detail: "d")]
+    var heal = HealResponse()
+    (heal.damaged, heal.remainingNames) = ([.init(key: [5], digest: digest)], [[6]])
     return [
       StatusRequest(skipRoots: true), status, StatusResponse(), VerifyRequest(), verification,
       MigrationRequest(keyspace: "a"), MigrationStatus(of: .default), dryRun, DropKeyspaceRequest(),
       DropKeyspaceResponse(), CompactResponse(), ScrubRequest(),
-      scrub,
+      scrub, heal, HealRequest(keyspace: "k", values: [.init(position: 1, bytes: [2])]),
     ] + changes
   }()
 

@@ -82,6 +82,22 @@ enum Samples {
     return response
   }
 
+  static var compaction: CompactResponse {
+    var (response, space) = (CompactResponse(), DirectorySpace())
+    (space.content, space.history, space.garbage, space.log) = (1, 2, 3, 4)
+    (space.snapshots, space.other, space.heldByReaders) = (5, 6, 7)
+    response.space = space
+    return response
+  }
+
+  static var healing: HealResponse {
+    var response = HealResponse()
+    (response.nodeID, response.isArchive, response.isComplete) = (NodeID(2), true, true)
+    (response.healed, response.remaining, response.remainingNames) = (3, 4, [[0x61], [0xff]])
+    response.damaged = [.init(key: [0x61, 0], digest: digest)]
+    return response
+  }
+
   static var cutover: MigrationRequest {
     var request = MigrationRequest(keyspace: "a")
     request.limits.matches = 7
@@ -104,7 +120,8 @@ enum Samples {
       PeerAddress(node: NodeID(4), address: "h:4"), PeerAddress(node: NodeID(2), address: "h:2"),
     ]),
     ChangeMembersRequest.promote([NodeID(4), NodeID(2)]), ChangeMembersRequest.remove([NodeID(1)]),
-    ScrubRequest(), scrub, ScrubResponse(),
+    ScrubRequest(), scrub, ScrubResponse(), compaction, healing, HealResponse(), HealRequest(keyspace: "a"),
+    HealRequest(values: [.init(position: 3, bytes: [0, 255]), .init(position: 0, bytes: [])]),
     cutover, dryRun, MigrationStatus(of: .default), DropKeyspaceRequest(),
     DropKeyspaceResponse(), CompactRequest(), CompactResponse(),
     HealthCheckRequest(service: "streamdiff.v1.KeyValue"), HealthCheckResponse(status: .notServing),

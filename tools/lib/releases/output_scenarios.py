@@ -177,6 +177,8 @@ def _disk(outputs: Outputs, server: Server, work: Path) -> None:
     with_absent_member = ("--server", f"{server.address},127.0.0.1:{free_port()}")
     outputs.run("compact", *with_absent_member, code=4)
     outputs.run("verify --deep", *with_absent_member, code=4)
+    ndjson(work / "repair.ndjson", 1)
+    outputs.run("push --repair", work / "repair.ndjson", *with_absent_member, code=4)
 
 
 def _damage(outputs: Outputs, server: Server, work: Path) -> None:

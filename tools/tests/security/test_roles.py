@@ -46,6 +46,7 @@ ALLOWED = {
     "Zones/Drain": OPERATORS,
     "Group/Scrub": OPERATORS,
     "Group/Compact": OPERATORS,
+    "Group/Heal": WRITERS,
     "Group/DropKeyspace": OPERATORS,
     "Snapshots/List": ANY_ROLE,
     "Snapshots/Acquire": ANY_ROLE,

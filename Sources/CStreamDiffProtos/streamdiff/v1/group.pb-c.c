@@ -187,6 +187,231 @@ void   streamdiff__v1__compact_response__free_unpacked
   assert(message->base.descriptor == &streamdiff__v1__compact_response__descriptor);
   protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
 }
+void   streamdiff__v1__directory_space__init
+                     (Streamdiff__V1__DirectorySpace         *message)
+{
+  static const Streamdiff__V1__DirectorySpace init_value = STREAMDIFF__V1__DIRECTORY_SPACE__INIT;
+  *message = init_value;
+}
+size_t streamdiff__v1__directory_space__get_packed_size
+                     (const Streamdiff__V1__DirectorySpace *message)
+{
+  assert(message->base.descriptor == &streamdiff__v1__directory_space__descriptor);
+  return protobuf_c_message_get_packed_size ((const ProtobufCMessage*)(message));
+}
+size_t streamdiff__v1__directory_space__pack
+                     (const Streamdiff__V1__DirectorySpace *message,
+                      uint8_t       *out)
+{
+  assert(message->base.descriptor == &streamdiff__v1__directory_space__descriptor);
+  return protobuf_c_message_pack ((const ProtobufCMessage*)message, out);
+}
+size_t streamdiff__v1__directory_space__pack_to_buffer
+                     (const Streamdiff__V1__DirectorySpace *message,
+                      ProtobufCBuffer *buffer)
+{
+  assert(message->base.descriptor == &streamdiff__v1__directory_space__descriptor);
+  return protobuf_c_message_pack_to_buffer ((const ProtobufCMessage*)message, buffer);
+}
+Streamdiff__V1__DirectorySpace *
+       streamdiff__v1__directory_space__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data)
+{
+  return (Streamdiff__V1__DirectorySpace *)
+     protobuf_c_message_unpack (&streamdiff__v1__directory_space__descriptor,
+                                allocator, len, data);
+}
+void   streamdiff__v1__directory_space__free_unpacked
+                     (Streamdiff__V1__DirectorySpace *message,
+                      ProtobufCAllocator *allocator)
+{
+  if(!message)
+    return;
+  assert(message->base.descriptor == &streamdiff__v1__directory_space__descriptor);
+  protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
+}
+void   streamdiff__v1__heal_request__init
+                     (Streamdiff__V1__HealRequest         *message)
+{
+  static const Streamdiff__V1__HealRequest init_value = STREAMDIFF__V1__HEAL_REQUEST__INIT;
+  *message = init_value;
+}
+size_t streamdiff__v1__heal_request__get_packed_size
+                     (const Streamdiff__V1__HealRequest *message)
+{
+  assert(message->base.descriptor == &streamdiff__v1__heal_request__descriptor);
+  return protobuf_c_message_get_packed_size ((const ProtobufCMessage*)(message));
+}
+size_t streamdiff__v1__heal_request__pack
+                     (const Streamdiff__V1__HealRequest *message,
+                      uint8_t       *out)
+{
+  assert(message->base.descriptor == &streamdiff__v1__heal_request__descriptor);
+  return protobuf_c_message_pack ((const ProtobufCMessage*)message, out);
+}
+size_t streamdiff__v1__heal_request__pack_to_buffer
+                     (const Streamdiff__V1__HealRequest *message,
+                      ProtobufCBuffer *buffer)
+{
+  assert(message->base.descriptor == &streamdiff__v1__heal_request__descriptor);
+  return protobuf_c_message_pack_to_buffer ((const ProtobufCMessage*)message, buffer);
+}
+Streamdiff__V1__HealRequest *
+       streamdiff__v1__heal_request__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data)
+{
+  return (Streamdiff__V1__HealRequest *)
+     protobuf_c_message_unpack (&streamdiff__v1__heal_request__descriptor,
+                                allocator, len, data);
+}
+void   streamdiff__v1__heal_request__free_unpacked
+                     (Streamdiff__V1__HealRequest *message,
+                      ProtobufCAllocator *allocator)
+{
+  if(!message)
+    return;
+  assert(message->base.descriptor == &streamdiff__v1__heal_request__descriptor);
+  protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
+}
+void   streamdiff__v1__heal_value__init
+                     (Streamdiff__V1__HealValue         *message)
+{
+  static const Streamdiff__V1__HealValue init_value = STREAMDIFF__V1__HEAL_VALUE__INIT;
+  *message = init_value;
+}
+size_t streamdiff__v1__heal_value__get_packed_size
+                     (const Streamdiff__V1__HealValue *message)
+{
+  assert(message->base.descriptor == &streamdiff__v1__heal_value__descriptor);
+  return protobuf_c_message_get_packed_size ((const ProtobufCMessage*)(message));
+}
+size_t streamdiff__v1__heal_value__pack
+                     (const Streamdiff__V1__HealValue *message,
+                      uint8_t       *out)
+{
+  assert(message->base.descriptor == &streamdiff__v1__heal_value__descriptor);
+  return protobuf_c_message_pack ((const ProtobufCMessage*)message, out);
+}
+size_t streamdiff__v1__heal_value__pack_to_buffer
+                     (const Streamdiff__V1__HealValue *message,
+                      ProtobufCBuffer *buffer)
+{
+  assert(message->base.descriptor == &streamdiff__v1__heal_value__descriptor);
+  return protobuf_c_message_pack_to_buffer ((const ProtobufCMessage*)message, buffer);
+}
+Streamdiff__V1__HealValue *
+       streamdiff__v1__heal_value__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data)
+{
+  return (Streamdiff__V1__HealValue *)
+     protobuf_c_message_unpack (&streamdiff__v1__heal_value__descriptor,
+                                allocator, len, data);
+}
+void   streamdiff__v1__heal_value__free_unpacked
+                     (Streamdiff__V1__HealValue *message,
+                      ProtobufCAllocator *allocator)
+{
+  if(!message)
+    return;
+  assert(message->base.descriptor == &streamdiff__v1__heal_value__descriptor);
+  protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
+}
+void   streamdiff__v1__heal_response__init
+                     (Streamdiff__V1__HealResponse         *message)
+{
+  static const Streamdiff__V1__HealResponse init_value = STREAMDIFF__V1__HEAL_RESPONSE__INIT;
+  *message = init_value;
+}
+size_t streamdiff__v1__heal_response__get_packed_size
+                     (const Streamdiff__V1__HealResponse *message)
+{
+  assert(message->base.descriptor == &streamdiff__v1__heal_response__descriptor);
+  return protobuf_c_message_get_packed_size ((const ProtobufCMessage*)(message));
+}
+size_t streamdiff__v1__heal_response__pack
+                     (const Streamdiff__V1__HealResponse *message,
+                      uint8_t       *out)
+{
+  assert(message->base.descriptor == &streamdiff__v1__heal_response__descriptor);
+  return protobuf_c_message_pack ((const ProtobufCMessage*)message, out);
+}
+size_t streamdiff__v1__heal_response__pack_to_buffer
+                     (const Streamdiff__V1__HealResponse *message,
+                      ProtobufCBuffer *buffer)
+{
+  assert(message->base.descriptor == &streamdiff__v1__heal_response__descriptor);
+  return protobuf_c_message_pack_to_buffer ((const ProtobufCMessage*)message, buffer);
+}
+Streamdiff__V1__HealResponse *
+       streamdiff__v1__heal_response__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data)
+{
+  return (Streamdiff__V1__HealResponse *)
+     protobuf_c_message_unpack (&streamdiff__v1__heal_response__descriptor,
+                                allocator, len, data);
+}
+void   streamdiff__v1__heal_response__free_unpacked
+                     (Streamdiff__V1__HealResponse *message,
+                      ProtobufCAllocator *allocator)
+{
+  if(!message)
+    return;
+  assert(message->base.descriptor == &streamdiff__v1__heal_response__descriptor);
+  protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
+}
+void   streamdiff__v1__damaged_entry__init
+                     (Streamdiff__V1__DamagedEntry         *message)
+{
+  static const Streamdiff__V1__DamagedEntry init_value = STREAMDIFF__V1__DAMAGED_ENTRY__INIT;
+  *message = init_value;
+}
+size_t streamdiff__v1__damaged_entry__get_packed_size
+                     (const Streamdiff__V1__DamagedEntry *message)
+{
+  assert(message->base.descriptor == &streamdiff__v1__damaged_entry__descriptor);
+  return protobuf_c_message_get_packed_size ((const ProtobufCMessage*)(message));
+}
+size_t streamdiff__v1__damaged_entry__pack
+                     (const Streamdiff__V1__DamagedEntry *message,
+                      uint8_t       *out)
+{
+  assert(message->base.descriptor == &streamdiff__v1__damaged_entry__descriptor);
+  return protobuf_c_message_pack ((const ProtobufCMessage*)message, out);
+}
+size_t streamdiff__v1__damaged_entry__pack_to_buffer
+                     (const Streamdiff__V1__DamagedEntry *message,
+                      ProtobufCBuffer *buffer)
+{
+  assert(message->base.descriptor == &streamdiff__v1__damaged_entry__descriptor);
+  return protobuf_c_message_pack_to_buffer ((const ProtobufCMessage*)message, buffer);
+}
+Streamdiff__V1__DamagedEntry *
+       streamdiff__v1__damaged_entry__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data)
+{
+  return (Streamdiff__V1__DamagedEntry *)
+     protobuf_c_message_unpack (&streamdiff__v1__damaged_entry__descriptor,
+                                allocator, len, data);
+}
+void   streamdiff__v1__damaged_entry__free_unpacked
+                     (Streamdiff__V1__DamagedEntry *message,
+                      ProtobufCAllocator *allocator)
+{
+  if(!message)
+    return;
+  assert(message->base.descriptor == &streamdiff__v1__damaged_entry__descriptor);
+  protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
+}
 void   streamdiff__v1__scrub_request__init
                      (Streamdiff__V1__ScrubRequest         *message)
 {
@@ -1349,7 +1574,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__compact_request__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__compact_request__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__compact_response__field_descriptors[3] =
+static const ProtobufCFieldDescriptor streamdiff__v1__compact_response__field_descriptors[4] =
 {
   {
     "node_id",
@@ -1387,16 +1612,29 @@ static const ProtobufCFieldDescriptor streamdiff__v1__compact_response__field_de
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "space",
+    4,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_MESSAGE,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__CompactResponse, space),
+    &streamdiff__v1__directory_space__descriptor,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__compact_response__field_indices_by_name[] = {
   1,   /* field[1] = bytes_before */
   2,   /* field[2] = bytes_now */
   0,   /* field[0] = node_id */
+  3,   /* field[3] = space */
 };
 static const ProtobufCIntRange streamdiff__v1__compact_response__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 3 }
+  { 0, 4 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__compact_response__descriptor =
 {
@@ -1406,11 +1644,396 @@ const ProtobufCMessageDescriptor streamdiff__v1__compact_response__descriptor =
   "Streamdiff__V1__CompactResponse",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__CompactResponse),
-  3,
+  4,
   streamdiff__v1__compact_response__field_descriptors,
   streamdiff__v1__compact_response__field_indices_by_name,
   1,  streamdiff__v1__compact_response__number_ranges,
   (ProtobufCMessageInit) streamdiff__v1__compact_response__init,
+  NULL,NULL,NULL    /* reserved[123] */
+};
+static const ProtobufCFieldDescriptor streamdiff__v1__directory_space__field_descriptors[7] =
+{
+  {
+    "content",
+    1,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__DirectorySpace, content),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "history",
+    2,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__DirectorySpace, history),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "garbage",
+    3,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__DirectorySpace, garbage),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "log",
+    4,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__DirectorySpace, log),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "snapshots",
+    5,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__DirectorySpace, snapshots),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "other",
+    6,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__DirectorySpace, other),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "held_by_readers",
+    7,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__DirectorySpace, held_by_readers),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+};
+static const unsigned streamdiff__v1__directory_space__field_indices_by_name[] = {
+  0,   /* field[0] = content */
+  2,   /* field[2] = garbage */
+  6,   /* field[6] = held_by_readers */
+  1,   /* field[1] = history */
+  3,   /* field[3] = log */
+  5,   /* field[5] = other */
+  4,   /* field[4] = snapshots */
+};
+static const ProtobufCIntRange streamdiff__v1__directory_space__number_ranges[1 + 1] =
+{
+  { 1, 0 },
+  { 0, 7 }
+};
+const ProtobufCMessageDescriptor streamdiff__v1__directory_space__descriptor =
+{
+  PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.DirectorySpace",
+  "DirectorySpace",
+  "Streamdiff__V1__DirectorySpace",
+  "streamdiff.v1",
+  sizeof(Streamdiff__V1__DirectorySpace),
+  7,
+  streamdiff__v1__directory_space__field_descriptors,
+  streamdiff__v1__directory_space__field_indices_by_name,
+  1,  streamdiff__v1__directory_space__number_ranges,
+  (ProtobufCMessageInit) streamdiff__v1__directory_space__init,
+  NULL,NULL,NULL    /* reserved[123] */
+};
+static const ProtobufCFieldDescriptor streamdiff__v1__heal_request__field_descriptors[2] =
+{
+  {
+    "keyspace",
+    1,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_STRING,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__HealRequest, keyspace),
+    NULL,
+    &protobuf_c_empty_string,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "values",
+    2,
+    PROTOBUF_C_LABEL_REPEATED,
+    PROTOBUF_C_TYPE_MESSAGE,
+    offsetof(Streamdiff__V1__HealRequest, n_values),
+    offsetof(Streamdiff__V1__HealRequest, values),
+    &streamdiff__v1__heal_value__descriptor,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+};
+static const unsigned streamdiff__v1__heal_request__field_indices_by_name[] = {
+  0,   /* field[0] = keyspace */
+  1,   /* field[1] = values */
+};
+static const ProtobufCIntRange streamdiff__v1__heal_request__number_ranges[1 + 1] =
+{
+  { 1, 0 },
+  { 0, 2 }
+};
+const ProtobufCMessageDescriptor streamdiff__v1__heal_request__descriptor =
+{
+  PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.HealRequest",
+  "HealRequest",
+  "Streamdiff__V1__HealRequest",
+  "streamdiff.v1",
+  sizeof(Streamdiff__V1__HealRequest),
+  2,
+  streamdiff__v1__heal_request__field_descriptors,
+  streamdiff__v1__heal_request__field_indices_by_name,
+  1,  streamdiff__v1__heal_request__number_ranges,
+  (ProtobufCMessageInit) streamdiff__v1__heal_request__init,
+  NULL,NULL,NULL    /* reserved[123] */
+};
+static const ProtobufCFieldDescriptor streamdiff__v1__heal_value__field_descriptors[2] =
+{
+  {
+    "position",
+    1,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT32,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__HealValue, position),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "value",
+    2,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BYTES,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__HealValue, value),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+};
+static const unsigned streamdiff__v1__heal_value__field_indices_by_name[] = {
+  0,   /* field[0] = position */
+  1,   /* field[1] = value */
+};
+static const ProtobufCIntRange streamdiff__v1__heal_value__number_ranges[1 + 1] =
+{
+  { 1, 0 },
+  { 0, 2 }
+};
+const ProtobufCMessageDescriptor streamdiff__v1__heal_value__descriptor =
+{
+  PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.HealValue",
+  "HealValue",
+  "Streamdiff__V1__HealValue",
+  "streamdiff.v1",
+  sizeof(Streamdiff__V1__HealValue),
+  2,
+  streamdiff__v1__heal_value__field_descriptors,
+  streamdiff__v1__heal_value__field_indices_by_name,
+  1,  streamdiff__v1__heal_value__number_ranges,
+  (ProtobufCMessageInit) streamdiff__v1__heal_value__init,
+  NULL,NULL,NULL    /* reserved[123] */
+};
+static const ProtobufCFieldDescriptor streamdiff__v1__heal_response__field_descriptors[7] =
+{
+  {
+    "node_id",
+    1,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__HealResponse, node_id),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "archive",
+    2,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__HealResponse, archive),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "damaged",
+    3,
+    PROTOBUF_C_LABEL_REPEATED,
+    PROTOBUF_C_TYPE_MESSAGE,
+    offsetof(Streamdiff__V1__HealResponse, n_damaged),
+    offsetof(Streamdiff__V1__HealResponse, damaged),
+    &streamdiff__v1__damaged_entry__descriptor,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "healed",
+    4,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__HealResponse, healed),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "remaining",
+    5,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__HealResponse, remaining),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "remaining_names",
+    6,
+    PROTOBUF_C_LABEL_REPEATED,
+    PROTOBUF_C_TYPE_BYTES,
+    offsetof(Streamdiff__V1__HealResponse, n_remaining_names),
+    offsetof(Streamdiff__V1__HealResponse, remaining_names),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "complete",
+    7,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__HealResponse, complete),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+};
+static const unsigned streamdiff__v1__heal_response__field_indices_by_name[] = {
+  1,   /* field[1] = archive */
+  6,   /* field[6] = complete */
+  2,   /* field[2] = damaged */
+  3,   /* field[3] = healed */
+  0,   /* field[0] = node_id */
+  4,   /* field[4] = remaining */
+  5,   /* field[5] = remaining_names */
+};
+static const ProtobufCIntRange streamdiff__v1__heal_response__number_ranges[1 + 1] =
+{
+  { 1, 0 },
+  { 0, 7 }
+};
+const ProtobufCMessageDescriptor streamdiff__v1__heal_response__descriptor =
+{
+  PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.HealResponse",
+  "HealResponse",
+  "Streamdiff__V1__HealResponse",
+  "streamdiff.v1",
+  sizeof(Streamdiff__V1__HealResponse),
+  7,
+  streamdiff__v1__heal_response__field_descriptors,
+  streamdiff__v1__heal_response__field_indices_by_name,
+  1,  streamdiff__v1__heal_response__number_ranges,
+  (ProtobufCMessageInit) streamdiff__v1__heal_response__init,
+  NULL,NULL,NULL    /* reserved[123] */
+};
+static const ProtobufCFieldDescriptor streamdiff__v1__damaged_entry__field_descriptors[2] =
+{
+  {
+    "key",
+    1,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BYTES,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__DamagedEntry, key),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "digest",
+    2,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BYTES,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__DamagedEntry, digest),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+};
+static const unsigned streamdiff__v1__damaged_entry__field_indices_by_name[] = {
+  1,   /* field[1] = digest */
+  0,   /* field[0] = key */
+};
+static const ProtobufCIntRange streamdiff__v1__damaged_entry__number_ranges[1 + 1] =
+{
+  { 1, 0 },
+  { 0, 2 }
+};
+const ProtobufCMessageDescriptor streamdiff__v1__damaged_entry__descriptor =
+{
+  PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.DamagedEntry",
+  "DamagedEntry",
+  "Streamdiff__V1__DamagedEntry",
+  "streamdiff.v1",
+  sizeof(Streamdiff__V1__DamagedEntry),
+  2,
+  streamdiff__v1__damaged_entry__field_descriptors,
+  streamdiff__v1__damaged_entry__field_indices_by_name,
+  1,  streamdiff__v1__damaged_entry__number_ranges,
+  (ProtobufCMessageInit) streamdiff__v1__damaged_entry__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
 #define streamdiff__v1__scrub_request__field_descriptors NULL
@@ -3339,7 +3962,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__transfer_times__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__transfer_times__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCMethodDescriptor streamdiff__v1__group__method_descriptors[7] =
+static const ProtobufCMethodDescriptor streamdiff__v1__group__method_descriptors[8] =
 {
   { "Status", &streamdiff__v1__status_request__descriptor, &streamdiff__v1__status_response__descriptor },
   { "TransferLeadership", &streamdiff__v1__transfer_leadership_request__descriptor, &streamdiff__v1__transfer_leadership_response__descriptor },
@@ -3348,11 +3971,13 @@ static const ProtobufCMethodDescriptor streamdiff__v1__group__method_descriptors
   { "Scrub", &streamdiff__v1__scrub_request__descriptor, &streamdiff__v1__scrub_response__descriptor },
   { "DropKeyspace", &streamdiff__v1__drop_keyspace_request__descriptor, &streamdiff__v1__drop_keyspace_response__descriptor },
   { "Compact", &streamdiff__v1__compact_request__descriptor, &streamdiff__v1__compact_response__descriptor },
+  { "Heal", &streamdiff__v1__heal_request__descriptor, &streamdiff__v1__heal_response__descriptor },
 };
 const unsigned streamdiff__v1__group__method_indices_by_name[] = {
   3,        /* ChangeMembers */
   6,        /* Compact */
   5,        /* DropKeyspace */
+  7,        /* Heal */
   4,        /* Scrub */
   0,        /* Status */
   1,        /* TransferLeadership */
@@ -3365,7 +3990,7 @@ const ProtobufCServiceDescriptor streamdiff__v1__group__descriptor =
   "Group",
   "Streamdiff__V1__Group",
   "streamdiff.v1",
-  7,
+  8,
   streamdiff__v1__group__method_descriptors,
   streamdiff__v1__group__method_indices_by_name
 };
@@ -3424,6 +4049,14 @@ void streamdiff__v1__group__compact(ProtobufCService *service,
 {
   assert(service->descriptor == &streamdiff__v1__group__descriptor);
   service->invoke(service, 6, (const ProtobufCMessage *) input, (ProtobufCClosure) closure, closure_data);
+}
+void streamdiff__v1__group__heal(ProtobufCService *service,
+                                 const Streamdiff__V1__HealRequest *input,
+                                 Streamdiff__V1__HealResponse_Closure closure,
+                                 void *closure_data)
+{
+  assert(service->descriptor == &streamdiff__v1__group__descriptor);
+  service->invoke(service, 7, (const ProtobufCMessage *) input, (ProtobufCClosure) closure, closure_data);
 }
 void streamdiff__v1__group__init (Streamdiff__V1__Group_Service *service,
                                   Streamdiff__V1__Group_ServiceDestroy destroy)

@@ -21,6 +21,7 @@ public struct GroupService: Sendable {
   let version: String
   let sources: StatusSources
   let lagClock: LagClock
+  let reopen: Replica.Reopening
   /// The address that the server listens on.
   let address: @Sendable () -> String
 
@@ -29,7 +30,8 @@ public struct GroupService: Sendable {
       "/\(Self.name)/Status": .unary(status), "/\(Self.name)/TransferLeadership": .unary(transferLeadership),
       "/\(Self.name)/Verify": .unary(verify),
     ])
-    router.merge(MaintenanceService(replica: replica, sessions: sessions).router)
+    router.merge(MaintenanceService(replica: replica, sessions: sessions, reopen: reopen).router)
+    router.merge(HealService(replica: replica, pool: pool, reopen: reopen).router)
     return router
   }
 
@@ -153,6 +155,7 @@ public struct GroupService: Sendable {
     if isBrief {
       status.keyspaces.removeAll { !call.caller.rights.maySee($0.name) }
     } else {
+      if let view { replica.space.measureIfDue(replica, view) }
       let versions = view.map(VersionStatus.init) ?? VersionStatus()
       let expiry = view.map(ExpiryStatus.init) ?? ExpiryStatus()
       status =

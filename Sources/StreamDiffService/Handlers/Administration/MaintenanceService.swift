@@ -10,6 +10,7 @@ struct MaintenanceService: Sendable {
 
   let replica: Replica
   let sessions: SyncRegistry
+  let reopen: Replica.Reopening
 
   var router: RPCRouter {
     RPCRouter([
@@ -28,8 +29,11 @@ struct MaintenanceService: Sendable {
     guard !request.keyspace.isEmpty, let name = KeyspaceName(request.keyspace) else {
       throw GRPCStatus(.invalidArgument, "name the keyspace to drop: 1 to 128 of A-Z a-z 0-9 . _ -")
     }
-    try await replica.waitForLeader()
-    try await replica.waitUntilCurrent()
+    // A single server that replays its log may halt during the wait.
+    do {
+      if replica.stuckKeyspace != name { try await replica.waitForLeader() }
+      if replica.stuckKeyspace != name { try await replica.waitUntilCurrent() }
+    } catch  where replica.stuckKeyspace == name {}
     var response = DropKeyspaceResponse()
     guard let keyspace = replica.store.keyspace(named: name), request.id == 0 || request.id == keyspace.id
     else {
@@ -45,6 +49,7 @@ struct MaintenanceService: Sendable {
       throw SyncProtocolError(refusal)
     }
     if request.isDryRun { return try await measure(keyspace) }
+    if replica.stuckKeyspace == name { return try await drop(stuck: keyspace) }
     try await replica.require(.drop)
     // The state refuses their next operations anyway, but an idle push would keep its view, and with it the disk space.
     let pushes = sessions.pushes(to: name)
@@ -53,6 +58,19 @@ struct MaintenanceService: Sendable {
     if case .refused(let refusal) = applied.outcome { throw SyncProtocolError(refusal) }
     response.index = applied.index
     for push in pushes { push.end(SyncProtocolError(StateMachine.Refusal.dropped(name))) }
+    return response
+  }
+
+  /// A halted replica applies no proposal, so the drop takes effect while the replica opens again.
+  private func drop(stuck keyspace: KeyspaceRecord) async throws -> DropKeyspaceResponse {
+    let next = try await reopen(keyspace)
+    guard next.store.keyspace(named: keyspace.name)?.id != keyspace.id else {
+      throw GRPCStatus(.failedPrecondition, "keyspace \(keyspace.name) is in use by a mirror or a migration")
+    }
+    // Damage in another keyspace may halt it again, which does not undo this drop.
+    try? await next.waitForLeader()
+    var response = DropKeyspaceResponse()
+    (response.id, response.index) = (keyspace.id, next.applied)
     return response
   }
 
@@ -103,7 +121,13 @@ struct MaintenanceService: Sendable {
         }
         try await group.next()
       }
-      try await stream.send(report(before: before).encode())
+      var last = report(before: before)
+      last.space = await withCheckedContinuation { continuation in
+        replica.refreshedView(of: nil) { view in
+          continuation.resume(returning: (try? view.get()).flatMap { replica.space.measure(replica, $0) })
+        }
+      }
+      try await stream.send(last.encode())
     } catch {
       throw RPCError(mapping: error)
     }

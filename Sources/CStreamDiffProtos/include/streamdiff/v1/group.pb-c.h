@@ -20,6 +20,11 @@ typedef struct Streamdiff__V1__DropKeyspaceRequest Streamdiff__V1__DropKeyspaceR
 typedef struct Streamdiff__V1__DropKeyspaceResponse Streamdiff__V1__DropKeyspaceResponse;
 typedef struct Streamdiff__V1__CompactRequest Streamdiff__V1__CompactRequest;
 typedef struct Streamdiff__V1__CompactResponse Streamdiff__V1__CompactResponse;
+typedef struct Streamdiff__V1__DirectorySpace Streamdiff__V1__DirectorySpace;
+typedef struct Streamdiff__V1__HealRequest Streamdiff__V1__HealRequest;
+typedef struct Streamdiff__V1__HealValue Streamdiff__V1__HealValue;
+typedef struct Streamdiff__V1__HealResponse Streamdiff__V1__HealResponse;
+typedef struct Streamdiff__V1__DamagedEntry Streamdiff__V1__DamagedEntry;
 typedef struct Streamdiff__V1__ScrubRequest Streamdiff__V1__ScrubRequest;
 typedef struct Streamdiff__V1__ScrubResponse Streamdiff__V1__ScrubResponse;
 typedef struct Streamdiff__V1__Damage Streamdiff__V1__Damage;
@@ -112,10 +117,139 @@ struct  Streamdiff__V1__CompactResponse
    */
   uint64_t bytes_before;
   uint64_t bytes_now;
+  /*
+   * only in the last message
+   */
+  Streamdiff__V1__DirectorySpace *space;
 };
 #define STREAMDIFF__V1__COMPACT_RESPONSE__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__compact_response__descriptor) \
-    , 0, 0, 0 }
+    , 0, 0, 0, NULL }
+
+
+/*
+ * What the files of a data directory hold, in bytes on disk. A file with several names counts once.
+ */
+struct  Streamdiff__V1__DirectorySpace
+{
+  ProtobufCMessage base;
+  /*
+   * the newest content of all keyspaces
+   */
+  uint64_t content;
+  /*
+   * what older versions have saved
+   */
+  uint64_t history;
+  /*
+   * deleted and replaced data
+   */
+  uint64_t garbage;
+  uint64_t log;
+  /*
+   * files that only snapshots have
+   */
+  uint64_t snapshots;
+  /*
+   * cached patches, an unfinished repair, states that were set aside
+   */
+  uint64_t other;
+  /*
+   * the part of the garbage that stays until open transfers end
+   */
+  uint64_t held_by_readers;
+};
+#define STREAMDIFF__V1__DIRECTORY_SPACE__INIT \
+ { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__directory_space__descriptor) \
+    , 0, 0, 0, 0, 0, 0, 0 }
+
+
+struct  Streamdiff__V1__HealRequest
+{
+  ProtobufCMessage base;
+  /*
+   * only in the first request
+   */
+  char *keyspace;
+  /*
+   * those of the last response's damaged entries that the client has
+   */
+  size_t n_values;
+  Streamdiff__V1__HealValue **values;
+};
+#define STREAMDIFF__V1__HEAL_REQUEST__INIT \
+ { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__heal_request__descriptor) \
+    , (char *)protobuf_c_empty_string, 0,NULL }
+
+
+struct  Streamdiff__V1__HealValue
+{
+  ProtobufCMessage base;
+  /*
+   * in HealResponse.damaged
+   */
+  uint32_t position;
+  /*
+   * ignored unless it has the entry's digest
+   */
+  ProtobufCBinaryData value;
+};
+#define STREAMDIFF__V1__HEAL_VALUE__INIT \
+ { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__heal_value__descriptor) \
+    , 0, {0,NULL} }
+
+
+/*
+ * Sent at least every few seconds while the replica reads.
+ */
+struct  Streamdiff__V1__HealResponse
+{
+  ProtobufCMessage base;
+  uint64_t node_id;
+  /*
+   * whether the keyspace is an archive
+   */
+  protobuf_c_boolean archive;
+  /*
+   * at most 128, with about 1 MiB of values
+   */
+  size_t n_damaged;
+  Streamdiff__V1__DamagedEntry **damaged;
+  /*
+   * values so far
+   */
+  uint64_t healed;
+  /*
+   * damaged values so far that the client has not supplied
+   */
+  uint64_t remaining;
+  /*
+   * their first hundred files or keys; only in the last message
+   */
+  size_t n_remaining_names;
+  ProtobufCBinaryData *remaining_names;
+  /*
+   * in the last message: everything was read, and what was healed is durable
+   */
+  protobuf_c_boolean complete;
+};
+#define STREAMDIFF__V1__HEAL_RESPONSE__INIT \
+ { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__heal_response__descriptor) \
+    , 0, 0, 0,NULL, 0, 0, 0,NULL, 0 }
+
+
+struct  Streamdiff__V1__DamagedEntry
+{
+  ProtobufCMessage base;
+  ProtobufCBinaryData key;
+  /*
+   * of the intact entry
+   */
+  ProtobufCBinaryData digest;
+};
+#define STREAMDIFF__V1__DAMAGED_ENTRY__INIT \
+ { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__damaged_entry__descriptor) \
+    , {0,NULL}, {0,NULL} }
 
 
 struct  Streamdiff__V1__ScrubRequest
@@ -696,6 +830,101 @@ Streamdiff__V1__CompactResponse *
 void   streamdiff__v1__compact_response__free_unpacked
                      (Streamdiff__V1__CompactResponse *message,
                       ProtobufCAllocator *allocator);
+/* Streamdiff__V1__DirectorySpace methods */
+void   streamdiff__v1__directory_space__init
+                     (Streamdiff__V1__DirectorySpace         *message);
+size_t streamdiff__v1__directory_space__get_packed_size
+                     (const Streamdiff__V1__DirectorySpace   *message);
+size_t streamdiff__v1__directory_space__pack
+                     (const Streamdiff__V1__DirectorySpace   *message,
+                      uint8_t             *out);
+size_t streamdiff__v1__directory_space__pack_to_buffer
+                     (const Streamdiff__V1__DirectorySpace   *message,
+                      ProtobufCBuffer     *buffer);
+Streamdiff__V1__DirectorySpace *
+       streamdiff__v1__directory_space__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data);
+void   streamdiff__v1__directory_space__free_unpacked
+                     (Streamdiff__V1__DirectorySpace *message,
+                      ProtobufCAllocator *allocator);
+/* Streamdiff__V1__HealRequest methods */
+void   streamdiff__v1__heal_request__init
+                     (Streamdiff__V1__HealRequest         *message);
+size_t streamdiff__v1__heal_request__get_packed_size
+                     (const Streamdiff__V1__HealRequest   *message);
+size_t streamdiff__v1__heal_request__pack
+                     (const Streamdiff__V1__HealRequest   *message,
+                      uint8_t             *out);
+size_t streamdiff__v1__heal_request__pack_to_buffer
+                     (const Streamdiff__V1__HealRequest   *message,
+                      ProtobufCBuffer     *buffer);
+Streamdiff__V1__HealRequest *
+       streamdiff__v1__heal_request__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data);
+void   streamdiff__v1__heal_request__free_unpacked
+                     (Streamdiff__V1__HealRequest *message,
+                      ProtobufCAllocator *allocator);
+/* Streamdiff__V1__HealValue methods */
+void   streamdiff__v1__heal_value__init
+                     (Streamdiff__V1__HealValue         *message);
+size_t streamdiff__v1__heal_value__get_packed_size
+                     (const Streamdiff__V1__HealValue   *message);
+size_t streamdiff__v1__heal_value__pack
+                     (const Streamdiff__V1__HealValue   *message,
+                      uint8_t             *out);
+size_t streamdiff__v1__heal_value__pack_to_buffer
+                     (const Streamdiff__V1__HealValue   *message,
+                      ProtobufCBuffer     *buffer);
+Streamdiff__V1__HealValue *
+       streamdiff__v1__heal_value__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data);
+void   streamdiff__v1__heal_value__free_unpacked
+                     (Streamdiff__V1__HealValue *message,
+                      ProtobufCAllocator *allocator);
+/* Streamdiff__V1__HealResponse methods */
+void   streamdiff__v1__heal_response__init
+                     (Streamdiff__V1__HealResponse         *message);
+size_t streamdiff__v1__heal_response__get_packed_size
+                     (const Streamdiff__V1__HealResponse   *message);
+size_t streamdiff__v1__heal_response__pack
+                     (const Streamdiff__V1__HealResponse   *message,
+                      uint8_t             *out);
+size_t streamdiff__v1__heal_response__pack_to_buffer
+                     (const Streamdiff__V1__HealResponse   *message,
+                      ProtobufCBuffer     *buffer);
+Streamdiff__V1__HealResponse *
+       streamdiff__v1__heal_response__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data);
+void   streamdiff__v1__heal_response__free_unpacked
+                     (Streamdiff__V1__HealResponse *message,
+                      ProtobufCAllocator *allocator);
+/* Streamdiff__V1__DamagedEntry methods */
+void   streamdiff__v1__damaged_entry__init
+                     (Streamdiff__V1__DamagedEntry         *message);
+size_t streamdiff__v1__damaged_entry__get_packed_size
+                     (const Streamdiff__V1__DamagedEntry   *message);
+size_t streamdiff__v1__damaged_entry__pack
+                     (const Streamdiff__V1__DamagedEntry   *message,
+                      uint8_t             *out);
+size_t streamdiff__v1__damaged_entry__pack_to_buffer
+                     (const Streamdiff__V1__DamagedEntry   *message,
+                      ProtobufCBuffer     *buffer);
+Streamdiff__V1__DamagedEntry *
+       streamdiff__v1__damaged_entry__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data);
+void   streamdiff__v1__damaged_entry__free_unpacked
+                     (Streamdiff__V1__DamagedEntry *message,
+                      ProtobufCAllocator *allocator);
 /* Streamdiff__V1__ScrubRequest methods */
 void   streamdiff__v1__scrub_request__init
                      (Streamdiff__V1__ScrubRequest         *message);
@@ -1128,6 +1357,21 @@ typedef void (*Streamdiff__V1__CompactRequest_Closure)
 typedef void (*Streamdiff__V1__CompactResponse_Closure)
                  (const Streamdiff__V1__CompactResponse *message,
                   void *closure_data);
+typedef void (*Streamdiff__V1__DirectorySpace_Closure)
+                 (const Streamdiff__V1__DirectorySpace *message,
+                  void *closure_data);
+typedef void (*Streamdiff__V1__HealRequest_Closure)
+                 (const Streamdiff__V1__HealRequest *message,
+                  void *closure_data);
+typedef void (*Streamdiff__V1__HealValue_Closure)
+                 (const Streamdiff__V1__HealValue *message,
+                  void *closure_data);
+typedef void (*Streamdiff__V1__HealResponse_Closure)
+                 (const Streamdiff__V1__HealResponse *message,
+                  void *closure_data);
+typedef void (*Streamdiff__V1__DamagedEntry_Closure)
+                 (const Streamdiff__V1__DamagedEntry *message,
+                  void *closure_data);
 typedef void (*Streamdiff__V1__ScrubRequest_Closure)
                  (const Streamdiff__V1__ScrubRequest *message,
                   void *closure_data);
@@ -1229,6 +1473,10 @@ struct Streamdiff__V1__Group_Service
                   const Streamdiff__V1__CompactRequest *input,
                   Streamdiff__V1__CompactResponse_Closure closure,
                   void *closure_data);
+  void (*heal)(Streamdiff__V1__Group_Service *service,
+               const Streamdiff__V1__HealRequest *input,
+               Streamdiff__V1__HealResponse_Closure closure,
+               void *closure_data);
 };
 typedef void (*Streamdiff__V1__Group_ServiceDestroy)(Streamdiff__V1__Group_Service *);
 void streamdiff__v1__group__init (Streamdiff__V1__Group_Service *service,
@@ -1243,7 +1491,8 @@ void streamdiff__v1__group__init (Streamdiff__V1__Group_Service *service,
       function_prefix__ ## change_members,\
       function_prefix__ ## scrub,\
       function_prefix__ ## drop_keyspace,\
-      function_prefix__ ## compact  }
+      function_prefix__ ## compact,\
+      function_prefix__ ## heal  }
 void streamdiff__v1__group__status(ProtobufCService *service,
                                    const Streamdiff__V1__StatusRequest *input,
                                    Streamdiff__V1__StatusResponse_Closure closure,
@@ -1272,6 +1521,10 @@ void streamdiff__v1__group__compact(ProtobufCService *service,
                                     const Streamdiff__V1__CompactRequest *input,
                                     Streamdiff__V1__CompactResponse_Closure closure,
                                     void *closure_data);
+void streamdiff__v1__group__heal(ProtobufCService *service,
+                                 const Streamdiff__V1__HealRequest *input,
+                                 Streamdiff__V1__HealResponse_Closure closure,
+                                 void *closure_data);
 
 /* --- descriptors --- */
 
@@ -1279,6 +1532,11 @@ extern const ProtobufCMessageDescriptor streamdiff__v1__drop_keyspace_request__d
 extern const ProtobufCMessageDescriptor streamdiff__v1__drop_keyspace_response__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__compact_request__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__compact_response__descriptor;
+extern const ProtobufCMessageDescriptor streamdiff__v1__directory_space__descriptor;
+extern const ProtobufCMessageDescriptor streamdiff__v1__heal_request__descriptor;
+extern const ProtobufCMessageDescriptor streamdiff__v1__heal_value__descriptor;
+extern const ProtobufCMessageDescriptor streamdiff__v1__heal_response__descriptor;
+extern const ProtobufCMessageDescriptor streamdiff__v1__damaged_entry__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__scrub_request__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__scrub_response__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__damage__descriptor;

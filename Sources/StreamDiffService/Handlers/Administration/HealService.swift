@@ -1,0 +1,122 @@
+import StreamDiffCore
+import StreamDiffReplica
+import StreamDiffStorage
+import StreamDiffSync
+import StreamDiffTransport
+import StreamDiffWire
+
+/// `streamdiff.v1.Group/Heal`: finds the damaged values of a keyspace on this replica, and takes intact ones from the client.
+struct HealService: Sendable {
+  private static let reportPeriod: Duration = .seconds(1)
+  /// A response stops listing entries at this size of keys and values, so that the answer fits a message.
+  private static let requestBytes: Int = 1 << 20
+  private static let listed: Int = 100
+
+  let replica: Replica
+  let pool: ReadPool
+  let reopen: Replica.Reopening
+
+  var router: RPCRouter { RPCRouter(["/\(GroupService.name)/Heal": .stream(heal)]) }
+
+  @Sendable private func heal(_ stream: ServerStream) async throws {
+    do {
+      let name = try KeyValueService.keyspace(await Self.request(on: stream).keyspace)
+      if let reason = replica.health.readRefusal { throw reason }
+      guard let keyspace = replica.store.keyspace(named: name) else {
+        throw GRPCStatus(.notFound, "there is no keyspace \(name)")
+      }
+      var result = try await search(keyspace, stream)
+      try await pool.run { try replica.didHeal() }
+      if result.healed > 0, replica.stuckKeyspace == name { _ = try await reopen(nil) }
+      result.isComplete = true
+      try await stream.send(result.encode())
+    } catch {
+      throw RPCError(mapping: error)
+    }
+  }
+
+  private func search(_ keyspace: KeyspaceRecord, _ stream: ServerStream) async throws -> HealResponse {
+    var progress = HealResponse()
+    progress.nodeID = replica.raft.id
+    progress.isArchive = try await pool.run { try isArchive(keyspace) }
+    var names: [[UInt8]] = []
+    var search = DamageSearch(in: keyspace.name)
+    var reported = ContinuousClock.now
+    while !search.isComplete {
+      try Task.checkCancellation()
+      var found: [DamagedValue]
+      (search, found) = try await pool.run { [search] in
+        var next = search
+        let found = try next.read(replica.view())
+        return (next, found)
+      }
+      while !found.isEmpty {
+        let asked = Self.takeRequest(from: &found)
+        var response = progress
+        response.damaged = asked.map { HealResponse.Entry(key: $0.entry.key, digest: $0.entry.digest) }
+        try await stream.send(response.encode())
+        let answer = try await Self.request(on: stream)
+        let (healed, remaining) = try await pool.run { try store(answer.values, for: asked) }
+        progress.healed += healed
+        progress.remaining += remaining.count
+        for value in remaining where names.count < Self.listed {
+          let name = value.error.file?.path ?? value.entry.key
+          if !names.contains(name) { names.append(name) }
+        }
+      }
+      if reported.duration(to: .now) >= Self.reportPeriod {
+        try await stream.send(progress.encode())
+        reported = .now
+      }
+    }
+    progress.remainingNames = names
+    return progress
+  }
+
+  /// Only an archive has a record for its top directory, so a damaged one proves it too.
+  private func isArchive(_ keyspace: KeyspaceRecord) throws -> Bool {
+    guard keyspace.kind == .directory else { return false }
+    let view = try replica.view().stored
+    do { return try view.get(DirectoryKey.top, in: keyspace) != nil } catch { return error.code == .damaged }
+  }
+
+  /// Stores the values that have the right digests. Blocks.
+  private func store(_ values: [HealRequest.Value], for asked: [DamagedValue]) throws -> (
+    healed: Int, remaining: [DamagedValue]
+  ) {
+    let supplied = Dictionary(values.map { (Int($0.position), $0.bytes) }) { first, _ in first }
+    var hash = SHA256()
+    var intact: [(damaged: DamagedValue, bytes: [UInt8])] = []
+    var remaining: [DamagedValue] = []
+    for (position, damaged) in asked.enumerated() {
+      if let bytes = supplied[position],
+        EntryDigest.of(key: damaged.entry.key, value: bytes, using: &hash) == damaged.entry.digest
+      {
+        intact.append((damaged, bytes))
+      } else {
+        remaining.append(damaged)
+        replica.noteDamage(damaged.error)
+      }
+    }
+    guard !intact.isEmpty else { return (0, remaining) }
+    try replica.checkSpace()
+    return (try replica.store.heal(intact), remaining)
+  }
+
+  private static func takeRequest(from found: inout [DamagedValue]) -> [DamagedValue] {
+    var bytes = 0
+    let taken = found.prefix { value in
+      defer { bytes += value.entry.key.count + value.entry.valueBytes }
+      return bytes < requestBytes
+    }
+    found.removeFirst(taken.count)
+    return Array(taken)
+  }
+
+  private static func request(on stream: ServerStream) async throws -> HealRequest {
+    guard let bytes = try await stream.next() else {
+      throw GRPCStatus(.invalidArgument, "the stream ended without a request")
+    }
+    return try HealRequest(decoding: bytes)
+  }
+}

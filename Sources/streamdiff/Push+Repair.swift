@@ -1,0 +1,79 @@
+import ArgumentParser
+import StreamDiffCore
+import StreamDiffService
+import StreamDiffStores
+
+/// `push --repair`
+extension Push {
+  func validateRepair() throws {
+    guard flags.repair else { return }
+    if repository.repo != nil {
+      throw ValidationError("--repair heals a server: for a repository, see `streamdiff help repo`")
+    }
+    let others = [
+      ("--follow", flags.follow), ("--base", flags.base != nil), ("--tag", versions.tag != nil),
+      ("--message", versions.message != nil), ("--if-root", versions.ifRoot != nil),
+      ("--delete-anyway", flags.deleteAnyway), ("--force", flags.force),
+    ]
+    if let flag = others.first(where: \.1)?.0 {
+      throw ValidationError("--repair publishes and deletes nothing: leave out \(flag)")
+    }
+    if flags.dryRun {
+      throw ValidationError("--repair changes no content; `streamdiff verify --deep` lists the damage")
+    }
+  }
+
+  /// Heals each server in `--server`, one after another.
+  func repair(excluding patterns: [String], observer: any TransferObserver) async throws {
+    var options = PushOptions(exclude: patterns)
+    options.format = flags.input.format
+    options.exportedKeyspace = flags.fromKeyspace.flatMap { KeyspaceName($0) }
+    let healing = try await Healing(
+      from: store.location(source, server, for: .push(allowsStale: flags.allowStale)),
+      to: flags.keyspace.name,
+      options: options, observer: observer)
+    var replicas: [JSON] = []
+    var exit: ExitCode?
+    for (address, connection) in try server.forEachServer() {
+      do {
+        let result = try await connection.withClient { client in
+          try await client.checkResponds()
+          return try await healing.run(client)
+        }
+        replicas.append(Self.json(result, from: address))
+        report(result, from: address)
+        if result.remaining > 0 { exit = exit ?? Exit.verification }
+      } catch {
+        let failure = ClientFailure(error)
+        Output.complain("\(address): \(failure.detail)")
+        replicas.append(.object([("address", .string(address)), ("failure", .string(failure.detail))]))
+        exit = exit ?? Exit.code(of: failure)
+      }
+    }
+    if server.json { Output.print(JSON.object([("replicas", .array(replicas))]).text) }
+    if let exit { throw exit }
+  }
+
+  private func report(_ result: HealResult, from address: String) {
+    let damaged = result.healed + result.remaining
+    let outcome =
+      damaged == 0
+      ? "no damage" : "healed \(result.healed) of \(damaged) damaged piece\(damaged == 1 ? "" : "s")"
+    if !server.json {
+      Output.print("node \(result.nodeID)   \(address): \(outcome) in \(flags.keyspace.name)")
+    }
+    guard result.remaining > 0 else { return }
+    Output.complain(
+      "\(PathText.display(source.text)) lacks the lost content of these; repeat the repair with a copy of the version "
+        + "that has it:")
+    for name in result.remainingNames { Output.note("  \(printable(name))\n") }
+  }
+
+  private static func json(_ result: HealResult, from address: String) -> JSON {
+    .object([
+      ("address", .string(address)), ("node_id", .number(result.nodeID)), ("healed", .number(result.healed)),
+      ("remaining", .number(result.remaining)),
+      ("damaged", .array(result.remainingNames.map { .string(printable($0)) })),
+    ])
+  }
+}
