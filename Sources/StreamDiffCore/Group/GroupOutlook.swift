@@ -17,9 +17,12 @@ public struct GroupOutlook: Sendable {
     members.isMajority { id in id == leader ? own : peers.first { $0.id == id }.map(agrees) ?? false }
   }
 
-  /// Whether entries can be committed at all: a member without room still takes one at a time.
+  /// Whether entries can be committed at all: a member without room still takes one at a time. One that also needs a copy
+  /// may take none, because it cannot trim its log before the repair.
   public var canCommit: Bool {
-    isMajority(of: members, own: true) { $0.answers(now: now) && !$0.isLeftBehind }
+    isMajority(of: members, own: true) {
+      $0.answers(now: now) && !$0.isLeftBehind && ($0.hasRoom || !$0.needsCopy)
+    }
   }
 
   /// The time since a majority last answered; `nil` if the leader is the only voter.

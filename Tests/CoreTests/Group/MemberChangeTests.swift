@@ -76,13 +76,14 @@ struct MemberChangeTests {
 
   // MARK: What a leader knows of the others
 
-  /// Node 1 leads. The others, from 2 on: + whole, f full, d damaged and taking entries, b left behind by the log, - silent.
+  /// Node 1 leads. The others, from 2 on: + whole, f full, d damaged and taking entries, h halted with a full log,
+  /// b left behind by the log, - silent.
   private static func outlook(_ roles: String, _ states: String) -> GroupOutlook {
     let peers = states.enumerated().map { index, state in
       PeerStatus(
         id: NodeID(UInt64(index + 2)), isVoter: true, match: .zero,
         lastContact: state == "-" ? nil : .seconds(9),
-        hasRoom: state != "f", isLeftBehind: state == "b", needsCopy: state == "b" || state == "d")
+        hasRoom: !"fh".contains(state), isLeftBehind: state == "b", needsCopy: "bdh".contains(state))
     }
     return GroupOutlook(Members(list(roles)), leader: NodeID(1), peers: peers, now: .seconds(10))
   }
@@ -91,7 +92,7 @@ struct MemberChangeTests {
     "a majority has to take entries to commit anything, and needs room to write data; learners do not count",
     arguments: [
       ("vvv", "++", true, true), ("vvv", "+-", true, true), ("vvv", "--", false, false),
-      ("vvv", "b-", false, false),
+      ("vvv", "b-", false, false), ("vvv", "hb", false, false), ("vvv", "h+", true, true),
       ("vvv", "d-", true, true), ("vvv", "f-", true, false), ("vvv", "ff", true, false),
       ("vvv", "f+", true, true),
       ("vll", "--", true, true), ("vvl", "-+", false, false), ("snn", "+-", true, true),
