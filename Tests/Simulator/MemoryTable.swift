@@ -1,4 +1,5 @@
 import Glibc
+import StreamDiffCore
 
 /// Records in bytewise order of their keys. A view is a copy: copies share every chunk that neither changed.
 struct MemoryTable: Sendable {
@@ -56,12 +57,17 @@ struct MemoryTable: Sendable {
     }
   }
 
-  /// The sum does not depend on the order of the records.
+  /// The sum does not depend on the order of the records, nor on where a piece is stored: a piece counts by its digest
+  /// record alone, without the place.
   private static func digest(_ key: [UInt8], _ value: [UInt8]) -> UInt64 {
     guard let area = key.first, area == 1 || area == 2 || area == 4 else { return 0 }
+    if area == 1, PackPolicy.packs(key: key.span.bytes, valueBytes: value.count - 8, in: .directory) {
+      return 0
+    }
     var digest = RunDigest()
     digest.fold(key)
-    digest.fold(value)
+    digest.fold(
+      area == 2 && value.count > PlacedRecord.placeStart ? Array(value[..<PlacedRecord.placeStart]) : value)
     return digest.state
   }
 

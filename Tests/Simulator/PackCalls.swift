@@ -1,6 +1,6 @@
 public import StreamDiffStorage
 
-// Only a `ReplicaHistory` with `usesPacks` makes the calls of packs.
+// Only a `ReplicaHistory` or a `VirtualGroup` with `usesPacks` makes the calls of packs.
 
 extension SyncPoint {
   public static var withoutPacks: [SyncPoint] { allCases.filter { !$0.rawValue.hasPrefix("pack") } }

@@ -20,7 +20,11 @@ struct PackWorkload {
   }
 
   static func open(_ path: String, on disk: VirtualDisk) throws(StorageError) -> StateStore {
-    try StateStore.open(on: PackedEngine(over: disk.engine(path), on: disk, packBytes: 8 << 10))
+    try StateStore.open(on: engine(over: disk.engine(path), on: disk))
+  }
+
+  static func engine(over base: any StateEngine, on disk: VirtualDisk) throws(StorageError) -> PackedEngine {
+    try PackedEngine(over: base, on: disk, packBytes: 8 << 10)
   }
 
   /// - Returns: `nil` if another command is to be proposed. Places may be old, also from an earlier process.

@@ -471,14 +471,14 @@ PACK_MUTATIONS = [
         "packs: a log takes the places of another",
         f"{PACKS}/LogPacks.swift", "places.owner === owner && ", "", "LogPackTests",
     ),
-    ("packs: a record names bytes that are not synced", f"{PACKS}/PackWriter.swift", "try file.sync(.packData)", "", "PackedHistoryTests/crashes"),
+    ("packs: a record names bytes that are not synced", f"{PACKS}/PackFiles.swift", "try file.sync(.packData)", "", "PackedHistoryTests/crashes"),
     ("packs: a record names a pack whose name is not synced", f"{PACKS}/PackFiles.swift", "try syncNames(in: directory)", "", "PackedHistoryTests/crashes"),
     (
         "packs: a restart writes over a pack",
         f"{PACKS}/PackFiles.swift", "found.lastNumber = max(found.lastNumber, pack)", "", "PackedHistoryTests/crashes",
     ),
     ("packs: one goes although the flushed state names it", f"{PACKS}/PackCollector.swift", "_ = try store.flush()", "", "PackHistoryTests/crashes"),
-    ("packs: one goes although a view can read it", f"{PACKS}/PackLeases.swift", "$0.value <= oldest", "$0.value <= oldest || true", "PackHistoryTests/crashes"),
+    ("packs: one goes although a view can read it", f"{PACKS}/PackLeases.swift", "$0.generation < retirement.generation", "$0.generation > .max", "PackHistoryTests/crashes"),
     (
         "packs: one goes although the log names it",
         f"{PACKS}/LogPacks.swift", " && !named.contains($0)", "", "PackedHistoryTests/crashes",
@@ -489,11 +489,19 @@ PACK_MUTATIONS = [
     ),
     (
         "packs: one goes without a look at the digest records",
-        f"{PACKS}/PackCollector.swift", "candidates.subtracting(live.keys)", "candidates", "PackHistoryTests/crashes",
+        f"{PACKS}/PackCollector.swift", "candidates.subtracting(census.live.keys)", "candidates", "PackHistoryTests/crashes",
     ),
     (
         "packs: a move brings back a deleted piece",
         f"{PACKS}/PackCollector.swift", " where try place(of: piece.key) == piece.place", "", "PackHistoryTests/crashes",
+    ),
+    (
+        "packs: a view holds those that came after it",
+        f"{PACKS}/PackedEngine.swift", "lease.bounded(by: files.lastNumber)", "lease", "PackCollectionTests",
+    ),
+    (
+        "packs: a new one takes the number of a missing one",
+        f"{PACKS}/PackedEngine.swift", "files.reserve(through: census.lastPack)", "", "LostPieceTests",
     ),
 ]  # fmt: skip
 
@@ -506,7 +514,10 @@ class PackTests(UnitTests):
   ])
 """
     generated = {"Package.swift": package}
-    copied = [*GroupSimulation.copied[:-1], "Tests/StorageTests", "Tests/ReplicaTests/PackedHistoryTests.swift"]
+    copied = [*GroupSimulation.copied[:-1], "Tests/StorageTests"] + [
+        f"Tests/ReplicaTests/{name}.swift"
+        for name in ("PackedHistoryTests", "PackCollectionTests", "LostPieceTests", "SteppedServer")
+    ]
 
 
 SIMULATIONS = (CoreSimulation, GroupSimulation, UnitTests, PackTests)

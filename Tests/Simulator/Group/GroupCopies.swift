@@ -15,6 +15,11 @@ struct RepairRequest {
   let mark = AsyncCondition<Result<LogIndex, ReplicaError>?>(nil)
 }
 
+/// The source of a copy cannot read one of its entries.
+struct SourceFailure: Error {
+  let cause: StorageError
+}
+
 extension VirtualGroup {
   /// Whether a member has a reason to want a copy of the group's state.
   func needsCopy(_ position: Int) -> Bool {
@@ -26,7 +31,13 @@ extension VirtualGroup {
   }
 
   /// Whether somebody is left from whom the others can be repaired.
-  var hasSource: Bool { present.contains { !$0.isAltered && $0.stateRecord?.needsCopy != true } }
+  var hasSource: Bool {
+    present.contains { !$0.isAltered && $0.stateRecord?.needsCopy != true && !mayBeDamaged($0) }
+  }
+
+  private func mayBeDamaged(_ member: VirtualMember) -> Bool {
+    packs?.mayBeDamaged(Int(member.id.rawValue) - 1) ?? false
+  }
 
   /// Whether somebody waits for a copy, or will have to.
   var needsCopies: Bool {
@@ -98,20 +109,32 @@ extension VirtualGroup {
         throw Broken(
           "replica \(position + 1) is offered a state at entry \(index.rawValue) that no majority agreed on")
       }
-      return try replaceState(of: position, former, with: marked.view, isJudged: true)
+      return try replaceState(for: request, former, with: marked.view, isJudged: true)
     case .offerApplied:
-      guard let state = members[request.source].state else { return }
-      let refresh = try StateStore.open(on: MemoryEngine("source", opening: state.current())).beginRefresh()
+      guard let refresh = try snapshot(of: request.source)?.beginRefresh() else { return }
       if let error = refresh.run().values.first { throw Broken("a state cannot be copied: \(error)") }
-      return try replaceState(of: position, former, with: refresh.view, isJudged: false)
+      return try replaceState(for: request, former, with: refresh.view, isJudged: false)
     }
     members[position].awaitsCopy = true
     simulation.add(.repairStep(request), after: .milliseconds(10))
   }
 
+  /// A member's state as it is now, in an engine of its own. It shares the member's packs, so it is valid only until the next event.
+  func snapshot(of position: Int) throws(StorageError) -> StateStore? {
+    let member = members[position]
+    guard let image = member.state?.current() else { return nil }
+    let engine = try MemoryEngine(member.statePath, opening: image)
+    guard packs != nil else { return try StateStore.open(on: engine) }
+    return try StateStore.open(on: PackedEngine(over: engine, on: member.disk, isWritable: false))
+  }
+
   private mutating func replaceState(
-    of position: Int, _ former: StateRecord, with view: StateView, isJudged: Bool
+    for request: RepairRequest, _ former: StateRecord, with view: StateView, isJudged: Bool
   ) throws {
+    guard packs == nil else {
+      return try replacePackedState(for: request, former, with: view, isJudged: isJudged)
+    }
+    let position = request.position
     let image = members[position].state?.current() ?? EngineImage()
     let base = try Self.bring(view, to: image, isTrusted: former.condition == .leftBehind)
     let copy = StateRecord(number: former.number + 1, base: base, isUnjudged: !isJudged)
@@ -140,29 +163,37 @@ extension VirtualGroup {
     _ view: StateView, to copy: EngineImage, isTrusted: Bool
   ) throws -> EntryID {
     do {
-      let base = EntryID(view.index, term: view.term)
-      let growing = StateCopy(on: try MemoryEngine("copy", opening: copy))
-      try growing.removeRecords()
-      try growing.add(view.commonRecords(after: nil, maximumBytes: .max))
-      let store = try growing.open(at: base, isTrusted: isTrusted)
-      let transaction = try store.transaction()
-      for keyspace in store.keyspaces {
-        let all = [(lower: [UInt8](), upper: [UInt8]?.none)]
-        let wanted = Set(try view.stored.digests(in: keyspace, ranges: all))
-        let found = Set(try store.beginRefresh().view.stored.digests(in: keyspace, ranges: all))
-        for record in found.subtracting(wanted) { try transaction.delete(key: record.key.span, in: keyspace) }
-        for record in wanted.subtracting(found) {
-          guard let value = try view.stored.get(record.key, in: keyspace) else { continue }
-          try transaction.put(key: record.key.span, value: value.span, digest: record.digest, in: keyspace)
-        }
-      }
-      try store.commit(transaction, appliedIndex: base.index, term: base.term)
-      guard try store.finishCopy(of: view.groupRoot()) else { throw Broken("a copy differs from its source") }
-      guard store.controls == view.controls else { throw Broken("a copy has other control records") }
-      return base
+      return try bring(view, to: StateCopy(on: try MemoryEngine("copy", opening: copy)), isTrusted: isTrusted)
     } catch let error as StorageError {
       throw Broken("a state cannot be copied: \(error)")
     }
+  }
+
+  /// - Throws: `SourceFailure`, or the error of the copy's own files.
+  static func bring(_ view: StateView, to growing: StateCopy, isTrusted: Bool) throws -> EntryID {
+    let base = EntryID(view.index, term: view.term)
+    try growing.removeRecords()
+    try growing.add(view.commonRecords(after: nil, maximumBytes: .max))
+    let store = try growing.open(at: base, isTrusted: isTrusted)
+    let transaction = try store.transaction()
+    for keyspace in store.keyspaces {
+      let all = [(lower: [UInt8](), upper: [UInt8]?.none)]
+      let wanted = Set(try view.stored.digests(in: keyspace, ranges: all))
+      let found = Set(try store.beginRefresh().view.stored.digests(in: keyspace, ranges: all))
+      for record in found.subtracting(wanted) { try transaction.delete(key: record.key.span, in: keyspace) }
+      for record in wanted.subtracting(found) {
+        let value: [UInt8]?
+        do { value = try view.stored.get(record.key, in: keyspace) } catch {
+          throw SourceFailure(cause: error)
+        }
+        guard let value else { continue }
+        try transaction.put(key: record.key.span, value: value.span, digest: record.digest, in: keyspace)
+      }
+    }
+    try store.commit(transaction, appliedIndex: base.index, term: base.term)
+    guard try store.finishCopy(of: view.groupRoot()) else { throw Broken("a copy differs from its source") }
+    guard store.controls == view.controls else { throw Broken("a copy has other control records") }
+    return base
   }
 
   /// Whether a state has the entry that `alterState` writes, with or without a digest record.

@@ -9,7 +9,7 @@ extension VirtualGroup {
     try run(for: duration, until: { _ in false })
     try recover()
     guard hasSource else { return }
-    if random.oneIn(4) { try loseEntries() }
+    if packs == nil, random.oneIn(4) { try loseEntries() }
     for position in members.indices { tally(position) }
   }
 
@@ -22,6 +22,8 @@ extension VirtualGroup {
     let kind = random.below(23)
     // Who has lost its files and who was removed are not told apart here.
     if changesMembers, kind > 19 { return }
+    // With damaged packs on one member, the group cannot spare the files of another.
+    if packs != nil, kind > 19 { return failPackCall(of: victim) }
     switch kind {
     case 0, 1:
       count(.kill)
@@ -109,7 +111,7 @@ extension VirtualGroup {
       .map { members[$0].process?.replica.status.applied ?? .zero }
   }
   /// What is known of each member, for whoever looks for the reason of a failure.
-  private var summary: String {
+  var summary: String {
     members.map { member in
       let status = member.process?.replica.status
       let raft = status.map {
@@ -132,6 +134,7 @@ extension VirtualGroup {
   /// Ends all faults. The group has to take a write within ten seconds, and its members have to agree soon after.
   private mutating func recover() throws {
     (isHealed, network) = (true, VirtualNetwork())
+    try putPackBack()
     for position in members.indices {
       members[position].disk.heal()
       try start(position)
@@ -146,6 +149,7 @@ extension VirtualGroup {
     // One has lost its files, one its state, and the log has left the last behind: only people can help.
     guard hasSource else { return }
     guard acknowledged > before else { throw Broken("a healed group takes no write in time: \(summary)") }
+    try awaitScrubAndPush()
     // States that were altered are found at the next mark, or by the next scrub.
     try run(for: .seconds(60)) { !$0.needsCopies }
     if isDisputed { count(.dispute) }
@@ -176,6 +180,7 @@ extension VirtualGroup {
     try clients.check()
     try checkSettledVersions(on: leader)
     try checkSettledTokens(on: leader)
+    try checkSettledPacks()
   }
 
   private var leader: VirtualProcess? {

@@ -24,14 +24,21 @@ extension VirtualGroup {
     VersionNote(session: session, time: 0, writer: "client")
   }
 
+  private var kind: KeyspaceKind { versions?.kind ?? .plain }
+
   private mutating func randomPut() -> Operation {
+    if kind == .directory {
+      let piece = FilePiece(ofFile: random.below(6), using: &random)
+      return Operation(key: piece.key, change: .put(value: piece.value))
+    }
     let value = random.bytes(random.oneIn(8) ? UndoRecord.inlineBytes + 1 : random.below(2))
     return Operation(key: GroupClients.bytes(random.below(16)), change: .put(value: value))
   }
 
   /// Submits a command whose result does not matter.
   mutating func send(_ command: Command, to process: VirtualProcess) {
-    try? process.replica.submit(command, now: process.time(at: simulation.now)) { _ in }
+    let places = place(command, on: process)
+    try? process.replica.submit(command, at: places, now: process.time(at: simulation.now)) { _ in }
     simulation.schedule(process)
   }
 
@@ -45,7 +52,7 @@ extension VirtualGroup {
     // Ordinary puts race with the first push. Afterwards they must have no effect.
     guard let number = retained.randomElement(using: &random), !random.oneIn(8) else {
       let put = try EncodedOperations([randomPut()])
-      return send(.operations(OperationBatch(keyspace: Self.site, kind: .plain, operations: put)), to: leader)
+      return send(.operations(OperationBatch(keyspace: Self.site, kind: kind, operations: put)), to: leader)
     }
     let action: VersionCommand.Action =
       switch random.below(10) {
@@ -88,6 +95,9 @@ extension VirtualGroup {
       // A push that is run again has the same source.
       for _ in 0..<(random.oneIn(3) ? 0 : 1 + random.below(10)) {
         let put = randomPut()
+        if kind == .directory {
+          pusher.source = pusher.source.filter { !FilePiece.shareFile($0.key, put.key) }
+        }
         if case .put(let value) = put.change { pusher.source[put.key] = random.oneIn(4) ? nil : value }
       }
       pusher.session = SessionID(high: 2, low: random.next())
@@ -98,14 +108,14 @@ extension VirtualGroup {
     let store = leader.replica.store
     guard store.featureLevel >= .versions else { return send(.featureLevel(.versions), to: leader) }
     guard store.keyspace(named: Self.site.history) != nil else {
-      return send(command(.enable(.plain, note(pusher.session))), to: leader)
+      return send(command(.enable(kind, note(pusher.session))), to: leader)
     }
     let identity = DraftIdentity(root: VersionWorkload.root(of: pusher.source), options: [])
     if try store.storedVersions(of: Self.site)?.state.draft?.identity == identity {
       versions?.count(.resumedDraft)
     }
     let opening = DraftOpening(
-      session: pusher.session, resumes: pusher.resumes, kind: .plain, writer: "client", identity: identity)
+      session: pusher.session, resumes: pusher.resumes, kind: kind, writer: "client", identity: identity)
     call(command(.begin(opening)), by: &pusher, on: leader)
   }
 
@@ -118,8 +128,12 @@ extension VirtualGroup {
     switch (pusher.phase, answer.outcome) {
     case (.beginning, .opened(let record)):
       (pusher.resumes, pusher.fence, pusher.lastOrdinal) = (true, record.fence, record.lastOrdinal)
-      try write(
-        try operations(toReach: pusher.source, in: process.replica.store)[...], by: &pusher, on: process)
+      let store = process.replica.store
+      let changes =
+        kind == .directory
+        ? try Self.changesOfPieces(toReach: pusher.source, in: store)
+        : try operations(toReach: pusher.source, in: store)
+      try write(changes[...], by: &pusher, on: process)
     case (.writing(let rest), .advanced(let advance)):
       pusher.lastOrdinal = advance.record.lastOrdinal
       try write(rest, by: &pusher, on: process)
@@ -163,7 +177,7 @@ extension VirtualGroup {
     }
     let count = 1 + random.below(3)
     let batch = OperationBatch(
-      keyspace: Self.site, kind: .plain, session: pusher.session, firstOrdinal: pusher.lastOrdinal + 1,
+      keyspace: Self.site, kind: kind, session: pusher.session, firstOrdinal: pusher.lastOrdinal + 1,
       fence: pusher.fence, operations: try EncodedOperations(Array(operations.prefix(count))))
     pusher.phase = .writing(operations.dropFirst(count))
     call(.draft(batch), by: &pusher, on: process)
@@ -180,11 +194,22 @@ extension VirtualGroup {
       .map { Operation(key: $0, change: source[$0].map { .put(value: $0) } ?? .delete) }
   }
 
+  /// Reads no value, so that a push can replace a damaged piece. The key of a piece determines its value.
+  private static func changesOfPieces(toReach source: VersionWorkload.Entries, in store: StateStore) throws
+    -> [Operation]
+  {
+    let view = try store.view().stored
+    let records = try view.keyspace(named: site).map { try view.digests(in: $0, ranges: [([], nil)]) } ?? []
+    return Set(records.map(\.key)).symmetricDifference(source.keys).sorted { KeyOrder.precedes($0, $1) }
+      .map { Operation(key: $0, change: source[$0].map { .put(value: $0) } ?? .delete) }
+  }
+
   private mutating func call(_ command: Command, by pusher: inout Pusher, on process: VirtualProcess) {
     let answer = AsyncCondition<Result<VersionWorkload.Answer, ReplicaError>?>(nil)
     pusher.call = (answer, process.number, simulation.now + .seconds(2))
+    let places = place(command, on: process)
     do throws(ReplicaError) {
-      try process.replica.submit(command, now: process.time(at: simulation.now)) { result in
+      try process.replica.submit(command, at: places, now: process.time(at: simulation.now)) { result in
         let result = result.map { applied in
           let stored = applied.view?.stored
           let position = stored?.keyspace(named: Self.site).flatMap { try? stored?.position(of: $0) }
@@ -205,12 +230,15 @@ extension VirtualGroup {
     guard var workload = versions.take() else { return }
     defer { versions = workload }
     guard !workload.hasEnded, let store = members[position].process?.replica.store else { return }
-    let view = try store.view()
-    if try workload.check(view, using: &random) { workload.count(.readDuringDraft) }
-    try workload.watch(view, of: position)
-    guard random.oneIn(20), let image = members[position].state?.current() else { return }
-    let snapshot = try StateStore.open(on: MemoryEngine("snapshot", opening: image))
-    if try workload.check(try snapshot.view(), using: &random) { workload.count(.snapshotDuringDraft) }
+    do {
+      let view = try store.view()
+      if try workload.check(view, using: &random) { workload.count(.readDuringDraft) }
+      try workload.watch(view, of: position)
+      guard random.oneIn(20), let snapshot = try snapshot(of: position) else { return }
+      if try workload.check(try snapshot.view(), using: &random) { workload.count(.snapshotDuringDraft) }
+    } catch let error as StorageError where isExpected(error, on: position) {
+      // The member is not told, so that its own reads get to meet the damage.
+    }
   }
 
   /// Counts what the end of a process interrupts.

@@ -39,8 +39,10 @@ struct SyncedLog {
     var last: Int?
     while reader.position < end {
       switch reader.u8() {
-      case 1:
+      case let kind where kind == 1 || kind == 7:
         let (index, term) = (Int(reader.u64()), reader.u64())
+        // A placed entry keeps its stored form: only clients without pieces ask what was synced.
+        if kind == 7 { reader.position += 8 }
         add(Entry(term: term, payload: reader.bytes(Int(reader.u32()))), at: index)
         if last != nil { last = index }
       case 2: reader.position += 24

@@ -52,6 +52,8 @@ struct VersionWorkload {
 
   static let name = KeyspaceName("site") ?? .default
 
+  /// In a directory keyspace, the entries are pieces.
+  let kind: KeyspaceKind
   var pushers = [Pusher(), Pusher()]
   /// Every source that a client has tried to push, by its root.
   var sources: [Digest: Entries] = [:]
@@ -100,7 +102,7 @@ struct VersionWorkload {
       != head.root
   }
 
-  private mutating func check(_ version: VersionRecord, in view: StateView?) throws {
+  mutating func check(_ version: VersionRecord, in view: StateView?) throws {
     guard let view, let keyspace = view.keyspace(named: Self.name) else {
       throw Broken("\(version.number) is missing")
     }

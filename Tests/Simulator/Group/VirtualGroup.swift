@@ -45,6 +45,7 @@ package struct VirtualGroup {
     case lock(client: Int)
     case clockReports
     case clock(KeyDeadline, from: Int, to: Int)
+    case packs(GroupPackWorkload.Action)
   }
 
   static let directory = "data"
@@ -64,6 +65,8 @@ package struct VirtualGroup {
   var versions: VersionWorkload?
   /// `nil` in a run without deadlines.
   var expiry: ExpiryWorkload?
+  /// `nil` in a run without packs.
+  var packs: GroupPackWorkload?
   /// The last client makes calls only where there are two leaders.
   var tempter: Int { clients.count - 1 }
   /// The older of two leaders, until a client has asked it.
@@ -106,12 +109,14 @@ package struct VirtualGroup {
   ///   - replicas: the voters with which the group begins.
   ///   - spares: others that may become members.
   ///   - pushesVersions: whether further clients use a versioned keyspace.
+  ///   - usesPacks: whether those push pieces, which the members store in packs. It implies `pushesVersions`.
   ///   - expiresKeys: whether further clients give keys deadlines.
   ///   - rules: by default, half of the seeds wait less for refreshes, so that more keys expire between faults.
   package init(
-    replicas: Int, spares: Int = 0, pushesVersions: Bool = false, expiresKeys: Bool = false,
-    rules: ExpiryRules? = nil, seed: Seed
+    replicas: Int, spares: Int = 0, pushesVersions: Bool = false, usesPacks: Bool = false,
+    expiresKeys: Bool = false, rules: ExpiryRules? = nil, seed: Seed
   ) throws {
+    let pushesVersions = pushesVersions || usesPacks
     var random = SeededRandom(seed: seed.number &* 16 &+ UInt64(replicas))
     simulation = Simulation(seed: random.next())
     let disks = (0..<replicas + spares).map { _ in VirtualDisk(seed: random.next()) }
@@ -154,6 +159,10 @@ package struct VirtualGroup {
         simulation.add(action, after: .zero)
       }
     }
+    if usesPacks {
+      packs = GroupPackWorkload(victim: random.below(replicas))
+      for action in GroupPackWorkload.Action.first { simulation.add(.packs(action), after: .seconds(1)) }
+    }
     self.random = random
     for position in replicas..<members.count { try prepare(position) }
     for (position, member) in group.members.enumerated() {
@@ -169,7 +178,7 @@ package struct VirtualGroup {
     simulation.add(.promises, after: .seconds(1))
     if changesMembers { simulation.add(.change, after: .seconds(1)) }
     guard pushesVersions else { return }
-    versions = VersionWorkload()
+    versions = VersionWorkload(kind: usesPacks ? .directory : .plain)
     for action in [Action.push(client: 0), .push(client: 1), .changeVersions] {
       simulation.add(action, after: .zero)
     }
@@ -237,6 +246,11 @@ package struct VirtualGroup {
     configuration.seed = random.next()
     configuration.fileSystem = disk
     configuration.openState = { (path, _) throws(StorageError) in try StateStore.open(on: disk.engine(path)) }
+    if packs != nil {
+      let views = OpenViews()
+      members[position].views = views
+      configuration.openState = { (path, _) throws(StorageError) in try views.open(path, on: disk) }
+    }
     configuration.removeState = { path in disk.erase(path) }
     configuration.wallClock = expiry?.wallClock(of: position, on: clock)
     clock.restart(at: simulation.now)
@@ -264,6 +278,7 @@ package struct VirtualGroup {
         count(record.freeze == nil ? .powerCutInMigration : .powerCutInFreeze)
       }
     }
+    packs?.readers.removeAll { $0.position == position }
     members[position].process?.kill()
     (members[position].process, members[position].links, members[position].peers) = (nil, nil, nil)
     if losesPower { members[position].disk.losePower() } else { members[position].disk.kill() }
@@ -328,6 +343,7 @@ package struct VirtualGroup {
     case .lock(let client): try useLock(by: client)
     case .clockReports: reportClocks()
     case .clock(let time, let from, let to): arrive(time, from, to)
+    case .packs(let action): try act(onPacks: action)
     }
   }
 
@@ -336,8 +352,11 @@ package struct VirtualGroup {
   private mutating func check(_ position: Int, _ part: ReplicaPart) throws {
     guard let replica = members[position].process?.replica else { return }
     if members[position].disk.isDead { return crash(position, losesPower: random.oneIn(2)) }
-    if let end = replica.status.failure ?? replica.status.halt { return try ended(position, end) }
-    if let reason = replica.status.withdrawal, !needsCopy(position) {
+    let awaitsRepair = try checkDamage(of: position, replica.status)
+    if let end = replica.status.failure ?? (awaitsRepair ? nil : replica.status.halt) {
+      return try ended(position, end)
+    }
+    if let reason = replica.status.withdrawal, !needsCopy(position), !awaitsRepair {
       throw Broken("replica \(position + 1) answers nobody although it is whole: \(reason)")
     }
     switch part {

@@ -42,7 +42,9 @@ struct VirtualMember {
   var peers: VirtualPeers?
   /// What its state's engine holds.
   var state: EngineImage?
-  /// Where that is.
+  /// The views of its state. Only a group with packs watches them.
+  var views = OpenViews()
+  /// Where its state is.
   var statePath = ""
   /// Where a state is that another program has changed, or a copy of such a state.
   var alteredPaths: Set<String> = []

@@ -68,7 +68,7 @@ extension VirtualGroup {
     if case .appendAnswer(let answer) = message, case .accepted(let last) = answer.result {
       members[to].peers?.heard(Promise(term: answer.term, through: last), from: from)
     }
-    receiver.replica.receive(message, from: members[from].id)
+    receiver.replica.receive(placingPieces(of: message, on: receiver), from: members[from].id)
     simulation.schedule(receiver)
   }
 

@@ -1,0 +1,18 @@
+import ArgumentParser
+import Simulator
+
+struct Packs: ParsableCommand {
+  static let configuration = CommandConfiguration(
+    abstract:
+      "Runs groups that store pieces in packs, with tag moves, slow readers, collections and damaged packs.")
+
+  @OptionGroup var runs: WorkloadRuns
+
+  func run() throws {
+    try runs.tally { size, seed in
+      var group = try VirtualGroup(replicas: size, usesPacks: true, seed: seed)
+      try group.run(for: .seconds(runs.seconds))
+      return group.packCounts
+    }
+  }
+}
