@@ -70,7 +70,7 @@ struct Compact: AsyncParsableCommand {
       ),
       (space.log, "log; --watch-history and --log-keep limit it"),
       (space.snapshots, "snapshots; `streamdiff snapshot list` shows them"),
-      (space.other, "cached patches and other files"),
+      (space.other, "other files, such as cached patches and the database's metadata"),
     ]
     return ["the data directory holds \(readable(bytes: space.total))"]
       + parts.filter { $0.bytes >= 1 << 20 }.map { "  \(readable(bytes: $0.bytes)) of \($0.text)" }

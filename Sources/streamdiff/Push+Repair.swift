@@ -64,8 +64,8 @@ extension Push {
     }
     guard result.remaining > 0 else { return }
     Output.complain(
-      "\(PathText.display(source.text)) lacks the lost content of these; repeat the repair with a copy of the version "
-        + "that has it:")
+      "\(PathText.display(source.text)) does not have the lost content under these names. It may belong to an older "
+        + "version: repeat the repair with a copy of that.")
     for name in result.remainingNames { Output.note("  \(printable(name))\n") }
   }
 

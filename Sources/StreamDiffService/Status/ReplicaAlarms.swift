@@ -71,9 +71,12 @@ struct ReplicaAlarms {
       let more = files.count > Self.listedFiles ? " and \(files.count - Self.listedFiles) more" : ""
       report.alarm(
         .critical, "keyspace \(keyspace) has damaged content in \(names)\(more)",
-        remedy: "To heal it, \(DamagedFile.remedy(in: keyspace)).", keyspace: keyspace.description)
+        remedy:
+          "To heal it, \(DamagedFile.remedy(in: keyspace)), or remove the files and the versions that have them.",
+        keyspace: keyspace.description)
     }
-    if damage.files.isEmpty, let pack = damage.packs.first {
+    // The error of a missing pack has no offset. Putting that back is a remedy of its own.
+    if let pack = damage.packs.first(where: { damage.files.isEmpty || $0.offset == nil }) {
       report.alarm(
         .critical, "a pack is damaged: \(StorageError(pack.code, path: pack.path, pack.detail))",
         remedy:

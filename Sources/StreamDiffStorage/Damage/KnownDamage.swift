@@ -1,4 +1,4 @@
-import StreamDiffCore
+package import StreamDiffCore
 import Synchronization
 
 /// The files in which reads have found damage, each with one value that failed.
@@ -51,6 +51,16 @@ extension StateStore {
   /// Call it when a pass over the whole state has found no damage.
   package func forgetDamagedTables() {
     try? current().0.database?.hasMetDamage.store(false, ordering: .relaxed)
+  }
+
+  /// Blocks.
+  /// - Throws: `.damaged` if the version has a value that is known to be lost.
+  package func checkKnownDamage(in version: VersionNumber, of name: KeyspaceName) throws(StorageError) {
+    let files = damagedFiles.all.filter { $0.keyspace == name }
+    guard !files.isEmpty, let view = try view().pinned(to: version, of: name),
+      let keyspace = view.keyspace(named: name)
+    else { return }
+    for file in files { _ = try view.get(file.key, in: keyspace) }
   }
 
   /// Reads the damaged values again, and forgets those that were healed, deleted or put back. Blocks.

@@ -221,7 +221,7 @@ def test_check_and_a_pull_name_a_damaged_pack(fault, server, tmp_path):
 
 
 @pytest.mark.parametrize("fault", ["value", "missing"])
-def test_a_single_server_names_the_files_of_a_damaged_pack_and_two_pushes_repair_them(fault, server, tmp_path):
+def test_a_single_server_names_the_files_of_a_damaged_pack_and_a_push_heals_them(fault, server, tmp_path):
     source = tree(tmp_path / "source", 3)
     push(source, server=server)
     server.stop()
@@ -232,10 +232,10 @@ def test_a_single_server_names_the_files_of_a_damaged_pack_and_two_pushes_repair
     assert {each["keyspace"] for each in reading["damages"]} == {"default"}
     names = [each["key"] for each in reading["damages"]]
     assert len(names) == len(set(names)) == {"value": 1, "missing": 3}[fault]
-    for old, new in ((source, tmp_path), (tmp_path, source)):
-        for name in names:
-            (old / name).rename(new / name)
-        push(source, "--delete-anyway", server=server)
+    assert "damaged" in run("snapshot", "create", server=server, codes=(3, 5)).stderr
+    run("push", source, "--repair", server=server)
+    assert run_json("status", server=server)["alarms"] == []
+    assert pulled(server, tmp_path / "snapshot", "--at", create(server)) == read_tree(source)
     run("verify", "--deep", server=server)
     assert pulled(server, tmp_path / "copy") == read_tree(source)
 

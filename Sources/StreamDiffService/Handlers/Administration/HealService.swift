@@ -27,7 +27,10 @@ struct HealService: Sendable {
       }
       var result = try await search(keyspace, stream)
       try await pool.run { try replica.didHeal() }
-      if result.healed > 0, replica.stuckKeyspace == name { _ = try await reopen(nil) }
+      // An interrupted call may have healed everything already.
+      if replica.stuckKeyspace == name, result.healed > 0 || result.remaining == 0 {
+        _ = try await reopen(nil)
+      }
       result.isComplete = true
       try await stream.send(result.encode())
     } catch {

@@ -179,6 +179,11 @@ struct VersionService: Sendable {
       if case .revert(_, _, let logged) = $0 { logged.session == note.session } else { false }
     }
     if let earlier, !history.records.retainsAll(after: earlier.start) { throw attempt.overtaken("revert") }
+    if let target = history.records.version(selector)?.number, target != history.state.head,
+      replica.store.isOnlyCopy
+    {
+      try await pool.run { try replica.store.checkKnownDamage(in: target, of: history.keyspace.name) }
+    }
     return try await attempt.run(propose)
   }
 

@@ -1,0 +1,115 @@
+"""Readers, repairs and snapshots take only the disk space that they need, and `status` shows where it is."""
+
+import shutil
+import subprocess
+
+import pytest
+
+from background_command import held_command
+from file_trees import read_tree
+from retries import eventually
+from rotten_bits import flip_in
+from snapshots import WHOLE_CHUNKS, create
+from streamdiff_tools import Server, run, run_json, status, wait_until
+from test_disk_space import MIB, group_on, state_bytes, tree
+from test_packs import packs, pulled, push
+from versions import repair
+
+PARTS = ("content", "history", "garbage", "log", "snapshots", "other")
+
+
+def space(server):
+    [row] = status(server)["space"]
+    return row
+
+
+@pytest.mark.parametrize("flags", [(), ("--atomic",)], ids=["plain", "versioned"])
+def test_a_slow_pull_holds_nothing_that_was_written_after_it_began(flags, server, tmp_path):
+    site = tree(tmp_path / "site", 20)
+    push(site, "--keyspace", "site", *flags, server=server)
+    pull = ("pull", tmp_path / "far", "--keyspace", "site")
+    with held_command(tmp_path, *pull, server=server, after=100_000, replies=True) as (command, hold):
+        run("compact", server=server)
+        for number in range(5):
+            push(tree(tmp_path / f"build-{number}", 4), "--delete-anyway", *flags, server=server)
+            if flags and number == 0:
+                run("version", "keep", "1", server=server)
+        push(tree(tmp_path / "next", 1), "--keyspace", "site", "--delete-anyway", server=server)
+
+        def is_small():
+            run("compact", server=server)
+            return state_bytes(server) < (50 if flags else 30) * MIB
+
+        wait_until(is_small, 60, "the removal of four builds")
+        assert "open transfers" in run("compact", server=server).stdout and command.process.poll() is None
+        hold.resume()
+        assert command.process.wait(60) == 0
+    assert read_tree(tmp_path / "far") == read_tree(site)
+
+
+def test_a_missing_pack_keeps_its_number(server, tmp_path):
+    first, second = tree(tmp_path / "first", 1), tree(tmp_path / "second", 1)
+    push(first, server=server)
+    run("compact", server=server)
+    server.stop()
+    newest = packs(server)[-1]
+    aside = newest.rename(tmp_path / "aside")
+    server.start()
+    push(second, "--keyspace", "second", server=server)
+    assert packs(server) and not newest.exists()
+    assert newest.name in run("pull", tmp_path / "lost", server=server, codes=(3,)).stderr
+    aside.rename(newest)
+    wait_until(lambda: not status(server)["alarms"], 60, "the end of the alarm")
+    snapshot = create(server)
+    assert pulled(server, tmp_path / "one", "--at", snapshot) == read_tree(first)
+    assert pulled(server, tmp_path / "two", "--keyspace", "second") == read_tree(second)
+
+
+def test_snapshots_on_another_file_system_copy_the_packs_that_fit(small_disk, tmp_path):
+    source = tree(tmp_path / "source", 3)
+    with Server(tmp_path / "data") as server:
+        server.stop()
+        shutil.rmtree(server.data_dir / "snapshots", ignore_errors=True)
+        (server.data_dir / "snapshots").symlink_to(small_disk(8))
+        server.start()
+        push(source, server=server)
+        snapshot = create(server)
+        push(tree(tmp_path / "more", 3), "--keyspace", "more", server=server)
+        assert "disk space" in run("snapshot", "create", server=server, codes=(1, 5)).stderr
+        assert pulled(server, tmp_path / "copy", "--at", snapshot) == read_tree(source)
+
+
+def test_a_half_full_member_repairs_one_bit(small_disk, tmp_path):
+    source = tree(tmp_path / "source", 48)
+    with group_on(small_disk, tmp_path, 100) as group:
+        eventually("push", source, *WHOLE_CHUNKS, server=group)
+        member = group.followers()[0]
+        group.agreed()
+        run("compact", server=member)
+        before = {pack.stat().st_ino for pack in packs(member)}
+        repair(group, member, lambda replica: flip_in(replica.data_dir, (source / "020").read_bytes()))
+        current = max(member.data_dir.glob("state-[0-9]*"))
+        assert len(before - {pack.stat().st_ino for pack in current.glob("*.pack")}) == 1
+        run("verify", "--deep", server=member)
+        assert not status(member)["read_only"]
+
+
+def test_the_parts_add_up_to_the_size_of_the_directory(server, tmp_path):
+    push(tree(tmp_path / "dropped", 2), "--keyspace", "dropped", server=server)
+    create(server)
+    run("drop", "dropped", "--yes", server=server)
+    for number in range(3):
+        push(tree(tmp_path / f"version-{number}", 3), "--atomic", "--delete-anyway", server=server)
+    [report] = run_json("compact", server=server)["replicas"]
+    for found in (report["space"], space(server)):
+        parts = {name: found[f"{name}_bytes"] for name in PARTS}
+        assert sum(parts.values()) == found["directory_bytes"]
+        assert parts["content"] == pytest.approx(3 * MIB, rel=0.1)
+        assert parts["history"] == pytest.approx(6 * MIB, rel=0.1)
+        assert parts["garbage"] < MIB and parts["log"] + parts["snapshots"] > 8 * MIB
+
+    def equals_du():
+        measured = subprocess.run(["du", "-sB1", server.data_dir], capture_output=True, text=True).stdout.split()[0]
+        return int(measured) == space(server)["directory_bytes"]
+
+    wait_until(equals_du, 30, "the size that du reports")
