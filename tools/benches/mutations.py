@@ -497,11 +497,11 @@ PACK_MUTATIONS = [
     ),
     (
         "packs: a view holds those that came after it",
-        f"{PACKS}/PackedEngine.swift", "lease.bounded(by: files.lastNumber)", "lease", "PackCollectionTests",
+        f"{PACKS}/PackedEngine.swift", "lease.bounded(by: files.lastNumber)", "lease", "PackCollectionTests/besideOldView",
     ),
     (
         "packs: a new one takes the number of a missing one",
-        f"{PACKS}/PackedEngine.swift", "files.reserve(through: census.lastPack)", "", "LostPieceTests",
+        f"{PACKS}/PackedEngine.swift", "files.reserve(through: census.lastPack)", "", "LostPieceTests/missingPack",
     ),
 ]  # fmt: skip
 
