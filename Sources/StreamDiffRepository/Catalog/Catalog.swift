@@ -81,9 +81,9 @@ package struct Catalog: Sendable {
     guard content.position == keyspace.position, keyspace.isArchive == (hasTop && keyspace.kind == .directory)
     else {
       throw RepositoryError(
-        .damaged,
-        "the layers of keyspace \(keyspace.name) have root \(content.position.root) and contradict the manifest, "
-          + "which records \(keyspace.position.root): choose another version")
+        damage:
+          "the layers of keyspace \(keyspace.name) have root \(content.position.root) and contradict the manifest, "
+          + "which records \(keyspace.position.root)")
     }
     if keyspace.hasUnfinishedPush { content.pushState = .unfinished }
     return content

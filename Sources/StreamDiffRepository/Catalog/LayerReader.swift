@@ -153,8 +153,7 @@ extension StoredValue {
   func check(_ found: Digest, key: [UInt8]) throws(RepositoryError) {
     guard found == digest else {
       throw RepositoryError(
-        .damaged,
-        "the repository's value of \(printable(key)) does not have its SHA-256: choose another version")
+        damage: "the repository's value of \(printable(key)) does not have its SHA-256")
     }
   }
 }

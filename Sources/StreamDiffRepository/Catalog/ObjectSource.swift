@@ -50,7 +50,7 @@ package final class ObjectSource: Sendable {
     } catch let error as ObjectStoreError {
       switch error.code {
       case .missing:
-        throw object.damage("is missing, because it was lost or its version has just been pruned")
+        throw object.damage("is missing", because: "it was lost or its version has just been pruned")
       case .tooLarge, .truncated: throw object.damage("does not have its \(object.bytes) bytes")
       case .denied: throw try await explain(denial: error, of: object)
       default: throw error

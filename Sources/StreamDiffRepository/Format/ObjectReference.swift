@@ -33,8 +33,11 @@ package struct ObjectReference: Hashable, Sendable {
     guard stored.count == bytes, SHA256.digest(stored) == digest else { throw damage("fails its SHA-256") }
   }
 
-  func damage(_ symptom: String) -> RepositoryError {
-    RepositoryError(.damaged, "\(name) \(symptom); `streamdiff repo verify` lists the damaged versions")
+  func damage(_ symptom: String, because cause: String? = nil) -> RepositoryError {
+    RepositoryError(
+      damage: "\(name) \(symptom)",
+      advice: (cause.map { ", because \($0)" } ?? "")
+        + "; `streamdiff repo verify` lists the damaged versions")
   }
 }
 

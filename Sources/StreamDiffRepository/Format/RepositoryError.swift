@@ -22,8 +22,17 @@ package struct RepositoryError: Error, Hashable, Sendable, CustomStringConvertib
 
   package var code: Code
   package var detail: String
+  private var bareSymptom: String?
 
   package init(_ code: Code, _ detail: String) { (self.code, self.detail) = (code, detail) }
+
+  init(damage symptom: String, advice: String = ": choose another version") {
+    self.init(.damaged, symptom + advice)
+    bareSymptom = symptom
+  }
+
+  /// The detail without the advice that is meant for readers.
+  var symptom: String { bareSymptom ?? detail }
 
   package var description: String { detail }
 }

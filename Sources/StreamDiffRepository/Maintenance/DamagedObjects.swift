@@ -6,13 +6,6 @@ extension RepositoryError {
     }
     self = error
   }
-
-  /// The detail without the advice that is meant for readers.
-  var symptom: String {
-    let advice = ["; `streamdiff repo verify`", ", because it was lost", ": choose another version"]
-    let end = advice.compactMap { detail.firstRange(of: $0)?.lowerBound }.min()
-    return String(detail[..<(end ?? detail.endIndex)])
-  }
 }
 
 extension ObjectStoreError {

@@ -83,7 +83,7 @@ final class RepositoryKeyspace: StoredKeyspace {
     try await catalog.content(of: listedDeadlines).forEachEntry { entries in
       for entry in entries {
         guard let deadline = KeyDeadline(bytes: Array(entry.value)) else {
-          throw RepositoryError(.damaged, "keyspace \(name) has an invalid deadline: choose another version")
+          throw RepositoryError(damage: "keyspace \(name) has an invalid deadline")
         }
         deadlines[entry.key] = deadline
       }

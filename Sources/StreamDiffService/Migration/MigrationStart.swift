@@ -124,7 +124,7 @@ struct MigrationStart {
       throw refusal("is versioned, so it cannot be migrated: use another keyspace")
     }
     guard kind != nil || plan.origin == .store else {
-      throw GRPCStatus(.notFound, "there is no keyspace \(keyspace.name)")
+      throw GRPCStatus(missing: keyspace.name)
     }
     if let refusal = try await refusalOfContent(plan) { throw refusal }
     if let reason = plan.refusal(ofDeadlinesIn: keyspace.name), try await hasDeadlines() {

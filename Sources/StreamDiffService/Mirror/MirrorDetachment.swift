@@ -22,7 +22,7 @@ struct MirrorDetachment {
     try await host.replica.waitUntilCurrent()
     guard let record = host.record(of: keyspace) else {
       guard host.replica.store.keyspace(named: keyspace) != nil else {
-        throw GRPCStatus(.notFound, "there is no keyspace \(keyspace)")
+        throw GRPCStatus(missing: keyspace)
       }
       return MirrorMessage.Progress(index: .zero)
     }

@@ -170,7 +170,7 @@ struct MirrorSource: Sendable {
 
   private func keyspace(in view: StateView) throws -> KeyspaceRecord {
     guard let record = view.keyspace(named: start.keyspace) else {
-      throw GRPCStatus(.notFound, "there is no keyspace \(start.keyspace)")
+      throw GRPCStatus(missing: start.keyspace)
     }
     return record
   }

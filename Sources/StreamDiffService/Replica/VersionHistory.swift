@@ -17,7 +17,7 @@ struct VersionHistory: Sendable {
   /// Blocks.
   init(of name: KeyspaceName, in view: StateView, tag: VersionTag? = nil) throws {
     guard let keyspace = view.stored.keyspace(named: name) else {
-      throw GRPCStatus(.notFound, "there is no keyspace \(name)")
+      throw GRPCStatus(missing: name)
     }
     guard let state = try view.versionState(of: name), let records = try view.versions(of: name) else {
       throw GRPCStatus(.notVersioned, of: name)
@@ -111,6 +111,7 @@ extension GRPCStatus {
       case .keepOutOfRange: .invalidArgument
       default: .failedPrecondition
       }
-    self.init(code, refusal.description(for: keyspace))
+    self.init(
+      code, refusal.description(for: keyspace), reason: refusal == .notVersioned ? .notVersioned : nil)
   }
 }

@@ -43,6 +43,9 @@ public struct ClientFailure: Error, Hashable, Sendable, CustomStringConvertible 
   package private(set) var cause: FailureCause
   /// Whether the call was answered with UNAVAILABLE, which a failed connection is not.
   private(set) var isDeclined = false
+  private(set) var statusReason: StatusReason?
+  /// The client's only server, if it could not reach it. `detail` then names it.
+  package internal(set) var unreachedServer: ServerAddress?
 
   /// A full disk or queue passes, a server or proxy may reset a stream, and the next attempt has a new session.
   private static let resumableCodes: Set<GRPCStatusCode> = [
@@ -62,6 +65,15 @@ public struct ClientFailure: Error, Hashable, Sendable, CustomStringConvertible 
       case (.refused, _): .refusal
       default: .other
       }
+  }
+
+  package init(missing keyspace: KeyspaceName) {
+    self.init(status: GRPCStatus(missing: keyspace))
+    cause = .missing
+  }
+
+  package var missingKeyspace: KeyspaceName? {
+    if case .missingKeyspace(let name) = statusReason { name } else { nil }
   }
 
   package func caused(by cause: FailureCause) -> Self {
@@ -138,7 +150,7 @@ public struct ClientFailure: Error, Hashable, Sendable, CustomStringConvertible 
     case .unavailable: self.init(.unreachable, detail, isTransient: true)
     case .deadlineExceeded: self.init(.unreachable, detail, isTransient: true, reason: .silent)
     case .dataLoss: self.init(.verification, detail, isTransient: true)
-    case .invalidArgument where detail.contains("exclude: '\(Exclusions.exceptionMark)"):
+    case .invalidArgument where status.reason == .cannotReadExceptions:
       self.init(
         .refused,
         "the server's release has no exceptions: upgrade it, or remove the ! lines of --exclude-from")
@@ -146,6 +158,7 @@ public struct ClientFailure: Error, Hashable, Sendable, CustomStringConvertible 
       self.init(.refused, detail)
     default: self.init(.failed, detail)
     }
+    statusReason = status.reason
   }
 
   private init(sync error: SyncLocalError) {

@@ -14,13 +14,14 @@ extension StreamDiffClient {
         switch result {
         case .success(let status): answers.append((address, .report(status.healthReport)))
         case .failure(let failure):
-          let detail = failure.detail.contains(address) ? failure.detail : "\(address): \(failure.detail)"
-          failures.append(ClientFailure(failure.kind, detail))
+          let isNamed = failure.unreachedServer != nil
+          failures.append(isNamed ? failure : ClientFailure(failure.kind, "\(address): \(failure.detail)"))
           answers.append(
             (address, failure.isDeclined ? .notServing(failure.detail) : .failure(failure.detail)))
         }
       }
       guard let health = GroupHealth(answers) else {
+        if failures.count == 1 { throw failures[0] }
         let kind = failures.first { $0.kind != .unreachable }?.kind ?? .unreachable
         throw ClientFailure(kind, failures.map(\.detail).joined(separator: "; "))
       }
@@ -63,11 +64,16 @@ extension StreamDiffClient {
     let client = try StreamDiffClient(
       [server], dialer: connection.dialer, isPatient: false, readsLocally: false, notify: { _ in })
     let status = try await client.closing { client in
-      try await withDeadline(.now + timeout) { try await client.status(roots: false) }
+      try await withDeadline(.now + timeout) {
+        try await client.open()
+        return try await client.status(roots: false)
+      }
     }
     guard let status else {
-      throw ClientFailure(
+      var failure = ClientFailure(
         .unreachable, "\(server) did not answer within \(readable(seconds: timeout.seconds))")
+      failure.unreachedServer = server
+      throw failure
     }
     return status
   }

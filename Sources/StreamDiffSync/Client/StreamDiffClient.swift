@@ -77,7 +77,13 @@ public final class StreamDiffClient: Sendable {
 
   /// Connects unless a connection is open, trying each server once.
   package func open() async throws(ClientFailure) {
-    do { try await reads.connection.run(isPatient: false) { _ in } } catch { throw ClientFailure(error) }
+    do { try await reads.connection.run(isPatient: false) { _ in } } catch {
+      var failure = ClientFailure(error)
+      if connection.servers.count == 1 {
+        failure.unreachedServer = connection.servers[0]
+      }
+      throw failure
+    }
   }
 
   /// Connects a new client, and closes it if that fails.
@@ -276,7 +282,7 @@ public final class StreamDiffClient: Sendable {
     guard let kind = keyspaces.first(where: { $0.name == keyspace.description })?.kind else {
       // The status omits keyspaces that the caller may not read. A read tells the two cases apart.
       if tls != nil { _ = try await get([0], in: keyspace) }
-      throw ClientFailure(.failed, "there is no keyspace \(keyspace)").caused(by: .missing)
+      throw ClientFailure(missing: keyspace)
     }
     return kind
   }

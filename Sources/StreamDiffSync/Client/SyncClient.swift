@@ -67,7 +67,7 @@ public struct SyncClient: Sendable {
       } catch {
         let isExpired = (error as? RPCError)?.sessionEnd == .expired
         guard isExpired || Self.isDamage(error) else { throw error }
-        if (error as? RPCError)?.status.message.hasPrefix("damaged: ") == true {
+        if (error as? RPCError)?.status.reason == .storedDamage {
           state.metStoredDamage(progressBefore: before)
         }
         if state.progress > progress { (failures, progress) = (0, state.progress) }

@@ -106,7 +106,9 @@ package final class AccessControl: Sendable {
     throws(GRPCStatus)
   {
     if caller.rights.allows(permission) { return }
-    throw denial("\(caller) needs \(permission) for \(printable(action.utf8.prefix(200)))", at: host)
+    var status = denial("\(caller) needs \(permission) for \(printable(action.utf8.prefix(200)))", at: host)
+    if permission.role == .operator { status.reason = .needsOperator }
+    throw status
   }
 
   private func denial(_ reason: String, at host: String) -> GRPCStatus {

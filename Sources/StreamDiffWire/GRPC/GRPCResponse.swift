@@ -23,7 +23,8 @@ public enum GRPCResponse {
   static func statusFields(_ status: GRPCStatus) -> [HeaderField] {
     let code = HeaderField("grpc-status", String(status.code.rawValue))
     guard !status.message.isEmpty else { return [code] }
-    return [code, HeaderField("grpc-message", PercentEncoding.encode(status.message))]
+    let reason = status.reason?.text.map { [HeaderField(StatusReason.field, $0)] } ?? []
+    return [code, HeaderField("grpc-message", PercentEncoding.encode(status.message))] + reason
   }
 }
 
@@ -69,6 +70,11 @@ public struct GRPCTrailers: Hashable, Sendable {
       return
     }
     status = GRPCStatus(code, message)
+    guard code != .ok else { return }
+    status.reason =
+      fields[first: StatusReason.field].map(StatusReason.init) ?? StatusReason(ofOlderServer: status)
+    // A member that forwards the status would otherwise send the field twice.
+    metadata = Metadata(fields: fields.filter { $0.name != StatusReason.field })
   }
 }
 

@@ -31,6 +31,7 @@ public enum GRPCStatusCode: Int, Hashable, Sendable, CaseIterable, CustomStringC
 public struct GRPCStatus: Error, Hashable, Sendable, CustomStringConvertible {
   public var code: GRPCStatusCode
   public var message: String
+  package var reason: StatusReason?
 
   public static let ok = Self(.ok)
 
@@ -40,6 +41,14 @@ public struct GRPCStatus: Error, Hashable, Sendable, CustomStringConvertible {
   }
 
   public var description: String { message.isEmpty ? "\(code)" : "\(code): \(message)" }
+
+  /// Compares the public properties only, so that a caller can construct the status that it expects.
+  public static func == (lhs: Self, rhs: Self) -> Bool { (lhs.code, lhs.message) == (rhs.code, rhs.message) }
+
+  public func hash(into hasher: inout Hasher) {
+    hasher.combine(code)
+    hasher.combine(message)
+  }
 }
 
 extension GRPCStatus {

@@ -1,5 +1,6 @@
 import ArgumentParser
 import Glibc
+import StreamDiffCore
 import StreamDiffService
 
 /// Exit codes of all commands.
@@ -37,10 +38,10 @@ enum Exit {
 
   /// Explains a failure that a default causes. Servers and the library do not know the flags that override it.
   private static func advice(for failure: ClientFailure) -> String {
-    if failure.detail.hasSuffix("there is no keyspace default") {
+    if failure.missingKeyspace == .default {
       return "; pass --keyspace with a name that `streamdiff ls --keyspaces` lists"
     }
-    if failure.kind == .unreachable, failure.detail.hasSuffix("127.0.0.1:7400: Connection refused") {
+    if failure.isTransient, failure.unreachedServer == ServerAddress("127.0.0.1") {
       return "; start `streamdiff serve`, or pass --server"
     }
     return ""

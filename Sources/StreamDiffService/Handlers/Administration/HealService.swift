@@ -23,7 +23,7 @@ struct HealService: Sendable {
       let name = try KeyValueService.keyspace(await Self.request(on: stream).keyspace)
       if let reason = replica.health.readRefusal { throw reason }
       guard let keyspace = replica.store.keyspace(named: name) else {
-        throw GRPCStatus(.notFound, "there is no keyspace \(name)")
+        throw GRPCStatus(missing: name)
       }
       var result = try await search(keyspace, stream)
       try await pool.run { try replica.didHeal() }

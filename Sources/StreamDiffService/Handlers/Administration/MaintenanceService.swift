@@ -39,7 +39,8 @@ struct MaintenanceService: Sendable {
     else {
       guard !request.isDryRun, wasDropped(request.id) else {
         throw GRPCStatus(
-          .notFound, "there is no keyspace \(name)" + (request.id == 0 ? "" : " with id \(request.id)"))
+          .notFound, "there is no keyspace \(name)" + (request.id == 0 ? "" : " with id \(request.id)"),
+          reason: request.id == 0 ? .missingKeyspace(name) : nil)
       }
       response.id = request.id
       response.index = replica.store.appliedIndex

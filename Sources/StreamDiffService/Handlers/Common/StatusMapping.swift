@@ -16,7 +16,7 @@ extension GRPCStatus {
       self.init(error)
     } else {
       let (code, message) = Self.codeAndMessage(of: error)
-      self.init(code, message)
+      self.init(code, message, reason: code == .dataLoss && error is StorageError ? .storedDamage : nil)
     }
   }
 

@@ -35,7 +35,7 @@ struct FileTree: Sendable {
 
   init(_ view: StateView, of name: KeyspaceName) throws(GRPCStatus) {
     guard let keyspace = view.keyspace(named: name) else {
-      throw GRPCStatus(.notFound, "there is no keyspace \(name)")
+      throw GRPCStatus(missing: name)
     }
     guard keyspace.kind == .directory else {
       throw GRPCStatus(.failedPrecondition, "keyspace \(name) holds keys, not files: use scan or get")

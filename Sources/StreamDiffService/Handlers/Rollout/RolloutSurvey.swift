@@ -53,7 +53,7 @@ final class RolloutSurvey: Sendable {
       // After the reports, so that no machine runs a version that this replica does not know yet.
       let isConfirmed: Bool = await confirm(keyspace)
       guard var status = try await status(of: keyspace, from: answers, query) else {
-        throw GRPCStatus(isConfirmed ? .notFound : .unavailable, "there is no keyspace \(keyspace)")
+        throw GRPCStatus(isConfirmed ? .notFound : .unavailable, missing: keyspace)
       }
       status.hasStaleVersions = !isConfirmed
       return status

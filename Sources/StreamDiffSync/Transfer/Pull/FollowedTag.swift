@@ -1,4 +1,5 @@
 import StreamDiffCore
+import StreamDiffWire
 
 /// The tag that a continuous pull follows. Each round reads the version that the tag names when the round begins.
 final class FollowedTag: Sendable {
@@ -93,7 +94,7 @@ final class FollowedTag: Sendable {
       guard error.cause == .other || error.cause == .refusal else { throw error }
       // Only a complete answer has an index. A keyspace without versions has none, and has had no tags.
       do { log = try await versions.log() } catch {
-        guard error.cause == .other || error.isNotVersioned(keyspace) else { throw error }
+        guard error.cause == .other || error.statusReason == .notVersioned else { throw error }
         warnOfAbsence(error.detail)
         return nil
       }
@@ -108,11 +109,5 @@ final class FollowedTag: Sendable {
   private func warnOfAbsence(_ reason: String) {
     guard !hasWarned.withLock({ exchange(&$0, with: true) }) else { return }
     warn("\(reason); waiting for tag \(name), and DEST stays as it is")
-  }
-}
-
-extension ClientFailure {
-  fileprivate func isNotVersioned(_ keyspace: KeyspaceName) -> Bool {
-    detail.contains(VersionRefusal.notVersioned.description(for: keyspace))
   }
 }

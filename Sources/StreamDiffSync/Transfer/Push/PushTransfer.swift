@@ -1,4 +1,5 @@
 public import StreamDiffCore
+import StreamDiffWire
 
 /// The choices of a push. The defaults are those of `streamdiff push`.
 public struct PushOptions: Sendable {
@@ -144,10 +145,10 @@ struct PushTransfer {
       } catch let failure as ClientFailure where failure.reason == .busy {
         // The new scan keeps this push from replacing the other writer's release by an older one.
         try await queue.wait(after: failure, for: attempt.options)
-      } catch let failure as ClientFailure where options.movesTag && failure.isTagInUse {
+      } catch let failure as ClientFailure where options.movesTag && failure.statusReason == .cannotMoveTags {
         throw ClientFailure(
           .refused, "the server runs a release without moving tags: upgrade all members of its group")
-      } catch let failure as ClientFailure where options.movesTag && failure.lacksOperatorRole {
+      } catch let failure as ClientFailure where options.movesTag && failure.statusReason == .needsOperator {
         throw ClientFailure(
           .refused, "\(failure.detail), because --move moves a tag: omit it, or grant that role")
       } catch let failure as ClientFailure where failure.kind == .refused && failure.reason == nil {

@@ -54,13 +54,6 @@ extension ClientFailure {
   /// Entries that one message names.
   private static let namedEntries = 10
 
-  var lacksOperatorRole: Bool { kind == .refused && detail.contains("needs the role operator") }
-
-  /// Whether release 0.3.0 has refused a tag that another version has. It gives only this text.
-  var isTagInUse: Bool {
-    kind == .refused && detail.contains("choose another, or run `streamdiff version untag")
-  }
-
   /// The failure of an atomic push that could not read all of its source.
   init(unpublished unread: [UnreadEntry]) {
     var names = unread.prefix(Self.namedEntries).map { "\(printable($0.path)): \($0.error.detail)" }
