@@ -6,12 +6,17 @@ import StreamDiffTransport
 @main
 enum Program {
   static func main() async {
+    // A parent may have ignored this signal, and the kernel would then discard the exit status of every command.
+    signal(SIGCHLD, SIG_DFL)
+    // A server handles its signals itself, and keeps its process id across upgrades.
+    if getpid() == 1, CommandLine.arguments.dropFirst().first != "serve" { InitProcess.continueInChild() }
     Allocator.configure()
     var failure: (any Error)?
     do {
       try RepositoryKeyOptions.checkSecrets(in: CommandLine.arguments)
       try await StreamDiff.runTraced()
     } catch { failure = error }
+    await ShellCommand.finishTerminations()
     await Tracing.flush()
     if let help = failure.flatMap(StreamDiff.shortHelp) { return Output.print(help) }
     skipStaticDestructors()

@@ -128,3 +128,8 @@ static inline int streamdiff_set_notsent_lowat(int fd, int bytes) {
 
 // Has posix_spawn close all descriptors from `first` on. glibc declares this only under _GNU_SOURCE.
 int streamdiff_spawn_close_from(void *file_actions, int first) __asm__("posix_spawn_file_actions_addclosefrom_np");
+
+int fork(void);
+
+// Swift marks fork(2) as unavailable. It is safe only while the process has one thread.
+static inline int streamdiff_fork(void) { return fork(); }

@@ -27,11 +27,11 @@ struct DeploymentFlags: ParsableArguments {
       "Run after a switch, and again until it succeeds, with STREAMDIFF_VERSION, STREAMDIFF_ROOT and STREAMDIFF_TREE set.",
       valueName: "command"))
   var exec: String?
-  @Option(help: ArgumentHelp("Kill --check or --exec after this time. (default: 10m)", valueName: "time"))
+  @Option(help: ArgumentHelp("End --check or --exec after this time. (default: 10m)", valueName: "time"))
   var execTimeout: TimeSpan?
   @Option(
     help: ArgumentHelp(
-      "With --follow, kill them this long after a newer version arrives. (default: 20s)", valueName: "time"))
+      "With --follow, end them this long after a newer version arrives. (default: 20s)", valueName: "time"))
   var execGrace: TimeSpan?
 
   func validate() throws {
@@ -55,15 +55,19 @@ struct DeploymentFlags: ParsableArguments {
     (options.shared, options.disposable) = (shared, disposable)
     options.grace = execGrace?.duration ?? .seconds(20)
     let timeout = execTimeout?.duration ?? .seconds(600)
-    if let check { options.check = { try await Self.run(check, for: $0, timeout: timeout) } }
+    if let check { options.check = { try await Self.run(check, for: $0, timeout: timeout, isCheck: true) } }
     if let exec { options.activate = { try await Self.run(exec, for: $0, timeout: timeout) } }
     return options
   }
 
-  private static func run(_ command: String, for tree: DeployedTree, timeout: Duration) async throws {
+  private static func run(_ command: String, for tree: DeployedTree, timeout: Duration, isCheck: Bool = false)
+    async throws
+  {
     let values = ["VERSION=\(tree.version.map(String.init) ?? "")", "ROOT=\(tree.root)", "TREE=\(tree.path)"]
     let process = try ShellCommand(command, variables: values.map { "STREAMDIFF_" + $0 })
-    let ended: Void? = try await withDeadline(.now + timeout) { try await process.wait() }
+    let ended: Void? = try await withDeadline(.now + timeout) {
+      try await process.wait(endsGroupOnFailure: isCheck)
+    }
     if ended == nil { throw ClientFailure(.failed, "killed after \(TimeSpan(timeout))") }
   }
 }

@@ -1,4 +1,5 @@
 import Glibc
+import StreamDiffService
 import Synchronization
 import UnixSignals
 
@@ -15,6 +16,7 @@ enum SignalHandler {
       for await signal in signals {
         state.isEnding.store(true, ordering: .relaxed)
         await cleanUp()
+        await ShellCommand.finishTerminations()
         Output.complain("interrupted")
         let number = signal == .sigint ? SIGINT : SIGTERM
         Glibc.signal(number, SIG_DFL)

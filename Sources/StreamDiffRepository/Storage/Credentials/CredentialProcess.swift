@@ -35,7 +35,9 @@ package struct CredentialProcess: Equatable, Sendable {
     let deadline = ContinuousClock.now + timeout
     // The end of the pipe is no signal, because the command may leave an agent behind that keeps it open.
     while true {
-      hasEnded = waitpid(process, &status, WNOHANG) != 0
+      let reaped = waitpid(process, &status, WNOHANG)
+      hasEnded = reaped != 0
+      guard reaped >= 0 else { throw failure("ended, and its exit status is lost") }
       try drain(pipe, into: &output)
       if hasEnded { break }
       guard .now < deadline else {
