@@ -104,6 +104,8 @@ public struct ClientFailure: Error, Hashable, Sendable, CustomStringConvertible 
     case let error as RPCError:
       self.init(rpc: error)
       if Self.resumableCodes.contains(error.status.code) { cause = .outage }
+      // A proxy or a captive portal has answered in place of the server.
+      if case .refused = error { cause = .outage }
       if case .status(let status, _) = error { isDeclined = status.code == .unavailable }
     case let error as GRPCStatus: self.init(status: error)
     case let error as FileError:
@@ -115,7 +117,9 @@ public struct ClientFailure: Error, Hashable, Sendable, CustomStringConvertible 
     case let error as SyncProtocolError: self.init(sync: error)
     case let error as any ClientFailureConvertible: self = error.clientFailure
     case let error as GroupStart.Refusal: self.init(.refused, error.description)
-    case let error as TLSError: self.init(.refused, error.description)
+    case let error as TLSError:
+      self.init(.refused, error.description)
+      if error.isFromUntrustedPeer { cause = .outage }
     case let error as PeerRefusal: self.init(.refused, error.detail)
     case let error as WireError:
       self.init(.failed, "a response of the server cannot be read: \(error.detail)")

@@ -93,7 +93,9 @@ extension StreamDiffClient {
   }
 
   static func failure(_ error: any Error, of command: String) -> ClientFailure {
-    guard (error as? RPCError)?.status.code == .unimplemented else { return ClientFailure(error) }
+    guard case RPCError.status(let status, _) = error, status.code == .unimplemented else {
+      return ClientFailure(error)
+    }
     return ClientFailure(
       .refused, "the server runs a release without \(command): upgrade all members of its group")
   }

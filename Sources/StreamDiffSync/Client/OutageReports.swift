@@ -2,14 +2,16 @@ import NIOCore
 import StreamDiffCore
 import StreamDiffTransport
 
-/// Tells a person once that the server is lost, and once that it is back.
+/// Tells a person once that the server is lost, and once that it is back. It also tells what answers in its place.
 struct OutageReports {
   private var lostAt: ContinuousClock.Instant?
+  private var reason: String?
 
   mutating func lost(_ failure: ClientFailure, _ warn: (String) -> Void) {
-    guard lostAt == nil, !Task.isCancelled else { return }
-    lostAt = .now
-    warn("lost the server: \(failure.detail); trying again")
+    let isNews = lostAt == nil || failure.kind == .refused && failure.detail != reason
+    guard isNews, !Task.isCancelled else { return }
+    warn("\(lostAt == nil ? "lost" : "cannot reach") the server: \(failure.detail); trying again")
+    (lostAt, reason) = (lostAt ?? .now, failure.detail)
   }
 
   mutating func connected(_ warn: (String) -> Void) {

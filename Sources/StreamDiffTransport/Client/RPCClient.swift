@@ -77,14 +77,15 @@ public final class RPCClient: Sendable {
         guard tls.files.mode == .optional else {
           let reason = "\(client.authority) does not use TLS; give it certificates, or use --tls optional"
           tls.log.refused(.connection, reason)
-          throw TLSError(reason)
+          throw TLSError(reason, isFromUntrustedPeer: true)
         }
         return try await open(with: nil)
       case .refused(let reason):
         // The files may have been replaced since the last poll. A server retries by itself.
         if tls.purpose == .client { await tls.reload() }
         guard tls.contexts === contexts else { continue }
-        throw TLSError("TLS with \(client.authority) failed: \(reason)")
+        throw TLSError(
+          "TLS with \(client.authority) failed: \(reason)", isFromUntrustedPeer: reason.isFromUntrustedPeer)
       }
     }
   }

@@ -23,6 +23,7 @@ final class TLSConnector: ChannelInboundHandler {
   private let connection: ClientConnection
   private var timer: Scheduled<Void>?
   private var hasReceived = false
+  private var isServerTrusted = false
 
   /// Adds the TLS handlers to the end of the pipeline. The caller adds `connection` after them.
   /// - Parameter host: the name or address that the server's certificate must have.
@@ -38,11 +39,11 @@ final class TLSConnector: ChannelInboundHandler {
     let contexts = credentials.contexts
     let monitor = TLSPeerMonitor(credentials, contexts, peerIs: .server) { [self] event in
       switch event {
-      case .accepted: break
+      case .accepted: isServerTrusted = true
       case .confirmed: finish(.established)
       case .refused(let reason):
         credentials.log.refused(.connection, "TLS with \(host) failed: \(reason)")
-        finish(.refused(reason))
+        finish(.refused(TLSError(reason.description, isFromUntrustedPeer: !isServerTrusted)))
         // A failing handshake first sends its alert.
         channel.eventLoop.assumeIsolated().scheduleTask(in: .milliseconds(1)) {
           connection.closeNow(reason.description)

@@ -1,8 +1,13 @@
 /// Why a certificate, a key, `roles.conf` or a TLS peer was not accepted.
 public struct TLSError: Error, Hashable, Sendable, CustomStringConvertible {
   public let description: String
+  /// Whether the other end has not proved to be a trusted server, so that this is no refusal by one.
+  package let isFromUntrustedPeer: Bool
 
-  package init(_ description: String) { self.description = description }
+  package init(_ description: String, isFromUntrustedPeer: Bool = false) {
+    self.description = description
+    self.isFromUntrustedPeer = isFromUntrustedPeer
+  }
 }
 
 extension TLSError {
