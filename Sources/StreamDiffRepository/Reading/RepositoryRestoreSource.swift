@@ -42,6 +42,10 @@ package struct RepositoryRestoreSource: RestoreSource {
 
   package var histories: [KeyspaceName: TaggedHistory] { tables.mapValues(\.history) }
 
+  package var ancestors: [Lineage.Mark] {
+    if case .backup(_, let history?) = version.origin { history.marks } else { [] }
+  }
+
   package var versionedKeyspaces: [KeyspaceName] {
     version.keyspaces.filter { $0.keptVersions != nil }.map(\.name)
   }

@@ -11,6 +11,7 @@ struct VersionHistory: Sendable {
   private let layerBytes: [VersionNumber: Int]
   let index: LogIndex
   private let controls: ControlTable
+  private let epochs: EpochHistory
   /// The latest moves of the tag that `init` was given, the oldest first.
   let moves: [TagMove]
 
@@ -29,6 +30,7 @@ struct VersionHistory: Sendable {
     moves = try tag.map { try view.moves(of: $0, in: name) } ?? []
     index = view.index
     controls = view.controls
+    epochs = view.epochs
   }
 
   func version(named name: String) throws(GRPCStatus) -> VersionRecord {
@@ -62,6 +64,16 @@ struct VersionHistory: Sendable {
     case nil: log.job = "forgetting \(state.forgotten.map(\.description).joined(separator: ", "))"
     }
     return log
+  }
+
+  /// - Parameter tag: the one that `init` was given.
+  func lineage(of version: VersionRecord?, taggedAs tag: VersionTag?) -> Lineage {
+    let restore = RestoreRecord(in: controls)
+    var lineage = Lineage(epochs, restore: restore)
+    lineage.naming = version.flatMap {
+      .init(of: $0, in: keyspace.name, tag: tag.map { ($0, moves.last?.index) }, epochs, restore: restore)
+    }
+    return lineage
   }
 
   private var ownNumbers: String? {

@@ -133,6 +133,7 @@ public enum DirectoryRestore {
         result.versions[keyspace.name] = try await HistoryRestore.run(
           history, of: keyspace.name, from: source, into: store, at: base)
       }
+      let record = RestoreRecord(at: base.index, ancestors: source.ancestors, versions: result.versions)
       try await FileThreads.run { () throws in
         let transaction = try store.transaction()
         let unversioned = source.lastVersions.filter { histories[$0.key] == nil }
@@ -140,6 +141,7 @@ public enum DirectoryRestore {
           transaction.featureLevel = max(transaction.featureLevel, .control)
           transaction.controls[RestoredVersions.key] = RestoredVersions(unversioned).encode()
         }
+        if transaction.featureLevel >= .control { transaction.controls[RestoreRecord.key] = record.encode() }
         // Without keyspaces, nothing else sets the applied index.
         try store.commit(transaction, appliedIndex: base.index, term: base.term)
         let view = try store.refreshedView()

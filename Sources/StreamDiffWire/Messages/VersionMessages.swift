@@ -20,6 +20,7 @@ package struct VersionRequest: WireMessage {
   package var writer = ""
   package var countsFiles = false
   package var ifVersion = ""
+  package var wantsLineage = false
 
   package init(keyspace: String) { self.keyspace = keyspace }
 
@@ -31,6 +32,7 @@ package struct VersionRequest: WireMessage {
       request.isLocal = message.local != 0
       request.tag = try ProtoCoding.string(message.tag, "tag")
       request.keep = message.keep
+      request.wantsLineage = message.lineage != 0
       request.countsFiles = message.count_files != 0
       request.ifVersion = try ProtoCoding.string(message.if_version, "if_version")
       request.session = try ProtoCoding.session(message.session)
@@ -49,6 +51,7 @@ package struct VersionRequest: WireMessage {
       $0.local = isLocal ? 1 : 0
       $0.tag = $1.string(tag)
       $0.keep = keep
+      $0.lineage = wantsLineage ? 1 : 0
       $0.count_files = countsFiles ? 1 : 0
       $0.if_version = $1.string(ifVersion)
       $0.session = $1.bytes(session?.bytes ?? [])
@@ -208,6 +211,13 @@ extension VersionLog {
       move.message = try ProtoCoding.string(fields.message, "message")
       moves.append(move)
     }
+    guard let fields = message.lineage?.pointee else { return }
+    let named = try ProtoCoding.index(fields.named_index, "named_index")
+    lineage = Lineage(
+      epochs: Array(UnsafeBufferPointer(start: fields.epochs, count: fields.n_epochs)),
+      ancestors: Array(UnsafeBufferPointer(start: fields.ancestors, count: fields.n_ancestors)),
+      naming: named == .zero
+        ? nil : .init(index: named, epoch: fields.named_epoch == 0 ? nil : fields.named_epoch))
   }
 
   fileprivate func fill(_ message: inout Streamdiff__V1__VersionLog, _ arena: inout MessageArena) {
@@ -229,6 +239,14 @@ extension VersionLog {
       ($0.from, $0.to, $0.time, $0.rollback) = ($1.from ?? 0, $1.to, $1.time, $1.isRollback ? 1 : 0)
       $0.writer = $2.string($1.writer)
       $0.message = $2.string($1.message)
+    }
+    guard let lineage else { return }
+    message.lineage = arena.message(streamdiff__v1__lineage__init) {
+      ($0.n_epochs, $0.n_ancestors) = (lineage.epochs.count, lineage.ancestors.count)
+      $0.epochs = $1.array(copying: lineage.epochs)
+      $0.ancestors = $1.array(copying: lineage.ancestors)
+      $0.named_index = lineage.naming?.index.rawValue ?? 0
+      $0.named_epoch = lineage.naming?.epoch ?? 0
     }
   }
 }

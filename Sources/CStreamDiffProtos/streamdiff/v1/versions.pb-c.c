@@ -97,6 +97,51 @@ void   streamdiff__v1__version_log__free_unpacked
   assert(message->base.descriptor == &streamdiff__v1__version_log__descriptor);
   protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
 }
+void   streamdiff__v1__lineage__init
+                     (Streamdiff__V1__Lineage         *message)
+{
+  static const Streamdiff__V1__Lineage init_value = STREAMDIFF__V1__LINEAGE__INIT;
+  *message = init_value;
+}
+size_t streamdiff__v1__lineage__get_packed_size
+                     (const Streamdiff__V1__Lineage *message)
+{
+  assert(message->base.descriptor == &streamdiff__v1__lineage__descriptor);
+  return protobuf_c_message_get_packed_size ((const ProtobufCMessage*)(message));
+}
+size_t streamdiff__v1__lineage__pack
+                     (const Streamdiff__V1__Lineage *message,
+                      uint8_t       *out)
+{
+  assert(message->base.descriptor == &streamdiff__v1__lineage__descriptor);
+  return protobuf_c_message_pack ((const ProtobufCMessage*)message, out);
+}
+size_t streamdiff__v1__lineage__pack_to_buffer
+                     (const Streamdiff__V1__Lineage *message,
+                      ProtobufCBuffer *buffer)
+{
+  assert(message->base.descriptor == &streamdiff__v1__lineage__descriptor);
+  return protobuf_c_message_pack_to_buffer ((const ProtobufCMessage*)message, buffer);
+}
+Streamdiff__V1__Lineage *
+       streamdiff__v1__lineage__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data)
+{
+  return (Streamdiff__V1__Lineage *)
+     protobuf_c_message_unpack (&streamdiff__v1__lineage__descriptor,
+                                allocator, len, data);
+}
+void   streamdiff__v1__lineage__free_unpacked
+                     (Streamdiff__V1__Lineage *message,
+                      ProtobufCAllocator *allocator)
+{
+  if(!message)
+    return;
+  assert(message->base.descriptor == &streamdiff__v1__lineage__descriptor);
+  protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
+}
 void   streamdiff__v1__tag_move__init
                      (Streamdiff__V1__TagMove         *message)
 {
@@ -412,7 +457,7 @@ void   streamdiff__v1__version_difference__free_unpacked
   assert(message->base.descriptor == &streamdiff__v1__version_difference__descriptor);
   protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
 }
-static const ProtobufCFieldDescriptor streamdiff__v1__version_request__field_descriptors[11] =
+static const ProtobufCFieldDescriptor streamdiff__v1__version_request__field_descriptors[12] =
 {
   {
     "keyspace",
@@ -546,6 +591,18 @@ static const ProtobufCFieldDescriptor streamdiff__v1__version_request__field_des
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "lineage",
+    12,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__VersionRequest, lineage),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__version_request__field_indices_by_name[] = {
   9,   /* field[9] = count_files */
@@ -553,6 +610,7 @@ static const unsigned streamdiff__v1__version_request__field_indices_by_name[] =
   10,   /* field[10] = if_version */
   4,   /* field[4] = keep */
   0,   /* field[0] = keyspace */
+  11,   /* field[11] = lineage */
   2,   /* field[2] = local */
   7,   /* field[7] = message */
   5,   /* field[5] = session */
@@ -563,7 +621,7 @@ static const unsigned streamdiff__v1__version_request__field_indices_by_name[] =
 static const ProtobufCIntRange streamdiff__v1__version_request__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 11 }
+  { 0, 12 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__version_request__descriptor =
 {
@@ -573,14 +631,14 @@ const ProtobufCMessageDescriptor streamdiff__v1__version_request__descriptor =
   "Streamdiff__V1__VersionRequest",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__VersionRequest),
-  11,
+  12,
   streamdiff__v1__version_request__field_descriptors,
   streamdiff__v1__version_request__field_indices_by_name,
   1,  streamdiff__v1__version_request__number_ranges,
   (ProtobufCMessageInit) streamdiff__v1__version_request__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__version_log__field_descriptors[8] =
+static const ProtobufCFieldDescriptor streamdiff__v1__version_log__field_descriptors[9] =
 {
   {
     "versions",
@@ -678,6 +736,18 @@ static const ProtobufCFieldDescriptor streamdiff__v1__version_log__field_descrip
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "lineage",
+    9,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_MESSAGE,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__VersionLog, lineage),
+    &streamdiff__v1__lineage__descriptor,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__version_log__field_indices_by_name[] = {
   3,   /* field[3] = draft */
@@ -685,6 +755,7 @@ static const unsigned streamdiff__v1__version_log__field_indices_by_name[] = {
   4,   /* field[4] = job */
   2,   /* field[2] = keep */
   1,   /* field[1] = kind */
+  8,   /* field[8] = lineage */
   7,   /* field[7] = moves */
   6,   /* field[6] = own_numbers */
   0,   /* field[0] = versions */
@@ -692,7 +763,7 @@ static const unsigned streamdiff__v1__version_log__field_indices_by_name[] = {
 static const ProtobufCIntRange streamdiff__v1__version_log__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 8 }
+  { 0, 9 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__version_log__descriptor =
 {
@@ -702,11 +773,88 @@ const ProtobufCMessageDescriptor streamdiff__v1__version_log__descriptor =
   "Streamdiff__V1__VersionLog",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__VersionLog),
-  8,
+  9,
   streamdiff__v1__version_log__field_descriptors,
   streamdiff__v1__version_log__field_indices_by_name,
   1,  streamdiff__v1__version_log__number_ranges,
   (ProtobufCMessageInit) streamdiff__v1__version_log__init,
+  NULL,NULL,NULL    /* reserved[123] */
+};
+static const ProtobufCFieldDescriptor streamdiff__v1__lineage__field_descriptors[4] =
+{
+  {
+    "epochs",
+    1,
+    PROTOBUF_C_LABEL_REPEATED,
+    PROTOBUF_C_TYPE_FIXED64,
+    offsetof(Streamdiff__V1__Lineage, n_epochs),
+    offsetof(Streamdiff__V1__Lineage, epochs),
+    NULL,
+    NULL,
+    0 | PROTOBUF_C_FIELD_FLAG_PACKED,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "ancestors",
+    2,
+    PROTOBUF_C_LABEL_REPEATED,
+    PROTOBUF_C_TYPE_FIXED64,
+    offsetof(Streamdiff__V1__Lineage, n_ancestors),
+    offsetof(Streamdiff__V1__Lineage, ancestors),
+    NULL,
+    NULL,
+    0 | PROTOBUF_C_FIELD_FLAG_PACKED,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "named_index",
+    3,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__Lineage, named_index),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "named_epoch",
+    4,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_FIXED64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__Lineage, named_epoch),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+};
+static const unsigned streamdiff__v1__lineage__field_indices_by_name[] = {
+  1,   /* field[1] = ancestors */
+  0,   /* field[0] = epochs */
+  3,   /* field[3] = named_epoch */
+  2,   /* field[2] = named_index */
+};
+static const ProtobufCIntRange streamdiff__v1__lineage__number_ranges[1 + 1] =
+{
+  { 1, 0 },
+  { 0, 4 }
+};
+const ProtobufCMessageDescriptor streamdiff__v1__lineage__descriptor =
+{
+  PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.Lineage",
+  "Lineage",
+  "Streamdiff__V1__Lineage",
+  "streamdiff.v1",
+  sizeof(Streamdiff__V1__Lineage),
+  4,
+  streamdiff__v1__lineage__field_descriptors,
+  streamdiff__v1__lineage__field_indices_by_name,
+  1,  streamdiff__v1__lineage__number_ranges,
+  (ProtobufCMessageInit) streamdiff__v1__lineage__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
 static const ProtobufCFieldDescriptor streamdiff__v1__tag_move__field_descriptors[6] =

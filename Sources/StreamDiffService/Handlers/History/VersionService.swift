@@ -17,12 +17,13 @@ struct VersionService: Sendable {
   private static let forgetPollInterval = Duration.milliseconds(20)
   /// Keys that one page of a diff examines. With keys of 8 KiB, a page has at most 2 MiB.
   private static let diffPageKeys = 256
+  private static let cachedHistories = 16
 
   let replica: Replica
   let reads: ReadGate
   let pool: ReadPool
   /// After a tag has moved, all of its followers ask for the same history.
-  let lastHistory = AsyncCondition<VersionHistory?>(nil)
+  let lastHistories = AsyncCondition<[VersionTag?: VersionHistory]>([:])
 
   var router: RPCRouter {
     RPCRouter([
@@ -42,18 +43,21 @@ struct VersionService: Sendable {
 
   private func log(_ call: UnaryCall) async throws -> VersionLogResponse {
     let request = try VersionRequest(decoding: call.request)
-    let tag = VersionTag(request.tag)
+    let tag = VersionTag(request.wantsLineage ? request.version : request.tag)
     let read = try Self.read(of: request.keyspace, call.metadata, isLocal: request.isLocal)
     do {
       try await reads.admit(read.call)
       let applied = replica.store.appliedIndex
-      if tag == nil, !request.countsFiles, let known = lastHistory.withLock({ $0 }),
+      if !request.countsFiles, let known = lastHistories.withLock({ $0[tag] }),
         known.keyspace.name == read.name, known.index == applied
       {
         return try await Self.response(describe(known), to: request, known)
       }
       let (history, view) = try await historyAndView(of: read.name, tag: tag)
-      if tag == nil { lastHistory.withLock { $0 = history } }
+      lastHistories.withLock { known in
+        if known.count >= Self.cachedHistories { known = [:] }
+        known[tag] = history
+      }
       var log = try await describe(history)
       if request.countsFiles, log.kind == .directory {
         await replica.fileCounter.count(&log.versions, of: history.keyspace.name, in: view, on: pool)
@@ -68,10 +72,14 @@ struct VersionService: Sendable {
     throws
     -> VersionLogResponse
   {
-    guard !request.version.isEmpty else { return VersionLogResponse(log) }
+    guard !request.version.isEmpty || request.wantsLineage else { return VersionLogResponse(log) }
     var log = log
-    let number = try history.version(named: request.version).number.rawValue
-    log.versions.removeAll { $0.number != number }
+    let version = try request.version.isEmpty ? history.records.last : history.version(named: request.version)
+    log.versions.removeAll { $0.number != version?.number.rawValue }
+    if request.wantsLineage {
+      log.lineage = history.lineage(of: version, taggedAs: VersionTag(request.version))
+      if request.tag != request.version { log.moves = [] }
+    }
     return VersionLogResponse(log)
   }
 

@@ -6,6 +6,8 @@ package protocol RestoreSource: Sendable {
   typealias Batch = @Sendable (_ visit: ExportReader.Visitor) throws -> Void
 
   var manifest: SnapshotManifest { get }
+  /// The history that was backed up; see `RestoreRecord`.
+  var ancestors: [Lineage.Mark] { get }
   /// For each keyspace that was versioned.
   var lastVersions: [KeyspaceName: LastVersion] { get }
   /// The versions that the backup holds.
@@ -36,6 +38,7 @@ extension RestoreSource {
 
 extension ExportReader: RestoreSource {
   package var isInKeyOrder: Bool { true }
+  package var ancestors: [Lineage.Mark] { content.origin?.marks ?? [] }
   package var versionedKeyspaces: [KeyspaceName] { versions.keys.sorted() }
 
   package func readChanges(

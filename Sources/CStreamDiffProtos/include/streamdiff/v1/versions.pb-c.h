@@ -18,6 +18,7 @@ PROTOBUF_C__BEGIN_DECLS
 
 typedef struct Streamdiff__V1__VersionRequest Streamdiff__V1__VersionRequest;
 typedef struct Streamdiff__V1__VersionLog Streamdiff__V1__VersionLog;
+typedef struct Streamdiff__V1__Lineage Streamdiff__V1__Lineage;
 typedef struct Streamdiff__V1__TagMove Streamdiff__V1__TagMove;
 typedef struct Streamdiff__V1__Version Streamdiff__V1__Version;
 typedef struct Streamdiff__V1__Draft Streamdiff__V1__Draft;
@@ -74,10 +75,14 @@ struct  Streamdiff__V1__VersionRequest
    * Move, Rollback: a version such as "v11", "none" for a missing tag, or empty for any
    */
   char *if_version;
+  /*
+   * Log: fills VersionLog.lineage, and returns only `version` or else the newest one
+   */
+  protobuf_c_boolean lineage;
 };
 #define STREAMDIFF__V1__VERSION_REQUEST__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__version_request__descriptor) \
-    , (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, 0, (char *)protobuf_c_empty_string, 0, {0,NULL}, {0,NULL}, (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, 0, (char *)protobuf_c_empty_string }
+    , (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, 0, (char *)protobuf_c_empty_string, 0, {0,NULL}, {0,NULL}, (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, 0, (char *)protobuf_c_empty_string, 0 }
 
 
 struct  Streamdiff__V1__VersionLog
@@ -111,10 +116,41 @@ struct  Streamdiff__V1__VersionLog
    */
   size_t n_moves;
   Streamdiff__V1__TagMove **moves;
+  Streamdiff__V1__Lineage *lineage;
 };
 #define STREAMDIFF__V1__VERSION_LOG__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__version_log__descriptor) \
-    , 0,NULL, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED, 0, NULL, (char *)protobuf_c_empty_string, 0, (char *)protobuf_c_empty_string, 0,NULL }
+    , 0,NULL, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED, 0, NULL, (char *)protobuf_c_empty_string, 0, (char *)protobuf_c_empty_string, 0,NULL, NULL }
+
+
+/*
+ * Lets a client tell a restore of its group from an unrelated group. Groups and epochs appear as the low 64 bits of their ids.
+ */
+struct  Streamdiff__V1__Lineage
+{
+  ProtobufCMessage base;
+  /*
+   * those that the group still records, the oldest first
+   */
+  size_t n_epochs;
+  uint64_t *epochs;
+  /*
+   * the group and the latest epochs of the backup from which this group was restored
+   */
+  size_t n_ancestors;
+  uint64_t *ancestors;
+  /*
+   * the version was published or tagged no earlier; 0 unless that followed the latest restore
+   */
+  uint64_t named_index;
+  /*
+   * of named_index; 0 if it is forgotten
+   */
+  uint64_t named_epoch;
+};
+#define STREAMDIFF__V1__LINEAGE__INIT \
+ { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__lineage__descriptor) \
+    , 0,NULL, 0,NULL, 0, 0 }
 
 
 struct  Streamdiff__V1__TagMove
@@ -310,6 +346,25 @@ Streamdiff__V1__VersionLog *
 void   streamdiff__v1__version_log__free_unpacked
                      (Streamdiff__V1__VersionLog *message,
                       ProtobufCAllocator *allocator);
+/* Streamdiff__V1__Lineage methods */
+void   streamdiff__v1__lineage__init
+                     (Streamdiff__V1__Lineage         *message);
+size_t streamdiff__v1__lineage__get_packed_size
+                     (const Streamdiff__V1__Lineage   *message);
+size_t streamdiff__v1__lineage__pack
+                     (const Streamdiff__V1__Lineage   *message,
+                      uint8_t             *out);
+size_t streamdiff__v1__lineage__pack_to_buffer
+                     (const Streamdiff__V1__Lineage   *message,
+                      ProtobufCBuffer     *buffer);
+Streamdiff__V1__Lineage *
+       streamdiff__v1__lineage__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data);
+void   streamdiff__v1__lineage__free_unpacked
+                     (Streamdiff__V1__Lineage *message,
+                      ProtobufCAllocator *allocator);
 /* Streamdiff__V1__TagMove methods */
 void   streamdiff__v1__tag_move__init
                      (Streamdiff__V1__TagMove         *message);
@@ -451,6 +506,9 @@ typedef void (*Streamdiff__V1__VersionRequest_Closure)
 typedef void (*Streamdiff__V1__VersionLog_Closure)
                  (const Streamdiff__V1__VersionLog *message,
                   void *closure_data);
+typedef void (*Streamdiff__V1__Lineage_Closure)
+                 (const Streamdiff__V1__Lineage *message,
+                  void *closure_data);
 typedef void (*Streamdiff__V1__TagMove_Closure)
                  (const Streamdiff__V1__TagMove *message,
                   void *closure_data);
@@ -573,6 +631,7 @@ void streamdiff__v1__versions__keep(ProtobufCService *service,
 
 extern const ProtobufCMessageDescriptor streamdiff__v1__version_request__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__version_log__descriptor;
+extern const ProtobufCMessageDescriptor streamdiff__v1__lineage__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__tag_move__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__version__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__draft__descriptor;
