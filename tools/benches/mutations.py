@@ -2,7 +2,7 @@
 a simulation of 2000 seeds find it. A rule that it does not miss is a rule that nothing checks.
 
 The rules of the Raft core are broken in the core's own simulation (CoreTests/Raft/Simulation), which builds in seconds; those of
-the replica around it in the simulation of groups; those of cutovers, mirrors, deltas and packs in a debug build of their unit tests.
+the replica around it in the simulation of groups; those of cutovers, mirrors, deltas, packs and deployments in a debug build of their unit tests.
 Words choose the mutations whose names contain one of them. The sources are copied to .build/mutations, where later runs build
 incrementally; nothing in the tree changes.
 """
@@ -520,7 +520,34 @@ class PackTests(UnitTests):
     ]
 
 
-SIMULATIONS = (CoreSimulation, GroupSimulation, UnitTests, PackTests)
+DEPLOYMENT_RULES = [
+    ("a refusal ends an unattended follower", "Sync/FollowPolicy", "? rule : .wait", "? rule : rule"),
+    ("the followed history is not saved", "Deployment/DeploymentRecord", "if let trail { fields += [[1], trail.encode()] }", ""),
+    ("a hold is forgotten", "Deployment/DeploymentMachine", "reasonToHold(content) ?? ", ""),
+    ("an unrelated group is followed", "Deployment/HistoryTrail", "mayDescend && offersRunningRoot", "mayDescend || offersRunningRoot"),
+    ("a restore of the running root holds", "Deployment/HistoryTrail", "if offersRunningRoot { return .follow }", ""),
+    ("a restored tag counts as new", "History/Lineage", "guard index >= start, ", "guard "),
+    ("a copy's old tag counts as new", "Deployment/HistoryTrail", "[(lastShared + 1)...]", "[lastShared...]"),
+    ("the tree from before a restore goes", "Deployment/DeploymentMachine", "site.record.preserved.append(current.name)", ""),
+    ("a failed version stays live", "Deployment/DeploymentMachine", "mayGoBack: true", "mayGoBack: false"),
+    ("an ended command causes a rollback", "Deployment/DeploymentMachine", "mayGoBack: false", "mayGoBack: true"),
+    ("a failed version is tried again", "Deployment/DeploymentMachine", "guard rejection.content != content", "guard true"),
+    ("the tag is not confirmed", "Deployment/DeploymentMachine", "settings.hasTag ? .confirm : .switchTree", ".switchTree"),
+    ("a fix hides a withdrawal", "Deployment/TagState", "from >= content.version else { return true }", "from >= content.version else { return false }"),
+    ("a move forward withdraws", "Deployment/TagState", "named.version >= content.version", "named.version == content.version"),
+]  # fmt: skip
+
+
+class DeploymentTests(UnitTests):
+    mutations = [
+        (f"deployments: {name}", f"{CORE}/{file}.swift", line, broken, "DeploymentTests/histories")
+        for name, file, line, broken in DEPLOYMENT_RULES
+    ]
+    copied = [name for name in UnitTests.copied if name.startswith("Sources")]
+    copied += ["Tests/CoreTests/Deployment", "Tests/CoreTests/TestSize.swift"]
+
+
+SIMULATIONS = (CoreSimulation, GroupSimulation, UnitTests, PackTests, DeploymentTests)
 
 
 def stale_patterns(mutations: list[tuple[str, ...]]) -> list[str]:

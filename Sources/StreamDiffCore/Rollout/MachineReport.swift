@@ -50,6 +50,10 @@ package struct MachineReport: Hashable, Sendable {
       self.content = content
       self.message = message
     }
+
+    package init(_ stage: Stage, at content: Content?, fitting text: String) {
+      self.init(stage, at: content, message: MachineReport.fit(text.utf8, into: RolloutLimits.messageBytes))
+    }
   }
 
   package var name: String

@@ -19,10 +19,14 @@ package enum FailureCause: CaseIterable, Sendable {
   case unknownPushState
   /// An atomic pull may not switch: its check has failed, or a database is in use.
   case switchHeld
+  /// An atomic pull has gone back from the version that its source still offers.
+  case versionRejected
   /// Another pull writes to the destination.
   case destinationLocked
   /// One round would delete more than half.
   case deletionGuard
+  /// The rounds of the last hour would together delete more than half.
+  case massDeletion
   /// A repository's storage rejects the credentials or their rights.
   case storageDenied
   case storageUnsupported
@@ -67,7 +71,11 @@ package struct FollowPolicy: Sendable {
   /// Whether a round has worked, or a mirror has attached to its target.
   package var hasStarted = false
   /// The causes whose rules apply before that too.
-  package var expected: Set<FailureCause> = [.destinationLocked, .unfinishedPush, .switchHeld]
+  package var expected: Set<FailureCause> = [
+    .destinationLocked, .unfinishedPush, .switchHeld, .versionRejected,
+  ]
+  /// Whether the follower waits where it would otherwise exit, also in its first round.
+  package var isUnattended = false
   package var pauses: Backoff
   package private(set) var attempts: [FailureCause: Int] = [:]
   private let follower: Follower
@@ -80,12 +88,19 @@ package struct FollowPolicy: Sendable {
   }
 
   package func rule(for cause: FailureCause) -> Rule {
-    guard hasStarted || expected.contains(cause) else { return .exit }
-    return switch (follower, cause) {
+    let rule = ruleAfterStart(for: cause)
+    guard isUnattended else { return hasStarted || expected.contains(cause) ? rule : .exit }
+    // A mismatch that lasts would otherwise repeat a download every second.
+    return rule == .skip || hasStarted && cause == .outage ? rule : .wait
+  }
+
+  private func ruleAfterStart(for cause: FailureCause) -> Rule {
+    switch (follower, cause) {
     case (.pull, .destinationLocked), (.repositoryPull, .destinationLocked), (.push, .deletionGuard),
       (.push, .storageDenied), (.databasePush, .storageDenied), (.backup, .storageDenied):
       .retryUntilTimeout
     case (.pull, .unfinishedPush), (.repositoryPull, .unfinishedPush): .skip
+    case (.pull, .versionRejected), (.repositoryPull, .versionRejected): .skip
     case (.push, .source), (.push, .busy), (.pull, .diskFull), (.pull, .unknownPushState): .wait
     case (.pull, .switchHeld), (.repositoryPull, .switchHeld): .wait
     // Caches serve stale objects, and operators repair damage.

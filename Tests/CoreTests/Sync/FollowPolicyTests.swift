@@ -17,8 +17,10 @@ import Testing
     unfinishedPush    exit    exit          skip*    skip*           exit    exit
     unknownPushState  exit    exit          wait     exit            exit    exit
     switchHeld        exit    exit          wait*    wait*           exit    exit
+    versionRejected   exit    exit          skip*    skip*           exit    exit
     destinationLocked exit    exit          minute*  minute*         exit    exit
     deletionGuard     minute  exit          exit     exit            exit    exit
+    massDeletion      exit    exit          exit     exit            exit    exit
     storageDenied     minute  minute        exit     wait            minute  exit
     storageUnsupported exit   exit          exit     wait            exit    exit
     storageFailed     exit    exit          exit     wait            retry   exit
@@ -72,6 +74,20 @@ import Testing
       return first == "exit" ? later : first == later ? "\(later)*" : "\(first), then \(later)"
     }
     #expect(found == Array(row.dropFirst()))
+  }
+
+  @Test(
+    "no failure ends an unattended pull, even in its first round", arguments: FailureCause.allCases,
+    [false, true])
+  func unattended(cause: FailureCause, hasStarted: Bool) {
+    for follower in [FollowPolicy.Follower.pull, .repositoryPull] {
+      var run = Run(follower, hasStarted: hasStarted)
+      run.policy.isUnattended = true
+      let isPrompt = follower == .pull && hasStarted && cause == .outage
+      let expected =
+        [.unfinishedPush, .versionRejected].contains(cause) ? "skip" : isPrompt ? "retry" : "wait"
+      #expect(run.behavior(at: cause) == expected)
+    }
   }
 
   @Test("the minute begins again after a round that worked, and after another failure")

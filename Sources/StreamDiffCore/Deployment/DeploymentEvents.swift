@@ -1,0 +1,118 @@
+/// The inputs and outputs of the machine.
+extension DeploymentMachine {
+  package typealias Content = MachineReport.Content
+
+  package struct Settings: Sendable {
+    /// `false` for a pull that writes in place. Its round ends with the build.
+    package var isAtomic: Bool = true
+    package var follows: Bool = false
+    /// Whether the pull reads a tag that may move.
+    package var hasTag: Bool = false
+    package var hasCheck: Bool = false
+    package var hasExec: Bool = false
+    package var isUnattended: Bool = false
+    package var rollsBack: Bool = false
+    package var switchDelay: Duration = .zero
+    /// What messages call the link to the current tree.
+    package var link: String = "current"
+
+    package init() {}
+
+    /// Gives each name its own share of the time, evenly distributed and the same for every version.
+    package mutating func spread(over time: Duration, as name: String) {
+      switchDelay = time * (Double(SHA256.digest(Array(name.utf8)).shortened >> 11) / Double(1 << 53))
+    }
+  }
+
+  /// Content that a source offers, or has offered.
+  package struct Offer: Hashable, Sendable {
+    package var content: Content
+    /// Whether the pull leaves some of it out.
+    package var isPartial: Bool
+    package var bytes: UInt64
+
+    package init(_ content: Content, isPartial: Bool = false, bytes: UInt64 = 0) {
+      self.content = content
+      self.isPartial = isPartial
+      self.bytes = bytes
+    }
+  }
+
+  package struct Tree: Hashable, Sendable {
+    package let name: String
+    package var offer: Offer
+
+    package init(_ name: String, _ offer: Offer) {
+      self.name = name
+      self.offer = offer
+    }
+  }
+
+  /// What DEST holds. Other pulls may change it between two rounds.
+  package struct Site: Hashable, Sendable {
+    package var current: Tree?
+    /// The last tree for which `--exec` has succeeded.
+    package var activated: Tree?
+    package var record: DeploymentRecord = DeploymentRecord()
+    /// Where the current tree came from, for a DEST that no unattended follower has used yet.
+    package var origin: HistoryTrail?
+
+    package init() {}
+  }
+
+  /// Where a source stands in its history.
+  package enum SourcePosition: Sendable {
+    /// - Parameter continues: whether the end of the machine's trail is in the server's past.
+    case server(HistoryTrail.Position, continues: Bool)
+    case repository(head: String)
+  }
+
+  package enum Event: Sendable {
+    /// - Parameter hasTarget: `false` while the tag is missing.
+    case resolved(hasTarget: Bool, SourcePosition?, freeBytes: UInt64)
+    /// - Parameter isNew: `false` if the current tree is equal to the target.
+    case built(isNew: Bool)
+    /// The build has skipped entries.
+    case skipped(String)
+    case commandFailed(String)
+    /// The driver has ended a command, because another version waits.
+    case commandInterrupted(String)
+    case switched(to: String)
+    /// The tree to go back to has been edited or removed.
+    case treeUnusable
+    case done
+    case failed(FailureCause, String, freeBytes: UInt64)
+  }
+
+  package enum Action: Hashable, Sendable {
+    /// Ask the source for its target. An atomic pull must also learn the target's content; see `offered`.
+    case resolve
+    /// Stop early once `isWithdrawn` holds, and answer `done`. The same applies to `delay`.
+    case build(forbidsLoss: Bool)
+    case check
+    case delay(Duration)
+    /// Read the tag, and pass any answer to `observed`.
+    case confirm
+    /// Remove the next tree, whose version is withdrawn.
+    case discard
+    case switchTree
+    /// Run the command on the current tree, and mark that tree as activated if it succeeds.
+    case exec
+    /// Switch to a new tree with the content of the activated one.
+    case goBack
+    case prune(previous: String?)
+    case finish(Outcome)
+  }
+
+  package enum Outcome: Hashable, Sendable {
+    /// The build has a result.
+    case pulled
+    /// - Parameter isComplete: `false` if the round must be repeated even without a change.
+    case noTarget(isComplete: Bool)
+    /// Begin another round at once.
+    case withdrawn
+    /// The error of the last action that failed is the result.
+    case failed
+    case refused(FailureCause, String)
+  }
+}

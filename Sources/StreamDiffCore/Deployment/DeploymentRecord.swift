@@ -1,0 +1,106 @@
+/// The part of a `DeploymentMachine` that must survive a reboot. The driver saves it in DEST before it acts.
+///
+///     "SDDEPL01" | fields, each after its number u8 | CRC32C of all that, u32
+///     1: trail   2: head   3: content | message   4: content | tree | message   5: tree, repeated
+///
+/// Integers are little-endian, and texts follow their length as u16.
+package struct DeploymentRecord: Hashable, Sendable {
+  /// A refusal that a later round could not derive again.
+  package struct Hold: Hashable, Sendable {
+    /// What was refused; `nil` for anything but the running content.
+    package let content: MachineReport.Content?
+    package let message: String
+  }
+
+  /// A version whose `--exec` has failed, and from which the machine goes back.
+  package struct Rejection: Hashable, Sendable {
+    package let content: MachineReport.Content
+    package let tree: String
+    package let reason: String
+  }
+
+  private static let magic: [UInt8] = Array("SDDEPL01".utf8)
+
+  package var trail: HistoryTrail?
+  /// The latest head of the followed repository, which only its reader understands.
+  package var head: String?
+  package var hold: Hold?
+  package var rejection: Rejection?
+  /// The trees that ran when the server lost its history. Each may be the only copy of its version, so no pull removes it.
+  package var preserved: [String] = []
+
+  package init() {}
+
+  /// Stands in for a record that cannot be read, which may have had a hold.
+  package init(unreadableAt path: String) {
+    hold = Hold(content: nil, message: "\(path) is damaged or unreadable, so the followed history is unknown")
+  }
+
+  package func encode() -> [UInt8] {
+    var fields: [[UInt8]] = [Self.magic]
+    if let trail { fields += [[1], trail.encode()] }
+    if let head { fields += [[2], head.encodedText] }
+    if let hold {
+      fields += [[3], (hold.content ?? .init(version: 0, root: nil)).encode(), hold.message.encodedText]
+    }
+    if let rejection {
+      fields += [[4], rejection.content.encode(), rejection.tree.encodedText, rejection.reason.encodedText]
+    }
+    for tree in preserved { fields += [[5], tree.encodedText] }
+    let bytes = Array(fields.joined())
+    return bytes + [UInt8](littleEndian: CRC32C(bytes).rawValue)
+  }
+
+  /// - Returns: `nil` unless `encode` produces exactly these bytes.
+  package init?(decoding bytes: [UInt8]) {
+    var reader = LittleEndianReader(bytes.dropFirst(Self.magic.count).dropLast(4))
+    while let field = reader.u8() {
+      switch field {
+      case 1: trail = HistoryTrail(reading: &reader)
+      case 2: head = reader.encodedText()
+      case 3:
+        guard let content = MachineReport.Content(reading: &reader), let message = reader.encodedText() else {
+          return nil
+        }
+        hold = Hold(content: content.root == nil ? nil : content, message: message)
+      case 4:
+        guard let content = MachineReport.Content(reading: &reader), let tree = reader.encodedText(),
+          let reason = reader.encodedText()
+        else { return nil }
+        rejection = Rejection(content: content, tree: tree, reason: reason)
+      case 5: preserved.append(reader.encodedText() ?? "")
+      default: return nil
+      }
+    }
+    guard encode() == bytes else { return nil }
+  }
+}
+
+extension MachineReport.Content {
+  /// `version u64 LE | has root u8 | [root 32]`
+  package func encode() -> [UInt8] { [UInt8](littleEndian: version) + (root.map { [1] + $0.bytes } ?? [0]) }
+
+  package init?(reading reader: inout LittleEndianReader) {
+    guard let version = reader.u64(), let hasRoot = reader.u8() else { return nil }
+    self.init(version: version, root: hasRoot == 0 ? nil : reader.digest())
+  }
+
+  /// Such as "v12", for messages.
+  package var name: String {
+    version == 0 ? "root \(root?.description.prefix(12) ?? "unknown")" : "v\(version)"
+  }
+}
+
+extension String {
+  /// `length u16 LE | UTF-8`, of at most 4,096 characters.
+  package var encodedText: [UInt8] {
+    let bytes = Array(String(unicodeScalars.prefix(4096)).utf8)
+    return [UInt8](littleEndian: UInt16(bytes.count)) + bytes
+  }
+}
+
+extension LittleEndianReader {
+  package mutating func encodedText() -> String? {
+    u16().flatMap { take(Int($0)) }.map { String(decoding: $0, as: UTF8.self) }
+  }
+}

@@ -1,0 +1,311 @@
+import StreamDiffCore
+
+/// Drives an unattended follower's machine against a channel and a disk, and judges it by what has really happened.
+struct DeploymentSimulation {
+  typealias Machine = DeploymentMachine
+  typealias Content = MachineReport.Content
+
+  struct Violation: Error, CustomStringConvertible { let description: String }
+
+  enum Sighting: CaseIterable {
+    case kill, withdrawal, finishAfterForwardMove, rollback, refusedRetry, interruption, historyHold,
+      strangerHold
+    case restoreFollowed, deletionHold, release, shortage, delay
+  }
+
+  private(set) var seen: Set<Sighting> = []
+  private var random: SplitMix64
+  private var time = 0
+  private var hasFaults = true
+  private var machine: Machine
+  private var policy = FollowPolicy(.pull)
+  private var server: SimulatedChannel
+  private var backup: SimulatedChannel
+  /// The real server, while another group has its address.
+  private var displaced: SimulatedChannel?
+
+  private var disk = Machine.Site()
+  private var next: (content: Content, isChecked: Bool)?
+
+  /// The round's version, whether the tag has withdrawn it, and whether the machine could know.
+  private var round: (content: Content, isWithdrawn: Bool, isKnown: Bool, hasAsked: Bool)?
+  /// Moves tell nothing across a change of servers.
+  private var hasServerChanged = false
+  /// The family of the last server that the machine has followed, and when.
+  private var contact: (family: UInt64, time: Int, trail: HistoryTrail)?
+  private var lastOffer: (family: UInt64, time: Int, trail: HistoryTrail)?
+  private var restoresSinceContact = 0
+  private var rejected: Content?
+  private var held: Content?
+  /// Runs once the machine's decision is on disk. A kill before that undoes the decision.
+  private var onSave: ((inout Self) -> Void)?
+
+  init(seed: UInt64) {
+    random = SplitMix64(seed: seed)
+    server = SimulatedChannel(using: &random)
+    server.publish(at: 0)
+    backup = server
+    machine = Machine(Self.settings(isUnattended: true))
+    policy.isUnattended = true
+  }
+
+  private static func settings(isUnattended: Bool) -> Machine.Settings {
+    var settings = Machine.Settings()
+    (settings.hasTag, settings.hasCheck, settings.hasExec, settings.rollsBack) = (true, true, true, true)
+    (settings.follows, settings.isUnattended, settings.switchDelay) = (
+      isUnattended, isUnattended, .seconds(30)
+    )
+    return settings
+  }
+
+  mutating func run(rounds: Int) throws {
+    for _ in 0..<rounds {
+      if chance(40) { changeServer() }
+      try chance(4) ? pullByHand() : runRound()
+    }
+    hasFaults = false
+    for _ in 0..<2 { try runRound() }
+    try require(
+      server.target == nil || isAtTarget || report.failure != nil, "it is behind, and does not say why")
+    let mustFollow =
+      displaced == nil && restoresSinceContact <= 1 && contact?.family ?? server.family == server.family
+    time += 1
+    server.publish(at: time)
+    try runRound()
+    if !isAtTarget {
+      try require(!mustFollow && report.failure?.stage == .held, "a good version does not arrive")
+      try pullByHand()
+      try runRound()
+    }
+    try require(isAtTarget && report.failure == nil && report.isExecuted, "it does not reach the tag")
+  }
+
+  private var isAtTarget: Bool {
+    disk.current?.offer.content == server.target && disk.activated?.name == disk.current?.name
+  }
+  private var now: Duration { .seconds(time) }
+
+  private var report: MachineReport {
+    var report = MachineReport(name: "")
+    machine.describe(in: &report)
+    return report
+  }
+
+  private func require(_ condition: Bool, _ complaint: String) throws {
+    if !condition { throw Violation(description: "\(complaint), at \(time), before \(machine.action)") }
+  }
+
+  private mutating func chance(_ percent: UInt64) -> Bool { hasFaults && random.next() % 100 < percent }
+
+  // MARK: The operator
+
+  private mutating func changeServer() {
+    time += 1
+    switch random.next() % 20 {
+    case 0..<8: server.publish(at: time)
+    case 8..<12: server.move(to: server.versions.suffix(4).randomElement(using: &random)?.number, at: time)
+    case 12: server.move(to: nil, at: time)
+    case 13, 14: server.elect(using: &random)
+    case 15, 16: if displaced == nil { backup = server }
+    case 17, 18: restore()
+    default:
+      hasServerChanged = true
+      if let real = displaced.take() {
+        server = real
+      } else {
+        (displaced, server) = (server, SimulatedChannel(using: &random))
+        // It may even have the same content.
+        server.publish(at: chance(50) ? displaced?.namedAt ?? 0 : time)
+      }
+    }
+    guard let content = round?.content else { return }
+    if server.target?.version ?? 0 < content.version { round?.isWithdrawn = true }
+    if server.target == content, round?.isKnown == false { round?.isWithdrawn = false }
+  }
+
+  private mutating func restore() {
+    (server, displaced, hasServerChanged) = (backup, nil, true)
+    restoresSinceContact += 1
+    switch random.next() % 3 {
+    case 0: server.restoreFromExport(at: time, using: &random)
+    case 1: server.forceNewGroup(at: time, using: &random)
+    default: server.elect(using: &random)
+    }
+  }
+
+  private mutating func pullByHand() throws {
+    let follower = exchange(&machine, with: Machine(Self.settings(isUnattended: false)))
+    defer { machine = follower }
+    try runRound()
+  }
+
+  // MARK: The driver
+
+  private mutating func runRound() throws {
+    (round, onSave) = (nil, nil)
+    machine.begin(at: disk)
+    while !isKilled() {
+      disk.record = DeploymentRecord(decoding: machine.site.record.encode()) ?? .init(unreadableAt: "")
+      onSave.take()?(&self)
+      try require(report.running == disk.current?.offer.content, "the report names other content")
+      let isActivated = disk.current != nil && disk.current?.name == disk.activated?.name
+      try require(report.isExecuted == isActivated, "the report is wrong about --exec")
+      try require(
+        isActivated || disk.current == nil || report.isChanging || report.failure != nil,
+        "an unfinished deployment counts")
+      try require(rejected == nil || report.failure != nil, "the report hides a rollback")
+      if case .finish = machine.action { return }
+      time += 1
+      while chance(12) { changeServer() }
+      let action = machine.action
+      let event = try perform(action)
+      if isKilled() { return }
+      machine.step(event, now: now)
+      try judge(action, event)
+    }
+  }
+
+  private mutating func isKilled() -> Bool {
+    guard chance(2) else { return false }
+    seen.insert(.kill)
+    machine = Machine(machine.settings)
+    return true
+  }
+
+  private mutating func perform(_ action: Machine.Action) throws -> Machine.Event {
+    if action != .confirm, chance(8), let cause = FailureCause.allCases.randomElement(using: &random),
+      cause != .massDeletion
+    {
+      try require(policy.failed(cause, now: now, using: &random) != .exit, "\(cause) ends the follower")
+      return .failed(cause, "\(cause)", freeBytes: 0)
+    }
+    switch action {
+    case .resolve:
+      (round, hasServerChanged) = (server.target.map { ($0, false, false, false) }, false)
+      if let target = server.target { machine.offered(.init(target, bytes: 1000)) }
+      let continues = machine.followed.trail.map(server.continues) ?? true
+      return .resolved(
+        hasTarget: server.target != nil, .server(server.position, continues: continues),
+        freeBytes: hasFaults ? 0 : 1000)
+    case .build(let forbidsLoss): return try build(forbidsLoss)
+    case .check:
+      if chance(10) { return .commandFailed("exit code 1") }
+      next?.isChecked = true
+    case .delay:
+      seen.insert(.delay)
+      try require(
+        disk.current.map { $0.offer.content.version <= round?.content.version ?? 0 } ?? false,
+        "it waits in vain")
+    case .confirm:
+      round?.hasAsked = true
+      if !chance(10) { readTag() }
+    case .discard:
+      try require(round?.isWithdrawn == true || hasServerChanged, "a move forward starves the machine")
+      seen.insert(.withdrawal)
+      next = nil
+    case .switchTree:
+      guard let round, let next = next.take() else { throw Violation(description: "no tree to switch to") }
+      try require(next == (round.content, true), "the tree is not verified")
+      try require(round.hasAsked && !round.isKnown, "a withdrawn version goes live")
+      if server.target?.version ?? 0 > round.content.version { seen.insert(.finishAfterForwardMove) }
+      disk.current = .init("\(time)", .init(round.content))
+      return .switched(to: "\(time)")
+    case .exec:
+      try require(disk.current?.offer.content != rejected, "a rejected version runs again")
+      if chance(25) { return chance(25) ? .commandInterrupted("ended") : .commandFailed("exit code 1") }
+      disk.activated = disk.current
+    case .goBack:
+      guard let good = disk.activated, disk.current?.offer.content == rejected else {
+        throw Violation(description: "it goes back without cause")
+      }
+      seen.insert(.rollback)
+      disk.current = .init("\(time)", good.offer)
+      return .switched(to: "\(time)")
+    case .prune, .finish: break
+    }
+    return .done
+  }
+
+  private mutating func build(_ forbidsLoss: Bool) throws -> Machine.Event {
+    guard let content = round?.content else { throw Violation(description: "it builds without a target") }
+    try require(content != rejected, "a rejected version is tried again")
+    let isRunning = content.hasSameRoot(as: disk.current?.offer.content)
+    if machine.settings.isUnattended, !isRunning, disk.current != nil {
+      try require(held == nil || forbidsLoss && held?.root != content.root, "it overrides a safeguard")
+      if chance(5) { return .failed(.massDeletion, "too many deletions", freeBytes: 0) }
+    }
+    if chance(50) { readTag() }
+    if machine.isWithdrawn { return .done }
+    if chance(3) { return .skipped("skipped 1") }
+    next = isRunning ? nil : (content, false)
+    if isRunning { disk.current?.offer.content = content }
+    if disk.current?.name == disk.activated?.name { disk.activated = disk.current }
+    return .built(isNew: !isRunning)
+  }
+
+  private mutating func readTag() {
+    machine.observed(server.tagState)
+    if round?.isWithdrawn == true, !hasServerChanged { round?.isKnown = true }
+  }
+
+  // MARK: The verdicts
+
+  private mutating func judge(_ action: Machine.Action, _ event: Machine.Event) throws {
+    let (content, running) = (round?.content, disk.current?.offer.content)
+    switch (action, event) {
+    case (_, .resolved): try judgeSource()
+    case (_, .failed(.massDeletion, _, _)): onSave = { $0.held = content }
+    case (.exec, .commandFailed)
+    where rejected == nil && disk.activated.map({ $0.offer.content.root != running?.root }) == true:
+      try require(machine.action == .goBack, "a failed version stays live")
+      onSave = { $0.rejected = running }
+    case (.exec, .commandInterrupted): seen.insert(.interruption)
+    case (.switchTree, .switched), (_, .built(isNew: false)):
+      let (isByHand, offered) = (!machine.settings.isUnattended, lastOffer)
+      onSave = {
+        if $0.held.take() != nil, isByHand { $0.seen.insert(.release) }
+        if isByHand, $0.contact != nil { ($0.contact, $0.restoresSinceContact) = (offered, 2) }
+      }
+    default: break
+    }
+  }
+
+  private mutating func judgeSource() throws {
+    let (target, isUnattended) = (server.target, machine.settings.isUnattended)
+    let isRunning = target?.hasSameRoot(as: disk.current?.offer.content) == true
+    let isHeld =
+      report.failure.map {
+        $0.stage == .held && $0.message.hasSuffix("one pull without --unattended releases the hold")
+      } ?? false
+    lastOffer = (server.family, time, HistoryTrail(server.position))
+    if isHeld, held != nil {
+      seen.insert(.deletionHold)
+    } else if isUnattended, let contact, let current = disk.current, !server.continues(contact.trail) {
+      let isFresh = target != nil && server.namedAt > max(server.restoredAt, contact.time)
+      let isRelated = server.family == contact.family
+      seen.insert(!isHeld ? .restoreFollowed : isRelated ? .historyHold : .strangerHold)
+      // A forced group without ancestors looks like one that an earlier release has restored.
+      let mayBeRelated = isRelated || server.restoredAt > 0 && server.position.lineage.ancestors.isEmpty
+      try require(
+        isHeld || isRelated && isFresh || mayBeRelated && isRunning,
+        "it follows a server that has lost writes")
+      try require(
+        isHeld || isRunning || machine.site.record.preserved.contains(current.name),
+        "its former tree may be pruned")
+      let isPlain =
+        isRelated && restoresSinceContact == 1 && (isRunning || isFresh && server.restoredAt > contact.time)
+      try require(!isHeld || !isPlain, "it holds without cause")
+    } else {
+      try require(!isHeld, "it holds at a server that continues its history")
+    }
+    guard !isHeld else { return }
+    if target != nil, target == rejected { seen.insert(.refusedRetry) }
+    if case .finish(.refused(.diskFull, _)) = machine.action { seen.insert(.shortage) }
+    onSave = {
+      if $0.rejected != target { $0.rejected = nil }
+      if isUnattended, $0.disk.current != nil || target != nil {
+        ($0.contact, $0.restoresSinceContact) = ($0.lastOffer, $0.displaced == nil ? 0 : 2)
+      }
+    }
+  }
+}
