@@ -3,6 +3,7 @@ import StreamDiffCore
 import StreamDiffRepository
 import StreamDiffService
 import StreamDiffStores
+import StreamDiffTransport
 
 struct Pull: AsyncParsableCommand {
   static let configuration = CommandConfiguration(
@@ -37,7 +38,7 @@ struct Pull: AsyncParsableCommand {
 
       More examples:
         streamdiff pull /srv/site --keyspace site --atomic --follow --exec 'systemctl reload nginx'
-        streamdiff pull /srv/site --keyspace site --atomic --follow --at stable
+        streamdiff pull /srv/site --keyspace site --atomic --follow --at stable --unattended
         streamdiff pull ./copy --keyspace site --dry-run
         streamdiff pull ./copy --keyspace site --exclude '*.log' --exclude /cache/
         streamdiff pull orders.ndjson --values --keyspace orders
@@ -93,10 +94,10 @@ struct Pull: AsyncParsableCommand {
     /// The tag that `--at` names, if it is one.
     var tag: VersionTag? { at.flatMap { VersionTag($0) } }
 
-    /// What `--at` means to a server.
+    /// What `--at` pins on a server. The pull resolves a tag itself, because that may move.
     var snapshot: SnapshotReadOptions {
       var options = SnapshotReadOptions()
-      options.at = at
+      options.at = tag == nil ? at : nil
       return options
     }
   }
@@ -117,6 +118,7 @@ struct Pull: AsyncParsableCommand {
     guard flags.follow || !flags.waitForKeyspace else {
       throw ValidationError("--wait-for-keyspace needs --follow")
     }
+    guard flags.follow || !deployment.unattended else { throw ValidationError("--unattended needs --follow") }
     guard flags.trace == nil else {
       throw ValidationError(
         "--trace: in a pull the server decides; use its `serve --trace DIR`")
@@ -143,48 +145,29 @@ struct Pull: AsyncParsableCommand {
       options.keyField = flags.output.key
       options.cache.readsEverything = flags.checksum
       options.deployment = deployment.options
+      options.deployment?.name = reports.name
       options.requestedSettings = tunables.given
       options.stopsOnMassDeletion = flags.massDeletion.stopOnMassDeletion
-      if flags.follow { options.deletionTally = flags.massDeletion.makeTally() }
+      if let wait = flags.wait { options.wait = wait.duration }
+      options.inputs = inputs
       let location = try store.location(dest, server, for: .pull(allowsEviction: flags.allowEviction))
       // A signal cancels these pulls, which also ends the command of --exec.
       let isCancelled = flags.follow || deployment.atomic
       let observer = TerminalObserver(
         showsProgress: !server.json && !flags.verbose, handlesSignals: !isCancelled)
-      let stored = try repositoryPull()
-      options.inputs = inputs + (stored?.repository.inputs ?? [])
-      options.reporter = makeReporter(for: location)
-      let pull = { @Sendable [options] (client: StreamDiffClient) in
-        try await client.pull(flags.keyspace.name, to: location, options: options, observer: observer)
-      }
       if flags.follow {
         return try await SignalHandler.ending { [options] in
-          if let stored {
-            return try await follow(stored, to: location, options, observer, beforeRound: check)
-          }
           try await follow(to: location, options, observer, beforeRound: check)
         }.get()
       }
-      let once = { @Sendable [options] () -> PullResult in
-        if let stored {
-          let result = try await stored.run(
-            to: location, options: options, observer: observer.counting(stored))
-          report(result)
-          return result.pulled
-        }
-        let result = try await withClient(for: options) { client in
-          try await flags.snapshot.read(flags.keyspace.name, with: client, pull)
-        }
-        report(result, of: flags.keyspace.name)
-        return result
-      }
+      let once = { @Sendable [options] in try await pull(to: location, options, observer) }
       let result = isCancelled ? try await SignalHandler.ending(once).get() : try await once()
       if let refusal = result.refusal { throw refusal }
       if result.skippedCount > 0 { throw Exit.partial }
       if result.deployed?.activationFailure != nil { throw Exit.failed }
     } catch {
       if server.json, let refusal = error as? ClientFailure,
-        [.unfinishedPush, .switchHeld].contains(refusal.cause)
+        [.unfinishedPush, .switchHeld, .versionRejected].contains(refusal.cause)
       {
         print(DeploymentOutput.json(refusal: refusal).text)
       }
@@ -194,7 +177,12 @@ struct Pull: AsyncParsableCommand {
         Output.complain("\(failure.detail); --wait-for-keyspace waits for its first push")
         throw Exit.code(of: failure)
       }
-      throw Exit.because(of: error)
+      let code = Exit.because(of: error)
+      if flags.follow, deployment.atomic, !deployment.unattended, code != Exit.unreachable {
+        Output.complain(
+          "with --unattended, a follower keeps its tree and retries after any failure but wrong usage")
+      }
+      throw code
     }
   }
 
@@ -243,22 +231,68 @@ struct Pull: AsyncParsableCommand {
     if more > 0 { Output.note("  and \(more) more\n") }
   }
 
+  private func pull(to location: TransferLocation, _ options: PullOptions, _ observer: TerminalObserver)
+    async throws -> PullResult
+  {
+    if let stored = try repositoryPull() {
+      let result = try await stored.run(to: location, options: options, observer: observer.counting(stored))
+      report(result)
+      return result.pulled
+    }
+    let keyspace = flags.keyspace.name
+    let result = try await reporting(over: server.client(), about: location) { client, reporter in
+      try await flags.snapshot.read(keyspace, with: client) {
+        try await PullDriver(
+          ServerSource($0, keyspace, at: flags.tag), to: location, options, observer, reporter: reporter
+        ).pull()
+      }
+    }
+    report(result, of: keyspace)
+    return result
+  }
+
   private func follow(
     to location: TransferLocation, _ options: PullOptions, _ observer: TerminalObserver,
     beforeRound: @escaping @Sendable () async throws -> Void
-  )
-    async throws
-  {
-    try await withClient(for: options) { client in
-      var follower = PullFollower(
-        client, flags.keyspace.name, at: flags.tag, wait: flags.wait?.duration ?? PushWait.defaultLimit
-      ) { Output.complain($0) }
-      follower.beforeRound = beforeRound
-      follower.followsDeadlines = store.ttl
-      if flags.waitForKeyspace { try await follower.waitForKeyspace(andPush: !flags.paths.isEmpty) }
-      try await follower.run(options, onRound: { report($0, of: flags.keyspace.name) }) {
-        try await $0.pull(flags.keyspace.name, to: location, options: $1, observer: observer)
+  ) async throws {
+    var following = Following(options) { Output.complain($0) }
+    (following.waitsForKeyspace, following.followsDeadlines, following.reports) = (
+      flags.waitForKeyspace, store.ttl, true
+    )
+    if let stored = try await waitingForCredentials(repositoryPull) {
+      let source = RepositorySource(stored, following: following, interval: reading.interval?.duration)
+      return try await PullDriver(source, to: location, options, observer, beforeRound: beforeRound).follow {
+        report(source.complete($0, warn: observer.warn))
       }
+    }
+    try await reporting(over: waitingForCredentials { try server.client() }, about: location) {
+      client, reporter in
+      let source = ServerSource(client, flags.keyspace.name, at: flags.tag, following: following)
+      try await PullDriver(
+        source, to: location, options, observer, reporter: reporter, beforeRound: beforeRound
+      ).follow {
+        report($0, of: flags.keyspace.name)
+      }
+    }
+  }
+
+  /// An unattended follower waits for a key that is still missing, and for a certificate that is not valid by its clock.
+  private func waitingForCredentials<Value>(_ open: () throws -> Value) async throws -> Value {
+    guard deployment.unattended else { return try open() }
+    // Waiting cannot correct an address, or a connection that would not be encrypted.
+    if let url = repository.repo {
+      _ = try RepositoryAddress(url)
+    } else if try server.security.files(remote: Remotes.selected) == nil {
+      return try open()
+    }
+    var backoff = Backoff(from: .seconds(1), to: .seconds(60))
+    var reported: String?
+    while true {
+      do { return try open() } catch  where !(error is ValidationError) {
+        let detail = ClientFailure(error).detail
+        if exchange(&reported, with: detail) != detail { Output.complain("\(detail); trying again") }
+      }
+      try await backoff.wait()
     }
   }
 

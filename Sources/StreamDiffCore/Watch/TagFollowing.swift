@@ -16,8 +16,4 @@ package struct TagFollowing: Sendable {
     self.index = index
     return exchange(&target, with: observed) != observed
   }
-
-  /// Whether the tag was removed, or has moved back from a version. A round that is still fetching it must not deploy it.
-  /// A move forward lets the round finish, so that frequent moves cannot keep a slow machine at its old version.
-  package func hasWithdrawn(_ version: UInt64) -> Bool { target?.number.map { $0 < version } ?? true }
 }

@@ -185,6 +185,9 @@ final class HeadMemory: Sendable {
     throw error
   }
 
+  /// Leaves only what the disk remembers.
+  func forgetOwnHeads() { state.withLock { $0.newest = [:] } }
+
   func remember(_ seen: SeenHead) {
     let isNew = state.withLock { state in
       let isNewer = state.newest[seen.id].map { $0.generation < seen.generation } ?? true
@@ -216,7 +219,7 @@ final class HeadMemory: Sendable {
     guard !address.isDirectory else {
       return update { try mark(Self.admission(of: seen.id), with: seen, in: $0) }
     }
-    state.withLock { $0.newest = [:] }
+    forgetOwnHeads()
     directory?.prune(keepingFiles: 0, bytes: 0)
   }
 

@@ -38,6 +38,8 @@ package final class Repository: Sendable {
     return catalog.seen == known.seen ? nil : catalog
   }
 
+  func forgetHeadsOfThisProcess() { memory.forgetOwnHeads() }
+
   package func readForWriting() async throws -> Catalog {
     let catalog = try await read()
     try catalog.checkWritable()

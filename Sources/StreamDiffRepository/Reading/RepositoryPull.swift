@@ -38,9 +38,9 @@ package struct RepositoryPull: Sendable {
   package func run(
     to destination: TransferLocation, options: PullOptions, observer: any TransferObserver
   ) async throws -> Result {
-    let start = repository.store.meter.counts
-    let choice = try await choose(in: try await repository.read())
-    return try await pull(open(choice, reusing: nil, since: start), to: destination, options, observer, start)
+    let source = RepositorySource(self)
+    return source.complete(
+      try await PullDriver(source, to: destination, options, observer).pull(), warn: observer.warn)
   }
 
   func open(_ choice: Choice, reusing earlier: RepositoryContent?, since start: StorageCounts)
@@ -50,19 +50,6 @@ package struct RepositoryPull: Sendable {
       choice,
       believesManifest: root == nil || repository.keys.trusted != nil, reusing: earlier,
       bytesBefore: UInt64(start.bytesRead))
-  }
-
-  func pull(
-    _ stored: RepositoryKeyspace, to destination: TransferLocation, _ options: PullOptions,
-    _ observer: any TransferObserver, _ start: StorageCounts
-  ) async throws -> Result {
-    let pulled = try await stored.pull(to: destination, options: options, observer: observer)
-    if let reason = pulled.patchFailure {
-      observer.warn("read the layers, because the repository's patch did not apply: \(reason)")
-    }
-    return Result(
-      keyspace: stored.name, pulled: pulled, requests: (repository.store.meter.counts - start).requests,
-      time: stored.time)
   }
 
   func choose(in catalog: Catalog) async throws -> Choice {

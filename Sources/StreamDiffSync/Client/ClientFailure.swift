@@ -171,7 +171,7 @@ public struct ClientFailure: Error, Hashable, Sendable, CustomStringConvertible 
     case .tooManyDeletions:
       self.init(
         .refused, "\(error.detail); --delete-anyway allows it", reason: .tooManyDeletions)
-      if error.spansRounds { cause = .refusal }
+      if error.spansRounds { cause = .massDeletion }
     case .sourceChanged: self.init(.failed, error.detail, reason: .sourceChanged)
     case .sourceFailed, .sinkFailed, .inTheWay: self.init(.failed, error.detail)
     }

@@ -202,6 +202,8 @@ final class FailoverConnection: Sendable {
         (attempt, last, server) = (connected, connected.rpc, connected.server)
         return try await body(version.map { connected.rpc.adding($0.fields) } ?? connected.rpc)
       } catch {
+        // The next operation must not reach the same error page, if the address leads to the server by then.
+        if case RPCError.refused = error, let attempt { leave(attempt.rpc) }
         // One server with a bad certificate must not hide the others.
         guard var failure = error is TLSError ? .unreachable : classify(error) else { throw error }
         if let redirect = (error as? RPCError).flatMap(Redirect.init) {

@@ -8,8 +8,14 @@ import Synchronization
 final class FollowedHistory: Sendable {
   private let seen: Mutex<WatchRequest>
 
-  init(of keyspace: KeyspaceName) {
-    seen = Mutex(WatchRequest(keyspace: keyspace.description, keysOnly: true))
+  init(of keyspace: KeyspaceName, continuing trail: HistoryTrail? = nil) {
+    var request = WatchRequest(keyspace: keyspace.description, keysOnly: true)
+    if let trail {
+      (request.group, request.epoch, request.minimumIndex) = (
+        trail.history.group, trail.history.epoch, trail.index
+      )
+    }
+    seen = Mutex(request)
   }
 
   /// A watch from now on. It needs no log, so a server answers OUT_OF_RANGE only if it cannot confirm the history.

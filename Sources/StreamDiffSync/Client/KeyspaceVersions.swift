@@ -91,7 +91,32 @@ public struct KeyspaceVersions: Sendable {
     return try await change("Tag", request).subject()
   }
 
-  /// Points a tag at a version in one step. The move is applied once, however often the connection breaks.
+  /// Points a tag at a version in one step, and creates it if necessary. The move is applied once, however often the
+  /// connection breaks.
+  /// - Parameter ifVersion: what the tag must name, such as `v11`, or `none`; otherwise the move throws `.refused`.
+  /// - Returns: the number of the version.
+  @discardableResult
+  public func move(_ tag: String, to version: String, ifVersion: String? = nil, message: String = "")
+    async throws(ClientFailure) -> UInt64
+  {
+    try await move(tag, to: version, if: Self.condition(ifVersion), message: message).number
+  }
+
+  /// Moves a tag back to the version that it named before its last move. A second rollback in a row throws `.refused`.
+  /// - Returns: the number of that version.
+  @discardableResult
+  public func rollback(_ tag: String, ifVersion: String? = nil, message: String = "")
+    async throws(ClientFailure) -> UInt64
+  {
+    try await move(tag, to: nil, if: Self.condition(ifVersion), message: message).number
+  }
+
+  private static func condition(_ text: String?) throws(ClientFailure) -> TagChange.Condition {
+    guard let text else { return .any }
+    if let condition = TagChange.Condition(text) { return condition }
+    throw ClientFailure(.refused, "ifVersion is a version such as v11, or none")
+  }
+
   /// - Parameter version: `nil` moves the tag back to its previous version.
   package func move(_ tag: String, to version: String?, if condition: TagChange.Condition, message: String)
     async throws(ClientFailure) -> MovedTag
@@ -250,7 +275,7 @@ public struct KeyspaceVersions: Sendable {
     throw ClientFailure(.refused, "the version's name is empty: give one such as v12, or a tag")
   }
 
-  private static func failure(_ error: any Error, in method: String = "") -> ClientFailure {
+  static func failure(_ error: any Error, in method: String = "") -> ClientFailure {
     guard let status = (error as? RPCError)?.status, status.code == .invalidArgument else {
       return StreamDiffClient.failure(
         error, of: ["Move", "Rollback"].contains(method) ? "moving tags" : "versions")

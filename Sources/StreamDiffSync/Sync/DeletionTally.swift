@@ -6,14 +6,17 @@ package final class DeletionTally: Sendable {
   private static let window = Duration.seconds(3600)
 
   let stops: Bool
+  /// Set while an earlier refusal stands.
+  private let forbidsLoss: Bool
   private let warn: @Sendable (String) -> Void
   private let began = ContinuousClock.now
   private let recent = Mutex(MassDeletionGuard(window: window))
   /// What the last round has left in a copy that expires keys by itself.
   private let left = Mutex((entries: 0, deadlines: 0))
 
-  package init(stops: Bool, warn: @escaping @Sendable (String) -> Void) {
+  package init(stops: Bool, forbidsLoss: Bool = false, warn: @escaping @Sendable (String) -> Void) {
     self.stops = stops
+    self.forbidsLoss = forbidsLoss
     self.warn = warn
   }
 
@@ -36,11 +39,12 @@ package final class DeletionTally: Sendable {
     recent.withLock { $0.expire(before - after - deleted) }
     guard deleted > 0 else { return }
     let now = began.duration(to: .now)
-    guard let loss = recent.withLock({ $0.loss(deleting: deleted, leaving: after, now: now) }) else {
-      return
-    }
+    let found = recent.withLock { $0.loss(deleting: deleted, leaving: after, now: now) }
+    guard found != nil || forbidsLoss else { return }
+    let loss = (deleted: found?.deleted ?? deleted, peak: found?.peak ?? before)
     let finding =
-      "the source has lost \(loss.deleted) of \(loss.peak) \(noun) within \(TimeSpan(Self.window))"
+      "the source has lost \(loss.deleted) of \(loss.peak) \(noun) "
+      + (forbidsLoss ? "during a hold" : "within \(TimeSpan(Self.window))")
     guard !stops else {
       var error = SyncLocalError(
         .tooManyDeletions(count: loss.deleted, of: loss.peak),

@@ -53,6 +53,11 @@ package final class FollowLoop {
     }
   }
 
+  /// A `waitForChange` for a loop that has no change to wait for.
+  package static func pause(atMost limit: Duration?) async throws {
+    if let limit { try await Task.sleep(for: limit) }
+  }
+
   /// Ends a failure. A follower calls it too if its rounds do not return while they work.
   @discardableResult
   package func succeeded(isComplete: Bool = true) -> FollowPolicy.Action {
@@ -82,6 +87,8 @@ package final class FollowLoop {
     case (.retryUntilTimeout, .deletionGuard):
       complain("\(waiting) SOURCE to be filled, and then quiet for \(TimeSpan(FollowPolicy.quietTime))")
     case (.retryUntilTimeout, _): complain("\(waiting) the storage to allow access")
+    case (.wait, .refusal), (.wait, .deletionGuard), (.wait, .massDeletion):
+      complain("\(failure.detail); waiting")
     case (.wait, .source), (.wait, .busy):
       complain("\(failure.detail); nothing is deleted, and the push tries again")
     default: complain("\(failure.detail); trying again")

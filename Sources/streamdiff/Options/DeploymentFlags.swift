@@ -33,17 +33,28 @@ struct DeploymentFlags: ParsableArguments {
     help: ArgumentHelp(
       "With --follow, end them this long after a newer version arrives. (default: 20s)", valueName: "time"))
   var execGrace: TimeSpan?
+  @Flag(help: "If --exec fails, go back to the last tree for which it succeeded.") var rollbackOnFailure =
+    false
+  @Flag(help: "With --follow, keep the tree and retry after any failure. Safeguards still hold.")
+  var unattended = false
+  @Option(
+    help: ArgumentHelp(
+      "Delay each switch by a share of this time that follows from --name.", valueName: "time"))
+  var spread: TimeSpan?
 
   func validate() throws {
     let given = [
       ("--keep", keep != nil), ("--exec", exec != nil), ("--check", check != nil),
       ("--shared", !shared.isEmpty),
-      ("--disposable", !disposable.isEmpty),
+      ("--disposable", !disposable.isEmpty), ("--unattended", unattended), ("--spread", spread != nil),
     ]
     if !atomic, let flag = given.first(where: \.1)?.0 { throw ValidationError("\(flag) needs --atomic") }
     if let keep, keep < 1 { throw ValidationError("--keep \(keep): choose at least 1, for the current tree") }
     guard exec != nil || check != nil || execTimeout == nil && execGrace == nil else {
       throw ValidationError("--exec-timeout and --exec-grace need --exec or --check")
+    }
+    guard exec != nil || !rollbackOnFailure else {
+      throw ValidationError("--rollback-on-failure needs --exec")
     }
     guard execTimeout?.duration != .zero else { throw ValidationError("--exec-timeout must be above zero") }
   }
@@ -53,6 +64,8 @@ struct DeploymentFlags: ParsableArguments {
     var options = DeploymentOptions()
     if let keep { options.keptTrees = keep }
     (options.shared, options.disposable) = (shared, disposable)
+    (options.rollsBackOnFailure, options.isUnattended) = (rollbackOnFailure, unattended)
+    options.spread = spread?.duration ?? .zero
     options.grace = execGrace?.duration ?? .seconds(20)
     let timeout = execTimeout?.duration ?? .seconds(600)
     if let check { options.check = { try await Self.run(check, for: $0, timeout: timeout, isCheck: true) } }

@@ -65,19 +65,6 @@ extension Pull {
     return pull
   }
 
-  func follow(
-    _ pull: RepositoryPull, to location: TransferLocation, _ options: PullOptions,
-    _ observer: TerminalObserver, beforeRound: @escaping @Sendable () async throws -> Void
-  ) async throws {
-    var options = options
-    if let wait = flags.wait { options.wait = wait.duration }
-    var follower = RepositoryFollower(pull, to: location, options: options, observer: observer)
-    if let interval = reading.interval { follower.interval = interval.duration }
-    follower.beforeRound = beforeRound
-    follower.waitsForKeyspace = flags.waitForKeyspace
-    try await follower.run { report($0) }
-  }
-
   func report(_ result: RepositoryPull.Result) {
     report(result.pulled, of: result.keyspace, requests: result.requests, time: result.time)
   }

@@ -6,7 +6,7 @@ import StreamDiffService
 struct ReportFlags: ParsableArguments {
   @Option(
     help: ArgumentHelp(
-      "With --follow or --atomic, this machine's name in `rollout status`. Default: the host's name.",
+      "With --follow or --atomic, this machine's name for `rollout status` and --spread. Default: the host's name.",
       valueName: "name"))
   var name: String?
 
@@ -23,7 +23,7 @@ struct ReportFlags: ParsableArguments {
 extension Pull {
   func validateReports() throws {
     guard reports.name != nil else { return }
-    guard repository.repo == nil else {
+    guard repository.repo == nil || deployment.spread != nil else {
       throw ValidationError(
         "--name has no effect with --repo: readers of a repository do not report, so `rollout status` does not list them"
       )
@@ -33,22 +33,17 @@ extension Pull {
     }
   }
 
-  /// - Returns: `nil` for a pull that does not report.
-  func makeReporter(for location: TransferLocation) -> PullReporter? {
-    guard flags.follow || deployment.atomic, !flags.dryRun, repository.repo == nil else { return nil }
-    return PullReporter(
-      name: reports.name, of: flags.keyspace.name, channel: flags.tag, to: location,
-      deployment: deployment.options, follows: flags.follow
-    ) { Output.complain($0) }
-  }
-
-  /// Runs all rounds of a pull with a client, over which the reporter of `options` reports, and closes the client.
-  func withClient<Value>(for options: PullOptions, _ body: (StreamDiffClient) async throws -> Value)
-    async throws -> Value
-  {
-    try await server.client().closing { client in
-      guard let reporter = options.reporter else { return try await body(client) }
-      return try await reporter.reporting(to: client) { try await body(client) }
+  /// Runs all rounds of a pull, with a reporter if the pull reports, and closes the client.
+  func reporting<Value>(
+    over client: StreamDiffClient, about location: TransferLocation,
+    _ body: (StreamDiffClient, PullReporter?) async throws -> Value
+  ) async throws -> Value {
+    try await client.closing { client in
+      guard flags.follow || deployment.atomic, !flags.dryRun else { return try await body(client, nil) }
+      let reporter = PullReporter(
+        name: reports.name, of: flags.keyspace.name, channel: flags.tag, to: location, follows: flags.follow
+      ) { Output.complain($0) }
+      return try await reporter.reporting(to: client) { try await body(client, reporter) }
     }
   }
 }

@@ -6,7 +6,9 @@ enum DeploymentOutput {
   static func members(_ tree: DeployedTree?) -> [(String, JSON)] {
     guard let tree else { return [("switched", .bool(false))] }
     return [("switched", .bool(tree.isNew)), ("tree", .string(PathText.display(tree.path)))]
-      + (tree.activationFailure.map { [("exec_failure", .string($0))] } ?? [])
+      + (tree.activationFailure.map {
+        [("exec_failure", .string($0)), ("rolled_back", .bool(tree.isRolledBack))]
+      } ?? [])
   }
 
   static func text(_ tree: DeployedTree?) -> String {
@@ -16,7 +18,10 @@ enum DeploymentOutput {
 
   static func complain(about tree: DeployedTree?) {
     guard let failure = tree?.activationFailure else { return }
-    Output.complain("--exec failed (\(failure)); it runs again with the next pull")
+    let next =
+      tree?.isRolledBack == true
+      ? "rolled back to the last good tree, but not its shared data" : "it runs again with the next pull"
+    Output.complain("--exec failed (\(failure)); \(next)")
   }
 
   /// The result of a pull that found an unfinished push, or was not allowed to switch.

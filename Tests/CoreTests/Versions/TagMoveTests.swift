@@ -154,6 +154,6 @@ struct TagMoveTests {
       needsRound.append(following.observe(.version(number, root: root), at: LogIndex(index)))
     }
     #expect(needsRound == [true, true, false, true, false])
-    #expect(following.hasWithdrawn(2) && !following.hasWithdrawn(1))
+    #expect(following.target?.number == 1)
   }
 }

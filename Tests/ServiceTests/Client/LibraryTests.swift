@@ -42,6 +42,40 @@ import Testing
     }
   }
 
+  @Test("a program moves a tag and rolls it back, and another follows it")
+  func followedTag() async throws {
+    try await withClient { client in
+      var publishing = PushOptions()
+      publishing.isAtomic = true
+      for text in ["one", "two", "three"] {
+        try write(["page"], in: source, text: text)
+        _ = try await client.push(source, options: publishing)
+      }
+      let versions = client.versions()
+      #expect(try await versions.move("stable", to: "v1", ifVersion: "none") == 1)
+      await #expect(throws: ClientFailure.self) {
+        try await versions.move("stable", to: "v2", ifVersion: "v3")
+      }
+      var options = PullOptions()
+      options.deployment = DeploymentOptions()
+      let (rounds, results) = AsyncStream.makeStream(of: UInt64?.self)
+      let follower = Task { [copy, options] in
+        defer { results.finish() }
+        try await client.follow(
+          at: VersionTag("stable"), to: copy, options: options, onRound: { results.yield($0.version) })
+      }
+      var deployed: [UInt64?] = []
+      for await version in rounds where version != deployed.last {
+        deployed.append(version)
+        if deployed.count == 1 { try await versions.move("stable", to: "v2") }
+        if deployed.count == 2 { try await versions.rollback("stable") }
+        if deployed.count == 3 { follower.cancel() }
+      }
+      #expect(deployed == [1, 2, 1])
+      #expect(try String(contentsOfFile: copy + "/current/page", encoding: .utf8) == "one")
+    }
+  }
+
   @Test("neither a pull nor a push deletes most of its destination unless the caller allows it")
   func deletionGuards() async throws {
     try write(["a"], in: source)

@@ -110,7 +110,9 @@ import Testing
       var options = PullOptions()
       options.format = format
       let observer = PhaseHook(atScan: false) { self.switchToNew(kind) }
-      _ = try await client.pull(.default, to: .path(current + path), options: options, observer: observer)
+      _ = try await PullDriver(
+        ServerSource(client, .default, at: nil), to: .path(current + path), options, observer
+      ).pull()
       #expect(observer.hasRun)
       #expect(try await client.verify(old + path, format: sourceFormat).isEqual)
       #expect(try TreeFixture.read(current + "/") == Self.release("new"))

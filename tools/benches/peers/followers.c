@@ -163,7 +163,7 @@ static void received(Call *call, Bytes message) {
     if (tagged.version > newest) newest = tagged.version;
     if (tagged.version == follower->running.version || follower->step != WATCH) return;
     follower->step = LOG;
-    follower->due[PULLING] = now + 50;  // `PullFollower.quietTime`
+    follower->due[PULLING] = now + 50;  // `PullDriver.quietTime`
   } else if (call->method == LOG) {
     follower->pulled = content_of(bytes_in(message, 1));
   } else if (call->method == SYNC) {

@@ -28,7 +28,7 @@ def moves(server, tag="stable"):
 def test_a_follower_goes_forward_and_back_with_patches(server, tmp_path):
     publish(server, tmp_path, 1)
     run("version", "keep", "1", server=server)
-    with TagFollower(tmp_path / "site", "stable", "--delta", "always", server=server) as follower:
+    with TagFollower(tmp_path / "site", "stable", "--delta", "always", "--keep=1", server=server) as follower:
         follower.wait_for_message("waiting for tag stable")
         run("version", "tag", "v1", "stable", server=server)
         follower.wait_for(1)

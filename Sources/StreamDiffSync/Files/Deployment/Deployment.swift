@@ -12,7 +12,8 @@ import StreamDiffCore
 ///     shared/                  the application's data, to which each tree links; see `SharedLinks`
 ///     set-aside/NAME/          the excluded files that only a removed tree had
 ///     .streamdiff-atomic/      the scan cache, `AppliedPaths`, the `TreeOrigin`, shared/: the paths that `SharedLinks`
-///                              remembers, and `activated`: a link to the last tree whose command succeeded
+///                              remembers, seals/: each `TreeSeal`, the `RecordFile`, and `activated`: a link to the last tree
+///                              whose command succeeded
 ///
 /// Each step ends with a rename, so a process that is killed leaves no incomplete tree under a name that others use.
 final class Deployment: Sendable {
@@ -45,21 +46,28 @@ final class Deployment: Sendable {
   static func exists(at path: String) -> Bool { PathText.exists("\(path)/\(state)") }
   static func hasSharedData(at path: String) -> Bool { PathText.exists("\(path)/\(sharingSign)") }
   static func currentPath(in path: String) -> String { "\(path)/\(currentLink)" }
+  static func path(of tree: String, in path: String) -> String { "\(path)/\(trees)\(tree)" }
   static func statePath(in path: String) -> String { "\(path)/\(state)" }
   static func cache(in path: String) -> ScanCache { ScanCache(ofDeployment: "\(path)/\(state)") }
 
   /// The current tree, unless an earlier pull has left another to continue. It takes no lock.
   static func settledTree(at path: String) -> TreeName? {
     guard !PathText.exists("\(path)/\(next)") else { return nil }
-    return PathText.resolved(currentPath(in: path)).flatMap { TreeName(PathText.split($0).name) }
+    return liveTrees(at: path).current
   }
 
-  /// The current tree; with `isActivated`, only if its command has succeeded. It takes no lock.
-  static func liveTree(at path: String, isActivated: Bool) -> TreeName? {
-    guard let tree = PathText.resolved(currentPath(in: path)),
-      !isActivated || PathText.resolved("\(path)/\(activatedLink)") == tree
-    else { return nil }
-    return TreeName(PathText.split(tree).name)
+  /// The current tree, and the last one whose command has succeeded. It takes no lock.
+  static func liveTrees(at path: String) -> (current: TreeName?, activated: TreeName?) {
+    func tree(_ link: String) -> TreeName? {
+      PathText.resolved("\(path)/\(link)").flatMap { TreeName(PathText.split($0).name) }
+    }
+    return (tree(currentLink), tree(activatedLink))
+  }
+
+  static func freeBytes(at path: String) -> UInt64 {
+    var volume = statvfs()
+    guard statvfs(PathText.cString(path), &volume) == 0 else { return 0 }
+    return UInt64(geteuid() == 0 ? volume.f_bfree : volume.f_bavail) * UInt64(volume.f_frsize)
   }
 
   /// The deployment below the top of a directory that loses its current tree if this path is deleted.
@@ -67,6 +75,11 @@ final class Deployment: Sendable {
     guard path.suffix(currentLink.utf8.count + 1).elementsEqual("/\(currentLink)".utf8) else { return nil }
     let directory: [UInt8] = path.dropLast(currentLink.utf8.count)
     return content.record(of: directory + "\(state)/".utf8) == nil ? nil : directory
+  }
+
+  /// Whether a path of a tree lies in the state of another deployment.
+  static func isInNestedState(_ path: [UInt8]) -> Bool {
+    path.split(separator: UInt8(ascii: "/")).contains { $0.elementsEqual(state.utf8) }
   }
 
   /// Turns a path within a deployment into one within its tree; `nil` for a path outside the trees.
@@ -110,11 +123,15 @@ final class Deployment: Sendable {
   var hasNext: Bool { has(Self.next) }
 
   /// Starts the next tree as a copy of the current one.
-  /// - Parameter requiresKept: whether the copy must have the excluded paths, because no pull brings them back.
+  /// - Parameters:
+  ///   - requiresKept: whether the copy must have the excluded paths, because no pull brings them back.
+  ///   - base: see `TreeLinker`. It may be the next tree itself.
   /// - Returns: the entries that the copy lacks.
-  func linkNext(_ local: LocalPaths, requiresKept: Bool) throws(FileError) -> SkippedEntries {
+  func linkNext(_ local: LocalPaths, requiresKept: Bool, base: (tree: KeptTree, copies: Bool)? = nil)
+    throws(FileError) -> SkippedEntries
+  {
     let linking = "\(Self.trees).linking"
-    try discardNext()
+    if base?.tree.path != nextPath { try discardNext() }
     guard let current else {
       try root.makeDirectories([Array(Self.next.utf8)], mode: 0o755)
       return SkippedEntries()
@@ -123,7 +140,8 @@ final class Deployment: Sendable {
       try root.removeTree(Array("\(linking)/".utf8))
       try makeDirectory(linking, mode: 0o700)
       let linker = try TreeLinker(
-        linking: path(of: current), into: "\(path)/\(linking)", local, requiresKept: requiresKept)
+        linking: path(of: current), into: "\(path)/\(linking)", local, requiresKept: requiresKept, base: base)
+      if hasNext { try retire(Self.next) }
       try rename(linking, to: Self.next)
       return linker.omitted
     }
@@ -137,11 +155,13 @@ final class Deployment: Sendable {
   }
 
   /// Makes the next tree durable, then the current one.
-  func switchToNext(version: UInt64?, root: Digest) throws(FileError) -> TreeName {
-    let tree = TreeName(after: try deployedTrees().first, version: version, root: root)
+  func switchToNext(_ seal: TreeSeal) throws(FileError) -> TreeName {
+    let tree = TreeName(after: try deployedTrees().first, version: seal.version, root: seal.root)
+    seal.save(for: tree, at: path)
     try rename(Self.next, to: Self.place(of: tree))
     guard streamdiff_syncfs(lock.root.descriptor) == 0 else { throw .system("sync", path: path) }
     try point(Self.currentLink, to: tree)
+    TreeOrigin(in: self).record(seal, of: tree)
     return tree
   }
 
@@ -149,18 +169,22 @@ final class Deployment: Sendable {
 
   func noteActivation(of tree: TreeName) throws(FileError) { try point(Self.activatedLink, to: tree) }
 
-  /// Removes all but `count` trees, and the activated one, which programs may still use.
+  /// Removes all but `count` trees, the `preserved` ones, and the activated one, which programs may still use.
   ///
   /// The current tree and `previous` come before the newest ones: a pull that was killed just before its switch leaves a newer
   /// tree, which no program has used.
   /// - Parameter local: their excluded files are set aside if no remaining tree has them; `nil` to delete them.
   /// - Returns: whether it has removed a tree.
   @discardableResult
-  func prune(keeping count: Int, previous: TreeName?, saving local: LocalPaths?) throws(FileError) -> Bool {
+  func prune(keeping count: Int, previous: TreeName?, preserved: [String], saving local: LocalPaths?)
+    throws(FileError) -> Bool
+  {
     let (current, activated) = (current, activated)
     let trees = try deployedTrees()
     let used = trees.filter { $0 == current } + trees.filter { $0 == previous && $0 != current }
-    let old = (used + trees.filter { !used.contains($0) }).dropFirst(count).filter { $0 != activated }
+    let old = (used + trees.filter { !used.contains($0) }).dropFirst(count).filter {
+      $0 != activated && !preserved.contains($0.description)
+    }
     var failure: FileError?
     for tree in old {
       do throws(FileError) {
@@ -172,6 +196,7 @@ final class Deployment: Sendable {
         failure = error
       }
     }
+    TreeSeal.keep(of: try deployedTrees(), at: path)
     try removeRetired()
     if let failure { throw failure }
     return !old.isEmpty
@@ -189,7 +214,7 @@ final class Deployment: Sendable {
   }
 
   /// Newest first.
-  private func deployedTrees() throws(FileError) -> [TreeName] {
+  func deployedTrees() throws(FileError) -> [TreeName] {
     try root.names(in: Array(Self.trees.utf8)).compactMap { TreeName($0) }.sorted { $0.serial > $1.serial }
   }
 

@@ -1,32 +1,48 @@
+import CLinux
 import Glibc
 import StreamDiffCore
 
-/// Makes a second tree with the content of a first, without reading or copying a file: it creates the directories again,
-/// and hard-links all other entries.
+/// Makes a second tree with the content of a first: it creates the directories again, and hard-links all other entries.
 struct TreeLinker {
   /// Entries that this user may not list or link, and mounts. A pull fetches them again if the keyspace has them.
   private(set) var omitted = SkippedEntries()
 
-  private let source: RootedDirectory
+  /// Larger files keep their old modification times, because a copy would cost too much time and space.
+  private static let largestCopy = 64 << 20
+  /// The disk space that copies leave free.
+  private static let spareBytes = 8 << 20
+
+  private var source: RootedDirectory
   private let target: RootedDirectory
   private let local: LocalPaths
   private let requiresKept: Bool
+  /// The directories of the new tree, parents first, and the trees that they come from.
+  private var created: [(path: [UInt8], origin: RootedDirectory)]
   private var linked = 0
   private var lastFailure: FileError?
 
   /// - Parameters:
-  ///   - target: an empty directory on the file system of `source`.
+  ///   - target: an empty directory on the file system of `current`.
   ///   - requiresKept: whether no excluded path may be omitted. Disposable paths always are.
-  init(linking source: String, into target: String, _ local: LocalPaths, requiresKept: Bool) throws(FileError)
-  {
+  ///   - base: supplies the keyspace's files, so that only the excluded ones come from `current`. With `copies`, small files
+  ///     that differ get a new modification time, since an HTTP cache would take an older one for unchanged.
+  init(
+    linking current: String, into target: String, _ local: LocalPaths, requiresKept: Bool,
+    base: (tree: KeptTree, copies: Bool)?
+  ) throws(FileError) {
     (self.local, self.requiresKept) = (local, requiresKept)
-    self.source = try RootedDirectory(opening: TreeLocation(directory: source))
+    source = try RootedDirectory(opening: TreeLocation(directory: base?.tree.path ?? current))
     self.target = try RootedDirectory(opening: TreeLocation(directory: target))
-    var directories: [[UInt8]] = [[]]
-    var next = 0
-    while next < directories.count {
-      directories += try fill(directories[next])
-      next += 1
+    created = [([], source)]
+    if let (kept, copies) = base {
+      try link(copying: copies ? kept.changed : []) {
+        DirectoryKey.isDirectory($0) ? !local.contains($0) : kept.files.contains($0)
+      }
+      source = try RootedDirectory(opening: TreeLocation(directory: current))
+      let parents = local.hasKept ? parentsOfKeptEntries() : []
+      try link { local.isKept($0) || parents.contains($0) }
+    } else {
+      try link { !local.isDisposable($0) }
     }
     // With an empty tree to compare, the deletion guard would let any keyspace through.
     if linked == 0, var failure = lastFailure {
@@ -34,31 +50,82 @@ struct TreeLinker {
       throw failure
     }
     // Children come first, because a directory's mode may forbid access to them.
-    for directory in directories.reversed() { try copyAttributes(of: directory) }
+    for (directory, origin) in created.reversed() { try copyAttributes(of: directory, from: origin) }
   }
 
-  /// - Returns: the subdirectories, which are still empty.
-  private mutating func fill(_ directory: [UInt8]) throws(FileError) -> [[UInt8]] {
+  private mutating func link(copying copied: Set<[UInt8]> = [], _ isWanted: ([UInt8]) -> Bool)
+    throws(FileError)
+  {
+    var directories: [[UInt8]] = [[]]
+    var next = 0
+    while next < directories.count {
+      directories += try fill(directories[next], copied, isWanted)
+      next += 1
+    }
+  }
+
+  /// - Returns: the subdirectories, which are still to be filled.
+  private mutating func fill(_ directory: [UInt8], _ copied: Set<[UInt8]>, _ isWanted: ([UInt8]) -> Bool)
+    throws(FileError) -> [[UInt8]]
+  {
     var names: [[UInt8]] = []
     try omitting(directory) { [source] () throws(FileError) in names = try source.names(in: directory) }
     var subdirectories: [[UInt8]] = []
     for path in names.map({ directory + $0 }) {
-      var (isDirectory, isDisposable) = (false, false)
-      let isCreated = try omitting(path) { [source, target, local] () throws(FileError) in
+      if copied.contains(path), copy(path) { continue }
+      var (isDirectory, isSkipped, exists) = (false, false, false)
+      let isCreated = try omitting(path) { [source, target] () throws(FileError) in
         let (from, name) = try source.parent(of: path)
         let to = try target.parent(of: path).directory
         isDirectory = try source.status(of: path, named: name, in: from).st_mode & S_IFMT == S_IFDIR
-        isDisposable = local.isDisposable(isDirectory ? path + [UInt8(ascii: "/")] : path)
-        if isDisposable { return }
+        isSkipped = !isWanted(isDirectory ? path + [UInt8(ascii: "/")] : path)
+        if isSkipped { return }
         let result = withCString(name) {
           isDirectory ? mkdirat(to.descriptor, $0, 0o700) : linkat(from.descriptor, $0, to.descriptor, $0, 0)
         }
-        guard result == 0 else { throw .system(isDirectory ? "mkdir" : "link", path: target.display(path)) }
+        exists = result != 0 && isDirectory && errno == EEXIST
+        guard result == 0 || exists else {
+          throw .system(isDirectory ? "mkdir" : "link", path: target.display(path))
+        }
       }
-      guard isCreated, !isDisposable else { continue }
+      guard isCreated, !isSkipped else { continue }
       if isDirectory { subdirectories.append(path + [UInt8(ascii: "/")]) } else { linked += 1 }
+      if isDirectory, !exists { created.append((path + [UInt8(ascii: "/")], source)) }
     }
     return subdirectories
+  }
+
+  private func parentsOfKeptEntries() -> Set<[UInt8]> {
+    var parents: Set<[UInt8]> = []
+    func isLocal(_ path: [UInt8]) -> Bool {
+      guard local.isKept(path) else { return local.contains(path) }
+      for end in path.indices.dropLast() where path[end] == UInt8(ascii: "/") {
+        parents.insert(Array(path[...end]))
+      }
+      return true
+    }
+    source.forEachFile(skipping: isLocal) { _, _ in }
+    return parents
+  }
+
+  /// - Returns: false if the entry has to be linked instead, for example because the disk is nearly full.
+  private func copy(_ path: [UInt8]) -> Bool {
+    guard let status = try? source.status(of: path), status.st_mode & S_IFMT == S_IFREG,
+      status.st_size < Self.largestCopy,
+      Deployment.freeBytes(at: target.name) > status.st_size + Self.spareBytes,
+      let original = try? source.file(path), let (parent, name) = try? target.parent(of: path)
+    else { return false }
+    let descriptor = withCString(name) {
+      openat(parent.descriptor, $0, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0o600)
+    }
+    guard descriptor >= 0 else { return false }
+    let file = OpenFile(owning: descriptor)
+    defer { extendLifetime((file, original)) }
+    let isCopied =
+      streamdiff_copy_range(original.descriptor, 0, descriptor, 0, status.st_size) == status.st_size
+      && (try? copyAttributes(of: path, from: source)) == true && futimens(descriptor, nil) == 0
+    if !isCopied { _ = withCString(name) { unlinkat(parent.descriptor, $0, 0) } }
+    return isCopied
   }
 
   /// - Returns: false if `body` failed for a reason that concerns only this entry.
@@ -85,17 +152,18 @@ struct TreeLinker {
   }
 
   /// What the system refuses is left to the pull, which sets and reports the attributes that the keyspace asks for.
-  private func copyAttributes(of directory: [UInt8]) throws(FileError) {
-    guard let original = try? source.handle(directory) else { return }
-    let status = try original.status(path: source.display(directory))
+  /// - Returns: whether it has refused nothing.
+  @discardableResult
+  private func copyAttributes(of path: [UInt8], from source: RootedDirectory) throws(FileError) -> Bool {
+    guard let original = try? source.handle(path) else { return false }
+    let status = try original.status(path: source.display(path))
     var attributes = FileAttributes(status)
-    attributes.extended =
-      (try? Inode(file: original, name: source.display(directory)).extendedAttributes()) ?? []
+    attributes.extended = (try? Inode(file: original, name: source.display(path)).extendedAttributes()) ?? []
     let record = DirectoryRecord(
       mode: UInt16(status.st_mode & 0o7777), content: .directory, attributes: attributes)
-    let copy = Inode(file: try target.file(directory), name: target.display(directory))
+    let copy = Inode(file: try target.file(path), name: target.display(path))
     // `restore` needs /proc, and the mode must be right without it.
     _ = try copy.file.setMode(record.mode, path: copy.name)
-    _ = try copy.restore(record, withPrivileges: true)
+    return try copy.restore(record, withPrivileges: true).isEmpty
   }
 }

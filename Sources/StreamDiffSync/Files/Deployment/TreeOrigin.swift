@@ -26,26 +26,27 @@ struct TreeOrigin {
     return read("publisher", of: tree, in: files).map { String(decoding: $0, as: UTF8.self) }
   }
 
+  /// - Parameter seal: made before any program could write to the tree.
+  func record(_ seal: TreeSeal, of tree: TreeName) {
+    guard seal.version != nil else { return }
+    write("files", of: tree, seal.pathList)
+    setPublisher(seal.publisher, of: tree)
+  }
+
   func setPublisher(_ text: String?, of tree: TreeName) {
     write("publisher", of: tree, Array((text ?? "").utf8))
   }
 
-  /// - Parameter list: from `list(of:_:)`, before any program could write to the tree.
-  func setWrittenFiles(_ list: [UInt8], of tree: TreeName) { write("files", of: tree, list) }
-
-  /// Eight bytes of the hash of each path.
-  static func list(of tree: String, _ local: LocalPaths) throws(FileError) -> [UInt8] {
-    var list: [UInt8] = []
-    try RootedDirectory(opening: TreeLocation(directory: tree)).forEachFile(skipping: local.contains) {
-      path, _ in
-      list += SHA256.digest(path).bytes.prefix(8)
-    }
-    return list
-  }
-
   /// Applies the deletion guard to those of the deleted files that no pull wrote.
   func checkOtherFiles(among deleted: Set<[UInt8]>, of tree: TreeName, _ local: LocalPaths) throws {
-    let list: [UInt8] = Self.read("files", of: tree, in: files) ?? []
+    try check(deleting: deleted, of: tree, local, except: Self.read("files", of: tree, in: files) ?? [])
+  }
+
+  /// Applies the deletion guard to files of a tree, and takes none of them for renamed.
+  /// - Parameter list: a `TreeSeal.pathList` of those that do not count.
+  func check(
+    deleting deleted: Set<[UInt8]>, of tree: TreeName, _ local: LocalPaths, except list: [UInt8] = []
+  ) throws {
     let written = Set(stride(from: 0, to: list.count - 7, by: 8).map { list[$0..<$0 + 8] })
     var (all, others): ((files: Int, records: Int), (files: Int, records: Int)) = ((0, 0), (0, 0))
     let directory = try RootedDirectory(opening: TreeLocation(directory: deployment.path(of: tree)))

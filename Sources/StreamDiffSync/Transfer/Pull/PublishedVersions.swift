@@ -21,12 +21,9 @@ extension StreamDiffClient {
   }
 
   func isPublished(_ keyspace: KeyspaceName, by publisher: String) async throws -> Bool {
-    let words: [String] = publisher.split(separator: " ").map(String.init)
-    guard words.count == 5, words[0] == keyspace.description, let history = HistoryID(words[1]),
-      let index = UInt64(words[2]), let number = UInt64(words[3])
+    guard publisher.hasPrefix("\(keyspace) "), let (content, trail) = Self.origin(ofPublisher: publisher)
     else { return false }
-    var request = WatchRequest(keyspace: keyspace.description, keysOnly: true)
-    (request.group, request.epoch, request.minimumIndex) = (history.group, history.epoch, LogIndex(index))
+    let (request, number) = (FollowedHistory(of: keyspace, continuing: trail).request, content.version)
     do { _ = try await firstUpdate(of: request) } catch RPCError.status(let status, _)
       where status.code == .outOfRange
     {
@@ -34,17 +31,20 @@ extension StreamDiffClient {
     }
     // A keyspace that was dropped and created again has other content under that number, or has not reached it.
     let log: VersionLog = try await versions(of: keyspace).log()
-    if let listed = log.versions.first(where: { $0.number == number }) { return "\(listed.root)" == words[4] }
+    if let listed = log.versions.first(where: { $0.number == number }) { return listed.root == content.root }
     return log.head.map { $0.number > number } ?? false
   }
 
-  /// The version that a publisher names; `nil` for that of another keyspace or of a repository.
-  static func content(publishedBy publisher: String, in keyspace: KeyspaceName) -> MachineReport.Content? {
-    let words: [Substring] = publisher.split(separator: " ")
-    guard words.count == 5, words[0] == keyspace.description, let number = UInt64(words[3]) else {
-      return nil
-    }
-    return MachineReport.Content(version: number, root: Digest(hex: words[4]))
+  /// The version that a publisher names, and its history; `nil` for a repository.
+  static func origin(ofPublisher text: String) -> (content: MachineReport.Content, trail: HistoryTrail)? {
+    let words = text.split(separator: " ")
+    guard words.count == 5, let history = HistoryID(String(words[1])), let index = UInt64(words[2]),
+      let number = UInt64(words[3])
+    else { return nil }
+    return (
+      .init(version: number, root: Digest(hex: words[4])),
+      HistoryTrail(.init(history, index: LogIndex(index)))
+    )
   }
 
   private func firstUpdate(of request: WatchRequest) async throws -> WatchUpdate {

@@ -75,35 +75,6 @@ extension PullClient {
     session.exclusionsThere = exclusions
     return try await compare(.nothing, options: session).outcome.position.content.root
   }
-
-  func pull(
-    _ keyspace: KeyspaceName, into destination: TransferLocation, _ options: PullOptions,
-    _ observer: any TransferObserver
-  ) async throws(ClientFailure) -> PullResult {
-    do {
-      var options = options
-      if let reporter = options.reporter.take() {
-        return try await reporter.observe(options) {
-          try await pull(keyspace, into: destination, $0, observer)
-        }
-      }
-      if options.deployment != nil, case .path(let path) = destination {
-        options.deployment?.shared += await FileThreads.run { SharedLinks.remembered(at: path) }
-      }
-      options = try await options.inputKeeper.protect(
-        in: destination, options, pulling: keyspace, from: self, observer)
-      if let deployment = options.deployment {
-        return try await AtomicPull(keyspace, to: destination, options, deployment, observer).run(self)
-      }
-      try AtomicPull.checkOrdinaryPull(to: destination, options)
-      return try await PullTransfer(
-        keyspace: keyspace, dest: destination, options: options, observer: observer
-      )
-      .run(self)
-    } catch {
-      throw ClientFailure(error)
-    }
-  }
 }
 
 extension StreamDiffClient: PullClient {

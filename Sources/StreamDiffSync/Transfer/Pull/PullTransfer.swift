@@ -25,15 +25,9 @@ public struct PullOptions: Sendable {
   package var onChange: (@Sendable (PullResult.Change) -> Void)?
   package var requestedSettings: [Setting] = []
   /// Shared by the rounds of a continuous pull. It counts only guarded deletions.
-  package var deletionTally: DeletionTally?
+  var deletionTally: DeletionTally?
   /// Shared by the rounds of a continuous pull.
-  let deadlineWarning = FirstWarning()
-  /// Returns when a continuous pull has another version to take; `nil` to ask the server for its root.
-  package var waitForNewer: (@Sendable () async throws -> Void)?
-  /// Called before an atomic pull switches to a new tree. An error holds the switch.
-  var beforeSwitch: @Sendable () throws -> Void = {}
-  /// Learns the outcome of each pull with these options.
-  package var reporter: PullReporter?
+  var deadlineWarning: FirstWarning?
   /// Opens every session of the pull.
   var handshake = Handshake()
   /// What the pull must not delete. `inputKeeper` adds to `exclude` and `updatedInputs` for them.
@@ -80,6 +74,7 @@ public struct PullResult: Sendable {
   public internal(set) var version: UInt64?
   /// The keyspace's root, without excluded paths.
   var servedRoot: Digest?
+  var isArchive = false
   /// The current tree after an atomic pull; `nil` after other pulls, and if entries were skipped.
   public internal(set) var deployed: DeployedTree?
   /// The state of the content that the pull read.
@@ -122,7 +117,7 @@ struct PullTransfer {
     case .path, .stream:
       let result = try await pullFiles(from: client)
       if result.summary.deadlinesNotCarried > 0,
-        options.cache.watched == nil || options.deadlineWarning.claim()
+        options.deadlineWarning?.claim() ?? true
       {
         observer.warn(DeadlineNotice.pull(of: keyspace))
       }
@@ -171,7 +166,9 @@ struct PullTransfer {
         return try await observer.guarding {
           await sink.close(keepingPartialFiles: options.isDryRun)
         } during: {
-          try await fetch(into: sink, assumption, rules, client, patchFailure: patchFailure)
+          var result = try await fetch(into: sink, assumption, rules, client, patchFailure: patchFailure)
+          result.isArchive = rules.isArchive
+          return result
         }
       } catch let full as PullSession.PatchesTookSpace {
         patchFailure = "\(full.cause), while TMPDIR held the decoded patches"

@@ -1,23 +1,22 @@
 import StreamDiffCore
 
-extension StoredKeyspace {
-  /// Pulls this state as `StreamDiffClient.pull` pulls a server's.
-  package func pull(
-    to destination: TransferLocation, options: PullOptions, observer: any TransferObserver
-  ) async throws(ClientFailure) -> PullResult {
-    let client = StoredClient(self)
-    defer { client.close() }
-    do {
-      var result = try await withTaskCancellationHandler {
-        try await client.pull(name, into: destination, options, observer)
-      } onCancel: {
-        cancelReads()
-      }
-      result.summary.bytesReceived = bytesFetched
-      return result
-    } catch {
-      throw ClientFailure(error)
-    }
+extension VersionReader {
+  /// Reads a stored state as a pull reads a server's.
+  package init(_ stored: any StoredKeyspace) {
+    let client = StoredClient(stored)
+    self.init(client, of: stored.name)
+    content = MachineReport.Content(version: stored.version ?? 0, root: stored.position.root)
+    cancel = { stored.cancelReads() }
+    close = { client.close() }
+  }
+}
+
+extension PullResult {
+  /// This result with the bytes that the storage has delivered.
+  package func read(from stored: any StoredKeyspace) -> PullResult {
+    var result = self
+    result.summary.bytesReceived = stored.bytesFetched
+    return result
   }
 }
 

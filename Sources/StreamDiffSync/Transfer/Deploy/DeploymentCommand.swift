@@ -13,13 +13,13 @@ struct DeploymentCommand: Sendable {
   let waitForNewer: (@Sendable () async throws -> Void)?
   let observer: any TransferObserver
 
-  /// - Returns: why it failed; `nil` if it succeeded.
-  func run(_ command: @escaping @Sendable () async throws -> Void) async throws -> String? {
-    let failure: String? = await withTaskGroup(of: String?.self) { group in
+  func run(_ command: @escaping @Sendable () async throws -> Void) async throws -> DeploymentMachine.Event {
+    let interrupted = DeploymentMachine.Event.commandInterrupted("interrupted")
+    let end = await withTaskGroup(of: DeploymentMachine.Event.self) { group in
       defer { group.cancelAll() }
       group.addTask {
-        do { try await command() } catch { return ClientFailure(error).detail }
-        return nil
+        do { try await command() } catch { return .commandFailed(ClientFailure(error).detail) }
+        return .done
       }
       group.addTask {
         let start: ContinuousClock.Instant = .now
@@ -27,20 +27,20 @@ struct DeploymentCommand: Sendable {
         while (try? await Task.sleep(for: exchange(&pause, with: Self.noticePeriod))) != nil {
           observer.warn("\(name) is still running after \(Int(start.duration(to: .now).seconds)) s")
         }
-        return "interrupted"
+        return interrupted
       }
       if let grace, let waitForNewer {
         group.addTask {
-          guard (try? await waitForNewer()) != nil else { return "interrupted" }
+          guard (try? await waitForNewer()) != nil else { return interrupted }
           observer.warn(
             "\(name) is still running, and a newer version waits: it is ended in \(TimeSpan(grace))")
           try? await Task.sleep(for: grace)
-          return "ended, because a newer version waits"
+          return .commandInterrupted("ended, because a newer version waits")
         }
       }
-      return await group.next() ?? nil
+      return await group.next() ?? interrupted
     }
     try Task.checkCancellation()
-    return failure
+    return end
   }
 }

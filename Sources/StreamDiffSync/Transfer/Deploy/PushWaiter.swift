@@ -27,16 +27,10 @@ final class PushWaiter: Sendable {
     wait = Mutex(PushWait(limit: limit))
   }
 
-  /// Runs a round, and starts it again later if the view that it would copy has an unfinished push.
-  func run(_ options: PullOptions, _ round: (PullOptions) async throws -> PullResult) async throws
-    -> PullResult
-  {
+  /// Runs `body`, and starts it again later if the view that it would copy has an unfinished push.
+  func run<Value>(_ handshake: Handshake, _ body: (Handshake) async throws -> Value) async throws -> Value {
     while true {
-      let outcome = try await options.handshake.refusing(where: { self.postpones($0.pushState) }) {
-        var options = options
-        options.handshake = $0
-        return try await round(options)
-      }
+      let outcome = try await handshake.refusing(where: { self.postpones($0.pushState) }, body)
       if case .success(let result) = outcome {
         wait.withLock { $0.roundEnded() }
         return result

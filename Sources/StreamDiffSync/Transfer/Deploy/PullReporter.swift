@@ -16,8 +16,6 @@ package final class PullReporter: Sendable {
   private static let lastTimeout: Duration = .milliseconds(500)
 
   private let keyspace: KeyspaceName
-  private let destination: TransferLocation
-  private let deployment: DeploymentOptions?
   private let isNamed: Bool
   private let warn: @Sendable (String) -> Void
   /// Its sequence is set only in the copies that are sent.
@@ -32,11 +30,9 @@ package final class PullReporter: Sendable {
   ///   - channel: the tag that the pull reads.
   package init(
     name: String?, of keyspace: KeyspaceName, channel: VersionTag?, to destination: TransferLocation,
-    deployment: DeploymentOptions?, follows: Bool, warn: @escaping @Sendable (String) -> Void
+    follows: Bool, warn: @escaping @Sendable (String) -> Void
   ) {
     self.keyspace = keyspace
-    self.destination = destination
-    self.deployment = deployment
     self.warn = warn
     isNamed = name != nil
     let host: String = MachineReport.fit(WriterName.machine, into: RolloutLimits.nameBytes)
@@ -44,6 +40,10 @@ package final class PullReporter: Sendable {
     report.channel = channel?.description ?? ""
     report.process = .random(in: 1 ... .max)
     report.follows = follows
+    if name == nil {
+      let place = if case .path(let path) = destination { Self.absolute(path) } else { destination.name }
+      report.destination = Self.label(of: PathText.bytes(place))
+    }
     state = AsyncCondition(report)
   }
 
@@ -51,7 +51,6 @@ package final class PullReporter: Sendable {
   package nonisolated(nonsending) func reporting<Value>(
     to client: StreamDiffClient, _ body: nonisolated(nonsending) () async throws -> Value
   ) async throws -> Value {
-    await FileThreads.run { self.readDestination() }
     let repetition: Task<Void, any Error>? =
       state.withLock(\.follows) ? Task { try await self.repeatReports(to: client) } : nil
     let result: Result<Value, any Error>
@@ -69,9 +68,8 @@ package final class PullReporter: Sendable {
       // The pull that holds the lock reports for this destination.
       guard failure.cause != .destinationLocked else { throw error }
       last.hasStopped = report.follows
-      if report.failure?.message != PullAttempt.message(failure.detail) {
-        last.failure = MachineReport.Failure(.pull, at: nil, message: PullAttempt.message(failure.detail))
-      }
+      let end = MachineReport.Failure(.pull, at: nil, fitting: failure.detail)
+      if report.failure?.message != end.message { last.failure = end }
     }
     _ = try? await withDeadline(.now + Self.lastTimeout) { [last] in
       await self.send(last, on: client.reads.connection)
@@ -79,27 +77,13 @@ package final class PullReporter: Sendable {
     return try result.get()
   }
 
-  /// Runs one round, and notes its outcome.
-  func observe(_ options: PullOptions, _ round: (PullOptions) async throws -> PullResult) async throws
-    -> PullResult
-  {
-    let attempt: PullAttempt = PullAttempt()
-    do {
-      let result: PullResult = try await round(attempt.watching(options, for: state))
-      hasOutcome.store(true, ordering: .relaxed)
-      state.update { attempt.note(result, of: options, in: &$0) }
-      return result
-    } catch {
-      let failure: ClientFailure = ClientFailure(error)
-      // An outage is no failure of this machine, and a follower tries again.
-      let isPassing: Bool = failure.isResumable && (state.withLock(\.follows) || !attempt.hasBegun)
-      guard !Task.isCancelled, !isPassing, ![.destinationLocked, .missing].contains(failure.cause) else {
-        throw error
-      }
-      hasOutcome.store(true, ordering: .relaxed)
-      state.update { attempt.note(failure, in: &$0) }
-      throw error
+  /// Takes the machine's state after each step.
+  func note(_ machine: DeploymentMachine) {
+    let hasFailed = state.update { report in
+      machine.describe(in: &report)
+      return report.failure != nil
     }
+    if hasFailed || machine.action == .finish(.pulled) { hasOutcome.store(true, ordering: .relaxed) }
   }
 
   private func repeatReports(to client: StreamDiffClient) async throws {
@@ -167,26 +151,8 @@ package final class PullReporter: Sendable {
     if lastWarning.withLock({ exchange(&$0, with: message) }) != message { warn(message) }
   }
 
-  /// Finds what an earlier process has deployed, which keeps running if this pull fails. Blocks.
-  private func readDestination() {
-    var place: String = destination.name
-    var running: MachineReport.Content?
-    if case .path(let path) = destination {
-      place = Self.absolute(path)
-      if let deployment, let tree = Deployment.liveTree(at: path, isActivated: deployment.activate != nil) {
-        running =
-          TreeOrigin.publisher(of: tree, at: path).flatMap {
-            StreamDiffClient.content(publishedBy: $0, in: keyspace)
-          } ?? MachineReport.Content(version: tree.version ?? 0, root: nil)
-      }
-    }
-    let label: String = isNamed ? "" : Self.label(of: PathText.bytes(place))
-    state.withLock { [running] report in
-      report.destination = label
-      report.running = running
-      report.isExecuted = running != nil && deployment?.activate != nil
-    }
-  }
+  /// The host and the destination, which identify a pull that has no name. Blocks.
+  static func defaultName(for path: String) -> String { "\(printable(WriterName.machine)) \(absolute(path))" }
 
   /// The same text before and after a pull has created the path.
   private static func absolute(_ path: String) -> String {

@@ -13,6 +13,14 @@ public struct DeploymentOptions: Sendable {
   public var shared: [String] = []
   /// Glob patterns of caches, which are neither compared nor carried over to the next tree.
   public var disposable: [String] = []
+  /// If `activate` fails, returns to the content for which it last succeeded, and stays there until the target changes.
+  public var rollsBackOnFailure = false
+  /// Makes `follow` keep its tree and retry after any failure. It never overrides a safeguard, even after a restart.
+  public var isUnattended = false
+  /// Delays each switch to a newer version by a share of this time, which follows from `name`.
+  public var spread = Duration.zero
+  /// This machine's name; `nil` for that of the host, together with the destination.
+  public var name: String?
   /// How long a continuous pull lets `check` or `activate` run on while a newer version waits; `nil` for no limit.
   package var grace: Duration?
 
@@ -30,4 +38,6 @@ public struct DeployedTree: Sendable {
   public let isNew: Bool
   /// Why `DeploymentOptions.activate` failed.
   public internal(set) var activationFailure: String?
+  /// Whether the pull has returned to this tree's content because of `activationFailure`.
+  public internal(set) var isRolledBack = false
 }

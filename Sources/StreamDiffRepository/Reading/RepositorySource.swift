@@ -1,0 +1,189 @@
+package import StreamDiffCore
+package import StreamDiffSync
+import Synchronization
+
+/// A keyspace in a repository. A follower polls the head, and needs a round when the keyspace has a new state.
+package final class RepositorySource: VersionSource {
+  /// What decides whether a version needs a round.
+  private struct Content: Equatable {
+    let root: Digest
+    let deadlines: Digest?
+    let hasUnfinishedPush: Bool
+
+    init(_ choice: RepositoryPull.Choice) {
+      root = choice.keyspace.position.root
+      deadlines = choice.deadlines?.position.root
+      hasUnfinishedPush = choice.keyspace.hasUnfinishedPush
+    }
+  }
+
+  private struct State {
+    var pull: RepositoryPull
+    /// The newest head that was read; `nil` if the next round has to read one.
+    var catalog: Catalog?
+    var choice: RepositoryPull.Choice?
+    /// What the latest round has read, or the next one will; `nil` for a missing tag.
+    var announced: Content?
+    /// The storage's counters before the poll that causes a round.
+    var counts: StorageCounts?
+    var opened: (keyspace: RepositoryKeyspace, counts: StorageCounts)?
+    var isTagMissing: Bool = false
+    var unfinishedSince: ContinuousClock.Instant?
+  }
+
+  /// Each pause is the interval times a random factor, so that clients which start together drift apart.
+  private static let jitter: ClosedRange<Double> = 0.75...1.25
+
+  package let tag: VersionTag?
+  package let following: Following?
+  private let interval: Duration
+  private let state: Mutex<State>
+
+  package init(_ pull: RepositoryPull, following: Following? = nil, interval: Duration? = nil) {
+    tag = if case .tag(let name)? = pull.version, pull.root == nil { name } else { nil }
+    self.following = following
+    self.interval = interval ?? .seconds(10)
+    state = Mutex(State(pull: pull))
+  }
+
+  package var follower: FollowPolicy.Follower { .repositoryPull }
+  package var inputs: [PullInput] { repository.inputs }
+  private var repository: Repository { state.withLock(\.pull.repository) }
+
+  // MARK: Rounds
+
+  package func resolve(for machine: DeploymentMachine) async throws -> (
+    reader: VersionReader?, position: DeploymentMachine.SourcePosition?
+  ) {
+    let counts = state.withLock { $0.counts.take() } ?? repository.store.meter.counts
+    let catalog = if let known = state.withLock(\.catalog) { known } else { try await readHead() }
+    if let seen = machine.followed.head.flatMap({ SeenHead(line: Array($0.utf8)) }),
+      let objection = seen.objection(to: catalog.head, catalog.seen)
+    {
+      state.withLock { $0.catalog = nil }
+      throw ClientFailure(
+        .refused,
+        "\(repository.store.address) does not continue the history that this pull has followed: \(objection); "
+          + "one pull without --unattended releases the hold"
+      ).caused(by: .switchHeld)
+    }
+    let position = DeploymentMachine.SourcePosition.repository(
+      head: String(decoding: catalog.seen.line, as: UTF8.self))
+    guard let choice = try await choose(in: catalog), !waits(for: choice) else { return (nil, position) }
+    let stored = state.withLock { state in
+      let stored = state.pull.open(choice, reusing: state.opened?.keyspace.reusableContent, since: counts)
+      (state.opened, state.announced) = ((stored, counts), Content(choice))
+      return stored
+    }
+    return (VersionReader(stored), position)
+  }
+
+  /// A head records only the last move of a tag.
+  package func state(of tag: VersionTag, deploying content: MachineReport.Content) async throws -> TagState {
+    guard let named = try await readHead().head.tag(named: tag) else { return TagState(naming: nil) }
+    return TagState(
+      naming: .init(version: named.version, root: nil),
+      moves: [.init(from: named.previous, to: named.version)])
+  }
+
+  /// Adds the repository's figures to the result of the latest round.
+  package func complete(_ pulled: PullResult, warn: (String) -> Void) -> RepositoryPull.Result {
+    guard let (stored, counts) = state.withLock(\.opened) else {
+      preconditionFailure("a result without a round")
+    }
+    if let reason = pulled.patchFailure {
+      warn("read the layers, because the repository's patch did not apply: \(reason)")
+    }
+    return RepositoryPull.Result(
+      keyspace: stored.name, pulled: pulled.read(from: stored),
+      requests: (repository.store.meter.counts - counts).requests, time: stored.time)
+  }
+
+  // MARK: Polling
+
+  package func watch(_ following: Following) async throws {
+    let loop = following.makeWatchLoop(.repositoryPull)
+    if following.waitsForKeyspace { loop.policy.expected.insert(.missing) }
+    var needsRound = true
+    try await loop.run {
+      let counts = repository.store.meter.counts
+      let choice = try await choose(in: readHead())
+      if let choice, waits(for: choice) { return .complete }
+      let content = choice.map(Content.init)
+      let isNew = state.withLock { exchange(&$0.announced, with: content) } != content
+      if exchange(&needsRound, with: false) || isNew {
+        state.withLock { $0.counts = counts }
+        following.requestRound()
+      }
+      return .complete
+    } waitForChange: { _ in
+      try await Task.sleep(for: interval * .random(in: Self.jitter))
+    } classify: { error in
+      if following.isUnattended {
+        // DEST remembers the head, and another pull may have accepted a different one since.
+        repository.forgetHeadsOfThisProcess()
+        state.withLock { ($0.catalog, $0.choice) = (nil, nil) }
+        following.news.update { $0.followed = TagFollowing() }
+        if !exchange(&needsRound, with: true) || following.news.withLock(\.changes) == 0 {
+          following.requestRound()
+        }
+      }
+      return ClientFailure(error)
+    }
+  }
+
+  private func readHead() async throws -> Catalog {
+    let read =
+      if let known = state.withLock(\.catalog) {
+        try await repository.read(ifChangedSince: known) ?? known
+      } else { try await repository.read() }
+    return state.withLock { state in
+      // The poll and a round may read at the same time.
+      if let other = state.catalog, other.head.id == read.head.id,
+        other.head.generation > read.head.generation
+      {
+        return other
+      }
+      state.catalog = read
+      return read
+    }
+  }
+
+  /// Reads the followed manifest if it is new.
+  /// - Returns: `nil` if a follower's tag is missing.
+  private func choose(in catalog: Catalog) async throws -> RepositoryPull.Choice? {
+    let (pull, known) = state.withLock { ($0.pull, $0.choice) }
+    guard let following else { return try await pull.choose(in: catalog) }
+    let isMissing = tag.map { catalog.head.tag(named: $0) == nil } ?? false
+    if !state.withLock({ exchange(&$0.isTagMissing, with: isMissing) }), isMissing, let tag {
+      following.warn("the repository has no tag \(tag); waiting for it, and DEST stays as it is")
+    }
+    let selector = pull.version ?? .latest
+    let isKnown =
+      known != nil && (try? known?.catalog.head.version(selector)) == (try? catalog.head.version(selector))
+    let choice = isMissing ? nil : isKnown ? known : try await pull.choose(in: catalog)
+    // A keyspace that is added later must not change what is followed.
+    if let choice { state.withLock { ($0.choice, $0.pull.keyspace) = (choice, choice.keyspace.name) } }
+    let target = choice.map { TagTarget.version($0.version, root: $0.keyspace.position.root) } ?? .missing
+    following.news.update { $0.followed.observe(target, at: LogIndex(catalog.head.generation)) }
+    if choice == nil, state.withLock({ $0.announced.take() }) != nil { following.requestRound() }
+    return choice
+  }
+
+  /// Whether to wait for a later version, because a backup has caught a push halfway. An atomic pull refuses that anyway.
+  private func waits(for choice: RepositoryPull.Choice) -> Bool {
+    guard let following, choice.keyspace.hasUnfinishedPush, following.options.deployment == nil,
+      following.options.wait > .zero
+    else {
+      state.withLock { $0.unfinishedSince = nil }
+      return false
+    }
+    let limit = following.options.wait
+    if let since = state.withLock(\.unfinishedSince) { return .now < since + limit }
+    state.withLock { $0.unfinishedSince = .now }
+    following.warn(
+      "keyspace \(choice.keyspace.name) has an unfinished push: waiting up to \(TimeSpan(limit)) for a later version"
+    )
+    return true
+  }
+}

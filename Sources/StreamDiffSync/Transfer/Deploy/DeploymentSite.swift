@@ -1,0 +1,97 @@
+import StreamDiffCore
+import Synchronization
+
+/// The DEST of an atomic pull as a `DeploymentMachine` sees it. A round takes the lock only when it has something to change,
+/// so that a follower which waits for its server does not stand in the way of another pull.
+final class DeploymentSite: Sendable {
+  /// Another pull has changed DEST since `inspect`, so the round has to begin again.
+  struct Changed: Error {}
+
+  /// What another pull changes.
+  private struct Marks: Equatable {
+    let current: TreeName?
+    let activated: TreeName?
+    let publisher: String?
+    var record: DeploymentRecord
+
+    init(at path: String) {
+      (current, activated) = Deployment.liveTrees(at: path)
+      publisher = current.flatMap { TreeOrigin.publisher(of: $0, at: path) }
+      record = RecordFile(ofDeploymentAt: path).read()
+    }
+  }
+
+  private struct State {
+    var marks: Marks?
+    /// A record that the disk has refused.
+    var unsaved: DeploymentRecord?
+    var deployment: Deployment?
+  }
+
+  let path: String
+  private let state: Mutex<State> = Mutex(State())
+
+  init(at path: String) { self.path = path }
+
+  func inspect() async -> DeploymentMachine.Site {
+    await FileThreads.run { [self] in
+      let marks = Marks(at: path)
+      let origin = marks.publisher.flatMap(StreamDiffClient.origin)
+      func tree(_ name: TreeName) -> DeploymentMachine.Tree {
+        let content =
+          (name == marks.current ? origin?.content : nil) ?? .init(version: name.version ?? 0, root: nil)
+        return .init(name.description, TreeSeal(of: name, at: path)?.offer ?? .init(content))
+      }
+      var site = DeploymentMachine.Site()
+      (site.current, site.origin) = (marks.current.map(tree), origin?.trail)
+      site.activated = marks.activated == marks.current ? site.current : marks.activated.map(tree)
+      site.record = state.withLock { state in
+        if exchange(&state.marks, with: marks) != marks { state.unsaved = nil }
+        return state.unsaved ?? marks.record
+      }
+      return site
+    }
+  }
+
+  /// Whether another pull has changed DEST since this one looked.
+  func hasChanged() async -> Bool {
+    await FileThreads.run { Marks(at: self.path) } != state.withLock(\.marks)
+  }
+
+  func freeBytes() async -> UInt64 { await FileThreads.run { Deployment.freeBytes(at: self.path) } }
+
+  /// Creates DEST if necessary, and holds its lock until `unlock`.
+  func locked() async throws -> Deployment {
+    if let deployment = state.withLock(\.deployment) { return deployment }
+    let deployment = try await FileThreads.run { try Deployment(at: self.path) }
+    state.withLock { $0.deployment = deployment }
+    guard await !hasChanged() else {
+      state.withLock { $0.unsaved = nil }
+      throw Changed()
+    }
+    return deployment
+  }
+
+  func unlock() async {
+    guard let deployment = state.withLock({ $0.deployment.take() }) else { return }
+    let marks = await FileThreads.run { Marks(at: self.path) }
+    state.withLock { $0.marks = marks }
+    deployment.release()
+  }
+
+  /// A full disk must not prevent a rollback, so a record that cannot be written stays in memory, and each step tries again.
+  func save(_ record: DeploymentRecord, warn: (String) -> Void) async throws {
+    guard state.withLock({ $0.unsaved != nil || $0.marks?.record != record }) else { return }
+    do {
+      _ = try await locked()
+      try await FileThreads.run { try RecordFile(ofDeploymentAt: self.path).write(record) }
+      state.withLock { state in
+        state.marks?.record = record
+        state.unsaved = nil
+      }
+    } catch  where !(error is Changed) && ClientFailure(error).cause != .destinationLocked {
+      guard state.withLock({ exchange(&$0.unsaved, with: record) }) == nil else { return }
+      warn("\(error); until it can be saved, a restart forgets the latest history, hold or failed version")
+    }
+  }
+}

@@ -1,0 +1,240 @@
+import StreamDiffCore
+import StreamDiffTransport
+import Synchronization
+
+/// Runs a pull from any source, once or continuously. `DeploymentMachine` decides the steps of each round, and
+/// `FollowPolicy` what follows it. Each round compares Merkle trees, so no position in the source's log has to be stored.
+package final class PullDriver: Sendable {
+  /// A round waits for this long a pause in the changes, so that it copies them together.
+  private static let quietTime: Duration = .milliseconds(50)
+  private static let longestDelay: Duration = .milliseconds(500)
+  /// How often a follower that has failed looks for more disk space, and for the work of another pull.
+  private static let siteInterval: Duration = .seconds(1)
+
+  let source: any VersionSource
+  let destination: TransferLocation
+  let observer: any TransferObserver
+  /// `nil` for a pull that writes in place.
+  let site: DeploymentSite?
+  let beforeRound: @Sendable () async throws -> Void
+  private let options: PullOptions
+  private let reporter: PullReporter?
+  private let state: Mutex<DeploymentMachine>
+  private let start: ContinuousClock.Instant = .now
+
+  /// - Parameter beforeRound: its error fails the round.
+  package init(
+    _ source: any VersionSource, to destination: TransferLocation, _ options: PullOptions,
+    _ observer: any TransferObserver,
+    reporter: PullReporter? = nil, beforeRound: @escaping @Sendable () async throws -> Void = {}
+  ) {
+    (self.source, self.destination, self.observer) = (source, destination, observer)
+    (self.reporter, self.beforeRound) = (reporter, beforeRound)
+    var options = options
+    options.inputs += source.inputs
+    self.options = options
+    site =
+      if case .path(let path) = destination, options.deployment != nil { DeploymentSite(at: path) } else {
+        nil
+      }
+    var settings = DeploymentMachine.Settings()
+    (settings.isAtomic, settings.follows) = (site != nil && !options.isDryRun, source.following != nil)
+    if settings.isAtomic, let site, let deploying = options.deployment {
+      (settings.hasTag, settings.hasCheck, settings.hasExec) = (
+        source.tag != nil, deploying.check != nil, deploying.activate != nil
+      )
+      settings.isUnattended = deploying.isUnattended && settings.follows
+      settings.rollsBack = deploying.rollsBackOnFailure && settings.hasExec
+      settings.link = PathText.display(Deployment.currentPath(in: site.path))
+      settings.spread(over: deploying.spread, as: deploying.name ?? PullReporter.defaultName(for: site.path))
+    }
+    state = Mutex(DeploymentMachine(settings))
+  }
+
+  var machine: DeploymentMachine { state.withLock { $0 } }
+  private var now: Duration { start.duration(to: .now) }
+
+  func update(_ change: (inout DeploymentMachine) -> Void) {
+    state.withLock { machine in
+      change(&machine)
+      reporter?.note(machine)
+    }
+  }
+
+  // MARK: One round
+
+  package func pull() async throws(ClientFailure) -> PullResult {
+    do {
+      guard let result = try result(of: await runRound(options)) else {
+        preconditionFailure("a single pull has no target")
+      }
+      return result
+    } catch {
+      throw ClientFailure(error)
+    }
+  }
+
+  /// Steps the machine until a round ends with anything but a withdrawal.
+  /// - Parameter isOffline: stops before the first question to the source.
+  private func runRound(_ options: PullOptions, isOffline: Bool = false) async throws -> PullRound {
+    while true {
+      var round = try await PullRound(self, options)
+      let found = machine.settings.isAtomic ? await site?.inspect() : nil
+      update { $0.begin(at: found) }
+      var interruption: (any Error)?
+      do { try await step(&round, isOffline: isOffline) } catch { interruption = error }
+      await round.reader?.close()
+      await site?.unlock()
+      if let interruption, !(interruption is DeploymentSite.Changed) { throw interruption }
+      if interruption == nil, machine.action != .finish(.withdrawn) { return round }
+    }
+  }
+
+  private func step(_ round: inout PullRound, isOffline: Bool) async throws {
+    while true {
+      let machine = machine
+      if machine.settings.isAtomic { try await site?.save(machine.site.record, warn: observer.warn) }
+      if case .finish = machine.action { return }
+      if isOffline, machine.action == .resolve { return }
+      let event = try await round.perform(machine.action)
+      update { $0.step(event, now: now) }
+    }
+  }
+
+  /// - Returns: `nil` if the round had no target.
+  private func result(of round: PullRound) throws -> PullResult? {
+    switch (machine.action, round.error) {
+    case (.finish(.failed), let error?): throw error
+    case (.finish(.refused(let cause, let message)), _):
+      throw ClientFailure(.failed, message).caused(by: cause)
+    default: round.result
+    }
+  }
+
+  // MARK: Following
+
+  /// Runs until the task is cancelled, or a failure ends the follower.
+  /// - Parameter onRound: takes the result of each round, unless it has only undone local edits.
+  package func follow(onRound: @escaping @Sendable (PullResult) -> Void) async throws(ClientFailure) {
+    guard let following = source.following else { preconditionFailure("the source is that of a single pull") }
+    do {
+      // Wrong usage ends even an unattended follower, and an interrupted rollback does not wait for the source.
+      _ = (try options.exclusions(), try await PullRound(self, options))
+      _ = try? await runRound(options, isOffline: true)
+      try await withThrowingTaskGroup(of: Void.self) { group in
+        defer { group.cancelAll() }
+        group.addTask { try await self.source.watch(following) }
+        group.addTask { try await self.runRounds(following, onRound) }
+        try await group.next()
+      }
+    } catch {
+      throw ClientFailure(error)
+    }
+  }
+
+  private func runRounds(_ following: Following, _ onRound: (PullResult) -> Void) async throws {
+    let loop = FollowLoop(source.follower, warn: observer.warn)
+    loop.policy.isUnattended = machine.settings.isUnattended
+    let edits = WatchedDestination(warn: observer.warn)
+    var options = options
+    (options.cache.watched, options.deadlineWarning) = (edits.tree, FirstWarning())
+    // The reasons that the latest round has seen, and those of the round before it.
+    var (seen, pulled) = (0, 0)
+    var (isIncomplete, isUnfinished, isEdited) = (false, false, false)
+    var lastRoot: Digest?
+    var pushes: PushWaiter?
+    try await loop.run(waitingFirst: true) {
+      seen = try await settledChanges(of: following, after: pulled)
+      // The pull that has released a hold has accepted the deletions so far.
+      if machine.site.record.hold != nil, await site?.inspect().record.hold == nil {
+        options.deletionTally = nil
+      }
+      options.deletionTally =
+        options.deletionTally ?? DeletionTally(stops: options.stopsOnMassDeletion, warn: observer.warn)
+      await edits.roundBegins()
+      let round = try await runRound(options)
+      (seen, pushes) = (max(seen, round.changes), round.reader?.pushes)
+      let isOnlyEdited = isEdited && seen == pulled
+      do {
+        guard let result = try result(of: round) else {
+          return machine.action == .finish(.noTarget(isComplete: true)) ? .complete : .incomplete
+        }
+        let isSame = exchange(&lastRoot, with: result.summary.root) == result.summary.root
+        // A round that has pulled a change before its event is followed by another, which has a result.
+        let isRepair =
+          isOnlyEdited && (isSame || result.summary.entriesChanged == 0) && result.isComplete && !isIncomplete
+          && result.hasUnfinishedPush == isUnfinished
+        isUnfinished = result.hasUnfinishedPush
+        edits.roundEnded(result, options, isRepair: isRepair)
+        if !isRepair { onRound(result) }
+        return result.hasSkippedFiles || result.deployed?.activationFailure != nil ? .incomplete : .complete
+      } catch {
+        let failure = ClientFailure(error)
+        if failure.cause == .unfinishedPush { isUnfinished = true }
+        if failure.reason == .historyLost { throw failure }
+        if round.movedTarget != nil {
+          observer.warn(failure.detail)
+          return .complete
+        }
+        guard isOnlyEdited, loop.ends(at: failure) else { throw failure }
+        try await beforeRound()
+        edits.report(failedRepair: failure)
+        return isIncomplete ? .incomplete : .complete
+      }
+    } waitForChange: { limit in
+      (pulled, isIncomplete) = (seen, limit != nil)
+      isEdited = try await waitForReason(
+        following, after: pulled, atMost: limit, edits, orEndOf: isUnfinished ? pushes : nil)
+    }
+  }
+
+  private func settledChanges(of following: Following, after pulled: Int) async throws -> Int {
+    var seen = following.news.withLock(\.changes)
+    let deadline = ContinuousClock.now + Self.longestDelay
+    while seen > pulled {
+      try await Task.sleep(for: Self.quietTime)
+      let latest = following.news.withLock(\.changes)
+      guard latest > seen, .now < deadline else { break }
+      seen = latest
+    }
+    return seen
+  }
+
+  /// - Returns: whether the reason is an edit of the destination.
+  private func waitForReason(
+    _ following: Following, after count: Int, atMost limit: Duration?, _ edits: WatchedDestination,
+    orEndOf pushes: PushWaiter?
+  ) async throws -> Bool {
+    try await withThrowingTaskGroup(of: Bool.self) { group in
+      defer { group.cancelAll() }
+      group.addTask { try await following.news.waitUnlessCancelled { $0.changes > count ? false : nil } }
+      group.addTask {
+        try await edits.waitForEdit()
+        return true
+      }
+      if let limit {
+        group.addTask {
+          try await Task.sleep(for: limit)
+          return false
+        }
+      }
+      if let site, limit != nil || machine.site.record.rejection != nil {
+        group.addTask { [self] in
+          while true {
+            try await Task.sleep(for: Self.siteInterval)
+            let free = await site.freeBytes()
+            if await site.hasChanged() || machine.hasGainedSpace(freeBytes: free, now: now) { return false }
+          }
+        }
+      }
+      if let pushes {
+        group.addTask {
+          try await pushes.waitUntilFinished()
+          following.requestRound()
+          return false
+        }
+      }
+      return try await group.next() ?? false
+    }
+  }
+}

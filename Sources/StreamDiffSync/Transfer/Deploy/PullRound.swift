@@ -1,0 +1,348 @@
+import StreamDiffCore
+import StreamDiffTransport
+
+/// Performs the actions of a `DeploymentMachine` for one round, and holds what one action leaves for the next.
+struct PullRound: Sendable {
+  typealias Event = DeploymentMachine.Event
+
+  /// How often a single pull reads its tag while it works.
+  private static let tagInterval: Duration = .seconds(2)
+  /// A source that takes longer does not hold the switch back.
+  private static let tagTimeout: Duration = .seconds(10)
+  /// A shutdown signals all processes of a service, and the command may notice before this one does.
+  private static let shutdownNotice: Duration = .seconds(1)
+
+  private let driver: PullDriver
+  private var options: PullOptions
+  /// `nil` for a pull that writes in place.
+  private let atomic: (site: DeploymentSite, trees: TreeSwitcher)?
+  /// The source's news before the round resolved its target.
+  private(set) var changes: Int = 0
+  private(set) var reader: VersionReader?
+  private var start: TransferStart?
+  /// What the source followed when the round resolved its target.
+  private var followed: TagTarget?
+  private var root: Digest?
+  /// Describes the next tree, and after the switch the current one.
+  private var seal: TreeSeal?
+  private var excludedFiles: [[UInt8]: FileStamp.Identity]?
+  private var hasSwitched: Bool = false
+  private var pulled: PullResult?
+  /// The error of the last action that failed.
+  private(set) var error: (any Error)?
+
+  init(_ driver: PullDriver, _ options: PullOptions) async throws {
+    (self.driver, self.options) = (driver, options)
+    guard var deploying = options.deployment else {
+      atomic = nil
+      return
+    }
+    if let site = driver.site {
+      deploying.shared += await FileThreads.run { SharedLinks.remembered(at: site.path) }
+    }
+    self.options.deployment = deploying
+    let trees = try TreeSwitcher(driver.destination, options, deploying, driver.observer)
+    atomic = driver.site.map { ($0, trees) }
+  }
+
+  private var machine: DeploymentMachine { driver.machine }
+
+  var result: PullResult? {
+    guard var result = pulled else { return nil }
+    start?.finish(&result.summary)
+    guard result.isComplete, !result.isDryRun, var tree = currentTree else { return result }
+    (tree.activationFailure, tree.isRolledBack) = (
+      machine.execFailure?.reason, machine.execFailure?.hasGoneBack == true
+    )
+    result.deployed = tree
+    return result
+  }
+
+  /// - Throws: only if the task is cancelled, or `DeploymentSite.Changed`.
+  mutating func perform(_ action: DeploymentMachine.Action) async throws -> Event {
+    do {
+      try Task.checkCancellation()
+      if action == .resolve { return try await resolve() }
+      guard let (site, trees) = atomic, !options.isDryRun else { return try await pullDirectly() }
+      return try await deploy(action, trees, in: site.locked())
+    } catch  where !(error is DeploymentSite.Changed) {
+      try Task.checkCancellation()
+      self.error = error
+      let failure = ClientFailure(error)
+      // A version that the tag has left may be forgotten at once.
+      if action != .goBack, [.missing, .other].contains(failure.cause) { await confirm() }
+      return .failed(failure.cause, failure.detail, freeBytes: await atomic?.site.freeBytes() ?? 0)
+    }
+  }
+
+  // MARK: Reading the source
+
+  private mutating func resolve() async throws -> Event {
+    let news = driver.source.following?.news
+    changes = news?.withLock(\.changes) ?? 0
+    try await driver.beforeRound()
+    let resolved = try await driver.source.resolve(for: machine)
+    (reader, followed) = (resolved.reader, news?.withLock(\.followed.target))
+    if let reader {
+      start = TransferStart(reader.client)
+      if let content = reader.content { driver.update { $0.offered(.init(content)) } }
+      options = try await options.inputKeeper.protect(
+        in: driver.destination, options, pulling: reader.keyspace, from: reader.client, driver.observer)
+      if let trees = atomic?.trees, !options.isDryRun {
+        root = try await building(trees) { try await $0.root() }
+      }
+    }
+    return .resolved(
+      hasTarget: reader != nil, resolved.position, freeBytes: await atomic?.site.freeBytes() ?? 0)
+  }
+
+  /// Runs `body` with options whose sessions tell the machine what they find.
+  private func reading<Value>(_ body: (VersionReader, PullOptions) async throws -> Value) async throws
+    -> Value
+  {
+    guard let reader else { preconditionFailure("a round reads before it has resolved") }
+    let selects = !(options.paths + options.exclude).isEmpty
+    return try await reader.read { [driver] handshake in
+      var options = options
+      options.handshake = handshake.followed { hello, _ in
+        let content =
+          reader.content ?? .init(version: hello.servedVersion ?? 0, root: hello.versionRoot ?? hello.root)
+        // Without versions, the server does not say whether the pull leaves anything out.
+        let isPartial = content.version == 0 ? selects : content.root != hello.root
+        driver.update { $0.offered(.init(content, isPartial: isPartial, bytes: hello.bytes)) }
+        return .accept
+      }
+      return try await body(reader, options)
+    }
+  }
+
+  private func building<Value>(_ trees: TreeSwitcher, _ body: (TreeBuilder) async throws -> Value)
+    async throws -> Value
+  {
+    try await reading { try await TreeBuilder.reading($0, into: trees, $1, driver.observer, body) }
+  }
+
+  /// The whole work of a pull that writes in place, or of a dry run.
+  private mutating func pullDirectly() async throws -> Event {
+    if let trees = atomic?.trees {
+      pulled = try await building(trees) { try await $0.preview() }
+    } else {
+      try TreeSwitcher.checkOrdinaryPull(to: driver.destination, options)
+      pulled = try await reading {
+        try await PullTransfer(
+          keyspace: $0.keyspace, dest: driver.destination, options: $1, observer: driver.observer
+        ).run($0.client)
+      }
+    }
+    return skipping ?? .built(isNew: false)
+  }
+
+  private var skipping: Event? {
+    guard let pulled, pulled.hasSkippedFiles else { return nil }
+    let example = pulled.skipped.first.map { ", such as \(printable($0.path)): \($0.reason)" } ?? ""
+    return .skipped("skipped \(pulled.skippedCount)\(example)")
+  }
+
+  // MARK: The trees
+
+  private mutating func deploy(
+    _ action: DeploymentMachine.Action, _ trees: TreeSwitcher, in deployment: Deployment
+  ) async throws -> Event {
+    switch (action, seal) {
+    case (.build(let forbidsLoss), _):
+      if forbidsLoss {
+        options.deletionTally = DeletionTally(stops: true, forbidsLoss: true, warn: driver.observer.warn)
+      }
+      return try await build(trees, in: deployment)
+    case (.check, let seal?):
+      // A tree that fails stays as the next one, so that a later pull need not fetch it again.
+      let tree = DeployedTree(
+        path: PathText.resolved(deployment.nextPath) ?? deployment.nextPath, version: seal.version,
+        root: seal.root, isNew: true)
+      return try await watchingTag(stops: false) {
+        try await $0.run($0.options.deployment?.check, named: "--check", on: tree)
+      } ?? .done
+    case (.delay(let time), let seal?):
+      driver.observer.warn(
+        "\(seal.offer.content.name) is ready; --spread delays the switch by \(readable(seconds: time.seconds))"
+      )
+      try await watchingTag(stops: true) {
+        try await trees.wait(time, beforeSwitchTo: seal, builtWith: $0.excludedFiles, in: deployment)
+      }
+    case (.confirm, _): await confirm()
+    case (.discard, _):
+      driver.observer.warn(
+        "\(machine.target?.content.name ?? "") is not deployed, because tag \(driver.source.tag?.description ?? "") no longer names it"
+      )
+      // A first deployment has nothing else to build on.
+      try await FileThreads.run { if deployment.current != nil { try deployment.discardNext() } }
+    case (.switchTree, let seal?): return try await switchTo(seal, trees, in: deployment)
+    case (.exec, _): return try await activate(in: deployment)
+    case (.goBack, _):
+      do {
+        if let seal = try await trees.linkActivated(in: deployment) {
+          return try await switchTo(seal, trees, in: deployment)
+        }
+      } catch {
+        if pulled != nil { driver.observer.warn("cannot roll back: \(ClientFailure(error).detail)") }
+        throw error
+      }
+      driver.observer.warn(
+        "cannot roll back: the last tree for which --exec succeeded has been edited or removed")
+      return .treeUnusable
+    case (.prune(let previous), _):
+      await trees.prune(
+        in: deployment, previous: previous.flatMap { TreeName($0.utf8) },
+        preserving: machine.site.record.preserved)
+    default: preconditionFailure("the round is not ready for \(action)")
+    }
+    return .done
+  }
+
+  private mutating func build(_ trees: TreeSwitcher, in deployment: Deployment) async throws -> Event {
+    guard let root, let reader else { preconditionFailure("a round builds before it has resolved") }
+    if machine.settings.switchDelay > .zero { excludedFiles = await trees.excludedFiles() }
+    let preserved = machine.site.record.preserved
+    let built = try await watchingTag(stops: true) { round in
+      try await round.building(trees) { try await $0.build(root, in: deployment, preserving: preserved) }
+    }
+    guard let built else { return .done }
+    guard let offer = machine.target else { preconditionFailure("a tree was built without a session") }
+    pulled = built.result
+    if let skipping {
+      try await FileThreads.run { try deployment.discardNext() }
+      return skipping
+    }
+    var publisher: String?
+    if let version = built.result.version {
+      publisher = try? await reader.client.publisher(of: reader.keyspace, version: version)
+    }
+    let verified = TreeSeal(
+      offer, root: built.result.deployedRoot, isArchive: built.result.isArchive, publisher: publisher)
+    seal = built.isNew ? try await trees.completeNext(verified, in: deployment) : verified
+    if !built.isNew {
+      try await trees.keepCurrent(verified, relists: machine.settings.rollsBack, in: deployment)
+    }
+    return .built(isNew: built.isNew)
+  }
+
+  private mutating func switchTo(_ next: TreeSeal, _ trees: TreeSwitcher, in deployment: Deployment)
+    async throws -> Event
+  {
+    let tree = try await trees.switchToNext(next, in: deployment)
+    (seal, hasSwitched) = (next, true)
+    return .switched(to: tree.description)
+  }
+
+  private var currentTree: DeployedTree? {
+    guard let site = atomic?.site, let current = machine.site.current,
+      let root = seal?.root ?? current.offer.content.root
+    else { return nil }
+    let (place, version) = (Deployment.path(of: current.name, in: site.path), current.offer.content.version)
+    return DeployedTree(
+      path: PathText.resolved(place) ?? place, version: version > 0 ? version : nil, root: root,
+      isNew: hasSwitched)
+  }
+
+  // MARK: The tag
+
+  /// Runs `body`, and meanwhile tells the machine of each move of the tag.
+  /// - Parameter stops: whether a withdrawal cancels `body`. The result is then `nil`.
+  @discardableResult
+  private func watchingTag<Value: Sendable>(
+    stops: Bool, _ body: @escaping @Sendable (PullRound) async throws -> Value
+  ) async throws -> Value? {
+    guard driver.source.tag != nil else { return try await body(self) }
+    return try await withThrowingTaskGroup(of: Value?.self) { group in
+      defer { group.cancelAll() }
+      group.addTask { try await body(self) }
+      group.addTask {
+        var seen = changes
+        while !(stops && machine.isWithdrawn) {
+          if let news = driver.source.following?.news {
+            seen = try await news.waitUnlessCancelled { [seen] in $0.changes > seen ? $0.changes : nil }
+          } else {
+            try await Task.sleep(for: Self.tagInterval)
+          }
+          try Task.checkCancellation()
+          await confirm()
+        }
+        return nil
+      }
+      return try await group.next() ?? nil
+    }
+  }
+
+  private func confirm() async {
+    guard let tag = driver.source.tag, let content = reader?.content else { return }
+    // What the watch has seen counts even if the source no longer answers.
+    if let target = movedTarget { driver.update { $0.observed(TagState(naming: target.content)) } }
+    guard !machine.isWithdrawn,
+      let state = try? await withDeadline(
+        .now + Self.tagTimeout, { try await driver.source.state(of: tag, deploying: content) })
+    else { return }
+    driver.update { $0.observed(state) }
+  }
+
+  /// What the tag names, if the follower has seen it leave this round's version.
+  var movedTarget: TagTarget? {
+    guard driver.source.tag != nil, let content = reader?.content,
+      let news = driver.source.following?.news.withLock({ $0 }),
+      news.changes > changes, news.followed.target?.content != content
+    else { return nil }
+    return news.followed.target
+  }
+
+  // MARK: Commands
+
+  private mutating func activate(in deployment: Deployment) async throws -> Event {
+    let name = await FileThreads.run { deployment.current }
+    if seal == nil, let name { seal = await FileThreads.run { TreeSeal(of: name, at: deployment.path) } }
+    guard let name, let tree = currentTree else { return .commandInterrupted("the current tree is unknown") }
+    let end = try await run(options.deployment?.activate, named: "--exec", on: tree)
+    if case .done = end { try await FileThreads.run { try deployment.noteActivation(of: name) } }
+    guard case .commandFailed(let reason) = end else { return end }
+    if machine.settings.rollsBack { try await Task.sleep(for: Self.shutdownNotice) }
+    // The result tells only of the command for the pulled tree.
+    if pulled == nil || machine.execFailure != nil {
+      driver.observer.warn("--exec failed for \(tree.path) (\(reason))")
+    }
+    return end
+  }
+
+  private func run(
+    _ command: (@Sendable (DeployedTree) async throws -> Void)?, named name: String, on tree: DeployedTree
+  ) async throws -> Event {
+    let waitForNewer: (@Sendable () async throws -> Void)? = driver.source.following.map { following in
+      { @Sendable in try await self.waitForNewer(following) }
+    }
+    return try await DeploymentCommand(
+      name: name, grace: options.deployment?.grace, waitForNewer: waitForNewer, observer: driver.observer
+    )
+    .run { try await command?(tree) }
+  }
+
+  /// Returns when the source has something else to deploy than what this round has dealt with.
+  private func waitForNewer(_ following: Following) async throws {
+    let site = machine.site
+    let running = machine.action == .exec ? site.current?.offer.content : nil
+    let roots = [machine.target?.content, site.record.rejection?.content, running].compactMap { $0?.root }
+    guard let reader, reader.content == nil else {
+      return try await following.news.waitUnlessCancelled { news in
+        guard let target = news.followed.target, target != followed || reader != nil && news.changes > changes
+        else { return nil }
+        return target.content?.root.map(roots.contains) == true ? nil : ()
+      }
+    }
+    let exclusions = try Exclusions(patterns: atomic?.trees.local.patterns ?? [], paths: options.paths)
+    while true {
+      try await Task.sleep(for: .seconds(1))
+      let found = try? await reader.handshake.refusing(where: { $0.pushState != .finished }) {
+        try await reader.client.root(of: reader.keyspace, without: exclusions, $0)
+      }
+      if case .success(let newest) = found, newest != pulled?.deployedRoot ?? root, newest != seal?.root {
+        return
+      }
+    }
+  }
+}

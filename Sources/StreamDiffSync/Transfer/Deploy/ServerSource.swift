@@ -1,0 +1,305 @@
+import NIOCore
+package import StreamDiffCore
+import StreamDiffTransport
+import StreamDiffWire
+import Synchronization
+
+/// A keyspace on a server. A round reads the version that the tag names when the round begins, or else the newest content.
+package final class ServerSource: VersionSource {
+  /// Keeps all followers of a failed member from connecting to the next one at the same moment.
+  private static let reconnectSpread: Duration = .seconds(1)
+
+  private struct Watched {
+    /// Only an unattended follower replaces it. Its rounds check the history that DEST remembers.
+    var history: FollowedHistory
+    /// The latest target that the watch itself has reported, and so one of that history.
+    var target: TagTarget?
+    /// When the watch saw the tag get that target. The server keeps no record of a tag that is removed and created again.
+    var naming: Lineage.Naming?
+    /// The index of the last update from a server that cannot watch tags.
+    var polled: LogIndex?
+  }
+
+  package let tag: VersionTag?
+  package let following: Following?
+  private let client: StreamDiffClient
+  private let keyspace: KeyspaceName
+  private let pushes: PushWaiter?
+  private let deadlines: DeadlinePoll?
+  private let watched: Mutex<Watched>
+  private let wasArchive: AsyncCondition<Bool?> = AsyncCondition(nil)
+  private let hasWarnedOfAbsence: Atomic<Bool> = Atomic(false)
+
+  /// - Parameter client: may be pinned to a version or a snapshot, unless there is a tag.
+  package init(
+    _ client: StreamDiffClient, _ keyspace: KeyspaceName, at tag: VersionTag?, following: Following? = nil
+  ) {
+    (self.client, self.keyspace, self.tag, self.following) = (client, keyspace, tag, following)
+    pushes = following.map { PushWaiter(client, keyspace, limit: $0.options.wait, warn: $0.warn) }
+    deadlines = following?.followsDeadlines == true ? DeadlinePoll(client, keyspace) : nil
+    watched = Mutex(Watched(history: FollowedHistory(of: keyspace)))
+  }
+
+  package var follower: FollowPolicy.Follower { .pull }
+
+  package var inputs: [PullInput] {
+    let files = client.tls?.files
+    return [("certificate", files?.certificate), ("key", files?.key), ("CA", files?.ca)].compactMap {
+      PullInput("the TLS \($0)", $1)
+    }
+  }
+
+  // MARK: Rounds
+
+  package func resolve(for machine: DeploymentMachine) async throws -> (
+    reader: VersionReader?, position: DeploymentMachine.SourcePosition?
+  ) {
+    await deadlines?.refresh()
+    if let following, following.isUnattended {
+      let found = try await locate(continuing: machine.followed.trail)
+      return (reader(of: found.log, in: found.history, following), found.position)
+    }
+    if tag != nil { try await client.open() }
+    let position = machine.needsPosition ? try? await locate(continuing: nil).position : nil
+    if let following {
+      return (
+        try reader(of: tag == nil ? nil : await readTag(), in: watched.withLock(\.history), following),
+        position
+      )
+    }
+    guard let tag else { return (VersionReader(client, of: keyspace), position) }
+    return (
+      reader(of: try await client.versions(of: keyspace).resolve(tag.description), followed: nil), position
+    )
+  }
+
+  package func state(of tag: VersionTag, deploying content: MachineReport.Content) async throws -> TagState {
+    var log = try await readTag()
+    // The moves matter only if the tag has gone on.
+    if let number = tagged(in: log)?.number, number > content.version {
+      log = try await readTag(withMoves: true)
+    }
+    if observe(log) { following?.requestRound() }
+    let moves = log?.moves ?? []
+    return TagState(
+      naming: tagged(in: log).map(MachineReport.Content.init), moves: moves,
+      hasAllMoves: moves.count < VersionLimits.movesPerTag)
+  }
+
+  private func reader(of log: VersionLog?, in history: FollowedHistory, _ following: Following)
+    -> VersionReader?
+  {
+    guard let tag else {
+      var reader = VersionReader(client, of: keyspace)
+      (reader.handshake.checkConnection, reader.pushes) = (history.check, pushes)
+      return reader
+    }
+    _ = observe(log)
+    let version = tagged(in: log)
+    let hasWarned = hasWarnedOfAbsence.exchange(version == nil, ordering: .relaxed)
+    guard let log, let version else {
+      let lack = log == nil ? "versions" : "tag \(tag)"
+      if !hasWarned {
+        following.warn("keyspace \(keyspace) has no \(lack); waiting for tag \(tag), and DEST stays as it is")
+      }
+      return nil
+    }
+    var reader = reader(
+      of: version, followed: .init(kind: log.kind, history: history, wasArchive: wasArchive))
+    // The server confirms the version's root, so a member with another history cannot send other content.
+    if watched.withLock(\.target)?.content != reader.content {
+      reader.handshake.checkConnection = history.check
+    }
+    return reader
+  }
+
+  private func reader(of version: VersionLog.Version, followed: VersionPin.Followed?) -> VersionReader {
+    let pinned = client.reader(of: version, in: keyspace, followed: followed)
+    var reader = VersionReader(pinned, of: keyspace)
+    reader.content = MachineReport.Content(version)
+    reader.close = { await pinned.close() }
+    return reader
+  }
+
+  /// Reads the target and the server's place in history on one connection, so that both are from the same server.
+  private func locate(continuing trail: HistoryTrail?) async throws -> (
+    log: VersionLog?, history: FollowedHistory, position: DeploymentMachine.SourcePosition?
+  ) {
+    try await client.open()
+    let (log, history, continues) = try await call { rpc in
+      let log = try await self.log(on: rpc, withLineage: true)
+      let known = FollowedHistory(of: keyspace, continuing: trail)
+      do { try await known.check(on: rpc) } catch let failure as ClientFailure
+        where failure.reason == .historyLost
+      {
+        let other = FollowedHistory(of: keyspace)
+        try await other.check(on: rpc)
+        return (log, other, false)
+      }
+      return (log, known, true)
+    }
+    guard let place = history.position else {
+      guard continues else { throw history.refusal }
+      return (log, history, nil)
+    }
+    var lineage = log?.lineage ?? Lineage()
+    let seen = watched.withLock { $0 }
+    if let naming = seen.naming, let version = tagged(in: log), seen.target?.content == .init(version),
+      seen.history.position?.history == place.history
+    {
+      lineage.naming = naming
+    }
+    return (
+      log, history, .server(.init(place.history, index: place.index, lineage: lineage), continues: continues)
+    )
+  }
+
+  // MARK: The tag
+
+  private func readTag(withMoves: Bool = false) async throws -> VersionLog? {
+    try await call { try await log(on: $0, withMoves: withMoves) }
+  }
+
+  private func call<Value>(_ body: (RPCClient) async throws -> Value) async throws -> Value {
+    do { return try await client.reads.routed().run { try await body($0.withoutAddedFields) } } catch {
+      throw KeyspaceVersions.failure(error)
+    }
+  }
+
+  /// - Returns: `nil` if the keyspace is missing or has no versions.
+  private func log(on rpc: RPCClient, withMoves: Bool = false, withLineage: Bool = false) async throws
+    -> VersionLog?
+  {
+    var request = VersionRequest(keyspace: keyspace.description)
+    (request.version, request.wantsLineage, request.isLocal) = (
+      tag?.description ?? "", withLineage, client.readsLocally
+    )
+    if withMoves { request.tag = request.version }
+    while true {
+      do {
+        let bytes = try await rpc.unary(
+          StreamDiffClient.path("Versions/Log"), request.encode(), timeout: StreamDiffClient.readTimeout)
+        var log = try VersionLogResponse(decoding: bytes).log
+        if tag != nil, request.version.isEmpty { log.lineage?.naming = nil }
+        return log
+      } catch RPCError.status(let status, _) where status.code == .notFound || status.reason == .notVersioned
+      {
+        guard status.reason == nil, !request.version.isEmpty else { return nil }
+        // The tag is missing. Only a complete answer has an index.
+        request.version = ""
+      }
+    }
+  }
+
+  private func tagged(in log: VersionLog?) -> VersionLog.Version? {
+    tag.flatMap { tag in log?.versions.first { $0.tags.contains(tag.description) } }
+  }
+
+  /// - Returns: whether the follower knew another target.
+  private func observe(_ log: VersionLog?) -> Bool {
+    guard let log, let following else { return false }
+    let target = tagged(in: log).map { TagTarget.version($0.number, root: $0.root) } ?? .missing
+    return following.news.update { $0.followed.observe(target, at: log.index) }
+  }
+
+  // MARK: Watching
+
+  package func watch(_ following: Following) async throws {
+    if !following.isUnattended {
+      try await client.open()
+      if following.waitsForKeyspace { try await waitForKeyspace(following) }
+      // A mistyped keyspace must not look like a tag that is still to come.
+      if tag != nil { _ = try await client.kind(of: keyspace) }
+    }
+    async let _ = deadlines?.run(onChange: following.requestRound)
+    // Only a round says why the first connection fails.
+    if following.isUnattended, (try? await client.open()) == nil { following.requestRound() }
+    let loop = following.makeWatchLoop(.pull)
+    try await loop.run {
+      try await watchOnce(following, loop)
+      return .complete
+    } waitForChange: {
+      try await FollowLoop.pause(atMost: $0)
+    } classify: { error in
+      let failure = ClientFailure(error)
+      guard following.isUnattended else { return failure }
+      if failure.reason == .historyLost {
+        watched.withLock { $0 = Watched(history: FollowedHistory(of: keyspace)) }
+        following.news.update { $0.followed = TagFollowing() }
+        return failure.caused(by: .outage)
+      }
+      following.requestRound()
+      return failure
+    }
+  }
+
+  /// Its first update causes a round, which covers everything before it. Returns if the server's log has left the watch behind.
+  private func watchOnce(_ following: Following, _ loop: FollowLoop) async throws {
+    let (history, selection) = (watched.withLock(\.history), try following.options.exclusions().selection)
+    var (isFirst, hasChange) = (true, tag == nil || following.isUnattended)
+    var request = history.request
+    request.tag = tag
+    do {
+      try await client.watch(request, spread: Self.reconnectSpread, warn: following.warn) { update in
+        history.note(update)
+        // Pieces arrive before the record that makes them visible.
+        let isVisible = { (event: WatchEvent) in
+          update.kind != .directory || following.reports && update.isCollapsed
+            || DirectoryKey.isRecord(event.key) && selection?.includes(event.key.dropLast()) != false
+        }
+        if tag == nil ? update.events.contains(where: isVisible) : await hasMoved(in: update, following) {
+          hasChange = true
+        }
+        // A version can take many messages, and needs one round.
+        if !(update.isCollapsed && update.hasMore), exchange(&hasChange, with: false) {
+          following.requestRound()
+        }
+        isFirst = false
+        loop.succeeded()
+      }
+    } catch {
+      guard error.reason == .historyLost else { throw error }
+      if isFirst { throw history.refusal }
+    }
+  }
+
+  private func hasMoved(in update: WatchUpdate, _ following: Following) async -> Bool {
+    let polled = watched.withLock { watched in
+      let former = exchange(&watched.target, with: update.tagged)
+      if former != update.tagged {
+        watched.naming = former == nil ? nil : .init(index: update.index, epoch: update.epoch?.low)
+      }
+      return exchange(&watched.polled, with: update.tagged == nil ? update.index : nil)
+    }
+    if let target = update.tagged {
+      return following.news.update { $0.followed.observe(target, at: update.index) }
+    }
+    // Release 0.3.0 reports only that its log has grown.
+    guard polled != update.index else { return false }
+    do { return observe(try await readTag()) || polled == nil } catch {
+      // The next progress message tries again.
+      watched.withLock { $0.polled = nil }
+      return false
+    }
+  }
+
+  private func waitForKeyspace(_ following: Following) async throws {
+    var backoff = Backoff.resume
+    var hasWarned = false
+    try await FollowLoop(.pull, warn: following.warn).run {
+      do { _ = try await client.kind(of: keyspace) } catch {
+        let failure = ClientFailure(error)
+        guard failure.cause == .missing else { throw failure }
+        if !exchange(&hasWarned, with: true) {
+          following.warn("\(failure.detail) yet: waiting for the first push")
+        }
+        return .complete
+      }
+      return .last
+    } waitForChange: { _ in
+      try await backoff.wait()
+    }
+    // A selected path may be missing until the push has finished.
+    if !following.options.paths.isEmpty { try await pushes?.waitUntilFinished() }
+  }
+}

@@ -1,0 +1,290 @@
+import StreamDiffCore
+
+/// Builds the next tree of an atomic pull: it pulls into a hard-linked copy of the current tree, or of a kept one.
+struct TreeBuilder {
+  struct Build: Sendable {
+    var result: PullResult
+    /// `false` if the current tree is equal to the keyspace.
+    var isNew: Bool = true
+  }
+
+  private let trees: TreeSwitcher
+  private let client: any PullClient
+  private let keyspace: KeyspaceName
+  private let options: PullOptions
+  private let observer: any TransferObserver
+  private var path: String { trees.path }
+  private var local: LocalPaths { trees.local }
+
+  /// Runs `body` with a builder whose sessions refuse content that is not the result of a finished push.
+  static func reading<Value>(
+    _ reader: VersionReader, into trees: TreeSwitcher, _ options: PullOptions,
+    _ observer: any TransferObserver,
+    _ body: (TreeBuilder) async throws -> Value
+  ) async throws -> Value {
+    var options = options
+    options.exclude = trees.local.patterns
+    // A server that cannot tell whether a push is unfinished is refused too.
+    let outcome = try await options.handshake.refusing(where: { $0.pushState != .finished }) {
+      options.handshake = $0
+      return try await body(
+        TreeBuilder(
+          trees: trees, client: reader.client, keyspace: reader.keyspace, options: options, observer: observer
+        ))
+    }
+    switch outcome {
+    case .success(let value): return value
+    case .failure(let refusal) where refusal.hello.pushState == .unknown:
+      throw ClientFailure(
+        .refused,
+        "the server, or the leader that wrote this content, is too old to report unfinished pushes, "
+          + "which --atomic relies on: upgrade all members"
+      ).caused(by: .unknownPushState)
+    case .failure:
+      throw ClientFailure(
+        .refused,
+        "\(PushState.warning(about: reader.keyspace)); \(Deployment.currentPath(in: trees.path)) stays as it is"
+      ).caused(by: .unfinishedPush)
+    }
+  }
+
+  /// The root to deploy, without excluded paths. It changes nothing in DEST.
+  func root() async throws -> Digest {
+    try await checkKeyspace()
+    if let known = await rootAfterCurrentTree() { return known }
+    return try await client.root(of: keyspace, without: try options.exclusions(), options.handshake)
+  }
+
+  /// - Parameter preserved: the trees that stay even if the disk is full.
+  func build(_ root: Digest, in deployment: Deployment, preserving preserved: [String]) async throws -> Build
+  {
+    let current = await FileThreads.run { deployment.current }
+    try await FileThreads.run {
+      try SharedLinks(deployment: deployment, shared: local.shared).prepare()
+      try SharedLinks.check(local.shared, in: path)
+    }
+    // Linking costs a system call for each file, so a tree that may be up to date is only compared.
+    if let current, current.matches(root) {
+      var result = try await pull(to: deployment.path(of: current), isDryRun: true)
+      result.isDryRun = false
+      if result.changes.isEmpty, current.matches(result.summary.root) {
+        return Build(result: result, isNew: false)
+      }
+    }
+    try await trees.checkFilesInUse(warns: false, discardingNextOf: deployment)
+    if let current, let result = try await buildFromKeptTree(root, replacing: current, in: deployment) {
+      return Build(result: result)
+    }
+    let isContinued = await FileThreads.run { deployment.hasNext }
+    let result: PullResult
+    do { result = try await buildNextIfTrusted(in: deployment) } catch
+      where ClientFailure(error).cause == .diskFull
+    {
+      guard await trees.freeSpace(in: deployment, preserving: preserved) else { throw error }
+      observer.warn("\(path) is full: removed the old trees that the switch would remove; trying again")
+      result = try await buildNextIfTrusted(in: deployment)
+    }
+    guard let current, !isContinued, !current.matches(root) else { return Build(result: result) }
+    // The new version may differ only in excluded paths.
+    return Build(
+      result: result, isNew: !current.matches(result.deployedRoot) || result.summary.entriesChanged > 0)
+  }
+
+  func preview() async throws -> PullResult {
+    try await checkKeyspace()
+    var result = try await pull(to: Deployment.currentPath(in: path), isDryRun: true)
+    guard Deployment.exists(at: path) else { return result }
+    do {
+      try await FileThreads.run { try SharedLinks.check(local.shared, in: path) }
+      if !result.changes.isEmpty { try await trees.checkFilesInUse(warns: true) }
+    } catch  where ClientFailure(error).kind == .refused {
+      result.refusal = ClientFailure(error)
+    }
+    guard result.refusal?.reason == .tooManyDeletions else { return result }
+    let deployment = try await FileThreads.run { try Deployment(at: path) }
+    defer { deployment.release() }
+    do { if try await isTrusted(result, in: deployment) { result.refusal = nil } } catch let error
+      as SyncLocalError
+    {
+      result.refusal = ClientFailure(error)
+    }
+    return result
+  }
+
+  private func checkKeyspace() async throws {
+    try await client.open()
+    guard try await client.kind(of: keyspace) == .directory else {
+      throw ClientFailure(
+        .refused,
+        "--atomic deploys a directory, and \(keyspace) is a plain keyspace: pull it to a file without --atomic"
+      )
+    }
+    try await checkSelection()
+  }
+
+  // MARK: Trusted versions
+
+  /// - Parameter plan: a dry run against the current tree.
+  private func isTrusted(_ plan: PullResult, in deployment: Deployment) async throws -> Bool {
+    guard plan.version != nil, plan.summary.entriesTotal > 0 else { return false }
+    return try await isTrusted(deleting: Set(plan.changes.filter(\.isDeletion).map(\.path)), in: deployment)
+  }
+
+  /// Whether a version that the guard has refused comes from the publisher of the current tree, whose own guard has passed it.
+  /// - Throws: `.tooManyDeletions` if it does, and the files that no pull wrote exceed the guard's limit by themselves.
+  private func isTrusted(deleting deleted: Set<[UInt8]>, in deployment: Deployment) async throws -> Bool {
+    let origin = TreeOrigin(in: deployment)
+    guard !options.stopsOnMassDeletion, options.deletionTally?.stops != true,
+      let current = await FileThreads.run({ deployment.current }),
+      let publisher = await FileThreads.run({ origin.publisher(of: current) }),
+      try await client.isPublished(keyspace, by: publisher)
+    else { return false }
+    try await FileThreads.run { try origin.checkOtherFiles(among: deleted, of: current, local) }
+    return true
+  }
+
+  private func buildNextIfTrusted(in deployment: Deployment) async throws -> PullResult {
+    do { return try await buildNext(in: deployment) } catch
+      where ClientFailure(error).reason == .tooManyDeletions
+    {
+      while true {
+        let plan = try await pull(to: Deployment.currentPath(in: path), isDryRun: true)
+        guard try await isTrusted(plan, in: deployment) else { throw error }
+        // A version that is published meanwhile needs its own decision.
+        let outcome = try await options.handshake.refusing(where: { $0.root != plan.summary.root }) {
+          try await buildNext(in: deployment, trusting: $0)
+        }
+        if case .success(let result) = outcome { return result }
+      }
+    }
+  }
+
+  // MARK: Kept trees
+
+  /// A tree's name is only a hint: the pull verifies the linked copy, and fetches what differs after all.
+  /// - Returns: `nil` if the next tree has to come from the current one.
+  private func buildFromKeptTree(_ root: Digest, replacing current: TreeName, in deployment: Deployment)
+    async throws -> PullResult?
+  {
+    let names = try await FileThreads.run { try deployment.deployedTrees() }
+    guard let name = names.first(where: { $0 != current && $0.matches(root) }),
+      let kept = await trees.keptTree(
+        at: deployment.path(of: name), FileThreads.run { TreeSeal(of: name, at: path) }),
+      try await passesGuard(kept, replacing: current, in: deployment)
+    else { return nil }
+    let copies = try await !client.isArchive(keyspace)
+    guard (try? await trees.linkNext(in: deployment, base: (kept, copies))) != nil else { return nil }
+    var result: PullResult
+    do { result = try await pullNext(in: deployment) } catch
+      where ClientFailure(error).reason == .tooManyDeletions
+    { return nil }
+    let changes = kept.changed.union(kept.deleted)
+    result.summary.mode = .merkle
+    result.summary.entriesChanged += changes.count
+    result.deleted += kept.deleted.count
+    for path in changes.sorted(by: { KeyOrder.precedes($0, $1) }) {
+      options.onChange?(.init(path: path, isDeletion: kept.deleted.contains(path)))
+    }
+    return result
+  }
+
+  /// Counts against the current tree, without a comparison over the network. In doubt, the ordinary pull decides.
+  private func passesGuard(_ kept: KeptTree, replacing current: TreeName, in deployment: Deployment)
+    async throws -> Bool
+  {
+    guard options.deletions == .guarded, !kept.deleted.isEmpty else { return true }
+    guard !kept.files.isEmpty, !kept.deleted.contains(where: Deployment.isInNestedState) else { return false }
+    do {
+      try await FileThreads.run {
+        try TreeOrigin(in: deployment).check(deleting: kept.deleted, of: current, local)
+      }
+    } catch {
+      return (try? await isTrusted(deleting: kept.deleted, in: deployment)) ?? false
+    }
+    try options.deletionTally?.count(from: kept.currentFiles, to: kept.files.count, noun: "files")
+    return true
+  }
+
+  // MARK: The next tree
+
+  /// The known root of an entire keyspace, if the current tree is named after it or has a patch. The keyspace then had no
+  /// excluded path at that time, and a session would fetch all indexes only to find that it probably still has none.
+  private func rootAfterCurrentTree() async -> Digest? {
+    guard options.paths.isEmpty, let root = client.knownRoot,
+      let tree = await FileThreads.run({ Deployment.settledTree(at: path) })
+    else { return nil }
+    return (client.patchedRoots + [root]).contains(where: tree.matches) ? root : nil
+  }
+
+  /// Some entry of a tree that --path leaves out, and that would therefore stay at its old version.
+  private func unselectedEntry(in tree: String) async throws -> [UInt8]? {
+    let exclusions = try options.exclusions()
+    return try await FileThreads.run { try exclusions.unselectedEntry(in: tree) }
+  }
+
+  private func checkSelection() async throws {
+    let current = Deployment.currentPath(in: path)
+    guard let other = try await unselectedEntry(in: current) else { return }
+    throw ClientFailure(
+      .refused,
+      "\(current) has \(printable(other)), which --path would leave at its old version: select or --exclude it, "
+        + "or choose another DEST")
+  }
+
+  /// - Parameter trusted: the handshake that admits only a version for which the guard is off.
+  private func buildNext(in deployment: Deployment, trusting trusted: Handshake? = nil) async throws
+    -> PullResult
+  {
+    let (current, hasNext) = await FileThreads.run { (deployment.current, deployment.hasNext) }
+    // An interrupted pull is continued, unless the current tree may have gained excluded files since.
+    let isSelected = try await unselectedEntry(in: deployment.nextPath) == nil
+    let continues = hasNext && isSelected && (!local.hasKept || current == nil)
+    // The interrupted pull may have had other flags or another keyspace, so its tree cannot stand in for the current one.
+    if continues, options.deletions == .guarded, trusted == nil, let current,
+      let refusal = try await pull(to: deployment.path(of: current), isDryRun: true).refusal
+    {
+      try await FileThreads.run { try deployment.discardNext() }
+      throw refusal
+    }
+    let omitted = continues ? SkippedEntries() : try await trees.linkNext(in: deployment)
+    if let first = omitted.listed.first {
+      observer.warn(
+        "\(omitted.count) entries of the current tree cannot be linked, such as \(printable(first.path)) "
+          + "(\(first.reason)): the new tree has them only if the keyspace does")
+    }
+    return try await pullNext(in: deployment, trusting: trusted)
+  }
+
+  private func pullNext(in deployment: Deployment, trusting trusted: Handshake? = nil) async throws
+    -> PullResult
+  {
+    do {
+      return try await pull(to: deployment.nextPath, isDryRun: false, trusting: trusted)
+    } catch {
+      let failure = ClientFailure(error)
+      if failure.kind == .refused && failure.cause != .outage || failure.kind == .verification
+        || failure.cause == .diskFull
+      {
+        try? await FileThreads.run { try deployment.discardNext() }
+      }
+      throw error
+    }
+  }
+
+  private func pull(to tree: String, isDryRun: Bool, trusting trusted: Handshake? = nil) async throws
+    -> PullResult
+  {
+    var options = options
+    options.isDryRun = isDryRun
+    if let trusted { (options.handshake, options.deletions) = (trusted, .allowed) }
+    options.cache = Deployment.exists(at: path) ? Deployment.cache(in: path) : ScanCache(directory: nil)
+    options.cache.readsEverything = self.options.cache.readsEverything
+    return try await PullTransfer(keyspace: keyspace, dest: .path(tree), options: options, observer: observer)
+      .run(client)
+  }
+}
+
+extension PullResult {
+  /// The root in the summary also covers directories that stay only because they hold something excluded.
+  var deployedRoot: Digest { servedRoot ?? summary.root }
+}

@@ -1,0 +1,88 @@
+package import StreamDiffCore
+
+/// Where a pull gets its versions: a server, or a repository.
+package protocol VersionSource: Sendable {
+  /// `nil` unless the pull reads a tag that may move.
+  var tag: VersionTag? { get }
+  /// `nil` for a single pull.
+  var following: Following? { get }
+  var follower: FollowPolicy.Follower { get }
+  /// The local files that reading the source needs.
+  var inputs: [PullInput] { get }
+
+  /// Adds to `following.news` until the task is cancelled. An error ends the follower.
+  func watch(_ following: Following) async throws
+
+  /// Finds what to pull now. Only a follower's source returns without a reader; any other throws.
+  /// - Parameter machine: says which history to continue, and whether the position is needed.
+  func resolve(for machine: DeploymentMachine) async throws -> (
+    reader: VersionReader?, position: DeploymentMachine.SourcePosition?
+  )
+
+  /// Reads the tag again, while a round deploys `content`.
+  func state(of tag: VersionTag, deploying content: MachineReport.Content) async throws -> TagState
+}
+
+/// The choices of a continuous pull that concern its source, and what the source has seen.
+package struct Following: Sendable {
+  package struct News: Sendable {
+    /// Counts the reasons for a round.
+    package var changes: Int = 0
+    /// What the pull follows. A server reports it only for a tag.
+    package var followed: TagFollowing = TagFollowing()
+  }
+
+  package let news: AsyncCondition<News> = AsyncCondition(News())
+  package let options: PullOptions
+  package let warn: @Sendable (String) -> Void
+  /// Whether to wait for the first push.
+  package var waitsForKeyspace: Bool = false
+  /// Whether a change of a deadline alone is a reason for a round.
+  package var followsDeadlines: Bool = false
+  /// Whether a version that changes only other paths needs a round, so that the report names it.
+  package var reports: Bool = false
+
+  package init(_ options: PullOptions, warn: @escaping @Sendable (String) -> Void) {
+    self.options = options
+    self.warn = warn
+  }
+
+  package var isUnattended: Bool { options.deployment?.isUnattended == true }
+
+  package func requestRound() { news.update { $0.changes += 1 } }
+
+  /// The loop for `VersionSource.watch`. That of an unattended follower is silent, and leaves its failures to the rounds.
+  package func makeWatchLoop(_ follower: FollowPolicy.Follower) -> FollowLoop {
+    let loop = FollowLoop(follower) { if !isUnattended { warn($0) } }
+    loop.policy.isUnattended = isUnattended
+    return loop
+  }
+}
+
+/// Reads what a source has resolved, for one round.
+package struct VersionReader: Sendable {
+  let client: any PullClient
+  let keyspace: KeyspaceName
+  /// `nil` if only a session can tell.
+  var content: MachineReport.Content?
+  var handshake: Handshake = Handshake()
+  var pushes: PushWaiter?
+  /// Interrupts the reads that block a thread.
+  var cancel: @Sendable () -> Void = {}
+  var close: @Sendable () async -> Void = {}
+
+  init(_ client: any PullClient, of keyspace: KeyspaceName) {
+    self.client = client
+    self.keyspace = keyspace
+  }
+
+  /// Runs `body` with the handshake for its sessions, and again if it has to wait for a push.
+  func read<Value>(_ body: (Handshake) async throws -> Value) async throws -> Value {
+    try await withTaskCancellationHandler {
+      guard let pushes else { return try await body(handshake) }
+      return try await pushes.run(handshake, body)
+    } onCancel: {
+      cancel()
+    }
+  }
+}
