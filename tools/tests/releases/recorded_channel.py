@@ -76,17 +76,18 @@ def shared_paths(work):
     current = work / "app/current"
 
     def deploy(number):
-        run("pull", work / "app", *DEPLOY, server=server)
+        result = run_json("pull", work / "app", *DEPLOY, server=server)
         expected = files(number) | APPLICATION_DATA
         assert {name: (current / name).read_bytes() for name in expected} == expected
         assert all((current / name).samefile(work / "app/shared" / name) for name in APPLICATION_DATA)
+        return result["bytes_received"]
 
     with Server(work / "data") as server:
         recorded_tree = current.readlink()
-        deploy(2)
+        assert deploy(2) < 2500
         assert current.readlink() == recorded_tree, "the upgrade alone caused a switch"
         run("version", "rollback", "stable", server=server)
-        deploy(1)
+        assert deploy(1) < 2500, "the kept tree was not used"
         publish(work, 3, "--atomic", server=server)
         deploy(3)
 
