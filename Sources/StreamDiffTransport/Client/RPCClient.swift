@@ -84,8 +84,11 @@ public final class RPCClient: Sendable {
         // The files may have been replaced since the last poll. A server retries by itself.
         if tls.purpose == .client { await tls.reload() }
         guard tls.contexts === contexts else { continue }
+        // The server's alert does not say that the dates are the cause.
+        let own = contexts.chain.first?.timeProblem.map { "; our certificate \($0)" } ?? ""
         throw TLSError(
-          "TLS with \(client.authority) failed: \(reason)", isFromUntrustedPeer: reason.isFromUntrustedPeer)
+          "TLS with \(client.authority) failed: \(reason)\(own)",
+          isFromUntrustedPeer: reason.isFromUntrustedPeer)
       }
     }
   }
