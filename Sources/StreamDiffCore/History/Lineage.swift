@@ -33,7 +33,7 @@ package struct Lineage: Hashable, Sendable {
 }
 
 extension Lineage.Naming {
-  /// - Parameter tag: the tag by which a client reads the version, and the index of its last move; `nil` for the newest version.
+  /// - Parameter tag: a tag of the version, and the index of its last move; `nil` for the publication alone.
   package init?(
     of version: VersionRecord, in keyspace: KeyspaceName, tag: (name: VersionTag, moved: LogIndex?)?,
     _ history: EpochHistory, restore: RestoreRecord?

@@ -14,6 +14,8 @@ struct VersionHistory: Sendable {
   private let epochs: EpochHistory
   /// The latest moves of the tag that `init` was given, the oldest first.
   let moves: [TagMove]
+  /// That tag, or else those of the newest version, with the indexes of their last moves.
+  private let tags: [(name: VersionTag, moved: LogIndex?)]
 
   /// Blocks.
   init(of name: KeyspaceName, in view: StateView, tag: VersionTag? = nil) throws {
@@ -28,6 +30,9 @@ struct VersionHistory: Sendable {
     self.records = records
     layerBytes = try view.layerBytes(of: name)
     moves = try tag.map { try view.moves(of: $0, in: name) } ?? []
+    tags = try (tag.map { [$0] } ?? records.last?.tags ?? []).map {
+      ($0, try view.moves(of: $0, in: name).last?.index)
+    }
     index = view.index
     controls = view.controls
     epochs = view.epochs
@@ -66,13 +71,14 @@ struct VersionHistory: Sendable {
     return log
   }
 
-  /// - Parameter tag: the one that `init` was given.
-  func lineage(of version: VersionRecord?, taggedAs tag: VersionTag?) -> Lineage {
+  /// - Parameter version: the one with the tag that `init` was given, or else the newest.
+  func lineage(of version: VersionRecord?) -> Lineage {
     let restore = RestoreRecord(in: controls)
     var lineage = Lineage(epochs, restore: restore)
-    lineage.naming = version.flatMap {
-      .init(of: $0, in: keyspace.name, tag: tag.map { ($0, moves.last?.index) }, epochs, restore: restore)
-    }
+    guard let version else { return lineage }
+    lineage.naming = (tags.filter { version.tags.contains($0.name) }.map(Optional.some) + [nil])
+      .compactMap { Lineage.Naming(of: version, in: keyspace.name, tag: $0, epochs, restore: restore) }
+      .max { $0.index < $1.index }
     return lineage
   }
 

@@ -173,6 +173,17 @@ def test_an_operator_can_tag_restored_content(machine, server, is_online):
     machine.wait(lambda: machine.ran("exec") == [1, 2, 1], "the tagged version")
 
 
+@pytest.mark.parametrize("selection", [[], ["--at=stable"]], ids=str)
+def test_an_operator_can_confirm_the_version_of_a_copy(machine, selection):
+    machine.flags = ["--unattended", *selection]
+    lose_the_latest_version(machine, "copy")
+    machine.kill()
+    machine.move(None)
+    machine.move(1)
+    machine.sync()
+    assert machine.result(1)["switched"]
+
+
 def test_it_goes_on_with_a_restore_of_what_it_runs_but_not_with_another_group(machine, server, tmp_path):
     machine.deploy(1)
     run("snapshot", "export", tmp_path / "backup", server=server)

@@ -77,7 +77,7 @@ struct VersionService: Sendable {
     let version = try request.version.isEmpty ? history.records.last : history.version(named: request.version)
     log.versions.removeAll { $0.number != version?.number.rawValue }
     if request.wantsLineage {
-      log.lineage = history.lineage(of: version, taggedAs: VersionTag(request.version))
+      log.lineage = history.lineage(of: version)
       if request.tag != request.version { log.moves = [] }
     }
     return VersionLogResponse(log)
