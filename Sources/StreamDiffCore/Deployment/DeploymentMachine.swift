@@ -91,6 +91,8 @@ package struct DeploymentMachine: Sendable {
     }
     round = Round(previous: site.current?.name, wasWriting: isWriting)
     execFailure = nil
+    // Another pull has run the command with success after all.
+    if mustGoBack, site.current != nil, !needsExec { site.record.rejection = nil }
     // An interrupted rollback needs no server.
     action = mustGoBack ? .goBack : rejection != nil && needsExec && offlineExecTime == nil ? .exec : .resolve
   }
@@ -184,7 +186,9 @@ package struct DeploymentMachine: Sendable {
       switch trail.verdict(on: server, offersRunningRoot: isRunning(content)) {
       case .restored:
         return
-          "\(loss). It was restored: \(settings.hasTag ? "move the tag" : "publish a version") to continue"
+          "\(loss). It was restored: \(settings.hasTag ? "move the tag, or create it again," : "publish a version") to continue"
+      case .unknown:
+        return "\(loss). If it was restored from a backup of the followed group, publish a version"
       case .unrelated: return "\(loss). It may belong to another group"
       case .follow:
         if !isRunning(content), !site.record.preserved.contains(current.name) {
@@ -257,7 +261,15 @@ package struct DeploymentMachine: Sendable {
     settings.hasExec && site.current != nil && site.current?.name != site.activated?.name
   }
   private var rejection: DeploymentRecord.Rejection? { settings.rollsBack ? site.record.rejection : nil }
-  private var mustGoBack: Bool { rejection != nil && rejection?.tree == site.current?.name }
+
+  /// Also holds if the link was removed, or if a release without rollbacks has deployed the version again.
+  private var mustGoBack: Bool {
+    guard let rejection else { return false }
+    guard let current = site.current else { return true }
+    let version = current.offer.content.version
+    return current.name == rejection.tree || isRunning(rejection.content)
+      || current.offer.content.root == nil && version > 0 && version == rejection.content.version
+  }
 
   private mutating func executed() -> Action {
     site.activated = site.current

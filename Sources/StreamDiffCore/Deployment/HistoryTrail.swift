@@ -21,6 +21,8 @@ package struct HistoryTrail: Hashable, Sendable {
     case restored
     /// Nothing shows that it comes from a followed history.
     case unrelated
+    /// It was restored, and does not say from which history.
+    case unknown
   }
 
   private static let maximumMarks: Int = 2 * EpochHistory.capacity
@@ -56,7 +58,7 @@ package struct HistoryTrail: Hashable, Sendable {
     guard seenIndex != nil || lastShared != nil || descends else {
       // Earlier releases, and keyspaces without versions, report no ancestors.
       let mayDescend = lineage.ancestors.isEmpty && server.index.followsRestore
-      return mayDescend && offersRunningRoot ? .follow : .unrelated
+      return mayDescend && offersRunningRoot ? .follow : mayDescend ? .unknown : .unrelated
     }
     if offersRunningRoot { return .follow }
     guard let naming = lineage.naming else { return .restored }

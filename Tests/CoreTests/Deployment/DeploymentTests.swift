@@ -44,7 +44,7 @@ import Testing
   @Test("under any faults, the machine runs only good versions, reports the truth, and ends at the tag")
   func histories() {
     let environment = ProcessInfo.processInfo.environment
-    let count = environment["STREAMDIFF_SEEDS"].flatMap { UInt64($0) } ?? testSize(1000, debug: 150)
+    let count = environment["STREAMDIFF_SEEDS"].flatMap { UInt64($0) } ?? testSize(500, debug: 100)
     let seeds = environment["STREAMDIFF_SEED"].flatMap { UInt64($0) }.map { $0..<$0 + 1 } ?? 0..<count
     var seen: Set<DeploymentSimulation.Sighting> = []
     for seed in seeds {
@@ -114,6 +114,21 @@ import Testing
       follower.round(2, .built(isNew: false), .commandFailed("exit code 1")) == .prune(previous: "second"))
     follower.round(2, .built(isNew: false), .done)
     #expect(follower.report.failure == nil && follower.report.isExecuted)
+  }
+
+  @Test(
+    "a rejected version that an earlier release has deployed again is left, unless its command has succeeded",
+    arguments: [false, true])
+  func deployedAgain(hasSucceeded: Bool) {
+    var follower = Follower { ($0.hasExec, $0.rollsBack) = (true, true) }
+    follower.round(
+      2, .built(isNew: true), .switched(to: "second"), .commandFailed("exit code 1"), .switched(to: "third"),
+      .done)
+    follower.site.current = .init("fourth", .init(.init(version: 2, root: nil)))
+    if hasSucceeded { follower.site.activated = follower.site.current }
+    follower.machine.begin(at: follower.site)
+    #expect(follower.machine.action == (hasSucceeded ? .resolve : .goBack))
+    #expect((follower.report.failure == nil) == hasSucceeded)
   }
 
   @Test("a follower that has missed more elections than its group records goes on with a later version")

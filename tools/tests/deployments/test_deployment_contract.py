@@ -137,11 +137,39 @@ def test_only_an_unedited_tree_is_rolled_back_to(machine, has_seal, is_edited):
     if not has_seal:
         shutil.rmtree(machine.dest / ".streamdiff-atomic/seals")
     if is_edited:
-        (machine.current / "weights").write_bytes(b"edited")
+        (machine.current / "weights").write_bytes(bytes(1000))
     machine.flags += ["--rollback-on-failure"]
     machine.mark("fail-exec-2")
     assert machine.deploy(2)["rolled_back"] != is_edited
     assert read_tree(machine.current) == release(2 if is_edited else 1)
+
+
+@only("single")
+def test_a_touched_file_is_no_edit(machine):
+    """Touching a file is a common way to make a server reload."""
+    machine.flags += ["--rollback-on-failure", "--shared=var/uploads"]
+    machine.deploy(release(1, 300_000))
+    write_tree(machine.current, {"cache/page": b""})
+    os.utime(machine.current / "lib/0", (1, 1))
+    machine.mark("fail-exec-2")
+    assert machine.deploy(2)["rolled_back"]
+    machine.deploy(3)
+    os.utime(machine.current / "lib/0", (2, 2))
+    machine.move(1)
+    machine.sync()
+    assert machine.result(1)["bytes_received"] < 20_000
+
+
+@only("follower")
+def test_a_machine_that_skips_a_version_restores_its_link(machine):
+    machine.flags += ["--rollback-on-failure"]
+    machine.deploy(1)
+    machine.mark("fail-exec-2")
+    machine.deploy(2)
+    machine.says("waits for another version")
+    machine.current.unlink()
+    machine.wait(lambda: machine.ran("exec") == [1, 2, 1, 1], "the good version")
+    assert read_tree(machine.current) == release(1)
 
 
 @only("follower")

@@ -167,6 +167,10 @@ final class Deployment: Sendable {
 
   // MARK: Deployed trees
 
+  func restoreMissingLink(to tree: TreeName) throws(FileError) {
+    if current == nil { try point(Self.currentLink, to: tree) }
+  }
+
   func noteActivation(of tree: TreeName) throws(FileError) { try point(Self.activatedLink, to: tree) }
 
   /// Removes all but `count` trees, the `preserved` ones, and the activated one, which programs may still use.

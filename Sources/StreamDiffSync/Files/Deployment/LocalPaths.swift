@@ -26,9 +26,7 @@ struct LocalPaths: Sendable {
     }
 
     /// The directories above it, the outermost first.
-    var parents: [[UInt8]] {
-      path.indices.filter { path[$0] == UInt8(ascii: "/") }.map { Array(path[...$0]) }
-    }
+    var parents: [[UInt8]] { DirectoryKey.parents(of: path) }
 
     /// What its link holds.
     var target: [UInt8] {
@@ -119,5 +117,12 @@ extension RootedDirectory {
 
   private static func inherited(from parent: OpenFile) -> mode_t {
     ((try? parent.status(path: ""))?.st_mode ?? 0) & S_ISGID
+  }
+}
+
+extension DirectoryKey {
+  /// The directories above a path, the outermost first.
+  static func parents(of path: [UInt8]) -> [[UInt8]] {
+    path.indices.dropLast().filter { path[$0] == UInt8(ascii: "/") }.map { Array(path[...$0]) }
   }
 }

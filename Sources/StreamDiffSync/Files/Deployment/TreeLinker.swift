@@ -99,9 +99,7 @@ struct TreeLinker {
     var parents: Set<[UInt8]> = []
     func isLocal(_ path: [UInt8]) -> Bool {
       guard local.isKept(path) else { return local.contains(path) }
-      for end in path.indices.dropLast() where path[end] == UInt8(ascii: "/") {
-        parents.insert(Array(path[...end]))
-      }
+      parents.formUnion(DirectoryKey.parents(of: path))
       return true
     }
     source.forEachFile(skipping: isLocal) { _, _ in }

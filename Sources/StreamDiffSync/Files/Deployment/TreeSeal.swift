@@ -4,7 +4,7 @@ import StreamDiffCore
 /// What a tree held when a pull last verified it. With its seal, a kept tree can be deployed again without a server.
 ///
 ///     "SDSEAL01" | content | partial u8 | archive u8 | root 32 | publisher as text | files | CRC32C of all that, u32
-///     file: hash of the path u64 | size and modification time, mixed u64
+///     file: hash of the path u64 | hash of the modification time u32 | hash of the size u32
 struct TreeSeal: Sendable {
   private static let magic: [UInt8] = Array("SDSEAL01".utf8)
 
@@ -37,26 +37,28 @@ struct TreeSeal: Sendable {
     return seal
   }
 
-  /// The listed files of a tree. Blocks.
-  /// - Returns: `nil` if one of them has been edited or removed.
-  func intactFiles(in tree: RootedDirectory) -> [[UInt8]: FileStamp.Identity]? {
+  /// The listed files of a tree, and whether one of them has another modification time. Blocks.
+  /// - Returns: `nil` if one is gone, or has another size.
+  func listedFiles(in tree: RootedDirectory) -> (inodes: [[UInt8]: FileStamp.Identity], isTouched: Bool)? {
     var reader = LittleEndianReader(files)
     var stamps: [UInt64: UInt64] = [:]
     while let path = reader.u64() { stamps[path] = reader.u64() }
-    var found: [[UInt8]: FileStamp.Identity] = [:]
+    var (found, isTouched) = ([[UInt8]: FileStamp.Identity](), false)
     tree.forEachFile(skipping: Exclusions.none.contains) { path, status in
-      if stamps[SHA256.digest(path).shortened] == Self.stamp(of: status) {
-        found[path] = FileStamp(status).identity
-      }
+      let stamp = Self.stamp(of: status)
+      guard let listed = stamps[SHA256.digest(path).shortened], listed >> 32 == stamp >> 32 else { return }
+      found[path] = FileStamp(status).identity
+      isTouched = isTouched || listed != stamp
     }
-    return found.count == fileCount ? found : nil
+    return found.count == fileCount ? (found, isTouched) : nil
   }
 
   /// Leaves out the change time, which each new hard link sets.
   private static func stamp(of status: stat) -> UInt64 {
-    var mixer = SplitMix64(seed: UInt64(status.st_size))
-    return mixer.next()
-      ^ UInt64(truncatingIfNeeded: status.st_mtim.tv_sec &* 1_000_000_000 &+ status.st_mtim.tv_nsec)
+    var size = SplitMix64(seed: UInt64(status.st_size))
+    var time = SplitMix64(
+      seed: UInt64(truncatingIfNeeded: status.st_mtim.tv_sec &* 1_000_000_000 &+ status.st_mtim.tv_nsec))
+    return size.next() << 32 | time.next() >> 32
   }
 
   // MARK: Storage

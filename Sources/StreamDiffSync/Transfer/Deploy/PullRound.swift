@@ -181,6 +181,7 @@ struct PullRound: Sendable {
     case (.goBack, _):
       do {
         if let seal = try await trees.linkActivated(in: deployment) {
+          driver.observer.warn("going back to \(seal.offer.content.name), for which --exec has succeeded")
           return try await switchTo(seal, trees, in: deployment)
         }
       } catch {

@@ -170,10 +170,12 @@ struct TreeSwitcher: Sendable {
   /// Makes the next tree from the activated one.
   /// - Returns: `nil` if that tree is gone or has been edited.
   func linkActivated(in deployment: Deployment) async throws -> TreeSeal? {
-    guard let name = await FileThreads.run({ deployment.activated }),
-      let seal = await seal(of: name, in: deployment),
-      let kept = await keptTree(at: deployment.path(of: name), seal)
+    guard let name = await FileThreads.run({ deployment.activated }) else { return nil }
+    let stored = await FileThreads.run { TreeSeal(of: name, at: path) }
+    guard let kept = await keptTree(at: deployment.path(of: name), stored),
+      let seal = kept.isUntouched ? stored : await verify(kept, named: name, stored)
     else { return nil }
+    try await FileThreads.run { try deployment.restoreMissingLink(to: name) }
     return try await relink(kept, seal, copies: !seal.isArchive, in: deployment)
   }
 
@@ -190,19 +192,14 @@ struct TreeSwitcher: Sendable {
     return linked
   }
 
-  /// Reads a tree that has no seal, and compares its root with its name.
-  private func seal(of name: TreeName, in deployment: Deployment) async -> TreeSeal? {
-    if let seal = await FileThreads.run({ TreeSeal(of: name, at: path) }) { return seal }
-    let tree = deployment.path(of: name)
-    for isArchive in [false, true] {
-      let scan = try? await DirectoryScan.run(
-        TreeLocation(directory: tree),
-        ScanOptions(exclusions: Exclusions(local.patterns), isArchive: isArchive), meter: ScanMeter())
-      guard let root = scan?.content.tree.root, name.matches(root) else { continue }
-      let seal = TreeSeal(
-        .init(.init(version: name.version ?? 0, root: root)), root: root, isArchive: isArchive, publisher: nil
-      )
-      return await FileThreads.run { try? seal.listing(tree, local) }
+  /// - Returns: a description of the tree, if its content fits its name.
+  private func verify(_ kept: KeptTree, named name: TreeName, _ stored: TreeSeal?) async -> TreeSeal? {
+    for isArchive in stored.map({ [$0.isArchive] }) ?? [false, true] {
+      guard let root = await kept.root(matching: name, isArchive: isArchive, local) else { continue }
+      return stored
+        ?? TreeSeal(
+          .init(.init(version: name.version ?? 0, root: root)), root: root, isArchive: isArchive,
+          publisher: nil)
     }
     return nil
   }
