@@ -177,12 +177,9 @@ struct Pull: AsyncParsableCommand {
         Output.complain("\(failure.detail); --wait-for-keyspace waits for its first push")
         throw Exit.code(of: failure)
       }
-      let code = Exit.because(of: error)
-      if flags.follow, deployment.atomic, !deployment.unattended, code != Exit.unreachable {
-        Output.complain(
-          "with --unattended, a follower keeps its tree and retries after any failure but wrong usage")
-      }
-      throw code
+      let couldWait = flags.follow && deployment.atomic && !deployment.unattended
+      let hint = "; with --unattended, a follower retries after any failure but wrong usage"
+      throw Exit.because(of: error, adding: couldWait ? hint : "")
     }
   }
 

@@ -29,10 +29,10 @@ enum Exit {
 
   /// Prints the reason on standard error.
   /// - Returns: the exit code for it.
-  static func because(of error: any Error) -> ExitCode {
+  static func because(of error: any Error, adding hint: String = "") -> ExitCode {
     if let code = error as? ExitCode { return code }
     let failure = ClientFailure(error)
-    Output.complain(failure.detail + advice(for: failure))
+    Output.complain(failure.detail + advice(for: failure) + hint)
     return code(of: failure)
   }
 
