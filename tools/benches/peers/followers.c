@@ -81,7 +81,7 @@ static void put_report(Message *request, Follower *follower) {
 
 static void begin(Follower *follower, Method method) {
   static const char *const paths[] = {
-      [WATCH] = "/streamdiff.v1.KeyValue/Watch", [LOG] = "/streamdiff.v1.Versions/Log",
+      [WATCH] = "/streamdiff.v1.KeyValue/Watch", [LOG] = "/streamdiff.v1.Versions/Log", [CONFIRM] = "/streamdiff.v1.Versions/Log",
       [SYNC] = "/streamdiff.v1.StreamDiff/Sync", [REPORT] = "/streamdiff.v1.Rollout/Report"};
   if (!follower->current) follower->current = dial(follower, ports[follower->member]);
   Call *call = &follower->calls[method == WATCH ? WATCHING : method == REPORT ? REPORTING : PULLING];
@@ -90,7 +90,7 @@ static void begin(Follower *follower, Method method) {
   Headers headers = {0};
   add_header(&headers, ":path", paths[method]);
   if (method == WATCH) put_watch(&request, follower);
-  if (method == LOG) {
+  if (method == LOG || method == CONFIRM) {
     put_text(&request, 1, "default");
     put_text(&request, 2, "stable");
     add_header(&headers, "grpc-timeout", "30000000u");
@@ -201,9 +201,11 @@ static void ended(Call *call, Connection *connection) {
     retry(call, connection, &follower->due[PULLING]);
   } else if (call->method == LOG) {
     follower->step = SYNC;
-  } else {
+  } else if (call->method == SYNC) {
     if (follower->missing != 0) fail("a pull has ended without its whole patch");
     totals.patches++;
+    follower->step = CONFIRM;
+  } else {
     follower->running = follower->pulled;
     follower->step = WATCH;
   }

@@ -20,8 +20,8 @@ typedef struct { nghttp2_nv fields[12]; size_t count; } Headers;
 typedef struct { uint64_t version; uint8_t root[32]; } Content;
 typedef struct Follower Follower;
 
-// A round is a LOG and then a SYNC.
-typedef enum { WATCH, LOG, SYNC, REPORT } Method;
+// A round is a LOG, a SYNC, and a CONFIRM, which reads the tag again before the switch.
+typedef enum { WATCH, LOG, SYNC, CONFIRM, REPORT } Method;
 enum { WATCHING, PULLING, REPORTING, SLOTS };
 
 typedef struct Connection {
