@@ -15,6 +15,7 @@ struct TrustedAuthorities: Sendable {
   /// other CAs only complete paths, so that the dates and constraints of the CAs above them still apply.
   private let anchors: [Certificate]
   let path: String
+  private let parsed: ParsedCertificates = ParsedCertificates()
 
   init(pem: [UInt8], path: String) throws(TLSError) {
     let certificates = try Certificate.all(in: pem, path: path)
@@ -46,7 +47,8 @@ struct TrustedAuthorities: Sendable {
   /// - Parameter host: the name or address that a server's certificate must have; `nil` for a client's certificate.
   /// - Returns: the certificate, then its intermediates.
   func verify(_ presented: [NIOSSLCertificate], host: String?) throws(TLSError) -> [Certificate] {
-    let chain = presented.compactMap { (try? $0.toDERBytes()).flatMap { Certificate(der: $0) } }
+    let encoded = presented.compactMap { try? $0.toDERBytes() }
+    let chain = encoded.compactMap(parsed.certificate)
     guard let leaf = chain.first, chain.count == presented.count else {
       throw TLSError("its certificate cannot be read")
     }
@@ -54,6 +56,7 @@ struct TrustedAuthorities: Sendable {
     if let problem = untrusted ?? host.flatMap({ leaf.problem(forHost: $0) }) {
       throw TLSError("its certificate \(problem)")
     }
+    for (certificate, der) in zip(chain, encoded) { parsed.keep(certificate, as: der) }
     return chain
   }
 
