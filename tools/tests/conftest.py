@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from faulty_proxy import FaultyProxy
+from isolated_network import IsolatedNetwork
 from object_stores import Nginx, s3_server
 from replica_group import Group
 from stock_files import generate
@@ -52,6 +53,17 @@ def modules(tmp_path_factory):
 def all_stubs(tmp_path_factory):
     """Generates the modules that `stock_files` needs."""
     generate(tmp_path_factory.mktemp("all-stubs"))
+
+
+@pytest.fixture
+def outside():
+    """A network namespace that reaches no server."""
+    try:
+        network = IsolatedNetwork()
+    except PermissionError as error:
+        pytest.skip(str(error))
+    with network:
+        yield network
 
 
 @pytest.fixture

@@ -147,7 +147,7 @@ private struct Variable {
     for item in value.split(separator: ",") {
       let parts = item.split(separator: "=", maxSplits: 1, omittingEmptySubsequences: false).map(
         \.withoutOuterSpace)
-      guard parts.count == 2, !parts[0].isEmpty, let value = Self.percentDecoded(parts[1]) else {
+      guard parts.count == 2, !parts[0].isEmpty, let value = parts[1].percentDecoded else {
         throw invalid("name=value,name=value with percent-encoded values")
       }
       pairs[parts[0]] = value
@@ -167,9 +167,11 @@ private struct Variable {
     }
     return headers
   }
+}
 
-  private static func percentDecoded(_ text: String) -> String? {
-    let parts = Array(text.utf8).split(separator: UInt8(ascii: "%"), omittingEmptySubsequences: false)
+extension StringProtocol {
+  var percentDecoded: String? {
+    let parts = Array(utf8).split(separator: UInt8(ascii: "%"), omittingEmptySubsequences: false)
     var bytes = Array(parts[0])
     for part in parts.dropFirst() {
       guard part.count >= 2, let byte = UInt8(String(decoding: part.prefix(2), as: UTF8.self), radix: 16)
@@ -178,9 +180,7 @@ private struct Variable {
     }
     return String(validating: bytes, as: UTF8.self)
   }
-}
 
-extension StringProtocol {
   var isHeaderValue: Bool { utf8.allSatisfy { (0x20...0x7e).contains($0) } }
 
   var withoutOuterSpace: String {

@@ -67,6 +67,15 @@ public struct IPAddress: Hashable, Comparable, Sendable, CustomStringConvertible
 
   public var isIPv4: Bool { value >> 32 == 0xffff }
 
+  /// Whether a connection to this address stays on the machine.
+  package var isLocal: Bool { value <= 1 || value == Self.mapped || isIPv4 && value >> 24 & 0xff == 127 }
+
+  /// - Parameter length: of the prefix, in bits of the network's own family.
+  func isIn(network: IPAddress, length: Int) -> Bool {
+    let width = network.isIPv4 ? 32 : 128
+    return isIPv4 == network.isIPv4 && 0...width ~= length && (value ^ network.value) >> (width - length) == 0
+  }
+
   /// The canonical text (RFC 5952).
   public var description: String {
     if isIPv4 {

@@ -1,6 +1,8 @@
+import Glibc
 import Logging
 package import NIOCore
 import NIOPosix
+import StreamDiffCore
 package import StreamDiffTransport
 
 /// Opens every outgoing connection of a client or a replica, so that one security policy covers all of them.
@@ -10,6 +12,8 @@ package struct Dialer: Sendable {
   /// `nil` for cleartext.
   package let tls: TLSCredentials?
   package let loops: any EventLoopGroup
+  /// Only a client's dialer has them, so that members never talk through a proxy.
+  private var proxies: ProxySettings?
 
   package init(
     allowsCleartext: Bool, tls: TLSCredentials? = nil,
@@ -30,6 +34,7 @@ package struct Dialer: Sendable {
       throw ClientFailure(error)
     }
     self.init(allowsCleartext: allowsCleartext, tls: tls)
+    proxies = ProxySettings { getenv($0).map { String(cString: $0) } }
   }
 
   /// - Throws: `.refused` if the policy forbids a connection to `server`.
@@ -43,11 +48,18 @@ package struct Dialer: Sendable {
 
   /// - Throws: as `check` does, `TLSError` if one side refuses the other, or `RPCError.unreachable`.
   package func connect(
-    to server: ServerAddress, limits: RPCLimits = RPCLimits(), timeout: Duration, isControl: Bool = false
+    to server: ServerAddress, limits: RPCLimits = RPCLimits(), timeout: Duration, isControl: Bool = false,
+    handshakes: Int = 1
   ) async throws -> RPCClient {
     try check(server)
-    return try await RPCClient.connect(
-      host: server.host, port: server.port, tls: tls, limits: limits, connectTimeout: timeout, group: loops,
-      isControl: isControl)
+    @Sendable func open(through proxy: HTTPProxy?) async throws -> RPCClient {
+      try await RPCClient.connect(
+        host: server.host, port: server.port, tls: tls, limits: limits, connectTimeout: timeout, group: loops,
+        isControl: isControl, proxy: proxy, handshakes: handshakes)
+    }
+    guard let proxies, proxies.applies(to: server.host, port: server.port) else {
+      return try await open(through: nil)
+    }
+    return try await ProxyFallback(settings: proxies, server: server, open: open).connect()
   }
 }

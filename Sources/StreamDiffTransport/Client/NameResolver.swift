@@ -59,6 +59,12 @@ package final class NameResolver: Sendable {
     return entry.addresses
   }
 
+  /// Whether the last lookup has found that the name stands for this machine.
+  package func isKnownAsLocal(_ host: String) -> Bool {
+    let addresses = entries.withLock { $0[host]?.addresses } ?? []
+    return addresses.contains { $0.ipAddress.flatMap { IPAddress($0) }?.isLocal == true }
+  }
+
   /// Resolves a name in the background, so that its address is known before it is needed.
   package func prefetch(_ host: String) {
     if Self.literal(host) == nil { _ = refresh(host) }

@@ -1,7 +1,7 @@
 import Glibc
 public import NIOCore
 public import NIOPosix
-import StreamDiffCore
+package import StreamDiffCore
 public import StreamDiffWire
 import Synchronization
 
@@ -49,16 +49,19 @@ public final class RPCClient: Sendable {
   }
 
   /// Connects, and with TLS returns when both sides have accepted each other.
-  /// - Parameter isControl: whether the connection belongs to the `ControlLane`.
+  /// - Parameters:
+  ///   - isControl: whether the connection belongs to the `ControlLane`.
+  ///   - handshakes: the attempts to make while the other side closes the connection during the handshake.
   /// - Throws: `TLSError` if one side refuses the other, or `RPCError.unreachable`.
   package static func connect(
     host: String, port: Int, tls: TLSCredentials?, limits: RPCLimits, connectTimeout: Duration,
-    group: any EventLoopGroup, isControl: Bool = false
+    group: any EventLoopGroup, isControl: Bool = false, proxy: HTTPProxy? = nil, handshakes: Int = 1
   ) async throws -> RPCClient {
+    var handshakes = handshakes
     func open(with tls: TLSCredentials?) async throws -> RPCClient {
       try await begin(
         host: host, port: port, tls: tls, limits: limits, connectTimeout: connectTimeout, group: group,
-        isControl: isControl)
+        isControl: isControl, proxy: proxy)
     }
     guard let tls else { return try await open(with: nil) }
     while true {
@@ -73,6 +76,10 @@ public final class RPCClient: Sendable {
       switch outcome {
       case .established: return client
       case .broken(let reason): throw RPCError.unreachable("\(client.authority): \(reason)")
+      case .closed:
+        handshakes -= 1
+        if handshakes > 0, !Task.isCancelled { continue }
+        throw RPCError.unreachable("\(client.authority): the connection closed during the TLS handshake")
       case .cleartext:
         guard tls.files.mode == .optional else {
           let reason = "\(client.authority) does not use TLS; give it certificates, or use --tls optional"
@@ -97,7 +104,7 @@ public final class RPCClient: Sendable {
   /// - Parameter prepare: adds the first handlers, for a server whose TLS is not that of a StreamDiff group.
   static func begin(
     host: String, port: Int, tls: TLSCredentials?, limits: RPCLimits, connectTimeout: Duration,
-    group: any EventLoopGroup, isControl: Bool = false, scheme: String = "http",
+    group: any EventLoopGroup, isControl: Bool = false, proxy: HTTPProxy? = nil, scheme: String = "http",
     prepare: (@Sendable (any Channel) throws -> Void)? = nil
   ) async throws(RPCError) -> RPCClient {
     let bytes = ByteCounters()
@@ -105,32 +112,45 @@ public final class RPCClient: Sendable {
     let authority = Self.authority(host: host, port: port)
     guard UInt16(exactly: port) != nil else { throw .unreachable("\(authority): the port is out of range") }
     do {
-      let addresses = try await NameResolver.shared.addresses(of: host)
+      let addresses = try await NameResolver.shared.addresses(of: proxy?.host ?? host)
       let bootstrap = ClientBootstrap(group: queue.loop)
         .resolver(ResolvedHost(addresses: addresses, loop: queue.loop))
         .connectTimeout(TimeAmount(connectTimeout))
         .channelOption(.tcpOption(.tcp_nodelay), value: 1)
         .channelOption(.writeBufferWaterMark, value: .forConnections)
         .channelOption(.recvAllocator, value: AdaptiveRecvByteBufferAllocator.forConnections)
-      let (channel, connection, handshake) = try await bootstrap.connect(host: host, port: port) { channel in
-        channel.eventLoop.makeCompletedFuture {
-          try prepare?(channel)
-          let connection = try ClientConnection(limits: limits, queue: queue, bytes: bytes)
-          if isControl { connection.session.ping(ControlLane.ping) }
-          let connector = try tls.map {
-            try TLSConnector(
-              on: channel, for: connection, host: host, credentials: $0,
-              timeout: Duration(limits.prefaceTimeout), isControl: isControl)
-          }
-          try channel.pipeline.syncOperations.addHandler(connection)
-          return (channel, NIOLoopBound(connection, eventLoop: channel.eventLoop), connector?.outcome)
+      typealias Parts = (
+        channel: any Channel, connection: NIOLoopBound<ClientConnection>,
+        handshake: EventLoopFuture<TLSConnector.Outcome>?
+      )
+      @Sendable func addHandlers(to channel: any Channel) throws -> Parts {
+        try prepare?(channel)
+        let connection = try ClientConnection(limits: limits, queue: queue, bytes: bytes)
+        if isControl { connection.session.ping(ControlLane.ping) }
+        let connector = try tls.map {
+          try TLSConnector(
+            on: channel, for: connection, host: host, credentials: $0,
+            timeout: Duration(limits.prefaceTimeout), isControl: isControl)
+        }
+        try channel.pipeline.syncOperations.addHandler(connection)
+        return (channel, NIOLoopBound(connection, eventLoop: channel.eventLoop), connector?.outcome)
+      }
+      let parts: Parts
+      if let proxy {
+        let channel = try await bootstrap.connect(host: proxy.host, port: proxy.port).get()
+        try await ProxyTunnel.open(
+          to: authority, on: channel, of: proxy, timeout: Duration(limits.prefaceTimeout))
+        parts = try await channel.eventLoop.submit { try addHandlers(to: channel) }.get()
+      } else {
+        parts = try await bootstrap.connect(host: host, port: port) { channel in
+          channel.eventLoop.makeCompletedFuture { try addHandlers(to: channel) }
         }
       }
       return RPCClient(
-        channel: channel, queue: queue, connection: connection, limits: limits,
-        authority: authority, scheme: tls == nil ? scheme : "https", handshake: handshake, bytes: bytes)
+        channel: parts.channel, queue: queue, connection: parts.connection, limits: limits,
+        authority: authority, scheme: tls == nil ? scheme : "https", handshake: parts.handshake, bytes: bytes)
     } catch {
-      throw .unreachable("\(authority): \(Self.reason(error))")
+      throw .unreachable((proxy == nil ? "\(authority): " : "") + Self.reason(error))
     }
   }
 
@@ -174,10 +194,14 @@ public final class RPCClient: Sendable {
 
   /// Waits for the server's first bytes: the kernel also accepts connections for a process that is frozen. After
   /// `timeout` the connection closes, and calls report why. One task waits at a time.
-  package func untilGreeted(timeout: Duration) async {
-    await withCheckedContinuation { (continuation: CheckedContinuation<Void, Never>) in
+  /// - Returns: whether the server has answered.
+  @discardableResult
+  package func untilGreeted(timeout: Duration) async -> Bool {
+    await withCheckedContinuation { (continuation: CheckedContinuation<Bool, Never>) in
       queue.post { [connection] in
-        connection.value.whenGreeted(timeout: TimeAmount(timeout)) { continuation.resume() }
+        connection.value.whenGreeted(timeout: TimeAmount(timeout)) {
+          continuation.resume(returning: connection.value.isOpen)
+        }
       }
     }
   }
@@ -222,6 +246,9 @@ public final class RPCClient: Sendable {
     }
     return response
   }
+
+  /// Closes the connection at once. The server takes open calls for lost, and not for cancelled.
+  package func abort() { queue.post { [connection] in connection.value.closeNow("the client has gone") } }
 
   /// Lets open calls end and closes the connection.
   public func close() async {

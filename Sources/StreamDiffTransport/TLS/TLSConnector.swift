@@ -15,6 +15,7 @@ final class TLSConnector: ChannelInboundHandler {
     case cleartext
     case refused(TLSError)
     case broken(String)
+    case closed
   }
 
   let outcome: EventLoopFuture<Outcome>
@@ -74,12 +75,18 @@ final class TLSConnector: ChannelInboundHandler {
     promise.take()?.succeed(outcome)
   }
 
+  func handlerAdded(context: ChannelHandlerContext) { if context.channel.isActive { startTimer(context) } }
+
   func channelActive(context: ChannelHandlerContext) {
+    startTimer(context)
+    context.fireChannelActive()
+  }
+
+  private func startTimer(_ context: ChannelHandlerContext) {
     timer = context.eventLoop.assumeIsolated().scheduleTask(in: TimeAmount(timeout)) { [self] in
       finish(.broken("the TLS handshake took longer than \(TimeSpan(timeout))"))
       connection.closeNow("the TLS handshake timed out")
     }
-    context.fireChannelActive()
   }
 
   func channelRead(context: ChannelHandlerContext, data: NIOAny) {
@@ -92,6 +99,6 @@ final class TLSConnector: ChannelInboundHandler {
   }
 
   func handlerRemoved(context: ChannelHandlerContext) {
-    finish(.broken("the connection closed during the TLS handshake"))
+    finish(.closed)
   }
 }

@@ -1,8 +1,25 @@
 import StreamDiffCore
 
 extension EntryPoints {
-  /// `roles.conf`, which operators write, and the identities that nodes forward.
-  static let access = [rolesFile, forwardedIdentity]
+  /// `roles.conf`, which operators write, the identities that nodes forward, and the variables that name a proxy.
+  static let access = [rolesFile, forwardedIdentity, proxyVariables]
+
+  static let proxyVariables = EntryPoint(
+    "proxy-variables", shape: .lines,
+    dictionary: ["://", "@", ":", "%4", "/", "[", "]", ",", "*.", "::", "/129"].map { Array($0.utf8) },
+    seeds: {
+      ["http://ci:p%40ss@proxy:3128/", "[::2]:80", ".a.test:7400, 10.0.0.0/8,fd00::/8"].map { Array($0.utf8) }
+    }
+  ) { input, seen in
+    let text = String(decoding: input, as: UTF8.self)
+    guard let settings = ProxySettings(environment: { _ in text }) else { return seen.note("unset") }
+    seen.note(count: ["b.a.test", "10.1.2.3", "fd00::1"].count { settings.applies(to: $0, port: 7400) })
+    try require(!settings.applies(to: "127.0.0.1", port: 7400), "loopback is proxied")
+    guard let proxy = settings.proxy else { return seen.note("malformed") }
+    let printed = HTTPProxy("\(proxy)")
+    try require(
+      printed?.host == proxy.host && printed?.authorization == nil, "the proxy is printed as \(proxy)")
+  }
 
   static let rolesFile = EntryPoint(
     "roles-file", shape: .lines, dictionary: AccessSamples.words, seeds: { AccessSamples.files }

@@ -121,7 +121,14 @@ class Proxy:
     connection) at any time. A proxy has an `address`, so `run(..., server=proxy)` works.
     """
 
-    def __init__(self, target: int | str, *faults: Fault, delay: float = 0, rate: float | None = None) -> None:
+    def __init__(
+        self,
+        target: int | str,
+        *faults: Fault,
+        delay: float = 0,
+        rate: float | None = None,
+        listener: socket.socket | None = None,
+    ) -> None:
         self.target = target
         self.faults = list(faults)
         self.delay = delay
@@ -131,7 +138,7 @@ class Proxy:
         self._open: set[Connection] = set()
         self._is_closed = False
         self._lock = threading.Lock()
-        self._listener = socket.create_server(("127.0.0.1", 0))
+        self._listener = listener or socket.create_server(("127.0.0.1", 0))
         self.port: int = self._listener.getsockname()[1]
         self.address = f"127.0.0.1:{self.port}"
         threading.Thread(target=self._accept, daemon=True).start()
