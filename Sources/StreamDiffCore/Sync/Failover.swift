@@ -75,6 +75,12 @@ public struct Failover<Server: Hashable & Sendable>: Sendable {
   /// Notes that another server responded before `server` did. This round returns to it only if it is named as the leader.
   package mutating func bypassed(_ server: Server) { round.slow.insert(server) }
 
+  /// Whether this round follows no further redirect.
+  package var hasFollowedAllLeaders: Bool { round.followed >= Self.followedLeaders }
+
+  /// Lets this round try `server` once more, because the client now has another request for it.
+  package mutating func retry(_ server: Server) { round.tried.remove(server) }
+
   /// Notes that the response of the failed attempt asks for a wait. Call it before `failed`. The client still follows a
   /// named leader at once, but tries no further server of its list before it has waited.
   package mutating func pushedBack(by delay: Duration) {

@@ -191,6 +191,7 @@ public final class StreamDiffServer: Sendable {
     statusSources.add { [backups, tuning] report, _ in
       backups.report(tuning.table.settings(for: nil).snapshots, to: &report)
     }
+    statusSources.add { [forwarding] report, _ in forwarding.report(to: &report) }
     statusSources.add { [migrations] report, _ in migrations.report(to: &report) }
     statusSources.add { [reports] report, _ in reports.report(to: &report) }
     statusSources.add { [weak self, health, supervisor] report, _ in
@@ -398,6 +399,8 @@ public final class StreamDiffServer: Sendable {
         governor: governor, snapshots: snapshotService, logger: logger
       ).router)
     router.merge(TuningService(tuning: tuning, pool: pool).router)
+    router = RelayInterceptor(replica: replica, forwarding: forwarding, snapshots: snapshots.catalog).wrap(
+      router)
     router = router.guarded { replica.refusal(ofCallWith: $0) }
     health.follow(replica, services: router.services)
     router.merge(health.router)

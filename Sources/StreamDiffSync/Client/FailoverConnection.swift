@@ -4,8 +4,6 @@ import StreamDiffTransport
 import StreamDiffWire
 import Synchronization
 
-typealias ServerFailure = Failover<ServerAddress>.Failure
-
 /// What a client tells while it works, for a person who waits.
 public enum ClientNotice: Sendable {
   /// An attempt failed, and another follows after a wait.
@@ -39,6 +37,7 @@ final class FailoverConnection: Sendable {
     var server: ServerAddress
     /// The latest redirect that was followed.
     var redirect: Redirect?
+    var relays: RelayChoice<ServerAddress> = RelayChoice()
     /// The snapshot that all calls read, and the metadata that says so.
     var pin: (snapshot: SnapshotManifest, metadata: Metadata)?
     /// Socket bytes of earlier connections.
@@ -60,6 +59,11 @@ final class FailoverConnection: Sendable {
       return rpc
     }
   }
+
+  /// A client with one address connects again after this time without a leader. A load balancer may then choose a member that
+  /// has one.
+  private static let redialInterval: Duration = .seconds(2)
+  private static var uptime: Duration { .nanoseconds(NIODeadline.now().uptimeNanoseconds) }
 
   let servers: [ServerAddress]
   private let race: ConnectionRace
@@ -125,8 +129,10 @@ final class FailoverConnection: Sendable {
   /// Makes all later calls read a snapshot. Only the server that granted the lease accepts them.
   func pin(_ snapshot: SnapshotManifest, _ metadata: Metadata) {
     state.withLock { state in
-      state.pin = (snapshot, metadata)
-      state.rpc?.attach(metadata)
+      // The lease may be the leader's.
+      let relay = state.relays.wasUsed ? [Redirect.relayToAny] : []
+      state.pin = (snapshot, Metadata(fields: metadata.fields + relay))
+      updateMetadata(state)
     }
   }
 
@@ -134,7 +140,7 @@ final class FailoverConnection: Sendable {
   func unpin() {
     state.withLock { state in
       state.pin = nil
-      state.rpc?.attach(metadata(for: state.server, state))
+      updateMetadata(state)
     }
   }
 
@@ -142,7 +148,7 @@ final class FailoverConnection: Sendable {
   func move(to target: Redirect) {
     guard (try? dialer.check(target.leader)) != nil else { return }
     state.withLock { state in
-      guard state.server != target.leader else { return }
+      guard state.server != target.leader, !state.relays.unreachable.contains(target.leader) else { return }
       state.leave()
       state.server = target.leader
       state.redirect = target
@@ -185,7 +191,13 @@ final class FailoverConnection: Sendable {
     let start = ContinuousClock.now
     var random = SystemRandomNumberGenerator()
     var failover = Failover(servers, isPatient: isPatient && self.isPatient)
-    var server = state.withLock { $0.server }
+    var server = state.withLock { state in
+      if state.relays.wasUsed, state.relays.expire(now: Self.uptime) { updateMetadata(state) }
+      return state.server
+    }
+    var redirected: (by: ServerAddress, to: ServerAddress)?
+    var relayed: Set<ServerAddress> = []
+    var redialTime = start + Self.redialInterval
     var last: RPCClient?
     var round = RoundFailures()
     var cuts: CutSizes? = CutSizes()
@@ -198,16 +210,34 @@ final class FailoverConnection: Sendable {
         if connected.server != server {
           hasBypassed = true
           failover.bypassed(server)
+          // A firewall may drop packets silently. The last attempt of a round does not wait for the timeout.
+          if failover.hasFollowedAllLeaders, !servers.contains(server) { requestRelay(to: server) }
         }
         (attempt, last, server) = (connected, connected.rpc, connected.server)
         return try await body(version.map { connected.rpc.adding($0.fields) } ?? connected.rpc)
       } catch {
         // The next operation must not reach the same error page, if the address leads to the server by then.
         if case RPCError.refused = error, let attempt { leave(attempt.rpc) }
+        let isNamedByGroup = redirected?.to == server || !servers.contains(server)
+        let needsRelay =
+          isNamedByGroup && Self.isOutOfReach(error, in: attempt) && relayed.insert(server).inserted
+        if needsRelay {
+          requestRelay(to: server)
+          if let redirected { failover.retry(redirected.by) }
+        }
         // One server with a bad certificate must not hide the others.
-        guard var failure = error is TLSError ? .unreachable : classify(error) else { throw error }
+        guard var failure = needsRelay || error is TLSError ? .unreachable : classify(error) else {
+          throw error
+        }
         if let redirect = (error as? RPCError).flatMap(Redirect.init) {
           state.withLock { $0.redirect = redirect }
+          // This member's release does not relay. A load balancer may choose a newer one.
+          if relayed.contains(redirect.leader), servers == [server], let attempt { leave(attempt.rpc) }
+          redirected = (server, redirect.leader)
+        }
+        if failure == .unavailable, servers == [server], snapshot == nil, .now >= redialTime, let attempt {
+          leave(attempt.rpc)
+          redialTime = .now + Self.redialInterval
         }
         if failure == .broken, attempt?.hasReceived != true { failure = .unreachable }
         if let attempt, !failure.isResponse { leave(attempt.rpc) }
@@ -254,7 +284,28 @@ final class FailoverConnection: Sendable {
   private func metadata(for server: ServerAddress, _ state: State) -> Metadata {
     // An address that the caller did not name is used only for the group that named it.
     let redirect = servers.contains(server) ? nil : state.redirect
-    return state.pin?.metadata ?? redirect?.metadata ?? Metadata(fields: [Redirect.request])
+    let relays = state.relays.unreachable.map { HeaderField(Redirect.relayField, $0.description) }
+    return state.pin?.metadata ?? Metadata(fields: (redirect?.metadata.fields ?? [Redirect.request]) + relays)
+  }
+
+  private func updateMetadata(_ state: State) { state.rpc?.attach(metadata(for: state.server, state)) }
+
+  private func requestRelay(to leader: ServerAddress) {
+    state.withLock { state in
+      state.relays.add(leader, now: Self.uptime)
+      updateMetadata(state)
+    }
+  }
+
+  /// Whether an address leads to no member of the group, or to one that this client may not talk to.
+  private static func isOutOfReach(_ error: any Error, in attempt: Attempt?) -> Bool {
+    guard let attempt else { return !Task.isCancelled }
+    return switch error as? RPCError {
+    case .refused: true
+    case .unreachable, .lost: attempt.rpc.bytesReceived == 0
+    case .status(let status, _): status.reason == .otherGroup
+    case nil: false
+    }
   }
 
   /// - Parameter hasAlternative: whether another server could take over. The client then gives up on this one sooner.
@@ -265,7 +316,10 @@ final class FailoverConnection: Sendable {
     limits.keepaliveInterval = .seconds(hasAlternative ? 1 : 5)
     limits.keepaliveTimeout = .seconds(hasAlternative ? 4 : 10)
     // Where others may respond, a machine that is gone gets two SYNs: the second leaves after 1 s (RFC 6298 §2).
-    let rpc = try await dialer.connect(to: server, limits: limits, timeout: .seconds(hasAlternative ? 2 : 10))
+    // A load balancer accepts a connection and closes it, until it has noticed that a member is down.
+    let rpc = try await dialer.connect(
+      to: server, limits: limits, timeout: .seconds(hasAlternative ? 2 : 10),
+      handshakes: hasAlternative ? 1 : 4)
     if hasAlternative { await rpc.untilGreeted(timeout: .seconds(10)) }
     return rpc
   }
@@ -275,77 +329,4 @@ final class FailoverConnection: Sendable {
       if state.rpc === failed { state.leave() }
     }
   }
-}
-
-/// Why the attempts of one round failed, for a person.
-private struct RoundFailures {
-  private var response: (any Error)?
-  private var unreachable: [(server: ServerAddress, error: any Error)] = []
-  private var refusal: TLSError?
-
-  /// Whether only certificates stood in the way, so that waiting does not help.
-  var hasOnlyRefusals: Bool { refusal != nil && response == nil && unreachable.isEmpty }
-
-  /// - Returns: what a server responded last; if none did, why each cannot be reached.
-  mutating func add(
-    _ error: any Error, _ failure: ServerFailure, at server: ServerAddress
-  ) -> any Error {
-    switch failure {
-    case .notLeader: break  // what happens at the leader says more
-    case .unreachable where error is TLSError: refusal = error as? TLSError
-    case .unreachable: unreachable.append((server, error))
-    case .broken, .silent, .unavailable: response = error
-    }
-    if let response { return response }
-    if let refusal { return refusal }
-    guard unreachable.count > 1 else { return unreachable.first?.error ?? error }
-    return RPCError.unreachable(
-      unreachable.map { Self.reason(of: $0.error, at: $0.server) }.joined(separator: "; "))
-  }
-
-  private static func reason(of error: any Error, at server: ServerAddress) -> String {
-    let reason =
-      switch error {
-      case RPCError.unreachable(let reason), RPCError.lost(let reason): reason
-      default: "\(error)"
-      }
-    return reason.hasPrefix("\(server)") ? reason : "\(server): \(reason)"
-  }
-}
-
-extension Failover.Failure where Server == ServerAddress {
-  /// - Returns: `nil` for an error with which no other server, and no other attempt, can help.
-  init?(_ error: any Error) {
-    guard let error = error as? RPCError else { return nil }
-    if let leader = error.leader {
-      self = .notLeader(leader)
-      return
-    }
-    switch error {
-    case .unreachable, .lost: self = .broken
-    case .refused: return nil
-    case .status(let status, _):
-      switch status.code {
-      case .unavailable: self = .unavailable
-      case .deadlineExceeded: self = .silent
-      default: return nil
-      }
-    }
-  }
-
-  /// Whether the connection works, and only the server cannot do what it is asked for.
-  fileprivate var isResponse: Bool {
-    switch self {
-    case .unavailable, .notLeader: true
-    case .unreachable, .broken, .silent: false
-    }
-  }
-}
-
-extension RPCError {
-  /// Whether the call will be repeated although this attempt may have taken effect.
-  var mayHaveApplied: Bool { ServerFailure(self) != nil && !isNotApplied }
-
-  /// The leader that a replica names instead of serving a call that only the leader can serve; `nil` for other errors.
-  var leader: ServerAddress? { Redirect(self)?.leader }
 }

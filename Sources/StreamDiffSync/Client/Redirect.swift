@@ -7,6 +7,9 @@ package struct Redirect: Hashable, Sendable {
   package static let groupField = "streamdiff-group"
   /// Asks a follower to redirect a call instead of forwarding it.
   package static let request = HeaderField("streamdiff-redirect", "yes")
+  /// Names a leader that the client cannot reach, so that a follower relays the call instead of redirecting it.
+  package static let relayField: String = "streamdiff-relay"
+  static let relayToAny: HeaderField = HeaderField(relayField, "yes")
 
   package let leader: ServerAddress
   /// `nil` from a release that does not name its group.
@@ -24,6 +27,13 @@ package struct Redirect: Hashable, Sendable {
     else { return nil }
     leader = address
     group = trailers[Self.groupField]
+  }
+
+  package func isRelayRequested(by metadata: Metadata) -> Bool {
+    // A proxy may have joined several values with commas.
+    metadata.all(Self.relayField).flatMap { $0.split { $0 == "," || $0 == " " } }.contains {
+      $0 == Self.relayToAny.value || ServerAddress($0) == leader
+    }
   }
 
   /// Metadata for calls to the leader. A member of another group that now has its address refuses them.

@@ -9,7 +9,7 @@ package final class Caller: Sendable, CustomStringConvertible {
   static let unauthenticated = Caller(identity: nil, rights: Rights())
 
   /// The header in which a node names the client whose call it forwards.
-  static let header = "streamdiff-caller-bin"
+  package static let header = "streamdiff-caller-bin"
   /// The value of that header for a client without a certificate.
   static let anonymous = Array("cleartext".utf8)
 

@@ -79,6 +79,17 @@ public final class UnaryCall: Sendable {
   /// The client's address.
   public let peer: String
   package let caller: Caller
+  /// Takes the call's failure in place of the client.
+  private let onFailure: (@Sendable (RPCError) -> Void)?
+
+  package var link: ConnectionLink { ConnectionLink(queue: queue) { [connection] in connection.value } }
+
+  /// The same call, whose failure goes to `onFailure`. That must end `call`.
+  package init(_ call: UnaryCall, onFailure: @escaping @Sendable (RPCError) -> Void) {
+    (request, metadata, deadline, stream) = (call.request, call.metadata, call.deadline, call.stream)
+    (caller, connection, queue, peer) = (call.caller, call.connection, call.queue, call.peer)
+    self.onFailure = onFailure
+  }
 
   init(request: ByteBuffer, of call: ServerCall, on connection: ServerConnection) {
     self.request = request
@@ -89,6 +100,7 @@ public final class UnaryCall: Sendable {
     self.connection = connection.bound
     queue = connection.queue
     peer = connection.peer
+    onFailure = nil
   }
 
   /// Ends the call with OK. May be called on any thread; responses from other threads share one wake-up of the loop and
@@ -100,6 +112,7 @@ public final class UnaryCall: Sendable {
 
   /// Ends the call with an error. May be called on any thread.
   public func fail(_ status: GRPCStatus, trailers: Metadata = Metadata()) {
+    if let onFailure { return onFailure(.status(status, trailers: trailers)) }
     if isInBatch { return connection.value.fail(status, trailers, on: stream) }
     queue.post { [self] in connection.value.fail(status, trailers, on: stream) }
   }

@@ -14,6 +14,18 @@ public final class ServerStream: Sendable {
   private let pipe: CallPipe
   private let server: ServerShared
   private let trailers = Mutex(Metadata())
+  /// `nil` unless another handler could still take the call over.
+  private let opening: Mutex<Opening?> = Mutex(nil)
+
+  /// What a handler has done with a call that it has not begun to answer. Empty messages are heartbeats.
+  package struct Opening: Sendable {
+    /// The message that it has taken.
+    package var request: ByteBuffer?
+    /// The response's head, which may have left with a heartbeat.
+    package var head: Metadata = Metadata()
+
+    package init(request: ByteBuffer? = nil) { self.request = request }
+  }
 
   init(
     path: String, metadata: Metadata, deadline: NIODeadline?, peer: String, caller: Caller,
@@ -39,7 +51,30 @@ public final class ServerStream: Sendable {
 
   /// - Parameter splitting: whether large messages that arrive from now on are split, which saves their decoder a copy.
   package func next(splitting: Bool) async throws(RPCError) -> SplitMessage? {
-    try await pipe.next(splitting: splitting)
+    let message = try await pipe.next(splitting: splitting)
+    opening.withLock { opening in
+      guard let known = opening, let message else { return }
+      if known.request?.readableBytes ?? 0 == 0 {
+        opening?.request = message.joined()
+      } else if message.byteCount > 0 {
+        opening = nil
+      }
+    }
+    return message
+  }
+
+  /// Prepares `takeOpening`. Call it before the handler starts.
+  package func recordOpening() { opening.withLock { $0 = Opening() } }
+
+  /// Takes the call over from a handler that has returned.
+  /// - Returns: `nil` if that has sent a message, or has taken more than one.
+  package func takeOpening() -> Opening? {
+    pipe.dropsEmptyMessages.store(false, ordering: .relaxed)
+    return opening.withLock { $0.take() }
+  }
+
+  private func noteSending(_ message: ByteBuffer) {
+    if message.readableBytes > 0 { opening.withLock { $0 = nil } }
   }
 
   /// Waits until the connection has space for one more message, of at most so many bytes. Make it then, and send it.
@@ -52,12 +87,16 @@ public final class ServerStream: Sendable {
   /// Queues a message, and waits while over `RPCLimits.sendQueueBytes` are unsent.
   /// - Throws: how the call ended.
   public func send(_ message: ByteBuffer) async throws(RPCError) {
+    noteSending(message)
     try await pipe.send(message)
   }
 
   /// Queues a message if there is room, without waiting.
   /// - Returns: `false` where `send` would wait or throw.
-  public func offer(_ message: ByteBuffer) -> Bool { pipe.offer(message) }
+  public func offer(_ message: ByteBuffer) -> Bool {
+    noteSending(message)
+    return pipe.offer(message)
+  }
 
   /// How the call ended before its handler did: CANCELLED when the client cancelled it, `.lost` when the connection or
   /// the stream broke, another status when this server ended it. `nil` while it goes on. (A proxy that loses its client
@@ -72,7 +111,10 @@ public final class ServerStream: Sendable {
   }
 
   /// Sets the response's head, which leaves with the first message.
-  package func setInitialMetadata(_ metadata: Metadata) { pipe.setInitialMetadata(metadata, isUrgent: false) }
+  package func setInitialMetadata(_ metadata: Metadata) {
+    opening.withLock { $0?.head = metadata }
+    pipe.setInitialMetadata(metadata, isUrgent: false)
+  }
 
   /// Discards the empty messages that arrive from now on, so that they do not pile up while the handler does not read.
   package func dropEmptyMessages() { pipe.dropsEmptyMessages.store(true, ordering: .relaxed) }

@@ -7,6 +7,8 @@ package enum StatusReason: Hashable, Sendable {
   /// The damage is on the server's disk, and did not happen on the way.
   case storedDamage
   case needsOperator
+  /// The call has followed a redirect, and another group answers at that address.
+  case otherGroup
   /// Release 0.3.0 has ignored a request to move a tag.
   case cannotMoveTags
   /// The server's release has no exceptions in its patterns.
@@ -21,6 +23,7 @@ package enum StatusReason: Hashable, Sendable {
     case .notVersioned: "not-versioned"
     case .storedDamage: "stored-damage"
     case .needsOperator: "needs-operator"
+    case .otherGroup: "other-group"
     case .cannotMoveTags, .cannotReadExceptions: nil
     }
   }
@@ -28,7 +31,7 @@ package enum StatusReason: Hashable, Sendable {
   /// - Returns: `nil` for a reason of a later release.
   init?(_ text: String) {
     let known: [StatusReason?] = [
-      .notVersioned, .storedDamage, .needsOperator, Self.missingKeyspace(ending: text),
+      .notVersioned, .storedDamage, .needsOperator, .otherGroup, Self.missingKeyspace(ending: text),
     ]
     guard let reason = known.compactMap(\.self).first(where: { $0.text == text }) else { return nil }
     self = reason
@@ -38,6 +41,7 @@ package enum StatusReason: Hashable, Sendable {
   init?(ofOlderServer status: GRPCStatus) {
     let message = status.message
     switch status.code {
+    case .unavailable where message.hasPrefix("the call is for group "): self = .otherGroup
     case .notFound, .unavailable:
       guard message.hasPrefix("there is no keyspace "), message.split(separator: " ").count == 5,
         let reason = Self.missingKeyspace(ending: message)

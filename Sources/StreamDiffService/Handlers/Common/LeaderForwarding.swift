@@ -5,7 +5,7 @@ import StreamDiffTransport
 import StreamDiffWire
 import Synchronization
 
-/// Forwards a follower's KeyValue calls to the leader, for clients that do not follow redirects.
+/// Forwards a follower's calls to the leader, for clients that do not follow redirects or cannot reach the leader.
 ///
 /// A forwarded call asks for a redirect itself, so it travels one hop at most. It is never sent again once the leader may
 /// have received it.
@@ -15,7 +15,17 @@ final class LeaderForwarding: Sendable {
   private static let maximumCalls = 4000
   /// Scans in flight; further ones wait. Each has its own connection, so that a slow reader blocks no other call.
   private static let maximumScans = 16
-  /// The longest time that a unary call holds its place, also if its client has gone.
+  /// Relayed streams in flight. Each has its own connection, and holds at most a flow-control window in each direction.
+  private static let maximumRelays: Int = 64
+  /// How long a further stream waits for a place.
+  private static let relayWait: Duration = .seconds(20)
+  private static let connectTimeout: Duration = .seconds(2)
+  /// The request's fields that describe one hop.
+  private static let hopFields: Set<String> = [
+    Redirect.request.name, Redirect.relayField, Redirect.groupField, Caller.header, "traceparent",
+    "tracestate",
+  ]
+  /// The longest time that a unary call holds its place, also if its client has gone. A relayed call may set a later deadline.
   private static let maximumTime = Duration.seconds(120)
 
   private struct State {
@@ -27,6 +37,8 @@ final class LeaderForwarding: Sendable {
   private let dialer: Dialer
   private let state = Mutex(State())
   private let scans = AsyncCondition(0)
+  private let relays: AsyncCondition<Int> = AsyncCondition(0)
+  private let forwarded: Count = Count()
 
   init(dialer: Dialer) { self.dialer = dialer }
 
@@ -34,7 +46,18 @@ final class LeaderForwarding: Sendable {
   static func target(after error: RPCError, _ metadata: Metadata) -> Redirect? {
     // A leader of an older release would ignore the version, and serve the newest one.
     guard VersionRead(metadata) == nil else { return nil }
-    return metadata[Redirect.request.name] == Redirect.request.value ? nil : Redirect(error)
+    guard let target = Redirect(error) else { return nil }
+    let wantsRedirect = metadata[Redirect.request.name] == Redirect.request.value
+    return wantsRedirect && !target.isRelayRequested(by: metadata) ? nil : target
+  }
+
+  func report(to report: inout StatusReport) {
+    report.add(
+      .counter("calls_forwarded", "Calls that this member has forwarded or relayed to the leader."),
+      forwarded.value)
+    report.add(
+      .gauge("relayed_streams", "Streams that this member is relaying to the leader."), relays.withLock { $0 }
+    )
   }
 
   func forward(_ call: UnaryCall, _ path: String, to target: Redirect) {
@@ -50,6 +73,7 @@ final class LeaderForwarding: Sendable {
         .resourceExhausted, "too many calls are waiting for the leader: try again later")
       return call.fail(status, trailers: RPCError.notApplied)
     }
+    forwarded.add(1)
     Task {
       do {
         do {
@@ -59,7 +83,7 @@ final class LeaderForwarding: Sendable {
           call.respond(try await send(call, path, to: target))
         }
       } catch {
-        let failure = Self.failure(error, at: target)
+        let failure = Self.failure(error, at: target, call.metadata)
         call.fail(failure.status, trailers: failure.trailers)
       }
       state.withLock { state in
@@ -73,17 +97,9 @@ final class LeaderForwarding: Sendable {
   func forward(_ stream: ServerStream, request: ByteBuffer, to target: Redirect, onPage: () -> Void)
     async throws
   {
-    try await scans.waitUnlessCancelled { running -> Void? in
-      guard running < Self.maximumScans else { return nil }
-      running += 1
-      return ()
-    }
+    try await Self.takePlace(in: scans, limit: Self.maximumScans)
     defer { scans.update { $0 -= 1 } }
-    do {
-      let leader = try await connect(to: target)
-      defer { withExtendedLifetime(leader) {} }
-      let pages = try await leader.open(
-        stream.path, metadata: metadata(for: stream.caller), timeout: Self.timeLeft(until: stream.deadline))
+    try await withCall(like: stream, to: target) { _, pages in
       // If the call has already ended, `next` throws the reason.
       try? await pages.sendLast(request)
       while let page = try await pages.next() {
@@ -91,8 +107,49 @@ final class LeaderForwarding: Sendable {
         try await stream.send(page)
         onPage()
       }
+    }
+  }
+
+  /// Passes messages both ways until the leader ends the call.
+  func relay(_ stream: ServerStream, _ opening: ServerStream.Opening, to target: Redirect) async throws {
+    let hasPlace = AsyncCondition(false)
+    defer { if hasPlace.withLock({ $0 }) { relays.update { $0 -= 1 } } }
+    try await withDeadline(.now + Self.relayWait) { [relays] in
+      try await Self.takePlace(in: relays, limit: Self.maximumRelays)
+      hasPlace.withLock { $0 = true }
+    }
+    guard hasPlace.withLock({ $0 }) else {
+      let message =
+        "this member relays \(Self.maximumRelays) streams to the leader, which is its limit: try again later"
+      throw RPCError.status(GRPCStatus(.unavailable, message), trailers: RPCError.notApplied)
+    }
+    try await withCall(like: stream, to: target) {
+      try await StreamRelay(client: stream, opening: opening, connection: $0, leader: $1).run()
+    }
+  }
+
+  private static func takePlace(in places: AsyncCondition<Int>, limit: Int) async throws {
+    try await places.waitUnlessCancelled { running -> Void? in
+      guard running < limit else { return nil }
+      running += 1
+      return ()
+    }
+  }
+
+  /// Opens the same call at the leader, on a connection of its own.
+  private func withCall(
+    like stream: ServerStream, to target: Redirect, _ body: (RPCClient, ClientStream) async throws -> Void
+  ) async throws(RPCError) {
+    forwarded.add(1)
+    do {
+      let leader = try await connect(to: target)
+      defer { withExtendedLifetime(leader) {} }
+      let call = try await leader.open(
+        stream.path, metadata: metadata(stream.metadata, of: stream.caller),
+        timeout: Self.timeLeft(until: stream.deadline))
+      try await body(leader, call)
     } catch {
-      throw Self.failure(error, at: target)
+      throw Self.failure(error, at: target, stream.metadata)
     }
   }
 
@@ -105,9 +162,10 @@ final class LeaderForwarding: Sendable {
     }
     do {
       let leader = try await connection.value
-      let timeout = min(try Self.timeLeft(until: call.deadline) ?? Self.maximumTime, Self.maximumTime)
+      var timeout = try Self.timeLeft(until: call.deadline) ?? Self.maximumTime
+      if call.metadata[Redirect.relayField] == nil { timeout = min(timeout, Self.maximumTime) }
       return try await leader.unary(
-        path, call.request, metadata: metadata(for: call.caller), timeout: timeout)
+        path, call.request, metadata: metadata(call.metadata, of: call.caller), timeout: timeout)
     } catch {
       if case RPCError.status = error { throw error }
       state.withLock { if $0.connection?.task == connection { $0.connection = nil } }
@@ -116,14 +174,19 @@ final class LeaderForwarding: Sendable {
   }
 
   /// Names the client, so that the leader applies the client's rights instead of this node's.
-  private func metadata(for caller: Caller) -> Metadata { dialer.tls == nil ? Metadata() : caller.forwarded }
+  private func metadata(_ received: Metadata, of caller: Caller) -> Metadata {
+    let identity = dialer.tls == nil ? [] : caller.forwarded.fields
+    return Metadata(fields: identity + received.fields.filter { !Self.hopFields.contains($0.name) })
+  }
 
   private func connect(to target: Redirect) async throws -> RPCClient {
     var limits = RPCLimits()
     limits.keepaliveInterval = .seconds(1)
     limits.keepaliveTimeout = .seconds(4)
     limits.concurrentCalls = .init(Int32.max)  // `maximumCalls` is the bound
-    let leader = try await dialer.connect(to: target.leader, limits: limits, timeout: .seconds(2))
+    let leader = try await dialer.connect(to: target.leader, limits: limits, timeout: Self.connectTimeout)
+    // A call that a frozen leader's kernel has accepted would have an unknown outcome.
+    await leader.untilGreeted(timeout: Self.connectTimeout)
     leader.attach(target.metadata)
     return leader
   }
@@ -136,8 +199,14 @@ final class LeaderForwarding: Sendable {
   }
 
   /// The leader's own status, or UNAVAILABLE with whether the call may have taken effect.
-  private static func failure(_ error: any Error, at target: Redirect) -> RPCError {
+  private static func failure(_ error: any Error, at target: Redirect, _ metadata: Metadata) -> RPCError {
     let message = "forwarding to the leader at \(target.leader) failed: \(error)"
+    // Waiting does not help against a bad certificate. The redirect lets the client report its own refusal of it.
+    if error is TLSError, target.isRelayRequested(by: metadata) {
+      var redirect = ReplicaError(.notLeader, message)
+      (redirect.leader, redirect.group) = (target.leader.description, target.group)
+      return RPCError(mapping: redirect)
+    }
     if let error = error as? RPCError {
       if case .lost = error { return RPCError(.unavailable, "\(message); the outcome is unknown") }
       if error.status.code == .unimplemented {
@@ -164,6 +233,6 @@ extension Replica {
     let message =
       "the call is for group \(printable(wanted.utf8.prefix(64))), but this address belongs to "
       + "\(own.map { "group \($0)" } ?? "a single server"): check the addresses in `streamdiff member list`"
-    return .status(GRPCStatus(.unavailable, message), trailers: RPCError.notApplied)
+    return .status(GRPCStatus(.unavailable, message, reason: .otherGroup), trailers: RPCError.notApplied)
   }
 }

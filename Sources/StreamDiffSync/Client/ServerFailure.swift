@@ -1,0 +1,78 @@
+import StreamDiffCore
+import StreamDiffTransport
+import StreamDiffWire
+
+typealias ServerFailure = Failover<ServerAddress>.Failure
+
+/// Why the attempts of one round failed, for a person.
+struct RoundFailures {
+  private var response: (any Error)?
+  private var unreachable: [(server: ServerAddress, error: any Error)] = []
+  private var refusal: TLSError?
+
+  /// Whether only certificates stood in the way, so that waiting does not help.
+  var hasOnlyRefusals: Bool { refusal != nil && response == nil && unreachable.isEmpty }
+
+  /// - Returns: what a server responded last; if none did, why each cannot be reached.
+  mutating func add(
+    _ error: any Error, _ failure: ServerFailure, at server: ServerAddress
+  ) -> any Error {
+    switch failure {
+    case .notLeader: break  // what happens at the leader says more
+    case .unreachable where error is TLSError: refusal = error as? TLSError
+    case .unreachable: unreachable.append((server, error))
+    case .broken, .silent, .unavailable: response = error
+    }
+    if let response { return response }
+    if let refusal { return refusal }
+    guard unreachable.count > 1 else { return unreachable.first?.error ?? error }
+    return RPCError.unreachable(
+      unreachable.map { Self.reason(of: $0.error, at: $0.server) }.joined(separator: "; "))
+  }
+
+  private static func reason(of error: any Error, at server: ServerAddress) -> String {
+    let reason =
+      switch error {
+      case RPCError.unreachable(let reason), RPCError.lost(let reason): reason
+      default: "\(error)"
+      }
+    return reason.hasPrefix("\(server)") ? reason : "\(server): \(reason)"
+  }
+}
+
+extension Failover.Failure where Server == ServerAddress {
+  /// - Returns: `nil` for an error with which no other server, and no other attempt, can help.
+  init?(_ error: any Error) {
+    guard let error = error as? RPCError else { return nil }
+    if let leader = error.leader {
+      self = .notLeader(leader)
+      return
+    }
+    switch error {
+    case .unreachable, .lost: self = .broken
+    case .refused: return nil
+    case .status(let status, _):
+      switch status.code {
+      case .unavailable: self = .unavailable
+      case .deadlineExceeded: self = .silent
+      default: return nil
+      }
+    }
+  }
+
+  /// Whether the connection works, and only the server cannot do what it is asked for.
+  var isResponse: Bool {
+    switch self {
+    case .unavailable, .notLeader: true
+    case .unreachable, .broken, .silent: false
+    }
+  }
+}
+
+extension RPCError {
+  /// Whether the call will be repeated although this attempt may have taken effect.
+  var mayHaveApplied: Bool { ServerFailure(self) != nil && !isNotApplied }
+
+  /// The leader that a replica names instead of serving a call that only the leader can serve; `nil` for other errors.
+  var leader: ServerAddress? { Redirect(self)?.leader }
+}
