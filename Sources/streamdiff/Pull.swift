@@ -264,6 +264,7 @@ struct Pull: AsyncParsableCommand {
     }
     try await reporting(over: waitingForCredentials { try server.client() }, about: location) {
       client, reporter in
+      following.heartbeats = reading.interval.map { ($0.duration, reporter) }
       let source = ServerSource(client, flags.keyspace.name, at: flags.tag, following: following)
       try await PullDriver(
         source, to: location, options, observer, reporter: reporter, beforeRound: beforeRound

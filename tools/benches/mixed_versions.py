@@ -38,7 +38,7 @@ from replica_group import Group
 from retries import eventually
 from streamdiff_tools import BINARY, Server, main, ndjson, require, run, scratch, wait_until
 from upgrades import Writer, signal_upgrade
-from versions import RELEASES, V0_1, V0_2, V0_3, Release, binary_of, mixed_group, release_of, repair
+from versions import RELEASES, V0_1, V0_2, V0_3, V0_4, Release, binary_of, mixed_group, release_of, repair
 
 
 class Workload:
@@ -284,6 +284,7 @@ CHECKS = [
     ),
     *for_releases(V0_2, V0_3, ("downgrade from packs by an export", check_packs, (OLD,))),
     *for_releases(V0_3, V0_3, ("reports of pulls: an old member", mixed_reports.check_old_member, (OLD, NEW))),
+    *for_releases(V0_4, V0_4, ("intervals, gates and keyspace operators", mixed_reports.check_fleet_features, (OLD, NEW))),
 ]
 
 

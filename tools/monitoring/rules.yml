@@ -194,6 +194,29 @@ groups:
         annotations:
           summary: "The mirror of {{ $labels.keyspace }} is more than a minute behind."
           description: Check that `mirror --follow` runs and reaches both groups, or detach the keyspace.
+      # Every member reports the machines of the whole group.
+      - alert: StreamDiffMachinesFailed
+        expr: max by (job, keyspace, channel) (streamdiff_rollout_machines{state="failed"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} machines have failed to deploy {{ $labels.keyspace }}."
+          description: Run `streamdiff rollout status` for their names and the causes.
+      - alert: StreamDiffMachinesSilent
+        expr: >-
+          max by (job, keyspace)
+          (sum without (channel, state) (streamdiff_rollout_machines{state="silent"}) - streamdiff_rollout_ended) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} followers of {{ $labels.keyspace }} have stopped reporting."
+          description: Run `streamdiff rollout status` for their names, and `streamdiff rollout forget` for retired machines.
+      - alert: StreamDiffMachineCertificatesExpiring
+        expr: max by (job, keyspace) (streamdiff_rollout_certificates_expiring) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "The certificates of {{ $value }} followers of {{ $labels.keyspace }} expire soon."
+          description: Run `streamdiff rollout status` for their names, and renew the certificates.
       - alert: StreamDiffMixedVersions
         expr: count by (job) (count by (job, version) (streamdiff_build_info)) > 1
         for: 30m

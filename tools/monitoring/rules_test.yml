@@ -313,3 +313,25 @@ tests:
       - expr: count(ALERTS{alertname="StreamDiffBackupFailing",alertstate="firing"})
         eval_time: 150m
         exp_samples: [{labels: "{}", value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'streamdiff_rollout_machines{instance="a",job="streamdiff",keyspace="k",channel="c",state="failed"}', values: 0x60 1x90}
+      - {series: 'streamdiff_rollout_machines{instance="b",job="streamdiff",keyspace="k",channel="c",state="failed"}', values: 0x60 1x90}
+      - {series: 'streamdiff_rollout_machines{instance="a",job="streamdiff",keyspace="k",channel="c",state="silent"}', values: 2x60 3x90}
+      - {series: 'streamdiff_rollout_ended{instance="a",job="streamdiff",keyspace="k"}', values: 2x150}
+      - {series: 'streamdiff_rollout_certificates_expiring{instance="a",job="streamdiff",keyspace="k"}', values: 0x60 1x90}
+    alert_rule_test:
+      - {alertname: StreamDiffMachinesFailed, eval_time: 1h, exp_alerts: []}
+      - {alertname: StreamDiffMachinesSilent, eval_time: 1h, exp_alerts: []}
+      - {alertname: StreamDiffMachineCertificatesExpiring, eval_time: 1h, exp_alerts: []}
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="StreamDiffMachinesFailed",alertstate="firing"})
+        eval_time: 150m
+        exp_samples: [{labels: "{}", value: 1}]
+      - expr: count(ALERTS{alertname="StreamDiffMachinesSilent",alertstate="firing"})
+        eval_time: 150m
+        exp_samples: [{labels: "{}", value: 1}]
+      - expr: count(ALERTS{alertname="StreamDiffMachineCertificatesExpiring",alertstate="firing"})
+        eval_time: 150m
+        exp_samples: [{labels: "{}", value: 1}]

@@ -35,6 +35,9 @@ package struct RolesFile: Hashable, Sendable {
 
   package var count: Int { rules.count }
 
+  /// Whether a rule limits `operator` to keyspaces. Release 0.4.0 rejects such a file.
+  package var hasKeyspaceOperators: Bool { rules.contains { $0.role == .operator && !$0.keyspaces.isEmpty } }
+
   package func rights(of identity: CallerIdentity) -> Rights {
     let matching = rules.filter { rule in
       rule.patterns.contains { rule.matches($0, anyOf: identity.names) }
@@ -71,8 +74,8 @@ package struct RolesFile: Hashable, Sendable {
     guard role != nil || first == "deny" else {
       throw Problem(line: line, detail: "'\(first)' is not reader, writer, operator, node or deny")
     }
-    guard words.count == 1 || role == .reader || role == .writer else {
-      throw Problem(line: line, detail: "only reader and writer can be limited to keyspaces")
+    guard words.count == 1 || role != nil && role != .node else {
+      throw Problem(line: line, detail: "only reader, writer and operator can be limited to keyspaces")
     }
     var keyspaces: [KeyspaceName] = []
     for word in words.dropFirst() {

@@ -60,6 +60,14 @@ extension DeploymentMachine {
     package init() {}
   }
 
+  /// What an idle follower finds in DEST.
+  package enum Audit: Hashable, Sendable {
+    /// - Parameter other: the tree that another pull has switched to.
+    case intact(other: Offer?)
+    case edited(other: Offer?)
+    case gone
+  }
+
   /// Where a source stands in its history.
   package enum SourcePosition: Sendable {
     /// - Parameter continues: whether the end of the machine's trail is in the server's past.

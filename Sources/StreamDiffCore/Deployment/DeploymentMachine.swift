@@ -43,6 +43,7 @@ package struct DeploymentMachine: Sendable {
   /// `nil` until a command of this process has failed.
   private var offlineExecTime: Duration?
   private var unusableTree: String?
+  private var audit: Audit = .intact(other: nil)
 
   package init(_ settings: Settings) { self.settings = settings }
 
@@ -70,23 +71,47 @@ package struct DeploymentMachine: Sendable {
 
   /// Sets the fields that describe the destination.
   package func describe(in report: inout MachineReport) {
-    let running = site.current?.offer
+    let (running, drift) = audited
     report.running = running?.content
     report.isPartial = running?.isPartial ?? false
     report.isChecked = running != nil && checked == running?.content
     report.isExecuted = running != nil && settings.hasExec && !needsExec
     report.failure =
       obstacle ?? failure ?? rejection.map { .init(.exec, at: $0.content, fitting: message(for: $0)) }
+      ?? drift
     let hasExecFailed = report.failure?.stage == .exec && report.failure?.content == running?.content
     report.isChanging = isWriting || needsExec && (action == .exec || !hasExecFailed)
   }
 
+  /// What DEST holds by the latest audit.
+  private var audited: (running: Offer?, drift: MachineReport.Failure?) {
+    let own = site.current?.offer
+    func drift(_ problem: String, at offer: Offer?) -> MachineReport.Failure {
+      .init(.pull, at: offer?.content, fitting: "\(problem); restart the follower, or deploy another version")
+    }
+    return switch audit {
+    case .intact(let other): (other ?? own, nil)
+    case .edited(let other):
+      (other ?? own, drift("files in \(settings.link) were edited or removed", at: other ?? own))
+    case .gone:
+      (
+        nil,
+        drift("\(settings.isAtomic ? "\(settings.link) or its tree" : "the destination") is gone", at: own)
+      )
+    }
+  }
+
   // MARK: Inputs
+
+  /// Changes only the report. A repair would undo an emergency fix, or fill the disk below a lost mount.
+  package mutating func note(_ found: Audit) { audit = found }
 
   /// - Parameter found: `nil` for a pull that writes in place.
   package mutating func begin(at found: Site?) {
     if let found {
-      if found.current?.name != site.current?.name { (failure, guarded) = (nil, nil) }
+      if found.current?.name != site.current?.name {
+        (failure, guarded, audit) = (nil, nil, .intact(other: nil))
+      }
       site = found
     }
     round = Round(previous: site.current?.name, wasWriting: isWriting)
@@ -247,6 +272,7 @@ package struct DeploymentMachine: Sendable {
       checked = settings.hasCheck ? content : nil
     }
     site.current = round.target.map { Tree(tree, $0) }
+    audit = .intact(other: nil)
     if !needsExec || failure?.stage != .exec || failure?.content != content { failure = nil }
     (isWriting, shortage, guarded, switchTime, execFailure) = (false, nil, nil, nil, nil)
     (site.record.hold, site.record.rejection) = (nil, nil)
@@ -298,6 +324,7 @@ package struct DeploymentMachine: Sendable {
   private mutating func wentBack(to tree: String) -> Action {
     round.previous = site.current?.name
     site.current = site.activated.map { Tree(tree, $0.offer) }
+    audit = .intact(other: nil)
     execFailure?.hasGoneBack = true
     failure = nil
     return .exec

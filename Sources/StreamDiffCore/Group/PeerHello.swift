@@ -65,6 +65,8 @@ public struct PeerHello: Hashable, Sendable {
   package var readsDensePatches = false
   /// Whether this replica answers probes and requests for a read index.
   package var supportsRouting = false
+  /// Whether the sender knows operators of single keyspaces, and the intervals of reports.
+  package var supportsFleets: Bool = false
   package var zone: ZoneName?
 
   public init(

@@ -9,12 +9,17 @@ package enum RolloutLimits {
   package static let reportsPerIdentity: Int = 20_000
   /// Rows of counts in a status, so that its summary fits one message.
   package static let groups: Int = 1000
+  /// Machines that one request can name.
+  package static let forgottenNames: Int = 1000
+  /// What a follower can choose in place of `repetition`.
+  package static let intervals: ClosedRange<Duration> = .seconds(1) ... .seconds(3600)
   /// The longest time between two reports of a follower.
   package static let repetition: Duration = .seconds(10)
   /// A follower is silent after it has missed three repetitions.
   package static let silence: Duration = .seconds(30)
-  /// How long a member keeps a report that is not repeated.
-  package static let retention: Duration = .seconds(24 * 3600)
+  /// How long a member keeps a follower's report that is not repeated.
+  package static let retention: Duration = .seconds(30 * 24 * 3600)
+  package static let singlePullRetention: Duration = .seconds(24 * 3600)
 }
 
 /// What a pull tells its server about its destination. rollout.proto describes the fields. All texts are untrusted.
@@ -56,6 +61,24 @@ package struct MachineReport: Hashable, Sendable {
     }
   }
 
+  package struct Download: Hashable, Sendable {
+    package var version: UInt64
+    package var receivedBytes: UInt64
+    package var contentBytes: UInt64
+
+    package init(version: UInt64, receivedBytes: UInt64, contentBytes: UInt64) {
+      (self.version, self.receivedBytes, self.contentBytes) = (version, receivedBytes, contentBytes)
+    }
+  }
+
+  package struct CertificateExpiry: Hashable, Sendable {
+    /// Seconds since 1970.
+    package var time: UInt64
+    package var isNear: Bool
+
+    package init(time: UInt64, isNear: Bool) { (self.time, self.isNear) = (time, isNear) }
+  }
+
   package var name: String
   /// Tells apart the pulls of a host that did not choose their names; otherwise empty.
   package var destination: String = ""
@@ -71,8 +94,28 @@ package struct MachineReport: Hashable, Sendable {
   package var failure: Failure?
   package var isChanging: Bool = false
   package var hasStopped: Bool = false
+  package var hasEnded: Bool = false
+  package var isStarting: Bool = false
+  package var interval: Duration?
+  package var download: Download?
+  package var certificate: CertificateExpiry?
 
   package init(name: String) { self.name = name }
+
+  /// What a status calls the machine.
+  package var label: String { destination.isEmpty ? name : "\(name):\(destination)" }
+  /// Also holds for a follower that has ended.
+  package var isOfFollower: Bool { follows || hasStopped }
+  /// The failure of `--check` or `--exec`, which outlasts the process.
+  package var commandFailure: Failure? { failure.flatMap { [.check, .exec].contains($0.stage) ? $0 : nil } }
+
+  var silence: Duration { interval.map { $0 * 3 } ?? RolloutLimits.silence }
+  var retention: Duration { isOfFollower ? RolloutLimits.retention : RolloutLimits.singlePullRetention }
+
+  /// Keeps a restart from hiding a failure until the new process has a result.
+  mutating func inheritFailure(of earlier: MachineReport) {
+    if isStarting, failure == nil, channel == earlier.channel { failure = earlier.commandFailure }
+  }
 
   /// Makes text printable, and cuts it between two characters so that it has at most `limit` bytes.
   package static func fit(_ text: some Sequence<UInt8>, into limit: Int) -> String {
@@ -100,29 +143,5 @@ package struct ReporterIdentity: Hashable, Sendable {
   package init(_ identity: CallerIdentity) {
     name = MachineReport.fit(identity.description.utf8, into: RolloutLimits.nameBytes)
     key = SHA256.digest(CallerIdentity(names: identity.names, role: nil).encoded)
-  }
-}
-
-/// A report as one member holds it.
-package struct HeldReport: Hashable, Sendable {
-  package var report: MachineReport
-  package var identity: ReporterIdentity
-  /// The time since the member received it, by that member's monotonic clock.
-  package var age: Duration
-
-  package init(_ report: MachineReport, from identity: ReporterIdentity, age: Duration) {
-    self.report = report
-    self.identity = identity
-    self.age = age
-  }
-
-  package var isSilent: Bool { report.follows && age >= RolloutLimits.silence }
-
-  /// Orders two reports of one machine without its clock. Ages alone would misjudge a report that was delayed on its way.
-  func isNewer(than other: HeldReport) -> Bool {
-    guard report.process == other.report.process, report.sequence != other.report.sequence else {
-      return age < other.age
-    }
-    return report.sequence > other.report.sequence
   }
 }

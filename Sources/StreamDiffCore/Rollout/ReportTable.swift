@@ -1,10 +1,10 @@
-/// The reports that one member has received. Storing one takes constant time. `now` never moves back.
+/// The reports that one member has received. `now` never moves back.
 ///
-/// At a limit, a new machine takes the place of its own identity's oldest report, if that has not been repeated for
-/// `RolloutLimits.silence`. Otherwise it is refused. A known machine can always replace its report.
+/// At a limit, a new machine takes the place of its own identity's oldest silent follower, or of a single pull that is
+/// `RolloutLimits.silence` old. Otherwise it is refused. A known machine can always replace its report.
 package struct ReportTable: Sendable {
   package enum Outcome: Equatable, Sendable {
-    /// - Parameter isNameShared: another follower has reported under the same key since this process last did.
+    /// - Parameter isNameShared: several followers take turns at this key.
     case stored(isNameShared: Bool)
     case identityIsFull
     case tableIsFull
@@ -16,6 +16,8 @@ package struct ReportTable: Sendable {
   package private(set) var received: Int = 0
   package private(set) var refused: Int = 0
   package private(set) var evicted: Int = 0
+  /// Rises with each change that is more than a repetition.
+  package private(set) var changes: Int = 0
   private let limit: Int
   private let limitPerIdentity: Int
   private var lists: [ReporterIdentity: ReportList] = [:]
@@ -35,11 +37,12 @@ package struct ReportTable: Sendable {
     // While the list is out of the dictionary, changing it makes no copy.
     var list: ReportList = lists.removeValue(forKey: identity) ?? ReportList()
     defer { if list.count > 0 { lists[identity] = list } }
-    let key: ReportList.Key = .init(keyspace: keyspace, name: report.name, destination: report.destination)
-    if !list.contains(key) {
+    let key = ReportList.Key(report, in: keyspace)
+    let old = list.entries[key]
+    if old == nil {
       if list.count < limitPerIdentity, count < limit {
         count += 1
-      } else if list.removeOldest(receivedBy: now - RolloutLimits.silence) {
+      } else if list.evict(now: now) {
         evicted += 1
       } else {
         refused += 1
@@ -47,7 +50,27 @@ package struct ReportTable: Sendable {
         return list.count < limitPerIdentity ? .tableIsFull : .identityIsFull
       }
     }
-    return .stored(isNameShared: list.store(report, as: key, now: now))
+    var entry = ReportEntry(report, time: now, number: received)
+    if let old, !entry.replace(old) { return .stored(isNameShared: false) }
+    if old?.lastingPart != entry.lastingPart { changes += 1 }
+    list.entries[key] = entry
+    return .stored(isNameShared: entry.isNameShared(now: now))
+  }
+
+  /// Adds a saved report, within the limits.
+  package mutating func reload(_ held: HeldReport, in keyspace: KeyspaceName, now: Duration) {
+    guard count < limit, lists[held.identity]?.count ?? 0 < limitPerIdentity else { return }
+    var entry = ReportEntry(held.report, time: now - held.age, number: 0)
+    entry.isReloaded = true
+    entry.report.download = nil
+    let key = ReportList.Key(held.report, in: keyspace)
+    if lists[held.identity, default: ReportList()].entries.updateValue(entry, forKey: key) == nil {
+      count += 1
+    }
+  }
+
+  package mutating func forget(_ selection: ReportSelection, in keyspace: KeyspaceName, now: Duration) {
+    remove { $0.keyspace == keyspace && selection.contains($1.held(from: .anonymous, now: now)) }
   }
 
   /// Whether a machine that is still trying to report may be missing.
@@ -60,9 +83,8 @@ package struct ReportTable: Sendable {
     expire(now: now)
     var found: [KeyspaceName: [HeldReport]] = [:]
     for (identity, list) in lists {
-      for case let entry? in list.entries where keyspace == nil || entry.keyspace == keyspace {
-        found[entry.keyspace, default: []].append(
-          HeldReport(entry.report, from: identity, age: now - entry.time))
+      for (key, entry) in list.entries where keyspace == nil || key.keyspace == keyspace {
+        found[key.keyspace, default: []].append(entry.held(from: identity, now: now))
       }
     }
     return found
@@ -70,92 +92,54 @@ package struct ReportTable: Sendable {
 
   private mutating func expire(now: Duration) {
     nextSweep = now + Self.sweepInterval
-    for identity in Array(lists.keys) {
-      while lists[identity]?.removeOldest(receivedBy: now - RolloutLimits.retention) == true { count -= 1 }
-      if lists[identity]?.count == 0 { lists[identity] = nil }
+    remove { now - $1.time >= $1.report.retention }
+  }
+
+  private mutating func remove(where isRemoved: (ReportList.Key, ReportEntry) -> Bool) {
+    for (identity, list) in lists where list.entries.contains(where: isRemoved) {
+      let rest = list.entries.filter { !isRemoved($0, $1) }
+      count -= list.count - rest.count
+      lists[identity] = rest.isEmpty ? nil : ReportList(rest)
+      changes += 1
     }
   }
 }
 
-/// The reports of one identity, linked in the order of their arrival.
+/// The reports of one identity.
 private struct ReportList: Sendable {
   struct Key: Hashable {
     let keyspace: KeyspaceName
     let name: String
     let destination: String
-  }
 
-  struct Entry {
-    let keyspace: KeyspaceName
-    let report: MachineReport
-    let time: Duration
-    /// The process whose report this follower has replaced.
-    var replacedProcess: UInt64?
-    var older: Int?
-    var newer: Int?
-  }
-
-  /// The slots that are `nil` are listed in `free`.
-  private(set) var entries: [Entry?] = []
-  private var free: [Int] = []
-  private var slots: [Key: Int] = [:]
-  private var oldest: Int?
-  private var newest: Int?
-
-  var count: Int { slots.count }
-
-  func contains(_ key: Key) -> Bool { slots[key] != nil }
-
-  /// Ignores a report that a later one of its process has overtaken.
-  /// - Returns: whether two running processes take turns at this key.
-  mutating func store(_ report: MachineReport, as key: Key, now: Duration) -> Bool {
-    var entry: Entry = Entry(keyspace: key.keyspace, report: report, time: now)
-    var isShared: Bool = false
-    if let slot = slots[key], let old = entries[slot] {
-      if old.report.process == report.process {
-        guard report.sequence >= old.report.sequence else { return false }
-        entry.replacedProcess = old.replacedProcess
-      } else {
-        isShared = old.replacedProcess == report.process
-        entry.replacedProcess = report.follows ? old.report.process : nil
-      }
-      release(slot)
+    init(_ report: MachineReport, in keyspace: KeyspaceName) {
+      (self.keyspace, name, destination) = (keyspace, report.name, report.destination)
     }
-    let slot: Int = free.popLast() ?? entries.count
-    entry.older = newest
-    if slot == entries.count { entries.append(entry) } else { entries[slot] = entry }
-    if let newest { entries[newest]?.newer = slot } else { oldest = slot }
-    newest = slot
-    slots[key] = slot
-    return isShared
   }
 
-  /// - Returns: `false` if every report arrived after `time`.
-  mutating func removeOldest(receivedBy time: Duration) -> Bool {
-    guard let slot = oldest, let entry = entries[slot], entry.time <= time else { return false }
-    slots[Key(keyspace: entry.keyspace, name: entry.report.name, destination: entry.report.destination)] = nil
-    release(slot)
-    // Each identity would otherwise keep the memory of its longest list.
-    if count < entries.count / 4 { compact() }
-    return true
-  }
+  /// Limits the work that refused machines can cause.
+  private static let searchInterval: Duration = .seconds(1)
 
-  private mutating func release(_ slot: Int) {
-    guard let entry = entries[slot].take() else { return }
-    if let older = entry.older { entries[older]?.newer = entry.newer } else { oldest = entry.newer }
-    if let newer = entry.newer { entries[newer]?.older = entry.older } else { newest = entry.older }
-    free.append(slot)
-  }
+  var entries: [Key: ReportEntry]
+  /// What the last search has found to evict, the oldest last.
+  private var candidates: [(key: Key, time: Duration, number: Int)] = []
+  private var nextSearch: Duration = .zero
 
-  private mutating func compact() {
-    var list: ReportList = ReportList()
-    var next: Int? = oldest
-    while let entry = next.flatMap({ entries[$0] }) {
-      let key: Key = Key(
-        keyspace: entry.keyspace, name: entry.report.name, destination: entry.report.destination)
-      _ = list.store(entry.report, as: key, now: entry.time)
-      next = entry.newer
+  init(_ entries: [Key: ReportEntry] = [:]) { self.entries = entries }
+
+  var count: Int { entries.count }
+
+  /// - Returns: `false` if all reports have to stay.
+  mutating func evict(now: Duration) -> Bool {
+    while let candidate = candidates.popLast() {
+      guard entries[candidate.key]?.number == candidate.number else { continue }
+      entries[candidate.key] = nil
+      return true
     }
-    self = list
+    guard now >= nextSearch else { return false }
+    nextSearch = now + Self.searchInterval
+    candidates = entries.compactMap { $1.isEvictable(now: now) ? ($0, $1.time, $1.number) : nil }
+    candidates.sort { ($0.time, $0.number) > ($1.time, $1.number) }
+    return evict(now: now)
   }
 }

@@ -99,6 +99,10 @@ package struct RolloutStatus: Hashable, Sendable {
   package var awaitedFailed: Int = 0
   /// Whether the member could not confirm that it knows the latest versions and tags.
   package var hasStaleVersions: Bool = false
+  /// Those of the silent machines that have ended at a signal.
+  package var ended: Int = 0
+  package var sharedNames: Int = 0
+  package var expiringCertificates: Int = 0
 
   package init() {}
 
@@ -109,11 +113,17 @@ package struct RolloutStatus: Hashable, Sendable {
     let history: History = History(versions)
     var counted: [Position: Counts] = [:]
     var listed: [State: [Machine]] = [:]
-    for held in Self.newest(of: reports) where query.channel == nil || query.channel == held.report.channel {
+    for held in HeldReport.newest(of: reports)
+    where query.channel == nil || query.channel == held.report.channel {
       let machine: Machine = history.judge(held)
       counts[machine.state] += 1
       counted[machine.position, default: Counts()][machine.state] += 1
-      var isListed: Bool = query.listsAll || ![.current, .unversioned].contains(machine.state)
+      let isExpiring = held.isLiveFollower && held.report.certificate?.isNear == true
+      if held.report.hasEnded, held.isSilent { ended += 1 }
+      if held.isNameShared { sharedNames += 1 }
+      if isExpiring { expiringCertificates += 1 }
+      var isListed: Bool =
+        query.listsAll || ![.current, .unversioned].contains(machine.state) || held.isNameShared || isExpiring
       if let awaited = query.awaited { isListed = count(held, awaiting: awaited) }
       if isListed, query.limit > 0 { listed[machine.state, default: []].append(machine) }
     }
@@ -131,37 +141,27 @@ package struct RolloutStatus: Hashable, Sendable {
     members.compactMap(\.warning).map { "the list may be incomplete: \($0)" }
       + (hasStaleVersions
         ? ["the member cannot reach a leader, so its versions and tags may be out of date"] : [])
+      + machineWarnings
+  }
+
+  /// The warnings that do not concern the members.
+  package var machineWarnings: [String] {
+    let (names, certificates) = (sharedNames, expiringCertificates)
+    let shared =
+      "several followers share \(names == 1 ? "a name" : "each of \(names) names"), and count as one machine"
+    let expiring =
+      certificates == 1
+      ? "the certificate of 1 machine expires" : "the certificates of \(certificates) machines expire"
+    return (names > 0 ? ["\(shared): give each its own --name"] : [])
+      + (certificates > 0 ? ["\(expiring) soon"] : [])
   }
 
   /// - Returns: whether the machine has failed at `awaited`.
   private mutating func count(_ held: HeldReport, awaiting awaited: MachineReport.Content) -> Bool {
-    guard !held.isSilent else { return false }
-    let failed: MachineReport.Content? = held.report.failure?.content
-    if failed == awaited {
-      awaitedFailed += 1
-    } else if awaited.hasSameRoot(as: held.report.running), !awaited.hasSameRoot(as: failed),
-      !held.report.isChanging, !held.report.hasStopped
-    {
-      awaitedRunning += 1
-    }
-    return failed == awaited
-  }
-
-  private static func newest(of reports: [HeldReport]) -> some Sequence<HeldReport> {
-    struct Key: Hashable {
-      let identity: Digest?
-      let name: String
-      let destination: String
-    }
-    var newest: [Key: Int] = Dictionary(minimumCapacity: reports.count)
-    for (index, held) in reports.enumerated() {
-      let key: Key = Key(
-        identity: held.identity.key, name: held.report.name, destination: held.report.destination)
-      if let other = newest.updateValue(index, forKey: key), !held.isNewer(than: reports[other]) {
-        newest[key] = other
-      }
-    }
-    return newest.values.lazy.map { reports[$0] }
+    let hasFailed = held.hasFailed(at: awaited)
+    if hasFailed { awaitedFailed += 1 }
+    if !held.isSilent, held.report.runs(awaited) { awaitedRunning += 1 }
+    return hasFailed
   }
 }
 

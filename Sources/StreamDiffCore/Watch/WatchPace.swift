@@ -11,11 +11,14 @@ package struct WatchPace: Sendable {
 
   package init(now: Duration) { last = now }
 
+  /// The silence after which to send a PING, if messages arrive at an agreed interval.
+  package static func silence(at interval: Duration) -> Duration { interval * 5 / 4 }
+
   /// Notes an update. A short gap lowers the result only gradually, since an event may come at any time.
   /// - Returns: the silence after which to send a PING; `nil` for the connection's usual one.
   package mutating func updated(now: Duration) -> Duration? {
     gap = max(min(now - last, CrowdInterval.longest), gap * 3 / 4)
     last = now
-    return gap > Self.longestUsualGap ? gap * 5 / 4 : nil
+    return gap > Self.longestUsualGap ? Self.silence(at: gap) : nil
   }
 }

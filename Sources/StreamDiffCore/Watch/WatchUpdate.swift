@@ -34,6 +34,8 @@ public struct WatchUpdate: Hashable, Sendable {
   package var epoch: EpochID?
   /// Set in a watch of a tag, unless the server's release has ignored the tag.
   package var tagged: TagTarget?
+  /// The time until the next progress message, if the server has accepted the watcher's interval.
+  package var interval: Duration?
 
   /// Save it with `index`, and pass both to a later watch.
   public var history: HistoryID? { group.map { HistoryID(group: $0, epoch: epoch) } }

@@ -181,15 +181,21 @@ extension StatusPage {
       const version = number => number ? `v${number}` : "–";
       const runs = each => version(each.version) + (each.other_content ? " (other content)" : "");
       const failure = ({ stage, version, message }) => `${stage}${version ? ` of v${version}` : ""}: ${message}`;
+      const remarks = each => [
+        each.failure && failure(each.failure),
+        each.download && `downloading ${version(each.download.version)}: ${bytes(each.download.received_bytes)} received`,
+        each.ended && "ended cleanly", each.name_shared && "several followers share this name",
+        each.certificate_expiring && `certificate expires ${new Date(each.certificate_expiry * 1000).toLocaleString()}`,
+      ].filter(Boolean).join("; ");
       const unlisted = counts.failed + counts.behind + counts.silent - machines.length;
       const summary = table(["Channel", "Target", "Runs", "Machines"],
         groups.map(each => [channel(each), version(each.target), runs(each), element("span", states(each.counts))]));
-      const details = !machines.length ? [] : table(["Machine", "State", "Channel", "Runs", "Last report", "Failure"],
+      const details = !machines.length ? [] : table(["Machine", "State", "Channel", "Runs", "Last report", "Details"],
         machines.map(each => [
           element("span.prose", element("b", each.name), " ",
             element("small", [each.destination, each.identity].filter(Boolean).join(" · "))),
           badge(tones[each.state], each.state), channel(each), runs(each), `${duration(each.age_seconds)} ago`,
-          each.failure ? element("span.prose", failure(each.failure)) : "–",
+          remarks(each) ? element("span.prose", remarks(each)) : "–",
         ]));
       const panel = section(`rollout-${keyspace}`, `Rollout of ${keyspace}`, `${count(total)} ${total === 1 ? "machine" : "machines"}`,
         warnings.map(each => note(`${capitalized(each)}.`)), summary, details,
@@ -250,10 +256,22 @@ extension StatusPage {
       document.title = `StreamDiff: ${level}`;
     }
 
+    // The server's own health leaves the machines out, so that they cannot fail its checks.
+    function overallHealth({ level, summary }, rollouts) {
+      const machines = (number, state, keyspace) => number > 0 ? `${count(number)} ${state} ${number === 1 ? "machine" : "machines"} in ${keyspace}` : [];
+      const problems = [
+        ...rollouts.flatMap(each => machines(each.counts.failed, "failed", each.keyspace)),
+        ...rollouts.flatMap(each => machines(each.counts.silent - each.ended, "silent", each.keyspace)),
+      ];
+      if (!problems.length) return [level, summary];
+      const text = problems.slice(0, 3).join(", ") + (problems.length > 3 ? " and more" : "");
+      return level === "ok" ? ["warning", `${text}; ${summary}`] : [level, `${summary}; ${text}`];
+    }
+
     function show(status, rollouts) {
       earlier = current;
       current = new Map();
-      showHealth(status.health.level, status.health.summary);
+      showHealth(...overallHealth(status.health, rollouts));
       const identity = status.node_id ? `node ${status.node_id} · ${status.role} · term ${status.term}` : status.role;
       patch(document.getElementById("identity"), [new Text(`${identity} · version ${status.version}`)]);
       const parts = [alarms, overview, members, keyspaces, snapshots, () => rollouts.map(rollout), featureTables, connections];

@@ -74,27 +74,21 @@ enum MethodRoles {
     "/streamdiff.v1.Versions/Revert": versions(.writer),
     "/streamdiff.v1.Versions/Tag": versions(.writer),
     "/streamdiff.v1.Versions/Discard": versions(.writer),
-    // These can destroy published versions, so they need the same role as `drop`.
-    "/streamdiff.v1.Versions/Move": .operatorAction {
-      let request = try VersionRequest(decoding: $0)
-      return
-        "version tag \(request.version) \(request.tag) --move --keyspace \(try KeyValueService.keyspace(request.keyspace))"
-    },
-    "/streamdiff.v1.Versions/Rollback": .operatorAction {
-      let request = try VersionRequest(decoding: $0)
-      return "version rollback \(request.tag) --keyspace \(try KeyValueService.keyspace(request.keyspace))"
-    },
-    "/streamdiff.v1.Versions/Untag": .operatorAction {
-      let request = try VersionRequest(decoding: $0)
-      return "version untag \(request.tag) --keyspace \(try KeyValueService.keyspace(request.keyspace))"
-    },
-    "/streamdiff.v1.Versions/Keep": .operatorAction {
-      let request = try VersionRequest(decoding: $0)
-      return "version keep \(request.keep) --keyspace \(try KeyValueService.keyspace(request.keyspace))"
-    },
+    // These can destroy published versions, so a writer's role is not enough.
+    "/streamdiff.v1.Versions/Move": versionAction { "tag \($0.version) \($0.tag) --move" },
+    "/streamdiff.v1.Versions/Rollback": versionAction { "rollback \($0.tag)" },
+    "/streamdiff.v1.Versions/Untag": versionAction { "untag \($0.tag)" },
+    "/streamdiff.v1.Versions/Keep": versionAction { "keep \($0.keep)" },
 
     "/streamdiff.v1.Rollout/Report": keyed(.reader) { try ReportRequest(decoding: $0).keyspace },
     "/streamdiff.v1.Rollout/Status": keyed(.reader) { try RolloutRequest(decoding: $0).keyspace },
+    "/streamdiff.v1.Rollout/Forget": .keyspaceAction {
+      let request = try ForgetRequest(decoding: $0)
+      let words =
+        ["rollout forget"] + (request.selection.isSilent ? ["--silent"] : [])
+        + request.selection.names.sorted()
+      return (try KeyValueService.keyspace(request.keyspace), words.joined(separator: " "))
+    },
     "/streamdiff.v1.Rollout/Collect": .needs(Permission(.node)),
 
     "/streamdiff.v1.Migration/Status": .needs(Permission(.operator)),
@@ -125,6 +119,14 @@ enum MethodRoles {
     keyed(role) { try VersionRequest(decoding: $0).keyspace }
   }
 
+  private static func versionAction(_ describe: @escaping @Sendable (VersionRequest) -> String) -> AccessRule
+  {
+    .keyspaceAction {
+      let request = try VersionRequest(decoding: $0)
+      return (try KeyValueService.keyspace(request.keyspace), "version \(describe(request))")
+    }
+  }
+
   /// Leaves out the store's address, which has not been checked for a password yet.
   private static func migration(_ command: String) -> AccessRule {
     .operatorAction {
@@ -147,7 +149,8 @@ enum MethodRoles {
     }
     let writes = hello.role == .sender && !hello.isCompareOnly
     let access = Permission(writes ? .writer : .reader, in: .keyspace(hello.governingKeyspace))
-    let moving: [Permission] = writes && hello.publish?.movesTag == true ? [Permission(.operator)] : []
+    let moving: [Permission] =
+      writes && hello.publish?.movesTag == true ? [Permission(.operator, in: access.scope)] : []
     // Only a repair reads the state at a mark.
     return (hello.mark == .zero ? [access] : [Permission(.node), access]) + moving
   }

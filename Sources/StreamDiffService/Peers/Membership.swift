@@ -24,6 +24,7 @@ struct Membership: Sendable {
   ) {
     var hello = hello
     hello.supportsRouting = true
+    hello.supportsFleets = true
     hello.zone = configuration.zone
     peers = GroupPeers(hello, joins: configuration.joins, logger: logger)
     network = PeerNetwork(node: hello.node, handlers: peers.handlers, start: start, dialer: dialer)

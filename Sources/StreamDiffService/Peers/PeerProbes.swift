@@ -57,6 +57,13 @@ extension PeerNetwork {
     state.withLock { $0.links[PeerLink.Key(node: member, lane: .control)] }
   }
 
+  /// The connected members that run release 0.4.0 or an earlier one.
+  var membersWithoutFleets: [NodeID] {
+    state.withLock {
+      $0.links.compactMap { $0.key.lane == .control && !$0.value.hello.supportsFleets ? $0.key.node : nil }
+    }
+  }
+
   public func roundTrip(to member: NodeID) -> Duration {
     controlLink(to: member)?.probes.withLock { $0.quality?.latency } ?? .zero
   }

@@ -49,6 +49,8 @@ final class ReplicaWatch {
   var reportsEveryIndex = true
   /// Waits until the receiver can take an update of this size. Large updates are not kept in memory meanwhile.
   var reserve: ((_ bytes: Int) async throws -> Void)?
+  /// The time between progress messages, if the watcher may have its own. The watcher learns of each change at once.
+  var interval: () -> Duration? = { nil }
 
   private let replica: Replica
   private let filter: WatchFilter
@@ -60,7 +62,11 @@ final class ReplicaWatch {
   private var hasReserved = false
   private var hasSeenVersion = false
   private var lastTagged: TagTarget?
+  private var lastInterval: Duration?
   private var hub: WatchHub { replica.watches }
+  private var isProgressDue: Bool {
+    replica.now - lastSent >= lastInterval ?? Self.progressInterval || interval() != lastInterval
+  }
 
   init(_ replica: Replica, _ filter: WatchFilter, pool: ReadPool) {
     self.replica = replica
@@ -107,7 +113,7 @@ final class ReplicaWatch {
     if filter.tag != nil {
       try checkDrops()
       cursor = WatchCursor(after: max(cursor.index, applied))
-      guard try await tagged() != lastTagged || replica.now - lastSent >= Self.progressInterval else {
+      guard try await tagged() != lastTagged || isProgressDue else {
         return false
       }
       try await send(WatchUpdate(index: cursor.index), visit)
@@ -126,7 +132,7 @@ final class ReplicaWatch {
     }
     let isNews = !update.events.isEmpty || reportsEveryIndex && next.index > cursor.index
     cursor = next
-    if isNews || replica.now - lastSent >= Self.progressInterval { try await send(update, visit) }
+    if isNews || isProgressDue { try await send(update, visit) }
     return cursor.index < applied || update.hasMore
   }
 
@@ -152,6 +158,8 @@ final class ReplicaWatch {
     update.epoch = replica.store.epoch(at: update.reachedIndex)
     update.tagged = try await tagged()
     lastTagged = update.tagged
+    lastInterval = interval()
+    update.interval = lastInterval
     try await visit(update)
     hasReserved = false
     lastSent = replica.now

@@ -25,7 +25,7 @@ public final class StreamDiffServer: Sendable {
   private let snapshots: SnapshotKeeper
   private let backups: BackupMonitor
   private let migrations: ServerMigrations
-  private let reports: ReportStore = ReportStore()
+  private let reports: ReportStore
   private let dialer: Dialer
   /// Runs `onSnapshotSave`; `nil` until the start has succeeded, and after the stop.
   private let replayTask = Mutex<Task<Void, Never>?>(nil)
@@ -74,6 +74,8 @@ public final class StreamDiffServer: Sendable {
       directory: configuration.replica.directory, files: configuration.replica.fileSystem,
       hookTimeout: configuration.hooks.onSnapshotSave == nil ? nil : configuration.hooks.timeout,
       logger: logger)
+    reports = ReportStore(
+      directory: configuration.replica.directory, files: configuration.replica.fileSystem, logger: logger)
     migrations = ServerMigrations(configuration, logger: logger)
     self.monitoring = monitoring
     health = HealthMonitor(timers: configuration.replica.timers, logger: logger)
@@ -136,7 +138,10 @@ public final class StreamDiffServer: Sendable {
       monitoring: monitoring,
       membership: membership,
       dialer: dialer, logger: logger)
-    try? await NIOThreadPool.singleton.runIfActive { server.backups.load() }
+    try? await NIOThreadPool.singleton.runIfActive {
+      server.backups.load()
+      server.reports.load()
+    }
     server.reportStatus()
     do {
       let bound = try await RPCServer.bind(
@@ -164,6 +169,7 @@ public final class StreamDiffServer: Sendable {
       supervisor?.membership?.certifiedHosts(configuration.replica)
     }
     server.startSnapshots()
+    server.reports.startSaving()
     try await server.startHooks()
     return server
   }
@@ -303,6 +309,7 @@ public final class StreamDiffServer: Sendable {
     let replica = replica
     if let server = listening.withLock({ $0 }) { await drain(server) }
     await monitoring.stop()
+    await reports.stop()
     await migrations.stop()
     let (pool, background) = (pool, background)
     let stopped: Result<Void, any Error>
@@ -362,7 +369,9 @@ public final class StreamDiffServer: Sendable {
       replica: replica, pool: pool, counters: counters, governor: governor, forwarding: forwarding,
       followerReads: followerReads, migrations: MigrationRouter(migrationHost), snapshots: snapshots)
     var router = keyValue.router
-    router.merge(WatchService(keyValue: keyValue, background: background).router)
+    router.merge(
+      WatchService(keyValue: keyValue, background: background, network: supervisor.membership?.network).router
+    )
     router.merge(FileService(keyValue: keyValue).router)
     router.merge(BackupService(records: backups.repositories).router)
     router.merge(group.router)

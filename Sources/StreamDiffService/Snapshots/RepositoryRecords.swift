@@ -1,5 +1,3 @@
-import CLinux
-import Glibc
 import Logging
 import NIOCore
 import StreamDiffCore
@@ -8,10 +6,7 @@ import StreamDiffWire
 import Synchronization
 
 /// Keeps a member's `RepositoryLedger` in memory and in a file, so that a restart does not hide a backup that has stopped.
-///
-///     CRC32C of the rest u32 | Unix time of the ages in milliseconds u64 | streamdiff.v1.RepositoryBackups
-///
-/// Integers are little-endian.
+/// The `DatedFile` holds a `streamdiff.v1.RepositoryBackups`.
 final class RepositoryRecords: SharedBackups {
   private static let fileName = "repository-backups"
   private static let maximumFileBytes = 64 << 10
@@ -27,23 +22,15 @@ final class RepositoryRecords: SharedBackups {
   private let state = Mutex(State())
   /// Whether the last write failed. The lock is held while the file is written.
   private let hasFailed = Mutex(false)
-  private let path: String
-  private let files: any FileSystem
+  private let file: DatedFile
   private let logger: Logger
 
   init(directory: String, files: any FileSystem, logger: Logger) {
-    path = directory + "/" + Self.fileName
-    self.files = files
+    file = DatedFile(path: directory + "/" + Self.fileName, files: files)
     self.logger = logger
   }
 
   private var now: Duration { start.duration(to: .now) }
-
-  private static var unixMilliseconds: UInt64 {
-    var time = timespec()
-    clock_gettime(CLOCK_REALTIME, &time)
-    return UInt64(clamping: time.tv_sec * 1000 + time.tv_nsec / 1_000_000)
-  }
 
   /// Includes forgotten records.
   var all: [RepositoryBackup] { state.withLock { $0.ledger.records(now: now) } }
@@ -51,15 +38,9 @@ final class RepositoryRecords: SharedBackups {
   /// Blocks.
   func load() {
     do {
-      guard let bytes = try files.readFile(path, limit: Self.maximumFileBytes) else { return }
-      var buffer = ByteBuffer(bytes: bytes)
-      guard let checksum: UInt32 = buffer.readInteger(endianness: .little),
-        checksum == Self.checksum(of: buffer),
-        let saved: UInt64 = buffer.readInteger(endianness: .little)
-      else { throw StorageError(.damaged, path: path, "the checksum does not match") }
-      let records = try RepositoryBackups(decoding: buffer).backups
-      let clock = Self.unixMilliseconds
-      state.withLock { _ = $0.ledger.merge(records, at: now - .milliseconds(clock - min(saved, clock))) }
+      guard let (content, age) = try file.read(limit: Self.maximumFileBytes) else { return }
+      let records = try RepositoryBackups(decoding: content).backups
+      state.withLock { _ = $0.ledger.merge(records, at: now - age) }
     } catch {
       logger.warning(
         "the ages of repository backups are unknown until a backup or a member reports them: \(error)")
@@ -67,7 +48,7 @@ final class RepositoryRecords: SharedBackups {
   }
 
   func report(_ backup: RepositoryBackup) async throws(GRPCStatus) {
-    guard change({ $0.report(backup, now: now, clock: Self.unixMilliseconds) }) else {
+    guard change({ $0.report(backup, now: now, clock: DatedFile.unixMilliseconds) }) else {
       throw GRPCStatus(
         .resourceExhausted,
         "the status lists \(RepositoryLedger.maximumRepositories) repositories, which is the limit: "
@@ -77,7 +58,7 @@ final class RepositoryRecords: SharedBackups {
   }
 
   func forget(_ repository: String) async throws(GRPCStatus) {
-    guard change({ $0.forget(repository, clock: Self.unixMilliseconds) }) else {
+    guard change({ $0.forget(repository, clock: DatedFile.unixMilliseconds) }) else {
       throw GRPCStatus(
         .notFound, "no backup to \(repository) is known: name a repository as `streamdiff status` shows it")
     }
@@ -108,12 +89,8 @@ final class RepositoryRecords: SharedBackups {
         return exchange(&state.isUnsaved, with: false)
       }
       guard isUnsaved else { return }
-      var content = ByteBuffer(integer: Self.unixMilliseconds, endianness: .little)
-      RepositoryBackups(all).encode(into: &content)
-      var file = ByteBuffer(integer: Self.checksum(of: content), endianness: .little)
-      file.writeImmutableBuffer(content)
       do {
-        try files.replaceFile(path, with: Array(buffer: file))
+        try file.write(RepositoryBackups(all).encode())
         hasFailed = false
       } catch {
         if !hasFailed {
@@ -122,9 +99,5 @@ final class RepositoryRecords: SharedBackups {
         hasFailed = true
       }
     }
-  }
-
-  private static func checksum(of buffer: ByteBuffer) -> UInt32 {
-    CRC32C(Array(buffer: buffer)).rawValue
   }
 }

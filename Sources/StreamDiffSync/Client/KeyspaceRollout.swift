@@ -5,64 +5,65 @@ import StreamDiffWire
 
 /// What the pulls of a keyspace have reported.
 package struct KeyspaceRollout: Sendable {
-  /// The end of a wait.
+  /// The state of a wait.
   package struct Outcome: Sendable {
-    package enum Verdict: String, Sendable { case done, failed, timeout }
-
-    package let verdict: Verdict
     package let version: VersionLog.Version
-    /// The channel whose machines were counted; `nil` for all.
+    /// The channel whose machines are counted; `nil` for all.
     package let channel: String?
-    /// The last one that a member gave. Its machines are those that have failed at the version.
-    package let status: RolloutStatus
+    /// For the last status that a member gave.
+    package fileprivate(set) var gate: RolloutGate
+    /// The version that the wait's tag names instead of `version`; 0 if the tag is missing.
+    package fileprivate(set) var movedTag: (name: String, version: UInt64)?
     /// Why no later status is known.
-    package let outage: ClientFailure?
+    package fileprivate(set) var outage: ClientFailure?
   }
 
   private static let pauses: ClosedRange<Duration> = .milliseconds(200) ... .seconds(2)
   /// A wait pauses this many times as long as its last call took, so that it keeps no member busy in a large fleet.
   private static let pauseFactor: Int = 5
-  private static let listedFailures: Int = 20
 
   let client: StreamDiffClient
   let keyspace: KeyspaceName
 
   package func status(_ query: RolloutQuery) async throws(ClientFailure) -> RolloutStatus {
     let request: RolloutRequest = RolloutRequest(keyspace: keyspace.description, query)
-    // Another member may run a newer release.
-    var alternatives: Int = client.connection.servers.count - 1
-    func classify(_ error: any Error) -> ServerFailure? {
-      guard (error as? RPCError)?.status.code == .unimplemented else { return ServerFailure(error) }
-      alternatives -= 1
-      return alternatives >= 0 ? .unavailable : nil
-    }
-    do {
-      return try await client.connection.run(classify: classify) { try await Self.call(request, on: $0) }
-    } catch {
-      throw StreamDiffClient.failure(error, of: "rollout reports")
+    return try await run("rollout reports") { try await Self.call(request, on: $0) }
+  }
+
+  package func forget(_ selection: ReportSelection) async throws(ClientFailure) -> ReportSelection.Outcome {
+    let request = ForgetRequest(keyspace: keyspace.description, selection).encode()
+    return try await run("rollout forget") { rpc in
+      let bytes = try await rpc.unary(
+        StreamDiffClient.path("Rollout/Forget"), request, timeout: StreamDiffClient.readTimeout)
+      return try ForgetResponse(decoding: bytes).outcome
     }
   }
 
-  /// Returns when `count` machines run a version, one has failed at it, or `timeout` has passed. It outlasts outages.
+  /// Returns when enough machines run a version, one has failed at it, or `timeout` has passed. It outlasts outages.
   /// - Parameters:
   ///   - name: a tag is resolved once, and is also the default for `channel`.
-  ///   - onProgress: takes the version and each status that does not end the wait.
+  ///   - onProgress: takes each state that does not end the wait.
   package func wait(
-    for name: VersionSelector, count: Int, channel: String?, timeout: Duration,
-    onProgress: (VersionLog.Version, RolloutStatus) -> Void
+    for name: VersionSelector, _ goal: RolloutGate.Goal, channel: String?, timeout: Duration,
+    onProgress: (Outcome) -> Void
   ) async throws(ClientFailure) -> Outcome {
     let end: ContinuousClock.Instant = .now + timeout
     let version: VersionLog.Version = try await client.versions(of: keyspace).resolve(name.description)
-    var query: RolloutQuery = RolloutQuery()
-    query.channel = channel
-    if channel == nil, case .tag(let tag) = name { query.channel = tag.description }
-    query.awaited = MachineReport.Content(version)
-    query.limit = Self.listedFailures
+    let tag: String? = if case .tag(let tag) = name { tag.description } else { nil }
+    let awaited = MachineReport.Content(version)
+    let query = RolloutGate.query(for: goal, awaiting: awaited, on: channel ?? tag)
     var start: ContinuousClock.Instant = .now
-    var status: RolloutStatus = try await status(query)
-    var outage: ClientFailure?
-    while status.awaitedFailed == 0, status.awaitedRunning < count, .now < end {
-      onProgress(version, status)
+    var outcome = Outcome(
+      version: version, channel: query.channel,
+      gate: RolloutGate(goal, awaiting: awaited, try await status(query)))
+    while true {
+      if outcome.outage == nil, let tag = tag ?? channel,
+        let named = await target(of: tag, in: outcome.gate.status)
+      {
+        outcome.movedTag = named == version.number ? nil : (tag, named)
+      }
+      guard outcome.gate.verdict == .timeout, .now < end else { return outcome }
+      onProgress(outcome)
       let pause: Duration = min(
         max(start.duration(to: .now) * Self.pauseFactor, Self.pauses.lowerBound), Self.pauses.upperBound)
       do {
@@ -70,20 +71,41 @@ package struct KeyspaceRollout: Sendable {
         start = .now
         // The last call begins at the end, and needs some time.
         let next: RolloutStatus? = try await withDeadline(max(end, start + Self.pauses.upperBound)) {
-          [query] in
           try await self.status(query)
         }
-        status = next ?? status
-        outage = next == nil ? ClientFailure(.unreachable, "no member has answered in time") : nil
+        if let next { outcome.gate = RolloutGate(goal, awaiting: awaited, next) }
+        outcome.outage = next == nil ? ClientFailure(.unreachable, "no member has answered in time") : nil
       } catch {
         let failure: ClientFailure = ClientFailure(error)
         guard failure.isResumable, !Task.isCancelled else { throw failure }
-        outage = failure
+        outcome.outage = failure
       }
     }
-    let verdict: Outcome.Verdict =
-      status.awaitedFailed > 0 ? .failed : status.awaitedRunning >= count ? .done : .timeout
-    return Outcome(verdict: verdict, version: version, channel: query.channel, status: status, outage: outage)
+  }
+
+  /// - Returns: 0 for a missing tag; `nil` if the group cannot tell now.
+  private func target(of tag: String, in status: RolloutStatus) async -> UInt64? {
+    guard !tag.isEmpty, !status.hasStaleVersions else { return nil }
+    if let group = status.groups.first(where: { $0.position.channel == tag }) { return group.position.target }
+    let log = try? await withDeadline(.now + Self.pauses.upperBound) {
+      try await client.versions(of: keyspace).log()
+    }
+    return log.map { $0.versions.first { $0.tags.contains(tag) }?.number ?? 0 }
+  }
+
+  private func run<Value>(_ feature: String, _ body: (RPCClient) async throws -> Value)
+    async throws(ClientFailure) -> Value
+  {
+    // Another member may run a newer release.
+    var alternatives: Int = client.connection.servers.count - 1
+    func classify(_ error: any Error) -> ServerFailure? {
+      guard (error as? RPCError)?.status.code == .unimplemented else { return ServerFailure(error) }
+      alternatives -= 1
+      return alternatives >= 0 ? .unavailable : nil
+    }
+    do { return try await client.connection.run(classify: classify, body) } catch {
+      throw StreamDiffClient.failure(error, of: feature)
+    }
   }
 
   private static func call(_ request: RolloutRequest, on rpc: RPCClient) async throws -> RolloutStatus {

@@ -6,7 +6,7 @@ extension RolloutStatus {
     .object([
       ("keyspace", .string(keyspace.description)), ("complete", .bool(isComplete)),
       ("warnings", .array(warnings.map { .string($0) })), ("total", .number(counts.total)),
-      ("counts", counts.json),
+      ("counts", counts.json), ("ended", .number(ended)),
       ("groups", .array(groups.map { .object($0.position.members + [("counts", $0.counts.json)]) })),
       ("machines", .array(machines.map(\.json))), ("members", .array(members.map(\.json))),
     ])
@@ -42,7 +42,17 @@ extension RolloutStatus.Machine {
       ("changing", .bool(report.isChanging)), ("stopped", .bool(report.hasStopped)),
       ("age_seconds", .decimal(held.age.seconds)),
     ]
-    return .object(names + position.members + details)
+    let remarks: [(String, JSON)] = [
+      ("ended", .bool(report.hasEnded)), ("name_shared", .bool(held.isNameShared)),
+      (
+        "interval_seconds",
+        report.follows ? .decimal((report.interval ?? RolloutLimits.repetition).seconds) : .null
+      ),
+      ("download", report.download?.json ?? .null),
+      ("certificate_expiry", report.certificate.map { .number($0.time) } ?? .null),
+      ("certificate_expiring", .bool(report.certificate?.isNear == true)),
+    ]
+    return .object(names + position.members + details + remarks)
   }
 
   private func result(of stage: MachineReport.Failure.Stage, hasPassed: Bool) -> JSON {
@@ -55,6 +65,15 @@ extension MachineReport.Failure {
     .object([
       ("stage", .string(stage.rawValue)), ("version", .version(content?.version ?? 0)),
       ("root", .nonEmpty(content?.root?.description)), ("message", .string(message)),
+    ])
+  }
+}
+
+extension MachineReport.Download {
+  fileprivate var json: JSON {
+    .object([
+      ("version", .version(version)), ("received_bytes", .number(receivedBytes)),
+      ("content_bytes", .number(contentBytes)),
     ])
   }
 }

@@ -69,7 +69,10 @@ extension StreamDiffClient {
         var pace = WatchPace(now: .zero)
         var silence: Duration?
         defer { if silence != nil { stream.link.expectSilence(nil) } }
+        var learned: Duration?
         while true {
+          let expected = update.interval.map { max(WatchPace.silence(at: $0), learned ?? .zero) } ?? learned
+          if exchange(&silence, with: expected) != expected { stream.link.expectSilence(expected) }
           isVisiting = true
           try Task.checkCancellation()
           try await visit(update)
@@ -77,9 +80,7 @@ extension StreamDiffClient {
           request.advance(past: update)
           update = try await Self.nextUpdate(of: stream)
           // Only a fleet makes a server slow. Other watchers would count the time that `visit` takes.
-          guard spread > .zero else { continue }
-          let expected = pace.updated(now: opened.duration(to: .now))
-          if exchange(&silence, with: expected) != expected { stream.link.expectSilence(expected) }
+          if spread > .zero { learned = pace.updated(now: opened.duration(to: .now)) }
         }
       } catch {
         if isVisiting { throw ClientFailure(error) }

@@ -18,7 +18,7 @@ final class ClientConnection: HTTP2Connection {
     isEstablished = true
   }
 
-  override var hasCalls: Bool { !calls.isEmpty }
+  override var openCalls: Int { calls.count }
 
   override func connectionEnded(_ reason: String) {
     goingAway = goingAway ?? reason

@@ -64,7 +64,7 @@ class HTTP2Connection: ChannelInboundHandler {
   func handle(_ event: HTTP2Event) {}
   /// Called with received bytes, which the session has not seen.
   func receive(_ bytes: ByteBuffer) { feed(bytes) }
-  var hasCalls: Bool { false }
+  var openCalls: Int { 0 }
   /// Ends every call whose deadline has passed.
   /// - Returns: the next deadline.
   func expireCalls(now: NIODeadline) -> NIODeadline { .distantFuture }
@@ -79,6 +79,7 @@ class HTTP2Connection: ChannelInboundHandler {
   // MARK: For subclasses to use
 
   var isOpen: Bool { phase == .open }
+  var hasCalls: Bool { openCalls > 0 }
   var channel: (any Channel)? { context?.channel }
 
   /// Sends what was submitted once the present batch of tasks is done.
@@ -220,6 +221,7 @@ class HTTP2Connection: ChannelInboundHandler {
 
   private func updateTimers(now: NIODeadline) {
     keepalive.callsOpen(hasCalls, now: now)
+    keepalive.hasSeveralCalls = openCalls > 1
     keepalive.output(unwritten: unwritten, now: now)
     flushed(now: now)
     if !session.isReceivingHeaders {

@@ -1,4 +1,5 @@
 public import NIOCore
+import StreamDiffCore
 
 /// Decides when a quiet connection is probed with a PING, and when it is closed: without a preface, idle, blocked or
 /// without a response. Pure: time is an argument and never moves back.
@@ -27,8 +28,16 @@ public struct KeepaliveTimer: Sendable {
   private var idleSince: NIODeadline?
   /// Delays PINGs beyond `RPCLimits.keepaliveInterval`.
   package var expectedSilence = TimeAmount.zero
+  /// Limits `expectedSilence`: a call beside a quiet watch must not wait minutes for a peer that is gone.
+  package var hasSeveralCalls: Bool = false
 
-  private var interval: TimeAmount { max(limits.keepaliveInterval, expectedSilence) }
+  private static let longestBusySilence: TimeAmount = TimeAmount(WatchPace.silence(at: CrowdInterval.longest))
+
+  private var interval: TimeAmount {
+    max(
+      limits.keepaliveInterval,
+      hasSeveralCalls ? min(expectedSilence, Self.longestBusySilence) : expectedSilence)
+  }
 
   public init(limits: RPCLimits, pingsWithoutCalls: Bool, now: NIODeadline) {
     self.limits = limits

@@ -12,6 +12,8 @@ package enum AccessRule: Sendable {
   case byOpening(@Sendable (ByteBuffer) throws -> [Permission]?)
   /// The role `operator`. The function describes the request for the log.
   case operatorAction(@Sendable (ByteBuffer) throws -> String)
+  /// The role `operator` in one keyspace. The function names it, and describes the request for the log.
+  case keyspaceAction(@Sendable (ByteBuffer) throws -> (KeyspaceName, action: String))
 }
 
 /// Authorizes every call of a server that has certificates, before a handler sees its request.
@@ -53,6 +55,7 @@ package final class AccessControl: Sendable {
       needed = Permission(role, in: .anyKeyspace)
     case .byOpening: break
     case .operatorAction: needed = Permission(.operator)
+    case .keyspaceAction: needed = Permission(.operator, in: .anyKeyspace)
     case nil: if isServed { throw denial("no role allows \(caller) to call \(head.path)", at: host) }
     }
     try require(needed, of: caller, for: head.path, at: host)
@@ -64,6 +67,7 @@ package final class AccessControl: Sendable {
     throws(GRPCStatus)
   {
     var needed: [Permission] = []
+    var action: String?
     do {
       switch admission.pending {
       case nil, .needs: break
@@ -72,15 +76,20 @@ package final class AccessControl: Sendable {
       case .byOpening(let permissions):
         guard let found = try permissions(message) else { return }
         needed = found
-      case .operatorAction(let describe):
-        let action = printable(try describe(message).utf8.prefix(500))
-        credentials.log.logger.notice("operator request by \(admission.caller.name) from \(host): \(action)")
+      case .operatorAction(let describe): action = try describe(message)
+      case .keyspaceAction(let describe):
+        let (keyspace, text) = try describe(message)
+        needed = [Permission(.operator, in: .keyspace(keyspace))]
+        action = "\(text.prefix(300)) --keyspace \(keyspace)"
       }
     } catch {
       throw error as? GRPCStatus ?? (error as? WireError).map { GRPCStatus($0) }
         ?? GRPCStatus(.invalidArgument, "\(error)")
     }
     for permission in needed { try require(permission, of: admission.caller, for: path, at: host) }
+    if let action = action.map({ printable($0.utf8.prefix(500)) }) {
+      credentials.log.logger.notice("operator request by \(admission.caller.name) from \(host): \(action)")
+    }
     admission.pending = nil
   }
 

@@ -118,7 +118,7 @@ final class ServerConnection: HTTP2Connection {
 
   // MARK: While it is open
 
-  override var hasCalls: Bool { !calls.isEmpty }
+  override var openCalls: Int { calls.count }
 
   override func handle(_ event: HTTP2Event) {
     switch event {

@@ -125,6 +125,12 @@ package final class Certificate: @unchecked Sendable, Equatable {
   /// The end of the validity, as `2031-01-02 03:04:05Z`.
   package var expiry: String { Self.text(X509_get0_notAfter(pointer)) }
 
+  /// The end of the validity, in seconds since 1970.
+  var expiryTime: UInt64 {
+    var fields = tm()
+    return ASN1_TIME_to_tm(X509_get0_notAfter(pointer), &fields) == 1 ? UInt64(clamping: timegm(&fields)) : 0
+  }
+
   /// Why the certificate is not valid at this time, as the predicate of a sentence.
   package var timeProblem: String? {
     if secondsLeft < 0 { return "expired at \(expiry)" }

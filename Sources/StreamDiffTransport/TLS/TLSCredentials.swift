@@ -69,7 +69,12 @@ package final class TLSCredentials: Sendable {
   }
 
   var contexts: TLSContexts { state.withLock { $0.contexts } }
-  var roles: RolesFile { state.withLock { $0.roles } }
+  package var roles: RolesFile { state.withLock { $0.roles } }
+
+  /// When this side's certificate or one of its intermediates expires.
+  package var expiry: MachineReport.CertificateExpiry? {
+    Self.firstToExpire(contexts.chain).map { .init(time: $0.expiryTime, isNear: $0.lifetime.isEnding) }
+  }
 
   // MARK: Reloading
 

@@ -97,6 +97,10 @@ extension MessageArena {
     return copy
   }
 
+  mutating func strings(_ texts: [String]) -> UnsafeMutablePointer<UnsafeMutablePointer<CChar>?>? {
+    array(copying: texts.map { Optional(string($0)) })
+  }
+
   mutating func bytes(_ bytes: [UInt8]) -> ProtobufCBinaryData {
     ProtobufCBinaryData(len: bytes.count, data: array(copying: bytes))
   }

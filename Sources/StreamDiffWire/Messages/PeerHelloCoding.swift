@@ -34,6 +34,7 @@ extension PeerHello {
     readsPatches = message.reads_patches != 0
     readsDensePatches = message.reads_dense_patches != 0
     supportsRouting = message.supports_routing != 0
+    supportsFleets = message.supports_fleets != 0
     zone = ZoneName(try ProtoCoding.string(message.zone, "zone"))
     address = try ProtoCoding.string(message.address, "address", limit: addressBytes)
     guard message.n_heard <= GroupMembers.maximumCount else {
@@ -71,6 +72,7 @@ extension PeerHello {
     message.reads_patches = readsPatches ? 1 : 0
     message.reads_dense_patches = readsDensePatches ? 1 : 0
     message.supports_routing = supportsRouting ? 1 : 0
+    message.supports_fleets = supportsFleets ? 1 : 0
     message.zone = arena.string(zone?.description ?? "")
     message.address = arena.string(address)
     message.n_heard = heard.count

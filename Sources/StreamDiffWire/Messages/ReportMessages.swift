@@ -115,6 +115,9 @@ extension HeldReport {
       key: try ProtoCoding.digest(message.identity_key, "identity_key"))
     self.init(
       try MachineReport(message.report), from: identity, age: .milliseconds(UInt32(clamping: message.age_ms)))
+    span = .milliseconds(message.span_ms)
+    isReloaded = message.reloaded != 0
+    isNameShared = message.name_is_shared != 0
   }
 
   func fill(_ message: inout Streamdiff__V1__HeldReport, _ arena: inout MessageArena) {
@@ -122,6 +125,9 @@ extension HeldReport {
     message.identity = arena.string(identity.name)
     message.identity_key = arena.bytes(identity.key?.bytes ?? [])
     message.age_ms = age.microseconds / 1000
+    message.span_ms = ProtoCoding.milliseconds(span)
+    message.reloaded = isReloaded ? 1 : 0
+    message.name_is_shared = isNameShared ? 1 : 0
   }
 }
 
@@ -154,6 +160,16 @@ extension MachineReport {
     isExecuted = message.executed != 0
     isChanging = message.changing != 0
     hasStopped = message.stopped != 0
+    hasEnded = message.ended != 0
+    isStarting = message.starting != 0
+    interval = ProtoCoding.interval(message.interval_ms)
+    download = (message.download?.pointee).map {
+      Download(version: $0.version, receivedBytes: $0.received_bytes, contentBytes: $0.content_bytes)
+    }
+    if message.certificate_expiry > 0 {
+      certificate = CertificateExpiry(
+        time: message.certificate_expiry, isNear: message.certificate_expiring != 0)
+    }
     if let failed = message.failure?.pointee {
       // A stage of a later release is still a failure.
       let stage: Failure.Stage = Failure.Stage.allCases.dropFirst(Int(failed.stage.rawValue)).first ?? .pull
@@ -176,6 +192,18 @@ extension MachineReport {
     message.executed = isExecuted ? 1 : 0
     message.changing = isChanging ? 1 : 0
     message.stopped = hasStopped ? 1 : 0
+    message.ended = hasEnded ? 1 : 0
+    message.starting = isStarting ? 1 : 0
+    message.interval_ms = ProtoCoding.milliseconds(interval)
+    message.certificate_expiry = certificate?.time ?? 0
+    message.certificate_expiring = certificate?.isNear == true ? 1 : 0
+    if let download {
+      message.download = arena.message(streamdiff__v1__machine_report__download__init) { message, _ in
+        message.version = download.version
+        message.received_bytes = download.receivedBytes
+        message.content_bytes = download.contentBytes
+      }
+    }
     guard let failure else { return }
     message.failure = arena.message(streamdiff__v1__machine_report__failure__init) {
       $0.stage = .init(rawValue: UInt32(Failure.Stage.allCases.firstIndex(of: failure.stage) ?? 0))
@@ -197,4 +225,14 @@ extension MachineReport.Content {
       $0.root = $1.bytes(root?.bytes ?? [])
     }
   }
+}
+
+extension ProtoCoding {
+  /// A follower's interval, within its limits; `nil` for the usual one.
+  static func interval(_ milliseconds: UInt32) -> Duration? {
+    let range = RolloutLimits.intervals
+    return milliseconds == 0 ? nil : min(max(.milliseconds(milliseconds), range.lowerBound), range.upperBound)
+  }
+
+  static func milliseconds(_ time: Duration?) -> UInt32 { UInt32(clamping: (time?.microseconds ?? 0) / 1000) }
 }

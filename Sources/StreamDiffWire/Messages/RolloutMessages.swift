@@ -97,6 +97,9 @@ extension RolloutStatus {
     awaitedRunning = Int(message.awaited_running)
     awaitedFailed = Int(message.awaited_failed)
     hasStaleVersions = message.stale_versions != 0
+    ended = Int(message.ended)
+    sharedNames = Int(message.shared_names)
+    expiringCertificates = Int(message.expiring_certificates)
   }
 
   fileprivate func fill(_ message: inout Streamdiff__V1__RolloutSummary, _ arena: inout MessageArena) {
@@ -122,6 +125,9 @@ extension RolloutStatus {
     message.awaited_running = UInt32(clamping: awaitedRunning)
     message.awaited_failed = UInt32(clamping: awaitedFailed)
     message.stale_versions = hasStaleVersions ? 1 : 0
+    message.ended = UInt32(clamping: ended)
+    message.shared_names = UInt32(clamping: sharedNames)
+    message.expiring_certificates = UInt32(clamping: expiringCertificates)
   }
 }
 

@@ -18,6 +18,8 @@ public struct WatchRequest: WireMessage {
   package var epoch: EpochID?
   /// Watches this tag instead of keys.
   package var tag: VersionTag?
+  /// Asks for progress messages only this often.
+  package var interval: Duration?
 
   /// The highest index that the watcher has seen.
   package var reachedIndex: LogIndex { max(after, minimumIndex) }
@@ -47,6 +49,7 @@ public struct WatchRequest: WireMessage {
       if message.group_id.len > 0 { request.group = try ProtoCoding.randomID(message.group_id, "group_id") }
       if message.epoch.len > 0 { request.epoch = try ProtoCoding.randomID(message.epoch, "epoch") }
       request.tag = try ProtoCoding.tag(message.tag)
+      request.interval = ProtoCoding.interval(message.interval_ms)
       return request
     }
   }
@@ -58,6 +61,7 @@ public struct WatchRequest: WireMessage {
       $0.after_index = after.rawValue
       $0.keys_only = keysOnly ? 1 : 0
       $0.group_id = $1.bytes(group?.bytes ?? [])
+      $0.interval_ms = ProtoCoding.milliseconds(interval)
       $0.min_index = minimumIndex.rawValue
       $0.tag = $1.string(tag?.description ?? "")
       $0.epoch = $1.bytes(epoch?.bytes ?? [])
@@ -84,6 +88,7 @@ extension WatchUpdate: WireMessage {
       update.kind = KeyspaceKind(message.kind)
       if message.group_id.len > 0 { update.group = try ProtoCoding.randomID(message.group_id, "group_id") }
       if message.epoch.len > 0 { update.epoch = try ProtoCoding.randomID(message.epoch, "epoch") }
+      update.interval = ProtoCoding.interval(message.interval_ms)
       if let tagged = message.tagged?.pointee {
         update.tagged =
           try ProtoCoding.digest(tagged.root, "root").map { .version(tagged.version, root: $0) } ?? .missing
@@ -105,6 +110,7 @@ extension WatchUpdate: WireMessage {
       $0.collapsed = isCollapsed ? 1 : 0
       $0.more = hasMore ? 1 : 0
       $0.kind = .init(kind)
+      $0.interval_ms = ProtoCoding.milliseconds(interval)
       if let tagged {
         $0.tagged = $1.message(streamdiff__v1__tagged_version__init) { message, arena in
           guard case .version(let number, let root) = tagged else { return }

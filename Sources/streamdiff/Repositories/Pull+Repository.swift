@@ -3,7 +3,7 @@ import StreamDiffCore
 import StreamDiffRepository
 import StreamDiffService
 
-/// The flags that only `pull --repo` has.
+/// The flags with which a pull reads a repository. `--interval` applies to a server too.
 struct RepositoryReadFlags: ParsableArguments {
   @Option(
     help: ArgumentHelp("Pull only the content that has this root.", valueName: "hex"),
@@ -13,7 +13,10 @@ struct RepositoryReadFlags: ParsableArguments {
     })
   var root: Digest?
 
-  @Option(help: ArgumentHelp("With --follow, the time between polls. Default: 10s.", valueName: "time"))
+  @Option(
+    help: ArgumentHelp(
+      "With --follow, the time between polls, or between reports to a server. Default: 10s.",
+      valueName: "time"))
   var interval: TimeSpan?
 }
 
@@ -22,9 +25,13 @@ extension Pull {
     func refuse(_ condition: Bool, _ message: String) throws {
       if condition { throw ValidationError(message) }
     }
+    try refuse(reading.interval != nil && !flags.follow, "--interval needs --follow")
     guard let url = repository.repo else {
       try refuse(reading.root != nil, "--root needs --repo")
-      try refuse(reading.interval != nil, "--interval needs --repo: a server reports each change at once")
+      let range = RolloutLimits.intervals
+      try refuse(
+        reading.interval.map { !range.contains($0.duration) } ?? false,
+        "--interval: with a server, choose \(TimeSpan(range.lowerBound)) to \(TimeSpan(range.upperBound))")
       return try flags.snapshot.validate()
     }
     do { _ = try flags.at.map(RepositoryHead.Selector.parse) } catch {
@@ -39,7 +46,6 @@ extension Pull {
     try refuse(
       flags.follow && flags.at.flatMap { RepositoryHead.Selector($0) } != nil,
       "--follow cannot be used with a time in --at: only a tag can move")
-    try refuse(reading.interval != nil && !flags.follow, "--interval needs --follow")
     try refuse(reading.interval?.duration == .zero, "--interval must be above zero")
     try refuse(
       reading.root != nil && flags.follow, "--root names one state, so --follow needs --trust instead")

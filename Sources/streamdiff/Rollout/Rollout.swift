@@ -9,13 +9,14 @@ struct Rollout: AsyncParsableCommand {
     discussion: """
       Examples:
         streamdiff rollout status --keyspace site
-        streamdiff rollout wait v12 --count 20 --timeout 5m --keyspace site
+        streamdiff rollout wait v12 --channel stable --all --keyspace site
+        streamdiff rollout forget web-7 --keyspace site
 
       Each `pull --follow` and `pull --atomic` reports to its server. Readers of a repository do not report.
 
       \(Exit.table)
       """,
-    subcommands: [Status.self, Wait.self])
+    subcommands: [Status.self, Wait.self, Forget.self])
 
   struct ChannelOptions: ParsableArguments {
     @Option(
@@ -74,12 +75,13 @@ struct Rollout: AsyncParsableCommand {
       commandName: "wait",
       abstract: "Wait until enough machines run a version.",
       discussion: """
-        The exit code is 0 once --count machines run the version, and 1 if a machine has failed at it or the timeout has \
-        passed. A tag stands for the version that it names at the start, and is also the default for --channel.
+        The exit code is 0 once --count or --all machines run the version, and 1 if a machine has failed at it or the \
+        timeout has passed. A tag stands for the version that it names at the start, and is also the default for --channel. \
+        A pipeline should name the version that its own push has printed, because another one may move the tag.
 
         Examples:
-          streamdiff rollout wait v12 --count 20 --timeout 5m --keyspace site
-          streamdiff rollout wait canary --count 2 --keyspace site
+          streamdiff rollout wait v12 --channel canary --count 2 --keyspace site
+          streamdiff rollout wait v12 --channel stable --all --timeout 15m --keyspace site
 
         \(Exit.table)
         """)
@@ -96,36 +98,88 @@ struct Rollout: AsyncParsableCommand {
         return selector
       })
     var target: VersionSelector
-    @Option(help: ArgumentHelp("How many machines must run it.", valueName: "number")) var count: Int
+    @Option(help: ArgumentHelp("How many machines must run it.", valueName: "number")) var count: Int?
+    @Flag(
+      help:
+        "Wait for every known follower, and at least one. Silent followers and an incomplete list block it.")
+    var all: Bool = false
     @Option(help: ArgumentHelp("How long to wait. (default: 5m)", valueName: "time")) var timeout: TimeSpan?
 
     func validate() throws {
-      guard count >= 1 else { throw ValidationError("--count \(count): choose at least 1") }
+      guard all != (count != nil) else { throw ValidationError("give either --count or --all") }
+      if let count, count < 1 { throw ValidationError("--count \(count): choose at least 1") }
     }
 
     func run() async throws {
       let outcome: KeyspaceRollout.Outcome
-      var shown: Int?
+      var shown: [String] = []
       do {
         outcome = try await server.withClient { client in
           try await client.rollout(of: keyspace.name).wait(
-            for: target, count: count, channel: filter.channel, timeout: timeout?.duration ?? .seconds(300)
-          ) { version, status in
-            guard !server.json, exchange(&shown, with: status.awaitedRunning) != status.awaitedRunning else {
-              return
-            }
-            Output.note("waiting: \(status.awaitedRunning) of \(count) machines run \(version.name)\n")
+            for: target, count.map { .count($0) } ?? .all, channel: filter.channel,
+            timeout: timeout?.duration ?? .seconds(300)
+          ) { state in
+            let earlier = exchange(&shown, with: server.json ? [] : state.progressLines)
+            for line in shown where !earlier.contains(line) { Output.note(line + "\n") }
           }
         }
       } catch {
         throw Exit.because(of: error)
       }
-      if server.json {
-        Output.print(outcome.json(of: keyspace.name, count: count).text)
-      } else {
-        outcome.print(count: count)
+      if server.json { Output.print(outcome.json(of: keyspace.name).text) } else { outcome.print() }
+      if outcome.gate.verdict != .done { throw Exit.failed }
+    }
+  }
+
+  struct Forget: AsyncParsableCommand {
+    static let configuration: CommandConfiguration = CommandConfiguration(
+      commandName: "forget",
+      abstract: "Remove retired machines from the status.",
+      discussion: """
+        It needs the role operator in the keyspace, and an answer from every member. A follower that still runs returns with \
+        its next report. The exit code is 1 if a name matches no machine.
+
+        Examples:
+          streamdiff rollout forget web-7 web-8:/srv/site --keyspace site
+          streamdiff rollout forget --silent --keyspace site
+
+        \(Exit.table)
+        """)
+
+    @OptionGroup var server: ServerOptions
+    @OptionGroup var keyspace: KeyspaceOptions
+    @Argument(
+      help: "Machines as `rollout status` names them. A host's name alone stands for all its destinations.")
+    var machines: [String] = []
+    @Flag(help: "Forget only followers that are silent or have ended; without names, all of those.")
+    var silent: Bool = false
+
+    func validate() throws {
+      guard silent || !machines.isEmpty else {
+        throw ValidationError("name the machines to forget, or give --silent")
       }
-      if outcome.verdict != .done { throw Exit.failed }
+      guard machines.count <= RolloutLimits.forgottenNames else {
+        throw ValidationError("name at most \(RolloutLimits.forgottenNames) machines at a time")
+      }
+    }
+
+    func run() async throws {
+      let outcome: ReportSelection.Outcome
+      do {
+        outcome = try await server.withClient {
+          try await $0.rollout(of: keyspace.name).forget(
+            ReportSelection(names: Set(machines), isSilent: silent))
+        }
+      } catch {
+        throw Exit.because(of: error)
+      }
+      Output.print(server.json ? outcome.json(of: keyspace.name).text : outcome.text(of: keyspace.name))
+      for name in outcome.unknownNames {
+        Output.complain(
+          "\(keyspace.name) has no \(silent ? "silent " : "")machine '\(printable(name.utf8))'; `streamdiff rollout status --all` lists the names"
+        )
+      }
+      if !outcome.unknownNames.isEmpty { throw Exit.failed }
     }
   }
 }

@@ -14,7 +14,7 @@ extension RolloutStatus {
     }
     var lines: [String] = ["\(keyspace): \(machineCount(counts.total)) (\(counts.text))"] + warnings
     lines += [""] + groupLines
-    if !machines.isEmpty { lines += [""] + machineLines }
+    if !machines.isEmpty { lines += [""] + self.lines(of: machines) }
     let unlisted: Int = counts[.failed] + counts[.behind] + counts[.silent] - machines.count
     if unlisted > 0 { lines.append("and \(unlisted) more; --all lists them") }
     return lines
@@ -33,13 +33,12 @@ extension RolloutStatus {
       + (omitted > 0 ? ["and \(machineCount(omitted)) on other channels or versions"] : [])
   }
 
-  fileprivate var machineLines: [String] {
+  fileprivate func lines(of machines: [Machine]) -> [String] {
     let hasIdentities: Bool = machines.contains { $0.held.identity.key != nil }
     let headings: [String] =
       ["MACHINE"] + (hasIdentities ? ["IDENTITY"] : []) + ["STATE", "CHANNEL", "RUNS", "REPORTED", "DETAILS"]
     let rows: [[String]] = machines.map { machine in
-      let report: MachineReport = machine.held.report
-      let name: String = report.name + (report.destination.isEmpty ? "" : ":\(report.destination)")
+      let name: String = machine.held.report.label
       let identity: String = machine.held.identity.key == nil ? "-" : machine.held.identity.name
       let age: String = readable(seconds: machine.held.age.seconds.rounded())
       return [name] + (hasIdentities ? [identity] : []) + [
@@ -55,7 +54,7 @@ extension RolloutStatus {
   }
 
   /// Unicode's direction controls would let a name reverse the rest of its row.
-  private static func cell(_ text: String) -> String {
+  fileprivate static func cell(_ text: String) -> String {
     printable(text.utf8).unicodeScalars.map { scalar in
       scalar.properties.isBidiControl ? "\\u{\(String(scalar.value, radix: 16))}" : String(scalar)
     }.joined()
@@ -85,48 +84,121 @@ extension RolloutStatus.Machine {
       parts.append("\(failure.stage)\(version > 0 ? " of v\(version)" : ""): \(failure.message)")
     }
     if report.isPartial { parts.append("partial") }
-    if report.isChanging, report.failure == nil { parts.append("deploying") }
+    if let download = report.download {
+      let size = download.contentBytes > 0 ? " (\(readable(bytes: download.contentBytes)))" : ""
+      parts.append(
+        "downloading\(download.version > 0 ? " v\(download.version)" : "")\(size): \(readable(bytes: download.receivedBytes)) received"
+      )
+    } else if report.isChanging, report.failure == nil {
+      parts.append("deploying")
+    }
+    if report.hasEnded { parts.append("ended cleanly") }
+    if held.isNameShared { parts.append("several followers share this name") }
+    if let certificate = report.certificate, certificate.isNear || state == .silent && !report.hasEnded {
+      parts.append("certificate valid until \(readable(unixTime: Int64(clamping: certificate.time)))")
+    }
     if !report.follows { parts.append(report.hasStopped ? "the follower has ended" : "does not follow") }
     return parts.isEmpty ? "-" : parts.joined(separator: "; ")
   }
 }
 
 extension KeyspaceRollout.Outcome {
+  /// Machines in a table, and in a sentence.
+  private static let listed: Int = 20
+  private static let named: Int = 5
+
+  private var status: RolloutStatus { gate.status }
+
+  private var tagWarnings: [String] {
+    guard let (tag, number) = movedTag else { return [] }
+    if number == 0 { return ["there is no tag \(tag)"] }
+    let hasMoved = version.tags.contains(tag) || number > version.number
+    return [
+      "tag \(tag) \(hasMoved ? "has moved to" : "names") v\(number), but this wait is for \(version.name)"
+    ]
+  }
+
   private var warnings: [String] {
-    status.warnings + (outage.map { ["the counts are not up to date: \($0.detail)"] } ?? [])
+    tagWarnings + status.warnings + (outage.map { ["the counts are not up to date: \($0.detail)"] } ?? [])
   }
 
-  func json(of keyspace: KeyspaceName, count: Int) -> JSON {
-    .object([
-      ("outcome", .string(verdict.rawValue)), ("keyspace", .string(keyspace.description)),
+  var progressLines: [String] {
+    let silent = gate.pending.filter { $0.state == .silent }
+    return ["waiting: \(gate.running) of \(gate.required) machines run \(version.name)"]
+      + (silent.isEmpty ? [] : ["waiting for silent machines: \(Self.names(of: silent))"])
+      + Self.lines(warning: gate.goal == .all ? warnings : tagWarnings)
+  }
+
+  func json(of keyspace: KeyspaceName) -> JSON {
+    let lists = [("pending", gate.pending), ("ended", gate.ended)].map { ($0, JSON.array($1.map(\.json))) }
+    let members: [(String, JSON)] = [
+      ("outcome", .string(gate.verdict.rawValue)), ("keyspace", .string(keyspace.description)),
       ("version", .number(version.number)), ("root", .string(version.root.description)),
-      ("channel", channel.map { .string($0) } ?? .null), ("count", .number(count)),
-      ("running", .number(status.awaitedRunning)), ("failed", .number(status.awaitedFailed)),
-      ("failures", .array(status.machines.map(\.json))),
+      ("channel", channel.map { .string($0) } ?? .null), ("count", .number(gate.required)),
+      ("running", .number(gate.running)), ("failed", .number(gate.failed)),
+      ("failures", .array(gate.failures.map(\.json))),
       ("complete", .bool(status.isComplete && outage == nil)),
-      ("warnings", .array(warnings.map { .string($0) })),
-    ])
+      ("warnings", .array(warnings.map { .string($0) })), ("tag_moved", .bool(movedTag != nil)),
+    ]
+    return .object(members + (gate.goal == .all ? lists : []))
   }
 
-  func print(count: Int) {
+  func print() {
     let progress: String =
-      "\(status.awaitedRunning) of \(count) machines\(channelPhrase(channel)) run \(version.name)"
+      "\(gate.running) of \(gate.required) machines\(channelPhrase(channel)) run \(version.name)"
     var details: [String] = []
-    switch verdict {
+    switch gate.verdict {
     case .done:
-      let verb: String = status.awaitedRunning == 1 ? "runs" : "run"
-      Output.print("\(machineCount(status.awaitedRunning))\(channelPhrase(channel)) \(verb) \(version.name)")
-      // Missing reports cannot lower the count.
-      return
+      Output.print(
+        "\(machineCount(gate.running))\(channelPhrase(channel)) \(gate.running == 1 ? "runs" : "run") \(version.name)"
+      )
     case .failed:
-      Output.complain("\(version.name) has failed on \(machineCount(status.awaitedFailed)); \(progress)")
-      let unlisted: Int = status.awaitedFailed - status.machines.count
-      details = status.machineLines + (unlisted > 0 ? ["and \(unlisted) more"] : [])
-    case .timeout:
+      Output.complain("\(version.name) has failed on \(machineCount(gate.failed)); \(progress)")
+      details = table(of: gate.failures, total: gate.failed)
+    case .timeout where gate.goal != .all:
       Output.complain("timed out: \(progress); `streamdiff rollout status` lists the others")
       if status.counts.total > 0 { details = status.groupLines }
+    case .timeout where gate.pending.isEmpty:
+      Output.complain(
+        gate.running > 0
+          ? "timed out: \(progress), but --all needs a complete list"
+          : "timed out: no follower\(channelPhrase(channel)) is running, and --all needs at least one")
+    case .timeout:
+      Output.complain("timed out: \(progress); `streamdiff rollout forget` removes retired machines")
+      details = table(of: gate.pending, total: gate.pending.count)
     }
-    for line in details + warnings.map({ "warning: \(printable($0.utf8))" }) { Output.note(line + "\n") }
+    if !gate.ended.isEmpty { details.append("ended cleanly, and not counted: \(Self.names(of: gate.ended))") }
+    // Missing reports cannot lower a count.
+    let shown = gate.verdict == .done ? tagWarnings + status.machineWarnings : warnings
+    for line in details + Self.lines(warning: shown) { Output.note(line + "\n") }
+  }
+
+  private func table(of machines: [RolloutStatus.Machine], total: Int) -> [String] {
+    let listed = Array(machines.prefix(Self.listed))
+    return status.lines(of: listed) + (total > listed.count ? ["and \(total - listed.count) more"] : [])
+  }
+
+  private static func names(of machines: [RolloutStatus.Machine]) -> String {
+    machines.prefix(named).map { RolloutStatus.cell($0.held.report.label) }.joined(separator: ", ")
+      + (machines.count > named ? " and \(machines.count - named) more" : "")
+  }
+
+  private static func lines(warning texts: [String]) -> [String] {
+    texts.map { "warning: \(printable($0.utf8))" }
+  }
+}
+
+extension ReportSelection.Outcome {
+  func text(of keyspace: KeyspaceName) -> String {
+    "forgot \(machineCount(machines)) of \(keyspace)"
+      + (live > 0 ? "; \(live) may still run, and would return with the next report" : "")
+  }
+
+  func json(of keyspace: KeyspaceName) -> JSON {
+    .object([
+      ("keyspace", .string(keyspace.description)), ("forgotten", .number(machines)), ("live", .number(live)),
+      ("unknown", .array(unknownNames.map { .string($0) })),
+    ])
   }
 }
 

@@ -35,7 +35,7 @@ struct RolesFileTests {
   @Test(
     "a line that might not do what its author meant is refused",
     arguments: [
-      "deny bob", "deny =", "= bob", "admin = bob", "deny docs = bob", "operator docs = bob",
+      "deny bob", "deny =", "= bob", "admin = bob", "deny docs = bob", "node docs = bob",
       "reader a/b = bob",
       "deny = alice bob", "deny = bob,", "deny = cn=bob", "deny = dns:bob", "deny = 'bob'", "deny = \"bob",
       "deny = *b*", "# note\rdeny = bob", "d\0e\0",

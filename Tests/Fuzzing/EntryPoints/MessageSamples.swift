@@ -70,6 +70,10 @@ enum MessageSamples {
     report.channel = "stable"
     report.running = MachineReport.Content(version: 1, root: digest)
     report.failure = MachineReport.Failure(.exec, at: report.running, message: "exit 1")
+    report.interval = .seconds(300)
+    report.download = .init(version: 2, receivedBytes: 10, contentBytes: 20)
+    report.certificate = .init(time: 1_800_000_000, isNear: true)
+    let selection = ReportSelection(names: ["a", "b:/srv"], isSilent: true)
     var page: CollectResponse = CollectResponse()
     page.reports = [HeldReport(report, from: ReporterIdentity(name: "fleet", key: digest), age: .seconds(3))]
     var query: RolloutQuery = RolloutQuery()
@@ -80,7 +84,8 @@ enum MessageSamples {
     return [
       ReportRequest(keyspace: "k", report), ReportResponse(isNameShared: true), CollectRequest(keyspace: "k"),
       page, RolloutRequest(keyspace: "k", query), RolloutResponse(summaryOf: status),
-      RolloutResponse(status.machines),
+      RolloutResponse(status.machines), ForgetRequest(keyspace: "k", selection),
+      ForgetResponse(selection.outcome(among: page.reports)),
     ]
   }()
 

@@ -1,12 +1,13 @@
-"""Checks of `tools/bench mixed_versions`: reports of pulls with a release that takes none."""
+"""Checks of `tools/bench mixed_versions`: reports of pulls beside older releases."""
 
 from pathlib import Path
 
 from background_command import BackgroundCommand
+from certificates import Authority
 from file_trees import read_tree
 from local_files import write_tree
 from retries import eventually
-from streamdiff_tools import require, require_data, run, run_json
+from streamdiff_tools import require, require_data, run, run_json, wait_until
 from versions import mixed_group
 
 
@@ -30,3 +31,39 @@ def check_old_member(work: Path, old: Path, new: Path) -> None:
             former.binary = new
             group.rejoin(former)
             run("rollout", "wait", "v1", "--count=1", "--timeout=60s", server=recent)
+
+
+def check_fleet_features(work: Path, old: Path, new: Path) -> None:
+    """Beside release 0.4.0, `--interval` waits for the upgrade, and an operator of one keyspace raises an alarm."""
+    authority = Authority(work / "certs")
+    node, flags = authority.node().flags, tuple(authority.client("admin").flags)
+    group = mixed_group(work, [old, new, new])
+    group.client_flags = flags
+    for member in group.replicas:
+        member.arguments += tuple(node)
+        member.client_flags = flags
+    former, recent, _ = group.replicas
+
+    def intervals() -> list[float]:
+        return [each["interval_seconds"] for each in run_json("rollout", "status", server=recent)["machines"]]
+
+    def has_alarm() -> bool:
+        return "node 1 runs a release that rejects" in run("status", server=recent, codes=None).stdout
+
+    with group:
+        eventually("push", write_tree(work / "source", {"page": b"1"}), "--atomic", server=group)
+        group.agreed()
+        authority.roles.write_text("operator default = ci\n")
+        wait_until(has_alarm, 60, "the alarm")
+        run("pull", work / "once", "--atomic", "--name=once", server=former, binary=old)
+        follow = ("pull", work / "web", "--follow", "--name=web", "--interval=5m", *flags)
+        with BackgroundCommand(work, *follow, server=recent) as follower:
+            for member in (former, recent):
+                run("rollout", "wait", "v1", "--count=2", server=member, binary=old)
+                run("rollout", "wait", "v1", "--all", server=member)
+            require(intervals() == [None, 10] and "no effect" in follower.stderr.read_text(), "--interval took effect")
+            require("upgrade" in run("rollout", "forget", "once", server=recent, codes=(5,)).stderr, "no advice")
+            former.stop()
+            former.binary = new
+            group.rejoin(former)
+            follower.wait_until(lambda: intervals() == [300] and not has_alarm(), "the effects of the upgrade")

@@ -323,6 +323,9 @@ def test_reports_are_bounded_text_and_a_long_list_comes_in_pages(site, all_stubs
         (f"pull copy --atomic --name {'x' * 129}", "1 to 128 bytes"),
         ("rollout wait 12 --count 1", "write it as v12"),
         ("rollout wait v12 --count 0", "at least 1"),
+        ("rollout wait v12", "either --count or --all"),
+        ("rollout wait v12 --count 1 --all", "either --count or --all"),
+        ("rollout forget", "or give --silent"),
         ("rollout status --channel v12", "is no tag"),
     ],
 )

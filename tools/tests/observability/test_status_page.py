@@ -125,10 +125,12 @@ def test_the_rollout_panel_shows_a_name_with_html_as_text(browser, tmp_path):
         expect(panel.locator("h2")).to_have_text("Rollout of default2 machines")
         expect(panel.locator(".badge")).to_have_text(["1 current", "1 failed", "failed"])
         expect(panel.locator("td b")).to_have_text(MARKUP)
-        expect(panel.locator("td[data-label=Failure]")).to_contain_text("<i>/current stays as it is")
+        expect(panel.locator("td[data-label=Details]")).to_contain_text("<i>/current stays as it is")
         assert page.locator("img, i").count() == 0
+        expect(page.locator("h1.warning")).to_contain_text("1 failed machine in default")
         assert_fits_a_phone(page)
         run(*pull, server=server)
+        expect(page.locator("h1.ok")).to_be_visible()
         expect(panel.locator(".badge")).to_have_text(["2 current"])
         assert problems == []
 

@@ -71,6 +71,7 @@ ALLOWED = {
     "Versions/Keep": OPERATORS,
     "Rollout/Report": READERS | {"scoped"},  # an empty request is invalid
     "Rollout/Status": READERS,
+    "Rollout/Forget": OPERATORS,
     "Rollout/Collect": {"node"},
     "Migration/Start": OPERATORS,
     "Migration/StartWithOptions": OPERATORS,
@@ -102,7 +103,7 @@ def authority(tmp_path_factory):
     authority.node()
     for name in CALLERS - {"node"}:
         authority.client(name, name if name in READERS else "operator")
-    authority.roles.write_text("writer photos = scoped\nreader docs = scoped\ndeny = locked\n")
+    authority.roles.write_text("operator photos = scoped\nreader docs = scoped\ndeny = locked\n")
     return authority
 
 

@@ -1758,7 +1758,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__scan_entry__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__scan_entry__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__watch_request__field_descriptors[8] =
+static const ProtobufCFieldDescriptor streamdiff__v1__watch_request__field_descriptors[9] =
 {
   {
     "keyspace",
@@ -1856,11 +1856,24 @@ static const ProtobufCFieldDescriptor streamdiff__v1__watch_request__field_descr
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "interval_ms",
+    9,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT32,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__WatchRequest, interval_ms),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__watch_request__field_indices_by_name[] = {
   2,   /* field[2] = after_index */
   6,   /* field[6] = epoch */
   4,   /* field[4] = group_id */
+  8,   /* field[8] = interval_ms */
   3,   /* field[3] = keys_only */
   0,   /* field[0] = keyspace */
   5,   /* field[5] = min_index */
@@ -1870,7 +1883,7 @@ static const unsigned streamdiff__v1__watch_request__field_indices_by_name[] = {
 static const ProtobufCIntRange streamdiff__v1__watch_request__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 8 }
+  { 0, 9 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__watch_request__descriptor =
 {
@@ -1880,14 +1893,14 @@ const ProtobufCMessageDescriptor streamdiff__v1__watch_request__descriptor =
   "Streamdiff__V1__WatchRequest",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__WatchRequest),
-  8,
+  9,
   streamdiff__v1__watch_request__field_descriptors,
   streamdiff__v1__watch_request__field_indices_by_name,
   1,  streamdiff__v1__watch_request__number_ranges,
   (ProtobufCMessageInit) streamdiff__v1__watch_request__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__watch_response__field_descriptors[8] =
+static const ProtobufCFieldDescriptor streamdiff__v1__watch_response__field_descriptors[9] =
 {
   {
     "index",
@@ -1985,6 +1998,18 @@ static const ProtobufCFieldDescriptor streamdiff__v1__watch_response__field_desc
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "interval_ms",
+    9,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT32,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__WatchResponse, interval_ms),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__watch_response__field_indices_by_name[] = {
   2,   /* field[2] = collapsed */
@@ -1992,6 +2017,7 @@ static const unsigned streamdiff__v1__watch_response__field_indices_by_name[] = 
   1,   /* field[1] = events */
   5,   /* field[5] = group_id */
   0,   /* field[0] = index */
+  8,   /* field[8] = interval_ms */
   4,   /* field[4] = kind */
   3,   /* field[3] = more */
   7,   /* field[7] = tagged */
@@ -1999,7 +2025,7 @@ static const unsigned streamdiff__v1__watch_response__field_indices_by_name[] = 
 static const ProtobufCIntRange streamdiff__v1__watch_response__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 8 }
+  { 0, 9 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__watch_response__descriptor =
 {
@@ -2009,7 +2035,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__watch_response__descriptor =
   "Streamdiff__V1__WatchResponse",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__WatchResponse),
-  8,
+  9,
   streamdiff__v1__watch_response__field_descriptors,
   streamdiff__v1__watch_response__field_indices_by_name,
   1,  streamdiff__v1__watch_response__number_ranges,

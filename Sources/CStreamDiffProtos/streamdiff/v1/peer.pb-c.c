@@ -1356,7 +1356,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__peer_message__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__peer_message__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__peer_hello__field_descriptors[16] =
+static const ProtobufCFieldDescriptor streamdiff__v1__peer_hello__field_descriptors[17] =
 {
   {
     "lane",
@@ -1550,6 +1550,18 @@ static const ProtobufCFieldDescriptor streamdiff__v1__peer_hello__field_descript
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "supports_fleets",
+    67,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PeerHello, supports_fleets),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__peer_hello__field_indices_by_name[] = {
   9,   /* field[9] = address */
@@ -1566,6 +1578,7 @@ static const unsigned streamdiff__v1__peer_hello__field_indices_by_name[] = {
   11,   /* field[11] = reads_chunks */
   13,   /* field[13] = reads_dense_patches */
   12,   /* field[12] = reads_patches */
+  16,   /* field[16] = supports_fleets */
   14,   /* field[14] = supports_routing */
   15,   /* field[15] = zone */
 };
@@ -1574,7 +1587,7 @@ static const ProtobufCIntRange streamdiff__v1__peer_hello__number_ranges[3 + 1] 
   { 1, 0 },
   { 20, 11 },
   { 65, 14 },
-  { 0, 16 }
+  { 0, 17 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__peer_hello__descriptor =
 {
@@ -1584,7 +1597,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__peer_hello__descriptor =
   "Streamdiff__V1__PeerHello",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__PeerHello),
-  16,
+  17,
   streamdiff__v1__peer_hello__field_descriptors,
   streamdiff__v1__peer_hello__field_indices_by_name,
   3,  streamdiff__v1__peer_hello__number_ranges,

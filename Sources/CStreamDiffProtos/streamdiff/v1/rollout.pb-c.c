@@ -97,6 +97,12 @@ void   streamdiff__v1__report_response__free_unpacked
   assert(message->base.descriptor == &streamdiff__v1__report_response__descriptor);
   protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
 }
+void   streamdiff__v1__machine_report__download__init
+                     (Streamdiff__V1__MachineReport__Download         *message)
+{
+  static const Streamdiff__V1__MachineReport__Download init_value = STREAMDIFF__V1__MACHINE_REPORT__DOWNLOAD__INIT;
+  *message = init_value;
+}
 void   streamdiff__v1__machine_report__content__init
                      (Streamdiff__V1__MachineReport__Content         *message)
 {
@@ -514,6 +520,96 @@ void   streamdiff__v1__held_report__free_unpacked
   assert(message->base.descriptor == &streamdiff__v1__held_report__descriptor);
   protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
 }
+void   streamdiff__v1__forget_request__init
+                     (Streamdiff__V1__ForgetRequest         *message)
+{
+  static const Streamdiff__V1__ForgetRequest init_value = STREAMDIFF__V1__FORGET_REQUEST__INIT;
+  *message = init_value;
+}
+size_t streamdiff__v1__forget_request__get_packed_size
+                     (const Streamdiff__V1__ForgetRequest *message)
+{
+  assert(message->base.descriptor == &streamdiff__v1__forget_request__descriptor);
+  return protobuf_c_message_get_packed_size ((const ProtobufCMessage*)(message));
+}
+size_t streamdiff__v1__forget_request__pack
+                     (const Streamdiff__V1__ForgetRequest *message,
+                      uint8_t       *out)
+{
+  assert(message->base.descriptor == &streamdiff__v1__forget_request__descriptor);
+  return protobuf_c_message_pack ((const ProtobufCMessage*)message, out);
+}
+size_t streamdiff__v1__forget_request__pack_to_buffer
+                     (const Streamdiff__V1__ForgetRequest *message,
+                      ProtobufCBuffer *buffer)
+{
+  assert(message->base.descriptor == &streamdiff__v1__forget_request__descriptor);
+  return protobuf_c_message_pack_to_buffer ((const ProtobufCMessage*)message, buffer);
+}
+Streamdiff__V1__ForgetRequest *
+       streamdiff__v1__forget_request__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data)
+{
+  return (Streamdiff__V1__ForgetRequest *)
+     protobuf_c_message_unpack (&streamdiff__v1__forget_request__descriptor,
+                                allocator, len, data);
+}
+void   streamdiff__v1__forget_request__free_unpacked
+                     (Streamdiff__V1__ForgetRequest *message,
+                      ProtobufCAllocator *allocator)
+{
+  if(!message)
+    return;
+  assert(message->base.descriptor == &streamdiff__v1__forget_request__descriptor);
+  protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
+}
+void   streamdiff__v1__forget_response__init
+                     (Streamdiff__V1__ForgetResponse         *message)
+{
+  static const Streamdiff__V1__ForgetResponse init_value = STREAMDIFF__V1__FORGET_RESPONSE__INIT;
+  *message = init_value;
+}
+size_t streamdiff__v1__forget_response__get_packed_size
+                     (const Streamdiff__V1__ForgetResponse *message)
+{
+  assert(message->base.descriptor == &streamdiff__v1__forget_response__descriptor);
+  return protobuf_c_message_get_packed_size ((const ProtobufCMessage*)(message));
+}
+size_t streamdiff__v1__forget_response__pack
+                     (const Streamdiff__V1__ForgetResponse *message,
+                      uint8_t       *out)
+{
+  assert(message->base.descriptor == &streamdiff__v1__forget_response__descriptor);
+  return protobuf_c_message_pack ((const ProtobufCMessage*)message, out);
+}
+size_t streamdiff__v1__forget_response__pack_to_buffer
+                     (const Streamdiff__V1__ForgetResponse *message,
+                      ProtobufCBuffer *buffer)
+{
+  assert(message->base.descriptor == &streamdiff__v1__forget_response__descriptor);
+  return protobuf_c_message_pack_to_buffer ((const ProtobufCMessage*)message, buffer);
+}
+Streamdiff__V1__ForgetResponse *
+       streamdiff__v1__forget_response__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data)
+{
+  return (Streamdiff__V1__ForgetResponse *)
+     protobuf_c_message_unpack (&streamdiff__v1__forget_response__descriptor,
+                                allocator, len, data);
+}
+void   streamdiff__v1__forget_response__free_unpacked
+                     (Streamdiff__V1__ForgetResponse *message,
+                      ProtobufCAllocator *allocator)
+{
+  if(!message)
+    return;
+  assert(message->base.descriptor == &streamdiff__v1__forget_response__descriptor);
+  protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
+}
 void   streamdiff__v1__collect_request__init
                      (Streamdiff__V1__CollectRequest         *message)
 {
@@ -693,6 +789,70 @@ const ProtobufCMessageDescriptor streamdiff__v1__report_response__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__report_response__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
+static const ProtobufCFieldDescriptor streamdiff__v1__machine_report__download__field_descriptors[3] =
+{
+  {
+    "version",
+    1,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MachineReport__Download, version),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "received_bytes",
+    2,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MachineReport__Download, received_bytes),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "content_bytes",
+    3,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MachineReport__Download, content_bytes),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+};
+static const unsigned streamdiff__v1__machine_report__download__field_indices_by_name[] = {
+  2,   /* field[2] = content_bytes */
+  1,   /* field[1] = received_bytes */
+  0,   /* field[0] = version */
+};
+static const ProtobufCIntRange streamdiff__v1__machine_report__download__number_ranges[1 + 1] =
+{
+  { 1, 0 },
+  { 0, 3 }
+};
+const ProtobufCMessageDescriptor streamdiff__v1__machine_report__download__descriptor =
+{
+  PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.MachineReport.Download",
+  "Download",
+  "Streamdiff__V1__MachineReport__Download",
+  "streamdiff.v1",
+  sizeof(Streamdiff__V1__MachineReport__Download),
+  3,
+  streamdiff__v1__machine_report__download__field_descriptors,
+  streamdiff__v1__machine_report__download__field_indices_by_name,
+  1,  streamdiff__v1__machine_report__download__number_ranges,
+  (ProtobufCMessageInit) streamdiff__v1__machine_report__download__init,
+  NULL,NULL,NULL    /* reserved[123] */
+};
 static const ProtobufCFieldDescriptor streamdiff__v1__machine_report__content__field_descriptors[2] =
 {
   {
@@ -840,7 +1000,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__machine_report__failure__descri
   (ProtobufCMessageInit) streamdiff__v1__machine_report__failure__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__machine_report__field_descriptors[13] =
+static const ProtobufCFieldDescriptor streamdiff__v1__machine_report__field_descriptors[19] =
 {
   {
     "name",
@@ -998,26 +1158,104 @@ static const ProtobufCFieldDescriptor streamdiff__v1__machine_report__field_desc
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "ended",
+    14,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MachineReport, ended),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "starting",
+    15,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MachineReport, starting),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "interval_ms",
+    16,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT32,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MachineReport, interval_ms),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "download",
+    17,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_MESSAGE,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MachineReport, download),
+    &streamdiff__v1__machine_report__download__descriptor,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "certificate_expiry",
+    18,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MachineReport, certificate_expiry),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "certificate_expiring",
+    19,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MachineReport, certificate_expiring),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__machine_report__field_indices_by_name[] = {
+  18,   /* field[18] = certificate_expiring */
+  17,   /* field[17] = certificate_expiry */
   11,   /* field[11] = changing */
   2,   /* field[2] = channel */
   8,   /* field[8] = checked */
   1,   /* field[1] = destination */
+  16,   /* field[16] = download */
+  13,   /* field[13] = ended */
   9,   /* field[9] = executed */
   10,   /* field[10] = failure */
   5,   /* field[5] = follows */
+  15,   /* field[15] = interval_ms */
   0,   /* field[0] = name */
   7,   /* field[7] = partial */
   3,   /* field[3] = process */
   6,   /* field[6] = running */
   4,   /* field[4] = sequence */
+  14,   /* field[14] = starting */
   12,   /* field[12] = stopped */
 };
 static const ProtobufCIntRange streamdiff__v1__machine_report__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 13 }
+  { 0, 19 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__machine_report__descriptor =
 {
@@ -1027,7 +1265,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__machine_report__descriptor =
   "Streamdiff__V1__MachineReport",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__MachineReport),
-  13,
+  19,
   streamdiff__v1__machine_report__field_descriptors,
   streamdiff__v1__machine_report__field_indices_by_name,
   1,  streamdiff__v1__machine_report__number_ranges,
@@ -1188,7 +1426,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__rollout_response__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__rollout_response__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__rollout_summary__field_descriptors[6] =
+static const ProtobufCFieldDescriptor streamdiff__v1__rollout_summary__field_descriptors[9] =
 {
   {
     "groups",
@@ -1262,19 +1500,58 @@ static const ProtobufCFieldDescriptor streamdiff__v1__rollout_summary__field_des
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "ended",
+    7,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT32,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__RolloutSummary, ended),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "shared_names",
+    8,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT32,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__RolloutSummary, shared_names),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "expiring_certificates",
+    9,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT32,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__RolloutSummary, expiring_certificates),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__rollout_summary__field_indices_by_name[] = {
   4,   /* field[4] = awaited_failed */
   3,   /* field[3] = awaited_running */
   2,   /* field[2] = counts */
+  6,   /* field[6] = ended */
+  8,   /* field[8] = expiring_certificates */
   0,   /* field[0] = groups */
   1,   /* field[1] = members */
+  7,   /* field[7] = shared_names */
   5,   /* field[5] = stale_versions */
 };
 static const ProtobufCIntRange streamdiff__v1__rollout_summary__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 6 }
+  { 0, 9 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__rollout_summary__descriptor =
 {
@@ -1284,7 +1561,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__rollout_summary__descriptor =
   "Streamdiff__V1__RolloutSummary",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__RolloutSummary),
-  6,
+  9,
   streamdiff__v1__rollout_summary__field_descriptors,
   streamdiff__v1__rollout_summary__field_indices_by_name,
   1,  streamdiff__v1__rollout_summary__number_ranges,
@@ -1685,7 +1962,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__rollout_machine__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__rollout_machine__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__held_report__field_descriptors[4] =
+static const ProtobufCFieldDescriptor streamdiff__v1__held_report__field_descriptors[7] =
 {
   {
     "report",
@@ -1735,17 +2012,56 @@ static const ProtobufCFieldDescriptor streamdiff__v1__held_report__field_descrip
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "reloaded",
+    5,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__HeldReport, reloaded),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "name_is_shared",
+    6,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__HeldReport, name_is_shared),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "span_ms",
+    7,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT32,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__HeldReport, span_ms),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__held_report__field_indices_by_name[] = {
   3,   /* field[3] = age_ms */
   1,   /* field[1] = identity */
   2,   /* field[2] = identity_key */
+  5,   /* field[5] = name_is_shared */
+  4,   /* field[4] = reloaded */
   0,   /* field[0] = report */
+  6,   /* field[6] = span_ms */
 };
 static const ProtobufCIntRange streamdiff__v1__held_report__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 4 }
+  { 0, 7 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__held_report__descriptor =
 {
@@ -1755,11 +2071,152 @@ const ProtobufCMessageDescriptor streamdiff__v1__held_report__descriptor =
   "Streamdiff__V1__HeldReport",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__HeldReport),
-  4,
+  7,
   streamdiff__v1__held_report__field_descriptors,
   streamdiff__v1__held_report__field_indices_by_name,
   1,  streamdiff__v1__held_report__number_ranges,
   (ProtobufCMessageInit) streamdiff__v1__held_report__init,
+  NULL,NULL,NULL    /* reserved[123] */
+};
+static const ProtobufCFieldDescriptor streamdiff__v1__forget_request__field_descriptors[4] =
+{
+  {
+    "keyspace",
+    1,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_STRING,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__ForgetRequest, keyspace),
+    NULL,
+    &protobuf_c_empty_string,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "names",
+    2,
+    PROTOBUF_C_LABEL_REPEATED,
+    PROTOBUF_C_TYPE_STRING,
+    offsetof(Streamdiff__V1__ForgetRequest, n_names),
+    offsetof(Streamdiff__V1__ForgetRequest, names),
+    NULL,
+    &protobuf_c_empty_string,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "silent",
+    3,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__ForgetRequest, silent),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "local",
+    4,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__ForgetRequest, local),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+};
+static const unsigned streamdiff__v1__forget_request__field_indices_by_name[] = {
+  0,   /* field[0] = keyspace */
+  3,   /* field[3] = local */
+  1,   /* field[1] = names */
+  2,   /* field[2] = silent */
+};
+static const ProtobufCIntRange streamdiff__v1__forget_request__number_ranges[1 + 1] =
+{
+  { 1, 0 },
+  { 0, 4 }
+};
+const ProtobufCMessageDescriptor streamdiff__v1__forget_request__descriptor =
+{
+  PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.ForgetRequest",
+  "ForgetRequest",
+  "Streamdiff__V1__ForgetRequest",
+  "streamdiff.v1",
+  sizeof(Streamdiff__V1__ForgetRequest),
+  4,
+  streamdiff__v1__forget_request__field_descriptors,
+  streamdiff__v1__forget_request__field_indices_by_name,
+  1,  streamdiff__v1__forget_request__number_ranges,
+  (ProtobufCMessageInit) streamdiff__v1__forget_request__init,
+  NULL,NULL,NULL    /* reserved[123] */
+};
+static const ProtobufCFieldDescriptor streamdiff__v1__forget_response__field_descriptors[3] =
+{
+  {
+    "machines",
+    1,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT32,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__ForgetResponse, machines),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "live",
+    2,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT32,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__ForgetResponse, live),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "unknown",
+    3,
+    PROTOBUF_C_LABEL_REPEATED,
+    PROTOBUF_C_TYPE_STRING,
+    offsetof(Streamdiff__V1__ForgetResponse, n_unknown),
+    offsetof(Streamdiff__V1__ForgetResponse, unknown),
+    NULL,
+    &protobuf_c_empty_string,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+};
+static const unsigned streamdiff__v1__forget_response__field_indices_by_name[] = {
+  1,   /* field[1] = live */
+  0,   /* field[0] = machines */
+  2,   /* field[2] = unknown */
+};
+static const ProtobufCIntRange streamdiff__v1__forget_response__number_ranges[1 + 1] =
+{
+  { 1, 0 },
+  { 0, 3 }
+};
+const ProtobufCMessageDescriptor streamdiff__v1__forget_response__descriptor =
+{
+  PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.ForgetResponse",
+  "ForgetResponse",
+  "Streamdiff__V1__ForgetResponse",
+  "streamdiff.v1",
+  sizeof(Streamdiff__V1__ForgetResponse),
+  3,
+  streamdiff__v1__forget_response__field_descriptors,
+  streamdiff__v1__forget_response__field_indices_by_name,
+  1,  streamdiff__v1__forget_response__number_ranges,
+  (ProtobufCMessageInit) streamdiff__v1__forget_response__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
 static const ProtobufCFieldDescriptor streamdiff__v1__collect_request__field_descriptors[2] =
@@ -1890,14 +2347,16 @@ const ProtobufCMessageDescriptor streamdiff__v1__collect_response__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__collect_response__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCMethodDescriptor streamdiff__v1__rollout__method_descriptors[3] =
+static const ProtobufCMethodDescriptor streamdiff__v1__rollout__method_descriptors[4] =
 {
   { "Report", &streamdiff__v1__report_request__descriptor, &streamdiff__v1__report_response__descriptor },
   { "Status", &streamdiff__v1__rollout_request__descriptor, &streamdiff__v1__rollout_response__descriptor },
+  { "Forget", &streamdiff__v1__forget_request__descriptor, &streamdiff__v1__forget_response__descriptor },
   { "Collect", &streamdiff__v1__collect_request__descriptor, &streamdiff__v1__collect_response__descriptor },
 };
 const unsigned streamdiff__v1__rollout__method_indices_by_name[] = {
-  2,        /* Collect */
+  3,        /* Collect */
+  2,        /* Forget */
   0,        /* Report */
   1         /* Status */
 };
@@ -1908,7 +2367,7 @@ const ProtobufCServiceDescriptor streamdiff__v1__rollout__descriptor =
   "Rollout",
   "Streamdiff__V1__Rollout",
   "streamdiff.v1",
-  3,
+  4,
   streamdiff__v1__rollout__method_descriptors,
   streamdiff__v1__rollout__method_indices_by_name
 };
@@ -1928,13 +2387,21 @@ void streamdiff__v1__rollout__status(ProtobufCService *service,
   assert(service->descriptor == &streamdiff__v1__rollout__descriptor);
   service->invoke(service, 1, (const ProtobufCMessage *) input, (ProtobufCClosure) closure, closure_data);
 }
+void streamdiff__v1__rollout__forget(ProtobufCService *service,
+                                     const Streamdiff__V1__ForgetRequest *input,
+                                     Streamdiff__V1__ForgetResponse_Closure closure,
+                                     void *closure_data)
+{
+  assert(service->descriptor == &streamdiff__v1__rollout__descriptor);
+  service->invoke(service, 2, (const ProtobufCMessage *) input, (ProtobufCClosure) closure, closure_data);
+}
 void streamdiff__v1__rollout__collect(ProtobufCService *service,
                                       const Streamdiff__V1__CollectRequest *input,
                                       Streamdiff__V1__CollectResponse_Closure closure,
                                       void *closure_data)
 {
   assert(service->descriptor == &streamdiff__v1__rollout__descriptor);
-  service->invoke(service, 2, (const ProtobufCMessage *) input, (ProtobufCClosure) closure, closure_data);
+  service->invoke(service, 3, (const ProtobufCMessage *) input, (ProtobufCClosure) closure, closure_data);
 }
 void streamdiff__v1__rollout__init (Streamdiff__V1__Rollout_Service *service,
                                     Streamdiff__V1__Rollout_ServiceDestroy destroy)

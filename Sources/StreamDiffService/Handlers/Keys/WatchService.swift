@@ -10,6 +10,8 @@ struct WatchService: Sendable {
   let keyValue: KeyValueService
   /// Low-priority threads. Watchers run here, so that they do not delay replication.
   let background: ReadPool
+  /// `nil` for a single server.
+  let network: PeerNetwork?
 
   private var replica: Replica { keyValue.replica }
   private var counters: ServiceCounters { keyValue.counters }
@@ -63,8 +65,13 @@ struct WatchService: Sendable {
     let watch = ReplicaWatch(replica, filter, pool: background)
     watch.reportsEveryIndex = false
     watch.reserve = { try await stream.reserveSpace(for: $0) }
+    if let interval = request.interval {
+      // A follower reports at the pace of its watch, and an older member would take it for silent.
+      watch.interval = { network?.membersWithoutFleets.isEmpty == false ? nil : interval }
+    }
     try await watch.run(after: request.after == .zero || request.tag != nil ? nil : request.after) { update in
       if update.events.isEmpty { try keyValue.reads.check(read) }
+      if request.interval != nil { stream.link.expectSilence(update.interval.map(WatchPace.silence)) }
       counters.watchEvents.add(update.events.count)
       if update.isCollapsed, !update.hasMore { counters.watchCollapses.add(1) }
       try await stream.send(update.encode())

@@ -57,6 +57,13 @@ final class RolloutCache: Sendable {
       }
     }
     report.add(
+      .gauge("rollout_ended", "Silent machines whose followers have ended cleanly."), status.ended,
+      ["keyspace": keyspace.description])
+    report.add(
+      .gauge("rollout_certificates_expiring", "Followers whose certificates expire soon."),
+      status.expiringCertificates,
+      ["keyspace": keyspace.description])
+    report.add(
       .gauge("rollout_complete", "0 while rollout_machines may lack the machines of some member."),
       status.isComplete, ["keyspace": keyspace.description])
   }

@@ -17,6 +17,7 @@ struct RolloutService: Sendable {
     ])
     // A member whose followers have taken all connections must still answer the others.
     router.reserve(RolloutSurvey.collectPath, Self.handler(collect))
+    router.reserve(RolloutSurvey.forgetPath, .unary(forget))
     return router
   }
 
@@ -25,6 +26,8 @@ struct RolloutService: Sendable {
       let request: ReportRequest = try ReportRequest(decoding: call.request)
       let keyspace: KeyspaceName = try KeyValueService.keyspace(request.keyspace)
       let identity: ReporterIdentity = call.caller.identity.map(ReporterIdentity.init) ?? .anonymous
+      // The follower's watch may be on another connection.
+      if let interval = request.report.interval { call.link.expectSilence(WatchPace.silence(at: interval)) }
       switch survey.store.store(request.report, in: keyspace, from: identity) {
       case .stored(let isNameShared): call.respond(ReportResponse(isNameShared: isNameShared).encode())
       case .identityIsFull:
@@ -52,16 +55,19 @@ struct RolloutService: Sendable {
   @Sendable private func collect(_ bytes: ByteBuffer, _ stream: ServerStream) async throws {
     let keyspace: KeyspaceName? = try CollectRequest(decoding: bytes).keyspace.map(KeyValueService.keyspace)
     let answer: RolloutSurvey.Answer = survey.ownAnswer(about: keyspace)
-    var response: CollectResponse = CollectResponse()
-    response.isStarting = answer.member.isStarting
-    response.isRefusing = answer.member.isRefusing
-    if answer.reports.isEmpty { try await Self.send(response, to: stream) }
-    for (keyspace, reports) in answer.reports {
-      response.keyspace = keyspace.description
-      for page in Self.pages(of: reports) {
-        response.reports = page
-        try await Self.send(response, to: stream)
+    for var page in answer.reports.isEmpty ? [CollectResponse()] : CollectResponse.pages(of: answer.reports) {
+      (page.isStarting, page.isRefusing) = (answer.member.isStarting, answer.member.isRefusing)
+      try await Self.send(page, to: stream)
+    }
+  }
+
+  @Sendable private func forget(_ call: UnaryCall) {
+    call.respondLater {
+      let request = try ForgetRequest(decoding: call.request)
+      guard request.selection.isSilent || !request.selection.names.isEmpty else {
+        throw GRPCStatus(.invalidArgument, "name the machines to forget, or select the silent ones")
       }
+      return ForgetResponse(try await survey.forget(request, for: call.caller))
     }
   }
 
@@ -82,7 +88,19 @@ struct RolloutService: Sendable {
     try await stream.send(message)
   }
 
-  private static func pages<Element>(of elements: [Element]) -> some Sequence<[Element]> {
+  fileprivate static func pages<Element>(of elements: [Element]) -> some Sequence<[Element]> {
     stride(from: 0, to: elements.count, by: pageSize).lazy.map { Array(elements[$0...].prefix(pageSize)) }
+  }
+}
+
+extension CollectResponse {
+  static func pages(of reports: [KeyspaceName: [HeldReport]]) -> [CollectResponse] {
+    reports.flatMap { keyspace, reports in
+      RolloutService.pages(of: reports).map { reports in
+        var page = CollectResponse()
+        (page.keyspace, page.reports) = (keyspace.description, reports)
+        return page
+      }
+    }
   }
 }

@@ -15,6 +15,7 @@ final class RolloutSurvey: Sendable {
   }
 
   static let collectPath: String = "/streamdiff.v1.Rollout/Collect"
+  static let forgetPath: String = "/streamdiff.v1.Rollout/Forget"
   private static let memberTimeout: Duration = .seconds(4)
   private static let confirmationTimeout: Duration = .seconds(2)
   /// Surveys in flight; further ones wait. Each holds a copy of the group's reports, and a connection to each member.
@@ -71,6 +72,47 @@ final class RolloutSurvey: Sendable {
       }
       return overview
     }
+  }
+
+  /// Removes nothing unless all members have answered, since a machine would return with the member that still lists it.
+  func forget(_ request: ForgetRequest, for caller: Caller) async throws -> ReportSelection.Outcome {
+    let keyspace = try KeyValueService.keyspace(request.keyspace)
+    let answers =
+      request.isLocal ? [ownAnswer(about: keyspace)] : try await withAnswers(about: keyspace) { $0 }
+    for member in answers.map(\.member) {
+      guard let error = member.error else { continue }
+      throw GRPCStatus(
+        .unavailable,
+        "nothing was forgotten, because node \(member.node) (\(member.address)) did not answer: \(error); start or remove that member"
+      )
+    }
+    var local = request
+    local.isLocal = true
+    for answer in answers where answer.reports[keyspace]?.contains(where: request.selection.contains) == true
+    {
+      guard let group = replica.members?.group, !request.isLocal,
+        answer.member.node != replica.raft.id.rawValue
+      else { continue }
+      do {
+        let peer = try await connect(to: answer.member, of: group)
+        defer { withExtendedLifetime(peer) {} }
+        _ = try await peer.unary(
+          Self.forgetPath, local.encode(), metadata: dialer.tls == nil ? Metadata() : caller.forwarded,
+          timeout: Self.memberTimeout)
+      } catch {
+        let status = GRPCStatus(mapping: error)
+        let (code, reason): (GRPCStatusCode, String) =
+          switch status.code {
+          case .unimplemented: (.failedPrecondition, "its release cannot forget reports; upgrade it")
+          case .permissionDenied: (status.code, status.message)
+          default: (.unavailable, status.message)
+          }
+        throw GRPCStatus(
+          code, "node \(answer.member.node) (\(answer.member.address)) still lists the machines: \(reason)")
+      }
+    }
+    await store.forget(request.selection, in: keyspace)
+    return request.selection.outcome(among: answers.flatMap { $0.reports[keyspace] ?? [] })
   }
 
   /// Whether this member holds a report, or some keyspace has versions.
@@ -154,16 +196,21 @@ final class RolloutSurvey: Sendable {
     return failed
   }
 
+  private func connect(to member: RolloutStatus.Member, of group: GroupID) async throws -> RPCClient {
+    guard let address = ServerAddress(member.address), address.port > 0 else {
+      throw ClientFailure(.unreachable, "its address is unknown")
+    }
+    let peer = try await dialer.connect(to: address, limits: RPCLimits(), timeout: .seconds(2))
+    peer.attach(Metadata(fields: [HeaderField(Redirect.groupField, "\(group)")]))
+    return peer
+  }
+
   private func collect(into empty: Answer, of group: GroupID, about keyspace: KeyspaceName?) async throws
     -> Answer
   {
-    guard let address = ServerAddress(empty.member.address), address.port > 0 else {
-      throw ClientFailure(.unreachable, "its address is unknown")
-    }
-    let peer: RPCClient = try await dialer.connect(to: address, limits: RPCLimits(), timeout: .seconds(2))
+    let peer: RPCClient = try await connect(to: empty.member, of: group)
     defer { withExtendedLifetime(peer) {} }
-    let stream: ClientStream = try await peer.open(
-      Self.collectPath, metadata: Metadata(fields: [HeaderField(Redirect.groupField, "\(group)")]))
+    let stream: ClientStream = try await peer.open(Self.collectPath)
     // If the call has already ended, `next` throws the reason.
     try? await stream.sendLast(CollectRequest(keyspace: keyspace?.description).encode())
     var answer: Answer = empty

@@ -18,8 +18,8 @@ struct KeptTree: Sendable {
   /// - Returns: `nil` if the tree is gone, or its seal shows an edit.
   init?(at path: String, _ seal: TreeSeal?, beside current: String, _ local: LocalPaths) {
     guard let tree = try? RootedDirectory(opening: TreeLocation(directory: path)),
-      let (own, isTouched) = seal == nil
-        ? (tree.inodes(skipping: local.contains), true) : seal?.listedFiles(in: tree)
+      let (own, touches) = seal == nil
+        ? (tree.inodes(skipping: local.contains), 1) : seal?.listedFiles(in: tree)
     else { return nil }
     let live =
       (try? RootedDirectory(opening: TreeLocation(directory: current)))?.inodes(skipping: local.contains)
@@ -28,7 +28,7 @@ struct KeptTree: Sendable {
     files = Set(own.keys.filter { !local.contains($0) })
     changed = files.filter { own[$0] != live[$0] }
     deleted = Set(live.keys).subtracting(files)
-    (currentFiles, isUntouched) = (live.count, !isTouched)
+    (currentFiles, isUntouched) = (live.count, touches == 0)
   }
 
   /// Reads the tree, for example after a command has touched a file to make a server reload.

@@ -37,20 +37,20 @@ struct TreeSeal: Sendable {
     return seal
   }
 
-  /// The listed files of a tree, and whether one of them has another modification time. Blocks.
+  /// The listed files of a tree, and a hash of the modification times that have changed, which is 0 if none has. Blocks.
   /// - Returns: `nil` if one is gone, or has another size.
-  func listedFiles(in tree: RootedDirectory) -> (inodes: [[UInt8]: FileStamp.Identity], isTouched: Bool)? {
+  func listedFiles(in tree: RootedDirectory) -> (inodes: [[UInt8]: FileStamp.Identity], touches: UInt64)? {
     var reader = LittleEndianReader(files)
     var stamps: [UInt64: UInt64] = [:]
     while let path = reader.u64() { stamps[path] = reader.u64() }
-    var (found, isTouched) = ([[UInt8]: FileStamp.Identity](), false)
+    var (found, touches) = ([[UInt8]: FileStamp.Identity](), UInt64(0))
     tree.forEachFile(skipping: Exclusions.none.contains) { path, status in
       let stamp = Self.stamp(of: status)
       guard let listed = stamps[SHA256.digest(path).shortened], listed >> 32 == stamp >> 32 else { return }
       found[path] = FileStamp(status).identity
-      isTouched = isTouched || listed != stamp
+      if listed != stamp { touches &+= stamp | 1 }
     }
-    return found.count == fileCount ? (found, isTouched) : nil
+    return found.count == fileCount ? (found, touches) : nil
   }
 
   /// Leaves out the change time, which each new hard link sets.

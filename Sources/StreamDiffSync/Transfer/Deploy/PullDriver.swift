@@ -143,6 +143,10 @@ package final class PullDriver: Sendable {
     var (isIncomplete, isUnfinished, isEdited) = (false, false, false)
     var lastRoot: Digest?
     var pushes: PushWaiter?
+    var audit: DestinationAudit?
+    if reporter != nil, case .path(let path) = destination {
+      audit = DestinationAudit(of: path, deploying: try await PullRound(self, options).localPaths)
+    }
     try await loop.run(waitingFirst: true) {
       seen = try await settledChanges(of: following, after: pulled)
       // The pull that has released a hold has accepted the deletions so far.
@@ -184,7 +188,7 @@ package final class PullDriver: Sendable {
     } waitForChange: { limit in
       (pulled, isIncomplete) = (seen, limit != nil)
       isEdited = try await waitForReason(
-        following, after: pulled, atMost: limit, edits, orEndOf: isUnfinished ? pushes : nil)
+        following, after: pulled, atMost: limit, edits, audit, orEndOf: isUnfinished ? pushes : nil)
     }
   }
 
@@ -203,6 +207,7 @@ package final class PullDriver: Sendable {
   /// - Returns: whether the reason is an edit of the destination.
   private func waitForReason(
     _ following: Following, after count: Int, atMost limit: Duration?, _ edits: WatchedDestination,
+    _ audit: DestinationAudit?,
     orEndOf pushes: PushWaiter?
   ) async throws -> Bool {
     try await withThrowingTaskGroup(of: Bool.self) { group in
@@ -225,6 +230,12 @@ package final class PullDriver: Sendable {
             let free = await site.freeBytes()
             if await site.hasChanged() || machine.hasGainedSpace(freeBytes: free, now: now) { return false }
           }
+        }
+      }
+      if let audit, let current = machine.site.current {
+        group.addTask {
+          try await audit.run(expecting: current) { found in self.update { $0.note(found) } }
+          return false
         }
       }
       if let pushes {

@@ -8,6 +8,9 @@ import Synchronization
 package final class PullReporter: Sendable {
   /// How often a follower looks whether its connection has been replaced.
   private static let pollInterval: Duration = .seconds(1)
+  /// How often a follower reports a download, once that has more bytes than the heartbeats of a queued pull.
+  private static let downloadInterval: Duration = .seconds(3)
+  private static let smallestDownload: UInt64 = 16 << 10
   private static let retryInterval: Duration = .seconds(5)
   /// For a server without reports. A new connection is tried at once.
   private static let unsupportedInterval: Duration = .seconds(60)
@@ -21,9 +24,18 @@ package final class PullReporter: Sendable {
   /// Its sequence is set only in the copies that are sent.
   private let state: AsyncCondition<MachineReport>
   private let sequence: Count = Count()
-  private let lastWarning: Mutex<String?> = Mutex(nil)
+  private let warnings: Mutex<[String]> = Mutex([])
   /// Whether the latest round has something to report, or an earlier one had.
   private let hasOutcome: Atomic<Bool> = Atomic(false)
+  private let building: Mutex<Build?> = Mutex(nil)
+  private let client: Mutex<StreamDiffClient?> = Mutex(nil)
+
+  /// The transfer that is running.
+  private struct Build {
+    var offer: DeploymentMachine.Offer?
+    let start: ContinuousClock.Instant = .now
+    let receivedBefore: UInt64
+  }
 
   /// - Parameters:
   ///   - name: `nil` for the host's name. The report then also names the destination, since a host may have several.
@@ -39,7 +51,7 @@ package final class PullReporter: Sendable {
     var report: MachineReport = MachineReport(name: name ?? (host.isEmpty ? "(none)" : host))
     report.channel = channel?.description ?? ""
     report.process = .random(in: 1 ... .max)
-    report.follows = follows
+    (report.follows, report.isStarting) = (follows, follows)
     if name == nil {
       let place = if case .path(let path) = destination { Self.absolute(path) } else { destination.name }
       report.destination = Self.label(of: PathText.bytes(place))
@@ -47,76 +59,114 @@ package final class PullReporter: Sendable {
     state = AsyncCondition(report)
   }
 
-  /// Runs all rounds of a pull. A follower reports meanwhile, and any pull reports how it has ended unless it was cancelled.
+  /// Runs all rounds of a pull. A follower reports meanwhile, and any pull reports how it has ended, except a single
+  /// one that was cancelled.
   package nonisolated(nonsending) func reporting<Value>(
     to client: StreamDiffClient, _ body: nonisolated(nonsending) () async throws -> Value
   ) async throws -> Value {
+    self.client.withLock { $0 = client }
     let repetition: Task<Void, any Error>? =
       state.withLock(\.follows) ? Task { try await self.repeatReports(to: client) } : nil
     let result: Result<Value, any Error>
     do { result = .success(try await body()) } catch { result = .failure(error) }
     repetition?.cancel()
     _ = await repetition?.result
-    guard !Task.isCancelled, hasOutcome.load(ordering: .relaxed) || sequence.value > 0 else {
-      return try result.get()
-    }
-    let report: MachineReport = state.withLock { $0 }
-    var last: MachineReport = report
-    last.follows = false
-    if case .failure(let error) = result {
-      let failure: ClientFailure = ClientFailure(error)
-      // The pull that holds the lock reports for this destination.
-      guard failure.cause != .destinationLocked else { throw error }
-      last.hasStopped = report.follows
-      let end = MachineReport.Failure(.pull, at: nil, fitting: failure.detail)
-      if report.failure?.message != end.message { last.failure = end }
-    }
-    _ = try? await withDeadline(.now + Self.lastTimeout) { [last] in
-      await self.send(last, on: client.reads.connection)
+    if let last = lastReport(after: result.map { _ in }) {
+      // In a new task, because this one may be cancelled.
+      _ = await Task {
+        try await withDeadline(.now + Self.lastTimeout) { await self.send(last, on: client.reads.connection) }
+      }.result
     }
     return try result.get()
   }
 
+  private func lastReport(after result: Result<Void, any Error>) -> MachineReport? {
+    guard hasOutcome.load(ordering: .relaxed) || sequence.value > 0 else { return nil }
+    var last: MachineReport = state.withLock { $0 }
+    guard !Task.isCancelled else {
+      last.hasEnded = true
+      return last.follows ? last : nil
+    }
+    let wasFollowing = exchange(&last.follows, with: false)
+    guard case .failure(let error) = result else { return last }
+    let failure: ClientFailure = ClientFailure(error)
+    // The pull that holds the lock reports for this destination.
+    guard failure.cause != .destinationLocked else { return nil }
+    last.hasStopped = wasFollowing
+    let end = MachineReport.Failure(.pull, at: last.commandFailure?.content, fitting: failure.detail)
+    if last.failure?.message != end.message { last.failure = end }
+    return last
+  }
+
   /// Takes the machine's state after each step.
   func note(_ machine: DeploymentMachine) {
-    let hasFailed = state.update { report in
-      machine.describe(in: &report)
-      return report.failure != nil
+    building.withLock { building in
+      guard case .build = machine.action else { return building = nil }
+      building = building ?? Build(receivedBefore: receivedBytes)
+      building?.offer = machine.target
     }
-    if hasFailed || machine.action == .finish(.pulled) { hasOutcome.store(true, ordering: .relaxed) }
+    state.update { report in
+      machine.describe(in: &report)
+      let hasPulled = machine.action == .finish(.pulled)
+      if hasPulled || report.commandFailure != nil { report.isStarting = false }
+      if hasPulled || report.failure != nil { hasOutcome.store(true, ordering: .relaxed) }
+    }
+  }
+
+  /// - Parameter interval: what the server has accepted; `nil` for the usual one.
+  func repeatReports(every interval: Duration?) {
+    state.update { $0.interval = interval }
+    if interval == nil { complain("--interval has no effect until all members run a release after 0.4.0") }
+  }
+
+  private var receivedBytes: UInt64 { client.withLock { $0 }?.bytesReceived ?? 0 }
+
+  private var download: MachineReport.Download? {
+    guard let build = building.withLock({ $0 }), build.start.duration(to: .now) >= Self.downloadInterval
+    else { return nil }
+    let received = max(receivedBytes, build.receivedBefore) - build.receivedBefore
+    guard received >= Self.smallestDownload else { return nil }
+    return .init(
+      version: build.offer?.content.version ?? 0, receivedBytes: received,
+      contentBytes: build.offer?.bytes ?? 0)
   }
 
   private func repeatReports(to client: StreamDiffClient) async throws {
     var sent: MachineReport?
     // A strong reference would keep a replaced connection open.
     weak var used: RPCClient?
-    var due: ContinuousClock.Instant = .now
+    var (due, downloadDue): (ContinuousClock.Instant, ContinuousClock.Instant) = (.now, .now)
     var isSupported: Bool = true
     while true {
-      let report: MachineReport = state.withLock { $0 }
+      let noted: MachineReport = state.withLock { $0 }
+      var report = noted
+      report.download = download.map { .now < downloadDue ? sent?.download ?? $0 : $0 }
       let rpc: RPCClient? = client.connection.current
       let isNewConnection: Bool = rpc != nil && rpc !== used
       // The pull makes the first connection. Later its watch may stay on another one, so a report has to replace a broken one.
       if isNewConnection || sent != nil && (isSupported && report != sent || .now >= due) {
-        let pause: Duration = await send(report, on: client.connection)
+        let pause: Duration? = await send(report, on: client.connection)
+        if report.download != sent?.download { downloadDue = .now + Self.downloadInterval }
         sent = report
         used = rpc
-        due = .now + pause * Double.random(in: 0.8...0.9)
-        isSupported = pause != Self.unsupportedInterval
+        due = .now + (pause ?? Self.unsupportedInterval) * Double.random(in: 0.8...0.9)
+        isSupported = pause != nil
       }
-      try await withDeadline(.now + Self.pollInterval) { [state] in
-        try await state.waitUnlessCancelled { $0 != report ? true : nil }
+      let poll: ContinuousClock.Instant = .now + Self.pollInterval
+      try await withDeadline(sent == nil ? poll : min(poll, due)) { [state] in
+        try await state.waitUnlessCancelled { $0 != noted ? true : nil }
       }
       try Task.checkCancellation()
     }
   }
 
-  /// - Returns: the time within which to send the report again.
+  /// - Returns: the time within which to send the report again; `nil` if the server takes no reports.
   @discardableResult
-  private func send(_ report: MachineReport, on connection: FailoverConnection) async -> Duration {
+  private func send(_ report: MachineReport, on connection: FailoverConnection) async -> Duration? {
     var request: ReportRequest = ReportRequest(keyspace: keyspace.description, report)
     sequence.add(1)
     request.report.sequence = sequence.value
+    request.report.certificate = connection.dialer.tls?.expiry
     do {
       let bytes: ByteBuffer = try await connection.run(isPatient: false, classify: Self.classify) { rpc in
         try await rpc.unary(
@@ -127,18 +177,18 @@ package final class PullReporter: Sendable {
           "another pull reports as \(printable(report.name.utf8)), and each hides the other: give each its own --name"
         )
       }
-      return RolloutLimits.repetition
+      return report.interval ?? RolloutLimits.repetition
     } catch RPCError.status(let status, _) where status.code == .unimplemented {
       if isNamed {
         complain("the server's release does not take reports: upgrade it for `streamdiff rollout`")
       }
-      return Self.unsupportedInterval
+      return nil
     } catch RPCError.status(let status, _) where [.resourceExhausted, .invalidArgument].contains(status.code)
     {
       complain("the server refuses the report of this pull: \(printable(status.message.utf8))")
       return RolloutLimits.repetition
     } catch {
-      return Self.retryInterval
+      return min(Self.retryInterval, report.interval ?? Self.retryInterval)
     }
   }
 
@@ -148,7 +198,12 @@ package final class PullReporter: Sendable {
   }
 
   private func complain(_ message: String) {
-    if lastWarning.withLock({ exchange(&$0, with: message) }) != message { warn(message) }
+    let isNew = warnings.withLock { recent in
+      guard !recent.contains(message) else { return false }
+      recent = recent.suffix(3) + [message]
+      return true
+    }
+    if isNew { warn(message) }
   }
 
   /// The host and the destination, which identify a pull that has no name. Blocks.

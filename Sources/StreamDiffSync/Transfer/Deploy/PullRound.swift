@@ -47,6 +47,9 @@ struct PullRound: Sendable {
 
   private var machine: DeploymentMachine { driver.machine }
 
+  /// `nil` for a pull that writes in place.
+  var localPaths: LocalPaths? { atomic?.trees.local }
+
   var result: PullResult? {
     guard var result = pulled else { return nil }
     start?.finish(&result.summary)

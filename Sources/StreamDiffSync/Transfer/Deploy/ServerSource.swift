@@ -239,9 +239,11 @@ package final class ServerSource: VersionSource {
     var (isFirst, hasChange) = (true, tag == nil || following.isUnattended)
     var request = history.request
     request.tag = tag
+    request.interval = following.heartbeats?.interval
     do {
       try await client.watch(request, spread: Self.reconnectSpread, warn: following.warn) { update in
         history.note(update)
+        following.heartbeats?.reporter?.repeatReports(every: update.interval)
         // Pieces arrive before the record that makes them visible.
         let isVisible = { (event: WatchEvent) in
           update.kind != .directory || following.reports && update.isCollapsed

@@ -41,6 +41,8 @@ package struct Following: Sendable {
   package var followsDeadlines: Bool = false
   /// Whether a version that changes only other paths needs a round, so that the report names it.
   package var reports: Bool = false
+  /// The time between a server's heartbeats, and who learns whether the server accepts it.
+  package var heartbeats: (interval: Duration, reporter: PullReporter?)?
 
   package init(_ options: PullOptions, warn: @escaping @Sendable (String) -> Void) {
     self.options = options

@@ -367,10 +367,14 @@ struct  Streamdiff__V1__WatchRequest
    * reports no events, but `tagged`: at the start, when it changes, and with each progress message
    */
   char *tag;
+  /*
+   * asks for progress messages and PINGs only this often, from 1 s to 1 h. Changes still arrive at once
+   */
+  uint32_t interval_ms;
 };
 #define STREAMDIFF__V1__WATCH_REQUEST__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__watch_request__descriptor) \
-    , (char *)protobuf_c_empty_string, {0,NULL}, 0, 0, {0,NULL}, 0, {0,NULL}, (char *)protobuf_c_empty_string }
+    , (char *)protobuf_c_empty_string, {0,NULL}, 0, 0, {0,NULL}, 0, {0,NULL}, (char *)protobuf_c_empty_string, 0 }
 
 
 /*
@@ -406,10 +410,14 @@ struct  Streamdiff__V1__WatchResponse
    * with `tag`. Absent if the server's release ignores `tag`, and reports events instead
    */
   Streamdiff__V1__TaggedVersion *tagged;
+  /*
+   * the interval in effect; 0 for the usual pace, which applies while any member runs release 0.4.0
+   */
+  uint32_t interval_ms;
 };
 #define STREAMDIFF__V1__WATCH_RESPONSE__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__watch_response__descriptor) \
-    , 0, 0,NULL, 0, 0, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED, {0,NULL}, {0,NULL}, NULL }
+    , 0, 0,NULL, 0, 0, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED, {0,NULL}, {0,NULL}, NULL, 0 }
 
 
 struct  Streamdiff__V1__TaggedVersion

@@ -237,10 +237,14 @@ struct  Streamdiff__V1__PeerHello
    * --zone
    */
   char *zone;
+  /*
+   * the sender reads `operator KEYSPACE` in its roles, and MachineReport.interval_ms
+   */
+  protobuf_c_boolean supports_fleets;
 };
 #define STREAMDIFF__V1__PEER_HELLO__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__peer_hello__descriptor) \
-    , STREAMDIFF__V1__PEER_LANE__LANE_UNSPECIFIED, 0, {0,NULL}, 0, {0,NULL}, 0,NULL, NULL, 0, 0,NULL, 0, (char *)protobuf_c_empty_string, 0, 0, 0, 0, (char *)protobuf_c_empty_string }
+    , STREAMDIFF__V1__PEER_LANE__LANE_UNSPECIFIED, 0, {0,NULL}, 0, {0,NULL}, 0,NULL, NULL, 0, 0,NULL, 0, (char *)protobuf_c_empty_string, 0, 0, 0, 0, (char *)protobuf_c_empty_string, 0 }
 
 
 /*

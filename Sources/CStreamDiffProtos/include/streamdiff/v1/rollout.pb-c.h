@@ -18,6 +18,7 @@ PROTOBUF_C__BEGIN_DECLS
 typedef struct Streamdiff__V1__ReportRequest Streamdiff__V1__ReportRequest;
 typedef struct Streamdiff__V1__ReportResponse Streamdiff__V1__ReportResponse;
 typedef struct Streamdiff__V1__MachineReport Streamdiff__V1__MachineReport;
+typedef struct Streamdiff__V1__MachineReport__Download Streamdiff__V1__MachineReport__Download;
 typedef struct Streamdiff__V1__MachineReport__Content Streamdiff__V1__MachineReport__Content;
 typedef struct Streamdiff__V1__MachineReport__Failure Streamdiff__V1__MachineReport__Failure;
 typedef struct Streamdiff__V1__RolloutRequest Streamdiff__V1__RolloutRequest;
@@ -28,6 +29,8 @@ typedef struct Streamdiff__V1__RolloutCounts Streamdiff__V1__RolloutCounts;
 typedef struct Streamdiff__V1__RolloutMember Streamdiff__V1__RolloutMember;
 typedef struct Streamdiff__V1__RolloutMachine Streamdiff__V1__RolloutMachine;
 typedef struct Streamdiff__V1__HeldReport Streamdiff__V1__HeldReport;
+typedef struct Streamdiff__V1__ForgetRequest Streamdiff__V1__ForgetRequest;
+typedef struct Streamdiff__V1__ForgetResponse Streamdiff__V1__ForgetResponse;
 typedef struct Streamdiff__V1__CollectRequest Streamdiff__V1__CollectRequest;
 typedef struct Streamdiff__V1__CollectResponse Streamdiff__V1__CollectResponse;
 
@@ -98,6 +101,24 @@ struct  Streamdiff__V1__ReportResponse
 #define STREAMDIFF__V1__REPORT_RESPONSE__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__report_response__descriptor) \
     , 0 }
+
+
+struct  Streamdiff__V1__MachineReport__Download
+{
+  ProtobufCMessage base;
+  uint64_t version;
+  /*
+   * over the network
+   */
+  uint64_t received_bytes;
+  /*
+   * the size of the version, of which only the differences travel; 0 if unknown
+   */
+  uint64_t content_bytes;
+};
+#define STREAMDIFF__V1__MACHINE_REPORT__DOWNLOAD__INIT \
+ { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__machine_report__download__descriptor) \
+    , 0, 0, 0 }
 
 
 struct  Streamdiff__V1__MachineReport__Content
@@ -188,10 +209,34 @@ struct  Streamdiff__V1__MachineReport
    * a follower has ended with an error, so it deploys nothing more
    */
   protobuf_c_boolean stopped;
+  /*
+   * a follower has ended at a signal. `follows` stays set
+   */
+  protobuf_c_boolean ended;
+  /*
+   * the process has no result yet, so a failed --check or --exec of its predecessor stands
+   */
+  protobuf_c_boolean starting;
+  /*
+   * as in WatchResponse; 0 for 10 s
+   */
+  uint32_t interval_ms;
+  /*
+   * absent unless the machine has been receiving a version for some seconds
+   */
+  Streamdiff__V1__MachineReport__Download *download;
+  /*
+   * seconds since 1970; 0 without a certificate
+   */
+  uint64_t certificate_expiry;
+  /*
+   * less than a fifth of its lifetime, and less than 30 days, remain
+   */
+  protobuf_c_boolean certificate_expiring;
 };
 #define STREAMDIFF__V1__MACHINE_REPORT__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__machine_report__descriptor) \
-    , (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, 0, 0, 0, NULL, 0, 0, 0, NULL, 0, 0 }
+    , (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, 0, 0, 0, NULL, 0, 0, 0, NULL, 0, 0, 0, 0, 0, NULL, 0, 0 }
 
 
 struct  Streamdiff__V1__RolloutRequest
@@ -258,17 +303,29 @@ struct  Streamdiff__V1__RolloutSummary
    */
   uint32_t awaited_running;
   /*
-   * machines that have failed at `awaited`, and are not silent
+   * machines that have failed at `awaited`, and have reported within three intervals
    */
   uint32_t awaited_failed;
   /*
    * the member could not confirm with a leader that it knows the latest versions and tags
    */
   protobuf_c_boolean stale_versions;
+  /*
+   * those of the silent machines that have ended at a signal
+   */
+  uint32_t ended;
+  /*
+   * machines that stand for several running followers
+   */
+  uint32_t shared_names;
+  /*
+   * followers that are not silent, and report `certificate_expiring`
+   */
+  uint32_t expiring_certificates;
 };
 #define STREAMDIFF__V1__ROLLOUT_SUMMARY__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__rollout_summary__descriptor) \
-    , 0,NULL, 0,NULL, NULL, 0, 0, 0 }
+    , 0,NULL, 0,NULL, NULL, 0, 0, 0, 0, 0, 0 }
 
 
 /*
@@ -376,10 +433,67 @@ struct  Streamdiff__V1__HeldReport
    * since the member received it, by that member's monotonic clock
    */
   uint64_t age_ms;
+  /*
+   * the member has restarted since, so a follower counts as silent
+   */
+  protobuf_c_boolean reloaded;
+  /*
+   * as in ReportResponse
+   */
+  protobuf_c_boolean name_is_shared;
+  /*
+   * for how long this process had reported to the member before
+   */
+  uint32_t span_ms;
 };
 #define STREAMDIFF__V1__HELD_REPORT__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__held_report__descriptor) \
-    , NULL, (char *)protobuf_c_empty_string, {0,NULL}, 0 }
+    , NULL, (char *)protobuf_c_empty_string, {0,NULL}, 0, 0, 0, 0 }
+
+
+/*
+ * Selects the machines that meet all given conditions. It needs `names` or `silent`.
+ */
+struct  Streamdiff__V1__ForgetRequest
+{
+  ProtobufCMessage base;
+  char *keyspace;
+  /*
+   * NAME or NAME:DESTINATION; at most 1,000
+   */
+  size_t n_names;
+  char **names;
+  /*
+   * followers that are silent or have ended
+   */
+  protobuf_c_boolean silent;
+  /*
+   * only on this member
+   */
+  protobuf_c_boolean local;
+};
+#define STREAMDIFF__V1__FORGET_REQUEST__INIT \
+ { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__forget_request__descriptor) \
+    , (char *)protobuf_c_empty_string, 0,NULL, 0, 0 }
+
+
+struct  Streamdiff__V1__ForgetResponse
+{
+  ProtobufCMessage base;
+  uint32_t machines;
+  /*
+   * those of `machines` that were still reporting, and may reappear
+   */
+  uint32_t live;
+  /*
+   * the names that selected no machine
+   */
+  size_t n_unknown;
+  char **unknown;
+};
+#define STREAMDIFF__V1__FORGET_RESPONSE__INIT \
+ { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__forget_response__descriptor) \
+    , 0, 0, 0,NULL }
 
 
 struct  Streamdiff__V1__CollectRequest
@@ -451,6 +565,9 @@ Streamdiff__V1__ReportResponse *
 void   streamdiff__v1__report_response__free_unpacked
                      (Streamdiff__V1__ReportResponse *message,
                       ProtobufCAllocator *allocator);
+/* Streamdiff__V1__MachineReport__Download methods */
+void   streamdiff__v1__machine_report__download__init
+                     (Streamdiff__V1__MachineReport__Download         *message);
 /* Streamdiff__V1__MachineReport__Content methods */
 void   streamdiff__v1__machine_report__content__init
                      (Streamdiff__V1__MachineReport__Content         *message);
@@ -628,6 +745,44 @@ Streamdiff__V1__HeldReport *
 void   streamdiff__v1__held_report__free_unpacked
                      (Streamdiff__V1__HeldReport *message,
                       ProtobufCAllocator *allocator);
+/* Streamdiff__V1__ForgetRequest methods */
+void   streamdiff__v1__forget_request__init
+                     (Streamdiff__V1__ForgetRequest         *message);
+size_t streamdiff__v1__forget_request__get_packed_size
+                     (const Streamdiff__V1__ForgetRequest   *message);
+size_t streamdiff__v1__forget_request__pack
+                     (const Streamdiff__V1__ForgetRequest   *message,
+                      uint8_t             *out);
+size_t streamdiff__v1__forget_request__pack_to_buffer
+                     (const Streamdiff__V1__ForgetRequest   *message,
+                      ProtobufCBuffer     *buffer);
+Streamdiff__V1__ForgetRequest *
+       streamdiff__v1__forget_request__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data);
+void   streamdiff__v1__forget_request__free_unpacked
+                     (Streamdiff__V1__ForgetRequest *message,
+                      ProtobufCAllocator *allocator);
+/* Streamdiff__V1__ForgetResponse methods */
+void   streamdiff__v1__forget_response__init
+                     (Streamdiff__V1__ForgetResponse         *message);
+size_t streamdiff__v1__forget_response__get_packed_size
+                     (const Streamdiff__V1__ForgetResponse   *message);
+size_t streamdiff__v1__forget_response__pack
+                     (const Streamdiff__V1__ForgetResponse   *message,
+                      uint8_t             *out);
+size_t streamdiff__v1__forget_response__pack_to_buffer
+                     (const Streamdiff__V1__ForgetResponse   *message,
+                      ProtobufCBuffer     *buffer);
+Streamdiff__V1__ForgetResponse *
+       streamdiff__v1__forget_response__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data);
+void   streamdiff__v1__forget_response__free_unpacked
+                     (Streamdiff__V1__ForgetResponse *message,
+                      ProtobufCAllocator *allocator);
 /* Streamdiff__V1__CollectRequest methods */
 void   streamdiff__v1__collect_request__init
                      (Streamdiff__V1__CollectRequest         *message);
@@ -674,6 +829,9 @@ typedef void (*Streamdiff__V1__ReportRequest_Closure)
 typedef void (*Streamdiff__V1__ReportResponse_Closure)
                  (const Streamdiff__V1__ReportResponse *message,
                   void *closure_data);
+typedef void (*Streamdiff__V1__MachineReport__Download_Closure)
+                 (const Streamdiff__V1__MachineReport__Download *message,
+                  void *closure_data);
 typedef void (*Streamdiff__V1__MachineReport__Content_Closure)
                  (const Streamdiff__V1__MachineReport__Content *message,
                   void *closure_data);
@@ -707,6 +865,12 @@ typedef void (*Streamdiff__V1__RolloutMachine_Closure)
 typedef void (*Streamdiff__V1__HeldReport_Closure)
                  (const Streamdiff__V1__HeldReport *message,
                   void *closure_data);
+typedef void (*Streamdiff__V1__ForgetRequest_Closure)
+                 (const Streamdiff__V1__ForgetRequest *message,
+                  void *closure_data);
+typedef void (*Streamdiff__V1__ForgetResponse_Closure)
+                 (const Streamdiff__V1__ForgetResponse *message,
+                  void *closure_data);
 typedef void (*Streamdiff__V1__CollectRequest_Closure)
                  (const Streamdiff__V1__CollectRequest *message,
                   void *closure_data);
@@ -728,6 +892,10 @@ struct Streamdiff__V1__Rollout_Service
                  const Streamdiff__V1__RolloutRequest *input,
                  Streamdiff__V1__RolloutResponse_Closure closure,
                  void *closure_data);
+  void (*forget)(Streamdiff__V1__Rollout_Service *service,
+                 const Streamdiff__V1__ForgetRequest *input,
+                 Streamdiff__V1__ForgetResponse_Closure closure,
+                 void *closure_data);
   void (*collect)(Streamdiff__V1__Rollout_Service *service,
                   const Streamdiff__V1__CollectRequest *input,
                   Streamdiff__V1__CollectResponse_Closure closure,
@@ -742,6 +910,7 @@ void streamdiff__v1__rollout__init (Streamdiff__V1__Rollout_Service *service,
     { STREAMDIFF__V1__ROLLOUT__BASE_INIT,\
       function_prefix__ ## report,\
       function_prefix__ ## status,\
+      function_prefix__ ## forget,\
       function_prefix__ ## collect  }
 void streamdiff__v1__rollout__report(ProtobufCService *service,
                                      const Streamdiff__V1__ReportRequest *input,
@@ -750,6 +919,10 @@ void streamdiff__v1__rollout__report(ProtobufCService *service,
 void streamdiff__v1__rollout__status(ProtobufCService *service,
                                      const Streamdiff__V1__RolloutRequest *input,
                                      Streamdiff__V1__RolloutResponse_Closure closure,
+                                     void *closure_data);
+void streamdiff__v1__rollout__forget(ProtobufCService *service,
+                                     const Streamdiff__V1__ForgetRequest *input,
+                                     Streamdiff__V1__ForgetResponse_Closure closure,
                                      void *closure_data);
 void streamdiff__v1__rollout__collect(ProtobufCService *service,
                                       const Streamdiff__V1__CollectRequest *input,
@@ -761,6 +934,7 @@ void streamdiff__v1__rollout__collect(ProtobufCService *service,
 extern const ProtobufCMessageDescriptor streamdiff__v1__report_request__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__report_response__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__machine_report__descriptor;
+extern const ProtobufCMessageDescriptor streamdiff__v1__machine_report__download__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__machine_report__content__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__machine_report__failure__descriptor;
 extern const ProtobufCEnumDescriptor    streamdiff__v1__machine_report__failure__stage__descriptor;
@@ -773,6 +947,8 @@ extern const ProtobufCMessageDescriptor streamdiff__v1__rollout_member__descript
 extern const ProtobufCMessageDescriptor streamdiff__v1__rollout_machine__descriptor;
 extern const ProtobufCEnumDescriptor    streamdiff__v1__rollout_machine__state__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__held_report__descriptor;
+extern const ProtobufCMessageDescriptor streamdiff__v1__forget_request__descriptor;
+extern const ProtobufCMessageDescriptor streamdiff__v1__forget_response__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__collect_request__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__collect_response__descriptor;
 extern const ProtobufCServiceDescriptor streamdiff__v1__rollout__descriptor;

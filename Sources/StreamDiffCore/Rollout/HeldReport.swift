@@ -1,0 +1,102 @@
+/// A report as one member holds it.
+package struct HeldReport: Hashable, Sendable {
+  /// The members of one survey may measure their ages this far apart.
+  private static let surveySkew: Duration = .seconds(5)
+
+  package var report: MachineReport
+  package var identity: ReporterIdentity
+  /// The time since the member received it, by that member's monotonic clock.
+  package var age: Duration
+  /// For how long the process had reported to this member before.
+  package var span: Duration = .zero
+  /// Whether the member has restarted since.
+  package var isReloaded: Bool = false
+  /// Whether several running followers report under this name.
+  package var isNameShared: Bool = false
+
+  package init(_ report: MachineReport, from identity: ReporterIdentity, age: Duration) {
+    self.report = report
+    self.identity = identity
+    self.age = age
+  }
+
+  package var isSilent: Bool { isOverdue || report.follows && (isReloaded || report.hasEnded) }
+  package var isLiveFollower: Bool { report.follows && !isSilent }
+  var isOverdue: Bool { report.follows && age >= report.silence }
+
+  /// The newest report of each machine. One that has changed members has several.
+  package static func newest(of reports: [HeldReport]) -> [HeldReport] {
+    struct Key: Hashable {
+      let identity: Digest?
+      let name: String
+      let destination: String
+    }
+    var places: [Key: Int] = Dictionary(minimumCapacity: reports.count)
+    var newest: [HeldReport] = []
+    // In this order, a starting process inherits only from its direct predecessor.
+    for index in reports.indices.sorted(by: { reports[$0].age > reports[$1].age }) {
+      let held = reports[index]
+      let key = Key(identity: held.identity.key, name: held.report.name, destination: held.report.destination)
+      if let place = places[key] {
+        newest[place] =
+          held.isNewer(than: newest[place]) ? held.succeeding(newest[place]) : newest[place].succeeding(held)
+      } else {
+        places[key] = newest.count
+        newest.append(held)
+      }
+    }
+    return newest
+  }
+
+  /// Orders two reports of one machine without its clock. Ages alone would misjudge a report that was delayed on its way.
+  private func isNewer(than other: HeldReport) -> Bool {
+    if report.process == other.report.process, report.sequence != other.report.sequence {
+      return report.sequence > other.report.sequence
+    }
+    // A replacement may start before its predecessor ends.
+    if report.hasEnded, other.isLiveFollower, other.age + other.span < age + span { return false }
+    return age < other.age
+  }
+
+  private func succeeding(_ earlier: HeldReport) -> HeldReport {
+    var held = self
+    held.report.inheritFailure(of: earlier.report)
+    guard isLiveFollower, earlier.isLiveFollower else { return held }
+    let overlaps = report.process != earlier.report.process && age + span > earlier.age + Self.surveySkew
+    held.isNameShared = isNameShared || earlier.isNameShared || overlaps
+    return held
+  }
+}
+
+/// The machines that `rollout forget` removes.
+package struct ReportSelection: Hashable, Sendable {
+  package struct Outcome: Hashable, Sendable {
+    package var machines: Int = 0
+    /// Those that were still reporting.
+    package var live: Int = 0
+    package var unknownNames: [String] = []
+
+    package init() {}
+  }
+
+  /// Names or labels; empty for all.
+  package var names: Set<String>
+  /// Whether to select only followers that no longer report.
+  package var isSilent: Bool
+
+  package init(names: Set<String>, isSilent: Bool) { (self.names, self.isSilent) = (names, isSilent) }
+
+  package func contains(_ held: HeldReport) -> Bool {
+    (names.isEmpty || names.contains(held.report.name) || names.contains(held.report.label))
+      && (!isSilent || held.isSilent || held.report.hasStopped)
+  }
+
+  /// - Parameter reports: those of all members.
+  package func outcome(among reports: [HeldReport]) -> Outcome {
+    let selected = HeldReport.newest(of: reports).filter(contains)
+    var outcome = Outcome()
+    (outcome.machines, outcome.live) = (selected.count, selected.count(where: \.isLiveFollower))
+    outcome.unknownNames = names.subtracting(selected.flatMap { [$0.report.name, $0.report.label] }).sorted()
+    return outcome
+  }
+}

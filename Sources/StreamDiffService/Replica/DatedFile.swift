@@ -1,0 +1,40 @@
+import CLinux
+import Glibc
+import NIOCore
+import StreamDiffCore
+import StreamDiffStorage
+
+/// An optional file in the data directory whose content has ages, which keep growing while the server is down.
+///
+///     CRC32C of the rest u32 | Unix time of the ages in milliseconds u64 | content
+///
+/// Integers are little-endian.
+struct DatedFile: Sendable {
+  let path: String
+  let files: any FileSystem
+
+  static var unixMilliseconds: UInt64 {
+    var time = timespec()
+    clock_gettime(CLOCK_REALTIME, &time)
+    return UInt64(clamping: time.tv_sec * 1000 + time.tv_nsec / 1_000_000)
+  }
+
+  /// Blocks.
+  /// - Returns: `nil` if there is no file.
+  func read(limit: Int) throws -> (content: ByteBuffer, age: Duration)? {
+    guard let bytes = try files.readFile(path, limit: limit) else { return nil }
+    var buffer = ByteBuffer(bytes: bytes)
+    guard let checksum: UInt32 = buffer.readInteger(endianness: .little),
+      checksum == CRC32C(Array(buffer: buffer)).rawValue,
+      let saved: UInt64 = buffer.readInteger(endianness: .little)
+    else { throw StorageError(.damaged, path: path, "the checksum does not match") }
+    let clock = Self.unixMilliseconds
+    return (buffer, .milliseconds(clock - min(saved, clock)))
+  }
+
+  /// Blocks.
+  func write(_ content: ByteBuffer) throws {
+    let dated = [UInt8](littleEndian: Self.unixMilliseconds) + content.readableBytesView
+    try files.replaceFile(path, with: [UInt8](littleEndian: CRC32C(dated).rawValue) + dated)
+  }
+}
