@@ -1,9 +1,12 @@
 """tools/bench follow: the delay of a saved file from `push --follow` to `pull --follow`, and the cost of idling.
 
-usage: follow.py [--files N] [--saves N] [--idle SECONDS] [--atomic]
+usage: follow.py [--files N] [--saves N] [--idle SECONDS] [--atomic] [--only-patterns]
 
 The same saves run in a tree of N files and in one of a tenth of that. Wanted: a median of at most 0.5 s in the large
 tree, at most twice that of the small one, and under 1 % of a core for both idle followers together.
+
+Then one of 20,000 files is deployed with and without patterns. Wanted: 96 patterns at most double the processor time,
+and a further machine with the flags of DeployApplication.md costs the server at most 0.02 s.
 """
 
 import argparse
@@ -15,6 +18,7 @@ import time
 from typing import NamedTuple
 
 sys.path += map(str, pathlib.Path(__file__).resolve().parents[1].glob("lib/*/"))
+import pattern_cost
 from background_command import BackgroundCommand
 from streamdiff_tools import Server, main, processor_seconds, require, rss_anon, scratch, wait_until
 
@@ -85,7 +89,14 @@ def bench() -> str:
     parser.add_argument("--saves", type=int, default=31)
     parser.add_argument("--idle", type=float, default=30, help="seconds (30)")
     parser.add_argument("--atomic", action="store_true", help="publish a version for each save")
+    parser.add_argument("--only-patterns", action="store_true", help="measure only the cost of patterns")
     options = parser.parse_args()
+    told = [] if options.only_patterns else [delays(options)]
+    with scratch() as work:
+        return "; ".join([*told, pattern_cost.measure(pathlib.Path(work))])
+
+
+def delays(options: argparse.Namespace) -> str:
     figures = []
     for files in (options.files // 10, options.files):
         with scratch() as work:

@@ -14,15 +14,16 @@ package enum ExcludeFile {
   package static func patterns(in bytes: [UInt8]) throws(ConfigurationText.Problem) -> [String] {
     var patterns: [String] = []
     var count = 0
-    for (number, line) in zip(1..., try ConfigurationText.lines(of: bytes)) {
+    for (number, line) in zip(1..., try ConfigurationText.lines(of: bytes, masking: maskingReturns)) {
       let text = trimmed(line)
       guard let first = text.unicodeScalars.first, first != "#", first != ";" else { continue }
       let pattern = first == "!" ? String(text.unicodeScalars.dropFirst()) : text
       guard pattern.unicodeScalars.first?.properties.isWhitespace == false else {
         throw .init(line: number, detail: "write the pattern directly after the !")
       }
-      if let fault = ConfigurationText.invisibleCharacter(in: pattern) ?? foreignRule(pattern)
-        ?? misleadingCharacter(in: pattern)
+      let visible = maskingReturns(pattern)
+      if let fault = ConfigurationText.invisibleCharacter(in: visible) ?? foreignRule(visible)
+        ?? misleadingCharacter(in: visible)
       {
         throw .init(line: number, detail: "'\(printable(pattern.utf8.prefix(80)))': \(fault)")
       }
@@ -38,6 +39,18 @@ package enum ExcludeFile {
       patterns.append(first == "!" ? Exclusions.exceptionMark + pattern : pattern)
     }
     return patterns
+  }
+
+  /// Hides each CR within brackets. The name of macOS's icon file ends with one, and ignore files write it as `Icon[CR]`.
+  private static func maskingReturns(_ line: String) -> String {
+    var bytes = Array(line.utf8)
+    var start: Int?
+    for (index, byte) in line.utf8.enumerated() {
+      if byte == UInt8(ascii: "[") { start = index }
+      guard byte == UInt8(ascii: "]"), let start = start.take() else { continue }
+      for inner in start..<index where bytes[inner] == UInt8(ascii: "\r") { bytes[inner] = UInt8(ascii: "?") }
+    }
+    return String(decoding: bytes, as: UTF8.self)
   }
 
   /// Keeps a last space that a backslash escapes.

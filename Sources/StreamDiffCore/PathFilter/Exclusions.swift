@@ -10,20 +10,17 @@ public struct Exclusions: Equatable, Sendable {
   /// find it invalid, so a server cannot mistake it for a name.
   package static let exceptionMark = "[[:not:]]"
 
-  private struct Rule: Equatable, Sendable {
-    let glob: Glob
-    var isException = false
-  }
+  private typealias Rule = PatternMatcher.Rule
 
-  /// The last one that matches decides.
-  private var patterns: [Rule]
+  private var matcher: PatternMatcher
+  private var patterns: [Rule] { matcher.rules }
   /// The patterns as the user wrote them, each followed by the alternatives of its braces.
   public let texts: [String]
   /// Everything outside the selection is excluded too.
   package var selection: PathSelection?
 
   public static let none = Exclusions()
-  private init() { (patterns, texts) = ([], []) }
+  private init() { (matcher, texts) = (PatternMatcher([]), []) }
 
   /// Checks the limit for patterns that are sent to a peer.
   public init(sent patterns: [String]) throws(Glob.Problem) {
@@ -60,7 +57,7 @@ public struct Exclusions: Equatable, Sendable {
     for (mark, pattern) in patterns.map(Self.split) {
       rules.append(Rule(glob: try Glob(pattern), isException: !mark.isEmpty))
     }
-    (self.patterns, texts) = (rules, patterns)
+    (matcher, texts) = (PatternMatcher(rules), patterns)
   }
 
   private func checkSentBytes() throws(Glob.Problem) {
@@ -99,7 +96,9 @@ public struct Exclusions: Equatable, Sendable {
   /// Also excludes the `lost+found` at the top. That is for a local scan only: `texts` does not tell a peer.
   package var sparingLostAndFound: Exclusions {
     var exclusions = self
-    do { exclusions.patterns.append(Rule(glob: try Glob("/\(Volume.lostAndFound)/"))) } catch {
+    do {
+      exclusions.matcher = PatternMatcher(patterns + [Rule(glob: try Glob("/\(Volume.lostAndFound)/"))])
+    } catch {
       preconditionFailure("\(error)")
     }
     return exclusions
@@ -121,20 +120,6 @@ public struct Exclusions: Equatable, Sendable {
   /// - Parameter path: ends in "/" for a directory.
   public func contains(_ path: some Collection<UInt8>) -> Bool {
     if let selection, !selection.includes(path), !selection.leadsThrough(path) { return true }
-    guard !patterns.isEmpty else { return false }
-    let characters = Glob.characters(of: path)
-    var start = 0
-    for end in characters.indices where characters[end] == Glob.slash {
-      if matches(characters[..<end], nameFrom: start, isDirectory: true) { return true }
-      start = end + 1
-    }
-    return start < characters.count && matches(characters[...], nameFrom: start, isDirectory: false)
-  }
-
-  private func matches(_ path: ArraySlice<UInt32>, nameFrom start: Int, isDirectory: Bool) -> Bool {
-    patterns.last { rule in
-      guard isDirectory || !rule.glob.matchesDirectoriesOnly else { return false }
-      return rule.glob.matches(rule.glob.isAnchored ? path : path[start...])
-    }?.isException == false
+    return !patterns.isEmpty && matcher.excludes(Array(path))
   }
 }

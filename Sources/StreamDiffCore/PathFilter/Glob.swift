@@ -22,7 +22,7 @@ public struct Glob: Hashable, Sendable {
   /// The longest pattern in bytes: with a path of full length it costs some milliseconds.
   public static let maximumBytes = 1024
 
-  private enum Token: Hashable, Sendable {
+  enum Token: Hashable, Sendable {
     case character(UInt32)
     case anyCharacter
     case set([ClosedRange<UInt32>], isNegated: Bool)
@@ -36,7 +36,7 @@ public struct Glob: Hashable, Sendable {
     case directoryNames
   }
 
-  private let tokens: [Token]
+  let tokens: [Token]
   /// Whether the pattern must match the complete path instead of a single name.
   public let isAnchored: Bool
   public let matchesDirectoriesOnly: Bool
@@ -52,9 +52,9 @@ public struct Glob: Hashable, Sendable {
     matchesDirectoriesOnly = parser.endsInSlash
   }
 
-  /// Whether the pattern matches all of `text`.
+  /// Whether the pattern matches all of `text`. `CompiledGlob` gives the same answers faster.
   /// - Parameter text: a name, or a path without a trailing "/".
-  func matches(_ text: ArraySlice<UInt32>) -> Bool {
+  package func matches(_ text: ArraySlice<UInt32>) -> Bool {
     // The states of a nondeterministic automaton: for each token, whether it may match next.
     var states = [Bool](repeating: false, count: tokens.count + 1)
     var next = states
@@ -106,8 +106,8 @@ public struct Glob: Hashable, Sendable {
   static let slash = UInt32(UInt8(ascii: "/"))
 
   /// Splits a path into characters.
-  static func characters(of bytes: some Sequence<UInt8>) -> [UInt32] {
-    let bytes = Array(bytes)
+  package static func characters(of bytes: [UInt8]) -> [UInt32] {
+    if bytes.allSatisfy({ $0 < 0x80 }) { return bytes.map { UInt32($0) } }
     var characters: [UInt32] = []
     characters.reserveCapacity(bytes.count)
     var index = 0

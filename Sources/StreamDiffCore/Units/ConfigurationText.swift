@@ -11,7 +11,10 @@ package enum ConfigurationText {
 
   /// Splits a UTF-8 file at its line feeds, and drops a byte order mark. A line keeps the CR of a CRLF, which is a space.
   /// - Throws: for another encoding, and for another kind of line end, behind which a comment would hide a setting.
-  package static func lines(of bytes: [UInt8]) throws(Problem) -> [String] {
+  /// - Parameter masking: hides the characters of a line that only look like line ends.
+  package static func lines(of bytes: [UInt8], masking: (String) -> String = { $0 }) throws(Problem)
+    -> [String]
+  {
     guard !isUTF16(bytes) else { throw Problem(line: 1, detail: utf16Advice) }
     let body = bytes.dropFirst(bytes.starts(with: [0xef, 0xbb, 0xbf]) ? 3 : 0)
     var parts = body.split(separator: UInt8(ascii: "\n"), omittingEmptySubsequences: false)
@@ -21,7 +24,7 @@ package enum ConfigurationText {
       guard let line = String(validating: part, as: UTF8.self), !part.contains(0) else {
         throw Problem(line: number, detail: "this is not UTF-8 text; save the file as UTF-8")
       }
-      if let end = trimmed(line).unicodeScalars.first(where: isLineEnd) {
+      if let end = masking(trimmed(line)).unicodeScalars.first(where: isLineEnd) {
         throw Problem(
           line: number,
           detail: "\(name(of: end)) is not a supported line end; save the file with LF or CRLF line ends")

@@ -14,11 +14,27 @@ package struct PartialContent<Source: SyncSource>: SyncSource {
   /// that others get their turn and a client that has gone is noticed.
   /// - Throws: `GRPCStatus` if a selected path does not exist.
   package init(
-    _ source: Source, without exclusions: Exclusions, isDirectory: Bool, on pool: ReadPool
+    _ source: Source, without exclusions: Exclusions, isDirectory: Bool, on pool: ReadPool,
+    sharing trees: FilteredTrees? = nil
   ) async throws {
     (self.source, self.exclusions, self.isDirectory) = (source, exclusions, isDirectory)
     let ranges = exclusions.selection?.ranges ?? [.all]
     self.ranges = ranges
+    let build = {
+      try await Self.tree(of: source, in: ranges, without: exclusions, isDirectory: isDirectory, on: pool)
+    }
+    if let trees {
+      let key = FilteredTrees.Key(root: source.tree.root, without: exclusions, isDirectory: isDirectory)
+      tree = try await trees.tree(for: key, of: source.tree, build: build)
+    } else {
+      tree = try await build()
+    }
+  }
+
+  private static func tree(
+    of source: Source, in ranges: [KeyRange], without exclusions: Exclusions, isDirectory: Bool,
+    on pool: ReadPool
+  ) async throws -> MerkleTree {
     if let selection = exclusions.selection {
       try await pool.run { try Self.check(selection, in: source, isDirectory: isDirectory) }
     }
@@ -35,7 +51,7 @@ package struct PartialContent<Source: SyncSource>: SyncSource {
       try Task.checkCancellation()
       next = following
     }
-    tree = builder.finish()
+    return builder.finish()
   }
 
   package var index: LogIndex { source.index }

@@ -24,7 +24,8 @@ extension SyncService {
         try await replica.refreshedView(of: hello.keyspace), keyspace: hello.keyspace)
     }
     return try await PartialContent(
-      complete, without: exclusions, isDirectory: complete.keyspace?.kind == .directory, on: pool)
+      complete, without: exclusions, isDirectory: complete.keyspace?.kind == .directory, on: pool,
+      sharing: filteredTrees)
   }
 
   /// Runs the session of a client that only compares.

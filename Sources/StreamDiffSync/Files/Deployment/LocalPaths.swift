@@ -70,7 +70,9 @@ struct LocalPaths: Sendable {
   func isKept(_ path: [UInt8]) -> Bool { excluded.contains(path) && !isDisposable(path) && !isShared(path) }
 
   func isShared(_ path: [UInt8]) -> Bool {
-    shared.contains { $0.path == path || path.starts(with: $0.path + [UInt8(ascii: "/")]) }
+    shared.contains {
+      path.starts(with: $0.path) && (path.count == $0.path.count || path[$0.path.count] == UInt8(ascii: "/"))
+    }
   }
 }
 
