@@ -43,6 +43,7 @@ let package = Package(
     system("CEVP", "libcrypto", "libssl-dev"),
     system("CJemalloc", "jemalloc", "libjemalloc-dev"),
     .target(name: "CLinux"),
+    .target(name: "CThreadPriority"),
     .target(name: "CCurl"),
     .target(name: "CIPSecMB"),
     .target(name: "CRocksDBShims", linkerSettings: [.linkedLibrary("rocksdb"), .linkedLibrary("isal")]),
@@ -131,7 +132,7 @@ let package = Package(
       name: "streamdiff",
       dependencies: [
         "StreamDiffCore", "StreamDiffTransport", "StreamDiffReplica", "StreamDiffService", "StreamDiffStores",
-        "StreamDiffRepository",
+        "StreamDiffRepository", "CThreadPriority",
         .product(name: "ArgumentParser", package: "swift-argument-parser"),
         .product(name: "Logging", package: "swift-log"),
         .product(name: "NIOCore", package: "swift-nio"),

@@ -6,12 +6,9 @@ import Synchronization
 
 /// TLS for one connection to a server that is not StreamDiff. It allows TLS 1.2, and knows no roles.
 package final class ForeignTLS: Sendable {
-  /// Where Debian, Fedora and openSUSE keep the system's CAs.
-  private static let bundles = [
-    "/etc/ssl/certs/ca-certificates.crt", "/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem",
-    "/etc/ssl/ca-bundle.pem",
-  ]
-  private static var systemAuthorities: String { bundles.first { access($0, F_OK) == 0 } ?? bundles[0] }
+  private static var systemAuthorities: String {
+    SystemAuthorities.files.first { access($0, F_OK) == 0 } ?? SystemAuthorities.debian
+  }
 
   private let context: NIOSSLContext
   private let authorities: TrustedAuthorities

@@ -1,4 +1,5 @@
 import Glibc
+import StreamDiffCore
 import StreamDiffSync
 import Synchronization
 
@@ -56,11 +57,6 @@ final class CurlSender: HTTPSender {
 
 /// The certificates that an HTTPS server must chain to. Without a file or a directory, libcurl's defaults apply.
 package struct CertificateAuthorities: Equatable {
-  /// Where Debian, Fedora and SUSE keep theirs. A bundled libcurl knows only the place of the system that built it.
-  private static let systemFiles = [
-    "/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/ca-bundle.pem",
-  ]
-
   var file: String?
   var directory: String?
 
@@ -68,8 +64,9 @@ package struct CertificateAuthorities: Equatable {
   init(_ environment: StorageEnvironment, preferred: String? = nil) {
     file = preferred ?? environment["CURL_CA_BUNDLE"] ?? environment["SSL_CERT_FILE"]
     directory = preferred == nil ? environment["SSL_CERT_DIR"] : nil
-    if file == nil, directory == nil, access(Self.systemFiles[0], F_OK) != 0 {
-      file = Self.systemFiles.first { access($0, R_OK) == 0 }
+    // A bundled libcurl knows only the place of the system that built it.
+    if file == nil, directory == nil, access(SystemAuthorities.debian, F_OK) != 0 {
+      file = SystemAuthorities.files.first { access($0, R_OK) == 0 }
     }
   }
 }
