@@ -68,7 +68,8 @@ public struct IPAddress: Hashable, Comparable, Sendable, CustomStringConvertible
   public var isIPv4: Bool { value >> 32 == 0xffff }
 
   /// Whether a connection to this address stays on the machine.
-  package var isLocal: Bool { value <= 1 || value == Self.mapped || isIPv4 && value >> 24 & 0xff == 127 }
+  package var isLocal: Bool { isLoopback || value == 0 || value == Self.mapped }
+  package var isLoopback: Bool { value == 1 || isIPv4 && value >> 24 & 0xff == 127 }
 
   /// - Parameter length: of the prefix, in bits of the network's own family.
   func isIn(network: IPAddress, length: Int) -> Bool {

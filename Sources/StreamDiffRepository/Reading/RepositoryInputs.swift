@@ -31,6 +31,8 @@ extension AWSSettings {
     switch settings?.issuer {
     case .webIdentity(let identity): files.append(("the web identity token", identity.tokenFile))
     case .process(let process): files += process.paths.map { ("the credential_process", $0) }
+    case .container:
+      files.append(("the container's token", environment[ContainerCredentials.tokenFileVariable]))
     case nil: break
     }
     return files.map { name, path in PullInput(name, path.map { expanded($0, environment) }) }

@@ -4,8 +4,12 @@ extension RepositoryAddress {
   /// Returns the store at this address, without making a request.
   /// - Parameter headerFile: holds the headers that a private web server demands.
   /// - Throws: `ClientFailure` if the settings for S3 or the headers are invalid.
-  package func open(headerFile: String? = nil) throws -> any ObjectStore {
-    try open(in: .process, headerFile: headerFile)
+  package func open(headerFile: String? = nil, warn: @escaping @Sendable (String) -> Void = { _ in }) throws
+    -> any ObjectStore
+  {
+    var environment = StorageEnvironment.process
+    environment.warn = warn
+    return try open(in: environment, headerFile: headerFile)
   }
 
   package func open(
@@ -26,10 +30,18 @@ extension RepositoryAddress {
     case .s3(let bucket, let prefix):
       let settings = try AWSSettings(environment)
       let sender = makeSender(CertificateAuthorities(environment, preferred: settings.certificateFile))
+      settings.warnings.forEach(environment.warn)
+      let fallback: AnonymousFallback? =
+        if case .container = settings.issuer { .init(sender, warn: environment.warn) } else { nil }
       let issued: (cache: CredentialCache, source: String)? =
         switch settings.issuer {
         case nil: nil
         case .process(let process): (CredentialCache(issue: { try await process.run() }), process.source)
+        case .container(let agent):
+          (
+            CredentialCache(issue: { try await agent.fetch(in: environment, sender: sender) }),
+            ContainerCredentials.source
+          )
         case .webIdentity(let identity):
           (
             CredentialCache(issue: {
@@ -39,8 +51,9 @@ extension RepositoryAddress {
           )
         }
       let dialect = S3Dialect(
-        bucket: bucket, prefix: prefix, settings: settings, environment: environment, issued: issued)
-      return S3Store(address: self, dialect: dialect, sender: sender)
+        bucket: bucket, prefix: prefix, settings: settings, environment: environment, issued: issued,
+        fallback: fallback)
+      return S3Store(address: self, dialect: dialect, sender: fallback ?? sender)
     }
   }
 }

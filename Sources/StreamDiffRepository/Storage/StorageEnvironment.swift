@@ -13,6 +13,7 @@ package struct StorageEnvironment: Sendable {
   let file: @Sendable (String) throws -> [UInt8]?
   /// Returns the home directory that the user database names.
   let accountHome: @Sendable () -> String?
+  var warn: @Sendable (String) -> Void = { _ in }
 
   package init(
     variable: @escaping @Sendable (String) -> String?, file: @escaping @Sendable (String) throws -> [UInt8]?,

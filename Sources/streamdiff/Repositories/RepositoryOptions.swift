@@ -32,7 +32,9 @@ struct RepositoryReadKeys: ParsableArguments {
     }
     var local = local
     local.acceptedDisk = acceptDisk
-    return Repository(try address.open(headerFile: headerFile), keys: keys, local: local) {
+    return Repository(
+      try address.open(headerFile: headerFile) { Output.complain($0) }, keys: keys, local: local
+    ) {
       Output.complain($0)
     }
   }

@@ -92,6 +92,76 @@ struct AWSSettingsTests {
     #expect(withKeys.issuer == nil && withKeys.credentials?.accessKey == "key")
   }
 
+  @Test("a container's agent comes last, and cleartext goes only to loopback and to the agents of AWS")
+  func containers() throws {
+    let (full, relative) = ("AWS_CONTAINER_CREDENTIALS_FULL_URI", "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI")
+    func url(_ variables: [String: String], config: String = "") throws -> String? {
+      if case .container(let agent) = try settings(variables, config: config).issuer {
+        agent.url
+      } else {
+        "another source"
+      }
+    }
+    let hosts = [
+      "127.3.2.1:80", "[::1]", "LOCALHOST", "169.254.170.2", "169.254.170.23", "[fd00:ec2::23]:80",
+    ]
+    for allowed in hosts.map({ "http://\($0)/v1?a=b" }) + ["https://agent.test"] {
+      #expect(try url([full: allowed]) == allowed)
+    }
+    let others = [
+      "169.254.169.254", "agent.test", "127.0.0.1.test", "localhost:1@agent.test", "agent.test#@localhost",
+      "0.0.0.0",
+    ]
+    for refused in others.map({ "http://\($0)/" }) + ["file:///etc/passwd", "localhost"] {
+      #expect(try url([full: refused]) == nil)
+    }
+    #expect(try url([relative: "/v2/id", full: "http://localhost"]) == "http://169.254.170.2/v2/id")
+    #expect(try url([relative: "@agent.test/"]) == nil)
+    #expect(try url([relative: "/v2/id"], config: "[default]\ncredential_process = keys") == "another source")
+  }
+
+  @Test("a chained role is refused in a pod, and another choice than botocore's is a warning")
+  func rivals() throws {
+    let pod = ["AWS_WEB_IDENTITY_TOKEN_FILE": "/t", "AWS_ROLE_ARN": "pod"]
+    let failure = #expect(throws: ClientFailure.self) {
+      try settings(pod, config: "[default]\nrole_arn = r\nsource_profile = base")
+    }
+    #expect(failure?.detail.contains("source_profile") == true)
+    let process = "credential_process = keys"
+    #expect(
+      try settings(pod, config: Self.plain).warnings.first?.contains("would use the web identity") == true)
+    #expect(
+      try settings(config: Self.plain + process).warnings.first?.contains("would use the credential_process")
+        == true)
+    #expect(try settings(credentials: Array((Self.plain + process).utf8)).warnings == [])
+    #expect(try settings(pod, config: "[default]\n" + process).warnings == [])
+  }
+
+  @Test("quoted names, continued lines and times in UTC are read")
+  func spellings() throws {
+    let config = """
+      [profile "my team"]
+      credential_process = keys --url=https://a
+        # a comment
+        --role backup \\
+        --quiet
+      region =
+        eu-west-1
+      """
+    let found = try settings(["AWS_PROFILE": "my team"], config: config)
+    #expect(
+      found.issuer
+        == .process(
+          CredentialProcess("keys --url=https://a --role backup  --quiet", of: "the AWS profile 'my team'")))
+    #expect(found.region == "eu-west-1")
+    for time in ["1970-01-02T00:00:00UTC", "1970-01-02 00:00:00.5 UTC"] {
+      let text = #"{"AccessKeyId": "k", "SecretAccessKey": "s", "Token": "t", "Expiration": "\#(time)"}"#
+      let expected = IssuedCredentials(
+        AWSCredentials(accessKey: "k", secretKey: "s", sessionToken: "t"), expiration: 86_400)
+      #expect(try IssuedCredentials(containerResponse: Array(text.utf8)) == expected)
+    }
+  }
+
   @Test("without HOME, the files are in the account's home directory")
   func accountHome() throws {
     let environment = StorageEnvironment(

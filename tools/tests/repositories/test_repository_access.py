@@ -181,6 +181,48 @@ def test_a_refused_web_identity_shows_no_token(repo, s3_proxy, sts, monkeypatch)
 
 
 @pytest.fixture
+def agent(tmp_path, monkeypatch, sessions):
+    """The credential endpoint of a container."""
+    (tmp_path / "token").write_text(SECRET + "\n")
+    keys = dict(zip(("AccessKeyId", "SecretAccessKey", "Token"), sessions[0].values(), strict=True))
+    with FaultyProxy(free_port()) as server:
+        server.arm(lambda _: Reply(200, json.dumps(keys | {"Expiration": "2099-01-01T00:00:00Z"}).encode()))
+        monkeypatch.setenv("AWS_CONTAINER_CREDENTIALS_FULL_URI", f"{server.url}/v1/credentials")
+        monkeypatch.setenv("AWS_CONTAINER_AUTHORIZATION_TOKEN", "overridden")
+        monkeypatch.setenv("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE", str(tmp_path / "token"))
+        yield server
+
+
+def test_a_container_gets_its_credentials_without_the_proxy(repo, s3_proxy, agent, sessions, monkeypatch):
+    monkeypatch.setenv("http_proxy", s3_proxy.url)
+    monkeypatch.setenv("no_proxy", "none.test")
+    s3_proxy.arm()
+    repo.push(release(1))
+    assert [(each.path, each.headers["Authorization"]) for each in agent.requests] == [("/v1/credentials", SECRET)]
+    assert {key_of(each) for each in s3_proxy.requests} == {sessions[0]["AccessKeyId"]}
+    check_copy(repo, 1)
+
+
+def test_a_reader_goes_on_anonymously_if_the_containers_credentials_fail(repo, s3, s3_proxy, agent, tmp_path):
+    repo.push(release(1))
+    grant = {"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject", "Resource": f"arn:aws:s3:::{s3.name}/*"}
+    policy = json.dumps({"Version": "2012-10-17", "Statement": [grant]}).encode()
+    s3.server.request("PUT", f"/{s3.name}", policy, {"policy": ""})
+    denied = s3_error(403, "AccessDenied")
+    s3_proxy.arm(lambda each: denied if "Authorization" in each.headers else None)
+    check_copy(repo, 1)
+    assert len(s3_proxy.faults) == 1
+
+    agent.arm(lambda _: Reply(403, SECRET.encode()))
+    said = run("pull", tmp_path / "anonymous", *repo.reading).stderr
+    assert read_tree(tmp_path / "anonymous") == release(1) and len(agent.requests) == 1
+    assert "reading anonymously" in said and "hunter2" not in said
+    source = write_tree(tmp_path / "source", {"new": b"1"})
+    assert "AWS_CONTAINER_" in run("push", source, "--repo", repo.url, *repo.writing, codes=(5,)).stderr.splitlines()[-1]
+    assert {each.method for each in s3_proxy.requests} == {"GET"}
+
+
+@pytest.fixture
 def site(tmp_path, nginx):
     """A repository with release 1, which readers reach through `site.proxy`."""
     site = PublishedRepository(tmp_path, str(nginx.root / "repo"))

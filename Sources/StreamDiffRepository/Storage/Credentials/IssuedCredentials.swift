@@ -26,6 +26,15 @@ package struct IssuedCredentials: Equatable, Sendable {
     try self.init(members)
   }
 
+  /// Reads the response of a container's agent, which calls the session token `Token`.
+  package init(containerResponse: [UInt8]) throws(Malformed) {
+    guard var members = JSON.members(of: containerResponse) else {
+      throw Malformed(reason: "is not one JSON object")
+    }
+    members["SessionToken"] = members["Token"]
+    try self.init(members)
+  }
+
   /// Reads a response to AssumeRoleWithWebIdentity.
   package init(stsResponse: [UInt8]) throws(Malformed) {
     var fields: [String: String] = [:]
@@ -56,9 +65,11 @@ package struct IssuedCredentials: Equatable, Sendable {
     }
   }
 
-  /// Drops a fraction of a second, and accepts the zone `+0000` that `date +%z` prints.
+  /// Drops a fraction of a second, and accepts the zones `+0000` and `UTC` that `date` prints.
   private static func seconds(_ text: String) -> UInt64? {
-    var bytes = Array(text.utf8)
+    var bytes =
+      text.hasSuffix("UTC") ? Array(Array(text.utf8).dropLast(3).trimmingSpace) + "Z".utf8 : Array(text.utf8)
+    if bytes.count > 10, bytes[10] == UInt8(ascii: " ") { bytes[10] = UInt8(ascii: "T") }
     if let point = bytes.firstIndex(of: UInt8(ascii: ".")) {
       bytes.removeSubrange(point...(point + bytes[(point + 1)...].prefix { 0x30...0x39 ~= $0 }.count))
     }

@@ -159,6 +159,10 @@ final class CurlConnection: @unchecked Sendable {
       try set(CURLOPT_USERNAME, credentials.accessKey)
       try set(CURLOPT_PASSWORD, credentials.secretKey)
     }
+    if let timeout = request.agentTimeout {
+      try set(CURLOPT_NOPROXY, "*")
+      try set(CURLOPT_TIMEOUT, Int(timeout.components.seconds))
+    }
     if request.followsRedirects {
       try set(CURLOPT_FOLLOWLOCATION, 1)
       try set(CURLOPT_MAXREDIRS, StorageLimits.redirects)

@@ -20,6 +20,8 @@ package struct HTTPRequest: Sendable {
   package var followsRedirects = false
   /// Signs the request with AWS Signature Version 4.
   package var signer: (credentials: AWSCredentials, region: String)?
+  /// For an agent beside this machine: the request uses no proxy, and takes at most this long.
+  package var agentTimeout: Duration?
   /// Counts the bytes of the response as they arrive.
   var meter: StorageMeter?
 }

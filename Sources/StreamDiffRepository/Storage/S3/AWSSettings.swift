@@ -21,6 +21,7 @@ package struct AWSSettings: Equatable {
   package enum Issuer: Equatable, Sendable {
     case process(CredentialProcess)
     case webIdentity(WebIdentity)
+    case container(ContainerCredentials)
   }
 
   /// Settings of a profile that name a source of credentials which is not supported.
@@ -33,6 +34,8 @@ package struct AWSSettings: Equatable {
   /// `nil` for AWS itself.
   package let endpoint: String?
   package let certificateFile: String?
+  /// Where botocore, and so the AWS CLI, would choose another identity.
+  package private(set) var warnings: [String] = []
 
   package init(_ environment: StorageEnvironment) throws {
     let fromVariables = try Self.credentials(in: "the environment") { environment[$0.uppercased()] }
@@ -40,7 +43,8 @@ package struct AWSSettings: Equatable {
     let name = named ?? "default"
     // A service with keys in its variables may be barred from the home directory that it inherited.
     let isOptional =
-      (fromVariables != nil || environment["AWS_WEB_IDENTITY_TOKEN_FILE"] != nil) && named == nil
+      (fromVariables != nil || environment["AWS_WEB_IDENTITY_TOKEN_FILE"] != nil
+        || ContainerCredentials(environment) != nil) && named == nil
     let config = try Self.file("config", variable: "AWS_CONFIG_FILE", isOptional: isOptional, environment)
     let shared = try Self.file(
       "credentials", variable: "AWS_SHARED_CREDENTIALS_FILE", isOptional: isOptional, environment)
@@ -88,6 +92,35 @@ package struct AWSSettings: Equatable {
     certificateFile = (environment["AWS_CA_BUNDLE"] ?? profile["ca_bundle"]).map {
       Self.expanded($0, environment)
     }
+    guard fromVariables == nil else { return }
+    if let other = environment["AWS_DEFAULT_PROFILE"], other != name {
+      warnings.append(
+        "using \(shown), but botocore would prefer AWS_DEFAULT_PROFILE: unset one of the variables")
+    }
+    let hasSharedKeys = secrets?["aws_access_key_id"] != nil
+    if let (own, other) = rival(in: profile, hasSharedKeys: hasSharedKeys, environment) {
+      warnings.append(
+        "using \(own) of \(shown), but the AWS CLI would use \(other): remove the one that you do not mean")
+    }
+  }
+
+  /// The source in use, and one that comes before it in botocore's order.
+  private func rival(in profile: [String: String], hasSharedKeys: Bool, _ environment: StorageEnvironment)
+    -> (String, String)?
+  {
+    let order: [(source: String, isSet: Bool)] = [
+      (
+        "the web identity",
+        environment["AWS_WEB_IDENTITY_TOKEN_FILE"] ?? profile["web_identity_token_file"] != nil
+      ),
+      ("SSO", profile["sso_session"] ?? profile["sso_start_url"] != nil), ("the keys", hasSharedKeys),
+      ("the login_session", profile["login_session"] != nil),
+      ("the credential_process", profile["credential_process"] != nil),
+    ]
+    let own: String? =
+      if case .process = issuer { "the credential_process" } else { credentials.map { _ in "the keys" } }
+    guard let own, let first = order.first(where: \.isSet)?.source, first != own else { return nil }
+    return (own, first)
   }
 
   static func host(of service: String, in region: String) -> String {
@@ -97,7 +130,13 @@ package struct AWSSettings: Equatable {
   private static func issuer(
     in profile: [String: String], shown: String, _ environment: StorageEnvironment, sts: () throws -> String
   ) throws -> Issuer? {
-    if let file = environment["AWS_WEB_IDENTITY_TOKEN_FILE"] ?? profile["web_identity_token_file"] {
+    // Such a profile names another role than the one that the variables of a pod do.
+    let chain = ["source_profile", "credential_source"].first {
+      profile[$0] != nil && profile["role_arn"] != nil
+    }
+    if chain == nil || profile["web_identity_token_file"] != nil,
+      let file = environment["AWS_WEB_IDENTITY_TOKEN_FILE"] ?? profile["web_identity_token_file"]
+    {
       guard let role = environment["AWS_ROLE_ARN"] ?? profile["role_arn"] else {
         throw ClientFailure(
           .refused, "a web identity token needs a role: set AWS_ROLE_ARN, or role_arn in \(shown)")
@@ -110,8 +149,11 @@ package struct AWSSettings: Equatable {
     if profile["role_arn"] == nil, let command = profile["credential_process"] {
       return .process(CredentialProcess(command, of: shown))
     }
-    guard let setting = (["role_arn"] + signInSettings).first(where: { profile[$0] != nil }) else {
-      return nil
+    guard
+      let setting = chain.map({ "role_arn with \($0)" })
+        ?? (["role_arn"] + signInSettings).first(where: { profile[$0] != nil })
+    else {
+      return ContainerCredentials(environment).map(Issuer.container)
     }
     throw ClientFailure(
       .refused,

@@ -4,6 +4,8 @@
 ///     region = eu-west-1      # a comment
 ///     s3 =
 ///       endpoint_url = …      # an indented line belongs to the empty setting above: "s3.endpoint_url"
+///     credential_process = get-keys
+///       --role backup         # or it continues a command, or is the value of an empty setting
 package struct ProfileFile: Equatable {
   /// The settings of each section. Words in a section's name are separated by one space, and keys are in lower case.
   package private(set) var sections: [String: [String: String]] = [:]
@@ -12,19 +14,29 @@ package struct ProfileFile: Equatable {
   package init(_ content: [UInt8]) {
     var section: String?
     var parent: (key: String, indent: Int)?
+    // The last setting that an indented line may continue.
+    var open: (key: String, indent: Int)?
     for line in Self.utf8(content).split(whereSeparator: { $0 == 0x0a || $0 == 0x0d }) {
       let indent = line.prefix(while: \.isASCIISpace).count
       let text = Self.withoutComment(line).trimmingSpace
-      if text.first == UInt8(ascii: "[") {
+      guard !text.isEmpty else { continue }
+      if let section, let (key, outer) = open.take(), indent > outer,
+        let value = Self.continuing(
+          key, sections[section]?[key], with: key == Self.command ? line.trimmingSpace : text)
+      {
+        sections[section]?[key] = value.isEmpty ? nil : value
+        if key == Self.command, value.utf8.count < Self.longestCommand { open = (key, outer) }
+      } else if text.first == UInt8(ascii: "[") {
         let words = text.dropFirst().prefix { $0 != UInt8(ascii: "]") }.split(whereSeparator: \.isASCIISpace)
-        let name = words.map(Self.unquoted).joined(separator: " ")
+        let rest = ArraySlice(words.dropFirst().joined(separator: [UInt8(ascii: " ")]))
+        let name = (words.prefix(1) + (rest.isEmpty ? [] : [rest])).map(Self.unquoted).joined(separator: " ")
         if sections[name] == nil { sections[name] = [:] }
         (section, parent) = (name, nil)
       } else if let section, let separator = text.firstIndex(where: "=:".utf8.contains) {
         var key = String(decoding: text[..<separator].trimmingSpace, as: UTF8.self).lowercased()
         // The quotes and comments of a command are the shell's.
         let value =
-          key == "credential_process"
+          key == Self.command
           ? String(decoding: line[(separator + 1)...].trimmingSpace, as: UTF8.self)
           : Self.unquoted(text[(separator + 1)...].trimmingSpace)
         if let parent, indent > parent.indent {
@@ -33,12 +45,30 @@ package struct ProfileFile: Equatable {
           parent = value.isEmpty && key.utf8.count <= Self.longestParent ? (key, indent) : nil
         }
         if !value.isEmpty { sections[section]?[key] = value }
+        if value.isEmpty || key == Self.command { open = (key, indent) }
       }
     }
   }
 
   /// A parent's key is repeated in each of its settings, so a long one would multiply the file's size.
   private static let longestParent = 64
+
+  private static let command: String = "credential_process"
+  /// Each continuation copies the command.
+  private static let longestCommand: Int = 16 << 10
+
+  /// - Returns: `nil` if the line is a setting or a section, which this parser accepts at any indentation.
+  private static func continuing(_ key: String, _ value: String?, with line: ArraySlice<UInt8>) -> String? {
+    let word = line.prefix { $0.isASCIIAlphanumeric || $0 == UInt8(ascii: "_") }
+    let rest = line.dropFirst(word.count).trimmingSpace
+    // Base64 may end with "=".
+    let isSetting =
+      !word.isEmpty && (rest.starts(with: "=".utf8) || rest.starts(with: ": ".utf8)) && !key.hasPrefix("aws_")
+    guard !isSetting, line.first != UInt8(ascii: "[") else { return nil }
+    guard key == command else { return unquoted(line) }
+    let start = value.map { $0.dropLast($0.hasSuffix("\\") ? 1 : 0) + " " } ?? ""
+    return String(start) + String(decoding: line, as: UTF8.self)
+  }
 
   private static func utf8(_ content: [UInt8]) -> ArraySlice<UInt8> {
     if content.starts(with: [0xef, 0xbb, 0xbf]) { return content.dropFirst(3) }

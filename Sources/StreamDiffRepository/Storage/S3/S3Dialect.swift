@@ -24,12 +24,13 @@ final class S3Dialect: HTTPDialect {
   private let credentials: Mutex<AWSCredentials?>
   /// Takes the place of `credentials` if the settings name an issuer.
   private let issued: (cache: CredentialCache, source: String)?
+  private let fallback: AnonymousFallback?
 
   init(
     bucket: String, prefix: String, settings: AWSSettings, environment: StorageEnvironment,
-    issued: (cache: CredentialCache, source: String)?
+    issued: (cache: CredentialCache, source: String)?, fallback: AnonymousFallback?
   ) {
-    self.issued = issued
+    (self.issued, self.fallback) = (issued, fallback)
     (self.bucket, self.environment, region) = (bucket, environment, settings.region)
     keyPrefix = prefix.isEmpty ? "" : prefix + "/"
     credentials = Mutex(settings.credentials)
@@ -55,7 +56,13 @@ final class S3Dialect: HTTPDialect {
   }
 
   func prepare(_ request: inout HTTPRequest) async throws {
-    guard let credentials = try await issued?.cache.current() ?? credentials.withLock({ $0 }) else { return }
+    let credentials =
+      if let fallback, let issued, request.method == .get {
+        try await fallback.credentialsForRead(from: issued.cache)
+      } else {
+        try await issued?.cache.current() ?? credentials.withLock { $0 }
+      }
+    guard let credentials else { return }
     request.signer = (credentials, region)
     request.headers["x-amz-content-sha256"] = request.bodyDigest ?? SHA256.digest(request.body).description
     request.headers["x-amz-security-token"] = credentials.sessionToken
@@ -80,6 +87,7 @@ final class S3Dialect: HTTPDialect {
   func renewCredentials(after response: HTTPResponse, to request: HTTPRequest) async throws -> Bool {
     guard response.status == 400 || response.status == 403 else { return false }
     if let issued {
+      guard request.signer != nil else { return false }
       let areInvalid = Self.invalidCredentials.contains(errorCode(in: response))
       return try await issued.cache.replace(request.signer?.credentials, areInvalid: areInvalid)
     }
@@ -111,6 +119,11 @@ final class S3Dialect: HTTPDialect {
     case 404 where request.headers["If-Match"] != nil, 412:
       return ObjectStoreError(.preconditionFailed, "\(subject) was changed by another writer")
     case 401, 403:
+      if request.signer == nil, let obstacle = fallback?.obstacle {
+        return ObjectStoreError(
+          obstacle.code, "\(detail); \(obstacle.detail)",
+          mayBeMissing: isObjectRead && obstacle.code == .denied)
+      }
       return ObjectStoreError(
         .denied, "\(detail); \(remedy(forDenied: request, isObjectRead: isObjectRead))",
         mayBeMissing: isObjectRead)

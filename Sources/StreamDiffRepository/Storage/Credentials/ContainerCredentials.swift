@@ -1,0 +1,89 @@
+import StreamDiffCore
+import StreamDiffSync
+
+/// Asks the agent of an ECS task or of EKS Pod Identity for credentials. Its address and its token are secrets, so no error
+/// quotes them.
+package struct ContainerCredentials: Equatable, Sendable {
+  static let source: String = "the container's credential endpoint"
+  static let tokenFileVariable: String = "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE"
+
+  /// The agents of ECS and of EKS. As in botocore, cleartext may go only to them and to loopback.
+  private static let agents: [String] = ["169.254.170.2", "169.254.170.23", "fd00:ec2::23"]
+  private static let timeout: Duration = .seconds(2)
+  private static let attempts: Int = 3
+  private static let pause: Duration = .milliseconds(200)
+
+  /// `nil` if the variables name an address that is not allowed.
+  package let url: String?
+
+  /// - Returns: `nil` outside such a container.
+  init?(_ environment: StorageEnvironment) {
+    if let path = environment["AWS_CONTAINER_CREDENTIALS_RELATIVE_URI"] {
+      url = path.hasPrefix("/") && path.isVisibleASCII ? "http://\(Self.agents[0])\(path)" : nil
+    } else if let full = environment["AWS_CONTAINER_CREDENTIALS_FULL_URI"] {
+      url = Self.isAllowed(full) ? full : nil
+    } else {
+      return nil
+    }
+  }
+
+  private static func isAllowed(_ url: String) -> Bool {
+    guard url.isVisibleASCII, let separator = url.firstRange(of: "://") else { return false }
+    let authority = url[separator.upperBound...].prefix { !"/?#".contains($0) }
+    guard !authority.contains("@"), let host = ServerAddress(authority)?.host.lowercased() else {
+      return false
+    }
+    return switch url[..<separator.lowerBound].lowercased() {
+    case "https": true
+    case "http": host == "localhost" || agents.contains(host) || IPAddress(host)?.isLoopback == true
+    default: false
+    }
+  }
+
+  func fetch(in environment: StorageEnvironment, sender: any HTTPSender) async throws -> IssuedCredentials {
+    guard let url else {
+      throw Self.failure(
+        "is not allowed: it must use https, loopback, or one of \(Self.agents.joined(separator: ", "))")
+    }
+    var request = HTTPRequest(url: url)
+    request.headers["Authorization"] = try token(in: environment)
+    (request.responseLimit, request.agentTimeout) = (StorageLimits.credentialBytes, Self.timeout)
+    var problem = ""
+    for attempt in 0..<Self.attempts {
+      try await Task.sleep(for: Self.pause * attempt)
+      do {
+        let response = try await sender.send(request)
+        if response.status == 200 { return try IssuedCredentials(containerResponse: response.body) }
+        problem = "answers with HTTP status \(response.status)"
+        if RetryPolicy.setback(status: response.status, code: nil) == nil { break }
+      } catch let failure as HTTPFailure {
+        problem = "does not answer (\(failure.detail))"
+      } catch let malformed as IssuedCredentials.Malformed {
+        throw Self.failure("sent a response that \(malformed.reason)")
+      }
+    }
+    throw Self.failure(problem)
+  }
+
+  /// Reads the file anew, because the kubelet replaces it.
+  private func token(in environment: StorageEnvironment) throws(ObjectStoreError) -> String? {
+    var token = environment["AWS_CONTAINER_AUTHORIZATION_TOKEN"]
+    if let path = environment[Self.tokenFileVariable] {
+      guard let content = try? environment.file(path) else {
+        throw Self.failure("needs a token whose file cannot be read")
+      }
+      token = String(decoding: content[...].trimmingSpace, as: UTF8.self)
+    }
+    guard token?.utf8.allSatisfy({ 0x20...0x7e ~= $0 }) != false else {
+      throw Self.failure("needs a token that is one line of ASCII")
+    }
+    return token
+  }
+
+  private static func failure(_ problem: String) -> ObjectStoreError {
+    ObjectStoreError(
+      .denied,
+      "\(source) \(problem); check the variables that begin with AWS_CONTAINER_, and the task's or pod's role"
+    )
+  }
+}
