@@ -10,6 +10,7 @@ struct Status: AsyncParsableCommand {
     discussion: """
       Examples:
         streamdiff status
+        streamdiff status --wait
         streamdiff status --json | jq .keyspaces
         streamdiff status --sessions --watch
 
@@ -34,13 +35,23 @@ struct Status: AsyncParsableCommand {
       "First remove a repository that is no longer used from the list of backups. The repository is not changed.",
       valueName: "name"))
   var forgetRepository: String?
+  @Flag(help: "First wait until a server answers and its group has a leader.") var wait: Bool = false
+  @Option(help: ArgumentHelp("With --wait, exit with 4 after this time. (default: 1m)", valueName: "time"))
+  var timeout: TimeSpan?
 
   /// Time between two updates of `--watch`.
   private static let interval = Duration.seconds(1)
 
+  func validate() throws {
+    guard wait || timeout == nil else { throw ValidationError("--timeout needs --wait") }
+    guard timeout?.duration != .zero else { throw ValidationError("--timeout must be more than 0") }
+  }
+
   func run() async throws {
     do {
-      let client = try await server.connect()
+      let client = try server.client()
+      if wait { try await client.waitForLeader(timeout: timeout?.duration ?? .seconds(60)) }
+      try await client.open()
       for warning in client.tls?.warnings ?? [] { Output.complain(warning) }
       if let forgetRepository { try await client.repositoryBackup(named: forgetRepository).forget() }
       guard watch else {
