@@ -127,7 +127,10 @@ final class Deployment: Sendable {
   ///   - requiresKept: whether the copy must have the excluded paths, because no pull brings them back.
   ///   - base: see `TreeLinker`. It may be the next tree itself.
   /// - Returns: the entries that the copy lacks.
-  func linkNext(_ local: LocalPaths, requiresKept: Bool, base: (tree: KeptTree, copies: Bool)? = nil)
+  func linkNext(
+    _ local: LocalPaths, requiresKept: Bool, base: (tree: KeptTree, copies: Bool)? = nil,
+    warn: (String) -> Void
+  )
     throws(FileError) -> SkippedEntries
   {
     let linking = "\(Self.trees).linking"
@@ -143,6 +146,7 @@ final class Deployment: Sendable {
         linking: path(of: current), into: "\(path)/\(linking)", local, requiresKept: requiresKept, base: base)
       if hasNext { try retire(Self.next) }
       try rename(linking, to: Self.next)
+      if let warning = linker.ownerWarning { warn(warning) }
       return linker.omitted
     }
   }
@@ -198,6 +202,13 @@ final class Deployment: Sendable {
         try retire(Self.place(of: tree))
       } catch {
         failure = error
+        guard let local else { continue }
+        // Only the application's files have to stay.
+        try? keepingCache { () throws(FileError) in
+          try root.removeTree(Array("\(Self.place(of: tree))/".utf8)) {
+            local.isKept($0) || local.isShared($0)
+          }
+        }
       }
     }
     TreeSeal.keep(of: try deployedTrees(), at: path)

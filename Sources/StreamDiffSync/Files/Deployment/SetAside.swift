@@ -67,7 +67,7 @@ struct SetAside {
       let inodes = [try? old.status(of: path), try? root.status(of: place)].map { $0?.st_ino }
       return inodes[0] == inodes[1]
     }
-    guard isSaved else { throw .system("set aside", path: old.display(path)) }
+    guard isSaved else { throw old.namingOwner(in: .system("set aside", path: old.display(path)), of: path) }
   }
 
   func clear() throws(FileError) {

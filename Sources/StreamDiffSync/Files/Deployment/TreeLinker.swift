@@ -6,6 +6,8 @@ import StreamDiffCore
 struct TreeLinker {
   /// Entries that this user may not list or link, and mounts. A pull fetches them again if the keyspace has them.
   private(set) var omitted = SkippedEntries()
+  /// The directories whose owner or group this user may not give to the copy.
+  private var disowned: [(path: [UInt8], original: stat)] = []
 
   /// Larger files keep their old modification times, because a copy would cost too much time and space.
   private static let largestCopy = 64 << 20
@@ -50,7 +52,25 @@ struct TreeLinker {
       throw failure
     }
     // Children come first, because a directory's mode may forbid access to them.
-    for (directory, origin) in created.reversed() { try copyAttributes(of: directory, from: origin) }
+    for (directory, origin) in created.reversed() where try !copyAttributes(of: directory, from: origin) {
+      guard let original = try? origin.status(of: directory),
+        let copy = try? self.target.status(of: directory),
+        (original.st_uid, original.st_gid) != (copy.st_uid, copy.st_gid)
+      else { continue }
+      disowned.append((directory, original))
+    }
+  }
+
+  /// Says that an application may no longer be able to write to one of its directories.
+  var ownerWarning: String? {
+    guard let (path, original) = disowned.last(where: { local.isKept($0.path) }) ?? disowned.last else {
+      return nil
+    }
+    let name = path.isEmpty ? "the top directory" : printable(path)
+    let others = disowned.count > 1 ? ", like \(disowned.count - 1) more directories" : ""
+    return
+      "\(name) belongs to \(UserName.of(original.st_uid)) and group \(original.st_gid), but in the new tree to \(UserName.own)\(others): "
+      + "if the application writes there, move it to DEST/shared and give --shared for it"
   }
 
   private mutating func link(copying copied: Set<[UInt8]> = [], _ isWanted: ([UInt8]) -> Bool)
@@ -138,6 +158,12 @@ struct TreeLinker {
       if error.code == .changed { return false }
       guard [EPERM, EACCES, EXDEV, EMLINK].contains(error.errorNumber) else { throw error }
       guard !requiresKept || !local.isKept(path) else {
+        if let owner = source.foreignOwner(of: path, after: error) {
+          throw FileError(
+            .refused, path: source.display(path),
+            "is excluded and belongs to \(owner), so \(UserName.own) may not link it into the next tree: change its owner, or move it "
+              + "to DEST/shared/\(printable(path)) and give --shared \(printable(path)) instead of --exclude")
+        }
         throw FileError(
           .refused, path: source.display(path),
           "is excluded, and cannot be linked into the next tree (\(error.detail)): "

@@ -27,8 +27,8 @@ final class DirectoryWatcher: Sendable {
     /// Why only the top directory is watched, if even that.
     var failure: String?
     var hasSharedFileSystem = false
-    /// Files that were written to and not closed since. Unlike the backlog, it outlasts scans.
-    var unclosed: Set<[UInt8]> = []
+    /// Unlike the backlog, they outlast scans.
+    var writers: WriterTraces = WriterTraces()
     var lastEvent = Duration.zero
   }
 
@@ -168,9 +168,9 @@ final class DirectoryWatcher: Sendable {
 
   var lastEvent: ContinuousClock.Instant { start + state.withLock { $0.lastEvent } }
 
-  func hasUnclosedWrite(_ path: [UInt8]) -> Bool {
+  func trace(of path: [UInt8]) -> WriterTraces.Trace {
     drain()
-    return state.withLock { $0.unclosed.contains(path) }
+    return state.withLock { $0.writers[path] }
   }
 
   func waitForEvent() async throws {
@@ -227,7 +227,7 @@ final class DirectoryWatcher: Sendable {
       offset += 16 + length
       if mask & IN_Q_OVERFLOW != 0 {
         state.backlog.overflow(now: now)
-        (state.unclosed, state.lastEvent) = ([], now)
+        (state.writers, state.lastEvent) = (WriterTraces(), now)
       }
       for directory in state.paths[watch] ?? [] { note(mask, of: name, in: directory, &state, now: now) }
     }
@@ -257,11 +257,7 @@ final class DirectoryWatcher: Sendable {
     if !isLeftOut || changesName && filter.tracksExcludedNames {
       state.backlog.note(event, of: path, now: now)
       state.lastEvent = now
-      if event == .written, state.unclosed.count < ChangeBacklog.maximumNames {
-        state.unclosed.insert(path)
-      } else if event != .touched {
-        state.unclosed.remove(path)
-      }
+      state.writers.note(event, of: path, now: now)
     }
   }
 }

@@ -9,32 +9,53 @@ struct UnfinishedFile: Error, Sendable {
   private static let setLease: Int32 = 1024
   private static let setSignal: Int32 = 10
 
+  private enum Verdict: Equatable {
+    case finished, open
+    /// The file counts as finished once it has been unchanged for this time.
+    case unknown(owner: uid_t, Duration)
+  }
+
   let path: [UInt8]
+  private let verdict: Verdict
   private let location: TreeLocation
 
   /// Finds a file that is open for writing, or that has been written to since the scan read it. Blocks.
   /// - Parameters:
   ///   - time: in Unix nanoseconds. Files that have not changed since then are left out.
-  ///   - hasUnclosedWrite: what inotify has seen, for a file that cannot be asked.
+  ///   - trace: what inotify has seen, for a file that cannot be asked.
   init?(
     in content: DirectoryContent, at location: TreeLocation, changedSince time: UInt64,
-    hasUnclosedWrite: ([UInt8]) -> Bool
+    trace: ([UInt8]) -> WriterTraces.Trace
   ) {
     guard let tree = try? RootedDirectory(opening: location) else { return nil }
+    var verdict = Verdict.open
     let found: DirectoryEntry? = content.entries.first { entry in
       guard entry.kind == .file, let stamp = entry.stamp, stamp.changed >= time else { return false }
       // In this order, a writer that closes the file meanwhile is seen by one test or the other.
-      if Self.isBeingWritten(entry.path, in: tree, hasUnclosedWrite) { return true }
+      verdict = Self.verdict(on: entry.path, in: tree, trace)
+      if verdict != .finished { return true }
       guard let status = try? tree.status(of: entry.path) else { return false }
       return FileStamp(status).identity == stamp.identity && !stamp.hasSameData(as: status)
     }
     guard let found else { return nil }
-    (path, self.location) = (found.path, location.unpinned)
+    (path, self.verdict, self.location) = (found.path, verdict, location.unpinned)
+  }
+
+  /// Why the push waits. Blocks.
+  var warning: String {
+    guard case .unknown(let owner, let time) = verdict else {
+      return
+        "\(printable(path)) is open for writing: nothing is published until it is closed, or unchanged for "
+        + "\(TimeSpan(Self.idleTime)). If it is a log or a database that keeps changing, --exclude it"
+    }
+    return
+      "\(printable(path)) belongs to \(UserName.of(owner)), so this push cannot ask whether it is open for writing, and "
+      + "waits until it is closed, or unchanged for \(TimeSpan(time)). Run the push as that user, or with CAP_LEASE"
   }
 
   /// Blocks.
-  func isBeingWritten(hasUnclosedWrite: ([UInt8]) -> Bool) -> Bool {
-    (try? RootedDirectory(opening: location)).map { Self.isBeingWritten(path, in: $0, hasUnclosedWrite) }
+  func isBeingWritten(trace: ([UInt8]) -> WriterTraces.Trace) -> Bool {
+    (try? RootedDirectory(opening: location)).map { Self.verdict(on: path, in: $0, trace) != .finished }
       ?? false
   }
 
@@ -46,20 +67,29 @@ struct UnfinishedFile: Error, Sendable {
 
   /// The kernel refuses a read lease exactly while some process has the file open for writing (fcntl(2)). Only the file's
   /// owner may ask, and a network file system refuses it for other reasons too.
-  private static func isBeingWritten(
-    _ path: [UInt8], in tree: RootedDirectory, _ hasUnclosedWrite: ([UInt8]) -> Bool
-  ) -> Bool {
+  private static func verdict(
+    on path: [UInt8], in tree: RootedDirectory, _ trace: ([UInt8]) -> WriterTraces.Trace
+  ) -> Verdict {
     guard let file = try? tree.file(path), let status = try? file.status(path: ""),
-      Double(now) - Double(FileStamp(status).changed) < idleTime.seconds * 1e9
-    else { return false }
+      case let unchanged = (Double(now) - Double(FileStamp(status).changed)) / 1e9,
+      unchanged < idleTime.seconds
+    else { return .finished }
+    var isForeign = false
     // A writer that opens the file meanwhile breaks the lease. SIGURG, unlike SIGIO, does not end this process.
     if !DirectoryWatcher.isShared(file), fcntl(file.descriptor, setSignal, SIGURG) == 0 {
       if fcntl(file.descriptor, setLease, F_RDLCK) == 0 {
         _ = fcntl(file.descriptor, setLease, F_UNLCK)
-        return false
+        return .finished
       }
-      if errno == EAGAIN { return true }
+      if errno == EAGAIN { return .open }
+      isForeign = errno == EACCES
     }
-    return hasUnclosedWrite(path)
+    let trace = trace(path)
+    if trace == .written { return .open }
+    // A copy that preserves times sets them when it has finished.
+    let unwritten = max(unchanged, Double(now) / 1e9 - Double(status.st_mtim.tv_sec) - 1)
+    let doubt = trace.doubt(isEmpty: status.st_size == 0 && status.st_nlink == 1)
+    guard doubt > .zero, unwritten < doubt.seconds else { return .finished }
+    return isForeign ? .unknown(owner: status.st_uid, doubt) : trace == .created ? .open : .finished
   }
 }

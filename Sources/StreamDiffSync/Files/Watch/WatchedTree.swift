@@ -90,7 +90,7 @@ package final class WatchedTree: Sendable {
   func unfinishedFile(in source: DirectorySource, scannedFrom start: UInt64) async -> UnfinishedFile? {
     let since = max(state.withLock { $0.checkedUntil }, start - UInt64(UnfinishedFile.idleTime.seconds * 1e9))
     let file = await FileThreads.run { [watcher] in
-      source.unfinishedFile(changedSince: since, hasUnclosedWrite: watcher.hasUnclosedWrite)
+      source.unfinishedFile(changedSince: since, trace: watcher.trace)
     }
     // File systems round their times down.
     if file == nil { state.withLock { $0.checkedUntil = start - 2_000_000_000 } }
@@ -98,7 +98,7 @@ package final class WatchedTree: Sendable {
   }
 
   func isBeingWritten(_ file: UnfinishedFile) async -> Bool {
-    await FileThreads.run { [watcher] in file.isBeingWritten(hasUnclosedWrite: watcher.hasUnclosedWrite) }
+    await FileThreads.run { [watcher] in file.isBeingWritten(trace: watcher.trace) }
   }
 
   /// Returns when nothing has changed for `time`.

@@ -65,7 +65,9 @@ struct TreeSwitcher: Sendable {
   func linkNext(in deployment: Deployment, base: (tree: KeptTree, copies: Bool)? = nil) async throws
     -> SkippedEntries
   {
-    try await FileThreads.run { try deployment.linkNext(local, requiresKept: isGuarded, base: base) }
+    try await FileThreads.run {
+      try deployment.linkNext(local, requiresKept: isGuarded, base: base, warn: observer.warn)
+    }
   }
 
   /// Adds the shared links to the next tree, and lists its files.
@@ -223,7 +225,7 @@ struct TreeSwitcher: Sendable {
         if !isGuarded { try SetAside(root: deployment.root).clear() }
       }
     } catch {
-      observer.warn("an old tree stays, and takes disk space: \(error)")
+      observer.warn("part of an old tree stays: \(error)")
     }
     if let previous, preserved.contains(previous.description),
       await FileThreads.run({ deployment.current }) != previous

@@ -238,10 +238,7 @@ struct PushTransfer {
       try await Task.sleep(for: .milliseconds(50))
       guard let time = warningTime, time <= .now else { continue }
       warningTime = nil
-      observer.warn(
-        "\(printable(file.path)) is open for writing: nothing is published until it is closed, or unchanged for "
-          + "\(TimeSpan(UnfinishedFile.idleTime)). If it is a log or a database that keeps changing, --exclude it"
-      )
+      observer.warn(await FileThreads.run { file.warning })
     } while await tree.isBeingWritten(file)
     return true
   }

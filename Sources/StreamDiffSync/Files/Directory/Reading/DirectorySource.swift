@@ -160,7 +160,7 @@ extension DirectoryContent {
 
 extension DirectorySource {
   /// See `UnfinishedFile.init`.
-  func unfinishedFile(changedSince time: UInt64, hasUnclosedWrite: ([UInt8]) -> Bool) -> UnfinishedFile? {
-    UnfinishedFile(in: content, at: location, changedSince: time, hasUnclosedWrite: hasUnclosedWrite)
+  func unfinishedFile(changedSince time: UInt64, trace: ([UInt8]) -> WriterTraces.Trace) -> UnfinishedFile? {
+    UnfinishedFile(in: content, at: location, changedSince: time, trace: trace)
   }
 }

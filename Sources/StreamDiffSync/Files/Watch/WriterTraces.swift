@@ -1,0 +1,61 @@
+import StreamDiffCore
+
+/// What inotify has shown of the writers of files. It is all that a process can learn about the files of other users.
+package struct WriterTraces: Sendable {
+  package enum Trace: Sendable {
+    /// The file was written to, and not closed since.
+    case written
+    /// The name has appeared, by `open` or by `link`.
+    case created
+    /// The file was closed, or renamed into place.
+    case finished
+    /// The file appeared in a new directory before that was watched.
+    case early
+    /// The file is older than the watches, or its events were lost.
+    case none
+
+    /// For how long after its last write such a file may still be open. A write in that time makes it `written`.
+    package func doubt(isEmpty: Bool) -> Duration {
+      switch self {
+      case .finished: .zero
+      case .written: UnfinishedFile.idleTime
+      case .created: isEmpty ? UnfinishedFile.idleTime : .zero
+      // A shell creates the file long before its command prints anything.
+      case .early: isEmpty ? UnfinishedFile.idleTime : .seconds(15)
+      case .none: .seconds(5)
+      }
+    }
+  }
+
+  private var traces: [[UInt8]: (trace: Trace, time: Duration)] = [:]
+  private var nextSweep: Duration = .zero
+
+  package init() {}
+
+  /// - Parameter path: without a directory's "/".
+  package mutating func note(_ event: ChangeBacklog.Event, of path: [UInt8], now: Duration) {
+    if now >= nextSweep {
+      traces = traces.filter { now - $1.time < UnfinishedFile.idleTime * 2 }
+      nextSweep = now + UnfinishedFile.idleTime
+    }
+    let trace: Trace? =
+      switch event {
+      case .written: .written
+      case .created: .created
+      case .closed, .renamed: .finished
+      case .touched: traces[path]?.trace
+      case .removed: nil
+      }
+    traces[path] = nil
+    // Finished files must not take the places of open ones.
+    if let trace, traces.count < ChangeBacklog.maximumNames * (trace == .finished ? 1 : 2) {
+      traces[path] = (trace, now)
+    }
+  }
+
+  package subscript(path: [UInt8]) -> Trace {
+    if let own = traces[path] { return own.trace }
+    let parents = path.indices.reversed().filter { path[$0] == UInt8(ascii: "/") }
+    return parents.lazy.compactMap { traces[Array(path[..<$0])] }.first?.trace == .created ? .early : .none
+  }
+}

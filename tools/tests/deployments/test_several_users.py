@@ -1,0 +1,98 @@
+"""Files of other users. The commands run as root without capabilities, which may do no more than any user."""
+
+import os
+import pathlib
+import shutil
+import signal
+import subprocess
+
+import pytest
+
+from atomic_pushes import history, pulled
+from background_command import BackgroundCommand
+from file_trees import read_tree
+from local_files import write_tree
+from streamdiff_tools import BINARY, run
+
+UNPRIVILEGED = ["setpriv", "--bounding-set=-all", "--inh-caps=-all"]
+OTHER = "daemon"
+
+pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="needs root, to give files to another user")
+
+
+def give_away(*paths):
+    for path in paths:
+        shutil.chown(path, OTHER, OTHER)
+
+
+@pytest.fixture
+def deploy(server, tmp_path):
+    """Publishes another version, pulls it to `dest`, and returns the pull's messages."""
+
+    def deploy(*flags, code=0):
+        files = {f"{name}/file": name.encode() for name in "abyz"} | {"page": b"%d" % next(numbers)}
+        run("push", write_tree(tmp_path / "source", files), "--atomic", server=server)
+        command = [*UNPRIVILEGED, BINARY, "pull", tmp_path / "dest", "--atomic", "--server", server.address, *flags]
+        done = subprocess.run(command, capture_output=True, text=True, timeout=120)
+        assert done.returncode == code, done.stderr
+        return done.stderr
+
+    numbers = iter(range(100))
+    return deploy
+
+
+@pytest.mark.parametrize(("name", "start"), [("new.json", b""), ("new/deep/weights", b"half"), ("new/empty", b"")])
+def test_an_open_file_that_inotify_has_seen_no_write_to_is_not_published(server, tmp_path, name, start):
+    source = write_tree(tmp_path / "source", {"page": b"1"})
+    with BackgroundCommand(
+        tmp_path, "push", source, "--atomic", "--follow", "--json", server=server, prefix=UNPRIVILEGED
+    ) as push:
+        push.wait_until(push.lines, "the first round")
+        push.process.send_signal(signal.SIGSTOP)
+        os.waitpid(push.process.pid, os.WUNTRACED)
+        (source / name).parent.mkdir(parents=True, exist_ok=True)
+        with (source / name).open("wb", buffering=0) as file:
+            give_away(source / name)
+            file.write(start)
+            push.process.send_signal(signal.SIGCONT)
+            push.wait_until(lambda: f"{name} belongs to user {OTHER}" in push.stderr.read_text(), "the wait")
+            file.write(b" and the rest")
+        push.wait_until(lambda: len(history(server)) > 1, "the version")
+    assert len(history(server)) == 2 and pulled(server, tmp_path)[name] == start + b" and the rest"
+
+
+def test_an_excluded_file_of_another_user_names_a_remedy_that_works(deploy, tmp_path):
+    if pathlib.Path("/proc/sys/fs/protected_hardlinks").read_text() != "1\n":
+        pytest.skip("this kernel lets every user link every file")
+    deploy()
+    secret = write_tree(tmp_path / "dest/current", {".env": b"secret"}) / ".env"
+    give_away(secret)
+    said = deploy("--exclude=.env", code=5)
+    assert f"belongs to user {OTHER}" in said and "--shared .env" in said and "--delete-anyway" not in said
+    os.renames(secret, tmp_path / "dest/shared/.env")
+    deploy("--shared=.env")
+    assert (secret.read_bytes(), secret.owner()) == (b"secret", OTHER)
+
+
+def test_a_directory_does_not_change_its_owner_silently(deploy, tmp_path):
+    deploy()
+    (tmp_path / "dest/current/uploads").mkdir()
+    assert deploy("--exclude=uploads/") == ""
+    give_away(tmp_path / "dest/current/uploads")
+    said = deploy("--exclude=uploads/")
+    assert f"uploads/ belongs to user {OTHER}" in said and "--shared" in said
+
+
+@pytest.mark.parametrize("flag", ["--disposable", "--exclude"])
+def test_only_the_foreign_file_of_an_old_tree_stays(deploy, tmp_path, flag):
+    deploy()
+    old = (tmp_path / "dest/current").resolve()
+    deploy()
+    write_tree(old, {"m/foreign": b"data"})
+    give_away(old / "m", old / "m/foreign")
+    assert f"belongs to user {OTHER}" in deploy(f"{flag}=m/", "--keep=1")
+    [rest] = set(old.parent.iterdir()) - {(tmp_path / "dest/current").resolve()}
+    assert read_tree(rest) == {"m/foreign": b"data"}
+    shutil.rmtree(rest / "m")
+    deploy(f"{flag}=m/", "--keep=1")
+    assert not rest.exists()
