@@ -63,3 +63,27 @@ package struct Dialer: Sendable {
     return try await ProxyFallback(settings: proxies, server: server, open: open).connect()
   }
 }
+
+extension Dialer {
+  /// How long the first connection to a client's only address has before a second one joins it.
+  private static let secondAttemptDelay: Duration = .seconds(4)
+
+  /// Connects to an address that may be a load balancer's. Until that has noticed a failed member, it passes on connections that
+  /// close or stay silent.
+  func connect(toOnly server: ServerAddress, limits: RPCLimits) async throws -> RPCClient {
+    let outcome = AsyncCondition<Result<RPCClient, any Error>?>(nil)
+    let attempts = [true, false].map { isFirst in
+      Task {
+        do {
+          if !isFirst { try await Task.sleep(for: Self.secondAttemptDelay) }
+          let rpc = try await connect(to: server, limits: limits, timeout: .seconds(10), handshakes: 4)
+          outcome.update { $0 = $0 ?? .success(rpc) }
+        } catch {
+          if isFirst { outcome.update { $0 = $0 ?? .failure(error) } }
+        }
+      }
+    }
+    defer { for attempt in attempts { attempt.cancel() } }
+    return try await outcome.waitUnlessCancelled { $0 }.get()
+  }
+}

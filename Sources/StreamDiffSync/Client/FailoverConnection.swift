@@ -197,6 +197,7 @@ final class FailoverConnection: Sendable {
     }
     var redirected: (by: ServerAddress, to: ServerAddress)?
     var relayed: Set<ServerAddress> = []
+    var isRelayDeclined = false
     var redialTime = start + Self.redialInterval
     var last: RPCClient?
     var round = RoundFailures()
@@ -231,8 +232,9 @@ final class FailoverConnection: Sendable {
         }
         if let redirect = (error as? RPCError).flatMap(Redirect.init) {
           state.withLock { $0.redirect = redirect }
-          // This member's release does not relay. A load balancer may choose a newer one.
-          if relayed.contains(redirect.leader), servers == [server], let attempt { leave(attempt.rpc) }
+          // Its release may be too old. A load balancer may choose a newer member.
+          isRelayDeclined = relayed.contains(redirect.leader)
+          if isRelayDeclined, servers == [server], let attempt { leave(attempt.rpc) }
           redirected = (server, redirect.leader)
         }
         if failure == .unavailable, servers == [server], snapshot == nil, .now >= redialTime, let attempt {
@@ -250,7 +252,9 @@ final class FailoverConnection: Sendable {
         let step = failover.failed(
           failure, at: server, progress: progress(), now: ContinuousClock.now - start, using: &random)
         guard case .connect(let next, let wait) = step, end.map({ .now + wait < $0 }) ?? true else {
-          throw reason
+          guard isRelayDeclined, case RPCError.unreachable(let text) = reason else { throw reason }
+          throw RPCError.unreachable(
+            "\(text); that is the leader, and only a member after release 0.4.0 relays calls to it")
         }
         server = next
         if wait > .zero {
@@ -315,12 +319,10 @@ final class FailoverConnection: Sendable {
     var limits = RPCLimits()
     limits.keepaliveInterval = .seconds(hasAlternative ? 1 : 5)
     limits.keepaliveTimeout = .seconds(hasAlternative ? 4 : 10)
+    guard hasAlternative else { return try await dialer.connect(toOnly: server, limits: limits) }
     // Where others may respond, a machine that is gone gets two SYNs: the second leaves after 1 s (RFC 6298 §2).
-    // A load balancer accepts a connection and closes it, until it has noticed that a member is down.
-    let rpc = try await dialer.connect(
-      to: server, limits: limits, timeout: .seconds(hasAlternative ? 2 : 10),
-      handshakes: hasAlternative ? 1 : 4)
-    if hasAlternative { await rpc.untilGreeted(timeout: .seconds(10)) }
+    let rpc = try await dialer.connect(to: server, limits: limits, timeout: .seconds(2))
+    await rpc.untilGreeted(timeout: .seconds(10))
     return rpc
   }
 

@@ -54,7 +54,7 @@ final class ProxyTunnel: ChannelInboundHandler, RemovableChannelHandler {
     guard case .head(let head) = unwrapInboundIn(data) else { return }
     switch head.status.code {
     case 200..<300: promise.take()?.succeed()
-    case 407: fail("it answers HTTP 407; check the user and the password in https_proxy")
+    case 401, 407: fail("it answers HTTP \(head.status.code); check the user and the password in https_proxy")
     case 403: fail("it answers HTTP 403; allow CONNECT to this host and port")
     case let code: fail("it answers HTTP \(code)")
     }

@@ -115,7 +115,11 @@ package final class AccessControl: Sendable {
     throws(GRPCStatus)
   {
     if caller.rights.allows(permission) { return }
-    var status = denial("\(caller) needs \(permission) for \(printable(action.utf8.prefix(200)))", at: host)
+    let isLimited =
+      permission.scope == .allKeyspaces && caller.rights.allows(Permission(permission.role, in: .anyKeyspace))
+    let scope = isLimited ? ", and not only in single keyspaces" : ""
+    var status = denial(
+      "\(caller) needs \(permission) for \(printable(action.utf8.prefix(200)))\(scope)", at: host)
     if permission.role == .operator { status.reason = .needsOperator }
     throw status
   }

@@ -154,7 +154,10 @@ import Testing
   )
   func refusals() async throws {
     let far = ServerAddress(host: "192.0.2.1", port: 7400)
-    for error in [RPCError(.failedPrecondition, "another kind"), .notLeader(leader: far)] {
+    // For such a leader, each operation also asks for a relay, in this round and in the next.
+    for (error, requests) in [
+      (RPCError(.failedPrecondition, "another kind"), 2), (.notLeader(leader: far), 6),
+    ] {
       let replica = try await FakeReplica.start { _ in error }
       let client = try await StreamDiffClient.connect([replica.address, Self.nobody])
       for operation in ["put", "get"] {
@@ -167,7 +170,7 @@ import Testing
         }
         #expect(failure?.kind == .refused)
       }
-      #expect(replica.requests.value == 2)
+      #expect(replica.requests.value == requests)
       await client.close()
       await replica.stop()
     }

@@ -3,6 +3,7 @@
 import contextlib
 import os
 import re
+import socket
 import subprocess
 
 import pytest
@@ -12,7 +13,7 @@ from certificates import Authority
 from local_files import write_tree
 from manual_pages import MANUAL
 from replica_group import Group
-from streamdiff_tools import BINARY, run, run_json, wait_until
+from streamdiff_tools import BINARY, Server, free_port, run, run_json, wait_until
 
 RECIPE = re.search(r"# in the pipeline\n(.*?)```", (MANUAL / "Rollout.md").read_text(), re.DOTALL)[1]
 
@@ -127,3 +128,15 @@ def test_an_operator_of_one_keyspace_has_no_other_right_on_either_member(group, 
                 wait_until(
                     lambda role=role: is_denied("version keep 5 --keyspace=site") == (role == "writer"), 60, role
                 )
+
+
+def test_a_command_gets_past_a_dead_and_a_frozen_member(authority, outside, tmp_path):
+    with (
+        Server(tmp_path / "data", *authority["node"].flags) as server,
+        socket.create_server(("127.0.0.1", 0)) as frozen,
+    ):
+        members = [f"127.0.0.1:{port}" for port in (free_port(), frozen.getsockname()[1], server.port)]
+        with outside.load_balancer(tmp_path, members) as address:
+            outside(run, "put", "k", "v", "--server", address, *authority["admin"].flags)
+        frozen.settimeout(0)
+        frozen.accept()[0].close()
