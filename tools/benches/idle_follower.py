@@ -1,6 +1,6 @@
 """tools/bench idle_follower: the traffic of an idle follower with TLS, by default and with `--interval 5m`.
 
-Each follower has a network namespace, whose counters include all headers. The run lasts a little more than one interval,
+Each follower has a network namespace, whose counters include all headers. The run lasts just over one interval,
 and counts as one, so the result is an upper bound. Wanted: under 30 MB in 30 days with the interval.
 """
 

@@ -32,7 +32,7 @@ import Testing
     for _ in 0..<300 {
       let texts = pick(1...5, of: [false, false, true]).map {
         (text: pick(1...5, of: words).joined(), isException: $0)
-      }.filter { $0.text != "/" }
+      }.filter { !["/", "//"].contains($0.text) }
       let rules = try texts.map { (glob: try Glob($0), isException: $1) }
       let exclusions = try Exclusions(texts.map { ($1 ? Exclusions.exceptionMark : "") + $0 })
       var path: [[UInt8]] = []

@@ -218,7 +218,8 @@ def test_a_reader_goes_on_anonymously_if_the_containers_credentials_fail(repo, s
     assert read_tree(tmp_path / "anonymous") == release(1) and len(agent.requests) == 1
     assert "reading anonymously" in said and "hunter2" not in said
     source = write_tree(tmp_path / "source", {"new": b"1"})
-    assert "AWS_CONTAINER_" in run("push", source, "--repo", repo.url, *repo.writing, codes=(5,)).stderr.splitlines()[-1]
+    refused = run("push", source, "--repo", repo.url, *repo.writing, codes=(5,))
+    assert "AWS_CONTAINER_" in refused.stderr.splitlines()[-1]
     assert {each.method for each in s3_proxy.requests} == {"GET"}
 
 
