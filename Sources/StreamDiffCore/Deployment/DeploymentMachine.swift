@@ -84,7 +84,7 @@ package struct DeploymentMachine: Sendable {
   }
 
   /// What DEST holds by the latest audit.
-  private var audited: (running: Offer?, drift: MachineReport.Failure?) {
+  package var audited: (running: Offer?, drift: MachineReport.Failure?) {
     let own = site.current?.offer
     func drift(_ problem: String, at offer: Offer?) -> MachineReport.Failure {
       .init(.pull, at: offer?.content, fitting: "\(problem); restart the follower, or deploy another version")

@@ -13,6 +13,8 @@ package struct HeldReport: Hashable, Sendable {
   package var isReloaded: Bool = false
   /// Whether several running followers report under this name.
   package var isNameShared: Bool = false
+  /// Whether a single pull has taken the place of a follower that has not ended cleanly.
+  package var hidesFollower: Bool = false
 
   package init(_ report: MachineReport, from identity: ReporterIdentity, age: Duration) {
     self.report = report
@@ -61,6 +63,9 @@ package struct HeldReport: Hashable, Sendable {
   private func succeeding(_ earlier: HeldReport) -> HeldReport {
     var held = self
     held.report.inheritFailure(of: earlier.report)
+    if !report.isOfFollower, earlier.hidesFollower || earlier.report.shouldFollow {
+      held.hidesFollower = true
+    }
     guard isLiveFollower, earlier.isLiveFollower else { return held }
     let overlaps = report.process != earlier.report.process && age + span > earlier.age + Self.surveySkew
     held.isNameShared = isNameShared || earlier.isNameShared || overlaps
@@ -88,7 +93,7 @@ package struct ReportSelection: Hashable, Sendable {
 
   package func contains(_ held: HeldReport) -> Bool {
     (names.isEmpty || names.contains(held.report.name) || names.contains(held.report.label))
-      && (!isSilent || held.isSilent || held.report.hasStopped)
+      && (!isSilent || held.isSilent || held.report.hasStopped || held.hidesFollower)
   }
 
   /// - Parameter reports: those of all members.

@@ -109,8 +109,8 @@ package struct MachineReport: Hashable, Sendable {
   /// The failure of `--check` or `--exec`, which outlasts the process.
   package var commandFailure: Failure? { failure.flatMap { [.check, .exec].contains($0.stage) ? $0 : nil } }
 
+  var shouldFollow: Bool { isOfFollower && !hasEnded }
   var silence: Duration { interval.map { $0 * 3 } ?? RolloutLimits.silence }
-  var retention: Duration { isOfFollower ? RolloutLimits.retention : RolloutLimits.singlePullRetention }
 
   /// Keeps a restart from hiding a failure until the new process has a result.
   mutating func inheritFailure(of earlier: MachineReport) {

@@ -8,6 +8,7 @@ struct ReportEntry: Sendable {
   /// The position in the order of arrival.
   let number: Int
   var isReloaded: Bool = false
+  var hidesFollower: Bool = false
   /// When this process first reported.
   private var since: Duration
   /// Followers whose reports another follower has replaced, and until when each would report again.
@@ -25,6 +26,10 @@ struct ReportEntry: Sendable {
     return part
   }
 
+  var retention: Duration {
+    report.isOfFollower || hidesFollower ? RolloutLimits.retention : RolloutLimits.singlePullRetention
+  }
+
   func isNameShared(now: Duration) -> Bool { now < sharedUntil }
 
   func isEvictable(now: Duration) -> Bool {
@@ -34,6 +39,7 @@ struct ReportEntry: Sendable {
   func held(from identity: ReporterIdentity, now: Duration) -> HeldReport {
     var held = HeldReport(report, from: identity, age: now - time)
     (held.span, held.isReloaded, held.isNameShared) = (time - since, isReloaded, isNameShared(now: now))
+    held.hidesFollower = hidesFollower
     return held
   }
 
@@ -42,6 +48,7 @@ struct ReportEntry: Sendable {
   mutating func replace(_ old: ReportEntry) -> Bool {
     displaced = old.displaced.filter { [time] in time < $0.until }
     sharedUntil = old.sharedUntil
+    hidesFollower = !report.isOfFollower && (old.hidesFollower || old.report.shouldFollow)
     report.inheritFailure(of: old.report)
     guard report.process != old.report.process else {
       since = old.since

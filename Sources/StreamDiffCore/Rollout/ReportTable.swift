@@ -61,7 +61,7 @@ package struct ReportTable: Sendable {
   package mutating func reload(_ held: HeldReport, in keyspace: KeyspaceName, now: Duration) {
     guard count < limit, lists[held.identity]?.count ?? 0 < limitPerIdentity else { return }
     var entry = ReportEntry(held.report, time: now - held.age, number: 0)
-    entry.isReloaded = true
+    (entry.isReloaded, entry.hidesFollower) = (true, held.hidesFollower)
     entry.report.download = nil
     let key = ReportList.Key(held.report, in: keyspace)
     if lists[held.identity, default: ReportList()].entries.updateValue(entry, forKey: key) == nil {
@@ -92,7 +92,7 @@ package struct ReportTable: Sendable {
 
   private mutating func expire(now: Duration) {
     nextSweep = now + Self.sweepInterval
-    remove { now - $1.time >= $1.report.retention }
+    remove { now - $1.time >= $1.retention }
   }
 
   private mutating func remove(where isRemoved: (ReportList.Key, ReportEntry) -> Bool) {

@@ -16,12 +16,15 @@ package struct RolloutGate: Sendable {
   package private(set) var running: Int = 0
   package private(set) var failed: Int = 0
   package private(set) var failures: [RolloutStatus.Machine] = []
-  /// For `all`, the followers that neither run the version nor have failed at it.
+  /// For `all`, the followers that are not known to run the version, and have not failed at it.
   package private(set) var pending: [RolloutStatus.Machine] = []
   /// For `all`, the followers that have ended cleanly.
   package private(set) var ended: [RolloutStatus.Machine] = []
   /// How many machines must run the version.
   package private(set) var required: Int = 0
+
+  /// Whether the channel names older content, or nothing. Machines that run the version are then about to leave it.
+  package var isWithheld: Bool = false
 
   /// The client judges all machines itself, so that a member of release 0.4.0 can answer too.
   package static func query(for goal: Goal, awaiting awaited: MachineReport.Content, on channel: String?)
@@ -51,10 +54,12 @@ package struct RolloutGate: Sendable {
       // Stopping a failed canary does not open the gate.
       if report.failure?.content == awaited, report.hasEnded || !machine.held.isOverdue {
         failures.append(machine)
-      } else if report.hasEnded {
+      } else if report.hasEnded, !(report.isChanging && awaited.hasSameRoot(as: report.running)) {
         ended.append(machine)
-      } else if report.isOfFollower {
-        if machine.state != .silent, report.runs(awaited) { running += 1 } else { pending.append(machine) }
+      } else if report.follows, machine.state != .silent, !machine.held.isNameShared, report.runs(awaited) {
+        running += 1
+      } else if report.isOfFollower || machine.held.hidesFollower {
+        pending.append(machine)
       }
     }
     failed = failures.count
@@ -64,7 +69,7 @@ package struct RolloutGate: Sendable {
   /// The result if the wait ends now. It goes on while that is `timeout`.
   package var verdict: Verdict {
     if failed > 0 { return .failed }
-    return running >= required && (goal != .all || status.isComplete) ? .done : .timeout
+    return running >= required && !isWithheld && (goal != .all || status.isComplete) ? .done : .timeout
   }
 }
 

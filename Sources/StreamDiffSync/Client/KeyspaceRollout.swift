@@ -56,12 +56,13 @@ package struct KeyspaceRollout: Sendable {
     var outcome = Outcome(
       version: version, channel: query.channel,
       gate: RolloutGate(goal, awaiting: awaited, try await status(query)))
+    var isWithheld = false
     while true {
-      if outcome.outage == nil, let tag = tag ?? channel,
-        let named = await target(of: tag, in: outcome.gate.status)
-      {
-        outcome.movedTag = named == version.number ? nil : (tag, named)
+      if outcome.outage == nil, let tag = tag ?? channel, let named = await target(of: tag, in: outcome) {
+        outcome.movedTag = named.version == version.number ? nil : (tag, named.version)
+        isWithheld = tag == query.channel && named.version < version.number && !named.hasSameRoot(as: awaited)
       }
+      outcome.gate.isWithheld = isWithheld
       guard outcome.gate.verdict == .timeout, .now < end else { return outcome }
       onProgress(outcome)
       let pause: Duration = min(
@@ -83,14 +84,20 @@ package struct KeyspaceRollout: Sendable {
     }
   }
 
-  /// - Returns: 0 for a missing tag; `nil` if the group cannot tell now.
-  private func target(of tag: String, in status: RolloutStatus) async -> UInt64? {
+  /// - Returns: version 0 for a missing tag; `nil` if the group cannot tell now. Only an older version needs its root.
+  private func target(of tag: String, in outcome: Outcome) async -> MachineReport.Content? {
+    let status = outcome.gate.status
     guard !tag.isEmpty, !status.hasStaleVersions else { return nil }
-    if let group = status.groups.first(where: { $0.position.channel == tag }) { return group.position.target }
+    let listed = status.groups.first { $0.position.channel == tag }.map {
+      MachineReport.Content(version: $0.position.target, root: nil)
+    }
+    if let listed, listed.version >= outcome.version.number { return listed }
     let log = try? await withDeadline(.now + Self.pauses.upperBound) {
       try await client.versions(of: keyspace).log()
     }
-    return log.map { $0.versions.first { $0.tags.contains(tag) }?.number ?? 0 }
+    guard let log else { return listed }
+    return log.versions.first { $0.tags.contains(tag) }.map(MachineReport.Content.init)
+      ?? .init(version: 0, root: nil)
   }
 
   private func run<Value>(_ feature: String, _ body: (RPCClient) async throws -> Value)

@@ -116,6 +116,7 @@ extension HeldReport {
     self.init(
       try MachineReport(message.report), from: identity, age: .milliseconds(UInt32(clamping: message.age_ms)))
     span = .milliseconds(message.span_ms)
+    hidesFollower = message.hides_follower != 0
     isReloaded = message.reloaded != 0
     isNameShared = message.name_is_shared != 0
   }
@@ -126,6 +127,7 @@ extension HeldReport {
     message.identity_key = arena.bytes(identity.key?.bytes ?? [])
     message.age_ms = age.microseconds / 1000
     message.span_ms = ProtoCoding.milliseconds(span)
+    message.hides_follower = hidesFollower ? 1 : 0
     message.reloaded = isReloaded ? 1 : 0
     message.name_is_shared = isNameShared ? 1 : 0
   }

@@ -92,6 +92,7 @@ extension RolloutStatus.Machine {
     } else if report.isChanging, report.failure == nil {
       parts.append("deploying")
     }
+    if held.hidesFollower { parts.append("its follower has not reported since this pull") }
     if report.hasEnded { parts.append("ended cleanly") }
     if held.isNameShared { parts.append("several followers share this name") }
     if let certificate = report.certificate, certificate.isNear || state == .silent && !report.hasEnded {
@@ -155,6 +156,8 @@ extension KeyspaceRollout.Outcome {
     case .failed:
       Output.complain("\(version.name) has failed on \(machineCount(gate.failed)); \(progress)")
       details = table(of: gate.failures, total: gate.failed)
+    case .timeout where gate.isWithheld:
+      Output.complain("timed out: \(progress), and the channel does not name that version")
     case .timeout where gate.goal != .all:
       Output.complain("timed out: \(progress); `streamdiff rollout status` lists the others")
       if status.counts.total > 0 { details = status.groupLines }
@@ -168,8 +171,10 @@ extension KeyspaceRollout.Outcome {
       details = table(of: gate.pending, total: gate.pending.count)
     }
     if !gate.ended.isEmpty { details.append("ended cleanly, and not counted: \(Self.names(of: gate.ended))") }
-    // Missing reports cannot lower a count.
-    let shown = gate.verdict == .done ? tagWarnings + status.machineWarnings : warnings
+    // A member that has just started cannot lower a count, but one that does not answer may hold a failure.
+    let shown =
+      gate.verdict == .done && status.members.allSatisfy { $0.error == nil }
+      ? tagWarnings + status.machineWarnings : warnings
     for line in details + Self.lines(warning: shown) { Output.note(line + "\n") }
   }
 

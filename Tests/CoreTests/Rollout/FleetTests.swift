@@ -48,6 +48,17 @@ private func follower(
       beside(follower(age: 99) { ($0.report.hasEnded, $0.report.failure) = (true, failure) }) == .failed)
   }
 
+  @Test func aFollowerWhoseResultIsUnknownBlocksAll() {
+    let once = follower(process: 2) { $0.report.follows = false }
+    let doubtful = [
+      [follower { $0.isNameShared = true }],
+      [follower { ($0.report.hasEnded, $0.report.isChanging) = (true, true) }], [follower(age: 99), once],
+    ]
+    for reports in doubtful { #expect(verdict(.all, [follower("healthy")] + reports) == .timeout) }
+    #expect(
+      verdict(.all, [follower("healthy"), follower(age: 99) { $0.report.hasEnded = true }, once]) == .done)
+  }
+
   @Test func aFailureOutlastsRestartsUntilTheNextResult() {
     let before = [
       follower("healthy"), follower(age: 5) { ($0.isReloaded, $0.report.failure) = (true, failure) },

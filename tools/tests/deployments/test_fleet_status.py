@@ -63,6 +63,7 @@ def test_a_dead_machine_outlasts_the_members_and_blocks_the_gate_until_it_is_for
         assert (forgotten["forgotten"], forgotten["unknown"]) == (1, ["live"])
         second.kill()
         assert f"({second.address}) did not answer" in wait_for_all(site, code=1).stderr
+        assert "did not answer" in run("rollout", "wait", "v1", "--count=1", server=first).stderr
         group.rejoin(second)
         assert "not counted: retired" in wait_for_all(site, code=0, timeout="90s").stderr
 
@@ -110,6 +111,18 @@ def test_a_failure_stands_while_its_follower_restarts_and_its_output_stays_there
         finally:
             release.touch()
         await_states(site, healthy="current", web="current")
+
+
+def test_neither_a_rollback_nor_a_single_pull_opens_the_gate(site):
+    for _ in range(2):
+        site.publish("--tag=canary", "--move")
+    with deploy(site, "web", "--at=canary", "--interval=5m"):
+        assert site.outcome("canary", 1) == "done"
+    run("version", "rollback", "canary", server=site.server)
+    result = site.wait("v2", 1, "--channel=canary", timeout="0s")
+    assert (result["outcome"], result["running"], result["tag_moved"]) == ("timeout", 1, True)
+    site.pull("web", "--at=canary")
+    assert [each["name"] for each in json.loads(wait_for_all(site, "--json", code=1).stdout)["pending"]] == ["web"]
 
 
 def test_a_machine_that_has_lost_its_content_is_not_current(site):

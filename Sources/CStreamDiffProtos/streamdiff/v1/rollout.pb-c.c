@@ -1962,7 +1962,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__rollout_machine__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__rollout_machine__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__held_report__field_descriptors[7] =
+static const ProtobufCFieldDescriptor streamdiff__v1__held_report__field_descriptors[8] =
 {
   {
     "report",
@@ -2048,9 +2048,22 @@ static const ProtobufCFieldDescriptor streamdiff__v1__held_report__field_descrip
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "hides_follower",
+    8,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__HeldReport, hides_follower),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__held_report__field_indices_by_name[] = {
   3,   /* field[3] = age_ms */
+  7,   /* field[7] = hides_follower */
   1,   /* field[1] = identity */
   2,   /* field[2] = identity_key */
   5,   /* field[5] = name_is_shared */
@@ -2061,7 +2074,7 @@ static const unsigned streamdiff__v1__held_report__field_indices_by_name[] = {
 static const ProtobufCIntRange streamdiff__v1__held_report__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 7 }
+  { 0, 8 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__held_report__descriptor =
 {
@@ -2071,7 +2084,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__held_report__descriptor =
   "Streamdiff__V1__HeldReport",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__HeldReport),
-  7,
+  8,
   streamdiff__v1__held_report__field_descriptors,
   streamdiff__v1__held_report__field_indices_by_name,
   1,  streamdiff__v1__held_report__number_ranges,

@@ -234,7 +234,13 @@ package final class PullDriver: Sendable {
       }
       if let audit, let current = machine.site.current {
         group.addTask {
-          try await audit.run(expecting: current) { found in self.update { $0.note(found) } }
+          try await audit.run(expecting: current) { found in
+            let before = self.machine.audited.drift
+            self.update { $0.note(found) }
+            if self.site != nil, let drift = self.machine.audited.drift, drift != before {
+              self.observer.warn(drift.message)
+            }
+          }
           return false
         }
       }

@@ -445,10 +445,14 @@ struct  Streamdiff__V1__HeldReport
    * for how long this process had reported to the member before
    */
   uint32_t span_ms;
+  /*
+   * a single pull has replaced the report of a follower that had not ended cleanly
+   */
+  protobuf_c_boolean hides_follower;
 };
 #define STREAMDIFF__V1__HELD_REPORT__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__held_report__descriptor) \
-    , NULL, (char *)protobuf_c_empty_string, {0,NULL}, 0, 0, 0, 0 }
+    , NULL, (char *)protobuf_c_empty_string, {0,NULL}, 0, 0, 0, 0, 0 }
 
 
 /*
