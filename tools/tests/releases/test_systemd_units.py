@@ -1,0 +1,52 @@
+"""The text of the packaged units. `tools/package-check PACKAGE systemd` runs them under systemd."""
+
+import re
+import shlex
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from systemd_units import systemd_units
+
+COMMANDS = ["pull", "push", "mirror"]
+# For a user other than root, each of these implies NoNewPrivileges=yes (systemd.exec(5), release 252).
+BLOCKS_SUDO = re.compile(
+    "NoNewPrivileges|DynamicUser|LockPersonality|MemoryDenyWriteExecute|PrivateDevices"
+    "|Protect(Clock|Hostname|Kernel)|Restrict(AddressFamilies|Namespaces|Realtime|SUIDSGID)|SystemCall"
+)
+
+
+def settings(unit: str) -> dict[str, str]:
+    return dict(re.findall(r"^(\w+)=(.*)", systemd_units()[f"{unit}.service"], flags=re.MULTILINE))
+
+
+def test_the_pull_unit_allows_sudo_and_jit_compilers() -> None:
+    assert [name for name in settings("streamdiff-pull@") if BLOCKS_SUDO.match(name)] == []
+
+
+@pytest.mark.parametrize("unit", ["streamdiff", "streamdiff-push@", "streamdiff-mirror@"])
+def test_the_other_units_keep_their_sandbox(unit: str) -> None:
+    for name in ("NoNewPrivileges", "MemoryDenyWriteExecute", "PrivateDevices", "RestrictNamespaces"):
+        assert settings(unit)[name] == "yes"
+
+
+@pytest.mark.parametrize("command", COMMANDS)
+def test_a_follower_cannot_open_the_servers_directory_or_change_the_system(command: str) -> None:
+    unit = settings(f"streamdiff-{command}@")
+    assert unit["InaccessiblePaths"] == "-/var/lib/" + settings("streamdiff")["StateDirectory"]
+    assert unit["ProtectSystem"] == "full"
+
+
+@pytest.mark.parametrize("command", COMMANDS)
+@pytest.mark.parametrize("has_home", [True, False])
+def test_the_state_directory_replaces_only_an_unusable_home(command: str, has_home: bool, tmp_path: Path) -> None:
+    program = tmp_path / "program"
+    program.write_text('#!/bin/sh\nprintf "%s\\n" "$HOME" "$@"\n')
+    program.chmod(0o755)
+    options = ["--check", 'test -s "$STREAMDIFF_TREE"/*']
+    line = settings(f"streamdiff-{command}@")["ExecStart"].replace("/usr/bin/streamdiff", str(program))
+    line = line.replace("$$", "$").replace("$STREAMDIFF_OPTIONS", shlex.join(options))
+    home = str(tmp_path if has_home else tmp_path / "missing")
+    printed = subprocess.check_output(shlex.split(line), env={"HOME": home, "XDG_STATE_HOME": "/state"}, text=True)
+    assert printed.splitlines() == [home if has_home else "/state", command, "--follow", *options]
