@@ -25,6 +25,9 @@ from streamdiff_tools import BINARY, ROOT
 GUIDES = re.findall(r"\]\((\w+\.md)\)", section((MANUAL / "CommandLine.md").read_text(), "Guides"))
 EXAMPLES = {name: (MANUAL / name).read_text() for name in ["Tutorial.md", *GUIDES]}
 EXAMPLES["README.md"] = section((ROOT / "README.md").read_text(), "Example")
+# `tools/package-check PACKAGE systemd` runs this section, which needs root and systemd.
+PRODUCTION = section(EXAMPLES["ShipToFleet.md"], "On real machines")
+EXAMPLES["ShipToFleet.md"] = EXAMPLES["ShipToFleet.md"].replace(PRODUCTION, "")
 
 # When the shell ends, the kernel ends every other process in its PID namespace.
 ISOLATED = ["unshare", "--map-root-user", "--net", "--pid", "--mount-proc", "--kill-child"]
@@ -123,6 +126,11 @@ def test_the_commands_work_and_print_what_the_page_shows(name, tmp_path):
         if step.shown is not None and not matches(step.shown, printed)
     ]
     assert not differences, "\n".join(differences)
+
+
+def test_the_systemd_check_names_every_production_step() -> None:
+    check = (ROOT / "tools/packaging/check-systemd").read_text()
+    assert set(re.findall(r'\bstep "([A-Z].*?)"', check)) == set(re.findall(r"\n### (.*)", PRODUCTION))
 
 
 def test_the_index_lists_guides():
