@@ -84,7 +84,7 @@ public final class UnaryCall: Sendable {
 
   package var link: ConnectionLink { ConnectionLink(queue: queue) { [connection] in connection.value } }
 
-  /// The same call, whose failure goes to `onFailure`. That must end `call`.
+  /// Wraps `call` so that `fail` runs `onFailure`, which must then respond to `call` or fail it.
   package init(_ call: UnaryCall, onFailure: @escaping @Sendable (RPCError) -> Void) {
     (request, metadata, deadline, stream) = (call.request, call.metadata, call.deadline, call.stream)
     (caller, connection, queue, peer) = (call.caller, call.connection, call.queue, call.peer)
