@@ -18,6 +18,7 @@ from tcp_proxy import Proxy
 from unfinished_pushes import described, is_marked, write_release
 
 LARGE_FILES = 6
+LARGE_BYTES = 1_500_000
 FILES = LARGE_FILES + 4
 
 
@@ -36,16 +37,30 @@ def source(tmp_path):
     (directory / "a/nothing").touch()
     (directory / "a.log").write_text("sorts between a and a/")
     for number in range(LARGE_FILES):
-        (directory / f"large-{number}").write_bytes(choice.randbytes(1_500_000))
+        (directory / f"large-{number}").write_bytes(choice.randbytes(LARGE_BYTES))
     (directory / "z-held").write_text("the scan waits here")
     return directory
 
 
 class HeldPush:
-    def __init__(self, command, gate, server):
+    def __init__(self, command, gate, server, reads):
         self.command = command
         self.gate = gate
         self.server = server
+        self.reads = reads
+
+    def bytes_read(self, name):
+        lines = self.reads.read_text().split("\n")[:-1]
+        return sum(int(count) for file, count in map(str.split, lines) if file == name)
+
+    def has_scanned(self, name):
+        """While one thread waits at the last file, others may still read. They check a file before they close it."""
+        descriptors = Path(f"/proc/{self.command.process.pid}/fd")
+        with contextlib.suppress(FileNotFoundError):
+            return self.bytes_read(name) >= LARGE_BYTES and all(
+                each.readlink().name != name for each in list(descriptors.iterdir())
+            )
+        return False
 
     def wait_for_entries(self):
         self.command.wait_until(lambda: described(self.server).get("entries"), "the first entries")
@@ -71,25 +86,31 @@ class HeldPush:
 def held(tmp_path, library, server):
     @contextlib.contextmanager
     def start(source, *flags, through=server):
-        reached = tmp_path / "reached"
+        reached, reads = tmp_path / "reached", tmp_path / "reads"
+        reads.touch()
         with (tmp_path / "gate").open("w") as gate:
             fcntl.flock(gate, fcntl.LOCK_EX)
             prefix = ["env", f"LD_PRELOAD={library}", f"HELD_GATE={gate.name}", f"HELD_REACHED={reached}"]
+            prefix.append(f"HELD_READS={reads}")
             with BackgroundCommand(tmp_path, "push", source, "--json", *flags, server=through, prefix=prefix) as push:
                 push.wait_until(reached.exists, "the scan of the last file")
-                yield HeldPush(push, gate, server)
+                yield HeldPush(push, gate, server, reads)
 
     return start
 
 
 @pytest.fixture
 def late(held, server):
-    """A push whose session begins after the scan has stopped waiting for it, and so reads the files itself."""
+    """A push whose session begins after the scan has stopped waiting for it, and so reads the files itself.
+
+    It is yielded when the scan has finished with the file `scanned`.
+    """
 
     @contextlib.contextmanager
-    def start(source):
+    def start(source, scanned):
         hold = Hold(0)
         with Proxy(server.address, hold) as proxy, held(source, through=proxy) as push:
+            push.command.wait_until(lambda: push.has_scanned(scanned), f"the scan of {scanned}")
             yield push, hold
 
     return start
@@ -160,11 +181,14 @@ def test_a_file_that_changes_while_it_is_read_is_read_again(held, source, server
     assert_complete(source, server)
 
 
-def test_a_file_that_changes_before_it_is_sent_is_read_again(late, source, server):
-    with late(source) as (push, hold):
-        (source / "large-2").write_bytes(b"another content")
+@pytest.mark.parametrize("name", ["large-0", "large-2"])
+def test_a_file_that_changes_before_it_is_sent_is_read_again(late, source, server, name):
+    with late(source, name) as (push, hold):
+        scanned = push.bytes_read(name)
+        (source / name).write_bytes(b"another content")
         hold.resume()
-        push.wait_for_entries()
+        # The change ends the session, possibly before the server has applied any entry.
+        push.command.wait_until(lambda: push.bytes_read(name) > scanned, "the session to meet the changed file")
         assert push.finish() == 0, push.errors
     assert push.summary["entries_changed"] == FILES
     assert_complete(source, server)
@@ -253,7 +277,7 @@ def test_a_push_does_not_continue_across_a_drop(held, source, server):
 
 def test_a_seal_with_another_root_leaves_the_mark(late, source, server):
     """Adding the polynomial of CRC32C to a piece changes it behind the check of the sender."""
-    with late(source) as (push, hold):
+    with late(source, "large-0") as (push, hold):
         file = source / "large-0"
         start = file.read_bytes()[:5]
         with file.open("r+b") as opened:
