@@ -15,7 +15,7 @@ from group_client import GroupClient
 from member_patches import FORCED, ChangingTree, DamagingNetwork, counters
 from replica_group import Group
 from streamdiff_grpc import stubs
-from streamdiff_tools import BINARY, Failure, Server, require, require_data, run, scratch, wait_until
+from streamdiff_tools import BINARY, Failure, Server, freeze, require, require_data, run, scratch, wait_until
 
 import grpc
 
@@ -198,7 +198,7 @@ def befall(group, network, chance, kind, modules, history, pusher):
             replica.start()
             network.pids[replica.number] = replica.pid
     elif kind == "pause":
-        os.kill(victim.pid, signal.SIGSTOP)
+        freeze(victim.pid)
         time.sleep(lasts * 2)
         os.kill(victim.pid, signal.SIGCONT)
     else:

@@ -255,6 +255,23 @@ def processor_seconds(pid):
     return sum(map(int, fields[11:15])) / os.sysconf("SC_CLK_TCK")
 
 
+def freeze(pid: int) -> None:
+    """Sends SIGSTOP, and returns when every thread has stopped. SIGCONT lets the process continue.
+
+    The signal wakes one thread, which then stops the others. On a busy machine they can run for a long time until then.
+    """
+
+    def is_running(thread: pathlib.Path) -> bool:
+        try:
+            return (thread / "stat").read_text().rsplit(")", 1)[1].split()[0] not in "TtZX"
+        except (FileNotFoundError, ProcessLookupError):
+            return False
+
+    os.kill(pid, signal.SIGSTOP)
+    threads = pathlib.Path(f"/proc/{pid}/task")
+    wait_until(lambda: not any(map(is_running, threads.iterdir())), 60, f"process {pid} to stop", pause=0.002)
+
+
 _reserved_ports = []
 
 

@@ -12,7 +12,7 @@ from atomic_pushes import history, pulled
 from background_command import BackgroundCommand
 from file_trees import read_tree
 from local_files import write_tree
-from streamdiff_tools import BINARY, run
+from streamdiff_tools import BINARY, freeze, run
 
 UNPRIVILEGED = ["setpriv", "--bounding-set=-all", "--inh-caps=-all"]
 OTHER = "daemon"
@@ -48,8 +48,7 @@ def test_an_open_file_that_inotify_has_seen_no_write_to_is_not_published(server,
         tmp_path, "push", source, "--atomic", "--follow", "--json", server=server, prefix=UNPRIVILEGED
     ) as push:
         push.wait_until(push.lines, "the first round")
-        push.process.send_signal(signal.SIGSTOP)
-        os.waitpid(push.process.pid, os.WUNTRACED)
+        freeze(push.process.pid)
         (source / name).parent.mkdir(parents=True, exist_ok=True)
         with (source / name).open("wb", buffering=0) as file:
             give_away(source / name)

@@ -3,9 +3,7 @@
 import contextlib
 import errno
 import functools
-import os
 import random
-import signal
 
 import grpc
 import pytest
@@ -16,7 +14,7 @@ from load import Load
 from peer_network import PeerNetwork
 from replica_group import Group
 from snapshots import write_entries
-from streamdiff_tools import run, wait_until
+from streamdiff_tools import freeze, run, wait_until
 from tcp_proxy import Proxy
 
 
@@ -39,7 +37,7 @@ def test_a_frozen_member_is_bypassed(tmp_path, role):
         run("put", "k", "v", server=group.leader())
         group.agreed()
         frozen = group.leader() if role == "leader" else group.followers()[0]
-        os.kill(frozen.pid, signal.SIGSTOP)
+        freeze(frozen.pid)
         run_leader_commands(f"{frozen.address},{group.address}", tmp_path)
 
 

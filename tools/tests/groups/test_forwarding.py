@@ -1,7 +1,5 @@
 """Every member serves a stock gRPC client, and a call never crosses into another group."""
 
-import os
-import signal
 from concurrent.futures import ThreadPoolExecutor
 
 import grpc
@@ -10,7 +8,7 @@ import pytest
 from peer_network import PeerNetwork
 from replica_group import Group
 from retries import eventually
-from streamdiff_tools import run, wait_until
+from streamdiff_tools import freeze, run, wait_until
 
 
 @pytest.fixture
@@ -64,8 +62,7 @@ def test_an_unanswered_write_is_not_sent_to_the_next_leader(members, modules):
     messages = modules[0]
     leader, follower, stub = members
     stub.Put(messages.PutRequest(key=b"k", value=b"old"))
-    os.kill(leader.pid, signal.SIGSTOP)
-    os.waitpid(leader.pid, os.WUNTRACED)
+    freeze(leader.pid)
     code, trailers = failure(stub.Put, messages.PutRequest(key=b"k", value=b"new"))
     assert code == grpc.StatusCode.UNAVAILABLE
     assert "streamdiff-applied" not in trailers

@@ -9,7 +9,7 @@ import pytest
 
 from group_client import GroupClient
 from lab import why_not
-from streamdiff_tools import run, run_json, wait_until
+from streamdiff_tools import freeze, run, run_json, wait_until
 from zoned_group import ZonedGroup, behind_link
 
 # A loaded machine must not cause a weight of 0.
@@ -30,7 +30,7 @@ def test_a_follower_reads_the_latest_write_or_nothing(zoned, modules):
     writer = GroupClient([leader], modules)
     reader = GroupClient([follower], modules, redirects=False)
     for number in range(50):
-        os.kill(follower.pid, signal.SIGSTOP)
+        freeze(follower.pid)
         writer.put(b"k", b"%d" % number, timeout=30)
         os.kill(follower.pid, signal.SIGCONT)
         assert reader.get(b"k", timeout=30).value == b"%d" % number

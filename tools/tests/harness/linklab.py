@@ -16,7 +16,7 @@ import sys
 
 sys.path += map(str, pathlib.Path(__file__).resolve().parents[2].glob("lib/*/"))
 from lab import LINKLAB, Lab, transfer, why_not
-from streamdiff_tools import Failure, main, require, wait_until
+from streamdiff_tools import Failure, freeze, main, require, wait_until
 
 
 def traces(pid):
@@ -168,7 +168,7 @@ for _ in range(60_000):
 def own_faults_are_told():
     """A relay that does not get to run misses packets. It says so, and `stats --sound` fails."""
     with Lab() as lab:
-        lab.process.send_signal(signal.SIGSTOP)
+        freeze(lab.process.pid)
         lab.left.run(sys.executable, "-c", FLOOD, lab.right.address)
         lab.process.send_signal(signal.SIGCONT)
         up = lab.stats()["up"]

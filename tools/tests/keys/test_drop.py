@@ -18,7 +18,7 @@ import pytest
 from altered_state import Alteration
 from background_command import held_command
 from retries import eventually
-from streamdiff_tools import BINARY, ROOT, Server, keyspace, run, run_json, scratch, status
+from streamdiff_tools import BINARY, ROOT, Server, freeze, keyspace, run, run_json, scratch, status
 from versions import repair
 
 FIXTURE = ROOT / "Tests/Fixtures/format-4/data.tar.xz"
@@ -96,7 +96,7 @@ def test_drop_ends_a_running_push(kind, reconnects, server, tmp_path):
     with held_command(tmp_path, "push", source, server=server, after=400_000) as (push, hold):
         push.wait_until(lambda: keyspace(server)["entries"], "the first entries")
         if reconnects:
-            push.process.send_signal(signal.SIGSTOP)
+            freeze(push.process.pid)
             server.kill()
             hold.cut()
             server.start()

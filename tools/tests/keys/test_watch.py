@@ -15,7 +15,7 @@ from altered_state import Alteration
 from background_command import BackgroundCommand
 from file_trees import read_tree
 from replica_group import Group
-from streamdiff_tools import Server, run, run_json, status, wait_until
+from streamdiff_tools import Server, freeze, run, run_json, status, wait_until
 
 Code = grpc.StatusCode
 # Without probing, the window of a stream that is not read stays small.
@@ -131,7 +131,7 @@ def test_slow_watchers_get_the_net_effect_and_do_not_hold_up_shutdown(tmp_path, 
         slow = connect(server).watch()
         with BackgroundCommand(tmp_path, "watch", "--progress", server=server) as frozen:
             frozen.wait_until(frozen.lines, "the start")
-            frozen.process.send_signal(signal.SIGSTOP)
+            freeze(frozen.process.pid)
             flushes = status(server)["counters"]["state_flushes"]
             for number in range(40):
                 client.put(b"%d" % (number % 4), bytes([number]) * (1 << 20))
@@ -252,7 +252,7 @@ def test_the_command_resumes_after_a_restart_but_not_on_other_data(server, conne
             {"index": client.delete(b"k\n"), "key": "k\n", "deleted": True},
         ]
         watch.wait_until(lambda: [line for line in watch.lines() if "key" in line] == expected, "two events")
-        watch.process.send_signal(signal.SIGSTOP)
+        freeze(watch.process.pid)
         server.kill()
         server.start()
         run("put", "k2", "meanwhile", server=server)
@@ -308,7 +308,7 @@ def test_pull_follows_a_file_past_the_history_until_the_keyspace_is_dropped(tmp_
         run("put", "a", "1", server=server)
         with BackgroundCommand(tmp_path, "pull", copy, "--follow", "--json", server=server) as pull:
             pull.wait_until(pull.lines, "the first round")
-            pull.process.send_signal(signal.SIGSTOP)
+            freeze(pull.process.pid)
             server.kill()
             server.start()
             run("put", "b", "2", server=server)

@@ -2,7 +2,6 @@
 
 import contextlib
 import re
-import signal
 import time
 from concurrent.futures import ThreadPoolExecutor
 
@@ -23,7 +22,7 @@ from migration_workload import (
 from replica_group import Group
 from store_link import Trap
 from stores import KINDS
-from streamdiff_tools import run, wait_until
+from streamdiff_tools import freeze, run, wait_until
 
 each_store = pytest.mark.parametrize("store", KINDS, indirect=True)
 ENTRIES = {b"app/%d" % number: b"value" for number in range(200)}
@@ -169,7 +168,7 @@ def test_a_forwarded_write_takes_effect_once(store, server, modules):
         put = modules[1].KeyValueStub(channel).Put
         call = put.future(request)
         assert trap.caught.wait(60)
-        server.process.send_signal(signal.SIGSTOP)
+        freeze(server.process.pid)
         trap.released.set()
         wait_until(lambda: store.get(b"app/1") == b"orphaned", 60, "the orphaned write")
         server.kill()

@@ -10,7 +10,7 @@ from migration_workload import CUTOVER, Counters, await_first_copy, migrate, sta
 from retries import eventually
 from sentinels import Sentinel, SentinelService, await_replication, follow
 from stores import Etcd, Redis, RedisCluster
-from streamdiff_tools import free_port, run, wait_until
+from streamdiff_tools import free_port, freeze, run, wait_until
 
 ENTRIES = entries(range(50))
 
@@ -108,7 +108,7 @@ def test_a_sentinel_failover_without_loss_needs_no_operator(service, server, mod
     begin(server, service.url)
     with Counters([server], modules, b"app/") as before:
         before.advance()
-    server.process.send_signal(signal.SIGSTOP)
+    freeze(server.process.pid)
     await_replication(service.replica, service.primary)
     service.primary.kill()
     server.process.send_signal(signal.SIGCONT)

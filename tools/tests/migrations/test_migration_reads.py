@@ -11,7 +11,7 @@ import pytest
 from migration_workload import CUTOVER, ROLLBACK, await_first_copy, migrate, status_when
 from mirrors import FollowingMirror, mirror_command
 from stores import KINDS
-from streamdiff_tools import Server, run, status, wait_until
+from streamdiff_tools import Server, freeze, run, status, wait_until
 
 SMALL = {b"app/%04d" % number: b"value" for number in range(100)}
 # Several pages of etcd, and more than the server sends ahead of a reader.
@@ -110,7 +110,7 @@ def test_a_watch_reports_keys_that_changed_back_before_they_were_copied(server, 
     store.load(SMALL)
     start(server, store)
     _, index = content(list(client.scan()))
-    os.kill(server.pid, signal.SIGSTOP)
+    freeze(server.pid)
     try:
         store.load({b"app/0001": b"for a moment", b"app/lock": b"held"})
         # What a scan at this revision has.

@@ -10,7 +10,7 @@ import pytest
 from migration_load import entries, keyspace_entries
 from migration_workload import CUTOVER, ROLLBACK, Counters, await_first_copy, migrate, status_when
 from stores import KINDS, Redis
-from streamdiff_tools import ROOT, Server, run, wait_until
+from streamdiff_tools import ROOT, Server, freeze, run, wait_until
 
 ENTRIES = entries(range(100))
 
@@ -108,7 +108,7 @@ def test_a_switch_to_redis_waits_for_its_replicas(store, server, tmp_path):
         assert "is a replica" in run("migrate", "start", "--from", replica.url, server=server, codes=(5,)).stderr
         start(server, store)
         migrate(server, *CUTOVER)
-        replica.processes[0].send_signal(signal.SIGSTOP)
+        freeze(replica.processes[0].pid)
         run("put", "app/key", "value", server=server)
         with ThreadPoolExecutor() as pool:
             rollback = pool.submit(migrate, server, *ROLLBACK)

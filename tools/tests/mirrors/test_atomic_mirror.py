@@ -1,7 +1,6 @@
 """`mirror --atomic` between real servers."""
 
 import contextlib
-import signal
 
 import pytest
 
@@ -20,7 +19,7 @@ from background_command import BackgroundCommand
 from mirrors import FollowingMirror, mirror_command
 from proxy_faults import Hold
 from snapshots import write_entries
-from streamdiff_tools import Server, keyspace, run, run_json, status, wait_until
+from streamdiff_tools import Server, freeze, keyspace, run, run_json, status, wait_until
 from tcp_proxy import Proxy
 
 SMALL_CHUNKS = ("--chunk-max", "65536")
@@ -103,7 +102,7 @@ def test_rounds_are_published_whole_while_mirrors_and_leaders_are_killed(server,
             with held_round(server, leader, tmp_path, "never" if kills_leader else "auto") as (running, _):
                 if kills_leader:
                     # A running mirror would reconnect and finish its round under the next leader.
-                    running.process.send_signal(signal.SIGSTOP)
+                    freeze(running.process.pid)
                     leader.kill()
                     group.rejoin(leader)
             assert observed_roots(group, tmp_path) == {published[-1]}

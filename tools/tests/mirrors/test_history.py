@@ -10,7 +10,7 @@ import pytest
 
 from background_command import BackgroundCommand
 from snapshots import create, roots
-from streamdiff_tools import Server, free_port, run, run_json, status
+from streamdiff_tools import Server, free_port, freeze, run, run_json, status
 
 
 def put(server, key, value="v", *flags):
@@ -93,7 +93,7 @@ def test_a_watch_refuses_a_rolled_back_directory_whose_index_has_passed(kind, re
 def test_a_copy_of_a_running_server_is_another_history_from_its_index_on(server, tmp_path):
     index = put(server, "kept")
     position(server)  # the server draws its id, which the copy then shares
-    server.process.send_signal(signal.SIGSTOP)
+    freeze(server.process.pid)
     shutil.copytree(server.data_dir, f"{server.data_dir}.copy")
     server.process.send_signal(signal.SIGCONT)
     assert put(server, "lost") == index + 1

@@ -19,7 +19,7 @@ from mirrors import FollowingMirror, mirror_command
 from monitoring import HTTP_FLAGS, metrics
 from proxy_faults import Hold
 from replica_group import Group
-from streamdiff_tools import Server, keyspace, ndjson, run, run_json, status, wait_until
+from streamdiff_tools import Server, freeze, keyspace, ndjson, run, run_json, status, wait_until
 from tcp_proxy import Proxy
 
 
@@ -266,7 +266,7 @@ def test_tail_uses_deltas_and_renames(tmp_path, server, target):
     tree(tmp_path / "tree", {"edited": edited, "new": moved})
     with FollowingMirror(tmp_path, server, target, "--delta", "always") as process:
         # On a slow machine, a round must not begin in the middle of the push.
-        process.process.send_signal(signal.SIGSTOP)
+        freeze(process.process.pid)
         run("push", tmp_path / "tree", "--delete-anyway", server=server)
         process.process.send_signal(signal.SIGCONT)
         wanted = root(server)

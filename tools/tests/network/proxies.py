@@ -26,7 +26,7 @@ import tcp_proxy
 from broken_disk_shim import shim
 from file_trees import read_tree
 from proxy_faults import Hold
-from streamdiff_tools import BINARY, DataVerdict, Failure, Server, main, require, require_data, run, scratch, wait_until
+from streamdiff_tools import BINARY, DataVerdict, Failure, Server, freeze, main, require, require_data, run, scratch, wait_until
 
 NGINX = """
 daemon off;
@@ -138,7 +138,7 @@ def killed(server, hold):
 
 
 def still(server, hold):
-    os.kill(server.pid, signal.SIGSTOP)
+    freeze(server.pid)
     hold.resume()
     time.sleep(4)
     os.kill(server.pid, signal.SIGCONT)

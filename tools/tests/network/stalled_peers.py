@@ -27,7 +27,7 @@ import time
 
 sys.path += map(str, pathlib.Path(__file__).resolve().parents[2].glob("lib/*/"))
 from proxy_faults import Hold
-from streamdiff_tools import BINARY, Server, main, require, rss_anon, run, scratch, status, wait_until
+from streamdiff_tools import BINARY, Server, freeze, main, require, rss_anon, run, scratch, status, wait_until
 from raw_http2 import EMPTY_ROOT, GET, PUT, SYNC, Peer, StillServer, field, hello, message
 from tcp_proxy import Proxy
 
@@ -205,7 +205,7 @@ def stopped_server(server, source, gives_up):
     proxy = Proxy(server.address, hold)
     client = push(source, proxy.address, "stopped")
     hold.wait()
-    os.kill(server.pid, signal.SIGSTOP)
+    freeze(server.pid)
     hold.resume()
     try:
         before = rss_anon(client.pid)
@@ -223,7 +223,7 @@ def stopped_server(server, source, gives_up):
     require(json.loads(out)["conflicts"] == 0, f"conflicts: {out}")
     figures = [f"beside a stopped server {grown / (1 << 20):.2f} MiB"]
     if gives_up:
-        os.kill(server.pid, signal.SIGSTOP)
+        freeze(server.pid)
         started = time.monotonic()
         try:
             done = run("push", source, "--keyspace", "never", server=server, codes=(4,), timeout=150)

@@ -10,7 +10,7 @@ import pytest
 import connection_storm
 import raw_http2 as h2
 from replica_group import Group
-from streamdiff_tools import BINARY, Server, run, status, wait_until
+from streamdiff_tools import BINARY, Server, freeze, run, status, wait_until
 
 
 def fleet(*flags, code=0):
@@ -52,7 +52,7 @@ def pushbacks(server, connections, calls):
         for link in links:
             link.sendall(h2.PREFACE + h2.frame(h2.SETTINGS))
         wait_until(lambda: status(server)["counters"]["connections_open"] > connections, 60, "the connections")
-        server.process.send_signal(signal.SIGSTOP)
+        freeze(server.process.pid)
         for link in links:
             link.sendall(request)
         server.process.send_signal(signal.SIGCONT)

@@ -6,7 +6,7 @@ import signal
 
 from background_command import BackgroundCommand
 from replica_group import Group
-from streamdiff_tools import Server, run, wait_until
+from streamdiff_tools import Server, freeze, run, wait_until
 from test_rocksdb_source import await_equal, program, writer  # noqa: F401
 
 
@@ -40,7 +40,7 @@ def test_the_log_follows_a_group_through_a_failover(tmp_path):
         leader = group.leader()
         frozen = next(member for member in group.replicas if member is not leader)
         mark = len(leader.log_text())
-        frozen.process.send_signal(signal.SIGSTOP)
+        freeze(frozen.process.pid)
         await_line(leader, f"lost contact with node {frozen.number}", mark)
         frozen.process.send_signal(signal.SIGCONT)
         await_line(leader, f"node {frozen.number} at {frozen.address} is back", mark)

@@ -4,7 +4,6 @@ import json
 import os
 import re
 import shutil
-import signal
 import time
 
 import pytest
@@ -12,7 +11,7 @@ import pytest
 from certificates import Authority
 from monitoring import HTTP_FLAGS, fetch, metrics
 from replica_group import Group
-from streamdiff_tools import Server, free_port, run, run_json, wait_until
+from streamdiff_tools import Server, free_port, freeze, run, run_json, wait_until
 from test_health import connect, others
 
 
@@ -51,7 +50,7 @@ def test_health_with_a_frozen_member_and_without_a_quorum(group):
         (replica.address, version) for replica in group.replicas
     ]
 
-    os.kill(frozen.pid, signal.SIGSTOP)
+    freeze(frozen.pid)
     assert run("health", "--timeout=1s", server=survivor, codes=None).returncode == 1
     report = health_when(group, lambda report: levels(report) == only(frozen, "warning"), "--timeout=1s")
     assert "did not answer within 1 s" in report["members"][frozen.number - 1]["error"]

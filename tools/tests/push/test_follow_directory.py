@@ -14,7 +14,7 @@ from background_command import BackgroundCommand
 from file_trees import read_entries
 from local_files import write_tree
 from shared_server import own_keyspace, own_status
-from streamdiff_tools import Server, run, run_json, wait_until
+from streamdiff_tools import Server, freeze, run, run_json, wait_until
 
 FILES = {f"{folder}/{number}": f"{folder} {number}".encode() for folder in "abcd" for number in range(10)}
 UNPRIVILEGED = ["setpriv", "--bounding-set=-all", "--inh-caps=-all"] if os.geteuid() == 0 else []
@@ -59,8 +59,7 @@ def await_file(command, server, path, text):
 
 @contextlib.contextmanager
 def stopped(command):
-    command.process.send_signal(signal.SIGSTOP)
-    os.waitpid(command.process.pid, os.WUNTRACED)
+    freeze(command.process.pid)
     yield
     command.process.send_signal(signal.SIGCONT)
 

@@ -19,7 +19,7 @@ from mirrors import FollowingMirror, mirror_command
 from monitoring import HTTP_FLAGS, metrics, page_status
 from proxy_faults import Hold
 from stock_files import FilesClient, module
-from streamdiff_tools import BINARY, ROOT, Server, run, run_json, scratch, status, wait_until
+from streamdiff_tools import BINARY, ROOT, Server, freeze, run, run_json, scratch, status, wait_until
 from tcp_proxy import Proxy
 from test_disk_space import leave_free
 from unfinished_pushes import MOST_OF_A_RELEASE, described, held_push, interrupt_push, is_marked, write_release
@@ -286,7 +286,7 @@ def test_a_push_that_comes_back_late_still_resumes(site, new):
             return FilesClient(channel).stat(b"").view.push_state == module("streamdiff_pb2").PUSH_STATE_UNFINISHED
 
     with held_push(new, site) as (push, hold):
-        push.send_signal(signal.SIGSTOP)
+        freeze(push.pid)
         site.kill()
         site.start()
         wait_until(has_lost_its_writer, 60, "the release of the writer", pause=0.1)

@@ -9,7 +9,7 @@ import subprocess
 import pytest
 
 from background_command import BackgroundCommand
-from streamdiff_tools import ROOT, run, run_json
+from streamdiff_tools import ROOT, freeze, run, run_json, wait_until
 
 GAP = "has a gap"
 # RocksDB 7.8 recycles WAL files only in this mode, and then crashes if it has a second column family.
@@ -143,8 +143,12 @@ def test_writes_that_the_wal_lacks_arrive_and_deletions_stay_guarded(writer, ser
     writer.fill(300)
     with BackgroundCommand(tmp_path, "push", writer.source, "--follow", server=server) as push:
         await_equal(push, writer, server)
-        push.process.send_signal(signal.SIGSTOP)
-        writer("flush", "delete 0001", "write", "flush", "put 0299 after", "write")
+        freeze(push.process.pid)
+        writer("flush", "delete 0001", "write")
+        unseen = writer.newest("*.log")
+        writer("flush", "put 0299 after", "write")
+        # RocksDB removes a retired WAL file only after the flush has returned.
+        wait_until(lambda: not unseen.exists(), 60, "the removal of the WAL file")
         push.process.send_signal(signal.SIGCONT)
         await_equal(push, writer, server)
         assert GAP in push.stderr.read_text()
@@ -375,7 +379,7 @@ def test_following_ends_when_the_database_loses_writes(writer, server, tmp_path,
     with BackgroundCommand(tmp_path, "push", writer.source, "--follow", server=server) as push:
         writer("flush", "put 0001 second", "write")
         await_equal(push, writer, server)
-        push.process.send_signal(signal.SIGSTOP)
+        freeze(push.process.pid)
         writer("flush")
         writer.stop()
         if fault == "lost table":

@@ -24,7 +24,7 @@ from load import Load
 from local_files import run_unprivileged
 from proxy_faults import Hold
 from snapshots import write_entries
-from streamdiff_tools import keyspace, run, run_json, status
+from streamdiff_tools import freeze, keyspace, run, run_json, status
 from tcp_proxy import Proxy
 
 
@@ -150,7 +150,7 @@ def test_a_reconnect_after_another_version_does_not_get_a_push_past_the_guard(se
     source = write_entries(tmp_path / "mine", entries("mine"))
     theirs = write_entries(tmp_path / "theirs", {f"their-{number:05}": "1" for number in range(1000)})
     with stalled_push(server, source, "--inflight-max", "262144") as (running, hold):
-        running.process.send_signal(signal.SIGSTOP)
+        freeze(running.process.pid)
         hold.cut()
         root = push(server, theirs, "--delete-anyway")["root"]
         before = status(server)["counters"]["operations_applied"]

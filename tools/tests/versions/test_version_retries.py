@@ -8,7 +8,7 @@ import pytest
 from atomic_pushes import abandon_push, history, release, tree
 from background_command import BackgroundCommand
 from proxy_faults import Hold
-from streamdiff_tools import run, run_json
+from streamdiff_tools import freeze, run, run_json
 from tcp_proxy import Proxy
 from test_versions import proxy, publish, publish_releases
 
@@ -60,7 +60,7 @@ def test_an_interrupted_push_still_publishes_after_another(server, tmp_path):
     source = tree(tmp_path / "own", release("own", 1))
     with Proxy(server.address, hold) as link, BackgroundCommand(tmp_path, "push", source, server=link) as push:
         hold.wait()
-        push.process.send_signal(signal.SIGSTOP)
+        freeze(push.process.pid)
         hold.cut()
         publish(server, tree(tmp_path / "other", release("other", 1)))
         push.process.send_signal(signal.SIGCONT)
