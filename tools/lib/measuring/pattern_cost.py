@@ -1,13 +1,15 @@
 """What patterns add to the processor time of a deployment in which one file has changed."""
 
+import ctypes
 import pathlib
 import resource
 import statistics
+import time
 from collections.abc import Sequence
 from typing import NamedTuple
 
 from local_files import write_tree
-from streamdiff_tools import Server, processor_seconds, require, run
+from streamdiff_tools import Server, require, run
 
 FILES = 20_000
 ROUNDS = 4
@@ -25,11 +27,20 @@ class Cost(NamedTuple):
     further_machine: float  # of the server
 
 
+def _processor_clock(pid: int) -> int:
+    """/proc counts in ticks of 10 ms, which is about all that a further machine costs."""
+    clock = ctypes.c_int()
+    require(ctypes.CDLL(None).clock_getcpuclockid(pid, ctypes.byref(clock)) == 0, f"process {pid} has ended")
+    return clock.value
+
+
 def _cost(work: pathlib.Path, server: Server, flags: Sequence[object]) -> Cost:
+    clock = _processor_clock(server.pid)
+
     def pull(dest: str) -> tuple[float, float]:
-        client, served = sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2]), processor_seconds(server.pid)
+        client, served = sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2]), time.clock_gettime(clock)
         run("pull", work / dest, "--atomic", "--keep=1", *flags, server=server)
-        return sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2]) - client, processor_seconds(server.pid) - served
+        return sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2]) - client, time.clock_gettime(clock) - served
 
     rounds = []
     # The first round warms the caches.
