@@ -60,6 +60,33 @@ def test_an_open_file_that_inotify_has_seen_no_write_to_is_not_published(server,
     assert len(history(server)) == 2 and pulled(server, tmp_path)[name] == start + b" and the rest"
 
 
+@pytest.mark.parametrize(("first", "moved"), [("source/d/w.tmp", "source/d/w.tmp"), ("elsewhere/w", "elsewhere")])
+def test_an_open_file_that_is_renamed_is_not_published(server, tmp_path, first, moved):
+    source = write_tree(tmp_path / "source", {"d/page": b"1"})
+    (tmp_path / "elsewhere").mkdir()
+    name = "d/new" if first == moved else "d/new/w"
+    command = ("push", source, "--atomic", "--follow", "--json", "--exclude=*.tmp")
+    with BackgroundCommand(tmp_path, *command, server=server, prefix=UNPRIVILEGED) as push:
+        push.wait_until(push.lines, "the first round")
+        with (tmp_path / first).open("wb", buffering=0) as file:
+            give_away(tmp_path / first)
+            file.write(b"half")
+            (tmp_path / moved).rename(source / "d/new")
+            push.wait_until(lambda: name in push.stderr.read_text(), "the wait")
+            file.write(b" and the rest")
+        push.wait_until(lambda: len(history(server)) > 1, "the version")
+    assert len(history(server)) == 2 and pulled(server, tmp_path)[name] == b"half and the rest"
+
+
+def test_a_deployment_that_another_user_has_made_names_a_remedy_that_works(deploy, tmp_path):
+    deploy()
+    subprocess.run(["chown", "-hR", OTHER, *(tmp_path / "dest").iterdir()], check=True)
+    said = deploy(code=5)
+    assert f"belongs to user {OTHER}" in said and "chown -hR" in said
+    subprocess.run(["chown", "-hR", "root", tmp_path / "dest"], check=True)
+    deploy()
+
+
 def test_an_excluded_file_of_another_user_names_a_remedy_that_works(deploy, tmp_path):
     if pathlib.Path("/proc/sys/fs/protected_hardlinks").read_text() != "1\n":
         pytest.skip("this kernel lets every user link every file")

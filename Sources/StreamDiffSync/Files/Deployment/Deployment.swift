@@ -15,7 +15,8 @@ import StreamDiffCore
 ///                              remembers, seals/: each `TreeSeal`, the `RecordFile`, and `activated`: a link to the last tree
 ///                              whose command succeeded
 ///
-/// Each step ends with a rename, so a process that is killed leaves no incomplete tree under a name that others use.
+/// Each step ends with a rename, so a process that is killed leaves no incomplete tree under a name that others use. An
+/// old tree whose excluded files cannot be set aside keeps its name with only those files, and fails the check of its seal.
 final class Deployment: Sendable {
   static let shared = "shared/"
   static let sharingSign = "\(state)/shared/"
@@ -39,6 +40,7 @@ final class Deployment: Sendable {
       try makeDirectory(Self.state, mode: 0o700)
     }
     if has(Self.currentLink), target(of: Self.currentLink) == nil { throw foreign(Self.currentLink) }
+    try checkOwner()
     // The mode of DEST decides who may read, as after an ordinary pull.
     try root.makeDirectories([Array(Self.trees.utf8)], mode: 0o755)
   }
@@ -300,6 +302,20 @@ final class Deployment: Sendable {
   private func makeDirectory(_ name: String, mode: mode_t) throws(FileError) {
     guard mkdirat(lock.root.descriptor, name, mode) == 0 || errno == EEXIST else {
       throw .system("mkdir", path: "\(path)/\(name)")
+    }
+  }
+
+  /// Refuses a deployment that another user has made, such as root in a trial with sudo.
+  private func checkOwner() throws(FileError) {
+    for name in [Self.state, Self.trees] {
+      var status = stat()
+      guard fstatat(lock.root.descriptor, name, &status, 0) == 0, status.st_uid != geteuid(),
+        faccessat(lock.root.descriptor, name, W_OK | X_OK, AT_EACCESS) != 0, errno == EACCES
+      else { continue }
+      throw FileError(
+        .refused, path: "\(path)/\(name)",
+        "belongs to \(UserName.of(status.st_uid)), so \(UserName.own) cannot deploy here: pull as the owner, or hand "
+          + "all of DEST over with `chown -hR`")
     }
   }
 

@@ -222,6 +222,7 @@ final class DirectoryWatcher: Sendable {
     while offset < bytes.count {
       let watch = bytes.loadUnaligned(fromByteOffset: offset, as: Int32.self)
       let mask = bytes.loadUnaligned(fromByteOffset: offset + 4, as: Int32.self)
+      let cookie = bytes.loadUnaligned(fromByteOffset: offset + 8, as: UInt32.self)
       let length = Int(bytes.loadUnaligned(fromByteOffset: offset + 12, as: UInt32.self))
       let name = Array(bytes[(offset + 16)...].prefix(length).prefix { $0 != 0 })
       offset += 16 + length
@@ -229,7 +230,23 @@ final class DirectoryWatcher: Sendable {
         state.backlog.overflow(now: now)
         (state.writers, state.lastEvent) = (WriterTraces(), now)
       }
-      for directory in state.paths[watch] ?? [] { note(mask, of: name, in: directory, &state, now: now) }
+      for directory in state.paths[watch] ?? [] {
+        note(mask, of: name, in: directory, &state, now: now)
+        if !name.isEmpty { noteWriter(mask, cookie: cookie, of: directory + name, &state.writers, now: now) }
+      }
+    }
+  }
+
+  /// Also follows excluded files, which may be renamed to a name that is pushed.
+  private static func noteWriter(
+    _ mask: Int32, cookie: UInt32, of path: [UInt8], _ writers: inout WriterTraces, now: Duration
+  ) {
+    if mask & IN_MOVED_FROM != 0 {
+      writers.noteMove(from: path, cookie: cookie)
+    } else if mask & IN_MOVED_TO != 0 {
+      writers.noteMove(to: path, cookie: cookie, isDirectory: mask & IN_ISDIR != 0, now: now)
+    } else if let event = events.first(where: { mask & $0.mask != 0 })?.event {
+      writers.note(event, of: path, now: now)
     }
   }
 
@@ -257,7 +274,6 @@ final class DirectoryWatcher: Sendable {
     if !isLeftOut || changesName && filter.tracksExcludedNames {
       state.backlog.note(event, of: path, now: now)
       state.lastEvent = now
-      state.writers.note(event, of: path, now: now)
     }
   }
 }

@@ -7,9 +7,9 @@ package struct WriterTraces: Sendable {
     case written
     /// The name has appeared, by `open` or by `link`.
     case created
-    /// The file was closed, or renamed into place.
+    /// The file was closed.
     case finished
-    /// The file appeared in a new directory before that was watched.
+    /// The file appeared in a new directory before that was watched, or was moved in from elsewhere.
     case early
     /// The file is older than the watches, or its events were lost.
     case none
@@ -29,6 +29,8 @@ package struct WriterTraces: Sendable {
 
   private var traces: [[UInt8]: (trace: Trace, time: Duration)] = [:]
   private var nextSweep: Duration = .zero
+  /// The first half of the latest rename.
+  private var moving: (cookie: UInt32, path: [UInt8], trace: Trace)?
 
   package init() {}
 
@@ -42,10 +44,33 @@ package struct WriterTraces: Sendable {
       switch event {
       case .written: .written
       case .created: .created
-      case .closed, .renamed: .finished
+      case .closed: .finished
+      case .renamed: .early
       case .touched: traces[path]?.trace
       case .removed: nil
       }
+    set(trace, of: path, now: now)
+  }
+
+  /// Takes the first half of a rename.
+  /// - Parameter cookie: inotify's number for both halves.
+  package mutating func noteMove(from path: [UInt8], cookie: UInt32) {
+    moving = (cookie, path, self[path])
+    traces[path] = nil
+  }
+
+  /// Takes the second half. A writer keeps its file open under the new name.
+  package mutating func noteMove(to path: [UInt8], cookie: UInt32, isDirectory: Bool, now: Duration) {
+    let origin = moving?.cookie == cookie ? moving : nil
+    guard isDirectory else { return set(origin?.trace ?? .early, of: path, now: now) }
+    note(.created, of: path, now: now)
+    guard let old = origin.map({ $0.path + [UInt8(ascii: "/")] }) else { return }
+    for key in traces.keys.filter({ $0.starts(with: old) }) {
+      traces[path + key.dropFirst(old.count - 1)] = traces.removeValue(forKey: key)
+    }
+  }
+
+  private mutating func set(_ trace: Trace?, of path: [UInt8], now: Duration) {
     traces[path] = nil
     // Finished files must not take the places of open ones.
     if let trace, traces.count < ChangeBacklog.maximumNames * (trace == .finished ? 1 : 2) {
