@@ -13,7 +13,7 @@ extension Push {
     let others = [
       ("--follow", flags.follow), ("--base", flags.base != nil), ("--tag", versions.tag != nil),
       ("--message", versions.message != nil), ("--if-root", versions.ifRoot != nil),
-      ("--delete-anyway", flags.deleteAnyway), ("--force", flags.force),
+      ("--delete-anyway", flags.deleteAnyway), ("--force", flags.force), ("--keep-base", flags.keepBase),
     ]
     if let flag = others.first(where: \.1)?.0 {
       throw ValidationError("--repair publishes and deletes nothing: leave out \(flag)")

@@ -31,6 +31,10 @@ struct Push: AsyncParsableCommand {
       the next one, later pushes are atomic too, and put and delete are refused. A push that fails, or cannot read a \
       file, publishes nothing. See `streamdiff help version`.
 
+      Large files with many small changes travel as a patch if their previous version is at hand. A push remembers \
+      its SOURCE, and the next one from another path uses it where that pays. --base names such a copy, and \
+      --keep-base keeps one in the cache directory, for a SOURCE that is overwritten.
+
       A new keyspace remembers --archive, so later pushes need not repeat it.
 
       --repair makes each server in --server read the keyspace and its retained versions, and sends only the pieces \
@@ -49,6 +53,7 @@ struct Push: AsyncParsableCommand {
         streamdiff push orders.ndjson --key id --keyspace orders
         streamdiff push ./site --atomic --tag canary --move
         streamdiff push ./build-42 --base ./build-41
+        streamdiff push ./checkpoint --keep-base --follow
         streamdiff push disk.img --file --keyspace disk
         streamdiff push /srv/root --archive --keyspace root
         zcat users.ndjson.gz | streamdiff push - --keyspace users
@@ -84,6 +89,9 @@ struct Push: AsyncParsableCommand {
         "A local copy of the keyspace's current content, such as the previous build: send only a patch against it.",
         valueName: "old"))
     var base: String?
+    @Flag(
+      help: "Keep a private copy of SOURCE, so that the next push is a patch even if SOURCE is overwritten.")
+    var keepBase = false
     @Flag(help: "Read every file, even if the scan cache shows it unchanged.") var checksum = false
     @Flag(help: "Only heal damaged content on the server from SOURCE. Publishes and deletes nothing.")
     var repair: Bool = false
@@ -118,7 +126,7 @@ struct Push: AsyncParsableCommand {
     try store.validate(for: source, hasFormat: flags.input.format != .automatic)
     if flags.follow, flags.base != nil {
       throw ValidationError(
-        "--base describes the keyspace before one push, so it cannot be used with --follow")
+        "--base describes the keyspace before one push, so it cannot be used with --follow: use --keep-base")
     }
     if flags.follow, flags.dryRun { throw ValidationError("--follow cannot be used with --dry-run") }
     if flags.follow, source.isStream || source.local == nil && source.rocksDBDirectory == nil {
@@ -148,7 +156,12 @@ struct Push: AsyncParsableCommand {
 
   private func patterns() throws -> [String] {
     let patterns = try flags.exclusions.patterns()
-    do { _ = try PushOptions(exclude: patterns).exclusions(for: source.local) } catch {
+    var options = PushOptions(exclude: patterns)
+    do {
+      _ = try options.exclusions(for: source.local)
+      (options.format, options.keepsBase) = (flags.input.format, flags.keepBase)
+      try options.checkKeptBase(of: source.local)
+    } catch {
       throw ValidationError(error.detail)
     }
     return patterns
@@ -191,6 +204,7 @@ struct Push: AsyncParsableCommand {
     options.cache.readsEverything = flags.checksum
     options.overwrites = flags.force
     options.base = flags.base
+    options.keepsBase = flags.keepBase
     options.exportedKeyspace = flags.fromKeyspace.flatMap { KeyspaceName($0) }
     options.wait = flags.wait.duration
     options.settings = try tunables.settings()
@@ -220,7 +234,7 @@ struct Push: AsyncParsableCommand {
     complain(of: result.unread)
     result.unsupported.complain()
     if server.json {
-      return Output.print(result.json(isDryRun: flags.dryRun, hasBase: flags.base != nil).text)
+      return Output.print(result.json(isDryRun: flags.dryRun).text)
     }
     for change in result.changes { Output.print(change.plannedText) }
     let what = flags.dryRun ? "would push" : "pushed"
@@ -238,6 +252,7 @@ struct Push: AsyncParsableCommand {
     if let version = result.version, let tag = versions.tag, versions.move {
       Output.print("tag \(tag) names v\(version.number)")
     }
+    for line in result.baseLines(isToRepository: repository.repo != nil) { Output.print(line) }
     guard result.stillDiffers else { return }
     Output.complain("others keep changing the same entries; after three rounds these still differ:")
     for name in result.differing { Output.note("  \(printable(name))\n") }

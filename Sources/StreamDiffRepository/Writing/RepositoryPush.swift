@@ -30,6 +30,12 @@ package final class RepositoryPush: PushClient {
 
   package var storesDeadlines: Bool { false }
   package var hasVersionsPerKeyspace: Bool { false }
+  package var destination: String {
+    let address = writer.repository.store.address
+    guard case .directory(let path) = address.location else { return address.description }
+    return PathText.resolved(path) ?? path
+  }
+  package var sendsPatches: Bool { false }
   package var baseFallback: String { "is not used, so the push downloads what its patch needs" }
   package var acceptsEarlyPush: (@Sendable (KeyspaceName) async throws -> Bool)? { nil }
 

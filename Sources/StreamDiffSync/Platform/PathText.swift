@@ -60,7 +60,7 @@ public enum PathText {
   }
 
   /// The absolute path without symbolic links; `nil` if it does not exist.
-  static func resolved(_ path: String) -> String? {
+  package static func resolved(_ path: String) -> String? {
     guard let resolved = realpath(cString(path), nil) else { return nil }
     defer { free(resolved) }
     return string(cString: resolved)

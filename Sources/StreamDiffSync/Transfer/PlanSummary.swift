@@ -19,6 +19,12 @@ package final class PlanSummary: Sendable {
     var changes: [[UInt8]: Bool] = [:]
     /// A hash of each change that `firstSent` has returned.
     var sent: Set<UInt64> = []
+    /// A hash of the path of each file that the receiver has in another version.
+    var replaced: Set<UInt64> = []
+    /// The planned bytes of each file, by the hash of its path. Its record may come before or after them.
+    var fileBytes: [UInt64: UInt64] = [:]
+    /// The planned bytes of the values that replace others in a plain keyspace.
+    var replacedValueBytes: UInt64 = 0
   }
 
   private let kind: KeyspaceKind
@@ -33,6 +39,7 @@ package final class PlanSummary: Sendable {
 
   func add(_ operations: [PlannedOperation]) {
     state.withLock { state in
+      countBytes(of: operations, in: &state)
       for operation in operations {
         state.isEmpty = false
         if operation.change == .delete || operation.expectation != .absent { state.isFull = false }
@@ -46,6 +53,38 @@ package final class PlanSummary: Sendable {
         if state.keys.count < Self.listed { state.keys.append(name) }
       }
     }
+  }
+
+  private func countBytes(of operations: [PlannedOperation], in state: inout State) {
+    var last: (path: ArraySlice<UInt8>, hash: UInt64)?
+    for operation in operations {
+      guard case .put(let bytes) = operation.change else { continue }
+      guard kind == .directory else {
+        if operation.expectation != .absent { state.replacedValueBytes += UInt64(bytes) }
+        continue
+      }
+      let path = DirectoryKey.path(of: operation.key)
+      let hash = if let last, last.path == path { last.hash } else { Self.hash(Array(path)) }
+      last = (path, hash)
+      if !DirectoryKey.isRecord(operation.key) {
+        state.fileBytes[hash, default: 0] += UInt64(bytes)
+      } else if operation.expectation != .absent {
+        state.replaced.insert(hash)
+      }
+    }
+  }
+
+  /// The planned bytes of files and values of which the receiver has another version.
+  var replacedBytes: UInt64 {
+    state.withLock { state in
+      state.replaced.reduce(state.replacedValueBytes) { $0 + (state.fileBytes[$1] ?? 0) }
+    }
+  }
+
+  /// The planned bytes of a file; 0 unless the receiver has another version of it.
+  func replacedBytes(of path: [UInt8]) -> UInt64 {
+    let hash = Self.hash(path)
+    return state.withLock { $0.replaced.contains(hash) ? $0.fileBytes[hash] ?? 0 : 0 }
   }
 
   /// The changes among operations that are about to be sent. It leaves out those that an earlier connection has sent, and the

@@ -1,5 +1,6 @@
 """Like `output_scenarios`, for the commands and metrics of versions, files and repositories."""
 
+import random
 import re
 import shutil
 from pathlib import Path
@@ -18,6 +19,7 @@ def collect(outputs: Outputs, work: Path) -> None:
         _channels(outputs, server, site, work)
         _files(outputs, server)
         _backups(outputs, server, work)
+    _bases(outputs, work)
     _published_repository(outputs, site, work)
 
 
@@ -53,6 +55,14 @@ def _channels(outputs: Outputs, server: Server, site: Path, work: Path) -> None:
     outputs.run("pull", work / "web", "--atomic", "--at=stable", "--shared=uploads/", "--name=web-1", server=server)
     outputs.run("rollout wait", "stable", "--count=1", server=server)
     outputs.run("rollout status", "--all", server=server)
+
+
+def _bases(outputs: Outputs, work: Path) -> None:
+    """A large file that is overwritten, first with a kept base and then without."""
+    with Server(work / "models") as server:
+        for seed, flags in enumerate((("--keep-base",), (), ())):
+            source = write_tree(work / "checkpoint", {"weights": random.Random(seed).randbytes(1_100_000)})
+            outputs.run("push", source, *flags, server=server)
 
 
 def _files(outputs: Outputs, server: Server) -> None:

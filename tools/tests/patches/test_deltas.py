@@ -50,7 +50,8 @@ def update(server, tmp_path):
 
     def update(old, new, *flags, via=server):
         destination = write(tmp_path / "destination", old)
-        run("push", destination, server=server)
+        # From another path, the second push would be a patch.
+        run("push", write(tmp_path / "source", old), server=server)
         push = run_json("push", write(tmp_path / "source", new), *flags, server=via)
         pull = run_json("pull", destination, *flags, server=via)
         assert read_tree(destination) == new

@@ -6,6 +6,10 @@ package protocol PushClient: TransferClient {
   var storesDeadlines: Bool { get }
   /// Whether each keyspace numbers its own versions, so that a gap shows another writer.
   var hasVersionsPerKeyspace: Bool { get }
+  /// Tells the servers or the repository from others, for what a push remembers about a keyspace.
+  var destination: String { get }
+  /// Whether a base makes the upload a patch. Otherwise it only saves a download.
+  var sendsPatches: Bool { get }
   /// What a push does if its `PushOptions.base` is of no use, as the predicate of a warning about that base.
   var baseFallback: String { get }
   /// Tells whether a keyspace can take a directory that is still being scanned; `nil` if none ever can.
@@ -33,6 +37,8 @@ package struct DryRun: Sendable {
 extension StreamDiffClient: PushClient {
   package var storesDeadlines: Bool { true }
   package var hasVersionsPerKeyspace: Bool { true }
+  package var destination: String { connection.servers.map(\.description).sorted().joined(separator: ",") }
+  package var sendsPatches: Bool { true }
   package var baseFallback: String { "gives no patch, so the push compares" }
   package var acceptsEarlyPush: (@Sendable (KeyspaceName) async throws -> Bool)? { isEmptyDirectory }
 

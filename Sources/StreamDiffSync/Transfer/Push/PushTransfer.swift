@@ -29,8 +29,11 @@ public struct PushOptions: Sendable {
   /// The version keeps the first 1,024 bytes.
   public var message: String?
   /// The path of a copy of the keyspace's current content, in the source's format. The push is then sent as a patch. If the
-  /// copy differs from the keyspace, the push warns and compares.
+  /// copy gives no patch, the push warns and compares. With `nil`, the source of the last push serves where that pays,
+  /// unless `cache` is off.
   public var base: String?
+  /// Keeps a private copy of the source in the directory of `cache`, as the base of the next push.
+  package var keepsBase = false
   /// Called from any thread for each file, link or line when its change is sent. The push waits for it.
   package var onChange: (@Sendable (PullResult.Change) -> Void)?
   package var settings = AdaptationSettings()
@@ -81,10 +84,16 @@ public struct PushResult: Sendable {
   public internal(set) var version: PublishedVersion?
   /// Planned changes in key order; only in a dry run.
   public internal(set) var changes: [PullResult.Change] = []
-  /// Whether the changes were sent as a patch against `PushOptions.base`.
+  /// Whether the changes were sent as a patch, against `PushOptions.base` or the source of the last push.
   public internal(set) var isPatched = false
-  /// Why the push compared although it had a base.
+  /// Why the push compared although it had `PushOptions.base`, or why it sent 1 MB of changes without a patch.
   public internal(set) var patchFallback: String?
+  /// Whether the fallback has cost enough for the summary to explain it.
+  package internal(set) var isFallbackLarge = false
+  /// A large file that was mostly sent again, if a base from the user might have prevented that.
+  package internal(set) var resentFile: [UInt8]?
+  /// The directory and the size of the copy that `PushOptions.keepsBase` has left.
+  package internal(set) var keptBase: (path: String, bytes: UInt64)?
   package internal(set) var unsupported = UnsupportedKeys()
 
   /// Whether the whole source arrived. If not, `unread`, `differing` or `refusal` gives the reason.
@@ -109,6 +118,9 @@ struct PushTransfer {
     var queue = WriterQueue(patience: options.wait, client: client, observer: observer)
     let previous = options.cache.watched?.pushed
     var format = options.cache.watched?.isArchive == true ? .archive : options.format
+    let bases = PushBases(
+      keyspace: keyspace, options: options, exclusions: exclusions, observer: observer, client: client)
+    var choice = PushBases.Choice()
     var renewed: PushAttempt?
     var scanStart = UnfinishedFile.now
     while true {
@@ -119,6 +131,10 @@ struct PushTransfer {
       async let _ = early?.run()
       if renewed == nil {
         renewed = try await prepare(as: format, exclusions, beside: early, after: previous, client)
+        if let local = renewed?.local, renewed?.options.isCompareOnly == false {
+          choice = try await bases.choose(for: local, as: format, beside: early)
+          renewed?.options.base = try? choice.base.get()
+        }
       }
       guard var attempt = renewed.take() else {
         format = .archive
@@ -135,9 +151,10 @@ struct PushTransfer {
         var result = try await attempt.run(client)
         complete(&result, from: attempt.local, onlyCompares: onlyCompares, after: previous, client)
         await warnOfHistory(after: result.version, client)
-        result.isPatched = attempt.options.base?.isUsed == true
-        result.patchFallback = attempt.options.base?.fallback
         start.finish(&result.summary)
+        guard !attempt.options.isCompareOnly else { return result }
+        bases.explain(choice, in: &result, of: attempt.local, plan: attempt.log)
+        if result.isComplete { try await bases.remember(attempt.local, choice, in: &result) }
         return result
       } catch let failure as ClientFailure where failure.reason == .sourceChanged {
         guard try await attempt.renew(client) else { throw failure }
@@ -187,40 +204,7 @@ struct PushTransfer {
     try await client.open()
     if format == .automatic, local.omitsAttributes, try await client.isArchive(keyspace) { return nil }
     local.warnOfOmissions(observer)
-    if let path = options.base, !session.isCompareOnly {
-      session.base = try await scanBase(at: path, for: local, as: format, excluding: exclusions, client)
-    }
     return PushAttempt(local, options: session, observer: observer, onChange: options.onChange, early: early)
-  }
-
-  /// Reads the base as the source was read. A base that cannot be read only costs the patch.
-  private func scanBase(
-    at path: String, for local: LocalSource, as format: SourceFormat, excluding exclusions: Exclusions,
-    _ client: any PushClient
-  ) async throws -> PushBase {
-    let content: Result<any SyncSource, any Error>
-    do {
-      guard !path.isEmpty else { throw ClientFailure(.failed, "its path is empty") }
-      var fileName: [UInt8]?
-      if case .directory(let directory) = local { fileName = directory.location.file?.name }
-      let opened = try await OpenedSource.open(.path(path), as: format, fileName: fileName)
-      switch (opened, local.kind) {
-      case (.lines, .directory): throw ClientFailure(.failed, "it is a file, and the source is a directory")
-      case (.tree, .plain): throw ClientFailure(.failed, "it is a directory, and the source is not")
-      default: break
-      }
-      let base = try await LocalSource.scan(
-        opened, keyspace: options.exportedKeyspace ?? keyspace, as: format, excluding: exclusions,
-        cache: options.cache, isComplete: true, observer: observer)
-      content = .success(base.content)
-    } catch {
-      try Task.checkCancellation()
-      content = .failure(ClientFailure(error))
-    }
-    return PushBase(content, isFiltered: !exclusions.isEmpty) {
-      [observer, fallback = client.baseFallback] reason in
-      observer.warn("--base \(path.isEmpty ? "''" : PathText.display(path)) \(fallback): \(reason)")
-    }
   }
 
   /// Keeps an atomic round of a continuous push from publishing a part of a file.

@@ -4,7 +4,7 @@ public import StreamDiffCore
 /// The source of a session that pushes a directory. Scans it once, and reads its files again when it sends them.
 public struct DirectorySource: SyncSource {
   let location: TreeLocation
-  private var content: DirectoryContent
+  private(set) var content: DirectoryContent
   /// Entries that are there and not in the content. Whoever deletes what the content lacks must not delete these.
   public private(set) var unread: [UnreadEntry]
   /// What a session has found changed since the scan.

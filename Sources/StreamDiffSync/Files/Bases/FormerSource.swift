@@ -1,0 +1,128 @@
+import Dispatch
+import Glibc
+import StreamDiffCore
+
+/// The directory or file that the last push has sent, as a candidate for the base of the next one.
+struct FormerSource: Sendable {
+  private struct ChangedPiece: Sendable {
+    let entry: DirectoryEntry
+    let piece: FileContent.Piece
+  }
+
+  let record: SourceRecord
+  /// Has no `watched` tree.
+  let options: ScanOptions
+
+  /// Estimates what a patch to `source` would save, from the record, a few pieces and the statuses of the files.
+  /// - Returns: the pinned location, if it is worth a scan.
+  /// - Throws: `MissingBase`, or `CancellationError`.
+  func location(asBaseOf source: DirectorySource) async throws -> TreeLocation {
+    guard !BasePolicy.isMostlyNew(bytes: source.fileBytes, formerly: record.bytes) else {
+      throw MissingBase.smallGain
+    }
+    let (changes, pieces) = await FileThreads.run { self.changes(in: source.content) }
+    try BasePolicy.check(changes, entries: source.files, uncachedBytes: 0)
+    // A mount that hangs must hold neither the push nor one of its few `FileThreads`.
+    let outcome = AsyncCondition<Result<TreeLocation, MissingBase>?>(nil)
+    DispatchQueue.global().async {
+      let result = Result { try inspect(pieces, of: source, changes) }
+      outcome.update { $0 = result.mapError { $0 as? MissingBase ?? .unreadable } }
+    }
+    let timer = Task {
+      try await Task.sleep(for: BasePolicy.timeout(entries: source.files))
+      outcome.update { $0 = $0 ?? .failure(.unresponsive) }
+    }
+    defer { timer.cancel() }
+    return try await outcome.waitUnlessCancelled { $0 }.get()
+  }
+
+  /// - Returns: the changes if all those in large files are patchable, and some of the latter.
+  private func changes(in content: DirectoryContent) -> (BasePolicy.Changes, [ChangedPiece]) {
+    var sample = record.pieces
+    var changes = BasePolicy.Changes()
+    var pieces: [ChangedPiece] = []
+    for entry in content.entries {
+      guard let file = entry.file else { continue }
+      for piece in file.pieces where sample.add(piece.digest) {
+        changes.bytes += Double(piece.length) * sample.weight
+        guard file.size >= BasePolicy.largeFileBytes else { continue }
+        changes.patchable += Double(piece.length) * sample.weight
+        pieces.append(ChangedPiece(entry: entry, piece: piece))
+      }
+    }
+    let count = min(pieces.count, BasePolicy.probes)
+    return (changes, (0..<count).map { pieces[$0 * pieces.count / count] })
+  }
+
+  private func inspect(_ pieces: [ChangedPiece], of source: DirectorySource, _ changes: BasePolicy.Changes)
+    throws -> TreeLocation
+  {
+    let path = PathText.string(record.path)
+    let location = try
+      (record.fileName.map { try TreeLocation(file: path, named: $0) }
+      ?? TreeLocation(directory: path)).pinned()
+    let old = try RootedDirectory(opening: location)
+    let new = try RootedDirectory(opening: source.location)
+    if let name = record.fileName { _ = try old.status(of: name) }
+    let removed = record.largeFiles.filter { source.content.entry($0.path) == nil }
+    let edits = pieces.count { (try? isEdit($0, in: new, of: old, removed: removed)) == true }
+    var changes = changes
+    changes.patchable *= Double(edits) / Double(pieces.count)
+    try BasePolicy.check(changes, entries: source.files, uncachedBytes: 0)
+
+    let found = try DirectoryWalk(old, options).found
+    let cached = location.file == nil ? ScanCacheFile(of: path, options)?.load() : nil
+    let known = cached?.knownEntries(among: found)
+    let uncached = found.indices.reduce(UInt64(0)) { $0 &+ (known?[$1] == nil ? found[$1].bytes : 0) }
+    try BasePolicy.check(changes, entries: found.count, uncachedBytes: uncached)
+    return location
+  }
+
+  /// Compares a piece with the old file of the same path, or else with the removed file of the nearest size.
+  private func isEdit(
+    _ changed: ChangedPiece, in new: RootedDirectory, of old: RootedDirectory, removed: [SourceRecord.File]
+  ) throws -> Bool {
+    let path = changed.entry.path
+    let size = changed.entry.file?.size ?? 0
+    func distance(_ file: SourceRecord.File) -> UInt64 { max(file.size, size) - min(file.size, size) }
+    let hasSamePath = record.fileName.map { $0 == path } ?? ((try? old.status(of: path)) != nil)
+    guard let origin = hasSamePath ? path : removed.min(by: { distance($0) < distance($1) })?.path else {
+      return false
+    }
+    let file = try old.file(origin)
+    let place = Int(changed.piece.offset)..<Int(changed.piece.offset) + changed.piece.length
+    let resemblance = Resemblance(
+      of: place, newSize: Int(size), oldSize: Int(try file.status(path: "").st_size))
+    return try resemblance.holds(
+      between: Self.read(place, of: new.file(path)), and: Self.read(resemblance.window, of: file))
+  }
+
+  private static func read(_ range: Range<Int>, of file: OpenFile) throws -> [UInt8] {
+    try [UInt8](unsafeUninitializedCapacity: range.count) { buffer, count in
+      let room = UnsafeMutableRawBufferPointer(start: buffer.baseAddress, count: range.count)
+      count = try file.read(into: room, at: UInt64(range.lowerBound), path: "")
+    }
+  }
+}
+
+extension SourceRecord {
+  /// - Parameter path: where `source` lies, without symbolic links.
+  /// - Returns: `nil` for a source that can never pay as a base.
+  init?(of source: DirectorySource, at path: String) {
+    var largeFiles: [File] = []
+    var count = 0
+    for entry in source.content.entries {
+      guard let file = entry.file else { continue }
+      count += file.pieces.count
+      if file.size >= BasePolicy.largeFileBytes { largeFiles.append(File(path: entry.path, size: file.size)) }
+    }
+    guard BasePolicy.isWorthRemembering(largeBytes: largeFiles.reduce(0) { $0 + $1.size }) else { return nil }
+    var pieces = PieceSample(ofPieces: count)
+    for entry in source.content.entries {
+      for piece in entry.file?.pieces ?? [] { pieces.add(piece.digest) }
+    }
+    self.init(
+      root: source.tree.root, path: PathText.bytes(path), fileName: source.location.file?.name,
+      bytes: source.fileBytes, largeFiles: largeFiles, pieces: pieces)
+  }
+}

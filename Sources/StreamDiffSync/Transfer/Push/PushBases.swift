@@ -1,0 +1,225 @@
+import Glibc
+import StreamDiffCore
+
+/// Finds the base for the patch of a push, and leaves one for the next push.
+///
+/// The candidates are `PushOptions.base`, then a `KeptBase`, then a `FormerSource`. Only the first one warns if it fails.
+struct PushBases: Sendable {
+  /// What a scan of the source has led to.
+  struct Choice: Sendable {
+    var base: Result<PushBase, MissingBase> = .failure(.unknown)
+    fileprivate var memory: Memory?
+    /// The source's path without symbolic links, as of its scan.
+    fileprivate var path: String?
+  }
+
+  /// What the cache directory holds for one keyspace of one destination.
+  fileprivate struct Memory: Sendable {
+    private static let maximumRecords = 256
+    private static let maximumRecordBytes = 2 << 20
+
+    let kept: KeptBase
+    private let records: PrivateDirectory
+    private let name: Digest
+
+    init(in directory: String, named name: Digest) {
+      kept = KeptBase(in: directory, named: name)
+      records = PrivateDirectory(directory, suffix: ".source")
+      self.name = name
+    }
+
+    func load() -> SourceRecord? {
+      records.read(name, limit: Self.maximumRecordBytes).flatMap { SourceRecord(decoding: $0) }
+    }
+
+    func save(_ record: SourceRecord?) {
+      guard let record else {
+        unlink(PathText.cString(records.path(of: name)))
+        return
+      }
+      try? records.write(record.encode(), as: name, isDurable: false)
+      records.prune(keepingFiles: Self.maximumRecords, bytes: .max)
+    }
+  }
+
+  let keyspace: KeyspaceName
+  let options: PushOptions
+  let exclusions: Exclusions
+  let observer: any TransferObserver
+  let client: any PushClient
+
+  // MARK: Before the push
+
+  /// - Parameter early: the session that may have begun during the scan.
+  func choose(for local: LocalSource, as format: SourceFormat, beside early: EarlyPush?) async throws
+    -> Choice
+  {
+    var choice = Choice()
+    if case .directory(let source) = local {
+      choice = await FileThreads.run {
+        Choice(memory: memory(for: source), path: source.location.resolvedPath)
+      }
+    }
+    if let path = options.base {
+      choice.base = .success(try await scanBase(at: path, for: local, as: format))
+      return choice
+    }
+    do {
+      let content = try await rememberedBase(for: local, as: format, choice, beside: early)
+      choice.base = .success(PushBase(.success(content), isFiltered: !exclusions.isEmpty) { _ in })
+    } catch {
+      try Task.checkCancellation()
+      choice.base = .failure(error as? MissingBase ?? .unreadable)
+    }
+    return choice
+  }
+
+  private func memory(for source: DirectorySource) -> Memory? {
+    let directory = options.cacheDirectory(
+      outside: source.location.file == nil ? source.location.path : nil, excluding: exclusions)
+    let identity = PathText.bytes("\(geteuid())\0\(client.destination)\0\(keyspace)")
+    return directory.map { Memory(in: $0, named: SHA256.digest(identity)) }
+  }
+
+  /// Reads the base as the source was read. A base that cannot be read only costs the patch.
+  private func scanBase(at path: String, for local: LocalSource, as format: SourceFormat) async throws
+    -> PushBase
+  {
+    let content: Result<any SyncSource, any Error>
+    do {
+      guard !path.isEmpty else { throw ClientFailure(.failed, "its path is empty") }
+      var fileName: [UInt8]?
+      if case .directory(let directory) = local { fileName = directory.location.file?.name }
+      let opened = try await OpenedSource.open(.path(path), as: format, fileName: fileName)
+      switch (opened, local.kind) {
+      case (.lines, .directory): throw ClientFailure(.failed, "it is a file, and the source is a directory")
+      case (.tree, .plain): throw ClientFailure(.failed, "it is a directory, and the source is not")
+      default: break
+      }
+      let base = try await LocalSource.scan(
+        opened, keyspace: options.exportedKeyspace ?? keyspace, as: format, excluding: exclusions,
+        cache: options.cache, isComplete: true, observer: observer)
+      content = .success(base.content)
+    } catch {
+      try Task.checkCancellation()
+      content = .failure(ClientFailure(error))
+    }
+    return PushBase(content, isFiltered: !exclusions.isEmpty) {
+      [observer, fallback = client.baseFallback] reason in
+      observer.warn("--base \(path.isEmpty ? "''" : PathText.display(path)) \(fallback): \(reason)")
+    }
+  }
+
+  private func rememberedBase(
+    for local: LocalSource, as format: SourceFormat, _ choice: Choice, beside early: EarlyPush?
+  ) async throws -> any SyncSource {
+    guard options.settings.delta != .never else { throw MissingBase.off }
+    guard case .directory(let source) = local else { throw MissingBase.notFiles }
+    guard let memory = choice.memory, early?.hasFoundEmptyKeyspace != true else { throw MissingBase.unknown }
+    let (kept, record) = await FileThreads.run {
+      (memory.kept.content(asBaseOf: source.content), memory.load())
+    }
+    if let kept, kept.tree.root != source.tree.root { return kept }
+    guard let record, record.root != source.tree.root else { throw MissingBase.unknown }
+    guard record.path != choice.path.map(PathText.bytes) else { throw MissingBase.overwritten }
+    let scan = ScanOptions(
+      exclusions: exclusions, isArchive: format == .archive,
+      cache: ScanCache(directory: options.cache.directory))
+    let location = try await FormerSource(record: record, options: scan).location(asBaseOf: source)
+    // The keyspace may have been dropped. An early push may be filling it again.
+    let isEmpty = try? await client.acceptsEarlyPush?(keyspace)
+    guard isEmpty != true, early?.hasFoundEmptyKeyspace != true else { throw MissingBase.unknown }
+    let meter = ScanMeter()
+    return try await observer.show(.scan(meter)) {
+      try await DirectorySource.scan(location, scan, meter: meter)
+    }
+  }
+
+  // MARK: After the push
+
+  /// Says how the changes have travelled, and why a large part of them had no patch.
+  /// - Parameter result: has its byte counts.
+  func explain(_ choice: Choice, in result: inout PushResult, of local: LocalSource, plan: PlanSummary) {
+    let moved = client.sendsPatches ? result.summary.bytesSent : result.summary.bytesReceived
+    let isLarge = moved >= PatchFallback.notableBytes && result.summary.mode != .full
+    switch choice.base {
+    case .success(let base):
+      result.isPatched = base.isUsed
+      result.patchFallback = isLarge || options.base != nil ? base.fallback : nil
+    case .failure(let reason):
+      guard isLarge, plan.replacedBytes >= PatchFallback.notableBytes else { return }
+      result.patchFallback = reason.description
+    }
+    result.isFallbackLarge = isLarge && result.patchFallback != nil
+    guard isLarge, !result.isPatched, client.sendsPatches, options.base == nil, !options.keepsBase,
+      options.settings.delta != .never, case .directory(let source) = local
+    else { return }
+    let reused = result.summary.bytesReused
+    let resent = source.content.entries.first { entry in
+      guard let size = entry.file?.size, size >= PatchFallback.notableBytes else { return false }
+      return BasePolicy.hasResent(fileOf: size, changed: plan.replacedBytes(of: entry.path), reused: reused)
+    }
+    result.resentFile = resent?.path
+  }
+
+  /// Records the source of a complete push, and renews or removes its copy. A failure only costs the next patch.
+  func remember(_ local: LocalSource, _ choice: Choice, in result: inout PushResult) async throws {
+    guard case .directory(let source) = local else { return }
+    guard let memory = choice.memory else {
+      if options.keepsBase { observer.warn("--keep-base keeps no copy: \(PushOptions.cacheIsUnusable)") }
+      return
+    }
+    let isOutdated = !options.keepsBase && result.summary.entriesChanged > 0
+    await FileThreads.run {
+      memory.save(choice.path.flatMap { SourceRecord(of: source, at: $0) })
+      if isOutdated { memory.kept.remove() }
+      memory.kept.pruneIdle()
+    }
+    guard options.keepsBase else { return }
+    do {
+      let (bytes, missing) = try await memory.kept.update(to: source)
+      result.keptBase = (memory.kept.path, bytes)
+      guard let first = missing.first else { return }
+      observer.warn(
+        "--keep-base has no copy of \(printable(first))\(missing.count > 1 ? " and \(missing.count - 1) more" : ""), "
+          + "which changed during the push; the next push compares such files")
+    } catch let error as FileError {
+      observer.warn("--keep-base keeps no copy: \(error)")
+    }
+  }
+}
+
+extension PushOptions {
+  fileprivate static let cacheIsUnusable =
+    "the cache directory is off or inside SOURCE: set STREAMDIFF_CACHE_DIR to another directory, or --exclude it"
+
+  /// - Throws: `.refused` if `keepsBase` cannot work for `source`. A missing source passes, and fails in the push.
+  package func checkKeptBase(of source: TransferLocation?) throws(ClientFailure) {
+    guard keepsBase else { return }
+    guard let source, case .path(let path) = source, format == .file || (try? source.isDirectory()) != false
+    else {
+      throw ClientFailure(
+        .refused,
+        "--keep-base needs a directory or --file: keep a copy of other sources, and name it with --base")
+    }
+    guard source.exists,
+      cacheDirectory(outside: format == .file ? nil : path, excluding: try exclusions(for: source)) == nil
+    else { return }
+    throw ClientFailure(.refused, "--keep-base has no place for its copy, because \(Self.cacheIsUnusable)")
+  }
+
+  /// - Parameter tree: the pushed directory; `nil` for a single file.
+  /// - Returns: `nil` if the cache is off, or would itself be pushed.
+  fileprivate func cacheDirectory(outside tree: String?, excluding exclusions: Exclusions) -> String? {
+    guard let tree else { return cache.directory.flatMap(ScanCacheFile.resolve) }
+    return ScanCacheFile(of: tree, ScanOptions(exclusions: exclusions, cache: cache))?.directory
+  }
+}
+
+extension TreeLocation {
+  /// The directory or file without symbolic links; `nil` if its path has been switched since it was pinned.
+  fileprivate var resolvedPath: String? {
+    let resolved = PathText.resolved(file.map { "\(path)/\(PathText.string($0.localName))" } ?? path)
+    return isSuperseded ? nil : resolved
+  }
+}
