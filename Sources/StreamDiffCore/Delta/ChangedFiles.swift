@@ -8,6 +8,8 @@ package struct ChangedFiles: Sendable {
     var added: [ContentID] = []
     /// Sorted.
     var dropped: [ContentID] = []
+    /// The lengths of both lists before any sampling.
+    var counts = (added: 0, dropped: 0)
     /// The size of the new record.
     var recordBytes = 0
     /// Whether the receiver still has the old content of all earlier files when this one arrives.
@@ -26,6 +28,7 @@ package struct ChangedFiles: Sendable {
   /// Beyond this many dropped pieces, `owners` has only every `samplingInterval`th piece of a file.
   private static let fullyIndexedPieces = 64 << 10
   private static let samplingInterval = 16
+  private static let bytesPerID = 12
   /// Other files from which one file may copy.
   private static let maximumSources = 8
   /// The changed files on each side of a new one, in key order, among which a similar file is sought.
@@ -39,6 +42,7 @@ package struct ChangedFiles: Sendable {
   /// The differing prefixes of the last rename that was found. The next file probably moved the same way.
   private var lastMove: (from: [UInt8], to: [UInt8])?
   private var room: Int
+  private let sampledBeyond: Int
   /// How much more the receiver takes before it replaces the first file.
   private var buffered: (files: Int, bytes: Int)
   /// Whether operations are still recorded. Later files are sent without deltas.
@@ -47,7 +51,10 @@ package struct ChangedFiles: Sendable {
   /// - Parameters:
   ///   - memory: the limit in bytes.
   ///   - buffered: how many files and bytes the receiver takes before old content may be gone.
-  package init(memory: Int, buffered: (files: Int, bytes: Int) = (.max, .max)) {
+  ///   - sampledBeyond: a file that gains or loses more pieces keeps only the lowest IDs, a sixteenth of this number. Such a
+  ///     sample suffices for `origins`, but not for deltas.
+  package init(memory: Int, buffered: (files: Int, bytes: Int) = (.max, .max), sampledBeyond: Int = .max) {
+    self.sampledBeyond = sampledBeyond
     room = memory
     self.buffered = buffered
   }
@@ -77,21 +84,37 @@ package struct ChangedFiles: Sendable {
       room -= 256 + path.count
     }
     let last = files.count - 1
-    room -= 12
+    room -= Self.bytesPerID
     switch (operation.change, ContentID(key: operation.key)) {
-    case (.put, let id?): files[last].added.append(id)
+    case (.put, let id?): gain(id, in: last)
     case (.put(let valueBytes), nil): files[last].recordBytes = valueBytes
-    case (.delete, let id?):
-      if owners.count < Self.fullyIndexedPieces
-        || files[last].dropped.count.isMultiple(of: Self.samplingInterval)
-      {
-        owners[id] = last
-      }
-      files[last].dropped.append(id)
+    case (.delete, let id?): drop(id, from: last)
     case (.delete, nil):
       files[last].isDeleted = true
       deletedByName[files[last].name] = last
     }
+  }
+
+  private mutating func gain(_ id: ContentID, in file: Int) {
+    files[file].counts.added += 1
+    files[file].added.append(id)
+    guard files[file].counts.added > sampledBeyond else { return }
+    room += Self.bytesPerID * files[file].added.cut(to: sampledBeyond / Self.samplingInterval).count
+  }
+
+  private mutating func drop(_ id: ContentID, from file: Int) {
+    let isIndexed =
+      owners.count < Self.fullyIndexedPieces
+      || files[file].dropped.count.isMultiple(of: Self.samplingInterval)
+    files[file].counts.dropped += 1
+    files[file].dropped.append(id)
+    guard files[file].counts.dropped > sampledBeyond else {
+      if isIndexed { owners[id] = file }
+      return
+    }
+    let removed = files[file].dropped.cut(to: sampledBeyond / Self.samplingInterval)
+    room += Self.bytesPerID * removed.count
+    for id in removed where owners[id] == file { owners[id] = nil }
   }
 
   /// Finds what the receiver has of the new file at `path`.
@@ -136,14 +159,14 @@ package struct ChangedFiles: Sendable {
   func similarDeletedFile(to path: [UInt8]) -> [UInt8]? {
     guard let index = index(of: path), files[index].dropped.isEmpty else { return nil }
     let file = files[index]
-    let pieces = file.added.count
+    let pieces = file.counts.added
     guard pieces > 0 else { return nil }
     func rank(_ other: File) -> (Int, Int) {
-      (zip(other.name, file.name).prefix { $0 == $1 }.count, -abs(other.dropped.count - pieces))
+      (zip(other.name, file.name).prefix { $0 == $1 }.count, -abs(other.counts.dropped - pieces))
     }
     return files[max(0, index - Self.neighbors)..<min(files.count, index + Self.neighbors + 1)]
       .filter {
-        $0.isDeleted && ((pieces + 1) / 2...2 * pieces).contains($0.dropped.count)
+        $0.isDeleted && ((pieces + 1) / 2...2 * pieces).contains($0.counts.dropped)
           && $0.directory == file.directory && $0.nameExtension == file.nameExtension
       }
       .max { rank($0) < rank($1) }?.path
@@ -182,6 +205,14 @@ struct FileSources: Sendable {
 }
 
 extension [ContentID] {
+  /// Keeps the first IDs, and frees the memory of a long remainder.
+  /// - Returns: the remainder.
+  fileprivate mutating func cut(to length: Int) -> [ContentID] {
+    let removed = Array(self[length...])
+    if removed.count > length { self = Array(self[..<length]) } else { removeLast(removed.count) }
+    return removed
+  }
+
   /// Searches a sorted array.
   fileprivate func has(_ id: ContentID) -> Bool {
     let index = partitioningIndex { $0 >= id }

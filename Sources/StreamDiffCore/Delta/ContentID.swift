@@ -9,7 +9,9 @@ package struct ContentID: Hashable, Comparable, Sendable {
   /// Bytes of a piece or page in a file's list: its SHA-256 and its length.
   static let itemBytes = Digest.byteCount + 4
 
-  private let bits: UInt64
+  let bits: UInt64
+
+  init(bits: UInt64) { self.bits = bits }
 
   init(tag: UInt8, digest: ArraySlice<UInt8>) {
     bits = digest.prefix(Self.digestBytes).reduce(UInt64(tag)) { $0 << 8 | UInt64($1) }

@@ -13,9 +13,10 @@ package enum DeltaLimits {
   /// Bytes of an encoded group: one operation of full size, and the group's header.
   static let groupBytes = OperationEncoding.maximumBytes + 1024
 
-  /// Changed pieces of one file that are put in file order or serve as a base: about 6 GiB. A request selects each with
-  /// four bytes, and must fit a message.
-  package static let filePieces = 768 << 10
+  /// Dropped pieces of one file that serve as a base.
+  package static let filePieces = RootPatchLimits.filePieces
+  /// Pieces that one part of a request selects: about 6 GiB. Each takes four bytes, and the request must fit a message.
+  package static let selectedPieces = 768 << 10
   /// Bytes that a receiver signs for one request. Even with the smallest blocks and longest hashes, the response fits a message.
   package static let signedBytes = 24 << 20
   /// Blocks in each of the two generations that a sender searches: together 32 to 64 MiB of a base.

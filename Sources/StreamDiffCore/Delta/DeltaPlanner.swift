@@ -46,6 +46,9 @@ package struct DeltaPlanner: Sendable {
     let hashBytes: Int
     let isCoarse: Bool
     var source: SignatureRequest.Source
+    /// The selectors of a long base that the receiver still lacks, and whether the current batch has a part of them.
+    var unsent: ArraySlice<UInt32> = []
+    var isSelecting = false
     var plannedPieces = 0
     /// Pieces of the base that were requested or passed over.
     var position = 0
@@ -54,6 +57,22 @@ package struct DeltaPlanner: Sendable {
     /// Whether the current batch requests signatures of this base, once that is decided, and in which part.
     var isRequesting: Bool?
     var part: Int?
+
+    mutating func skip(to aligned: Int) {
+      skipped += max(0, aligned - position)
+      position = max(aligned, position)
+    }
+
+    /// The next selectors, in a part that requests no signatures.
+    mutating func select(_ count: Int) -> SignatureRequest.Part {
+      let selectors = Array(unsent.prefix(count))
+      unsent = unsent.count > count ? unsent.dropFirst(count) : []
+      var part = SignatureRequest.Part(source: .moreSelectors(selectors), count: 0, hashBytes: hashBytes)
+      if case .file(let path, _) = exchange(&source, with: .sameFile) {
+        part.source = .file(path: path, selectors: selectors)
+      }
+      return part
+    }
   }
 
   /// Smaller pieces and plain values have too few blocks to pay for a request.
@@ -70,6 +89,10 @@ package struct DeltaPlanner: Sendable {
   package var files: ChangedFiles?
   /// Whether large bases are signed in two steps, with coarse blocks first.
   package var refines = false
+  /// Whether the receiver takes the selectors of one base in several parts.
+  package var takesLongBases = false
+  /// A base with more pieces is long.
+  package var selectedPieces = DeltaLimits.selectedPieces
   private let salt: UInt64
   private let overwrites: Bool
   private let fixedHashBytes: Int?
@@ -107,6 +130,7 @@ package struct DeltaPlanner: Sendable {
     var batch = DeltaBatch(request: SignatureRequest(salt: salt))
     base?.isRequesting = nil
     base?.part = nil
+    base?.isSelecting = false
     for planned in operations {
       var step = DeltaBatch.Step(
         operation: DeltaOperation(
@@ -176,9 +200,12 @@ package struct DeltaPlanner: Sendable {
     base.plannedPieces += 1
     // A file that has grown has most likely grown at its end.
     let aligned = min(base.pieces, base.plannedPieces * max(base.pieces, base.newPieces) / base.newPieces)
-    guard effort > .renames else {
-      base.skipped += max(0, aligned - base.position)
-      base.position = max(aligned, base.position)
+    if effort > .renames, !base.unsent.isEmpty, !exchange(&base.isSelecting, with: true) {
+      // A quarter leaves space in the message for the selectors of the next file.
+      request.parts.append(base.select(selectedPieces / 4))
+    }
+    guard effort > .renames, !base.isSelecting else {
+      base.skip(to: aligned)
       return .whole
     }
     guard bytes >= Self.minimumPieceBytes || base.position > 0 else { return .whole }
@@ -216,13 +243,16 @@ package struct DeltaPlanner: Sendable {
   private mutating func makeBase(_ sources: FileSources) -> FileBase {
     let selectors = sources.baseSelectors
     let newPieces = max(1, sources.newPieces)
-    let isUsable = selectors.count <= min(DeltaLimits.filePieces, Self.maximumBaseRatio * (newPieces + 1))
+    let limit = takesLongBases ? DeltaLimits.filePieces : selectedPieces
+    let isUsable = selectors.count <= min(limit, Self.maximumBaseRatio * (newPieces + 1))
     let pieces = isUsable ? selectors.count : 0
+    let isLong = pieces > selectedPieces
     bases += 1
     return FileBase(
       number: bases, pieces: pieces, newPieces: newPieces,
       hashBytes: hashBytes(forBase: pieces * FastCDC.average),
       isCoarse: refines && pieces * FastCDC.average >= Self.minimumCoarseBytes,
-      source: .file(path: sources.base.path, selectors: selectors))
+      source: .file(path: sources.base.path, selectors: isLong ? [] : selectors),
+      unsent: isLong ? selectors[...] : [])
   }
 }

@@ -9,6 +9,8 @@ package struct SignatureRequest: Hashable, Sendable {
     case sameFile
     /// Ascending runs of blocks that were signed before, to be signed again as fine blocks.
     case blocks([Range<Int>])
+    /// Continues the selectors of the file that was named last. It needs `PatchAbilities.longLists`.
+    case moreSelectors([UInt32])
   }
 
   package struct Part: Hashable, Sendable {
@@ -43,8 +45,10 @@ package struct SignatureRequest: Hashable, Sendable {
       case .file(let path, let selectors):
         writer.append(1)
         writer.append(key: path, after: &previous)
-        writer.append(selectors.count)
-        for selector in selectors { writer.bytes.append(littleEndian: selector) }
+        writer.append(selectors: selectors)
+      case .moreSelectors(let selectors):
+        writer.append(4)
+        writer.append(selectors: selectors)
       case .sameFile: writer.append(2)
       case .blocks(let runs):
         writer.append(3)
@@ -84,16 +88,13 @@ extension SignatureRequest {
   private static func source(
     _ reader: inout PackedReader, after previous: inout [UInt8]
   ) throws(SyncProtocolError) -> Source {
-    switch try reader.number("kind of a part", atMost: 3) {
+    switch try reader.number("kind of a part", atMost: 4) {
     case 0: return .value(key: try reader.key(after: &previous))
     case 1:
       let path = try reader.key(after: &previous)
-      var selectors: [UInt32] = []
-      for _ in 0..<(try reader.number("number of selectors", atMost: DeltaLimits.filePieces)) {
-        selectors.append(UInt32(try reader.integer(bytes: 4)))
-      }
-      return .file(path: path, selectors: selectors)
+      return .file(path: path, selectors: try reader.selectors())
     case 2: return .sameFile
+    case 4: return .moreSelectors(try reader.selectors())
     default:
       var runs: [Range<Int>] = []
       for _ in 0..<(try reader.number("number of runs", atMost: DeltaLimits.refinedRuns)) {
@@ -129,5 +130,22 @@ extension SignatureRequest {
     }
     guard reader.isAtEnd else { throw .violation("delta: signatures have trailing bytes") }
     return hashes
+  }
+}
+
+extension PackedWriter {
+  fileprivate mutating func append(selectors: [UInt32]) {
+    append(selectors.count)
+    for selector in selectors { bytes.append(littleEndian: selector) }
+  }
+}
+
+extension PackedReader {
+  fileprivate mutating func selectors() throws(SyncProtocolError) -> [UInt32] {
+    var selectors: [UInt32] = []
+    for _ in 0..<(try number("number of selectors", atMost: DeltaLimits.selectedPieces)) {
+      selectors.append(UInt32(try integer(bytes: 4)))
+    }
+    return selectors
   }
 }

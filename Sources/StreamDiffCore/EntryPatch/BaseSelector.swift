@@ -71,6 +71,7 @@ package struct BaseSelector: Sendable {
   package mutating func select(for operations: EncodedOperations, in base: some EntryPatchBase) throws
     -> [BaseReference]
   {
+    patch?.load(for: operations)
     var references: [BaseReference] = []
     var newPieces: [(path: [UInt8], count: Int)] = []
     var tracedPieces: [ContentID] = []
@@ -184,8 +185,10 @@ package struct BaseSelector: Sendable {
 
 /// Finds the old pages of a large file that list the same pieces as a new page.
 private struct PageIndex: Sendable {
-  /// Covers a file of about 6 GiB.
-  private static let maximumPages = 1024
+  /// More than a record lists.
+  private static let maximumPages = 32 << 10
+  /// A file of the largest size has about half as many.
+  private static let maximumSamples = 1 << 20
   private static let pagesPerRead = 32
 
   /// The path of the new pages.
@@ -201,7 +204,8 @@ private struct PageIndex: Sendable {
       ContentID(key: $0) != nil
     }
     shortKeys = keys.map(ContentID.shortened)
-    for start in stride(from: 0, to: keys.count, by: Self.pagesPerRead) {
+    for start in stride(from: 0, to: keys.count, by: Self.pagesPerRead)
+    where samples.count < Self.maximumSamples {
       let values = try base.values(of: Array(keys[start...].prefix(Self.pagesPerRead)))
       for (offset, page) in values.enumerated() {
         for sample in Self.samples(in: (page ?? [])[...]) { samples[sample] = start + offset }

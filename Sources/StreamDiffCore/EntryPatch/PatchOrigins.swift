@@ -4,68 +4,98 @@
 /// A frame of the patch reads a wide range of old pieces, and then yields its new ones. Naming that whole range in each
 /// command would cost more than the edits. So samples of the old bytes are looked up in the new ones, and only the old
 /// pieces with a match are kept. Edits may be too dense for any sample to match; then the offset in the frame decides.
+///
+/// The origins are kept in segments. The first ones stay in memory, and later ones go to a store. Commands come in the order
+/// of the patch, so each stored segment is loaded once.
 package struct PatchOrigins: Sendable {
-  private struct OldPiece {
-    let path: UInt32
-    let id: ContentID
-  }
+  /// Keeps bytes outside memory, and returns the function that reads them again. Both may block.
+  package typealias Store = @Sendable ([UInt8]) throws -> Load
+  package typealias Load = @Sendable () throws -> [UInt8]
 
-  /// Memory for all pieces, enough for about 8 GiB of new content. Later pieces are not traced.
-  private static let memoryBytes = 96 << 20
-  /// Old pieces without a match that are kept between two with one, so that the base of a dense edit has no holes.
-  private static let bridgedPieces = 2
+  /// Complete segments that stay in memory, those that are loaded at a time, and those in the store. Later pieces are
+  /// not traced.
+  private static let segments = (held: 5, loaded: 2, stored: 96)
+  /// Memory for the old pieces of one frame. Further ones are not traced.
+  private static let frameBytes = 4 << 20
 
-  private var paths: [[UInt8]] = []
-  /// In the order of their reads, which is file order within a frame.
-  private var oldPieces: [OldPiece] = []
-  /// The position in `oldPieces` of the current frame's first read.
-  private var frameStart = 0
+  private let store: Store?
+  private let segmentBytes: Int
+  private var held: [OriginSegment] = []
+  private var stored: [Load] = []
+  /// For some pieces of each stored segment, its position in `stored`.
+  private var landmarks: [ContentID: UInt8] = [:]
+  private var loaded: [(number: UInt8, segment: OriginSegment)] = []
+  private var open = OriginSegment()
+  /// The memory that `open` had at its start.
+  private var carriedBytes = 0
+  private var isFull = false
+  /// The old pieces that were read before the current frame. `samples` numbers all reads in a row.
+  private var earlierReads = 0
+  /// The position in `open.oldPieces` of the current frame's first read, and the memory of `open` before it.
+  private var frameStart = (position: 0, memory: 0)
   /// Where each old piece of the frame ends, and the last new one, in bytes from the frame's first.
   private var oldEnds: [Int] = []
   private var newEnd = 0
   private var isReading = false
   private var samples = SampleTable()
-  /// Positions in `oldPieces`.
-  private var matches: [UInt32] = []
-  /// For each new piece, its part of `matches`.
-  private var newPieces: [ContentID: Range<UInt32>] = [:]
-  /// For each piece that is copied to another path, the position of its old path in `paths`.
-  private var copies: [ContentID: UInt32] = [:]
-  private var room = Self.memoryBytes
 
-  package init() {}
+  /// - Parameters:
+  ///   - store: without one, or if it fails, memory alone covers about 8 GiB of new content.
+  ///   - segmentBytes: the memory of one segment.
+  package init(store: Store? = nil, segmentBytes: Int = 12 << 20) {
+    (self.store, self.segmentBytes) = (store, segmentBytes)
+  }
 
   /// Notes a value that the decoder has read from a directory keyspace.
   package mutating func noteRead(of key: [UInt8], _ value: RawSpan) {
-    guard room > 0, let id = ContentID(key: key), id.isPiece else { return }
-    if !exchange(&isReading, with: true) { (frameStart, oldEnds, newEnd) = (oldPieces.count, [], 0) }
+    guard !isFull, let id = ContentID(key: key), id.isPiece else { return }
+    if !exchange(&isReading, with: true) {
+      earlierReads += oldEnds.count
+      (frameStart, oldEnds, newEnd) = ((open.oldPieces.count, open.memory), [], 0)
+    }
+    guard open.memory - frameStart.memory < Self.frameBytes else { return }
+    samples.add(value, of: earlierReads + oldEnds.count, since: earlierReads)
     oldEnds.append((oldEnds.last ?? 0) + value.byteCount)
-    samples.add(value, of: oldPieces.count, since: frameStart)
-    let path = number(ofPathOf: key)
-    oldPieces.append(OldPiece(path: path, id: id))
-    room -= MemoryLayout<OldPiece>.stride
+    open.add(old: id, at: ContentID.path(of: key))
   }
 
-  /// Notes a change that the decoder has rebuilt.
+  /// Notes a change that the decoder has rebuilt. Blocks if a segment goes to the store.
   package mutating func note(_ change: RootPatchChange) {
     isReading = false
-    guard room > 0, let value = change.put?.value, let id = ContentID(key: change.key), id.isPiece else {
+    if !isFull, open.memory - carriedBytes >= segmentBytes { endSegment() }
+    guard !isFull, let value = change.put?.value, let id = ContentID(key: change.key), id.isPiece else {
       return
     }
-    room -= 48
     switch value {
-    case .copy(let source):
-      let path = number(ofPathOf: source)
-      copies[id] = path
+    case .copy(let source): open.add(copy: id, from: ContentID.path(of: source))
     case .bytes(let bytes):
-      var found = unsafe samples.pieces(matching: bytes.span.bytes, since: frameStart)
+      var found = unsafe samples.pieces(matching: bytes.span.bytes, since: earlierReads)
+      found = found.map { UInt32(Int($0) - earlierReads + frameStart.position) }
       if found.isEmpty { found = pieces(at: newEnd..<newEnd + bytes.count, for: change.key) }
       newEnd += bytes.count
-      guard !found.isEmpty else { return }
-      newPieces[id] = UInt32(matches.count)..<UInt32(matches.count + found.count)
-      matches += found
-      room -= 4 * found.count
+      if !found.isEmpty { open.add(new: id, matching: found) }
     }
+  }
+
+  /// Puts the open segment away. The next one begins with the old pieces of the current frame.
+  private mutating func endSegment() {
+    let segment = open
+    if held.count >= Self.segments.held, stored.count < Self.segments.stored,
+      let load = try? store?(segment.encoded)
+    {
+      for id in segment.landmarks { landmarks[id] = UInt8(stored.count) }
+      stored.append(load)
+    } else if held.count < Self.segments.held + (stored.isEmpty ? Self.segments.loaded : 0) {
+      held.append(segment)
+    } else {
+      isFull = true
+      return
+    }
+    open = OriginSegment()
+    for piece in segment.oldPieces[frameStart.position...] {
+      open.add(old: piece.id, at: segment.paths[Int(piece.path)][...])
+    }
+    (frameStart, carriedBytes) = ((0, 0), open.memory)
   }
 
   /// The frame's old pieces at these offsets. If the frame reads several files, only those of the key's own file count.
@@ -73,38 +103,47 @@ package struct PatchOrigins: Sendable {
     let first = oldEnds.partitioningIndex { $0 > offsets.lowerBound }
     let end = min(oldEnds.count, oldEnds.partitioningIndex { $0 >= offsets.upperBound } + 1)
     guard first < end else { return [] }
-    let isOneFile = oldPieces[frameStart].path == oldPieces.last?.path
-    return (frameStart + first..<frameStart + end)
-      .filter { isOneFile || paths[Int(oldPieces[$0].path)][...] == ContentID.path(of: key) }.map(UInt32.init)
+    let (old, start) = (open.oldPieces, frameStart.position)
+    let isOneFile = old[start].path == old.last?.path
+    return (start + first..<start + end)
+      .filter { isOneFile || open.paths[Int(old[$0].path)][...] == ContentID.path(of: key) }.map(UInt32.init)
   }
 
-  /// The old path of a piece that the patch copies.
-  func holder(of id: ContentID) -> [UInt8]? { copies[id].map { paths[Int($0)] } }
+  /// Loads the stored segments that the pieces of the next command are in. One that cannot be read is left out. Blocks.
+  mutating func load(for operations: EncodedOperations) {
+    guard !stored.isEmpty else { return }
+    var needed: Set<UInt8> = []
+    for operation in operations where operation.kind == .put {
+      if let id = ContentID(key: Array(operations.bytes[operation.key])), let number = landmarks[id] {
+        needed.insert(number)
+      }
+    }
+    for number in needed.sorted().suffix(Self.segments.loaded)
+    where !loaded.contains(where: { $0.number == number }) {
+      if loaded.count == Self.segments.loaded,
+        let unused = loaded.firstIndex(where: { !needed.contains($0.number) }) ?? loaded.indices.first
+      {
+        loaded.remove(at: unused)
+      }
+      if let segment = try? OriginSegment(decoding: stored[Int(number)]()) {
+        loaded.append((number, segment))
+      }
+    }
+  }
 
-  func hasSources(for id: ContentID) -> Bool { newPieces[id] != nil }
+  /// The segments in memory, oldest first.
+  private var segments: [OriginSegment] { held + loaded.map(\.segment) + [open] }
+
+  /// The old path of a piece that the patch copies.
+  func holder(of id: ContentID) -> [UInt8]? {
+    segments.reversed().lazy.compactMap { $0.holder(of: id) }.first
+  }
+
+  func hasSources(for id: ContentID) -> Bool { segments.contains { $0.hasSources(for: id) } }
 
   /// The old pieces from which these new ones come, in file order.
   func sources(of pieces: [ContentID]) -> [(path: [UInt8], id: ContentID)] {
-    let ranges = pieces.compactMap { newPieces[$0] }.map { Int($0.lowerBound)..<Int($0.upperBound) }
-    var positions: [Int] = []
-    for position in Set(ranges.flatMap { matches[$0] }).sorted().map(Int.init) {
-      if let last = positions.last, position - last <= Self.bridgedPieces + 1,
-        oldPieces[last].path == oldPieces[position].path
-      {
-        positions += last + 1..<position
-      }
-      positions.append(position)
-    }
-    return positions.map { (paths[Int(oldPieces[$0].path)], oldPieces[$0].id) }
-  }
-
-  private mutating func number(ofPathOf key: [UInt8]) -> UInt32 {
-    let path = ContentID.path(of: key)
-    if paths.last?[...] != path {
-      paths.append(Array(path))
-      room -= 48 + path.count
-    }
-    return UInt32(paths.count - 1)
+    segments.flatMap { $0.sources(of: pieces) }
   }
 }
 

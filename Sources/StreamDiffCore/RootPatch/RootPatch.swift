@@ -4,8 +4,9 @@ package struct RootPatch: Sendable {
   package let header: RootPatchHeader
   /// The size of the encoded patch, including its header.
   package let byteCount: Int
-  /// Whether it has frames that release 0.3.0 cannot decode; see `DenseCodec`.
-  package let hasDenseFrames: Bool
+  /// The CRC-32C of the encoded patch. Two encodings between the same roots may differ.
+  package let checksum: CRC32C
+  package let needs: PatchAbilities
   /// What the encoder saw of the changes. It is not part of the format.
   package let sample: ChangeSample
   /// `nil` if the patch is in memory.
@@ -13,21 +14,29 @@ package struct RootPatch: Sendable {
   private let bytes: [UInt8]
 
   package init(
-    header: RootPatchHeader, bytes: [UInt8], hasDenseFrames: Bool = false,
-    sample: ChangeSample = ChangeSample()
+    header: RootPatchHeader, bytes: [UInt8], needs: PatchAbilities = [], sample: ChangeSample = ChangeSample()
   ) {
-    (self.header, self.hasDenseFrames, self.sample) = (header, hasDenseFrames, sample)
-    (self.bytes, byteCount) = (bytes, bytes.count)
+    (self.header, self.needs, self.sample) = (header, needs, sample)
+    (self.bytes, byteCount, checksum) = (bytes, bytes.count, CRC32C(bytes))
     file = nil
   }
 
   package init(
-    header: RootPatchHeader, file: any RootPatchFile, byteCount: Int, hasDenseFrames: Bool,
+    header: RootPatchHeader, file: any RootPatchFile, byteCount: Int, checksum: CRC32C, needs: PatchAbilities,
     sample: ChangeSample = ChangeSample()
   ) {
-    (self.header, self.hasDenseFrames, self.sample) = (header, hasDenseFrames, sample)
-    (bytes, self.byteCount) = ([], byteCount)
+    (self.header, self.needs, self.sample) = (header, needs, sample)
+    (bytes, self.byteCount, self.checksum) = ([], byteCount, checksum)
     self.file = file
+  }
+
+  /// Identifies the bytes of patches in a row, for a receiver that has their beginning.
+  package static func identity(of chain: [RootPatch]) -> Digest {
+    SHA256.digest(
+      chain.flatMap { patch in
+        patch.header.encoded + [UInt8](littleEndian: UInt64(patch.byteCount))
+          + [UInt8](littleEndian: patch.checksum.rawValue)
+      })
   }
 
   /// Reads at most `count` bytes of the encoded patch. Blocks if it is in a file.

@@ -10,8 +10,10 @@ package enum RootPatchLimits {
   package static let dataBytes = 4 << 20
   /// The base content against which one frame is compressed, in bytes.
   package static let prefixBytes = 8 << 20
-  /// The pieces of a file whose list is derived: about 9 GiB. The entries of a larger file travel one by one.
-  package static let filePieces = 1 << 20
+  /// The pieces of a file whose list is derived. No directory has a larger file.
+  package static let filePieces = 8 << 20
+  /// The pieces of such a file without `PatchAbilities.longLists`: about 9 GiB.
+  package static let shortFilePieces = 1 << 20
 }
 
 /// The instructions of one frame of a patch. A file is named by the key of its record.

@@ -80,6 +80,7 @@ public struct SyncReceiver: Sendable {
     hello.openRequests = UInt32(SyncLimits.openRequests)
     hello.takesDeltas = configuration.takesDeltas
     hello.takesFineDeltas = configuration.takesDeltas
+    if configuration.takesDeltas { hello.patchAbilities = .all }
     hello.takesSnappy = true
     hello.pushState = configuration.pushState
     return [.send(.hello(hello))]

@@ -175,6 +175,41 @@ private struct Round {
     #expect(selected == expected)
   }
 
+  @Test(
+    "origins beyond the memory come from the store, and are left out if it fails", arguments: [true, false])
+  func storedOrigins(hasSpace: Bool) throws {
+    var random = SplitMix64(seed: 1)
+    let old = file(pieces: 200, &random)
+    let new = old.edited(using: &random)
+    let (oldKeys, newKeys) = (old.keys, new.keys)
+    // A segment ends after about a dozen pieces, within a frame.
+    var origins = PatchOrigins(
+      store: { bytes in
+        guard hasSpace else { throw CancellationError() }
+        return { bytes }
+      }, segmentBytes: 800)
+    for start in stride(from: 0, to: 200, by: 25) {
+      for index in start..<start + 25 {
+        let piece = old.pieces[index]
+        origins.noteRead(of: oldKeys[index], piece.span.bytes)
+      }
+      for index in start..<start + 25 {
+        let record = DigestRecord(key: newKeys[index], digest: .withheld, valueBytes: 1001)
+        origins.note(RootPatchChange(key: record.key, put: (record, .bytes(new.pieces[index]))))
+      }
+    }
+    var round = Round(old)
+    round.selector.patch = origins
+    let (base, puts) = (round.base, new.puts(into: round.base))
+    let isTraced = try stride(from: 0, to: 200, by: 4).map { start in
+      let selected = try round.selector.select(
+        for: EncodedOperations(Array(puts[start..<start + 4])), in: base)
+      return selected.map(\.key) == oldKeys[start..<start + 4].map(ContentID.shortened)
+    }
+    #expect(isTraced.prefix(15).allSatisfy { $0 })
+    #expect(isTraced.suffix(15).allSatisfy { $0 == hasSpace })
+  }
+
   @Test("the base follows a changed file through several commands", arguments: [true, false])
   func changedFile(hasAnchors: Bool) throws {
     var random = SplitMix64(seed: 1)

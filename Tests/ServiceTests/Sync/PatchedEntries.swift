@@ -80,14 +80,18 @@ struct PatchedEntries: SyncSource, DeltaBase {
 
   func patch(to new: PatchedEntries, _ kind: KeyspaceKind, allowsDense: Bool = true) throws -> [UInt8] {
     var patch: [UInt8] = []
-    let encoder = try RootPatchEncoder(from: self, to: new, kind: kind, allowsDense: allowsDense)
+    let encoder = try RootPatchEncoder(from: self, to: new, kind: kind, abilities: allowsDense ? .all : [])
     try encoder.encode { bytes, _ in patch += bytes }
     return patch
   }
 
   /// Decodes a patch in parts, and checks that each change is a real one and occurs once.
-  func applying(_ patch: [UInt8], _ kind: KeyspaceKind, partBytes: Int = 1 << 16) throws -> PatchedEntries {
-    var decoder = RootPatchDecoder(base: self, root: tree.root, kind: kind)
+  /// - Parameter needs: what the decoder must report.
+  func applying(
+    _ patch: [UInt8], _ kind: KeyspaceKind, partBytes: Int = 1 << 16,
+    limits: PieceListLimits = PieceListLimits(), needs: PatchAbilities? = nil
+  ) throws -> PatchedEntries {
+    var decoder = RootPatchDecoder(base: self, root: tree.root, kind: kind, limits: limits)
     var result = entries
     var changed: Set<[UInt8]> = []
     var announced: [DigestRecord] = []
@@ -104,6 +108,7 @@ struct PatchedEntries: SyncSource, DeltaBase {
       }
     }
     let header = try decoder.finish()
+    if let needs { #expect(decoder.needs == needs) }
     let patched = PatchedEntries(result)
     let areRecordsRight = Set(announced).isSubset(of: patched.records)
     #expect(areRecordsRight && patched.tree.root == header.to.root)

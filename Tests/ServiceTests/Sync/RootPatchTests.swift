@@ -54,7 +54,7 @@ import Testing
       entries[[key]] = key <= 6 ? Self.noise(1 << 20, &random) : [UInt8](repeating: key, count: 1 << 20)
     }
     let (new, policy) = (PatchedEntries(entries), RootPatchPolicy(patchBytes: 32 << 20))
-    let encoder = try RootPatchEncoder(from: old, to: new, kind: .plain, allowsDense: true)
+    let encoder = try RootPatchEncoder(from: old, to: new, kind: .plain, abilities: .all)
     let patch = try #require(try encoder.patch(policy: policy, into: PatchSpool(files: .temporary())))
     #expect(patch.file != nil)
     #expect(try old.applying(patch.read(), .plain, partBytes: 1 << 16).tree.root == new.tree.root)
@@ -91,7 +91,7 @@ import Testing
       let decoder = PatchChainDecoder(base: old, kind: .directory, sizes: [UInt64(patch.count)])
       try decoder.decode(patch)
       _ = try decoder.finish(expecting: new.tree.root)
-      #expect(decoder.hasDenseFrames == isDense)
+      #expect(decoder.needs.contains(.denseFrames) == isDense)
     }
   }
 

@@ -74,7 +74,7 @@ package struct FileOrderedEntries {
 
   private mutating func release(_ visit: ExportReader.Visitor) throws {
     while !order.isEmpty {
-      let operations: [PlannedOperation] = order.take(isEnd: true) { [lists] keys, visit in
+      let operations: [PlannedOperation] = try order.take(isEnd: true) { [lists] keys, visit in
         for (index, key) in keys.enumerated() {
           if let list = lists[key] { try visit(index, list.span.bytes) }
         }

@@ -16,7 +16,7 @@ struct BatchPipeline {
   }
 
   private let context: SendPlanner
-  private let order = PoolState(FileOrder())
+  private let order: PoolState<FileOrder>
   private let encoder = PoolState(DeltaEncoder())
   /// `nil` if the receiver takes no deltas.
   private var planner: DeltaPlanner?
@@ -27,6 +27,7 @@ struct BatchPipeline {
 
   init(_ context: SendPlanner, usesDeltas: Bool) {
     self.context = context
+    order = PoolState(FileOrder(space: context.options.spool))
     guard usesDeltas else { return }
     var files =
       switch options.order {
@@ -38,6 +39,7 @@ struct BatchPipeline {
     planner = DeltaPlanner(
       files: options.kind == .directory ? files : nil, salt: .random(in: .min ... .max),
       overwrites: options.overwrites, hashBytes: options.blockHashBytes)
+    planner?.takesLongBases = context.peer()?.patchAbilities.contains(.longLists) == true
     if options.pullRequest != nil { planner?.expectMatches() }
   }
 
@@ -95,7 +97,7 @@ struct BatchPipeline {
   private mutating func sendInFileOrder(isEnd: Bool) async throws {
     while !order.withLock({ $0.isEmpty }) {
       let operations = try await context.pool.run { [order, source = context.source] in
-        order.withLock { $0.take(isEnd: isEnd, read: source.readLists) }
+        try order.withLock { try $0.take(isEnd: isEnd, read: source.readLists) }
       }
       guard !operations.isEmpty else { return }
       try await makeBatches(operations, dequeues: false)

@@ -1,25 +1,25 @@
-import StreamDiffCore
+package import StreamDiffCore
 import Synchronization
 
 /// The receiver's side of deltas in one round: signs its content, and rebuilds operations from it. Calls block.
-final class DeltaReceiver: Sendable {
+package final class DeltaReceiver: Sendable {
   private let base: any DeltaBase
   private let signer: Mutex<Signer>
 
   /// - Returns: `nil` for content whose values cannot be read.
-  init?(_ content: any SyncContent) {
+  package init?(_ content: any SyncContent) {
     guard var base = content as? any DeltaBase else { return nil }
     if let observer = content as? any DeltaObserver { base = ObservedBase(base: base, observer: observer) }
     self.base = base
     signer = Mutex(Signer(base))
   }
 
-  func signatures(for message: [UInt8]) throws -> [UInt8] {
+  package func signatures(for message: [UInt8]) throws -> [UInt8] {
     let request = try SignatureRequest(decoding: message)
     return request.response(signer.withLock { $0.sign(request) })
   }
 
-  func rebuild(_ group: DeltaGroup) throws -> (operations: EncodedOperations, reusedBytes: Int) {
+  package func rebuild(_ group: DeltaGroup) throws -> (operations: EncodedOperations, reusedBytes: Int) {
     try signer.withLock { try DeltaDecoder.rebuild(group, from: base, memory: &$0.memory) }
   }
 }
@@ -51,6 +51,8 @@ private struct ObservedBase: DeltaBase {
 private struct Signer: Sendable {
   /// Pieces in one read: at most 1 MiB.
   private static let piecesPerRead = 32
+  /// Pieces with the same selector that are all found. Among millions, thousands share one with another.
+  private static let equalSelectors = 4
 
   private let base: any DeltaBase
   var memory = DeltaMemory()
@@ -78,7 +80,10 @@ private struct Signer: Sendable {
       file = PieceCursor(path, read: base.readValues)
       self.selectors = selectors
       isFound = Array(repeating: false, count: selectors.count)
-    case .sameFile: break
+    case .moreSelectors(let more) where selectors.count + more.count <= DeltaLimits.filePieces:
+      selectors += more
+      isFound += repeatElement(false, count: more.count)
+    case .sameFile, .moreSelectors: break
     case .blocks(let runs):
       return memory.refine(runs, in: base, salt: salt, hashBytes: part.hashBytes, budget: &budget)
     }
@@ -99,8 +104,9 @@ private struct Signer: Sendable {
     while steps > 0, let path = file?.path, let piece = file?.next(read: base.readValues) {
       steps -= 1
       let selector = ContentID.selector(of: piece.digest)
-      let index = selectors.partitioningIndex { $0 >= selector }
-      guard index < selectors.count, selectors[index] == selector, !isFound[index] else { continue }
+      let first = selectors.partitioningIndex { $0 >= selector }
+      let equal = first..<min(selectors.count, first + Self.equalSelectors)
+      guard let index = equal.first(where: { selectors[$0] == selector && !isFound[$0] }) else { continue }
       isFound[index] = true
       return DirectoryKey.piece(path, piece.digest)
     }

@@ -2,21 +2,78 @@ import StreamDiffCore
 
 /// Describes a file's new list by runs of old pieces, and compresses its new pieces against the dropped ones.
 struct FileListEncoder {
-  let file: IndexedFile
-  /// The old files from which pieces can be kept. The file's own old version comes first.
-  let sources: [IndexedFile]
-  /// The index in `sources` of the version whose dropped pieces resemble the new ones.
-  let previous: Int?
+  private let file: FileList
+  private let sources: [FileList]
+  private let previous: Int?
+  private let origins: Origins
+  /// For each piece of the previous version, whether it is the first with its digest and the new list lacks it.
+  private let isDropped: [Bool]
+
+  /// Compares the lists. The encoder does not keep their indices.
+  /// - Parameters:
+  ///   - sources: the old files from which pieces can be kept. The file's own old version comes first.
+  ///   - previous: the index in `sources` of the version whose dropped pieces resemble the new ones.
+  init(file: IndexedFile, sources: [IndexedFile], previous: Int?) throws {
+    (self.file, self.sources, self.previous) = (file.list, sources.map(\.list), previous)
+    var origins = Origins(capacity: file.list.pieces.count)
+    try file.list.pieces.forEach { index, piece in
+      let kept = try Self.origin(of: piece, in: sources, after: origins.last)
+      let first = try kept != nil || file.index.isFirst(index) ? nil : file.find(piece.digest)
+      origins.append(kept ?? first.map { .repeated($0) } ?? .new)
+    }
+    self.origins = origins
+    var isDropped: [Bool] = []
+    if let old = previous.map({ sources[$0] }) {
+      isDropped.reserveCapacity(old.list.pieces.count)
+      try old.list.pieces.forEach { index, piece in
+        isDropped.append(try old.index.isFirst(index) && file.find(piece.digest) == nil)
+      }
+    }
+    self.isDropped = isDropped
+  }
 
   private enum Origin {
-    case kept(source: UInt8, index: UInt32, isUnique: Bool)
-    case repeated(UInt32)
+    case kept(source: Int, index: Int, isUnique: Bool)
+    case repeated(Int)
     case new
+  }
+
+  /// The origin of each piece in four bytes: a code in the highest, then whether the piece is unique, then 23 bits of index.
+  private struct Origins: RandomAccessCollection {
+    /// Lower codes are the numbers of sources.
+    private static let codes = (repeated: 254, new: 255)
+
+    private var packed: [UInt32] = []
+
+    init(capacity: Int) { packed.reserveCapacity(capacity) }
+
+    var startIndex: Int { 0 }
+    var endIndex: Int { packed.count }
+
+    subscript(position: Int) -> Origin {
+      let bits = Int(packed[position])
+      let index = bits & (1 << 23 - 1)
+      return switch bits >> 24 {
+      case Self.codes.new: .new
+      case Self.codes.repeated: .repeated(index)
+      case let source: .kept(source: source, index: index, isUnique: bits & (1 << 23) != 0)
+      }
+    }
+
+    mutating func append(_ origin: Origin) {
+      let (code, rest): (Int, Int) =
+        switch origin {
+        case .kept(let source, let index, let isUnique): (source, isUnique ? index + 1 << 23 : index)
+        case .repeated(let index): (Self.codes.repeated, index)
+        case .new: (Self.codes.new, 0)
+        }
+      packed.append(UInt32(code << 24 | rest))
+    }
   }
 
   /// The pieces that the previous version drops, in file order. Offsets count dropped bytes only.
   private struct Dropped {
-    var indices: [Int] = []
+    var indices: [UInt32] = []
     var ends: [Int] = []
 
     var bytes: Int { ends.last ?? 0 }
@@ -33,29 +90,34 @@ struct FileListEncoder {
   }
 
   func encode(into builder: inout RootPatchBuilder) throws {
-    let origins = findOrigins()
-    let dropped = findDropped()
-    try builder.add(.beginFile(key: file.list.recordKey, head: file.list.head))
-    var selected = sources.first?.list.path == file.list.path ? 0 : nil
+    let dropped = try findDropped()
+    try builder.add(.beginFile(key: file.recordKey, head: file.head))
+    var selected = sources.first?.path == file.path ? 0 : nil
+    builder.use(file)
+    if let selected { builder.use(sources[selected]) }
     var window = Window(
-      dropped: dropped, margin: min(builder.margin, 16 * newBytes(origins[...]) + (64 << 10)))
+      dropped: dropped, margin: min(builder.margin, try 16 * newBytes(in: origins.indices) + (64 << 10)))
     for (index, origin) in origins.enumerated() {
       switch origin {
       case .kept(let source, let old, _):
-        if selected != Int(source) { try builder.add(.source(key: sources[Int(source)].list.recordKey)) }
-        selected = Int(source)
-        try builder.add(.keep(pieces: Int(old)..<Int(old) + 1))
+        if selected != source {
+          builder.use(sources[source])
+          try builder.add(.source(key: sources[source].recordKey))
+        }
+        selected = source
+        try builder.add(.keep(pieces: old..<old + 1))
         if let anchor = anchor(origin) {
           (window.offset, window.gap) = (dropped.offset(ofPiece: anchor), nil)
         }
-      case .repeated(let first): try builder.add(.again(piece: Int(first)))
+      case .repeated(let first): try builder.add(.again(piece: first))
       case .new:
         try builder.makeRoom()
+        let piece = try file.pieces[index]
         if let previous {
-          if window.gap == nil { window.gap = gap(origins[index...], from: window.offset, dropped) }
-          window.advance(by: file.list.pieces[index].length, in: sources[previous].list, &builder)
+          if window.gap == nil { window.gap = try gap(at: index, from: window.offset, dropped) }
+          try window.advance(by: piece.length, in: sources[previous], &builder)
         }
-        builder.addPiece(index, of: file.list)
+        builder.addPiece(piece, of: file)
       }
     }
     try builder.add(.endFile)
@@ -71,12 +133,12 @@ struct FileListEncoder {
     /// The dropped pieces that the frame with this number was last given.
     var offered = (frame: -1, positions: 0..<0)
 
-    mutating func advance(by length: Int, in old: FileList, _ builder: inout RootPatchBuilder) {
+    mutating func advance(by length: Int, in old: FileList, _ builder: inout RootPatchBuilder) throws {
       let positions = dropped.positions(from: offset - margin, to: offset + length + margin)
       let isContinued =
         offered.frame == builder.frameNumber && offered.positions.contains(positions.lowerBound)
       let start = isContinued ? min(offered.positions.upperBound, positions.upperBound) : positions.lowerBound
-      builder.refer(to: dropped.indices[start..<positions.upperBound], of: old)
+      try builder.refer(to: dropped.indices[start..<positions.upperBound].lazy.map { Int($0) }, of: old)
       offered = (builder.frameNumber, positions)
       guard let gap else { return }
       let step = gap.dropped * length / gap.new
@@ -87,58 +149,55 @@ struct FileListEncoder {
 
   /// The index in the previous version of a kept piece that shows where the two versions align.
   private func anchor(_ origin: Origin) -> Int? {
-    guard case .kept(let source, let index, isUnique: true) = origin, Int(source) == previous else {
-      return nil
-    }
-    return Int(index)
+    guard case .kept(let source, let index, isUnique: true) = origin, source == previous else { return nil }
+    return index
   }
 
-  /// Measures both versions up to the next anchor.
-  private func gap(_ origins: ArraySlice<Origin>, from offset: Int, _ dropped: Dropped) -> (
-    dropped: Int, new: Int
-  ) {
-    let next = origins.firstIndex { anchor($0) != nil }
-    let new = newBytes(origins[..<(next ?? origins.endIndex)])
+  /// Measures both versions from a new piece up to the next anchor.
+  private func gap(at index: Int, from offset: Int, _ dropped: Dropped) throws -> (dropped: Int, new: Int) {
+    let next = (index..<origins.count).first { anchor(origins[$0]) != nil }
+    let new = try newBytes(in: index..<(next ?? origins.count))
     let end = next.flatMap { anchor(origins[$0]) }.map(dropped.offset(ofPiece:)) ?? dropped.bytes
     // An anchor that has moved backwards says nothing about the gap.
     return (end >= offset ? end - offset : new, new)
   }
 
-  private func newBytes(_ origins: ArraySlice<Origin>) -> Int {
-    origins.indices.reduce(0) { if case .new = origins[$1] { $0 + file.list.pieces[$1].length } else { $0 } }
-  }
-
-  private func findOrigins() -> [Origin] {
-    var origins: [Origin] = []
-    origins.reserveCapacity(file.list.pieces.count)
-    for piece in file.list.pieces {
-      origins.append(origin(of: piece, at: origins.count, after: origins.last))
+  private func newBytes(in range: Range<Int>) throws -> Int {
+    var bytes = 0
+    for index in range {
+      if case .new = origins[index] { bytes += try file.pieces[index].length }
     }
-    return origins
+    return bytes
   }
 
-  private func origin(of piece: FileList.Item, at index: Int, after last: Origin?) -> Origin {
+  /// - Returns: `nil` if no source has the piece.
+  private static func origin(of piece: FileList.Item, in sources: [IndexedFile], after last: Origin?) throws
+    -> Origin?
+  {
     for (number, source) in sources.enumerated() {
-      guard var found = source.find(piece.digest) else { continue }
+      var next: Int?
       // Among equal pieces, prefer the one that continues the run.
-      if case .kept(UInt8(number), let before, _)? = last,
-        source.list.pieces.dropFirst(Int(before) + 1).first == piece
+      if case .kept(number, let before, _)? = last, before + 1 < source.list.pieces.count,
+        try source.list.pieces[before + 1] == piece
       {
-        found.index = Int(before) + 1
+        next = before + 1
       }
-      return .kept(source: UInt8(number), index: UInt32(found.index), isUnique: found.isUnique)
+      guard let index = try next ?? source.find(piece.digest) else { continue }
+      return .kept(source: number, index: index, isUnique: source.index.isUnique(index))
     }
-    return file.find(piece.digest).flatMap { $0.index < index ? .repeated(UInt32($0.index)) : nil } ?? .new
+    return nil
   }
 
-  private func findDropped() -> Dropped {
+  private func findDropped() throws -> Dropped {
     var dropped = Dropped()
     guard let previous else { return dropped }
-    let old = sources[previous]
-    for (index, piece) in old.list.pieces.enumerated()
-    where file.find(piece.digest) == nil && old.find(piece.digest)?.index == index {
-      dropped.indices.append(index)
-      dropped.ends.append(dropped.bytes + piece.length)
+    let count = isDropped.count { $0 }
+    dropped.indices.reserveCapacity(count)
+    dropped.ends.reserveCapacity(count)
+    for index in isDropped.indices where isDropped[index] {
+      let end = try dropped.bytes + sources[previous].pieces[index].length
+      dropped.indices.append(UInt32(index))
+      dropped.ends.append(end)
     }
     return dropped
   }

@@ -127,6 +127,7 @@ package struct PatchSpool: Sendable {
   package static let memoryBytes = 4 << 20
 
   package private(set) var byteCount = 0
+  private var checksum: CRC32C = .empty
   private let memoryBytes: Int
   private let files: PatchFiles?
   private var parts: [[UInt8]] = []
@@ -143,6 +144,7 @@ package struct PatchSpool: Sendable {
   /// - Throws: `PatchFiles.NoSpace` or `FileError`. The spool is then unusable.
   package mutating func append(_ bytes: [UInt8]) throws {
     byteCount += bytes.count
+    checksum = checksum.extended(over: bytes)
     parts.append(bytes)
     guard byteCount > memoryBytes else { return }
     guard let file = try file ?? files?.makeFile() else { throw PatchFiles.NoSpace() }
@@ -151,17 +153,17 @@ package struct PatchSpool: Sendable {
   }
 
   /// - Parameter header: the header with which the bytes start.
-  package func finish(_ header: RootPatchHeader, hasDenseFrames: Bool, sample: ChangeSample = ChangeSample())
+  package func finish(_ header: RootPatchHeader, needs: PatchAbilities, sample: ChangeSample = ChangeSample())
     -> RootPatch
   {
     if let file {
       return RootPatch(
-        header: header, file: file, byteCount: byteCount, hasDenseFrames: hasDenseFrames, sample: sample)
+        header: header, file: file, byteCount: byteCount, checksum: checksum, needs: needs, sample: sample)
     }
     // A growing array would have spare capacity, which a cache would not count.
     var bytes: [UInt8] = []
     bytes.reserveCapacity(byteCount)
     for part in parts { bytes += part }
-    return RootPatch(header: header, bytes: bytes, hasDenseFrames: hasDenseFrames, sample: sample)
+    return RootPatch(header: header, bytes: bytes, needs: needs, sample: sample)
   }
 }

@@ -27,9 +27,9 @@ struct RootPatchBuilder {
   var base: RootPatchContent
   /// Rises with each frame.
   private(set) var frameNumber = 0
-  private(set) var hasDenseFrames = false
+  private(set) var needs: PatchAbilities = []
   private(set) var sampling: Sampling?
-  private let allowsDense: Bool
+  private let abilities: PatchAbilities
   private let target: RootPatchContent
   private let level: Int32
   private let write: Write
@@ -53,9 +53,9 @@ struct RootPatchBuilder {
 
   init(
     _ header: RootPatchHeader, base: RootPatchContent, target: RootPatchContent, level: Int32,
-    allowsDense: Bool, sampling: Sampling? = nil, write: @escaping Write
+    abilities: PatchAbilities, sampling: Sampling? = nil, write: @escaping Write
   ) {
-    (self.allowsDense, self.sampling) = (allowsDense, sampling)
+    (self.abilities, self.sampling) = (abilities, sampling)
     (self.base, self.target, self.level, self.write) = (base, target, level, write)
     writer = RootPatchFrameWriter(after: header)
   }
@@ -99,9 +99,14 @@ struct RootPatchBuilder {
     addValue(of: record.key, bytes: record.valueBytes)
   }
 
+  /// Notes a list that the decoder will build or read.
+  mutating func use(_ file: FileList) {
+    if file.pieces.count > base.limits.short { needs.insert(.longLists) }
+  }
+
   /// Adds a new piece to the open file. The caller has made room.
-  mutating func addPiece(_ index: Int, of file: FileList) {
-    let length = file.pieces[index].length
+  mutating func addPiece(_ piece: FileList.Item, of file: FileList) {
+    let length = piece.length
     if case .cut(let bytes)? = frame.steps.last {
       frame.steps[frame.steps.count - 1] = .cut(bytes: bytes + length)
       frame.cuts[frame.cuts.count - 1].append(length)
@@ -109,12 +114,13 @@ struct RootPatchBuilder {
       frame.steps.append(.cut(bytes: length))
       frame.cuts.append([length])
     }
-    addValue(of: file.key(ofPiece: index), bytes: length)
+    addValue(of: file.key(of: piece), bytes: length)
   }
 
   /// Adds pieces of the base to the frame's prefix, as far as they fit.
-  mutating func refer(to pieces: some Collection<Int>, of file: FileList) {
+  mutating func refer(to pieces: some Collection<Int>, of file: FileList) throws {
     guard !pieces.isEmpty else { return }
+    use(file)
     let key = file.recordKey
     let slot = frame.referenceIndices[key] ?? frame.references.count
     if slot == frame.references.count {
@@ -123,10 +129,9 @@ struct RootPatchBuilder {
       frame.keyBytes += key.count
     }
     for index in pieces where frame.references[slot].pieces[index] == nil {
-      guard frame.referencedPieces < RootPatchLimits.steps, reservePrefix(file.pieces[index].length) else {
-        return
-      }
-      frame.references[slot].pieces[index] = file.pieces[index].length
+      let length = try file.pieces[index].length
+      guard frame.referencedPieces < RootPatchLimits.steps, reservePrefix(length) else { return }
+      frame.references[slot].pieces[index] = length
       frame.referencedPieces += 1
     }
   }
@@ -153,9 +158,10 @@ struct RootPatchBuilder {
     plan.references = frame.references.map { .init(key: $0.key, pieces: Self.runs(of: $0.pieces.keys)) }
     plan.steps = stepsWithCheckedCuts(data)
     let prefix = data.isEmpty ? [] : try base.prefix(of: plan, expectedBytes: frame.prefixBytes)
-    var packed = try RootPatchFrameWriter.pack(data, prefix: prefix, level: level, allowsDense: allowsDense)
+    var packed = try RootPatchFrameWriter.pack(
+      data, prefix: prefix, level: level, allowsDense: abilities.contains(.denseFrames))
     if var dense = packed, dense.isDense {
-      hasDenseFrames = true
+      needs.insert(.denseFrames)
       plan.references = references(usedBy: &dense, prefixBytes: prefix.count) ?? plan.references
       packed = dense
     }

@@ -9,21 +9,35 @@ struct RootPatchContent: Sendable {
 
   private let readRecords: @Sendable (KeyRange, _ limit: Int, inout [DigestRecord]) throws -> Void
   let readValues: @Sendable ([[UInt8]], (Int, RawSpan) throws -> Void) throws -> Void
+  let limits: PieceListLimits
+  /// Whether `file` has returned a list that needs `PatchAbilities.longLists`.
+  private(set) var hasReadLongList = false
   private var files: [[UInt8]: FileList] = [:]
   private var cachedPieces = 0
 
-  init(source: any SyncSource) {
+  init(source: any SyncSource, limits: PieceListLimits = PieceListLimits()) {
+    self.limits = limits
     readRecords = { try source.readRecords(from: $0.lower, to: $0.upper, limit: $1, into: &$2) }
     readValues = { try source.readValues(of: $0, $1) }
   }
 
   /// - Parameter check: called before each read of records.
-  init(base: any DeltaBase, check: @escaping RootPatchDecoder.Check) {
+  init(
+    base: any DeltaBase, limits: PieceListLimits = PieceListLimits(), check: @escaping RootPatchDecoder.Check
+  ) {
+    self.limits = limits
     readRecords = {
       try check()
       try base.readRecords(from: $0.lower, to: $0.upper, limit: $1, into: &$2)
     }
     readValues = { try base.readValues(of: $0, $1) }
+  }
+
+  /// A copy that keeps no lists alive.
+  var withoutLists: RootPatchContent {
+    var copy = self
+    (copy.files, copy.cachedPieces) = ([:], 0)
+    return copy
   }
 
   func records(in range: KeyRange, limit: Int) throws -> [DigestRecord] {
@@ -48,11 +62,12 @@ struct RootPatchContent: Sendable {
     return bytes
   }
 
-  /// The list of the file with this record key. Recent lists are kept, up to the size of the longest one allowed.
+  /// The list of the file with this record key. Recent lists are kept, up to the memory of the longest short one.
   mutating func file(_ key: [UInt8]) throws -> FileList? {
     if let file = files[key] { return file }
     guard let file = try FileList(key, in: self) else { return nil }
-    if files.count == Self.cachedFiles || cachedPieces + file.weight > RootPatchLimits.filePieces {
+    if file.pieces.count > limits.short { hasReadLongList = true }
+    if files.count == Self.cachedFiles || cachedPieces + file.weight > RootPatchLimits.shortFilePieces {
       (files, cachedPieces) = ([:], 0)
     }
     files[key] = file
@@ -84,7 +99,7 @@ struct RootPatchContent: Sendable {
     for reference in plan.references {
       guard let file = try file(reference.key), reference.pieces.last?.upperBound ?? 0 <= file.pieces.count
       else { throw RootPatchError("a frame refers to pieces that the base lacks") }
-      for index in reference.pieces.joined() { try add(file.key(ofPiece: index)) }
+      for index in reference.pieces.joined() { try add(file.key(of: file.pieces[index])) }
     }
     try readKeys()
     for case .put(let key, _, replaces: true) in plan.steps {

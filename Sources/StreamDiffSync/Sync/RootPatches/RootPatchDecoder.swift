@@ -20,15 +20,34 @@ package struct RootPatchDecoder: Sendable {
     var source: FileList?
     /// For each old piece, whether the new list has it.
     var isKept: [Bool]
-    var added: Set<Digest> = []
+    /// The pieces of the new list that the old one lacks.
+    var added = PieceIndex()
+
+    /// Notes the piece that was appended to the list.
+    /// - Parameter oldIndex: a position of the piece in the old list, if the caller knows one.
+    /// - Returns: whether the file had no piece with this digest.
+    mutating func note(_ digest: Digest, oldIndex: Int?) throws -> Bool {
+      let known = oldIndex.flatMap { old?.index.isFirst($0) == true ? $0 : nil }
+      guard let first = try known ?? old?.find(digest) else {
+        return try added.add(digest, in: list.pieces) == nil
+      }
+      isKept[first] = true
+      added.skip()
+      return false
+    }
   }
 
-  private let root: Digest
+  /// The pieces that a `keep` step appends between two calls of `check`.
+  private static let piecesPerCheck = 4096
+
+  private let root: Digest?
   private let kind: KeyspaceKind
   private let outputLimit: Int
   private let check: Check
   private let readsAhead: Bool
+  private let spillDirectory: String?
   private var base: RootPatchContent
+  private var hasBuiltLongList = false
   private var frames = RootPatchFrameReader()
   private var totals = RootPatchTotals()
   /// Whether the last frame has been verified and run.
@@ -38,30 +57,37 @@ package struct RootPatchDecoder: Sendable {
   private var untouched: [UInt8]? = []
 
   /// - Parameters:
-  ///   - root: the root of `base`.
+  ///   - root: the root of `base`; `nil` if `base` may differ from the patch's first root in paths that the patch does not use.
   ///   - outputLimit: the most bytes of keys and values that the patch may write.
   ///   - readsAhead: verifies a frame on another thread, and meanwhile reads the base for the next one. That holds a
   ///     second frame in memory.
+  ///   - spillDirectory: the place for the unnamed file of a long list; `nil` for `TMPDIR`.
   ///   - check: called before each step, and while a step searches the base.
   package init(
-    base: any DeltaBase, root: Digest, kind: KeyspaceKind, outputLimit: Int = .max, readsAhead: Bool = false,
-    check: @escaping Check = {}
+    base: any DeltaBase, root: Digest?, kind: KeyspaceKind, outputLimit: Int = .max, readsAhead: Bool = false,
+    spillDirectory: String? = nil, limits: PieceListLimits = PieceListLimits(), check: @escaping Check = {}
   ) {
-    self.base = RootPatchContent(base: base, check: check)
+    self.base = RootPatchContent(base: base, limits: limits, check: check)
+    self.spillDirectory = spillDirectory
     self.check = check
     self.readsAhead = readsAhead
     (self.root, self.kind, self.outputLimit) = (root, kind, outputLimit)
   }
 
   package var header: RootPatchHeader? { frames.header }
-  package var hasDenseFrames: Bool { frames.hasDenseFrames }
+  /// What the frames so far have needed.
+  package var needs: PatchAbilities {
+    var needs: PatchAbilities = frames.hasDenseFrames ? .denseFrames : []
+    if hasBuiltLongList || base.hasReadLongList { needs.insert(.longLists) }
+    return needs
+  }
 
   /// Takes the next bytes of the patch. Paths ascend, but the changes within one file come in no particular order.
   /// - Throws: `RootPatchError`, or what the base or `emit` throws. The decoder cannot continue after an error.
   package mutating func decode(_ bytes: [UInt8], _ emit: Emit) throws {
     try frames.append(bytes)
     guard let header else { return }
-    guard header.from == root, header.kind == kind else {
+    guard header.from == root ?? header.from, header.kind == kind else {
       throw RootPatchError("it starts at root \(header.from) of a \(header.kind) keyspace")
     }
     guard header.putBytes <= outputLimit else {
@@ -119,11 +145,7 @@ package struct RootPatchDecoder: Sendable {
       let source = try base.file(key)
       guard file != nil, source != nil else { throw RootPatchError("it names a file that the base lacks") }
       file?.source = source
-    case .keep(let pieces):
-      guard let source = file?.source, pieces.upperBound <= source.pieces.count else {
-        throw RootPatchError("it keeps pieces that the base lacks")
-      }
-      for index in pieces { try append(source.pieces[index], .copy(of: source.key(ofPiece: index)), emit) }
+    case .keep(let pieces): try keep(pieces, emit)
     case .cut(let bytes):
       guard var rest = data.take(bytes) else { throw RootPatchError("a frame has too little data") }
       let pieces = FastCDC.lengths(of: rest).map { length in
@@ -135,10 +157,11 @@ package struct RootPatchDecoder: Sendable {
       }
     case .piece(let bytes): try append(piece: take(bytes), emit)
     case .again(let index):
-      guard index < file?.list.pieces.count ?? 0, let item = file?.list.pieces[index] else {
+      guard index < file?.list.pieces.count ?? 0, let item = try file?.list.pieces[index] else {
         throw RootPatchError("it repeats a piece that the file lacks")
       }
       try extendList(item)
+      file?.added.skip()
     case .endFile: try endFile(emit)
     }
   }
@@ -161,15 +184,29 @@ package struct RootPatchDecoder: Sendable {
     }
     let old = try base.file(key)
     file = OpenList(
-      list: FileList(path: key.dropLast(), head: head), old: old.map(IndexedFile.init), source: old,
+      list: FileList(path: key.dropLast(), head: head), old: try old.map(IndexedFile.init), source: old,
       isKept: Array(repeating: false, count: old?.pieces.count ?? 0))
   }
 
+  private mutating func keep(_ pieces: Range<Int>, _ emit: Emit) throws {
+    guard let source = file?.source, pieces.upperBound <= source.pieces.count else {
+      throw RootPatchError("it keeps pieces that the base lacks")
+    }
+    let isOwn = source.path == file?.list.path
+    for index in pieces {
+      if (index + 1).isMultiple(of: Self.piecesPerCheck) { try check() }
+      let piece = try source.pieces[index]
+      try append(piece, .copy(of: source.key(of: piece)), oldIndex: isOwn ? index : nil, emit)
+    }
+  }
+
   private mutating func extendList(_ item: FileList.Item) throws {
-    guard let count = file?.list.pieces.count, count < RootPatchLimits.filePieces, item.length > 0 else {
+    let (limits, directory) = (base.limits, spillDirectory)
+    guard let count = file?.list.pieces.count, count < limits.longest, item.length > 0 else {
       throw RootPatchError("a piece is empty, outside a file, or beyond the limit of a file")
     }
-    file?.list.pieces.append(item)
+    if count == limits.short { hasBuiltLongList = true }
+    try file?.list.pieces.append(item, holding: limits.held, spillDirectory: directory)
   }
 
   private mutating func append(piece: [UInt8], _ emit: Emit) throws {
@@ -178,21 +215,19 @@ package struct RootPatchDecoder: Sendable {
 
   /// Adds a piece to the new list, and emits it unless the file already has it.
   private mutating func append(
-    _ item: FileList.Item, _ value: @autoclosure () -> RootPatchChange.Value, _ emit: Emit
+    _ item: FileList.Item, _ value: @autoclosure () -> RootPatchChange.Value, oldIndex: Int? = nil,
+    _ emit: Emit
   ) throws {
     try extendList(item)
-    if let index = file?.old?.find(item.digest)?.index {
-      file?.isKept[index] = true
-    } else if let path = file?.list.path, file?.added.insert(item.digest).inserted == true {
-      try put(DirectoryKey.piece(path, item.digest), item, value(), emit)
-    }
+    guard try file?.note(item.digest, oldIndex: oldIndex) == true, let path = file?.list.path else { return }
+    try put(DirectoryKey.piece(path, item.digest), item, value(), emit)
   }
 
   private mutating func endFile(_ emit: Emit) throws {
     guard let file = file.take() else { throw RootPatchError("a file ends before it begins") }
     let path = file.list.path
     var oldPages: Set<Digest> = []
-    file.old?.list.deriveRecord { page, _ in oldPages.insert(page.digest) }
+    try file.old?.list.deriveRecord { page, _ in oldPages.insert(page.digest) }
     let record = try file.list.deriveRecord { page, value in
       guard oldPages.remove(page.digest) == nil else { return }
       try put(DirectoryKey.page(path, page.digest), page, .bytes(value), emit)
@@ -201,9 +236,8 @@ package struct RootPatchDecoder: Sendable {
     try put(file.list.recordKey, record, emit)
     for page in oldPages.sorted() { try delete(DirectoryKey.page(path, page), emit) }
     guard let old = file.old else { return }
-    for (index, piece) in old.list.pieces.enumerated()
-    where !file.isKept[index] && old.find(piece.digest)?.index == index {
-      try delete(old.list.key(ofPiece: index), emit)
+    for index in file.isKept.indices where !file.isKept[index] && old.index.isFirst(index) {
+      try delete(old.list.key(of: old.list.pieces[index]), emit)
     }
   }
 

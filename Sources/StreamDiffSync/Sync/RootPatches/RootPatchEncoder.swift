@@ -5,26 +5,41 @@ package struct RootPatchEncoder {
   /// Takes the next bytes of the patch, and the size of the new values in them. An error ends the encoding.
   package typealias Write = (_ bytes: [UInt8], _ contentBytes: Int) throws -> Void
 
+  /// A long list of another file serves as a source if it has at most this many pieces for each one of the new file.
+  /// Indexing it for every small file would take too long.
+  private static let longSourceRatio = 64
+
   package let header: RootPatchHeader
   private let old: RootPatchContent
   private let new: RootPatchContent
   private let ranges: [KeyRange]
-  let sample: ChangeSample
-  private let allowsDense: Bool
-  private var files = ChangedFiles(memory: SessionLimits.pulledChangesBytes)
+  package let sample: ChangeSample
+  private let abilities: PatchAbilities
+  private let omitted: Set<[UInt8]>
+  private let files: ChangedFiles
 
   /// Compares the contents, without reading values.
-  /// - Parameter allowsDense: whether the receiver decodes dense frames.
-  package init(from base: any SyncSource, to target: any SyncSource, kind: KeyspaceKind, allowsDense: Bool)
-    throws
-  {
-    self.allowsDense = allowsDense
-    (old, new) = (RootPatchContent(source: base), RootPatchContent(source: target))
+  /// - Parameters:
+  ///   - abilities: what the receiver decodes.
+  ///   - omitted: paths of a directory that the patch neither changes nor reads.
+  package init(
+    from base: any SyncSource, to target: any SyncSource, kind: KeyspaceKind, abilities: PatchAbilities,
+    omitting omitted: Set<[UInt8]> = [], limits: PieceListLimits = PieceListLimits()
+  ) throws {
+    (self.abilities, self.omitted) = (abilities, omitted)
+    var limits = limits
+    if !abilities.contains(.longLists) { limits.longest = limits.short }
+    old = RootPatchContent(source: base, limits: limits)
+    new = RootPatchContent(source: target, limits: limits)
     ranges = target.tree.ranges(differingFrom: base.tree)
     var totals = RootPatchTotals()
     var sample = ChangeSample()
-    var files = files
+    // A short list, with its pages, is recorded in full.
+    var files = ChangedFiles(
+      memory: SessionLimits.pulledChangesBytes,
+      sampledBeyond: limits.short + limits.short / PieceList.minimumPageItems + 1)
     try new.forEachDifference(from: old, in: ranges) { key, before, record in
+      guard !omitted.hasPath(of: key) else { return }
       sample.add(from: before, to: record, in: kind)
       if let record { totals.add(put: record) } else { totals.add(deletionOf: key) }
       guard kind == .directory else { return }
@@ -65,7 +80,7 @@ package struct RootPatchEncoder {
       try spool.append(header.encoded)
       try encode(into: &builder)
     } catch  where error is Abandoned || error is PatchFiles.NoSpace { return nil }
-    return spool.finish(header, hasDenseFrames: builder.hasDenseFrames, sample: sample)
+    return spool.finish(header, needs: builder.needs, sample: sample)
   }
 
   /// Estimates the whole patch from 6 to 32 samples of 64 KiB, which are spread evenly over the new values.
@@ -81,13 +96,13 @@ package struct RootPatchEncoder {
 
   /// Encodes the patch whatever its size.
   /// - Parameter level: zstd's level; by default `RootPatchPolicy` chooses it.
-  /// - Returns: whether the patch has dense frames.
+  /// - Returns: what a decoder of the patch needs.
   @discardableResult
-  package func encode(level: Int32? = nil, write: @escaping Write) throws -> Bool {
+  package func encode(level: Int32? = nil, write: @escaping Write) throws -> PatchAbilities {
     try write(header.encoded, 0)
     var builder = makeBuilder(level: level) { try write($0, $1.content) }
     try encode(into: &builder)
-    return builder.hasDenseFrames
+    return builder.needs
   }
 
   private func makeBuilder(
@@ -95,7 +110,7 @@ package struct RootPatchEncoder {
   ) -> RootPatchBuilder {
     RootPatchBuilder(
       header, base: old, target: new, level: level ?? RootPatchPolicy.level(forPutBytes: header.putBytes),
-      allowsDense: allowsDense, sampling: sampling, write: write)
+      abilities: abilities, sampling: sampling, write: write)
   }
 
   private func encode(into builder: inout RootPatchBuilder) throws {
@@ -103,6 +118,7 @@ package struct RootPatchEncoder {
     // The last prefix of each length that was examined, and whether its steps cover all keys under it.
     var examined: [(prefix: [UInt8], isCovered: Bool)] = [([], false), ([], false)]
     try new.forEachDifference(from: old, in: ranges) { key, before, after in
+      guard !omitted.hasPath(of: key) else { return }
       if header.kind == .directory, let end = key.firstIndex(of: 0) {
         // First the whole path, then its pages or its pieces.
         for depth in 0...1 where end + depth < key.count {
@@ -126,34 +142,49 @@ package struct RootPatchEncoder {
       try builder.add(.deleteAll(prefix: prefix))
       return true
     }
+    guard let encoder = try listEncoder(for: prefix, &files, base: &builder.base) else { return false }
+    try encoder.encode(into: &builder)
+    return true
+  }
+
+  /// - Returns: `nil` unless the prefix is the record key of a file that has the usual layout in both contents.
+  private func listEncoder(for prefix: [UInt8], _ files: inout ChangedFiles, base: inout RootPatchContent)
+    throws -> FileListEncoder?
+  {
     guard let file = try FileList(prefix, in: new).map(IndexedFile.init), try file.hasUsualLayout(in: new)
-    else {
-      return false
-    }
+    else { return nil }
     var sources: [IndexedFile] = []
-    if let own = try builder.base.file(prefix).map(IndexedFile.init) {
-      guard try own.hasUsualLayout(in: old) else { return false }
+    if let own = try base.file(prefix).map(IndexedFile.init) {
+      guard try own.hasUsualLayout(in: old) else { return nil }
       sources.append(own)
     } else {
       let content = KeyRange(from: prefix + [0], to: KeyRange(under: prefix).upper)
-      guard try old.records(in: content, limit: 1).isEmpty else { return false }
+      guard try old.records(in: content, limit: 1).isEmpty else { return nil }
     }
     let (previous, others) = files.origins(of: file.list.path)
     for path in [previous] + others
     where path != file.list.path && !sources.contains(where: { $0.list.path == path }) {
-      // The decoder keeps the lists of all sources of one file.
-      guard let list = try builder.base.file(DirectoryKey.record(path)),
-        sources.reduce(list.weight, { $0 + $1.list.weight }) <= RootPatchLimits.filePieces
+      guard let list = try base.file(DirectoryKey.record(path)), canAdd(list, to: sources, of: file.list)
       else { continue }
-      let source = IndexedFile(list)
+      let source = try IndexedFile(list)
       if try source.hasUsualLayout(in: old) { sources.append(source) }
     }
-    try FileListEncoder(
-      file: file, sources: sources, previous: sources.firstIndex { $0.list.path == previous }
-    )
-    .encode(into: &builder)
-    return true
+    return try FileListEncoder(
+      file: file, sources: sources, previous: sources.firstIndex { $0.list.path == previous })
   }
+
+  /// The decoder keeps the lists of all sources of one file, and the encoder their indices.
+  private func canAdd(_ list: FileList, to sources: [IndexedFile], of file: FileList) -> Bool {
+    let lists = sources.map(\.list) + [list]
+    return lists.reduce(0) { $0 + $1.weight } <= RootPatchLimits.shortFilePieces
+      && lists.reduce(0) { $0 + $1.pieces.count } <= RootPatchLimits.filePieces
+      && list.pieces.count <= max(old.limits.short, Self.longSourceRatio * file.pieces.count)
+  }
+}
+
+extension Set<[UInt8]> {
+  /// Whether this set of paths has the one to which a directory's key belongs.
+  func hasPath(of key: [UInt8]) -> Bool { !isEmpty && contains(Array(DirectoryKey.path(of: key))) }
 }
 
 extension KeyspacePosition {
